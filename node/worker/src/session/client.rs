@@ -32,7 +32,7 @@ pub struct SessionClient {
     pub awaits_total: bool,
     /// What the hub says about its next PUBLISH.
     pub(crate) retained_check: RetainedCheck,
-    /// That list, from its first retained message under a quota on.
+    /// The retained messages of its user. `None` until it retains one under a quota.
     pub(crate) retained_usage: Option<SharedUsage>,
     /// Its Receive Maximum. MQTT 5.0, 3.1.2.11.3.
     pub receive_maximum: u16,

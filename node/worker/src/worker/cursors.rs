@@ -82,7 +82,7 @@ impl Cursors {
     /// End of turn: commits windows that a packet waits for.
     pub(crate) fn commit_urgent(&self, conns: &mut Connections, delivery: &mut Delivery) {
         for key in conns.take_urgent_windows() {
-            broadcasts::settle(conns, delivery, key.slot);
+            broadcasts::deliver_pending(conns, delivery, key.slot);
             let Some(session) = conns.session(key) else { continue };
             if session.outbound.commit.urgent && !session.outbound.commit.restoring {
                 commit_window(conns, delivery, key, true);
@@ -132,7 +132,7 @@ impl Cursors {
             let Some(key) = (self.open_commits < conns.env.step).then(|| left.next()).flatten() else {
                 break;
             };
-            broadcasts::settle(conns, delivery, key.slot);
+            broadcasts::deliver_pending(conns, delivery, key.slot);
             let Some(session) = conns.session(key) else { continue };
             let outbound = &mut session.outbound;
             outbound.commit.listed = false;

@@ -58,7 +58,7 @@ impl Worker {
         if !self.delivery.broadcasts.is_empty()
             && let Some(key) = broadcasts::session_of(&event)
         {
-            broadcasts::settle(&mut self.conns, &mut self.delivery, key.slot);
+            broadcasts::deliver_pending(&mut self.conns, &mut self.delivery, key.slot);
         }
         let (conns, delivery) = (&mut self.conns, &mut self.delivery);
         let (env, tails, subscriptions) = (&mut conns.env, &delivery.tails, &mut delivery.subscriptions);
@@ -111,7 +111,7 @@ impl Worker {
             Event::ChangeSubscription(key, change) => {
                 change_subscription(conns, delivery, &mut self.requests, key, *change)
             }
-            Event::Feed(request) => self.feeds.handle(conns, request, self.walks.stopping),
+            Event::Feed(request) => self.integrations.handle(conns, request, self.walks.stopping),
             Event::Watch(watch) => delivery.watchers.add(env, subscriptions, *watch),
             Event::Kafka(_) => unreachable!("only the Kafka thread gets them"),
             Event::Accepted(..) => unreachable!("the driver handles accepted connections"),

@@ -32,7 +32,7 @@ impl Worker {
         if self.walks.boot_change.is_some() {
             walks::close_if_of_boot(self, key);
         }
-        broadcasts::settle(&mut self.conns, &mut self.delivery, key.slot);
+        broadcasts::deliver_pending(&mut self.conns, &mut self.delivery, key.slot);
         self.conns.env.update_demand();
         let used = self.handle_input(key, bytes);
         self.conns.input_handled(key);
@@ -41,7 +41,7 @@ impl Worker {
 
     /// Handles the packets that bridges have sent.
     pub(crate) fn read_bridges(&mut self) {
-        for key in self.feeds.with_input(&mut self.conns) {
+        for key in self.integrations.with_input(&mut self.conns) {
             self.handle_buffered_input(key);
         }
     }

@@ -64,7 +64,7 @@ pub(crate) fn attach(
 
 /// The connections of this worker that have a feed instead of a socket.
 #[derive(Debug, Default)]
-pub(crate) struct Feeds {
+pub(crate) struct IntegrationSessions {
     connections: Vec<FeedConnection>,
 }
 
@@ -77,7 +77,7 @@ struct FeedConnection {
     must_close: bool,
 }
 
-impl Feeds {
+impl IntegrationSessions {
     /// Handles a request of the integration thread. A worker that `is_stopping` opens no feed.
     pub(crate) fn handle(&mut self, conns: &mut Connections, request: FeedRequest, is_stopping: bool) {
         match request {

@@ -49,7 +49,7 @@ use connection::wheel::Wheel;
 use context::environment::Environment;
 use cursors::Cursors;
 use delivery::{CatchUp, Delivery};
-use integration::Feeds;
+use integration::IntegrationSessions;
 use publish::ended_publishers::{drop_ended, keep_ended};
 use publish::publisher::Publisher;
 use publish::qos0::{Qos0Path, Qos0Router};
@@ -80,7 +80,7 @@ pub struct Worker {
     publisher: Publisher,
     qos0: Qos0Router,
     closing: ClosingConnections,
-    feeds: Feeds,
+    integrations: IntegrationSessions,
     wheel: Wheel,
     walks: walks::Walks,
 }
@@ -102,7 +102,7 @@ impl Worker {
             publisher: Publisher::new(route.partitions()),
             qos0: Qos0Router::new(&env),
             closing: ClosingConnections::default(),
-            feeds: Feeds::default(),
+            integrations: IntegrationSessions::default(),
             wheel: Wheel::default(),
             walks: walks::Walks::default(),
             conns: Connections::new(env),
@@ -225,7 +225,7 @@ impl Worker {
         broadcasts::step(&mut self.conns, &mut self.delivery);
         self.delivery.send_queued(&mut self.conns);
         self.catch_up.end_turn(&mut self.conns, &mut self.delivery);
-        for key in self.feeds.end_turn(&mut self.conns) {
+        for key in self.integrations.end_turn(&mut self.conns) {
             self.close(key, Close::ByClient { discard_will: true, expiry: None });
             self.remove(key);
         }
@@ -357,7 +357,7 @@ impl Worker {
     }
 
     fn close_reported(&mut self, key: ConnectionKey, close: Close) {
-        broadcasts::settle(&mut self.conns, &mut self.delivery, key.slot);
+        broadcasts::deliver_pending(&mut self.conns, &mut self.delivery, key.slot);
         let Some(conn) = self.conns.get(key).filter(|conn| !conn.is_closing()) else { return };
         let has_connected = conn.has_connected();
         // The client may connect again as soon as it learns of the end, before its socket is removed.

@@ -161,7 +161,7 @@ fn visit(worker: &mut Worker, walk: &mut Walk, key: ConnectionKey) {
     let date = worker.conns.env.date();
     let Some(conn) = worker.conns.get(key) else { return };
     // A session that has opened since a change has its state, or a later one.
-    let opened_in = conn.peer.followed.access;
+    let opened_in = conn.followed.access;
     match walk {
         Walk::Policy { number, policy } if opened_in < *number => {
             policy.iter().for_each(|policy| follow_policy(worker, key, policy));

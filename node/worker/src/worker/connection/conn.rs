@@ -37,7 +37,6 @@ pub struct Peer {
     pub(crate) must_postpone_probes: bool,
     /// Client id of a CONNECT that is not answered yet.
     pub(crate) claimed_id: Option<Arc<str>>,
-    pub(crate) followed: Followed,
 }
 
 impl Peer {
@@ -51,7 +50,6 @@ impl Peer {
             is_foreign_page: false,
             must_postpone_probes: false,
             claimed_id: None,
-            followed: Followed::default(),
         }
     }
 
@@ -308,6 +306,8 @@ pub struct Conn {
     pub keep_alive: KeepAlive,
     /// Time of its CONNECT: earlier QoS 0 messages are not for its session.
     pub qos0_cutoff: DeliveryCutoff,
+    /// The last broadcast and the last change of access that its session has got.
+    pub(crate) followed: Followed,
 }
 
 impl Conn {
@@ -328,6 +328,7 @@ impl Conn {
             waker: None,
             keep_alive: KeepAlive { last_packet_at: second, limit: 0 },
             qos0_cutoff: DeliveryCutoff::default(),
+            followed: Followed::default(),
         }
     }
 

@@ -85,7 +85,7 @@ impl Connections {
     pub(crate) fn open(&mut self, key: ConnectionKey, session: Session) -> &mut Conn {
         self.index.opened(key.slot, &session);
         let conn = self.slots.get_mut(key.slot as usize).expect("the caller has seen it");
-        (conn.phase, conn.peer.followed) = (Phase::Open(Box::new(session)), self.index.newest);
+        (conn.phase, conn.followed) = (Phase::Open(Box::new(session)), self.index.newest);
         conn
     }
 

@@ -79,7 +79,7 @@ fn add_entry(
             } else {
                 let arrival = arrival
                     .get_or_insert_with(|| Arrival::new(Source::Log(partition.get(), Arc::clone(&entry))));
-                deliver_or_hold(conns, delivery, dispatcher, arrival, (message, bytes));
+                deliver_or_hold(conns, delivery, dispatcher, arrival, message, bytes);
             }
         }
         delivery.arriving = None;
@@ -107,7 +107,7 @@ pub(crate) fn receive_qos0(
                 delivery.deliver(conns, dispatcher, message);
             } else {
                 let arrival = arrival.get_or_insert_with(|| Arrival::new(source.clone()));
-                deliver_or_hold(conns, delivery, dispatcher, arrival, (message, rest));
+                deliver_or_hold(conns, delivery, dispatcher, arrival, message, rest);
             }
         }
         (rest, topic) = (more, record.topic);
@@ -120,7 +120,8 @@ fn deliver_or_hold(
     delivery: &mut Delivery,
     dispatcher: &mut Dispatcher,
     arrival: &mut Arrival,
-    (message, bytes): (Message<'_>, &[u8]),
+    message: Message<'_>,
+    bytes: &[u8],
 ) {
     let matches = delivery.subscriptions.receivers(message.record.topic, conns);
     let waits =
@@ -128,10 +129,10 @@ fn deliver_or_hold(
     let (waiting, is_broadcast) =
         (matches.receivers.iter().filter(waits).count(), matches.broadcast.is_some());
     let is_held =
-        (waiting > 0 || is_broadcast) && delivery.order.hold(&conns.env, arrival, (message, bytes), &matches);
+        (waiting > 0 || is_broadcast) && delivery.order.hold(&conns.env, arrival, message, bytes, &matches);
     if !is_held || is_broadcast || waiting < matches.receivers.len() {
         let audience = if is_held { Audience::AtArrival } else { Audience::All };
-        delivery.deliver_matched(conns, dispatcher, message, (matches, audience));
+        delivery.deliver_matched(conns, dispatcher, message, matches, audience);
     }
 }
 
@@ -157,7 +158,8 @@ pub(crate) fn release(conns: &mut Connections, delivery: &mut Delivery, dispatch
                     conns,
                     dispatcher,
                     Message { record: &record, expiry, origin },
-                    (matches, Audience::InTurn),
+                    matches,
+                    Audience::InTurn,
                 ),
                 None => conns.env.counters.dropped(Dropped::Expired),
             }

@@ -140,7 +140,7 @@ pub(super) fn start_lag(conns: &mut Connections, delivery: &mut Delivery, slot: 
     if delivery.order.has_reordered()
         && conn.session().is_some_and(|session| session.client.integration.is_none())
     {
-        let lacked = delivery.broadcasts.after(conn.peer.followed.broadcast).chain([start]);
+        let lacked = delivery.broadcasts.after(conn.followed.broadcast).chain([start]);
         let arriving = delivery.arriving.filter(|arriving| arriving.partition == partition);
         let (mut waiting, mut end) =
             (Vec::new(), arriving.map_or(delivery.tails.next(partition), |arriving| arriving.offset));

@@ -1,6 +1,6 @@
 //! Messages and gaps of feeds that concern more sessions than a turn can handle. They reach the sessions in steps.
 //!
-//! Invariant: before anything reads or changes the subscriptions, positions or output of a session, [`settle`] gives it the
+//! Invariant: before anything reads or changes the subscriptions, positions or output of a session, [`deliver_pending`] gives it the
 //! broadcasts that it lacks. So it sees everything in the order in which the worker got it.
 
 use std::collections::VecDeque;
@@ -43,7 +43,7 @@ enum Content {
     Message {
         record: Vec<u8>,
         expiry: Option<u32>,
-        source: Source,
+        source: OwnedOrigin,
         audience: Audience,
     },
     /// The feed has skipped the offsets from here on: the sessions that follow it read them from the log.
@@ -51,7 +51,7 @@ enum Content {
 }
 
 #[derive(Debug)]
-enum Source {
+enum OwnedOrigin {
     Qos0 { stamp: u64 },
     Log(LogPosition, Arc<Entry>),
 }
@@ -74,7 +74,7 @@ impl Broadcasts {
     pub(super) fn after(&self, number: u64) -> impl Iterator<Item = LagStart> {
         self.0.iter().filter(move |one| one.number > number).filter_map(|one| match *one.content {
             Content::Gap(at) => Some(LagStart::Gap(at)),
-            Content::Message { source: Source::Log(at, _), .. } => Some(LagStart::Record(at)),
+            Content::Message { source: OwnedOrigin::Log(at, _), .. } => Some(LagStart::Record(at)),
             Content::Message { .. } => None,
         })
     }
@@ -100,8 +100,8 @@ pub(super) fn add_message(
     let mut record = Vec::new();
     message.record.encode(&mut record);
     let source = match message.origin {
-        Origin::Qos0 { stamp } => Source::Qos0 { stamp },
-        Origin::Log(LogRecord { position, entry }) => Source::Log(position, Arc::clone(entry)),
+        Origin::Qos0 { stamp } => OwnedOrigin::Qos0 { stamp },
+        Origin::Log(LogRecord { position, entry }) => OwnedOrigin::Log(position, Arc::clone(entry)),
     };
 
     add(conns, delivery, Content::Message { record, expiry: message.expiry, source, audience }, slots);
@@ -153,35 +153,36 @@ fn continue_oldest(
             ((first..std::mem::replace(end, first)).collect(), first == 0)
         }
     };
-    let lacked = settle_all(conns, delivery, &slots, broadcasts);
+    let lacked = deliver_pending_to_all(conns, delivery, &slots, broadcasts);
     delivery.broadcasts.0.pop_front_if(|_| is_last);
     lacked
 }
 
 /// Gives a session the broadcasts that it lacks.
 #[inline]
-pub(crate) fn settle(conns: &mut Connections, delivery: &mut Delivery, slot: u32) {
+pub(crate) fn deliver_pending(conns: &mut Connections, delivery: &mut Delivery, slot: u32) {
     let newest = conns.index.newest.broadcast;
-    if !delivery.broadcasts.is_empty()
-        && conns.at(slot).is_some_and(|conn| conn.peer.followed.broadcast < newest)
+    if !delivery.broadcasts.is_empty() && conns.at(slot).is_some_and(|conn| conn.followed.broadcast < newest)
     {
-        settle_all(conns, delivery, &[slot], usize::MAX);
+        deliver_pending_to_all(conns, delivery, &[slot], usize::MAX);
     }
 }
 
-fn settle_all(conns: &mut Connections, delivery: &mut Delivery, slots: &[u32], broadcasts: usize) -> usize {
+fn deliver_pending_to_all(
+    conns: &mut Connections,
+    delivery: &mut Delivery,
+    slots: &[u32],
+    broadcasts: usize,
+) -> usize {
     let mut lacked = 0;
-    let followed = slots
-        .iter()
-        .filter_map(|slot| Some(conns.at(*slot)?.peer.followed.broadcast))
-        .min()
-        .unwrap_or(u64::MAX);
+    let followed =
+        slots.iter().filter_map(|slot| Some(conns.at(*slot)?.followed.broadcast)).min().unwrap_or(u64::MAX);
     let open = &delivery.broadcasts.0;
     for at in open.partition_point(|one| one.number <= followed)..open.len().min(broadcasts) {
         let broadcast = &delivery.broadcasts.0[at];
         let lacks = |slot: &u32| {
-            let conn = conns.at(*slot).filter(|conn| conn.peer.followed.broadcast < broadcast.number);
-            conn.map(|conn| conn.peer.followed.broadcast = broadcast.number).is_some()
+            let conn = conns.at(*slot).filter(|conn| conn.followed.broadcast < broadcast.number);
+            conn.map(|conn| conn.followed.broadcast = broadcast.number).is_some()
         };
         let slots: Vec<u32> = slots.iter().copied().filter(lacks).collect();
         lacked += slots.len();
@@ -200,8 +201,8 @@ fn give(conns: &mut Connections, delivery: &mut Delivery, content: &Content, slo
         }
     };
     let origin = match *source {
-        Source::Qos0 { stamp } => Origin::Qos0 { stamp },
-        Source::Log(position, ref entry) => Origin::Log(LogRecord { position, entry }),
+        OwnedOrigin::Qos0 { stamp } => Origin::Qos0 { stamp },
+        OwnedOrigin::Log(position, ref entry) => Origin::Log(LogRecord { position, entry }),
     };
     delivery.encoded.clear();
     for slot in slots {

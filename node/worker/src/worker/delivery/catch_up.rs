@@ -28,7 +28,7 @@ impl CatchUp {
     pub(crate) fn end_turn(&mut self, conns: &mut Connections, delivery: &mut Delivery) {
         for _ in 0..conns.catching_up().min(conns.env.step.div_ceil(2)) {
             let Some(slot) = conns.next_catching_up() else { return };
-            broadcasts::settle(conns, delivery, slot);
+            broadcasts::deliver_pending(conns, delivery, slot);
             self.catch_up(conns, delivery, slot);
         }
     }

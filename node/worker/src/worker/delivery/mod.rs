@@ -136,7 +136,7 @@ impl Delivery {
         message: Message<'_>,
     ) {
         let matches = self.subscriptions.receivers(message.record.topic, conns);
-        self.deliver_matched(conns, dispatcher, message, (matches, Audience::All));
+        self.deliver_matched(conns, dispatcher, message, matches, Audience::All);
     }
 
     /// When a receiver gets a message that has to wait.
@@ -169,13 +169,14 @@ impl Delivery {
         conns: &mut Connections,
         dispatcher: &mut Dispatcher,
         message: Message<'_>,
-        (Matches { receivers, broadcast, .. }, audience): (Matches, Audience),
+        Matches { receivers, broadcast, .. }: Matches,
+        audience: Audience,
     ) {
         if !self.broadcasts.is_empty() {
             receivers
                 .iter()
                 .filter(|one| !one.shared)
-                .for_each(|one| broadcasts::settle(conns, self, one.slot));
+                .for_each(|one| broadcasts::deliver_pending(conns, self, one.slot));
         }
         self.encoded.clear();
         for receiver in receivers.iter() {

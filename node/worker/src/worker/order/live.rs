@@ -181,7 +181,8 @@ impl LiveOrder {
         &mut self,
         env: &Environment,
         arrival: &mut Arrival,
-        (message, bytes): (Message<'_>, &[u8]),
+        message: Message<'_>,
+        bytes: &[u8],
         matches: &Matches,
     ) -> bool {
         let (awaits, position) = (message.record.order.awaits(), message.origin.position());

@@ -90,7 +90,7 @@ impl Requests {
             }
         }
         let room = quotas::subscription_room(conns, key, self.unstarted(key).map(|one| &*one.filter));
-        add_unstarted(conns, delivery, key, (&mut filters, &mut reasons), room);
+        add_unstarted(conns, delivery, key, &mut filters, &mut reasons, room);
         client_log::filters_checked(conns, key, packet, &reasons);
         let covers =
             filters.iter().map(|one| conns.env.context.route.covers(one.subscription.plain())).collect();
@@ -247,7 +247,8 @@ fn add_unstarted(
     conns: &mut Connections,
     delivery: &mut Delivery,
     key: ConnectionKey,
-    (filters, reasons): (&mut Vec<RequestedFilter>, &mut [ReasonCode]),
+    filters: &mut Vec<RequestedFilter>,
+    reasons: &mut [ReasonCode],
     mut room: Option<(u64, Limited)>,
 ) {
     let maximum = conns.env.settings.subscriptions_max;
