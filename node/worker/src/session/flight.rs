@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use holdfast_codec::{PacketId, Qos, SubscribeOptions};
+use holdfast_codec::Qos;
 use holdfast_log::Entry;
-use holdfast_node_base::message::Record;
+use holdfast_node_base::message::{Record, Records, records};
 use holdfast_node_channel::RetainedHit;
 use holdfast_node_state::session::record::{self, Stage};
 
@@ -66,29 +66,31 @@ pub enum Source {
     Retained(Box<RetainedHit>),
 }
 
-impl Flight {
-    /// The flight of a record of the log whose PUBLISH is sent now.
-    #[inline]
-    pub(crate) fn published(
-        packet_id: PacketId,
-        (partition, offset): (u16, u64),
-        record: &Record<'_>,
-        options: SubscribeOptions,
-    ) -> Self {
-        Self {
-            packet_id: packet_id.get(),
-            partition,
-            exactly_once: options.qos == Qos::ExactlyOnce,
-            offset,
-            bytes: u32::try_from(record.topic.len() + record.payload.len()).unwrap_or(u32::MAX),
-            step: Step::Published,
-            source: None,
-            retained: None,
-            share: None,
-            options: options.to_u8(),
-            replayed: false,
-            is_unsent: false,
+impl Source {
+    /// The message of the flight with this offset.
+    pub(crate) fn record(&self, offset: u64) -> Option<Record<'_>> {
+        match self {
+            Self::Entry(entry) => {
+                let mut walk = records(&entry.payload);
+                walk.skip_records(offset - entry.base.get());
+                walk.next()
+            }
+            Self::Retained(hit) => Records::bare(&hit.record).next(),
         }
+    }
+
+    /// Group time at which the message was stored, ms.
+    pub(crate) fn stamp(&self) -> u64 {
+        match self {
+            Self::Entry(entry) => entry.stamp.get(),
+            Self::Retained(hit) => hit.stamp,
+        }
+    }
+}
+
+impl Flight {
+    pub(crate) fn qos(&self) -> Qos {
+        if self.exactly_once { Qos::ExactlyOnce } else { Qos::AtLeastOnce }
     }
 
     pub(super) fn record(&self) -> record::Flight {

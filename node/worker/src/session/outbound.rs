@@ -119,6 +119,11 @@ impl Outbound {
             && self.next_reserved()
     }
 
+    /// Whether another flight may be sent again. The client may accept fewer at a time than it did before [MQTT-3.3.4-9].
+    pub(crate) fn has_room_for_resend(&self) -> bool {
+        self.in_flight() - self.resend.len() < usize::from(self.window.size())
+    }
+
     /// Number of Packet Identifiers that one commit reserves.
     #[inline]
     fn block(&self) -> u64 {
@@ -150,12 +155,6 @@ impl Outbound {
     pub fn needs_reservation(&self) -> bool {
         let asked = self.commit.reserving.map_or(self.reserved, |(_, reserved)| reserved);
         self.reserved != u64::MAX && self.counter + self.block() / 2 > asked
-    }
-
-    /// Whether the next regular commit has a further change anyway, and none is needed before it.
-    #[inline]
-    pub(crate) fn is_change_noted(&self) -> bool {
-        self.commit.changed && self.commit.listed && !self.commit.urgent && !self.needs_reservation()
     }
 
     /// Takes a free Packet Identifier. The caller has checked [`Outbound::has_room`].

@@ -17,7 +17,6 @@ use super::connection::connections::Connections;
 use super::delivery::Delivery;
 use super::delivery::backlogs::rewind_to_unsent;
 use super::matching::subscriptions::LocalSubscriptions;
-use super::matching::watchers;
 use super::tail::Tails;
 use crate::session::Session;
 
@@ -30,7 +29,7 @@ const COUNTED_MAX: usize = 200_000;
 /// Counts the subscribers of topics.
 pub(crate) fn count_subscribers(subscriptions: &mut LocalSubscriptions, question: &CountSubscribers) {
     let mut budget = COUNTED_MAX;
-    let mut count = |topic: &String| subscriptions.count(topic, watchers::FIRST, &mut budget);
+    let mut count = |topic: &String| subscriptions.count(topic, &mut budget);
     question
         .tally
         .add(&question.topics.iter().map(|topic| count(topic).unwrap_or(UNCOUNTED)).collect::<Vec<_>>());

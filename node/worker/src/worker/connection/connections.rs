@@ -1,6 +1,6 @@
 //! The connections of a worker, and the lists of those that have something to do at the end of a turn.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -13,8 +13,10 @@ use super::conn::Phase;
 use super::conn::{Conn, DirectReceiver, List};
 use super::connection_index::ConnectionIndex;
 use super::idle_buffers::IdleBuffers;
+use super::open::{OpenConnection, Output};
 use super::slots::Slots;
 use super::totals::ClusterTotals;
+use super::work_lists::WorkLists;
 use crate::session::{Lag, Session};
 use crate::worker::context::environment::Environment;
 
@@ -27,19 +29,8 @@ pub(crate) struct Connections {
     pub(crate) ended: HashMap<ConnectionKey, Box<Session>, RandomState>,
     /// Generation of the newest connection.
     generation: u32,
-    /// Connections with something to write.
-    with_output: Vec<u32>,
     buffered: IdleBuffers,
-    /// Connections whose session may read on in the log.
-    catching_up: VecDeque<u32>,
-    /// Durable sessions with something to commit.
-    changed_windows: Vec<ConnectionKey>,
-    /// Those of them whose commit leaves with this turn.
-    urgent_windows: Vec<ConnectionKey>,
-    /// Connections to close, because an answer was larger than their client accepts.
-    unanswerable: Vec<ConnectionKey>,
-    /// Connections that wait for a rate limit, with the time at which they are looked at again.
-    limited: Vec<(u64, ConnectionKey)>,
+    lists: WorkLists,
     /// `None`: the cluster has no totals.
     totals: Option<Box<ClusterTotals>>,
 }
@@ -52,13 +43,8 @@ impl Connections {
             index: ConnectionIndex::default(),
             ended: HashMap::default(),
             generation: 0,
-            with_output: Vec::new(),
             buffered: IdleBuffers::default(),
-            catching_up: VecDeque::new(),
-            changed_windows: Vec::new(),
-            urgent_windows: Vec::new(),
-            unanswerable: Vec::new(),
-            limited: Vec::new(),
+            lists: WorkLists::default(),
             totals: None,
         };
         new.follow_totals();
@@ -182,6 +168,29 @@ impl Connections {
         Some((conn, receiver, &mut self.env))
     }
 
+    /// The connection in a slot, if it has a session.
+    #[inline(always)]
+    pub(crate) fn open_at(&mut self, slot: u32) -> Option<OpenConnection<'_>> {
+        let conn = self.slots.get_mut(slot as usize)?;
+        let key = conn.key(slot);
+        let Phase::Open(session) = &mut conn.phase else { return None };
+        Some(OpenConnection {
+            key,
+            session,
+            peer: &conn.peer,
+            output: Output {
+                bytes: &mut conn.output,
+                bytes_max: &mut conn.output_max,
+                delivered: &mut conn.delivered,
+                written: conn.written,
+            },
+            listed: &mut conn.listed,
+            env: &mut self.env,
+            lists: &mut self.lists,
+            totals: self.totals.as_deref_mut(),
+        })
+    }
+
     /// The session of the connection in a slot.
     pub(crate) fn session_at(&mut self, slot: u32) -> Option<&mut Session> {
         self.at(slot)?.session()
@@ -222,13 +231,13 @@ impl Connections {
     /// at the end of the turn.
     pub(crate) fn write_answer(&mut self, key: ConnectionKey, encode: impl FnOnce(&mut Vec<u8>)) {
         if !self.write_fitting(key, encode) {
-            self.unanswerable.push(key);
+            self.lists.unanswerable.push(key);
         }
     }
 
     /// Takes the list of connections whose answer was too large.
     pub(crate) fn take_unanswerable(&mut self) -> Vec<ConnectionKey> {
-        std::mem::take(&mut self.unanswerable)
+        std::mem::take(&mut self.lists.unanswerable)
     }
 
     /// Lists a connection whose output is to be written, or which is to be closed.
@@ -237,14 +246,14 @@ impl Connections {
         if let Some(conn) = self.slots.get_mut(slot as usize)
             && conn.listed.enter(List::Output)
         {
-            self.with_output.push(slot);
+            self.lists.with_output.push(slot);
         }
     }
 
     /// Swaps the list of connections to write into `into`, which must be empty.
     pub(crate) fn take_output(&mut self, into: &mut Vec<u32>) {
         debug_assert!(into.is_empty(), "the last batch was written whole");
-        std::mem::swap(&mut self.with_output, into);
+        std::mem::swap(&mut self.lists.with_output, into);
     }
 
     /// The output of a connection is written. Its buffer is kept until the next second, in case more comes.
@@ -346,21 +355,6 @@ impl Connections {
         }
     }
 
-    /// Whether the total of the cluster allows another message to a client.
-    #[inline]
-    pub(crate) fn total_allows_message(&mut self) -> bool {
-        let now = self.env.now.monotonic;
-        self.totals.as_mut().is_none_or(|totals| totals.may_send(now))
-    }
-
-    /// Counts a message to the session in a slot.
-    #[inline]
-    pub(crate) fn message_sent(&mut self, slot: u32) {
-        if let Some(totals) = &mut self.totals {
-            totals.sent(slot);
-        }
-    }
-
     fn resume_publisher(&mut self, key: ConnectionKey) {
         if let Some(session) = self.session(key) {
             session.client.awaits_turn = false;
@@ -401,38 +395,21 @@ impl Connections {
         self.resume_receivers(receivers);
     }
 
-    /// A session may have to wait for messages, because of its rate limit or of the total of the cluster.
-    pub(crate) fn wait_for_messages(&mut self, slot: u32) {
-        self.wait_for_limit(slot);
-        if !self.total_allows_message()
-            && let Some(session) = self.session_at(slot)
-            && !std::mem::replace(&mut session.client.awaits_total, true)
-            && let Some(totals) = &mut self.totals
-        {
-            totals.receiver_waits(slot);
-            self.env.counters.limited(Limited::ClusterOut);
-        }
-    }
-
     /// A connection may have to wait for a rate limit, to be read or to get messages. It goes on when the limit allows it.
     pub(crate) fn wait_for_limit(&mut self, slot: u32) {
-        let now = self.env.now.monotonic;
-        let Some(limiter) = self.session_at(slot).and_then(|session| session.client.limiter.as_mut()) else {
-            return;
-        };
-        let Some((limits, due)) = limiter.begin_wait(now) else { return };
-        limits.into_iter().for_each(|limit| self.env.counters.limited(limit));
-        self.limited.push((due, self.key_at(slot)));
+        if let Some(mut open) = self.open_at(slot) {
+            open.wait_for_client_limit();
+        }
     }
 
     /// Continues the connections whose rate limits allow it by now.
     pub(crate) fn resume_limited(&mut self) {
         let now = self.env.now.monotonic;
-        let due: Vec<_> = self.limited.extract_if(.., |(due, _)| *due <= now).collect();
+        let due: Vec<_> = self.lists.limited.extract_if(.., |(due, _)| *due <= now).collect();
         for (_, key) in due {
             let Some(session) = self.session(key) else { continue };
             let next = session.client.limiter.as_mut().and_then(|limiter| limiter.continue_wait(now));
-            self.limited.extend(next.map(|due| (due, key)));
+            self.lists.limited.extend(next.map(|due| (due, key)));
             self.resume_reading(key);
             self.schedule_catch_up(key.slot);
         }
@@ -440,22 +417,19 @@ impl Connections {
 
     /// Lists a session that may have room for messages that wait for it.
     pub(crate) fn schedule_catch_up(&mut self, slot: u32) {
-        let Some(conn) = self.slots.get_mut(slot as usize) else { return };
-        if conn.session().is_some_and(|session| session.outbound.has_waiting())
-            && conn.listed.enter(List::CatchingUp)
-        {
-            self.catching_up.push_back(slot);
+        if let Some(mut open) = self.open_at(slot) {
+            open.schedule_catch_up();
         }
     }
 
     /// Number of sessions in the list of [`Connections::schedule_catch_up`].
     pub(crate) fn catching_up(&self) -> usize {
-        self.catching_up.len()
+        self.lists.catching_up.len()
     }
 
     /// Takes the first slot off the list of [`Connections::schedule_catch_up`]. Its connection may be gone.
     pub(crate) fn next_catching_up(&mut self) -> Option<u32> {
-        let slot = self.catching_up.pop_front()?;
+        let slot = self.lists.catching_up.pop_front()?;
         if let Some(conn) = self.slots.get_mut(slot as usize) {
             conn.listed.leave(List::CatchingUp);
         }
@@ -471,29 +445,19 @@ impl Connections {
 
     /// Lists a session whose cursor or window has changed, if its session group keeps them.
     pub(crate) fn window_changed(&mut self, slot: u32) {
-        let Some(conn) = self.slots.get_mut(slot as usize) else { return };
-        let key = conn.key(slot);
-        let Some(session) = conn.session().filter(|session| session.durable()) else { return };
-        let commit = &mut session.outbound.commit;
-        commit.changed = true;
-        if !commit.listed {
-            commit.listed = true;
-            self.changed_windows.push(key);
-        }
-        if commit.urgent || session.outbound.needs_reservation() {
-            session.outbound.commit.urgent = true;
-            self.urgent_windows.push(key);
+        if let Some(mut open) = self.open_at(slot) {
+            open.window_changed();
         }
     }
 
     /// Takes the list of sessions with a changed window.
     pub(crate) fn take_changed_windows(&mut self) -> Vec<ConnectionKey> {
-        std::mem::take(&mut self.changed_windows)
+        std::mem::take(&mut self.lists.changed_windows)
     }
 
     /// Takes the list of sessions whose commit leaves with this turn.
     pub(crate) fn take_urgent_windows(&mut self) -> Vec<ConnectionKey> {
-        std::mem::take(&mut self.urgent_windows)
+        std::mem::take(&mut self.lists.urgent_windows)
     }
 }
 

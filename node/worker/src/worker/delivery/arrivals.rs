@@ -149,7 +149,7 @@ pub(crate) fn release(conns: &mut Connections, delivery: &mut Delivery, dispatch
                 None => delivery.subscriptions.receivers(record.topic, conns),
             };
             if let Source::Qos0 { terms, .. } = &*waiting.source
-                && matches.receivers.last().is_some_and(|last| last.shared)
+                && matches.receivers.last().is_some_and(|last| last.slot().is_none())
             {
                 dispatcher.set_router_terms(Arc::clone(terms));
             }

@@ -18,9 +18,10 @@ use crate::session::{Flight, Session};
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::awaited::Awaited;
 use crate::worker::matching::receiver::Receiver;
+use crate::worker::reports::client_events::count_drop;
 use crate::worker::shared::Finished;
 use crate::worker::tail::Tails;
-use crate::worker::tail::origin::{LogPosition, LogRecord, Message, Origin};
+use crate::worker::tail::origin::{LogPosition, LogRecord, Origin};
 
 /// Waiting messages of a session that keep their records in memory. Only a member at QoS 0 gets more; it reads them again.
 const IN_MEMORY_MAX: usize = 256;
@@ -180,9 +181,9 @@ pub(crate) fn assigned_read(
     answer: &ReadAnswer,
 ) {
     let partition = answer.partition;
-    let session = conns.open_session(key);
+    let Some(mut open) = conns.open_at(key.slot) else { return };
     let mut lost = Vec::new();
-    session.outbound.assigned.retain_mut(|assign| {
+    open.session.outbound.assigned.retain_mut(|assign| {
         let AssignedMessage::Log { partition: of, offset, entry, reading } = &mut assign.body else {
             return true;
         };
@@ -200,8 +201,8 @@ pub(crate) fn assigned_read(
         !gone
     });
     for finished in lost {
-        conns.env.counters.lost_to_retention(1);
-        delivery.members.finished(conns, key, finished);
+        open.env.counters.lost_to_retention(1);
+        delivery.members.finished(&mut open, finished);
     }
     conns.schedule_catch_up(key.slot);
 }
@@ -210,53 +211,46 @@ fn send_assignment(conns: &mut Connections, delivery: &mut Delivery, slot: u32, 
     let Ok(options) = SubscribeOptions::from_u8(u8::try_from(assign.options).unwrap_or(0)) else {
         return Offer::Done;
     };
-    let mut receiver = Receiver {
-        slot,
-        shared: false,
-        qos: options.qos,
-        no_local: false,
-        retain_as_published: options.retain_as_published,
-        ids: (assign.id > 0).then_some(assign.id).into_iter().collect(),
-        share: Some(Arc::clone(&assign.share)),
-        authorized: None,
-    };
-    delivery.encoded.clear();
-    let (mut found, stamp, origin) = match &assign.body {
+    let (mut found, origin) = match &assign.body {
         AssignedMessage::Log { partition, offset, entry: Some(entry), .. } => {
             let mut walk = records(&entry.payload);
             walk.skip_records(offset - entry.base.get());
             let position = LogPosition::new(partition.get(), *offset);
-            (walk, entry.stamp.get(), Origin::Log(LogRecord { position, entry }))
+            (walk, Origin::Log(LogRecord { position, entry }))
         }
         AssignedMessage::Log { entry: None, .. } => return Offer::Done,
-        AssignedMessage::Qos0 { record, stamp } => {
-            (Records::bare(record), *stamp, Origin::Qos0 { stamp: *stamp })
-        }
+        AssignedMessage::Qos0 { record, stamp } => (Records::bare(record), Origin::Qos0 { stamp: *stamp }),
     };
     let Some(record) = found.next() else { return Offer::Done };
-    if assign.is_keyed
-        && conns.session_at(slot).is_some_and(|session| follows_unwritten(session, &receiver, &record))
-    {
-        return Offer::Full;
-    }
-    // A client that loses the right leaves the shared subscription, and its dispatcher assigns the message again.
-    receiver.authorized = conns.session_at(slot).and_then(|session| session.client.authorize(record.topic));
-    // `a/#` also matches `a`, which a mount point or a pattern may exclude. Unfinished, it would fill the window of the member.
-    let is_member = |session: &mut Session| {
-        session.subscription(&assign.share).is_some_and(|share| session.client.may_subscribe(share))
-    };
-    let why = match conns.env.expiry_left(&record, stamp) {
-        Some(_) if receiver.authorized.is_none() && conns.session_at(slot).is_some_and(is_member) => {
-            Dropped::NotAuthorized
+    let Some(mut sender) = delivery.sender(conns, slot) else { return Offer::Done };
+    let session = &*sender.open.session;
+    if let Some(authorized) = session.client.authorize(record.topic) {
+        let receiver = Receiver {
+            slot,
+            qos: options.qos,
+            no_local: false,
+            retain_as_published: options.retain_as_published,
+            ids: (assign.id > 0).then_some(assign.id).into_iter().collect(),
+            share: Some(Arc::clone(&assign.share)),
+            authorized,
+        };
+        if assign.is_keyed && follows_unwritten(session, &receiver, &record) {
+            return Offer::Full;
         }
-        Some(expiry) => return delivery.offer(conns, &receiver, Message { record: &record, expiry, origin }),
-        None => Dropped::Expired,
-    };
-    conns.env.counters.dropped(why);
-    if let Origin::Log(LogRecord { position, .. }) = origin {
-        let key = conns.key_at(slot);
+        if let Some(mut message) = sender.unexpired(&record, origin.stamp()) {
+            return delivery.offer(conns, &receiver, &mut message, origin);
+        }
+    } else if session.subscription(&assign.share).is_some_and(|share| session.client.may_subscribe(share)) {
+        // `a/#` also matches `a`, which a mount point or a pattern may exclude.
+        count_drop(&mut sender.open, Dropped::NotAuthorized, record.topic);
+    } else {
+        // A client that loses the permission leaves the shared subscription, and its dispatcher assigns the message again.
+        return Offer::Done;
+    }
+    // Unfinished, a dropped message would fill the window of the member.
+    if let Some(position) = origin.position() {
         let share = Arc::clone(&assign.share);
-        delivery.members.finished(conns, key, Finished { share, position, exactly_once: false });
+        sender.members.finished(&mut sender.open, Finished { share, position, exactly_once: false });
     }
     Offer::Done
 }

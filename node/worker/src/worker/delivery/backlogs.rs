@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use holdfast_node_base::message::Awaits;
+use holdfast_node_base::message::{Awaits, Record};
 use holdfast_node_channel::{ConnectionKey, ReadAnswer};
 use holdfast_node_integration::settings::OrderBy;
 use holdfast_node_state::session::order::Ahead;
@@ -15,7 +15,7 @@ use crate::session::{Lag, Session};
 use crate::worker::connection::connections::Connections;
 use crate::worker::order::{Backlog, Merge, Stop, Unread};
 use crate::worker::tail::Tails;
-use crate::worker::tail::origin::{LogPosition, Message};
+use crate::worker::tail::origin::LogPosition;
 
 /// Bytes of all backlogs above which pages are small, and sessions that stand still keep none.
 const BYTES_SPARING: usize = 16 << 20;
@@ -212,8 +212,6 @@ fn with_backlog<T>(
 ) -> T {
     let mut own = delivery.backlogs.take(slot);
     let result = act(&mut own, &mut SessionReader::new(conns, delivery, slot));
-    // The caller may be giving another message to many sessions.
-    delivery.encoded.clear();
     let outbound = &mut conns.session_at(slot).expect("a backlog ends with its session").outbound;
     outbound.holds_qos0 = own.backlog.has_qos0();
     if outbound.lags.is_empty() {
@@ -252,9 +250,10 @@ pub(super) fn hold_qos0(
     conns: &mut Connections,
     delivery: &mut Delivery,
     slot: u32,
-    message: Message<'_>,
+    record: &Record<'_>,
+    stamp: u64,
 ) -> bool {
-    let (Some(session), record) = (conns.session_at(slot), message.record) else { return false };
+    let Some(session) = conns.session_at(slot) else { return false };
     let is_behind = record.order.awaits() >= Awaits::Committed
         && (!session.outbound.lags.is_empty() || session.outbound.has_unwritten_flight())
         && session.outbound.log_replays().next().is_none();
@@ -268,7 +267,7 @@ pub(super) fn hold_qos0(
     let (tails, is_short) =
         (delivery.tails.ends_of(&session.outbound.lags), delivery.backlogs.bytes > BYTES_MAX);
     with_backlog(conns, delivery, slot, |own, reader| {
-        own.backlog.hold(reader, record, message.origin.stamp(), tails);
+        own.backlog.hold(reader, record, stamp, tails);
         if is_short {
             own.backlog.overtake(reader);
         }

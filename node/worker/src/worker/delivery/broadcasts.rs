@@ -15,6 +15,7 @@ use holdfast_node_channel::{ConnectionKey, Event};
 use super::Audience;
 use super::Delivery;
 use super::backlogs::{self, LagStart};
+use super::encoded::EncodedMessage;
 use super::session_reader::reads;
 use crate::worker::connection::connections::Connections;
 use crate::worker::matching::receiver::{SlotSet, live_receiver};
@@ -204,13 +205,13 @@ fn give(conns: &mut Connections, delivery: &mut Delivery, content: &Content, slo
         OwnedOrigin::Qos0 { stamp } => Origin::Qos0 { stamp },
         OwnedOrigin::Log(position, ref entry) => Origin::Log(LogRecord { position, entry }),
     };
-    delivery.encoded.clear();
+    let mut message = EncodedMessage::new(&record, expiry);
     for slot in slots {
         if (audience == Audience::All || audience == delivery.audience_of_session(conns, *slot))
             && let Some(receiver) =
                 conns.session_at(*slot).and_then(|session| live_receiver(session, *slot, record.topic))
         {
-            delivery.deliver_to(conns, &receiver, Message { record: &record, expiry, origin });
+            delivery.deliver_to(conns, &receiver, &mut message, origin);
         }
     }
 }

@@ -14,7 +14,7 @@ use super::retained_replay::replay_retained;
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::close::Close;
 use crate::worker::reports::client_events::add_drops;
-use crate::worker::reports::refusals;
+use crate::worker::reports::{drop_samples, refusals};
 
 /// Sessions that catch up, and assigned messages that wait for their entries.
 #[derive(Debug, Default)]
@@ -93,8 +93,10 @@ fn log_read(
     let missed = messages_between(lost.start, lost.end);
     if missed > 0 {
         count_lost(conns, key.slot, partition, lost);
-        add_drops(conns, key.slot, Dropped::RetentionGap, missed);
-        crate::worker::reports::drop_samples::note(conns, key.slot, Dropped::RetentionGap, "", false);
+        if let Some(mut open) = conns.open_at(key.slot) {
+            add_drops(&mut open, Dropped::RetentionGap, missed);
+            drop_samples::note(&mut open, Dropped::RetentionGap, "", false);
+        }
         if !durable {
             // The hard limit of retention applies. The client notices the gap, because its session ends.
             return Err(refusals::overtaken_by_retention(conns, key));

@@ -6,12 +6,14 @@
 use std::collections::BTreeMap;
 
 use holdfast_node_base::fault::Fault;
+use holdfast_node_base::message::Record;
 use holdfast_node_channel::RetainedScan;
 
 use super::Delivery;
-use crate::worker::connection::conn::List;
+use crate::session::Session;
 use crate::worker::connection::connections::Connections;
-use crate::worker::tail::origin::{LogRecord, Origin};
+use crate::worker::matching::receiver::Receiver;
+use crate::worker::tail::origin::{LogPosition, Origin};
 
 /// Time without an answer of the cluster after which live messages go on. Unit: ms.
 const WAIT_MAX: u64 = 5_000;
@@ -85,25 +87,30 @@ pub(crate) fn check_holds(delivery: &mut Delivery, conns: &mut Connections) {
     late.into_iter().for_each(|slot| replays_changed(delivery, conns, slot));
 }
 
-/// Whether a message that comes before the held ones has to wait.
-pub(super) fn is_blocked(delivery: &Delivery, conns: &mut Connections, slot: u32) -> bool {
-    let bytes_max = conns.env.settings.out_bytes_max;
-    let Some(conn) = conns.at(slot) else { return true };
-    conn.unwritten() >= bytes_max
-        || conn.listed.has(List::Queued) && delivery.queues.first_due(conns, slot).is_some()
-}
-
 /// The offset from which on a session that lags may not read a partition yet.
 pub(super) fn held_from(conns: &mut Connections, slot: u32, partition: u16) -> u64 {
     let replay = conns.session_at(slot).and_then(|session| session.holding_replay());
     replay.map_or(u64::MAX, |replay| replay.held_from(partition))
 }
 
-/// Whether a message has waited in the log for a replay. Then it also waits for room, even at QoS 0.
-pub(super) fn has_waited(conns: &mut Connections, slot: u32, origin: Origin<'_>) -> bool {
-    let Origin::Log(LogRecord { position, .. }) = origin else { return false };
-    conns
-        .session_at(slot)
-        .and_then(|session| session.outbound.lag(position.partition))
-        .is_some_and(|lag| position.offset < lag.held_to)
+/// Whether a logged message comes before a replay, or has waited for one. Then it also waits for room, even at QoS 0.
+pub(super) fn has_waited(session: &mut Session, position: LogPosition) -> bool {
+    session.is_held()
+        || session.outbound.lag(position.partition).is_some_and(|lag| position.offset < lag.held_to)
+}
+
+/// A message was sent. If it has passed replays, they leave out the older retained message of its topic.
+#[inline]
+pub(super) fn drop_older_retained(
+    session: &mut Session,
+    receiver: &Receiver,
+    record: &Record<'_>,
+    origin: Origin<'_>,
+) {
+    // A session that is held gets only what comes before its replays, and the messages of shared subscriptions.
+    let is_newer_value = record.retain && (!session.is_held() || receiver.share.is_some());
+    if session.outbound.is_overtaken || is_newer_value {
+        let offset = origin.position().map_or(u64::MAX, |position| position.offset);
+        session.outbound.replace_retained(record.topic, offset);
+    }
 }

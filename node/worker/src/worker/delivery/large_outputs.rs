@@ -8,6 +8,8 @@ use holdfast_node_channel::byte_count::Charge;
 
 use crate::worker::connection::conn::List;
 use crate::worker::connection::connections::Connections;
+use crate::worker::connection::open::OpenConnection;
+use crate::worker::context::environment::Environment;
 
 /// A message with more bytes is large.
 pub(super) const LARGE_BYTES: usize = 1 << 20;
@@ -38,8 +40,8 @@ struct LargeOutput {
     is_reserved: bool,
 }
 
-fn has_room(conns: &Connections) -> bool {
-    conns.env.context.shared.large_outputs.get() < conns.env.settings.large_outputs_bytes_max
+fn has_room(env: &Environment) -> bool {
+    env.context.shared.large_outputs.get() < env.settings.large_outputs_bytes_max
 }
 
 /// The bytes of a message that can be many.
@@ -51,42 +53,38 @@ pub(super) fn content_bytes(record: &Record<'_>) -> usize {
 impl LargeOutputs {
     /// Whether a message may go into the output of a connection. Otherwise [`LargeOutputs::take_admitted`] returns it later.
     #[inline]
-    pub(super) fn admit(&mut self, conns: &mut Connections, slot: u32, bytes: usize) -> bool {
-        bytes <= LARGE_BYTES || self.admit_large(conns, slot, bytes)
+    pub(super) fn admit(&mut self, open: &mut OpenConnection<'_>, bytes: usize) -> bool {
+        bytes <= LARGE_BYTES || self.admit_large(open, bytes)
     }
 
     #[cold]
-    fn admit_large(&mut self, conns: &mut Connections, slot: u32, bytes: usize) -> bool {
-        // The message is dropped or goes to an integration.
-        if conns
-            .session_at(slot)
-            .is_none_or(|session| bytes > session.packet_max as usize || session.client.feed().is_some())
-        {
+    fn admit_large(&mut self, open: &mut OpenConnection<'_>, bytes: usize) -> bool {
+        if bytes > open.session.packet_max as usize {
+            // The message will be dropped.
             return true;
         }
-        let has_room = self.buffers.get(&slot).is_some_and(|buffer| buffer.is_reserved)
-            || self.waiting.is_empty() && has_room(conns);
+        let is_reserved = self.buffers.get(&open.key.slot).is_some_and(|buffer| buffer.is_reserved);
+        let has_room = is_reserved || self.waiting.is_empty() && has_room(open.env);
         if has_room {
-            self.count(conns, slot, bytes);
-        } else if conns.at(slot).is_some_and(|conn| conn.listed.enter(List::AwaitsRoom)) {
-            let _charge = conns.env.context.shared.large_waiting.charge(bytes);
-            self.waiting.push_back(WaitingMessage { key: conns.key_at(slot), bytes, _charge });
+            self.count(open, bytes);
+        } else if open.listed.enter(List::AwaitsRoom) {
+            let _charge = open.env.context.shared.large_waiting.charge(bytes);
+            self.waiting.push_back(WaitingMessage { key: open.key, bytes, _charge });
         }
         has_room
     }
 
     /// Counts the output of a connection, also beyond the budget. `reserved` are the bytes of a message that is not in it yet.
     #[cold]
-    pub(super) fn count(&mut self, conns: &mut Connections, slot: u32, reserved: usize) {
-        let Some(conn) = conns.at(slot) else { return };
-        let bytes = conn.unwritten() + reserved;
-        conn.listed.enter(List::LargeOutput);
+    pub(super) fn count(&mut self, open: &mut OpenConnection<'_>, reserved: usize) {
+        let bytes = open.output.unwritten() + reserved;
+        open.listed.enter(List::LargeOutput);
         // Its pings and acknowledgements are still read.
-        conn.output_max = conn.output_max.max(bytes);
-        let _charge = conns.env.context.shared.large_outputs.charge(bytes);
+        *open.output.bytes_max = bytes.max(*open.output.bytes_max);
+        let _charge = open.env.context.shared.large_outputs.charge(bytes);
         self.buffers.insert(
-            slot,
-            LargeOutput { _charge, is_reserved: reserved > 0, written_at: conns.env.now.monotonic },
+            open.key.slot,
+            LargeOutput { _charge, is_reserved: reserved > 0, written_at: open.env.now.monotonic },
         );
     }
 
@@ -120,11 +118,12 @@ impl LargeOutputs {
     /// Reserves room for the next waiting connection, and returns its slot.
     pub(super) fn take_admitted(&mut self, conns: &mut Connections) -> Option<u32> {
         loop {
-            let WaitingMessage { key, bytes, .. } =
-                self.waiting.pop_front_if(|first| has_room(conns) || conns.session(first.key).is_none())?;
-            if let Some(conn) = conns.get(key).filter(|conn| !conn.is_closing()) {
-                conn.listed.leave(List::AwaitsRoom);
-                self.count(conns, key.slot, bytes);
+            let WaitingMessage { key, bytes, .. } = self
+                .waiting
+                .pop_front_if(|first| has_room(&conns.env) || conns.session(first.key).is_none())?;
+            if let Some(mut open) = conns.open_at(key.slot).filter(|open| open.key == key) {
+                open.listed.leave(List::AwaitsRoom);
+                self.count(&mut open, bytes);
                 return Some(key.slot);
             }
         }

@@ -1,10 +1,9 @@
 //! Delivery of messages to the sessions of this worker. A message is matched once, encoded once for each shape and
 //! copied to each receiver. Sessions without room leave the tail and catch up later.
 
-mod encoded;
 pub(crate) mod arrivals;
 pub(crate) mod backlogs;
-mod flight;
+mod acknowledgements;
 mod resend;
 mod retained_replay;
 mod log_replay;
@@ -14,42 +13,45 @@ pub(crate) mod broadcasts;
 mod session_reader;
 mod shared_reads;
 mod restore;
-mod integration_queue;
 mod holds;
-mod direct_qos1;
 mod output;
+mod direct;
+mod sender;
+mod stored;
+mod integration_queue;
 mod qos0_queues;
 mod large_outputs;
+mod encoded;
 
 use std::sync::Arc;
 
-use holdfast_codec::{Qos, SubscribeOptions};
+use holdfast_codec::Qos;
 use holdfast_node_base::message::Awaits;
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_state::session::record::Positions;
 
-use super::connection::conn::Phase;
 use super::connection::connections::Connections;
 use super::context::environment::Environment;
-use super::matching::receiver::{Matches, Receiver};
+use super::matching::receiver::{Matches, Receiver, Target};
 use super::matching::subscriptions::LocalSubscriptions;
-use super::matching::watchers::{self, Watchers};
+use super::matching::watchers::Watchers;
 use super::order::{LiveOrder, Merge};
-use super::reports::client_events::message_dropped;
+use super::reports::client_events::count_drop;
 use super::shared::ShareContext;
 use super::shared::{Dispatcher, MemberSide};
 use super::tail::Tails;
 use super::tail::origin::{LogPosition, LogRecord, Message, Origin};
-use crate::session::{Flight, Source, Step};
-use encoded::{EncodedPublishes, PublishForm};
+use encoded::EncodedMessage;
 use holds::Holds;
-use large_outputs::{LargeOutputs, content_bytes};
+use large_outputs::LargeOutputs;
 use qos0_queues::Qos0Queues;
+use sender::{Blocked, SendClass, SendOptions, SessionSender};
+use stored::Stored;
 
 pub(crate) use assigned::assigned_read;
 pub(crate) use catch_up::CatchUp;
-pub(crate) use direct_qos1::take_direct_pubacks;
+pub(crate) use direct::take_direct_pubacks;
 pub(crate) use holds::{check_holds, replays_changed};
 pub(crate) use log_replay::{hold_newer_messages, log_page, positions};
 pub(crate) use resend::resends_read;
@@ -62,7 +64,6 @@ pub(crate) struct Delivery {
     pub(crate) tails: Tails,
     pub(crate) members: MemberSide,
     pub(crate) watchers: Watchers,
-    encoded: EncodedPublishes,
     queues: Qos0Queues,
     large: LargeOutputs,
     holds: Holds,
@@ -105,7 +106,6 @@ impl Delivery {
             tails: Tails::new(usize::from(route.partitions()), env.settings.tail_bytes_max),
             members: MemberSide::new(route.session_groups()),
             watchers: Watchers::default(),
-            encoded: EncodedPublishes::default(),
             queues: Qos0Queues::default(),
             large: LargeOutputs::default(),
             holds: Holds::default(),
@@ -117,6 +117,26 @@ impl Delivery {
             arriving: None,
             has_integrations: false,
         }
+    }
+
+    /// Borrows the session in a slot for sending.
+    #[inline(always)]
+    fn sender<'a>(&'a mut self, conns: &'a mut Connections, slot: u32) -> Option<SessionSender<'a>> {
+        Some(SessionSender {
+            open: conns.open_at(slot)?,
+            large: &mut self.large,
+            queues: &self.queues,
+            members: &self.members,
+        })
+    }
+
+    /// As [`Delivery::sender`], unless another connection has taken the slot.
+    fn sender_of<'a>(
+        &'a mut self,
+        conns: &'a mut Connections,
+        key: ConnectionKey,
+    ) -> Option<SessionSender<'a>> {
+        self.sender(conns, key.slot).filter(|sender| sender.open.key == key)
     }
 
     /// The offsets of a barrier as positions. Subscriptions with the same starts share them.
@@ -145,15 +165,17 @@ impl Delivery {
         &self,
         conns: &mut Connections,
         dispatcher: &Dispatcher,
-        receiver: &Receiver,
+        target: &Target,
         origin: Origin<'_>,
     ) -> Audience {
-        if !receiver.shared {
-            return self.audience_of_session(conns, receiver.slot);
+        match target {
+            Target::Session(receiver) => self.audience_of_session(conns, receiver.slot),
+            // A dispatcher sorts stored messages itself.
+            Target::Share(at) if origin.position().is_some() || !dispatcher.orders_connections(*at) => {
+                Audience::AtArrival
+            }
+            Target::Share(_) | Target::Watcher(_) => Audience::InTurn,
         }
-        let waits = receiver.slot >= watchers::FIRST
-            || origin.position().is_none() && dispatcher.orders_connections(receiver.slot);
-        if waits { Audience::InTurn } else { Audience::AtArrival }
     }
 
     #[inline]
@@ -173,31 +195,27 @@ impl Delivery {
         audience: Audience,
     ) {
         if !self.broadcasts.is_empty() {
-            receivers
-                .iter()
-                .filter(|one| !one.shared)
-                .for_each(|one| broadcasts::deliver_pending(conns, self, one.slot));
+            for slot in receivers.iter().filter_map(Target::slot) {
+                broadcasts::deliver_pending(conns, self, slot);
+            }
         }
-        self.encoded.clear();
-        for receiver in receivers.iter() {
+        let mut encoded = EncodedMessage::new(message.record, message.expiry);
+        for target in receivers.iter() {
             if audience != Audience::All
-                && audience != self.audience(conns, dispatcher, receiver, message.origin)
+                && audience != self.audience(conns, dispatcher, target, message.origin)
             {
                 continue;
             }
-            if receiver.shared {
-                match receiver.slot.checked_sub(watchers::FIRST) {
-                    _ if message.record.is_copy() => {}
-                    Some(at) => self.watchers.receive(conns.env.second(), at, message),
-                    None => dispatcher.dispatch(
-                        &mut ShareContext { env: &mut conns.env, tails: &self.tails, order: &mut self.order },
-                        receiver.slot,
-                        message,
-                    ),
-                }
-                continue;
+            match target {
+                Target::Session(receiver) => self.deliver_to(conns, receiver, &mut encoded, message.origin),
+                _ if message.record.is_copy() => {}
+                Target::Watcher(at) => self.watchers.receive(conns.env.second(), *at, message),
+                Target::Share(at) => dispatcher.dispatch(
+                    &mut ShareContext { env: &mut conns.env, tails: &self.tails, order: &mut self.order },
+                    *at,
+                    message,
+                ),
             }
-            self.deliver_to(conns, receiver, message);
         }
         if let Some(slots) = broadcast.filter(|_| audience != Audience::AtArrival || self.has_integrations) {
             broadcasts::add_message(conns, self, message, slots, audience);
@@ -205,164 +223,133 @@ impl Delivery {
     }
 
     /// Delivers a live message to one session.
+    #[inline(always)]
+    fn deliver_to(
+        &mut self,
+        conns: &mut Connections,
+        receiver: &Receiver,
+        message: &mut EncodedMessage<'_>,
+        origin: Origin<'_>,
+    ) {
+        match origin {
+            Origin::Qos0 { stamp } => self.deliver_qos0(conns, receiver, message, stamp),
+            Origin::Log(from) => self.deliver_logged(conns, receiver, message, from),
+        }
+    }
+
     #[inline]
-    fn deliver_to(&mut self, conns: &mut Connections, receiver: &Receiver, message: Message<'_>) {
-        let (topic, now) = (message.record.topic, conns.env.now);
-        if let Origin::Qos0 { stamp } = message.origin {
-            if conns.at(receiver.slot).is_some_and(|conn| conn.qos0_cutoff.excludes(stamp, now)) {
-                conns.env.counters.dropped(Dropped::Disconnected);
-                return;
-            }
-            let may_wait = message.record.order.awaits() >= Awaits::Committed || self.backlogs.has_qos0();
-            if may_wait && backlogs::hold_qos0(conns, self, receiver.slot, message)
-                || self.write_direct(conns, receiver, message)
-            {
-                return;
-            }
+    fn deliver_qos0(
+        &mut self,
+        conns: &mut Connections,
+        receiver: &Receiver,
+        message: &mut EncodedMessage<'_>,
+        stamp: u64,
+    ) {
+        let record = message.record();
+        let now = conns.env.now;
+        if conns.at(receiver.slot).is_some_and(|conn| conn.qos0_cutoff.excludes(stamp, now)) {
+            return conns.env.counters.dropped(Dropped::Disconnected);
+        }
+        let may_follow_backlog = record.order.awaits() >= Awaits::Committed || self.backlogs.has_qos0();
+        if may_follow_backlog && backlogs::hold_qos0(conns, self, receiver.slot, record, stamp) {
+            return;
+        }
+        if direct::write_direct(conns, receiver, message) {
+            return;
         }
         let is_cluster = !conns.env.context.shared.is_single_node();
         let Some(session) = conns.session_at(receiver.slot) else { return };
-        let Origin::Log(LogRecord { position: LogPosition { partition, offset }, .. }) = message.origin
-        else {
-            // Until the barrier of a subscription has passed, the router may be a former leader.
-            if is_cluster && session.matches_only_unstarted(topic) {
-                conns.env.counters.dropped(Dropped::Disconnected);
-            } else {
-                self.offer(conns, receiver, message);
-            }
-            return;
-        };
-        if session.outbound.is_lagging(partition) || !session.reads(message.record) {
+        // Until the barrier of a subscription has passed, the router may be a former leader.
+        if is_cluster && session.matches_only_unstarted(record.topic) {
+            return conns.env.counters.dropped(Dropped::Disconnected);
+        }
+        self.offer(conns, receiver, message, Origin::Qos0 { stamp });
+    }
+
+    #[inline]
+    fn deliver_logged(
+        &mut self,
+        conns: &mut Connections,
+        receiver: &Receiver,
+        message: &mut EncodedMessage<'_>,
+        from: LogRecord<'_>,
+    ) {
+        let record = message.record();
+        let Some(session) = conns.session_at(receiver.slot) else { return };
+        if session.outbound.is_lagging(from.position.partition) || !session.reads(record) {
             return;
         }
-        let is_behind = session.outbound.holds_qos0
-            || message.record.order.is_numbered()
-                && match backlogs::merge_of(session, receiver.slot) {
-                    Merge::Partitions => false,
-                    Merge::Connections => true,
-                    Merge::Session(_) => !session.outbound.lags.is_empty(),
-                };
-        let is_behind = is_behind || session_reader::follows_unwritten(session, receiver, message.record);
-        let offer = match session.is_held() {
-            _ if is_behind || session.may_match_unstarted(topic) => Offer::Full,
-            false => self.offer(conns, receiver, message),
+        // An earlier message of the same connection may lie in another partition.
+        let needs_merge = record.order.is_numbered()
+            && match backlogs::merge_of(session, receiver.slot) {
+                Merge::Partitions => false,
+                Merge::Connections => true,
+                Merge::Session(_) => !session.outbound.lags.is_empty(),
+            };
+        let is_behind = needs_merge
+            || session.outbound.holds_qos0
+            || session_reader::follows_unwritten(session, receiver, record);
+        let offer = if is_behind || session.may_match_unstarted(record.topic) {
+            Offer::Full
+        } else if !session.is_held() {
+            self.offer(conns, receiver, message, Origin::Log(from))
+        } else if record.qos == Qos::AtMostOnce && self.queues.make_room(conns, receiver.slot) {
             // In the queue it stays before the plain QoS 0 that follows it.
-            true if message.record.qos == Qos::AtMostOnce && self.queues.make_room(conns, receiver.slot) => {
-                self.offer(conns, receiver, Message { origin: Origin::Qos0 { stamp: now.wall }, ..message })
-            }
-            true => Offer::Full,
+            self.offer(conns, receiver, message, Origin::Qos0 { stamp: from.entry.stamp.get() })
+        } else {
+            Offer::Full
         };
         if offer == Offer::Full {
-            backlogs::start_lag(
-                conns,
-                self,
-                receiver.slot,
-                backlogs::LagStart::Record(LogPosition { partition, offset }),
-            );
+            backlogs::start_lag(conns, self, receiver.slot, backlogs::LagStart::Record(from.position));
             if is_behind {
                 conns.schedule_catch_up(receiver.slot);
             }
         }
     }
 
-    /// Offers a message to one session.
-    #[inline(always)]
-    fn offer(&mut self, conns: &mut Connections, receiver: &Receiver, message: Message<'_>) -> Offer {
-        if direct_qos1::send_direct_qos1(conns, &mut self.encoded, receiver, message) {
-            Offer::Done
-        } else {
-            self.check_and_send(conns, receiver, message)
-        }
-    }
-
-    #[inline(never)]
-    fn check_and_send(
+    /// Offers a message that is live, of a backlog or assigned. Without room, QoS 0 is queued or dropped.
+    fn offer(
         &mut self,
         conns: &mut Connections,
         receiver: &Receiver,
-        message: Message<'_>,
+        message: &mut EncodedMessage<'_>,
+        origin: Origin<'_>,
     ) -> Offer {
-        let Message { record, origin, .. } = message;
-        if receiver.authorized.is_none() {
-            return Offer::Done;
-        }
-        let (out_bytes_max, now) = (conns.env.settings.out_bytes_max, conns.env.now.monotonic);
-        let total_allows = conns.total_allows_message();
-        let Some(conn) = conns.at(receiver.slot) else { return Offer::Done };
-        let mut is_full = conn.is_output_full(out_bytes_max);
-        let Phase::Open(session) = &mut conn.phase else { return Offer::Done };
-        let (is_logged, is_held) = (matches!(origin, Origin::Log(_)), session.is_held());
-        let overtakes = session.outbound.is_overtaken
-            || record.retain && (!is_held || is_logged && receiver.share.is_some());
-        let offset = if let Origin::Log(from) = origin { from.position.offset } else { u64::MAX };
+        let record = message.record();
+        let Some(mut sender) = self.sender(conns, receiver.slot) else { return Offer::Done };
+        let session = &mut *sender.open.session;
         if receiver.no_local && session.publisher == record.publisher {
             return Offer::Done;
         }
-        if session.client.feed().is_some() {
-            if overtakes {
-                session.outbound.replace_retained(record.topic, offset);
+        let (class, stored) = match origin {
+            Origin::Qos0 { .. } if session.is_held() || receiver.is_unstarted(session, record.topic) => {
+                self.queues.push(conns, receiver, message, origin);
+                return Offer::Done;
             }
-            return integration_queue::offer(conns, receiver.slot, message);
-        }
-        let qos = receiver.qos.min(record.qos);
-        let limited = (is_logged || !is_held) && (!total_allows || !session.client.may_send(now));
-        let has_room = qos == Qos::AtMostOnce || session.outbound.has_room();
-        if !is_logged {
-            is_full |= is_held || receiver.share.is_none() && session.matches_only_unstarted(record.topic);
-        } else if is_held {
-            is_full = holds::is_blocked(self, conns, receiver.slot);
-        }
-        if !(limited || is_full || has_room) {
-            return Offer::Full;
-        }
-        if limited || is_full || !self.large.admit(conns, receiver.slot, content_bytes(record)) {
-            if qos > Qos::AtMostOnce
-                || is_logged && is_held
-                || holds::has_waited(conns, receiver.slot, origin)
-            {
-                conns.wait_for_messages(receiver.slot);
-                return Offer::Full;
-            } else if limited {
-                message_dropped(conns, receiver.slot, Dropped::Limited, record.topic);
-            } else {
-                self.queue_qos0(conns, receiver, message);
+            Origin::Qos0 { .. } => (SendClass::Lossy, None),
+            Origin::Log(from) => {
+                let is_lossless = receiver.qos.min(record.qos) > Qos::AtMostOnce
+                    || session.client.feed().is_some()
+                    || holds::has_waited(session, from.position);
+                (if is_lossless { SendClass::Lossless } else { SendClass::Lossy }, Some(Stored::Log(from)))
             }
-            return Offer::Done;
-        }
-        if overtakes && let Some(session) = conns.session_at(receiver.slot) {
-            session.outbound.replace_retained(record.topic, offset);
-        }
-        self.send(conns, receiver, message, qos);
-        Offer::Done
-    }
-
-    /// Sends a message to a session that has room for it.
-    #[inline]
-    fn send(&mut self, conns: &mut Connections, receiver: &Receiver, message: Message<'_>, qos: Qos) {
-        let Message { record, expiry, origin } = message;
-        let (Some(session), Some(authorized)) = (conns.session_at(receiver.slot), receiver.authorized) else {
-            return;
         };
-        let retain = receiver.retain_as_published && record.retain;
-        let packet_id = (qos > Qos::AtMostOnce).then(|| session.outbound.take_id());
-        if let (Some(packet_id), Origin::Log(from)) = (packet_id, origin) {
-            let options = SubscribeOptions { retain_as_published: retain, ..SubscribeOptions::new(qos) };
-            let flight = Flight {
-                share: receiver.share.clone(),
-                ..Flight::published(packet_id, from.position.into(), record, options)
-            };
-            if !start_flight(conns, receiver.slot, flight, || Source::Entry(Arc::clone(from.entry))) {
-                return;
-            }
+        let options = SendOptions {
+            class,
+            qos_max: receiver.qos,
+            retain: receiver.retain_as_published && record.retain,
+            ids: &receiver.ids,
+            share: receiver.share.as_ref(),
+            stored,
+            authorized: receiver.authorized,
+        };
+        match sender.send(message, options) {
+            Ok(()) => holds::drop_older_retained(sender.open.session, receiver, record, origin),
+            Err(_) if class == SendClass::Lossless => return Offer::Full,
+            Err(Blocked::RateLimit) => count_drop(&mut sender.open, Dropped::Limited, record.topic),
+            Err(_) => self.queues.push(conns, receiver, message, origin),
         }
-        let ids = &receiver.ids;
-        let form = PublishForm { qos, retain, dup: false, expiry, ids, packet_id, authorized };
-        if !self.write_publish(conns, receiver.slot, record, form)
-            && let Some(packet_id) = packet_id
-        {
-            let key = conns.key_at(receiver.slot);
-            self.finish_flight(conns, key, packet_id.get());
-        }
+        Offer::Done
     }
 
     /// Removes readers of live messages that have gone; with `all` also the others.
@@ -396,27 +383,4 @@ impl Delivery {
         }
         self.subscriptions.publish_flags(&conns.env);
     }
-}
-
-/// Takes a message of QoS 1 or 2 into flight. Returns whether its PUBLISH may be sent at once: that of QoS 2 to a
-/// durable session waits until the flight is committed, and QoS 1 behind it. The message is read from `source` then.
-fn start_flight(
-    conns: &mut Connections,
-    slot: u32,
-    mut flight: Flight,
-    source: impl FnOnce() -> Source,
-) -> bool {
-    let Some(session) = conns.session_at(slot) else { return false };
-    let durable = session.durable();
-    let waits = durable && (flight.exactly_once || session.outbound.last_flight_waits());
-    if waits {
-        flight.step = Step::Committing(session.outbound.commit.next());
-        flight.source = Some(source());
-        session.outbound.commit.urgent = true;
-    }
-    session.outbound.push(flight);
-    if durable {
-        conns.window_changed(slot);
-    }
-    !waits
 }

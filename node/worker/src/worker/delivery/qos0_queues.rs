@@ -9,12 +9,13 @@ use std::rc::Rc;
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::byte_count::Charge;
 
-use super::encoded::{EncodedPublishes, SharedRecord};
+use super::encoded::{EncodedMessage, SharedRecord};
 use crate::worker::connection::conn::List;
 use crate::worker::connection::connections::Connections;
+use crate::worker::connection::open::OpenConnection;
 use crate::worker::matching::receiver::Receiver;
 use crate::worker::reports::client_events::message_dropped;
-use crate::worker::tail::origin::{Message, Origin};
+use crate::worker::tail::origin::Origin;
 
 /// Limits of one queue. Further messages are dropped, so that a reader that is always too slow does not get ever older ones.
 const MESSAGES_MAX: usize = 10_000;
@@ -47,12 +48,12 @@ pub(super) struct QueuedMessage {
     pub(super) record: Rc<SharedRecord>,
     pub(super) retain: bool,
     pub(super) ids: Box<[u32]>,
-    /// Seconds that were left of its expiry at `queued_at`.
-    pub(super) expiry: Option<u32>,
+    /// Group time from which its expiry counts, ms.
+    pub(super) stamp: u64,
     /// Monotonic time, ms.
-    pub(super) queued_at: u64,
-    /// Whether it has waited for a replay. It counts for the rate limits only when it leaves, or it would starve that.
-    pub(super) is_held: bool,
+    queued_at: u64,
+    /// Whether the rate limits have counted it.
+    pub(super) is_charged: bool,
     /// Number of the last replay that comes before it.
     after_replay: u64,
     _charge: Charge,
@@ -70,37 +71,41 @@ impl Queue {
 }
 
 impl Qos0Queues {
-    /// Queues a message, or counts it as dropped and returns false.
+    /// Queues a message, or counts it as dropped.
     pub(super) fn push(
         &mut self,
         conns: &mut Connections,
-        encoded: &mut EncodedPublishes,
         receiver: &Receiver,
-        message: Message<'_>,
-    ) -> bool {
-        let (slot, now, Message { record, expiry, .. }) = (receiver.slot, conns.env.now.monotonic, message);
-        let is_early = matches!(message.origin, Origin::Qos0 { .. })
-            && receiver.share.is_none()
-            && conns.session_at(slot).is_some_and(|session| session.matches_only_unstarted(record.topic));
+        message: &mut EncodedMessage<'_>,
+        origin: Origin<'_>,
+    ) {
+        let slot = receiver.slot;
+        let record = message.record();
+        let is_early = origin.position().is_none()
+            && conns.session_at(slot).is_some_and(|session| receiver.is_unstarted(session, record.topic));
         let has_room = if is_early {
             self.early.get(&slot).is_none_or(|early| early.memory() < conns.env.settings.out_bytes_max)
         } else {
             self.make_room(conns, slot)
         };
         if !has_room {
-            message_dropped(conns, slot, Dropped::OutgoingFull, record.topic);
-            return false;
+            return message_dropped(conns, slot, Dropped::OutgoingFull, record.topic);
         }
-        let is_held = conns.session_at(slot).is_some_and(|session| session.is_held());
+        let Some(mut open) = conns.open_at(slot) else { return };
+        // A message that waits for a replay is charged when it leaves, or it would starve the replay.
+        let is_charged = !(is_early || open.session.is_held());
+        if is_charged {
+            open.charge_rate_limits();
+        }
         let count = &conns.env.context.shared.queued_qos0;
         let queued = QueuedMessage {
-            record: encoded.shared_record(record, count),
+            record: message.shared_record(count),
             retain: receiver.retain_as_published && record.retain,
             ids: receiver.ids[..].into(),
-            expiry,
-            queued_at: now,
+            stamp: origin.stamp(),
+            queued_at: conns.env.now.monotonic,
             after_replay: 0,
-            is_held,
+            is_charged,
             _charge: count.charge(size_of::<QueuedMessage>() + size_of_val(&receiver.ids[..])),
         };
         if is_early {
@@ -108,7 +113,6 @@ impl Qos0Queues {
         } else {
             self.append(conns, slot, queued);
         }
-        true
     }
 
     fn append(&mut self, conns: &mut Connections, slot: u32, mut message: QueuedMessage) {
@@ -142,9 +146,10 @@ impl Qos0Queues {
     }
 
     /// The first message, unless it waits for a replay.
-    pub(super) fn first_due(&self, conns: &mut Connections, slot: u32) -> Option<&QueuedMessage> {
-        let replay = conns.session_at(slot)?.holding_replay();
-        self.first(slot).filter(|first| replay.is_none_or(|replay| replay.number > first.after_replay))
+    pub(super) fn first_due(&self, open: &OpenConnection<'_>) -> Option<&QueuedMessage> {
+        let replay = open.session.holding_replay();
+        self.first(open.key.slot)
+            .filter(|first| replay.is_none_or(|replay| replay.number > first.after_replay))
     }
 
     /// Whether another message may be queued.

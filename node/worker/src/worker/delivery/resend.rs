@@ -4,29 +4,28 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use holdfast_codec::{PacketId, ReasonCode};
+use holdfast_codec::ReasonCode;
 use holdfast_log::Entry;
 use holdfast_node_base::logged_message::LoggedMessage;
-use holdfast_node_base::message::{Records, records};
+use holdfast_node_base::message::records;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{
     ConnectionKey, ReadAnswer, ReadRequest, Request, RetainedPage, RetainedPosition, RetainedScan,
 };
 
 use super::Delivery;
-use super::flight::send_pubrel;
 use super::integration_queue::count_lost;
 use super::large_outputs::{LARGE_BYTES, content_bytes};
 use super::log_replay::with_position;
-use crate::session::{Flight, Source, Step};
+use super::sender::{SendClass, SessionSender};
+use crate::session::{Source, Step};
 use crate::worker::connection::conn::List;
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::awaited::Awaited;
 
 /// Sends PUBRELs again at once, and asks the log reader for the messages whose PUBLISH is sent again.
-pub(super) fn request_resends(conns: &mut Connections, key: ConnectionKey) {
-    let worker = conns.env.context.worker;
-    let outbound = &mut conns.open_session(key).outbound;
+pub(super) fn request_resends(sender: &mut SessionSender<'_>) {
+    let outbound = &sender.open.session.outbound;
     let released = outbound.flights().filter(|flight| flight.step == Step::Released);
     let released: Vec<u16> = released.map(|flight| flight.packet_id).collect();
     let mut wanted: BTreeMap<u16, Vec<u64>> = BTreeMap::new();
@@ -34,14 +33,13 @@ pub(super) fn request_resends(conns: &mut Connections, key: ConnectionKey) {
         wanted.entry(flight.partition).or_default().push(flight.offset);
     }
     for packet_id in released {
-        let packet_id = PacketId::new(packet_id).expect("a flight has one");
-        send_pubrel(conns, key, packet_id, ReasonCode::Success);
+        sender.send_pubrel(packet_id, ReasonCode::Success);
     }
     for (partition, mut offsets) in wanted {
         offsets.sort_unstable();
-        conns.env.out.reads.push(ReadRequest {
-            worker,
-            connection: Some(key),
+        sender.open.env.out.reads.push(ReadRequest {
+            worker: sender.open.env.context.worker,
+            connection: Some(sender.open.key),
             tag: Awaited::Resends.tag(),
             partition: Partition::new(partition),
             from: 0,
@@ -96,7 +94,9 @@ pub(crate) fn resends_read(
     for (packet_id, offset) in missing {
         // Truncated by a hard limit.
         count_lost(conns, key.slot, answer.partition.get(), offset..offset + 1);
-        delivery.complete_without_message(conns, key, packet_id);
+        if let Some(mut sender) = delivery.sender_of(conns, key) {
+            sender.complete_without_message(packet_id);
+        }
     }
     conns.schedule_catch_up(key.slot);
     if conns.get(key).is_some_and(|conn| !conn.listed.has(List::CatchingUp)) {
@@ -127,51 +127,42 @@ pub(super) fn resend_retained(
     packet_id: u16,
 ) {
     let key = page.connection;
-    let Some(session) = conns.session(key) else { return };
-    let Some(flight) = session.outbound.by_id(packet_id) else { return };
+    let Some(mut sender) = delivery.sender_of(conns, key) else { return };
+    let Some(flight) = sender.open.session.outbound.by_id(packet_id) else { return };
     let offset = flight.offset;
     match page.hits.iter().find(|hit| hit.offset == offset) {
         Some(hit) => flight.source = Some(Source::Retained(Box::new(hit.clone()))),
         // Expired or replaced since then. A newer one comes as a message of its own.
-        None => delivery.complete_without_message(conns, key, packet_id),
+        None => sender.complete_without_message(packet_id),
     }
     conns.schedule_catch_up(key.slot);
 }
 
 /// Sends messages again as far as they were read and the client accepts them. Returns whether none is left.
 pub(super) fn send_resends(conns: &mut Connections, delivery: &mut Delivery, slot: u32) -> bool {
-    loop {
-        let Some(session) = conns.session_at(slot) else { return false };
-        let outbound = &mut session.outbound;
-        let Some(number) = outbound.resend.front().copied() else { return true };
-        if outbound.in_flight() - outbound.resend.len() >= usize::from(outbound.window.size()) {
-            // The client may accept fewer messages at a time than it did before [MQTT-3.3.4-9].
+    let Some(mut sender) = delivery.sender(conns, slot) else { return false };
+    while let Some(number) = sender.open.session.outbound.resend.front().copied() {
+        let Some(flight) = sender.open.session.outbound.get(number) else {
+            sender.open.session.outbound.resend.pop_front();
+            continue;
+        };
+        let Some(source) = &flight.source else { return false };
+        let bytes = large_content_bytes(source, flight.offset);
+        let packet_id = flight.packet_id;
+        let qos = flight.qos();
+        if sender.room(SendClass::Resend, qos, bytes).is_err() {
             return false;
         }
-        match outbound.get(number) {
-            Some(flight) if flight.source.is_none() => return false,
-            Some(flight) => {
-                let (packet_id, bytes) = (flight.packet_id, bytes_of(flight));
-                if !delivery.large.admit(conns, slot, bytes) {
-                    return false;
-                }
-                let key = conns.key_at(slot);
-                conns.open_session(key).outbound.resend.pop_front();
-                delivery.send_flight(conns, key, packet_id, true);
-            }
-            None => drop(outbound.resend.pop_front()),
-        }
+        sender.open.session.outbound.resend.pop_front();
+        sender.transmit(packet_id, SendClass::Resend);
     }
+    true
 }
 
-/// The size of the message of a flight; 0 if it is surely not large.
-fn bytes_of(flight: &Flight) -> usize {
-    let record = match &flight.source {
-        Some(Source::Entry(entry)) if entry.payload.len() > LARGE_BYTES => {
-            records(&entry.payload).nth((flight.offset - entry.base.get()) as usize)
-        }
-        Some(Source::Retained(hit)) => Records::bare(&hit.record).next(),
-        _ => None,
-    };
-    record.as_ref().map_or(0, content_bytes)
+/// The size of the message of a flight; 0 if it is surely not large, which saves a walk through its entry.
+fn large_content_bytes(source: &Source, offset: u64) -> usize {
+    match source {
+        Source::Entry(entry) if entry.payload.len() <= LARGE_BYTES => 0,
+        _ => source.record(offset).as_ref().map_or(0, content_bytes),
+    }
 }

@@ -118,7 +118,9 @@ pub(crate) fn finish_restore(
     }
     hold_newer_messages(conns, delivery, key.slot);
     conns.open_session(key).outbound.commit.restoring = false;
-    request_resends(conns, key);
+    if let Some(mut sender) = delivery.sender_of(conns, key) {
+        request_resends(&mut sender);
+    }
     conns.window_changed(key.slot);
     replays_changed(delivery, conns, key.slot);
     conns.resume_reading(key);

@@ -1,58 +1,51 @@
 //! Retained messages for new subscriptions. The hub sends them a page at a time, and only as the session has room. MQTT
 //! 5.0, 3.3.1.3.
 
-use std::sync::Arc;
-
-use holdfast_codec::{Qos, SubscribeOptions};
 use holdfast_node_base::logged_message::HistoryPosition;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::topic::matches_filter;
 use holdfast_node_channel::{Request, RetainedHit, RetainedPage, RetainedScan};
 
-use super::encoded::PublishForm;
-use super::holds::{is_blocked, replays_changed};
-use super::integration_queue::{self, FeedRecord};
-use super::large_outputs::content_bytes;
+use super::Delivery;
+use super::holds::replays_changed;
 use super::log_replay::request_log_page;
 use super::resend::resend_retained;
-use super::{Delivery, Offer, start_flight};
-use crate::session::{Flight, Lag, Session, Source, Step};
+use super::sender::{Blocked, SendClass, SendOptions, SessionSender};
+use super::stored::Stored;
+use crate::session::{Lag, Session};
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::awaited::Awaited;
-use crate::worker::tail::origin::LogPosition;
 
 /// Messages of a prefetched page. All of them together have as many as the page of the first replay.
 const PREFETCH_HITS: usize = 16;
 
 /// Sends the retained messages that are here, as far as there is room, and asks for the next page.
 pub(super) fn replay_retained(conns: &mut Connections, delivery: &mut Delivery, slot: u32) {
-    loop {
-        let Some(session) = conns.session_at(slot) else { return };
+    while let Some(mut sender) = delivery.sender(conns, slot) {
+        let session = &mut *sender.open.session;
         let Some(replay) = session.outbound.retained_replays.front() else { return };
         if session.requests.restoring.is_some() || session.outbound.awaits_suback() {
             // The subscription is not in place yet, so its messages would be skipped.
             return;
         }
         if let Some(hit) = replay.hits.front().cloned() {
-            let filter = Arc::clone(&replay.filter);
-            if awaits_earlier(session, &hit) || !send_retained(conns, delivery, slot, &filter, &hit) {
+            if awaits_earlier(session, &hit) || send_hit(&mut sender, &hit).is_err() {
                 return;
             }
-            let session = conns.session_at(slot).expect("it was there before");
-            if let Some(replay) = session.outbound.retained_replays.front_mut() {
+            if let Some(replay) = sender.open.session.outbound.retained_replays.front_mut() {
                 replay.hits.pop_front();
                 if let Some(log) = &mut replay.log {
                     let (partition, offset) = (hit.partition.get(), hit.offset);
                     log.sent = HistoryPosition { time: hit.stamp, partition, offset };
                 }
             }
-            conns.window_changed(slot);
+            sender.open.window_changed();
         } else if replay.is_done() {
             if session.outbound.is_committing_retained() {
                 return;
             }
             session.outbound.replay_done();
-            conns.window_changed(slot);
+            sender.open.window_changed();
             replays_changed(delivery, conns, slot);
         } else if replay.log.is_some() {
             return request_log_page(conns, slot);
@@ -129,80 +122,34 @@ pub(crate) fn retained_page(conns: &mut Connections, delivery: &mut Delivery, pa
     conns.schedule_catch_up(page.connection.slot);
 }
 
-/// Sends one retained message to the subscription with this filter. Returns false if there is no room.
-fn send_retained(
-    conns: &mut Connections,
-    delivery: &mut Delivery,
-    slot: u32,
-    filter: &str,
-    hit: &RetainedHit,
-) -> bool {
-    let (is_full, now) = (is_blocked(delivery, conns, slot), conns.env.now.monotonic);
-    let total_allows = conns.total_allows_message();
-    let Some(session) = conns.session_at(slot) else { return false };
-    let Some(subscription) = session.subscription(filter) else { return true };
+/// Sends or skips one message of the first replay.
+fn send_hit(sender: &mut SessionSender<'_>, hit: &RetainedHit) -> Result<(), Blocked> {
+    let session = &*sender.open.session;
+    let mut replays = session.outbound.retained_replays.iter();
+    let Some(replay) = replays.next() else { return Ok(()) };
+    let Some(subscription) = session.subscription(&replay.filter) else { return Ok(()) };
     let (record, _) = Record::decode(&hit.record).expect("the partition encoded it");
-    let Some(authorized) = session.client.authorize(record.topic) else { return true };
-    let mut later = session.outbound.retained_replays.iter().skip(1);
+    let Some(authorized) = session.client.authorize(record.topic) else { return Ok(()) };
     if session.client.integration.is_some()
-        && later.any(|replay| matches_filter(&replay.filter, record.topic))
+        && replays.any(|later| matches_filter(&later.filter, record.topic))
     {
         // An integration gets it once, with the last of its filters.
-        return true;
+        return Ok(());
     }
-    let replays_log = session.outbound.retained_replays.front().is_some_and(|replay| replay.log.is_some());
+    let replays_log = replay.log.is_some();
     if replays_log && subscription.options.no_local && session.publisher == record.publisher {
-        return true;
+        return Ok(());
     }
-    let retain = !replays_log || subscription.options.retain_as_published && record.retain;
-    let qos = subscription.qos().min(record.qos);
-    let ids: smallvec::SmallVec<[u32; 2]> = subscription.id.into_iter().collect();
-    if is_full || (qos > Qos::AtMostOnce && !session.outbound.has_room()) {
-        return false;
-    }
-    if !total_allows || !session.client.may_send(now) {
-        conns.wait_for_messages(slot);
-        return false;
-    }
-    let Some(expiry) = conns.env.expiry_left(&record, hit.stamp) else { return true };
-    let session = conns.session_at(slot).expect("it was there before");
-    let source = || Source::Retained(Box::new(hit.clone()));
-    if session.client.feed().is_some() {
-        let (position, stamp) = (LogPosition::new(hit.partition.get(), hit.offset), hit.stamp);
-        let message = FeedRecord { record: &record, position, stamp, expiry };
-        return integration_queue::start(conns, slot, message, true, source) == Offer::Done;
-    }
-    if !delivery.large.admit(conns, slot, content_bytes(&record)) {
-        return false;
-    }
-    let packet_id =
-        conns.session_at(slot).filter(|_| qos > Qos::AtMostOnce).map(|session| session.outbound.take_id());
-    if let Some(packet_id) = packet_id {
-        let flight = Flight {
-            packet_id: packet_id.get(),
-            partition: hit.partition.get(),
-            exactly_once: qos == Qos::ExactlyOnce,
-            offset: hit.offset,
-            bytes: u32::try_from(hit.record.len()).unwrap_or(u32::MAX),
-            step: Step::Published,
-            source: None,
-            retained: (!replays_log).then(|| record.topic.into()),
-            share: None,
-            replayed: replays_log,
-            is_unsent: false,
-            options: SubscribeOptions { retain_as_published: retain, ..SubscribeOptions::new(qos) }.to_u8(),
-        };
-        if !start_flight(conns, slot, flight, source) {
-            return true;
-        }
-    }
-    delivery.encoded.clear();
-    let form = PublishForm { qos, retain, dup: false, expiry, ids: &ids, packet_id, authorized };
-    if !delivery.write_publish(conns, slot, &record, form)
-        && let Some(packet_id) = packet_id
-        && let Some(session) = conns.session_at(slot)
-    {
-        session.outbound.finish(packet_id.get(), now);
-    }
-    true
+    let id = subscription.id;
+    let options = SendOptions {
+        class: SendClass::Lossless,
+        qos_max: subscription.qos(),
+        retain: !replays_log || subscription.options.retain_as_published && record.retain,
+        ids: id.as_slice(),
+        share: None,
+        stored: Some(if replays_log { Stored::Replayed(hit) } else { Stored::Retained(hit) }),
+        authorized,
+    };
+    let Some(mut message) = sender.unexpired(&record, hit.stamp) else { return Ok(()) };
+    sender.send(&mut message, options)
 }

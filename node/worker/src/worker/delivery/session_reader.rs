@@ -5,13 +5,11 @@ use std::sync::Arc;
 use holdfast_codec::Qos;
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::Record;
-use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::routing::Cover;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::ReadRequest;
 
 use super::holds::held_from;
-use super::integration_queue::count_expired;
 use super::shared_reads::Plan;
 use super::{Delivery, Offer};
 use crate::session::Lag;
@@ -21,9 +19,8 @@ use crate::worker::context::awaited::Awaited;
 use crate::worker::context::environment::Environment;
 use crate::worker::matching::receiver::{Receiver, live_receiver, receiver_of_session};
 use crate::worker::order::{BacklogReader, LiveOrder};
-use crate::worker::reports::client_events::message_dropped;
 use crate::worker::tail::TailRead;
-use crate::worker::tail::origin::{LogPosition, Message, Origin};
+use crate::worker::tail::origin::{LogPosition, Origin};
 
 /// Messages that one session gets in one turn at most, so that the other sessions get their share.
 const TURN_MESSAGES_MAX: usize = 512;
@@ -96,24 +93,20 @@ impl BacklogReader for SessionReader<'_> {
 
     #[inline]
     fn offer(&mut self, record: &Record<'_>, origin: Origin<'_>) -> bool {
-        let (slot, budget, ignores_filters) =
-            (self.slot, self.budget, Fault::IgnoreFilter.is_in(self.conns.env.settings.fault));
-        let session = self.session();
+        let slot = self.slot;
+        let ignores_filters = Fault::IgnoreFilter.is_in(self.conns.env.settings.fault);
+        let mut sender = self.delivery.sender(self.conns, slot).expect("a backlog ends with its session");
+        let session = &*sender.open.session;
         let receiver = match origin.position() {
-            Some(_) if budget == 0 || session.may_match_unstarted(record.topic) => return false,
-            Some(position) => receiver_of_session((slot, session), record, position, ignores_filters),
+            Some(_) if self.budget == 0 || session.may_match_unstarted(record.topic) => return false,
+            Some(position) => receiver_of_session(session, slot, record, position, ignores_filters),
             None => live_receiver(session, slot, record.topic),
         };
         let Some(receiver) = &receiver else { return true };
         let must_wait = follows_unwritten(session, receiver, record);
-        let Some(expiry) = self.conns.env.expiry_left(record, origin.stamp()) else {
-            message_dropped(self.conns, slot, Dropped::Expired, record.topic);
-            count_expired(self.conns, slot);
-            return true;
-        };
-        self.delivery.encoded.clear();
-        let is_done = !must_wait
-            && self.delivery.offer(self.conns, receiver, Message { record, expiry, origin }) == Offer::Done;
+        let Some(mut message) = sender.unexpired(record, origin.stamp()) else { return true };
+        let is_done =
+            !must_wait && self.delivery.offer(self.conns, receiver, &mut message, origin) == Offer::Done;
         self.budget = self.budget.saturating_sub(is_done.into());
         is_done
     }

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use holdfast_node_base::topic::{Trie, is_same};
 
-use super::receiver::{Matches, Receiver};
+use super::receiver::{Matches, Target};
 use crate::worker::connection::connections::Connections;
 
 /// Misses of the cache between two attempts to take the prefix of the missed topic as that of a fan-in.
@@ -20,7 +20,7 @@ pub(crate) struct FanIn {
     /// Its [`Trie::deciding_prefix`].
     prefix: Option<String>,
     /// One for each subscription that matches below the prefix.
-    receivers: Rc<[Receiver]>,
+    receivers: Rc<[Target]>,
     /// The version of the subscriptions and rights for which this holds.
     version: u64,
     /// A topic that all of them may read, and that the next message may repeat.
@@ -58,16 +58,15 @@ impl FanIn {
         version: u64,
         topic: &str,
         conns: &mut Connections,
-    ) -> Option<Rc<[Receiver]>> {
+    ) -> Option<Rc<[Target]>> {
         let prefix = self.prefix.as_ref().filter(|_| self.version == version)?;
         if !is_same(&self.last_topic, topic) {
-            let may_read = |one: &Receiver| {
-                one.shared
-                    || conns
-                        .session_at(one.slot)
-                        .is_some_and(|session| session.client.authorize(topic).is_some())
+            let may_read = |slot| {
+                conns.session_at(slot).is_some_and(|session| session.client.authorize(topic).is_some())
             };
-            if !(trie.is_decided_by(prefix, topic) && self.receivers.iter().all(may_read)) {
+            if !(trie.is_decided_by(prefix, topic)
+                && self.receivers.iter().filter_map(Target::slot).all(may_read))
+            {
                 return None;
             }
             topic.clone_into(&mut self.last_topic);
@@ -85,7 +84,7 @@ mod tests {
 
     use super::*;
     use crate::session::{SessionClient, Subscription};
-    use crate::worker::matching::subscription_index::SubscriptionIndex;
+    use crate::worker::matching::subscription_index::{Subscriber, SubscriptionIndex};
 
     fn client(acl: &str) -> SessionClient {
         let files = FileAccess { acl: Some(parse_acl_file(acl).unwrap()), ..FileAccess::default() };
@@ -100,11 +99,15 @@ mod tests {
         let session = conns.open_session(key);
         session.client = client(acl);
         session.subscriptions.add(Subscription::new(&parsed, SubscribeOptions::default(), None));
-        index.insert(filter, key.slot, 0);
+        index.insert(filter, Subscriber::Session { slot: key.slot, at: 0 });
     }
 
     fn slots(index: &mut SubscriptionIndex, conns: &mut Connections, topic: &str) -> Vec<u32> {
-        index.receivers(topic, conns).receivers.iter().map(|one| one.slot).collect()
+        let number = |target: &Target| match target {
+            Target::Session(receiver) => receiver.slot,
+            Target::Share(at) | Target::Watcher(at) => *at,
+        };
+        index.receivers(topic, conns).receivers.iter().map(number).collect()
     }
 
     /// Slot 0 gets a fan-in, but not `fleet/secret`. Slot 1 gets only `fleet/7`.
@@ -148,7 +151,7 @@ mod tests {
         let (mut index, mut conns) = (SubscriptionIndex::default(), Connections::sample());
         subscribe(&mut index, &mut conns, "fleet/#", "topic read #\n");
         subscribe(&mut index, &mut conns, "fleet/#", &format!("topic read #\ntopic deny fleet/d{MISSES}\n"));
-        index.insert_share("fleet/#", 7);
+        index.insert("fleet/#", Subscriber::Share(7));
         for device in 1..2 * MISSES {
             let expected: &[u32] = if device == MISSES { &[0, 7] } else { &[0, 1, 7] };
             assert_eq!(slots(&mut index, &mut conns, &format!("fleet/d{device}")), expected, "{device}");

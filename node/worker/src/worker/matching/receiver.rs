@@ -5,18 +5,16 @@ use std::sync::Arc;
 
 use holdfast_codec::Qos;
 use holdfast_node_access::AuthorizedDelivery;
-use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::Record;
 use smallvec::SmallVec;
 
 use crate::session::{Session, Subscription};
-use crate::worker::connection::connections::Connections;
 use crate::worker::tail::origin::LogPosition;
 
 /// The receivers of a message.
 pub(crate) struct Matches {
-    pub(crate) receivers: Rc<[Receiver]>,
-    /// The sessions of a broadcast. `receivers` has only shared subscriptions then.
+    pub(crate) receivers: Rc<[Target]>,
+    /// The sessions of a broadcast. `receivers` has no session then.
     pub(crate) broadcast: Option<SlotSet>,
     /// The version of the subscriptions and rights for which they hold.
     pub(crate) version: u64,
@@ -29,13 +27,29 @@ pub(crate) enum SlotSet {
     Below(u32),
 }
 
-/// One receiver of a message. Overlapping subscriptions of a session are one receiver.
+/// One receiver of a message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Target {
+    Session(Receiver),
+    /// A shared subscription that this worker dispatches, by its index.
+    Share(u32),
+    /// A reader of the admin API, by its index.
+    Watcher(u32),
+}
+
+impl Target {
+    /// The slot of the connection, if it is a session.
+    #[inline]
+    pub(crate) fn slot(&self) -> Option<u32> {
+        if let Self::Session(receiver) = self { Some(receiver.slot) } else { None }
+    }
+}
+
+/// A session, with the options of all its subscriptions that match a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Receiver {
-    /// Slot of the connection, or index of the shared subscription.
+    /// Slot of the connection.
     pub(crate) slot: u32,
-    /// Whether it is a shared subscription.
-    pub(crate) shared: bool,
     /// Largest QoS of the subscriptions.
     pub(crate) qos: Qos,
     /// Whether all of them have No Local.
@@ -46,8 +60,8 @@ pub(crate) struct Receiver {
     pub(crate) ids: SmallVec<[u32; 2]>,
     /// The shared subscription that assigned the message, for a member's session.
     pub(crate) share: Option<Arc<str>>,
-    /// Proof that the client may receive the message; `None` for a shared subscription.
-    pub(crate) authorized: Option<AuthorizedDelivery>,
+    /// Proof that the client may receive the message.
+    pub(crate) authorized: AuthorizedDelivery,
 }
 
 impl Receiver {
@@ -57,14 +71,19 @@ impl Receiver {
         let options = subscription.options;
         Self {
             slot,
-            shared: false,
             qos: options.qos,
             no_local: options.no_local,
             retain_as_published: options.retain_as_published,
             ids: subscription.id.map_or_else(Default::default, |id| std::iter::once(id).collect()),
             share: None,
-            authorized: Some(authorized),
+            authorized,
         }
+    }
+
+    /// Whether a live message reaches the session only through subscriptions that wait for their start.
+    #[inline]
+    pub(crate) fn is_unstarted(&self, session: &Session, topic: &str) -> bool {
+        self.share.is_none() && session.matches_only_unstarted(topic)
     }
 
     /// Adds another subscription of the session that matches.
@@ -85,23 +104,12 @@ pub(crate) fn live_receiver(session: &Session, slot: u32, topic: &str) -> Option
     Some(receiver)
 }
 
-/// The session in `slot` as a receiver of a logged message, by its own filters and starts; `None`: no subscription matches, or
-/// its client may not read the topic.
-#[inline]
-pub(crate) fn receiver_in_slot(
-    conns: &mut Connections,
-    slot: u32,
-    record: &Record<'_>,
-    position: LogPosition,
-) -> Option<Receiver> {
-    let ignore_filters = Fault::IgnoreFilter.is_in(conns.env.settings.fault);
-    receiver_of_session((slot, conns.session_at(slot)?), record, position, ignore_filters)
-}
-
-/// As [`receiver_in_slot`]. `ignore_filters` is a planted fault.
+/// A session as the receiver of a logged message, by its own filters and starts. `None`: no subscription matches, or its client
+/// may not read the topic. `ignore_filters` is a planted fault.
 #[inline(always)]
 pub(crate) fn receiver_of_session(
-    (slot, session): (u32, &Session),
+    session: &Session,
+    slot: u32,
     record: &Record<'_>,
     position: LogPosition,
     ignore_filters: bool,

@@ -2,14 +2,12 @@
 
 use std::rc::Rc;
 
-use holdfast_codec::Qos;
 use holdfast_node_base::routing::hash;
 use holdfast_node_base::topic::{Trie, is_same};
 use holdfast_node_channel::sys_topics::reads_sys_topics;
-use smallvec::SmallVec;
 
 use super::fan_in::FanIn;
-use super::receiver::{Matches, Receiver, SlotSet};
+use super::receiver::{Matches, Receiver, SlotSet, Target};
 use crate::worker::connection::connections::Connections;
 
 /// Topics whose receivers are kept; a power of two.
@@ -19,10 +17,48 @@ const CACHE_ENTRIES: usize = 1_024;
 const SMALL_ENTRIES: usize = 8_192;
 const SMALL_BYTES: usize = 256;
 
-/// Marks the value of a shared subscription.
-const SHARE: u64 = 1 << 63;
 /// Subscriptions to one topic that are counted. More would take too long.
 const COUNTED_MAX: usize = 200_000;
+
+/// The owner of a filter in the index.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Subscriber {
+    /// The subscription at an index of the session in a slot.
+    Session { slot: u32, at: usize },
+    /// As [`Target::Share`].
+    Share(usize),
+    /// As [`Target::Watcher`].
+    Watcher(usize),
+}
+
+impl Subscriber {
+    /// Slots that no connection has. They sort behind the sessions.
+    const SHARES: u32 = u32::MAX - 1;
+    const WATCHERS: u32 = u32::MAX;
+
+    /// Its value in the trie, where each byte counts for millions of subscriptions.
+    fn pack(self) -> u64 {
+        let (slot, at) = match self {
+            Self::Session { slot, at } => (slot, at),
+            Self::Share(at) => (Self::SHARES, at),
+            Self::Watcher(at) => (Self::WATCHERS, at),
+        };
+        u64::from(slot) << 32 | at as u64
+    }
+
+    fn unpack(value: u64) -> Self {
+        let at = value as u32 as usize;
+        match (value >> 32) as u32 {
+            Self::SHARES => Self::Share(at),
+            Self::WATCHERS => Self::Watcher(at),
+            slot => Self::Session { slot, at },
+        }
+    }
+
+    fn slot(self) -> Option<u32> {
+        if let Self::Session { slot, .. } = self { Some(slot) } else { None }
+    }
+}
 
 /// Subscriptions of a worker by topic filter.
 #[derive(Default)]
@@ -44,7 +80,7 @@ struct Cached {
     hash: usize,
     topic: Box<str>,
     version: u64,
-    receivers: Rc<[Receiver]>,
+    receivers: Rc<[Target]>,
 }
 
 impl SubscriptionIndex {
@@ -61,36 +97,20 @@ impl SubscriptionIndex {
         self.sys_topics > 0
     }
 
-    pub(crate) fn insert(&mut self, filter: &str, slot: u32, at: usize) {
-        self.insert_value(filter, value(slot, at));
-    }
-
-    pub(crate) fn remove(&mut self, filter: &str, slot: u32, at: usize) {
-        self.remove_value(filter, value(slot, at));
-    }
-
-    fn insert_value(&mut self, filter: &str, value: u64) {
-        let added = self.trie.insert(filter, value);
+    pub(crate) fn insert(&mut self, filter: &str, subscriber: Subscriber) {
+        let added = self.trie.insert(filter, subscriber.pack());
         self.sys_topics += usize::from(added && reads_sys_topics(filter));
     }
 
-    fn remove_value(&mut self, filter: &str, value: u64) {
-        let removed = self.trie.remove(filter, &value);
+    pub(crate) fn remove(&mut self, filter: &str, subscriber: Subscriber) {
+        let removed = self.trie.remove(filter, &subscriber.pack());
         self.sys_topics -= usize::from(removed && reads_sys_topics(filter));
     }
 
     /// The options of a subscription have changed: receivers that were cached are no longer right.
-    pub(crate) fn replace(&mut self, filter: &str, slot: u32, at: usize) {
-        self.remove(filter, slot, at);
-        self.insert(filter, slot, at);
-    }
-
-    pub(crate) fn insert_share(&mut self, filter: &str, at: usize) {
-        self.insert_value(filter, SHARE | at as u64);
-    }
-
-    pub(crate) fn remove_share(&mut self, filter: &str, at: usize) {
-        self.remove_value(filter, SHARE | at as u64);
+    pub(crate) fn replace(&mut self, filter: &str, subscriber: Subscriber) {
+        self.remove(filter, subscriber);
+        self.insert(filter, subscriber);
     }
 
     /// Forgets all receivers in the cache.
@@ -105,9 +125,9 @@ impl SubscriptionIndex {
         self.trie.version() + self.forgotten
     }
 
-    /// Number of sessions and shared subscriptions that match a topic, among those for which `counts` holds. `budget` is the number
+    /// Number of sessions and shared subscriptions that match a topic. `budget` is the number
     /// of subscriptions that may still be looked at; `None` if it is used up.
-    pub(crate) fn count(&mut self, topic: &str, first_watcher: u32, budget: &mut usize) -> Option<u64> {
+    pub(crate) fn count(&mut self, topic: &str, budget: &mut usize) -> Option<u64> {
         self.found.clear();
         if *budget == 0 {
             return None;
@@ -117,9 +137,13 @@ impl SubscriptionIndex {
         if self.found.len() > COUNTED_MAX {
             return None;
         }
-        let receiver = |value: u64| if value & SHARE == 0 { value >> 32 } else { value };
-        let is_subscriber = |value: &u64| value & SHARE == 0 || (value & !SHARE) < u64::from(first_watcher);
-        let mut found: Vec<u64> = self.found.iter().copied().filter(is_subscriber).map(receiver).collect();
+        let receiver = |value: &u64| match Subscriber::unpack(*value) {
+            // A session counts once, however many of its subscriptions match.
+            Subscriber::Session { slot, .. } => Some(u64::from(slot)),
+            Subscriber::Share(_) => Some(*value),
+            Subscriber::Watcher(_) => None,
+        };
+        let mut found: Vec<u64> = self.found.iter().filter_map(receiver).collect();
         found.sort_unstable();
         found.dedup();
         Some(found.len() as u64)
@@ -172,14 +196,10 @@ impl SubscriptionIndex {
                 SlotSet::Below(conns.slot_bound() as u32)
             } else {
                 SlotSet::Listed(
-                    self.found
-                        .iter()
-                        .filter(|value| *value & SHARE == 0)
-                        .map(|value| (value >> 32) as u32)
-                        .collect(),
+                    self.found.iter().filter_map(|value| Subscriber::unpack(*value).slot()).collect(),
                 )
             };
-            self.found.retain(|value| value & SHARE != 0);
+            self.found.retain(|value| Subscriber::unpack(*value).slot().is_none());
             return Matches {
                 receivers: merge(&self.found, topic, conns).into(),
                 broadcast: Some(slots),
@@ -210,39 +230,25 @@ impl SubscriptionIndex {
     }
 }
 
-fn value(slot: u32, at: usize) -> u64 {
-    u64::from(slot) << 32 | at as u64
-}
-
 /// The receivers of sorted values: those of one session follow each other.
-fn merge(found: &[u64], topic: &str, conns: &mut Connections) -> Vec<Receiver> {
-    let mut receivers: Vec<Receiver> = Vec::with_capacity(found.len());
+fn merge(found: &[u64], topic: &str, conns: &mut Connections) -> Vec<Target> {
+    let mut targets = Vec::with_capacity(found.len());
     for value in found {
-        if value & SHARE != 0 {
-            let slot = u32::try_from(value & !SHARE).expect("indexes are small");
-            receivers.push(Receiver {
-                slot,
-                shared: true,
-                qos: Qos::ExactlyOnce,
-                no_local: false,
-                retain_as_published: false,
-                ids: SmallVec::new(),
-                share: None,
-                authorized: None,
-            });
-            continue;
-        }
-        let slot = u32::try_from(value >> 32).expect("shifted");
-        let at = usize::try_from(value & 0xffff_ffff).expect("masked");
-        let Some(session) = conns.session_at(slot) else { continue };
-        let Some(Some(subscription)) = session.subscriptions.get(at) else { continue };
-        match receivers.last_mut().filter(|last| last.slot == slot && !last.shared) {
-            Some(last) => last.merge(subscription),
-            None => {
-                let authorized = session.client.authorize(topic);
-                receivers.extend(authorized.map(|authorized| Receiver::of(slot, subscription, authorized)));
+        match Subscriber::unpack(*value) {
+            Subscriber::Share(at) => targets.push(Target::Share(at as u32)),
+            Subscriber::Watcher(at) => targets.push(Target::Watcher(at as u32)),
+            Subscriber::Session { slot, at } => {
+                let Some(session) = conns.session_at(slot) else { continue };
+                let Some(Some(subscription)) = session.subscriptions.get(at) else { continue };
+                if let Some(Target::Session(last)) = targets.last_mut()
+                    && last.slot == slot
+                {
+                    last.merge(subscription);
+                } else if let Some(authorized) = session.client.authorize(topic) {
+                    targets.push(Target::Session(Receiver::of(slot, subscription, authorized)));
+                }
             }
         }
     }
-    receivers
+    targets
 }

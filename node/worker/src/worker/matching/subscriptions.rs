@@ -12,7 +12,7 @@ use holdfast_node_channel::{ConnectionKey, FeedReader, Request};
 
 use super::filter_counts::FilterCounts;
 use super::receiver::Matches;
-use super::subscription_index::SubscriptionIndex;
+use super::subscription_index::{Subscriber, SubscriptionIndex};
 use crate::session::Subscription;
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::environment::Environment;
@@ -61,8 +61,8 @@ impl LocalSubscriptions {
     }
 
     /// As [`SubscriptionIndex::count`].
-    pub(crate) fn count(&mut self, topic: &str, first_watcher: u32, budget: &mut usize) -> Option<u64> {
-        self.index.count(topic, first_watcher, budget)
+    pub(crate) fn count(&mut self, topic: &str, budget: &mut usize) -> Option<u64> {
+        self.index.count(topic, budget)
     }
 
     /// Announces the filter of a subscription. That of a shared subscription is announced by its dispatcher.
@@ -95,7 +95,7 @@ impl LocalSubscriptions {
         if shared {
             conns.index.members.insert(key.slot);
         } else {
-            self.index.insert(&filter[plain_at..], key.slot, at);
+            self.index.insert(&filter[plain_at..], Subscriber::Session { slot: key.slot, at });
             if conns.open_session(key).client.integration.is_some() {
                 self.of_integrations.insert((key.slot, at));
             }
@@ -126,7 +126,7 @@ impl LocalSubscriptions {
         let shared = subscription.is_shared();
         session.subscriptions.replace(at, Subscription { starts, ..subscription });
         if changed && !shared {
-            self.index.replace(&filter[plain_at..], key.slot, at);
+            self.index.replace(&filter[plain_at..], Subscriber::Session { slot: key.slot, at });
         }
         existed
     }
@@ -139,15 +139,15 @@ impl LocalSubscriptions {
         at: usize,
         subscription: &Subscription,
     ) {
-        self.index.remove(subscription.plain(), slot, at);
+        self.index.remove(subscription.plain(), Subscriber::Session { slot, at });
         self.of_integrations.remove(&(slot, at));
         self.count_plain(conns, slot, subscription.plain(), -1);
         self.withdraw(&conns.env, subscription);
     }
 
-    /// Adds a shared subscription that this worker dispatches, under its index there.
-    pub(crate) fn add_dispatched(&mut self, env: &Environment, filter: &str, at: usize) {
-        self.index.insert_share(filter, at);
+    /// Adds a shared subscription that this worker dispatches, or a watcher.
+    pub(crate) fn add_dispatched(&mut self, env: &Environment, filter: &str, subscriber: Subscriber) {
+        self.index.insert(filter, subscriber);
         if reports_filters(env) {
             self.filters.add(filter);
         }
@@ -162,8 +162,8 @@ impl LocalSubscriptions {
     }
 
     /// Reverses [`LocalSubscriptions::add_dispatched`].
-    pub(crate) fn remove_dispatched(&mut self, env: &Environment, filter: &str, at: usize) {
-        self.index.remove_share(filter, at);
+    pub(crate) fn remove_dispatched(&mut self, env: &Environment, filter: &str, subscriber: Subscriber) {
+        self.index.remove(filter, subscriber);
         if reports_filters(env) {
             self.filters.remove(filter);
         }

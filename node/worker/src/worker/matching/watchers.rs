@@ -9,12 +9,11 @@ use holdfast_node_channel::FeedReader;
 use holdfast_node_channel::history::{Watch, WatchedMessage};
 use tokio::sync::mpsc::error::TrySendError;
 
+use super::subscription_index::Subscriber;
 use super::subscriptions::LocalSubscriptions;
 use crate::worker::context::environment::Environment;
 use crate::worker::tail::origin::{LogRecord, Message, Origin};
 
-/// The index of subscriptions numbers dispatched ones from 0 and watchers from here on.
-pub(crate) const FIRST: u32 = 1 << 31;
 /// Messages of a second that one reader sees.
 const MESSAGES_MAX: usize = 200;
 /// Bytes of a second that one reader sees.
@@ -50,7 +49,7 @@ impl Watchers {
             self.places.push(None);
             self.places.len() - 1
         });
-        subscriptions.add_dispatched(env, &watch.filter.topics, FIRST as usize + at);
+        subscriptions.add_dispatched(env, &watch.filter.topics, Subscriber::Watcher(at));
         if let Some(started) = watch.started.take() {
             subscriptions.await_feeds(env, &watch.filter.topics, FeedReader::Watcher(started));
         }
@@ -61,7 +60,7 @@ impl Watchers {
     pub(crate) fn remove(&mut self, env: &Environment, subscriptions: &mut LocalSubscriptions, all: bool) {
         for (at, place) in self.places.iter_mut().enumerate() {
             if let Some(gone) = place.take_if(|watcher| all || watcher.watch.feed.is_closed()) {
-                subscriptions.remove_dispatched(env, &gone.watch.filter.topics, FIRST as usize + at);
+                subscriptions.remove_dispatched(env, &gone.watch.filter.topics, Subscriber::Watcher(at));
             }
         }
     }

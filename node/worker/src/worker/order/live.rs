@@ -19,7 +19,7 @@ use super::WAIT_MAX;
 use super::progress::{Progress, Wait};
 use super::reorder::{Key, Reorder, Ticket};
 use crate::worker::context::environment::Environment;
-use crate::worker::matching::receiver::{Matches, Receiver};
+use crate::worker::matching::receiver::{Matches, Target};
 use crate::worker::tail::origin::{LogPosition, LogRecord, Message, Origin};
 
 /// Bytes that wait in one worker. Beyond them the oldest waits are given up.
@@ -101,7 +101,7 @@ pub(crate) struct LiveRecord {
     start: u32,
     offset: u64,
     /// Its receivers when it came; `None`: it was a broadcast.
-    pub(crate) receivers: Option<Rc<[Receiver]>>,
+    pub(crate) receivers: Option<Rc<[Target]>>,
     /// Version of the subscriptions at that time.
     pub(crate) version: u64,
 }
@@ -215,11 +215,7 @@ impl LiveOrder {
         if matches.broadcast.is_some() || matches.receivers.len() > LISTED_MAX {
             self.note_for(ALL_SLOTS, ticket);
         } else {
-            matches
-                .receivers
-                .iter()
-                .filter(|one| !one.shared)
-                .for_each(|one| self.note_for(one.slot, ticket));
+            matches.receivers.iter().filter_map(Target::slot).for_each(|slot| self.note_for(slot, ticket));
         }
         true
     }

@@ -25,8 +25,8 @@ struct Reader {
     live: LiveOrder,
     tails: Tails,
     lags: Vec<Lag>,
-    /// Tag and first offset of the open reads.
-    reads: VecDeque<(u64, u64)>,
+    /// First offsets of the open reads.
+    reads: VecDeque<u64>,
     received: Vec<u64>,
     room: usize,
 }
@@ -50,7 +50,7 @@ impl BacklogReader for Reader {
 
     fn request_read(&mut self, at: usize) {
         (self.lags[at].reading, self.lags[at].requested_to) = (true, u64::MAX);
-        self.reads.push_back((0, self.lags[at].next));
+        self.reads.push_back(self.lags[at].next);
     }
 
     fn wants(&mut self, _: &Record<'_>) -> bool {
@@ -91,16 +91,16 @@ impl Fixture {
         reader.room = room;
         backlog.read(reader, Merge::Session(0));
         assert_eq!(std::mem::take(&mut reader.received), Vec::from_iter(offsets));
-        assert_eq!(Vec::from_iter(reader.reads.iter().map(|(_, from)| *from)), open);
+        assert_eq!(Vec::from_iter(reader.reads.iter().copied()), open);
     }
 
     /// Answers the oldest read from a log that is truncated below an offset. Returns the lost offsets.
     fn answer(&mut self, truncated: u64) -> Vec<u64> {
-        let (tag, from) = self.reader.reads.pop_front().unwrap();
+        let from = self.reader.reads.pop_front().unwrap();
         let offsets = from.max(truncated)..from.max(truncated) + PAGE;
         let answer = ReadAnswer {
             connection: None,
-            tag,
+            tag: 0,
             partition: PARTITION,
             through: offsets.end,
             entries: offsets.map(entry).collect(),

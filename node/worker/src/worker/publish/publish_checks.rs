@@ -9,7 +9,7 @@ use holdfast_node_channel::ConnectionKey;
 
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::close::Close;
-use crate::worker::reports::{client_events, refusals};
+use crate::worker::reports::{client_events, drop_samples, refusals};
 
 /// Counts a PUBLISH to a topic that the client has no right to.
 ///
@@ -23,7 +23,9 @@ pub(crate) fn report_forbidden(
 ) -> Result<(), Close> {
     let closes = conns.open_session(key).version < Version::V5 && conns.env.settings.close_refused_3x;
     conns.env.counters.dropped(Dropped::NotAuthorized);
-    crate::worker::reports::drop_samples::note(conns, key.slot, Dropped::NotAuthorized, topic, true);
+    if let Some(mut open) = conns.open_at(key.slot) {
+        drop_samples::note(&mut open, Dropped::NotAuthorized, topic, true);
+    }
     client_events::authorization_failed(conns, key, "publish", topic);
     if closes {
         let reason =

@@ -20,6 +20,7 @@ use holdfast_node_state::session::record::WantedEvents;
 use serde_json::{Value, json};
 
 use crate::worker::connection::connections::Connections;
+use crate::worker::connection::open::OpenConnection;
 use crate::worker::context::close::Close;
 use crate::worker::context::environment::Environment;
 use crate::worker::context::event_queue::EventClient;
@@ -155,29 +156,37 @@ pub(crate) fn request_answered(
     report(conns, key, kind, || json!({ "filters": filters.iter().map(describe).collect::<Value>() }));
 }
 
-/// Counts a dropped message to or from the session in `slot`, in the metrics and for its event.
+/// As [`count_drop`], for the session in `slot`, which may have ended.
 #[cold]
 pub(crate) fn message_dropped(conns: &mut Connections, slot: u32, why: Dropped, topic: &str) {
-    conns.env.counters.dropped(why);
-    super::drop_samples::note(conns, slot, why, topic, false);
-    if !is_reserved(topic) {
-        add_drops(conns, slot, why, 1);
+    match conns.open_at(slot) {
+        Some(mut open) => count_drop(&mut open, why, topic),
+        None => conns.env.counters.dropped(why),
     }
 }
 
-/// Counts dropped messages for the event of the session in `slot`.
-pub(crate) fn add_drops(conns: &mut Connections, slot: u32, why: Dropped, messages: u64) {
-    if !conns.env.demand.wants(EventKind::MessageDropped) {
+/// Counts a dropped message to or from a client: in the metrics, in its log and for its event.
+#[cold]
+pub(crate) fn count_drop(open: &mut OpenConnection<'_>, why: Dropped, topic: &str) {
+    open.env.counters.dropped(why);
+    super::drop_samples::note(open, why, topic, false);
+    if !is_reserved(topic) {
+        add_drops(open, why, 1);
+    }
+}
+
+/// Counts dropped messages for the event of a client.
+pub(crate) fn add_drops(open: &mut OpenConnection<'_>, why: Dropped, messages: u64) {
+    if !open.env.demand.wants(EventKind::MessageDropped) {
         return;
     }
-    let key = conns.key_at(slot);
-    let queue = &mut conns.env.events;
-    if let Some((_, count)) = queue.drops.get_mut(&(key, why.label())) {
+    let queue = &mut open.env.events;
+    if let Some((_, count)) = queue.drops.get_mut(&(open.key, why.label())) {
         *count += messages;
     } else if queue.drops.len() >= EVENTS_PER_SECOND {
         queue.other_drops += messages;
-    } else if let Some(client) = connected(conns, key) {
-        conns.env.events.drops.insert((key, why.label()), (client, messages));
+    } else if let Some(client) = connected(open) {
+        open.env.events.drops.insert((open.key, why.label()), (client, messages));
     }
 }
 
@@ -206,11 +215,14 @@ fn is_client(client_id: &str) -> bool {
     !client_id.starts_with("$integration/")
 }
 
-fn connected(conns: &mut Connections, key: ConnectionKey) -> Option<EventClient> {
-    let address = conns.get(key)?.peer.address();
-    let session = conns.session(key).filter(|session| is_client(&session.client_id))?;
-    let (client_id, user) = (Arc::clone(&session.client_id), session.client.user().map(str::to_owned));
-    Some(EventClient { client_id, user, address, epoch: Some(session.epoch) })
+fn connected(open: &OpenConnection<'_>) -> Option<EventClient> {
+    let session = &open.session;
+    is_client(&session.client_id).then(|| EventClient {
+        client_id: Arc::clone(&session.client_id),
+        user: session.client.user().map(str::to_owned),
+        address: open.peer.address(),
+        epoch: Some(session.epoch),
+    })
 }
 
 fn claimed(
@@ -227,7 +239,7 @@ fn claimed(
 /// Writes an event of a connected client, if it is wanted and within the rate limit.
 fn report(conns: &mut Connections, key: ConnectionKey, kind: EventKind, details: impl FnOnce() -> Value) {
     if conns.session(key).is_some_and(|session| is_client(&session.client_id)) && admit(&conns.env, kind, 1) {
-        let client = connected(conns, key);
+        let client = conns.open_at(key.slot).and_then(|open| connected(&open));
         write(&mut conns.env, kind, client.as_ref(), details());
     }
 }

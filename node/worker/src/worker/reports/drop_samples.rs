@@ -4,7 +4,7 @@ use holdfast_node_access::logins::{DROPPED, ProviderReason, RefusedClient};
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::client_log::DroppedMessage;
 
-use crate::worker::connection::connections::Connections;
+use crate::worker::connection::open::OpenConnection;
 
 /// A connection gets one note for each cause in this time. Unit: seconds.
 const INTERVAL: u32 = 5;
@@ -14,25 +14,25 @@ const TOPIC_BYTES_MAX: usize = 256;
 
 /// Notes a dropped message. A forbidden PUBLISH is also a refusal.
 #[cold]
-pub(crate) fn note(conns: &mut Connections, slot: u32, why: Dropped, topic: &str, is_forbidden: bool) {
-    let (key, interval) = (conns.key_at(slot), conns.env.second() / INTERVAL);
-    let (noted_in, noted) = &mut conns.env.noted_drops;
+pub(crate) fn note(open: &mut OpenConnection<'_>, why: Dropped, topic: &str, is_forbidden: bool) {
+    let interval = open.env.second() / INTERVAL;
+    let (noted_in, noted) = &mut open.env.noted_drops;
     if std::mem::replace(noted_in, interval) != interval {
         noted.clear();
     }
-    if noted.len() >= NOTES_MAX || !noted.insert((key, why as u8)) {
+    if noted.len() >= NOTES_MAX || !noted.insert((open.key, why as u8)) {
         return;
     }
-    let Some(conn) = conns.get(key) else { return };
-    let (address, listener) = (conn.peer.address().ip(), conn.peer.listener());
-    let Some(session) = conn.session() else { return };
+    let address = open.peer.address().ip();
+    let listener = open.peer.listener();
+    let session = &open.session;
     let client = RefusedClient {
         client_id: session.client_id.to_string(),
         user: session.client.user().map(str::to_owned),
         address,
     };
     let rule = is_forbidden.then(|| session.client.publish_refusal(topic));
-    let (env, topic) = (&conns.env, &topic[..topic.floor_char_boundary(TOPIC_BYTES_MAX)]);
+    let (env, topic) = (&open.env, &topic[..topic.floor_char_boundary(TOPIC_BYTES_MAX)]);
     let (shared, time) = (&env.context.shared, env.now.wall);
     if let Some(rule) = &rule {
         let reason = ProviderReason {

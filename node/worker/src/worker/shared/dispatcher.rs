@@ -19,6 +19,7 @@ use super::subscription::{DispatcherTerm, SharedSubscription};
 use super::{MemberEvent, row};
 use crate::worker::context::awaited::Awaited;
 use crate::worker::context::environment::Environment;
+use crate::worker::matching::subscription_index::Subscriber;
 use crate::worker::matching::subscriptions::LocalSubscriptions;
 use crate::worker::order::{LiveOrder, Stop};
 use crate::worker::tail::Tails;
@@ -150,7 +151,7 @@ impl Dispatcher {
                 self.shares.len() - 1
             }
         };
-        subscriptions.add_dispatched(env, share.filter(), at);
+        subscriptions.add_dispatched(env, share.filter(), Subscriber::Share(at));
         subscriptions.await_feeds(env, share.filter(), FeedReader::Share(share.number));
         share.cursor.awaits_feeds = Some(share.number);
         self.names.insert(Arc::clone(&share.name), at);
@@ -187,7 +188,7 @@ impl Dispatcher {
 
     fn drop_share(&mut self, env: &Environment, subscriptions: &mut LocalSubscriptions, at: usize) {
         let Some(share) = self.shares[at].take() else { return };
-        subscriptions.remove_dispatched(env, share.filter(), at);
+        subscriptions.remove_dispatched(env, share.filter(), Subscriber::Share(at));
         self.names.remove(&share.name);
         self.to_read.retain(|listed| *listed != at);
     }

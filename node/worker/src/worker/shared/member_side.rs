@@ -16,6 +16,7 @@ use super::row;
 use crate::session::{Outbound, Session, Step, Subscription};
 use crate::worker::connection::conn::Phase;
 use crate::worker::connection::connections::Connections;
+use crate::worker::connection::open::OpenConnection;
 use crate::worker::context::awaited::Awaited;
 use crate::worker::context::environment::Environment;
 use crate::worker::tail::origin::LogPosition;
@@ -143,7 +144,9 @@ impl MemberSide {
             self.register(conns, key, &share);
         }
         for (key, finished) in recording {
-            self.finished(conns, key, finished);
+            if let Some(mut open) = conns.open_at(key.slot) {
+                self.finished(&mut open, finished);
+            }
         }
         conns.env.out.requests.extend(accepted.into_values().map(Request::MembersReported));
     }
@@ -163,11 +166,11 @@ impl MemberSide {
     }
 
     /// Tells the dispatcher that a session has finished a message.
-    pub(crate) fn finished(&mut self, conns: &mut Connections, key: ConnectionKey, finished: Finished) {
+    pub(crate) fn finished(&self, open: &mut OpenConnection<'_>, finished: Finished) {
         let Finished { share, position, exactly_once } = finished;
-        let Some(KnownDispatcher { node, term }) = self.dispatcher_of(&conns.env, &share) else { return };
-        let client_id = Arc::clone(&conns.open_session(key).client_id);
-        let env = &mut conns.env;
+        let Some(KnownDispatcher { node, term }) = self.dispatcher_of(open.env, &share) else { return };
+        let client_id = Arc::clone(&open.session.client_id);
+        let env = &mut *open.env;
         if node == env.context.node && !exactly_once && self.registering.is_empty() {
             let worker = dispatcher(&share, env.context.workers as usize);
             let event = Event::ShareMessageDone { share, client_id, done: position.into(), notify: None };
@@ -179,7 +182,7 @@ impl MemberSide {
             client_id: client_id.to_string(),
             partition: u32::from(position.partition),
             offset: position.offset,
-            notify: exactly_once.then(|| env.owner(key)),
+            notify: exactly_once.then(|| env.owner(open.key)),
             term,
         };
         send(env, node, ShareMessageKind::Done(done));
@@ -296,7 +299,7 @@ mod tests {
             conns.env.out.requests.clear();
             let position = LogPosition::new(0, offset);
             let finished = Finished { share: Arc::clone(&share), position, exactly_once: false };
-            members.finished(&mut conns, key, finished);
+            members.finished(&mut conns.open_at(key.slot).unwrap(), finished);
             (conns.env.out.requests.len(), conns.env.out.peers[0].len())
         };
         assert_eq!(finish(&mut members, 7), (1, 0), "through the hub, behind the report");

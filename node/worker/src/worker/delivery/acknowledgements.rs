@@ -1,0 +1,124 @@
+//! What moves a flight on: the acknowledgements of its client, and the commits that its packets wait for. MQTT 5.0, 4.3.
+
+use holdfast_codec::{Ack, ReasonCode};
+use holdfast_node_channel::ConnectionKey;
+
+use super::Delivery;
+use super::sender::{SendClass, SessionSender};
+use crate::session::{Flight, Step};
+use crate::worker::connection::connections::Connections;
+use crate::worker::context::close::Close;
+use crate::worker::shared::Finished;
+use crate::worker::tail::origin::LogPosition;
+
+impl Delivery {
+    pub(crate) fn puback(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        ack: &Ack<'_>,
+    ) -> Result<(), Close> {
+        let Some(mut sender) = self.sender_of(conns, key) else { return Ok(()) };
+        let id = ack.packet_id.get();
+        match sender.open.session.outbound.by_id(id) {
+            Some(flight) if !flight.exactly_once => sender.finish_flight(id),
+            // The wrong kind of acknowledgement. MQTT 5.0, 4.3.2.
+            Some(_) => return Err(Close::ByBroker(ReasonCode::ProtocolError)),
+            // A second acknowledgement, or one of a message that this owner sent under another identifier.
+            None => {}
+        }
+        Ok(())
+    }
+
+    pub(crate) fn pubrec(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        ack: &Ack<'_>,
+    ) -> Result<(), Close> {
+        let Some(mut sender) = self.sender_of(conns, key) else { return Ok(()) };
+        let id = ack.packet_id.get();
+        match sender.open.session.outbound.by_id(id) {
+            Some(flight) if !flight.exactly_once => return Err(Close::ByBroker(ReasonCode::ProtocolError)),
+            Some(_) if ack.reason.is_error() => complete_qos2(&mut sender, id),
+            Some(flight) => match flight.step {
+                Step::Published => sender.release_flight(id),
+                Step::Released => sender.send_pubrel(id, ReasonCode::Success),
+                // The PUBREL follows, or is not needed.
+                Step::Releasing { .. } | Step::RecordingDone | Step::Committing(_) => {}
+            },
+            None if !ack.reason.is_error() => sender.send_pubrel(id, ReasonCode::PacketIdentifierNotFound),
+            None => {}
+        }
+        Ok(())
+    }
+
+    pub(crate) fn pubcomp(&mut self, conns: &mut Connections, key: ConnectionKey, ack: &Ack<'_>) {
+        let Some(mut sender) = self.sender_of(conns, key) else { return };
+        let id = ack.packet_id.get();
+        if sender.open.session.outbound.by_id(id).is_some_and(|flight| flight.step == Step::Released) {
+            complete_qos2(&mut sender, id);
+        }
+    }
+
+    /// The dispatcher has recorded the end of a QoS 2 message.
+    pub(crate) fn share_done_recorded(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        position: LogPosition,
+    ) {
+        let now = conns.env.now.monotonic;
+        let Some(session) = conns.session(key) else { return };
+        let is = |flight: &&Flight| {
+            flight.step == Step::RecordingDone
+                && flight.share.is_some()
+                && LogPosition::new(flight.partition, flight.offset) == position
+        };
+        let recorded = session.outbound.flights().find(is).map(|flight| flight.packet_id);
+        if let Some(packet_id) = recorded {
+            session.outbound.finish(packet_id, now);
+            conns.window_changed(key.slot);
+            conns.schedule_catch_up(key.slot);
+        }
+    }
+
+    /// A commit of a session's window is done: the packets that waited for it are sent.
+    pub(crate) fn window_committed(&mut self, conns: &mut Connections, key: ConnectionKey, number: u64) {
+        let Some(mut sender) = self.sender_of(conns, key) else { return };
+        let outbound = &mut sender.open.session.outbound;
+        if let Some(reserved) = outbound.commit.finish(number) {
+            outbound.reserved = outbound.reserved.max(reserved);
+        }
+        // PUBLISHes leave in the order of the messages, PUBRELs in the order of the PUBRECs [MQTT-4.6.0-4].
+        let place = |flight: &Flight| match flight.step {
+            Step::Committing(commit) if commit <= number => Some((0, 0)),
+            Step::Releasing { commit, order } if commit <= number => Some((commit, order)),
+            _ => None,
+        };
+        let mut ready: Vec<_> =
+            outbound.flights().filter_map(|flight| Some((place(flight)?, flight.packet_id))).collect();
+        ready.sort_by_key(|(place, _)| *place);
+        for (_, packet_id) in ready {
+            let Some(flight) = sender.open.session.outbound.by_id(packet_id) else { continue };
+            if matches!(flight.step, Step::Committing(_)) {
+                sender.transmit(packet_id, SendClass::Lossless);
+            } else {
+                flight.step = Step::Released;
+                sender.send_pubrel(packet_id, ReasonCode::Success);
+            }
+        }
+        sender.open.schedule_catch_up();
+    }
+}
+
+/// The client has finished a QoS 2 message. The session forgets one of a shared subscription only when the dispatcher has
+/// recorded that, or a later dispatcher would assign it again.
+fn complete_qos2(sender: &mut SessionSender<'_>, packet_id: u16) {
+    let Some(flight) = sender.open.session.outbound.by_id(packet_id) else { return };
+    let Some(share) = flight.share.clone() else { return sender.finish_flight(packet_id) };
+    if std::mem::replace(&mut flight.step, Step::RecordingDone) != Step::RecordingDone {
+        let position = LogPosition::new(flight.partition, flight.offset);
+        sender.members.finished(&mut sender.open, Finished { share, position, exactly_once: true });
+    }
+}

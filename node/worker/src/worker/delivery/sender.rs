@@ -1,0 +1,345 @@
+//! The one way to send a message to a session: the check of room, the flight, the packet and the counters.
+//!
+//! A source of messages decides only what comes next, and what [`Blocked`] means: live QoS 0 is queued or dropped, a record of
+//! the log starts a lag, and a replay waits. A rule of delivery belongs here. If it concerns QoS 0, `Session::is_direct` must be
+//! false for the sessions that it applies to.
+
+use std::sync::Arc;
+
+use holdfast_codec::{AckKind, PacketId, Qos, ReasonCode, SubscribeOptions, encode_ack};
+use holdfast_node_access::AuthorizedDelivery;
+use holdfast_node_base::message::Record;
+use holdfast_node_base::metrics::{Dropped, MessageResult};
+
+use super::encoded::{ClientForm, EncodedMessage, PublishForm};
+use super::integration_queue;
+use super::large_outputs::{LARGE_BYTES, LargeOutputs, content_bytes};
+use super::qos0_queues::Qos0Queues;
+use super::stored::Stored;
+use crate::session::{Flight, Step};
+use crate::worker::connection::conn::List;
+use crate::worker::connection::open::OpenConnection;
+use crate::worker::matching::receiver::receiver_of_session;
+use crate::worker::reports::client_events::count_drop;
+use crate::worker::shared::{Finished, MemberSide};
+use crate::worker::tail::origin::LogPosition;
+
+/// One connected session, borrowed for sending.
+pub(super) struct SessionSender<'a> {
+    pub(super) open: OpenConnection<'a>,
+    pub(super) large: &'a mut LargeOutputs,
+    pub(super) queues: &'a Qos0Queues,
+    pub(super) members: &'a MemberSide,
+}
+
+/// Why a message cannot be sent now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Blocked {
+    /// The rate limit of the client, or the total of the cluster.
+    RateLimit,
+    /// The socket has still to take earlier messages.
+    Output,
+    /// Too many messages are unacknowledged, or no Packet Identifier is reserved.
+    Window,
+    /// The budget of the node for large messages.
+    LargeBudget,
+}
+
+/// The kind of a message, as far as it decides which limits apply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SendClass {
+    /// It waits at its source until the session has room.
+    Lossless,
+    /// QoS 0 that does not wait for a rate limit.
+    Lossy,
+    /// The first message of the session's QoS 0 queue. `is_charged`: the rate limits counted it when it was queued.
+    Queued { is_charged: bool },
+    /// A flight of an earlier connection. The limits admitted it then, and it must come first [MQTT-4.4.0-1].
+    Resend,
+}
+
+/// How one session gets a message.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SendOptions<'a> {
+    pub(super) class: SendClass,
+    /// Largest QoS of the subscriptions.
+    pub(super) qos_max: Qos,
+    pub(super) retain: bool,
+    /// Subscription Identifiers.
+    pub(super) ids: &'a [u32],
+    /// The shared subscription that has assigned the message.
+    pub(super) share: Option<&'a Arc<str>>,
+    /// `None`: the message is only in memory, so it is sent at QoS 0.
+    pub(super) stored: Option<Stored<'a>>,
+    pub(super) authorized: AuthorizedDelivery,
+}
+
+impl SessionSender<'_> {
+    /// The only check of room. A session whose message can wait is woken when the obstacle has gone.
+    #[inline(always)]
+    pub(super) fn room(&mut self, class: SendClass, qos: Qos, content_bytes: usize) -> Result<(), Blocked> {
+        let open = &mut self.open;
+        // Asked first, because a window adapts only if it knows that it was full.
+        let has_window = match class {
+            SendClass::Resend => open.session.outbound.has_room_for_resend(),
+            _ => qos == Qos::AtMostOnce || open.session.outbound.has_room(),
+        };
+        if open.session.client.feed().is_some() {
+            // An integration has no socket and no rate limit.
+            return if has_window { Ok(()) } else { Err(Blocked::Window) };
+        }
+        let is_output_full = open.output.unwritten() >= open.env.settings.out_bytes_max;
+        match class {
+            SendClass::Lossless | SendClass::Lossy => {
+                if !open.is_within_rate_limits() {
+                    if class == SendClass::Lossless {
+                        open.wait_for_rate_limits();
+                    }
+                    return Err(Blocked::RateLimit);
+                }
+                let is_behind_queue = open.listed.has(List::Queued) && self.queues.first_due(open).is_some();
+                if is_output_full || is_behind_queue {
+                    return Err(Blocked::Output);
+                }
+            }
+            SendClass::Queued { .. } if is_output_full => return Err(Blocked::Output),
+            SendClass::Queued { is_charged: false } if !open.is_within_rate_limits() => {
+                return Err(Blocked::RateLimit);
+            }
+            SendClass::Queued { .. } | SendClass::Resend => {}
+        }
+        if !has_window {
+            return Err(Blocked::Window);
+        }
+        // Last, because it reserves the bytes.
+        if !self.large.admit(open, content_bytes) {
+            return Err(Blocked::LargeBudget);
+        }
+        Ok(())
+    }
+
+    /// A message that has waited since the group time `stamp`. `None`: it has expired [MQTT-3.3.2-5], which is counted.
+    #[inline]
+    pub(super) fn unexpired<'m>(&mut self, record: &'m Record<'m>, stamp: u64) -> Option<EncodedMessage<'m>> {
+        let Some(expiry) = self.open.env.expiry_left(record, stamp) else {
+            count_drop(&mut self.open, Dropped::Expired, record.topic);
+            if let Some(integration) = &self.open.session.client.integration {
+                integration.assignment.status.count(MessageResult::Expired, 1);
+            }
+            return None;
+        };
+        Some(EncodedMessage::new(record, expiry))
+    }
+
+    /// Sends a message for the first time. `Ok` also if the session can never take it.
+    #[inline(always)]
+    pub(super) fn send(
+        &mut self,
+        message: &mut EncodedMessage<'_>,
+        options: SendOptions<'_>,
+    ) -> Result<(), Blocked> {
+        let SendOptions { class, qos_max, retain, ids, stored, authorized, .. } = options;
+        let record = message.record();
+        let qos = match &self.open.session.client.integration {
+            Some(integration) if integration.feed.is_some() => {
+                // A message that is not stored reaches an integration as a copy in the log.
+                let Some(qos) = stored.and_then(|_| integration_queue::qos_of(integration, record)) else {
+                    return Ok(());
+                };
+                qos
+            }
+            _ if stored.is_none() => Qos::AtMostOnce,
+            _ => qos_max.min(record.qos),
+        };
+        self.room(class, qos, content_bytes(record))?;
+        let mut form = PublishForm { qos, retain, dup: false, ids, packet_id: None, authorized };
+        if let Some(stored) = stored
+            && qos > Qos::AtMostOnce
+        {
+            let Some(packet_id) = self.start_flight(record, qos, stored, options) else { return Ok(()) };
+            form.packet_id = Some(packet_id);
+        }
+        self.emit(message, form, class, || stored.map_or(0, Stored::stamp));
+        Ok(())
+    }
+
+    /// Takes a message into flight. Returns its identifier if the PUBLISH may follow at once.
+    #[inline(always)]
+    fn start_flight(
+        &mut self,
+        record: &Record<'_>,
+        qos: Qos,
+        stored: Stored<'_>,
+        options: SendOptions<'_>,
+    ) -> Option<PacketId> {
+        let is_durable = self.open.session.durable();
+        let outbound = &mut self.open.session.outbound;
+        let packet_id = outbound.take_id();
+        let exactly_once = qos == Qos::ExactlyOnce;
+        // The next owner of the session must know the identifier of a QoS 2 message. QoS 1 stays behind it [MQTT-4.6.0-1].
+        let awaits_commit = is_durable && (exactly_once || outbound.last_flight_waits());
+        let LogPosition { partition, offset } = stored.position();
+        outbound.push(Flight {
+            packet_id: packet_id.get(),
+            partition,
+            exactly_once,
+            offset,
+            bytes: u32::try_from(record.topic.len() + content_bytes(record)).unwrap_or(u32::MAX),
+            step: if awaits_commit { Step::Committing(outbound.commit.next()) } else { Step::Published },
+            source: awaits_commit.then(|| stored.to_source()),
+            retained: matches!(stored, Stored::Retained(_)).then(|| record.topic.into()),
+            share: options.share.cloned(),
+            options: SubscribeOptions { retain_as_published: options.retain, ..SubscribeOptions::new(qos) }
+                .to_u8(),
+            replayed: matches!(stored, Stored::Replayed(_)),
+            is_unsent: false,
+        });
+        outbound.commit.urgent |= awaits_commit;
+        self.open.window_changed();
+        (!awaits_commit).then_some(packet_id)
+    }
+
+    /// The second half of [`SessionSender::send`], for a flight that has waited for its commit or is sent again.
+    pub(super) fn transmit(&mut self, packet_id: u16, class: SendClass) {
+        let session = &mut *self.open.session;
+        let Some(flight) = session.outbound.by_id(packet_id) else { return };
+        let Some(source) = flight.source.take() else { return };
+        flight.step = Step::Published;
+        // [MQTT-3.3.1-1]
+        let dup = class == SendClass::Resend && !std::mem::take(&mut flight.is_unsent);
+        let Some(record) = source.record(flight.offset) else { return };
+        let qos = flight.qos();
+        let had_retain = flight.retained.is_some()
+            || SubscribeOptions::from_u8(flight.options).is_ok_and(|options| options.retain_as_published);
+        let position = LogPosition::new(flight.partition, u64::MAX);
+        let Some(authorized) = session.client.authorize(record.topic) else {
+            // The client has lost the permission since the flight began.
+            return if dup {
+                self.complete_without_message(packet_id)
+            } else {
+                self.finish_flight(packet_id)
+            };
+        };
+        let receiver = receiver_of_session(session, self.open.key.slot, &record, position, false);
+        let ids = receiver.as_ref().map_or_else(Default::default, |receiver| receiver.ids.clone());
+        let as_published = record.extension.is_queued()
+            || dup && receiver.is_some_and(|receiver| receiver.retain_as_published);
+        let retain = had_retain || as_published && record.retain;
+        let message = if dup {
+            // Its delivery has begun, so it is completed even with nothing left of its interval [MQTT-4.3.3-7].
+            let expiry = self.open.env.expiry_left(&record, source.stamp()).unwrap_or(Some(0));
+            Some(EncodedMessage::new(&record, expiry))
+        } else {
+            self.unexpired(&record, source.stamp())
+        };
+        let Some(mut message) = message else { return self.finish_flight(packet_id) };
+        let form =
+            PublishForm { qos, retain, dup, ids: &ids, packet_id: PacketId::new(packet_id), authorized };
+        self.emit(&mut message, form, class, || source.stamp());
+    }
+
+    /// Hands a message to the socket or the integration, and counts it. `stamp` gives the time at which it was stored.
+    #[inline(always)]
+    fn emit(
+        &mut self,
+        message: &mut EncodedMessage<'_>,
+        form: PublishForm<'_>,
+        class: SendClass,
+        stamp: impl FnOnce() -> u64,
+    ) {
+        let open = &mut self.open;
+        if let Some(packet_id) = form.packet_id
+            && open.session.client.feed().is_some()
+        {
+            return integration_queue::pass(open.session, packet_id.get(), message, stamp(), form.dup);
+        }
+        let before = open.output.bytes.len();
+        if !write_publish(open, message, form) {
+            // It counts as delivered [MQTT-3.1.2-25].
+            count_drop(open, Dropped::PacketTooLarge, message.record().topic);
+            if let Some(packet_id) = form.packet_id {
+                self.finish_flight(packet_id.get());
+            }
+            return;
+        }
+        *open.output.delivered = open.output.delivered.wrapping_add(1);
+        open.env.counters.message_out(form.qos, open.output.bytes.len() - before);
+        if !matches!(class, SendClass::Queued { is_charged: true }) {
+            open.charge_rate_limits();
+        }
+        if content_bytes(message.record()) > LARGE_BYTES {
+            self.large.count(open, 0);
+        }
+        open.mark_output();
+    }
+
+    /// A flight is finished, so there is room for another one.
+    pub(super) fn finish_flight(&mut self, packet_id: u16) {
+        let open = &mut self.open;
+        let Some(flight) = open.session.outbound.finish(packet_id, open.env.now.monotonic) else { return };
+        if let Flight { share: Some(share), partition, offset, exactly_once, .. } = flight {
+            let position = LogPosition::new(partition, offset);
+            self.members.finished(open, Finished { share, position, exactly_once });
+        }
+        open.window_changed();
+        open.schedule_catch_up();
+    }
+
+    /// Ends a flight whose message cannot be sent again. At QoS 2 the client may have received it, and waits for PUBREL before
+    /// it accepts another message under this identifier.
+    pub(super) fn complete_without_message(&mut self, packet_id: u16) {
+        match self.open.session.outbound.by_id(packet_id) {
+            Some(flight) if flight.exactly_once && !flight.is_unsent => self.release_flight(packet_id),
+            _ => self.finish_flight(packet_id),
+        }
+    }
+
+    /// Sends the PUBREL of a flight; for a durable session once that is committed.
+    pub(super) fn release_flight(&mut self, packet_id: u16) {
+        let is_durable = self.open.session.durable();
+        let outbound = &mut self.open.session.outbound;
+        let releasing = Step::Releasing { commit: outbound.commit.next(), order: outbound.commit.pubrecs };
+        let Some(flight) = outbound.stop_resend(packet_id) else { return };
+        if is_durable {
+            flight.step = releasing;
+            outbound.commit.pubrecs += 1;
+            outbound.commit.urgent = true;
+            self.open.window_changed();
+        } else {
+            flight.step = Step::Released;
+            self.send_pubrel(packet_id, ReasonCode::Success);
+        }
+    }
+
+    pub(super) fn send_pubrel(&mut self, packet_id: u16, reason: ReasonCode) {
+        let packet_id = PacketId::new(packet_id).expect("no flight or acknowledgement has identifier 0");
+        let output = &mut *self.open.output.bytes;
+        let before = output.len();
+        encode_ack(output, self.open.session.version, AckKind::PubRel, packet_id, reason);
+        self.open.env.counters.packet_out(output[before], output.len() - before);
+        self.open.mark_output();
+    }
+}
+
+/// Appends a PUBLISH with the topic as this client knows it. Returns false if it is larger than the client accepts.
+#[inline(always)]
+fn write_publish(
+    open: &mut OpenConnection<'_>,
+    message: &mut EncodedMessage<'_>,
+    form: PublishForm<'_>,
+) -> bool {
+    let session = &mut *open.session;
+    let topic = message.record().topic;
+    let unmounted = session.client.mount_point().and_then(|prefix| topic.strip_prefix(prefix));
+    let mut client = ClientForm {
+        version: session.version,
+        topic: unmounted,
+        alias: None,
+        packet_max: session.packet_max,
+    };
+    if let Some((alias, is_known)) = session.alias_for(unmounted.unwrap_or(topic)) {
+        client.alias = Some(alias);
+        client.topic = if is_known { Some("") } else { unmounted };
+    }
+    message.write(open.output.bytes, form, client)
+}

@@ -1,0 +1,44 @@
+//! The place of a stored message. A flight names it, so that the message can be read again.
+
+use std::sync::Arc;
+
+use holdfast_node_channel::RetainedHit;
+
+use crate::session::Source;
+use crate::worker::tail::origin::{LogPosition, LogRecord};
+
+/// Where a message that is being sent was read.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Stored<'a> {
+    Log(LogRecord<'a>),
+    /// The retained messages, for a new subscription.
+    Retained(&'a RetainedHit),
+    /// The history, for a subscription that asks for earlier messages.
+    Replayed(&'a RetainedHit),
+}
+
+impl Stored<'_> {
+    #[inline]
+    pub(super) fn position(self) -> LogPosition {
+        match self {
+            Self::Log(from) => from.position,
+            Self::Retained(hit) | Self::Replayed(hit) => LogPosition::new(hit.partition.get(), hit.offset),
+        }
+    }
+
+    /// Group time at which the message was stored, ms.
+    pub(super) fn stamp(self) -> u64 {
+        match self {
+            Self::Log(from) => from.entry.stamp.get(),
+            Self::Retained(hit) | Self::Replayed(hit) => hit.stamp,
+        }
+    }
+
+    /// The message as a flight keeps it while its PUBLISH waits.
+    pub(super) fn to_source(self) -> Source {
+        match self {
+            Self::Log(from) => Source::Entry(Arc::clone(from.entry)),
+            Self::Retained(hit) | Self::Replayed(hit) => Source::Retained(Box::new(hit.clone())),
+        }
+    }
+}
