@@ -65,16 +65,26 @@ impl AliasesOut {
         (maximum > 0).then(|| Box::new(Self { maximum, aliases: HashMap::default() }))
     }
 
-    /// The alias for `topic`, and whether the client knows it already; `None`: send the topic.
+    /// The alias for `topic`, and whether the client knows it already; `None`: send the topic. The client must get a new one.
     pub fn get(&mut self, topic: &str) -> Option<(NonZeroU16, bool)> {
+        let (alias, is_known) = self.peek(topic)?;
+        if !is_known {
+            self.insert(topic, alias);
+        }
+        Some((alias, is_known))
+    }
+
+    /// As [`AliasesOut::get`], but a new alias stays free.
+    pub(crate) fn peek(&self, topic: &str) -> Option<(NonZeroU16, bool)> {
         if let Some(alias) = self.aliases.get(topic) {
             return Some((*alias, true));
         }
-        if self.aliases.len() >= usize::from(self.maximum) {
-            return None;
-        }
-        let alias = NonZeroU16::new(u16::try_from(self.aliases.len() + 1).ok()?)?;
+        let next = u16::try_from(self.aliases.len() + 1).ok().filter(|next| *next <= self.maximum)?;
+        Some((NonZeroU16::new(next)?, false))
+    }
+
+    /// A packet with the topic and its new alias is written.
+    pub(crate) fn insert(&mut self, topic: &str, alias: NonZeroU16) {
         self.aliases.insert(topic.into(), alias);
-        Some((alias, false))
     }
 }

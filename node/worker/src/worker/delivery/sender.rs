@@ -16,7 +16,7 @@ use super::integration_queue;
 use super::large_outputs::{LARGE_BYTES, LargeOutputs, content_bytes};
 use super::qos0_queues::Qos0Queues;
 use super::stored::Stored;
-use crate::session::{Flight, Step};
+use crate::session::{AliasesOut, Flight, Step};
 use crate::worker::connection::conn::List;
 use crate::worker::connection::open::OpenConnection;
 use crate::worker::matching::receiver::receiver_of_session;
@@ -331,15 +331,36 @@ fn write_publish(
     let session = &mut *open.session;
     let topic = message.record().topic;
     let unmounted = session.client.mount_point().and_then(|prefix| topic.strip_prefix(prefix));
-    let mut client = ClientForm {
+    let client = ClientForm {
         version: session.version,
         topic: unmounted,
         alias: None,
         packet_max: session.packet_max,
     };
-    if let Some((alias, is_known)) = session.alias_for(unmounted.unwrap_or(topic)) {
-        client.alias = Some(alias);
-        client.topic = if is_known { Some("") } else { unmounted };
+    if let Some(aliases) = &mut session.aliases.outgoing
+        && write_with_alias(open.output.bytes, aliases, message, form, client)
+    {
+        return true;
     }
+    // The three bytes of an alias may be all that was too much.
     message.write(open.output.bytes, form, client)
+}
+
+/// Appends a PUBLISH with a Topic Alias, if there is one for the topic and the packet fits. MQTT 5.0, 3.3.2.3.4.
+#[inline(never)]
+fn write_with_alias(
+    output: &mut Vec<u8>,
+    aliases: &mut AliasesOut,
+    message: &mut EncodedMessage<'_>,
+    form: PublishForm<'_>,
+    client: ClientForm<'_>,
+) -> bool {
+    let topic = client.topic.unwrap_or(message.record().topic);
+    let Some((alias, is_known)) = aliases.peek(topic) else { return false };
+    let client = ClientForm { topic: Some(if is_known { "" } else { topic }), alias: Some(alias), ..client };
+    let is_written = message.write(output, form, client);
+    if is_written && !is_known {
+        aliases.insert(topic, alias);
+    }
+    is_written
 }
