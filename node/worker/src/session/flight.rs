@@ -1,5 +1,6 @@
 //! One message of QoS 1 or 2 on its way to the client.
 
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use holdfast_codec::Qos;
@@ -55,6 +56,9 @@ pub struct Flight {
     pub replayed: bool,
     /// Whether it was imported from a queue, and never sent.
     pub is_unsent: bool,
+    /// Subscription Identifier with which it began, if it is for one subscription alone.
+    #[doc(hidden)]
+    pub subscription_id: Option<NonZeroU32>,
 }
 
 /// Source of a message that waits for its commit.
@@ -89,6 +93,11 @@ impl Source {
 }
 
 impl Flight {
+    /// Whether one subscription has asked for it. Any other message is for all plain subscriptions that match.
+    pub(crate) fn is_of_one_subscription(&self) -> bool {
+        self.share.is_some() || self.retained.is_some() || self.replayed
+    }
+
     pub(crate) fn qos(&self) -> Qos {
         if self.exactly_once { Qos::ExactlyOnce } else { Qos::AtLeastOnce }
     }

@@ -88,6 +88,7 @@ impl Outbound {
                 options: 0,
                 replayed: flight.replayed,
                 is_unsent: flight.is_unsent,
+                subscription_id: None,
             });
             if flight.stage() == Stage::Published {
                 outbound.resend.push_back(number);

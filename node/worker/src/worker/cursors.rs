@@ -328,6 +328,7 @@ mod tests {
             bytes: 1,
             step: Step::Published,
             source: None,
+            subscription_id: None,
             retained: None,
             share: None,
             replayed: false,

@@ -18,6 +18,7 @@ fn flight(packet_id: u16, offset: u64) -> Flight {
         bytes: 0,
         step: Step::Published,
         source: None,
+        subscription_id: None,
         retained: None,
         share: None,
         options: 0,

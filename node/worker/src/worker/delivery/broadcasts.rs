@@ -18,7 +18,7 @@ use super::backlogs::{self, LagStart};
 use super::encoded::EncodedMessage;
 use super::session_reader::reads;
 use crate::worker::connection::connections::Connections;
-use crate::worker::matching::receiver::{SlotSet, live_receiver};
+use crate::worker::matching::receiver::{SlotSet, receiver_of_record};
 use crate::worker::tail::origin::{LogPosition, LogRecord, Message, Origin};
 
 /// Unfinished broadcasts, and their bytes. Beyond either the oldest is finished in one turn, which slows the publishers down.
@@ -208,8 +208,9 @@ fn give(conns: &mut Connections, delivery: &mut Delivery, content: &Content, slo
     let mut message = EncodedMessage::new(&record, expiry);
     for slot in slots {
         if (audience == Audience::All || audience == delivery.audience_of_session(conns, *slot))
-            && let Some(receiver) =
-                conns.session_at(*slot).and_then(|session| live_receiver(session, *slot, record.topic))
+            && let Some(receiver) = conns
+                .session_at(*slot)
+                .and_then(|session| receiver_of_record(session, *slot, &record, None, false))
         {
             delivery.deliver_to(conns, &receiver, &mut message, origin);
         }

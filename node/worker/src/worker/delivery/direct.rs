@@ -20,7 +20,7 @@ pub(super) fn write_direct(
 ) -> bool {
     let record = message.record();
     let Some((conn, client, env)) = conns.direct_receiver(receiver.slot) else { return false };
-    let is_plain = !receiver.no_local && receiver.ids.is_empty() && content_bytes(record) <= LARGE_BYTES;
+    let is_plain = receiver.ids.is_empty() && content_bytes(record) <= LARGE_BYTES;
     if !is_plain || conn.is_output_full(env.settings.out_bytes_max) {
         return false;
     }

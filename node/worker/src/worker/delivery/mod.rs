@@ -33,7 +33,7 @@ use holdfast_node_state::session::record::Positions;
 
 use super::connection::connections::Connections;
 use super::context::environment::Environment;
-use super::matching::receiver::{Matches, Receiver, Target};
+use super::matching::receiver::{Matches, Receiver, Target, receiver_of_record};
 use super::matching::subscriptions::LocalSubscriptions;
 use super::matching::watchers::Watchers;
 use super::order::{LiveOrder, Merge};
@@ -231,6 +231,20 @@ impl Delivery {
         message: &mut EncodedMessage<'_>,
         origin: Origin<'_>,
     ) {
+        let mut receiver = receiver;
+        let without_no_local;
+        if receiver.no_local
+            && let Some(session) = conns.session_at(receiver.slot)
+            && session.publisher == message.record().publisher
+        {
+            // Only its other subscriptions decide QoS, RETAIN and identifiers.
+            let Some(others) = receiver_of_record(session, receiver.slot, message.record(), None, false)
+            else {
+                return;
+            };
+            without_no_local = others;
+            receiver = &without_no_local;
+        }
         match origin {
             Origin::Qos0 { stamp } => self.deliver_qos0(conns, receiver, message, stamp),
             Origin::Log(from) => self.deliver_logged(conns, receiver, message, from),
@@ -318,9 +332,6 @@ impl Delivery {
         let record = message.record();
         let Some(mut sender) = self.sender(conns, receiver.slot) else { return Offer::Done };
         let session = &mut *sender.open.session;
-        if receiver.no_local && session.publisher == record.publisher {
-            return Offer::Done;
-        }
         let (class, stored) = match origin {
             Origin::Qos0 { .. } if session.is_held() || receiver.is_unstarted(session, record.topic) => {
                 self.queues.push(conns, receiver, message, origin);

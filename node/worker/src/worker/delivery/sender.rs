@@ -4,6 +4,7 @@
 //! the log starts a lag, and a replay waits. A rule of delivery belongs here. If it concerns QoS 0, `Session::is_direct` must be
 //! false for the sessions that it applies to.
 
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use holdfast_codec::{AckKind, PacketId, Qos, ReasonCode, SubscribeOptions, encode_ack};
@@ -19,7 +20,7 @@ use super::stored::Stored;
 use crate::session::{AliasesOut, Flight, Step};
 use crate::worker::connection::conn::List;
 use crate::worker::connection::open::OpenConnection;
-use crate::worker::matching::receiver::receiver_of_session;
+use crate::worker::matching::receiver::{Receiver, receiver_of_record};
 use crate::worker::reports::client_events::count_drop;
 use crate::worker::shared::{Finished, MemberSide};
 use crate::worker::tail::origin::LogPosition;
@@ -193,6 +194,7 @@ impl SessionSender<'_> {
                 .to_u8(),
             replayed: matches!(stored, Stored::Replayed(_)),
             is_unsent: false,
+            subscription_id: options.ids.first().copied().and_then(NonZeroU32::new),
         });
         outbound.commit.urgent |= awaits_commit;
         self.open.window_changed();
@@ -211,7 +213,13 @@ impl SessionSender<'_> {
         let qos = flight.qos();
         let had_retain = flight.retained.is_some()
             || SubscribeOptions::from_u8(flight.options).is_ok_and(|options| options.retain_as_published);
-        let position = LogPosition::new(flight.partition, u64::MAX);
+        // The record of a session has no identifiers, so a resent flight gets those of today's subscriptions.
+        let kept_id =
+            (class != SendClass::Resend && flight.is_of_one_subscription()).then_some(flight.subscription_id);
+        let share = flight.share.clone();
+        // Retained, replayed and imported messages are older than the subscriptions that get them.
+        let precedes_starts = flight.is_of_one_subscription() || record.extension.is_queued();
+        let position = (!precedes_starts).then_some(LogPosition::new(flight.partition, flight.offset));
         let Some(authorized) = session.client.authorize(record.topic) else {
             // The client has lost the permission since the flight began.
             return if dup {
@@ -220,8 +228,16 @@ impl SessionSender<'_> {
                 self.finish_flight(packet_id)
             };
         };
-        let receiver = receiver_of_session(session, self.open.key.slot, &record, position, false);
-        let ids = receiver.as_ref().map_or_else(Default::default, |receiver| receiver.ids.clone());
+        let slot = self.open.key.slot;
+        // [MQTT-3.3.4-3]
+        let receiver = match share {
+            Some(share) => session.subscription(&share).map(|shared| Receiver::of(slot, shared, authorized)),
+            None => receiver_of_record(session, slot, &record, position, false),
+        };
+        let ids = match kept_id {
+            Some(id) => id.map(NonZeroU32::get).into_iter().collect(),
+            None => receiver.as_ref().map(|receiver| receiver.ids.clone()).unwrap_or_default(),
+        };
         let as_published = record.extension.is_queued()
             || dup && receiver.is_some_and(|receiver| receiver.retain_as_published);
         let retain = had_retain || as_published && record.retain;

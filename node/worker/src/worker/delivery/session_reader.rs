@@ -17,7 +17,7 @@ use crate::session::Session;
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::awaited::Awaited;
 use crate::worker::context::environment::Environment;
-use crate::worker::matching::receiver::{Receiver, live_receiver, receiver_of_session};
+use crate::worker::matching::receiver::{Receiver, receiver_of_record};
 use crate::worker::order::{BacklogReader, LiveOrder};
 use crate::worker::tail::TailRead;
 use crate::worker::tail::origin::{LogPosition, Origin};
@@ -99,8 +99,8 @@ impl BacklogReader for SessionReader<'_> {
         let session = &*sender.open.session;
         let receiver = match origin.position() {
             Some(_) if self.budget == 0 || session.may_match_unstarted(record.topic) => return false,
-            Some(position) => receiver_of_session(session, slot, record, position, ignores_filters),
-            None => live_receiver(session, slot, record.topic),
+            Some(_) if !session.reads(record) => None,
+            position => receiver_of_record(session, slot, record, position, ignores_filters),
         };
         let Some(receiver) = &receiver else { return true };
         let must_wait = follows_unwritten(session, receiver, record);

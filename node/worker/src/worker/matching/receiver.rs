@@ -52,7 +52,7 @@ pub(crate) struct Receiver {
     pub(crate) slot: u32,
     /// Largest QoS of the subscriptions.
     pub(crate) qos: Qos,
-    /// Whether all of them have No Local.
+    /// Whether one of them has No Local. The client's own messages then have another receiver: [`receiver_of_record`].
     pub(crate) no_local: bool,
     /// Whether one of them has Retain As Published.
     pub(crate) retain_as_published: bool,
@@ -90,40 +90,33 @@ impl Receiver {
     pub(crate) fn merge(&mut self, subscription: &Subscription) {
         let options = subscription.options;
         self.qos = self.qos.max(options.qos);
-        self.no_local &= options.no_local;
+        self.no_local |= options.no_local;
         self.retain_as_published |= options.retain_as_published;
         self.ids.extend(subscription.id);
     }
 }
 
-/// A session as the receiver of a live message: what the index would give for it.
-pub(crate) fn live_receiver(session: &Session, slot: u32, topic: &str) -> Option<Receiver> {
-    let mut matching = session.plain_subscriptions().filter(|one| one.matches(topic));
-    let mut receiver = Receiver::of(slot, matching.next()?, session.client.authorize(topic)?);
-    matching.for_each(|subscription| receiver.merge(subscription));
-    Some(receiver)
-}
-
-/// A session as the receiver of a logged message, by its own filters and starts. `None`: no subscription matches, or its client
-/// may not read the topic. `ignore_filters` is a planted fault.
+/// A session as the receiver of one record, by its own filters, their starts and No Local. `None`: no subscription gets it, or
+/// the client may not read the topic. Without a `position` the starts do not count. `ignore_filters` is a planted fault.
 #[inline(always)]
-pub(crate) fn receiver_of_session(
+pub(crate) fn receiver_of_record(
     session: &Session,
     slot: u32,
     record: &Record<'_>,
-    position: LogPosition,
+    position: Option<LogPosition>,
     ignore_filters: bool,
 ) -> Option<Receiver> {
-    // A flight has no offset here. It may name a queued message, which has no recipient then.
-    let is_of_flight = position.offset == u64::MAX && record.extension.is_queued();
-    if !(is_of_flight || session.reads(record)) {
-        return None;
-    }
+    let is_own_message = session.publisher == record.publisher;
     let mut matching = session.plain_subscriptions().filter(|subscription| {
-        subscription.starts.as_ref().is_some_and(|starts| {
-            position.offset >= starts.get(position.partition.into()).unwrap_or(0)
-                && (ignore_filters || subscription.matches(record.topic))
-        })
+        let has_started = position.is_none_or(|position| {
+            subscription
+                .starts
+                .as_ref()
+                .is_some_and(|starts| position.offset >= starts.get(position.partition.into()).unwrap_or(0))
+        });
+        // [MQTT-3.8.3-3]
+        let is_excluded = is_own_message && subscription.options.no_local;
+        has_started && !is_excluded && (ignore_filters || subscription.matches(record.topic))
     });
     let (first, authorized) = (matching.next()?, session.client.authorize(record.topic)?);
     // Mostly one matches. This return builds its receiver where the caller keeps it, which saves a copy.
