@@ -247,6 +247,10 @@ pub struct ShareDoneRecorded {
     /// Offset.
     #[prost(uint64, tag = "3")]
     pub offset: u64,
+    /// Hash of `$share/name/filter`. `None`: the sender is of an earlier version.
+    #[doc(hidden)]
+    #[prost(fixed64, optional, tag = "4")]
+    pub share_hash: Option<u64>,
 }
 
 /// A message of a shared subscription for one member, in its worker.

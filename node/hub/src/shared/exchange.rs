@@ -181,7 +181,8 @@ pub(crate) fn member_event(message: ShareMessageKind, route: Routing) -> Option<
         ShareMessageKind::DoneRecorded(recorded) => {
             let connection = ConnectionKey::from_number(recorded.owner.connection);
             let done = (u16::try_from(recorded.partition).unwrap_or(u16::MAX), recorded.offset);
-            Some((recorded.owner, Event::ShareDoneRecorded { connection, done }))
+            let share_hash = recorded.share_hash;
+            Some((recorded.owner, Event::ShareDoneRecorded { connection, done, share_hash }))
         }
         ShareMessageKind::RequestMembers(_)
         | ShareMessageKind::MembersReported(_)

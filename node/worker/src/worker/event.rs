@@ -153,8 +153,8 @@ impl Worker {
                 delivery.members.registered(connection, &share);
                 self.requests.member_known(conns, delivery, connection, &share);
             }
-            Event::ShareDoneRecorded { connection, done } => {
-                delivery.share_done_recorded(conns, connection, done.into());
+            Event::ShareDoneRecorded { connection, done, share_hash } => {
+                delivery.share_done_recorded(conns, connection, done.into(), share_hash);
             }
             event => unreachable!("{event:?} concerns no part of a worker"),
         }

@@ -1,6 +1,7 @@
 //! What moves a flight on: the acknowledgements of its client, and the commits that its packets wait for. MQTT 5.0, 4.3.
 
 use holdfast_codec::{Ack, ReasonCode};
+use holdfast_node_base::routing::hash;
 use holdfast_node_channel::ConnectionKey;
 
 use super::Delivery;
@@ -67,12 +68,14 @@ impl Delivery {
         conns: &mut Connections,
         key: ConnectionKey,
         position: LogPosition,
+        share_hash: Option<u64>,
     ) {
         let now = conns.env.now.monotonic;
         let Some(session) = conns.session(key) else { return };
+        let is_its_share = |share: &str| share_hash.is_none_or(|known| known == hash(share.as_bytes()));
         let is = |flight: &&Flight| {
             flight.step == Step::RecordingDone
-                && flight.share.is_some()
+                && flight.share.as_deref().is_some_and(is_its_share)
                 && LogPosition::new(flight.partition, flight.offset) == position
         };
         let recorded = session.outbound.flights().find(is).map(|flight| flight.packet_id);

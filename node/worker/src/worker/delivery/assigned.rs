@@ -52,7 +52,7 @@ impl CatchUp {
         }
         let Some(session) = conns.session(key) else { return };
         // Assigned again because it had not arrived. The end of one is recorded, and that of a second one is not.
-        if position(&assign.body).is_some_and(|position| has_assigned(session, position)) {
+        if position(&assign.body).is_some_and(|position| has_assigned(session, &assign.share, position)) {
             return;
         }
         if let AssignedMessage::Log { entry, .. } = &mut assign.body
@@ -263,11 +263,12 @@ fn position(body: &AssignedMessage) -> Option<LogPosition> {
 }
 
 /// Whether a session has this message of a shared subscription already, in flight or waiting for room.
-fn has_assigned(session: &Session, assigned: LogPosition) -> bool {
+fn has_assigned(session: &Session, share: &str, assigned: LogPosition) -> bool {
     let outbound = &session.outbound;
     let is = |flight: &Flight| {
-        flight.share.is_some() && LogPosition::new(flight.partition, flight.offset) == assigned
+        LogPosition::new(flight.partition, flight.offset) == assigned
+            && flight.share.as_deref() == Some(share)
     };
-    outbound.assigned.iter().any(|assign| position(&assign.body) == Some(assigned))
+    outbound.assigned.iter().any(|assign| position(&assign.body) == Some(assigned) && *assign.share == *share)
         || outbound.flights().any(is)
 }

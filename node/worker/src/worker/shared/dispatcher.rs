@@ -251,7 +251,7 @@ impl Dispatcher {
             self.schedule_read(at);
         } else if let Some(owner) = notify {
             // The shared subscription is gone, and messages that were bound to sessions are gone with it.
-            MemberEvent::DoneRecorded(position).send(env, owner);
+            MemberEvent::done_recorded(share, position).send(env, owner);
         }
     }
 

@@ -25,6 +25,7 @@ use std::sync::Arc;
 
 use holdfast_log::GroupId;
 use holdfast_node_base::message::Excerpt;
+use holdfast_node_base::routing::hash;
 use holdfast_node_channel::{
     Assign, AssignedMessage, ConnectionKey, Event, Request, ShareAssign, ShareDoneRecorded, ShareHeld,
     ShareJoined, ShareMessageKind,
@@ -46,10 +47,14 @@ enum MemberEvent {
     /// The member gets a message. Its record goes along if the node of the member may have no replica.
     Assign(Box<Assign>, Option<Excerpt>),
     /// The end of a QoS 2 message is recorded.
-    DoneRecorded(LogPosition),
+    DoneRecorded { position: LogPosition, share_hash: u64 },
 }
 
 impl MemberEvent {
+    fn done_recorded(share: &str, position: LogPosition) -> Self {
+        Self::DoneRecorded { position, share_hash: hash(share.as_bytes()) }
+    }
+
     /// Sends it to a member on this node or another one.
     fn send(self, env: &mut Environment, to: Owner) {
         let connection = ConnectionKey::from_number(to.connection);
@@ -58,9 +63,11 @@ impl MemberEvent {
             peer.push(match self {
                 Self::Joined(share) => Event::ShareJoined { connection, share },
                 Self::Assign(assign, _) => Event::Assign(assign),
-                Self::DoneRecorded(position) => {
-                    Event::ShareDoneRecorded { connection, done: position.into() }
-                }
+                Self::DoneRecorded { position, share_hash } => Event::ShareDoneRecorded {
+                    connection,
+                    done: position.into(),
+                    share_hash: Some(share_hash),
+                },
             });
             return;
         }
@@ -69,9 +76,14 @@ impl MemberEvent {
                 ShareMessageKind::Joined(ShareJoined { owner: to, share: share.to_string() })
             }
             Self::Assign(assign, excerpt) => ShareMessageKind::Assign(for_other_node(*assign, to, excerpt)),
-            Self::DoneRecorded(LogPosition { partition, offset }) => {
+            Self::DoneRecorded { position: LogPosition { partition, offset }, share_hash } => {
                 let partition = u32::from(partition);
-                ShareMessageKind::DoneRecorded(ShareDoneRecorded { owner: to, partition, offset })
+                ShareMessageKind::DoneRecorded(ShareDoneRecorded {
+                    owner: to,
+                    partition,
+                    offset,
+                    share_hash: Some(share_hash),
+                })
             }
         };
         env.out.requests.push(Request::ShareMessage { to: to.node, message: Box::new(kind) });

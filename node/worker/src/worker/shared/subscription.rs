@@ -207,7 +207,7 @@ impl SharedSubscription {
         for (position, held) in reported {
             self.claim(&member.session, held, tails);
             if held.recording {
-                self.after_commit.push((joined.owner, MemberEvent::DoneRecorded(position)));
+                self.after_commit.push((joined.owner, MemberEvent::done_recorded(&self.name, position)));
             }
         }
         let holds = self.held.values().filter(|by| &*by.session.client_id == client_id).count();
@@ -291,7 +291,7 @@ impl SharedSubscription {
         }
         self.dirty = true;
         if let Some(owner) = notify {
-            self.after_commit.push((owner, MemberEvent::DoneRecorded(at)));
+            self.after_commit.push((owner, MemberEvent::done_recorded(&self.name, at)));
         }
     }
 
