@@ -198,7 +198,7 @@ impl Session {
         }
         let requests = &self.requests;
         if requests.unstarted == 0 && requests.restoring.is_none() {
-            return false;
+            return requests.joining > 0 && PacketKind::from_first_byte(first) == Some(PacketKind::Publish);
         }
         match PacketKind::from_first_byte(first) {
             Some(PacketKind::Publish | PacketKind::Unsubscribe) => true,

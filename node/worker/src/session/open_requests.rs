@@ -11,6 +11,9 @@ pub struct OpenRequests {
     pub unanswered: u16,
     /// SUBSCRIBEs among them whose subscriptions have no known start.
     pub unstarted: u16,
+    /// SUBSCRIBEs among them that have started, and hold up publishes until their dispatchers know the member.
+    #[doc(hidden)]
+    pub joining: u16,
     /// Subscriptions and positions of a resumed session until the subscriptions are in place.
     pub restoring: Option<Box<RestoringSession>>,
 }

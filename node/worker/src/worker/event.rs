@@ -406,6 +406,7 @@ impl Worker {
         delivery::backlogs::check(&mut self.conns, &mut self.delivery);
         self.delivery.shared_reads.release_late(&mut self.conns);
         self.publisher.budget.tick(&self.conns);
+        self.requests.joining.remove_overdue(&mut self.conns);
         self.conns.resume_limited();
         self.conns.resume_totals();
         // An assigned message may wait for the entry of a partition that is no longer local.

@@ -20,6 +20,7 @@ mod operator;
 mod replay;
 mod subscribe;
 mod own_writes;
+mod joining;
 #[cfg(test)]
 mod tests;
 
@@ -48,6 +49,7 @@ pub(crate) use operator::change_subscription;
 pub(crate) struct Requests {
     open: BTreeMap<RequestKey, Request>,
     pub(crate) barriers: own_writes::HeldBarriers,
+    pub(crate) joining: joining::JoiningRequests,
 }
 
 /// A request of a connection. Requests of one connection are ordered by arrival.
@@ -265,6 +267,7 @@ impl Requests {
 
     fn answer(&mut self, conns: &mut Connections, key: RequestKey) {
         let Some(request) = self.open.remove(&key) else { return };
+        self.joining.remove(conns, key);
         let connection = key.connection;
         let removes = matches!(request.stage, Stage::Removal { .. });
         let kind = if removes { EventKind::Unsubscribed } else { EventKind::Subscribed };

@@ -138,6 +138,9 @@ impl Requests {
             let Started { key, filters, starts } = started;
             match starts {
                 Some(starts) => {
+                    if filters.iter().any(|requested| requested.subscription.is_shared()) {
+                        self.joining.insert(conns, key);
+                    }
                     let stage = put_in_place(conns, delivery, key, filters, &starts);
                     self.open.entry(key).and_modify(|request| request.stage = stage);
                 }

@@ -215,3 +215,15 @@ fn a_filter_that_a_later_subscribe_asks_for_again_is_not_removed_from_the_sessio
     client.starts_known(second);
     assert!(client.has(SHARE));
 }
+
+#[test]
+fn a_publish_waits_for_the_dispatcher_of_a_new_membership_but_not_for_ever() {
+    let mut client = Client::new(0);
+    let request = client.subscribe(1, &["$share/crew/a"]);
+    client.starts_known(request);
+    for (passed, waits) in [(2_999, true), (1, false)] {
+        client.conns.env.now.monotonic += passed;
+        client.requests.joining.remove_overdue(&mut client.conns);
+        assert_eq!(client.conns.open_session(client.key).defers(0x30), waits);
+    }
+}
