@@ -12,6 +12,7 @@
 use std::collections::VecDeque;
 
 use holdfast_codec::PacketId;
+use holdfast_node_base::topic::matches_filter;
 use holdfast_node_channel::Assign;
 use holdfast_node_state::session::record::{Position, Stage, Window};
 
@@ -351,6 +352,18 @@ impl Outbound {
             job.hits.retain(|hit| hit.offset >= offset || topic_of(hit) != topic);
             if job.requested.is_some() || job.barrier.is_some() || self.is_overtaken {
                 job.newer.add(&job.filter, topic, offset);
+            }
+        }
+    }
+
+    /// A live QoS 0 message is sent before the replays up to the number `last`, which then leave out its topic.
+    pub(crate) fn pass_replays(&mut self, topic: &str, last: u64) {
+        let unanswered = self.replays_after_suback.iter_mut().map(|(_, replay)| replay);
+        for replay in self.retained_replays.iter_mut().chain(unanswered) {
+            if replay.log.is_none() && replay.number <= last && matches_filter(&replay.filter, topic) {
+                replay.hits.retain(|hit| topic_of(hit) != topic);
+                replay.newer.add(&replay.filter, topic, u64::MAX);
+                replay.is_passed = true;
             }
         }
     }

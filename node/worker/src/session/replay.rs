@@ -30,6 +30,8 @@ pub struct RetainedReplay {
     pub newer: super::NewerRetained,
     /// Offsets of all partitions when the subscription started. `None`: on an earlier connection, which may have got newer messages.
     pub(crate) barrier: Option<Positions>,
+    /// Whether a live message to one of its topics has passed it.
+    pub(crate) is_passed: bool,
 }
 
 /// Progress of a replay of the log.
@@ -60,6 +62,7 @@ impl RetainedReplay {
             log: None,
             newer: Default::default(),
             barrier: None,
+            is_passed: false,
         }
     }
 
@@ -83,6 +86,7 @@ impl RetainedReplay {
             log,
             newer: Default::default(),
             barrier: None,
+            is_passed: false,
         }
     }
 

@@ -63,13 +63,16 @@ pub(crate) fn replays_changed(delivery: &mut Delivery, conns: &mut Connections, 
     conns.schedule_catch_up(slot);
 }
 
-/// Lets the live messages of sessions go on that have waited too long. The time that a client takes does not count.
+/// Lets the live messages of sessions go on that have waited too long. The time that a client takes counts only for QoS 0.
 pub(crate) fn check_holds(delivery: &mut Delivery, conns: &mut Connections) {
-    let (now, mut late) = (conns.env.now.monotonic, Vec::new());
+    let clocks = conns.env.now;
+    let now = clocks.monotonic;
+    let mut late = Vec::new();
     for (slot, since) in &mut delivery.holds.0 {
         let Some(session) = conns.session_at(*slot).filter(|session| session.is_held()) else {
             continue;
         };
+        delivery.queues.release_overdue(*slot, clocks);
         let outbound = &mut session.outbound;
         let has_page = outbound.retained_replays.front().is_some_and(|replay| !replay.hits.is_empty());
         let resend = outbound.resend.front().copied().and_then(|number| outbound.get(number));

@@ -64,6 +64,11 @@ impl Delivery {
 
 /// Sends or drops the first message of a queue.
 fn send_from_queue(sender: &mut SessionSender<'_>, queued: &QueuedMessage) -> Result<(), Blocked> {
+    let passes_replay = queued.follows_replay(sender.open.session);
+    if passes_replay && sender.open.session.outbound.is_committing_retained() {
+        // That flight may be an older value of the topic, and cannot be left out any more.
+        return Err(Blocked::Window);
+    }
     let record = queued.record.decode();
     let Some(authorized) = sender.open.session.client.authorize(record.topic) else { return Ok(()) };
     let Some(mut message) = sender.unexpired(&record, queued.stamp) else { return Ok(()) };
@@ -80,8 +85,14 @@ fn send_from_queue(sender: &mut SessionSender<'_>, queued: &QueuedMessage) -> Re
         Ok(()) if sender.open.session.outbound.is_overtaken => {
             sender.open.session.outbound.replace_retained(record.topic, u64::MAX)
         }
+        Ok(()) if passes_replay => {
+            sender.open.session.outbound.pass_replays(record.topic, queued.after_replay)
+        }
         Ok(()) => {}
-        Err(Blocked::RateLimit) => count_drop(&mut sender.open, Dropped::Limited, record.topic),
+        // A replay uses up the rate limit, so a passing message waits for it.
+        Err(Blocked::RateLimit) if !passes_replay => {
+            count_drop(&mut sender.open, Dropped::Limited, record.topic)
+        }
         Err(blocked) => return Err(blocked),
     }
     Ok(())

@@ -10,9 +10,11 @@ use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::byte_count::Charge;
 
 use super::encoded::{EncodedMessage, SharedRecord};
+use crate::session::Session;
 use crate::worker::connection::conn::List;
 use crate::worker::connection::connections::Connections;
 use crate::worker::connection::open::OpenConnection;
+use crate::worker::context::environment::Now;
 use crate::worker::matching::receiver::Receiver;
 use crate::worker::reports::client_events::message_dropped;
 use crate::worker::tail::origin::Origin;
@@ -22,6 +24,9 @@ const MESSAGES_MAX: usize = 10_000;
 const BYTES_MAX: usize = 16 << 20;
 /// Time after which a queue yields: to other queues if half of the budget is used, and to the QoS 1 and 2 of its session. Unit: ms.
 const YIELD_AFTER: u64 = 2_000;
+
+/// Time after which a message passes the retained ones that it waits for. Unit: ms.
+const PASS_AFTER: u64 = 3_000;
 
 /// The queues of one worker. None is empty.
 #[derive(Debug, Default)]
@@ -41,6 +46,10 @@ struct Queue {
     messages: VecDeque<QueuedMessage>,
     bytes: usize,
     began_at: u64,
+    /// Messages at the front that no longer wait for a replay.
+    passing: usize,
+    /// Monotonic time since which they pass; with none, from which on the next ones may. Unit: ms.
+    passing_from: u64,
 }
 
 #[derive(Debug)]
@@ -55,8 +64,15 @@ pub(super) struct QueuedMessage {
     /// Whether the rate limits have counted it.
     pub(super) is_charged: bool,
     /// Number of the last replay that comes before it.
-    after_replay: u64,
+    pub(super) after_replay: u64,
     _charge: Charge,
+}
+
+impl QueuedMessage {
+    /// Whether a replay that began before it is not finished.
+    pub(super) fn follows_replay(&self, session: &Session) -> bool {
+        session.holding_replay().is_some_and(|replay| replay.number <= self.after_replay)
+    }
 }
 
 impl Queue {
@@ -147,9 +163,25 @@ impl Qos0Queues {
 
     /// The first message, unless it waits for a replay.
     pub(super) fn first_due(&self, open: &OpenConnection<'_>) -> Option<&QueuedMessage> {
-        let replay = open.session.holding_replay();
-        self.first(open.key.slot)
-            .filter(|first| replay.is_none_or(|replay| replay.number > first.after_replay))
+        let queue = self.queues.get(&open.key.slot)?;
+        queue.messages.front().filter(|first| queue.passing > 0 || !first.follows_replay(open.session))
+    }
+
+    /// Lets the messages of a session pass its replays if they have waited too long.
+    pub(super) fn release_overdue(&mut self, slot: u32, now: Now) {
+        let Some(queue) = self.queues.get_mut(&slot) else { return };
+        if queue.passing == 0 && now.monotonic >= queue.passing_from {
+            // The stamp includes a wait for the backlog. The local clock bounds the wait if a stamp is in the future.
+            let is_overdue = |message: &&QueuedMessage| {
+                now.wall >= message.stamp.saturating_add(PASS_AFTER)
+                    || now.monotonic >= message.queued_at + PASS_AFTER
+            };
+            queue.passing = queue.messages.iter().take_while(is_overdue).count();
+            queue.passing_from = now.monotonic;
+        }
+        if queue.passing > 0 {
+            self.ready.push(slot);
+        }
     }
 
     /// Whether another message may be queued.
@@ -192,6 +224,12 @@ impl Qos0Queues {
         let queue = self.queues.get_mut(&slot)?;
         let message = queue.messages.pop_front()?;
         queue.bytes -= message.record.len();
+        if queue.passing == 1 {
+            // The replay gets as much time as the passing messages took, or a flood of them would starve it.
+            let now = conns.env.now.monotonic;
+            queue.passing_from = now + now.saturating_sub(queue.passing_from);
+        }
+        queue.passing = queue.passing.saturating_sub(1);
         if queue.messages.is_empty() {
             self.queues.remove(&slot);
             conns.at(slot)?.listed.leave(List::Queued);

@@ -95,7 +95,8 @@ fn request_page(conns: &mut Connections, slot: u32, place: usize, hits_max: usiz
         below: replay.below.to_dense(partitions),
         after,
         hits_max,
-        includes_replaced: replay.barrier.is_some() && !session.outbound.is_overtaken,
+        // A value that was replaced since the barrier must not follow its successor.
+        includes_replaced: replay.barrier.is_some() && !replay.is_passed && !session.outbound.is_overtaken,
         is_prefetch: place > 0,
     };
     conns.env.out.requests.push(Request::Retained(Box::new(scan)));
