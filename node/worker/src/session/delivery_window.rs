@@ -1,14 +1,21 @@
 //! Messages of QoS 1 and 2 that a client may have without having acknowledged them.
 //!
-//! A fixed window would be too small for a fast reader or too large for a small device. So it begins small, and follows the
-//! time from one acknowledgement to that of the message sent after it: it doubles while that time hardly grows, and halves
-//! when the client falls behind.
+//! A client that states a Receive Maximum gets that. For the others, one size would be too small for a fast reader or too large
+//! for a small device. So their window begins small, and follows the time from one acknowledgement to that of the message sent
+//! after it: it doubles while that time hardly grows, and halves when the client falls behind. It shrinks below its start only
+//! for a client that would not read its PINGRESP in time.
 
-use std::num::NonZeroU64;
+use std::num::NonZeroU32;
 
 use holdfast_node_integration::settings::WINDOW_BYTES_MAX;
 
-/// Size with which a window begins, and below which it does not shrink. Unit: messages.
+use super::ack_pace::Pace;
+
+/// Size of the window of a very slow client. The second message hides the round trip, and shows the pace.
+const SIZE_MIN: u16 = 2;
+/// A slow client gets the messages that it reads in one of so many parts of its Keep Alive.
+const KEEP_ALIVE_PARTS: u32 = 4;
+/// Size with which a window begins. Unit: messages.
 const START: u16 = 100;
 /// Bytes in flight above which no more than [`START`] messages are.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -23,16 +30,24 @@ pub struct DeliveryWindow {
     size: u16,
     /// Upper limit: Receive Maximum of the client, or the broker's own.
     max: u16,
-    /// Whether it keeps its size.
-    is_fixed: bool,
+    sizing: Sizing,
     /// Whether messages have waited for the window in this round trip.
     was_full: bool,
-    /// Number of the flight whose end is that of the round trip.
-    until: u64,
-    /// Monotonic time at which it began, ms plus 1; `None`: the client has acknowledged nothing yet.
-    since: Option<NonZeroU64>,
+    /// Number of the flight whose end is that of the round trip. It wraps.
+    until: u32,
+    /// Monotonic time at which it began, ms plus 1, wrapping; `None`: the client has acknowledged nothing yet.
+    since: Option<NonZeroU32>,
     /// The shortest one, ms.
     shortest: u16,
+}
+
+/// Who decides the size of a window.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Sizing {
+    Adaptive,
+    /// The client, or the operator for it.
+    Stated,
+    Integration,
 }
 
 impl Default for DeliveryWindow {
@@ -47,7 +62,8 @@ impl DeliveryWindow {
         Self {
             size: START.min(max),
             max,
-            is_fixed: false,
+            sizing: Sizing::Adaptive,
+
             was_full: false,
             until: 0,
             since: None,
@@ -57,7 +73,13 @@ impl DeliveryWindow {
 
     /// The window of an integration: `size` messages and [`WINDOW_BYTES_MAX`], however slow its target is.
     pub fn fixed(size: u16) -> Self {
-        Self { size, is_fixed: true, ..Self::new(size) }
+        Self { size, sizing: Sizing::Integration, ..Self::new(size) }
+    }
+
+    /// Gives the window its whole size, for good.
+    pub(crate) fn fix_at_max(&mut self) {
+        self.sizing = Sizing::Stated;
+        self.size = self.max;
     }
 
     /// A window that has grown to its limit.
@@ -83,24 +105,62 @@ impl DeliveryWindow {
         self.was_full |= !has_room;
         has_room
             && (bytes < BYTES_MAX
-                || if self.is_fixed { bytes < WINDOW_BYTES_MAX } else { messages < usize::from(START) })
+                || if self.sizing == Sizing::Integration {
+                    bytes < WINDOW_BYTES_MAX
+                } else {
+                    messages < usize::from(START)
+                })
     }
 
     /// The client has finished the flight `number`; `next` is the number of the next one. `now` is the monotonic time, ms.
     #[inline]
     pub fn finished(&mut self, number: u64, next: u64, now: u64) {
-        if number >= self.until {
+        if (number as u32).wrapping_sub(self.until).cast_signed() >= 0 {
             if let Some(since) = self.since {
-                self.end_round(now.saturating_sub(since.get() - 1));
+                self.end_round((now as u32).wrapping_sub(since.get() - 1).into());
             }
-            (self.until, self.since) = (next, NonZeroU64::new(now + 1));
+            self.until = next as u32;
+            self.since = NonZeroU32::new((now as u32).wrapping_add(1));
         }
+    }
+
+    /// The size, or that of the start while it is smaller for a slow client.
+    pub(crate) fn unshrunk_size(&self) -> u16 {
+        self.size.max(START.min(self.max))
+    }
+
+    pub(crate) fn is_shrunk(&self) -> bool {
+        self.size < self.unshrunk_size()
+    }
+
+    /// Follows the pace of a client with this Keep Alive, in seconds.
+    pub(super) fn follow_pace(&mut self, pace: Pace, keep_alive: u32) {
+        if self.sizing != Sizing::Adaptive || keep_alive == 0 {
+            return;
+        }
+        match pace {
+            Pace::Unknown => {}
+            // Step by step, because the network may have joined two single acknowledgements.
+            Pace::Batch => self.size += u16::from(self.is_shrunk()),
+            Pace::OneByOne(gap) => {
+                let readable = keep_alive * 1_000 / KEEP_ALIVE_PARTS / u32::from(gap);
+                let readable = u16::try_from(readable).unwrap_or(u16::MAX).max(SIZE_MIN);
+                // A client that is only near the limit keeps its window.
+                if self.is_shrunk() || readable < self.size / 2 {
+                    self.size = readable.min(self.unshrunk_size());
+                }
+            }
+        }
+    }
+
+    pub(super) fn unshrink(&mut self) {
+        self.size = self.unshrunk_size();
     }
 
     /// Adapts the size after a round trip that took `time`, ms.
     fn end_round(&mut self, time: u64) {
         self.shortest = self.shortest.min(time.try_into().unwrap_or(u16::MAX));
-        if !std::mem::take(&mut self.was_full) || self.is_fixed {
+        if !std::mem::take(&mut self.was_full) || self.sizing != Sizing::Adaptive || self.is_shrunk() {
             return;
         }
         let longer = time - u64::from(self.shortest);
@@ -114,12 +174,16 @@ impl DeliveryWindow {
 
 #[cfg(test)]
 mod tests {
+    use std::num::NonZeroU16;
+
     use super::*;
+    use crate::session::ack_pace::AckPace;
 
     /// A client that handles so many messages a second, with a network of so many ms, and always more to get. The size after
     /// so many round trips.
     fn size_after(window: &mut DeliveryWindow, rate: u64, network: u64, rounds: u64) -> u16 {
-        let (mut number, mut now) = (window.until, window.since.map_or(0, |since| since.get() - 1));
+        let (mut number, mut now) =
+            (u64::from(window.until), window.since.map_or(0, |since| u64::from(since.get()) - 1));
         for _ in 0..rounds {
             assert!(!window.has_room(usize::from(window.size()), 0));
             now += network + u64::from(window.size()) * 1_000 / rate;
@@ -148,6 +212,59 @@ mod tests {
         let mut window = DeliveryWindow::new(20_000);
         assert_eq!(size_after(&mut window, 10_000_000, 0, 20), 20_000);
         assert_eq!(size_after(&mut window, 1_000, 0, 20), 156);
+    }
+
+    /// The size after 200 messages of a backlog, which the client acknowledges in batches at an interval of ms.
+    fn size_after_acks(window: &mut DeliveryWindow, keep_alive: u32, batch: u16, interval: u64) -> u16 {
+        let mut pace = AckPace::default();
+        for id in 1..=200 {
+            window.follow_pace(
+                pace.observe(id, NonZeroU16::new(id + 1), u64::from(id / batch) * interval),
+                keep_alive,
+            );
+        }
+        window.size()
+    }
+
+    #[test]
+    fn a_slow_reader_gets_what_it_reads_in_a_quarter_of_its_keep_alive() {
+        for (keep_alive, interval, size) in
+            [(60, 1_000, 15), (60, 200, 100), (5, 200, 6), (5, 4_000, 2), (0, 1_000, 100)]
+        {
+            assert_eq!(size_after_acks(&mut DeliveryWindow::default(), keep_alive, 1, interval), size);
+        }
+    }
+
+    #[test]
+    fn it_does_not_shrink_for_batches_parallel_work_or_rare_messages() {
+        for batch in [2, 10, 100] {
+            assert_eq!(size_after_acks(&mut DeliveryWindow::default(), 5, batch, 4_000), START);
+        }
+        let mut parallel = AckPace::default();
+        let mut idle = AckPace::default();
+        for id in 2..200 {
+            let now = u64::from(id) * 1_000;
+            assert_eq!(parallel.observe(id ^ 1, NonZeroU16::new((id ^ 1) + 1), now), Pace::Unknown);
+            assert_eq!(idle.observe(id, None, now), Pace::Unknown);
+        }
+    }
+
+    #[test]
+    fn a_shrunk_window_recovers_when_the_client_gets_faster() {
+        let mut slow = DeliveryWindow::default();
+        assert_eq!(size_after_acks(&mut slow, 5, 1, 1_000), SIZE_MIN);
+        for interval in [0, 5] {
+            assert_eq!(size_after_acks(&mut slow.clone(), 5, 1, interval), START);
+        }
+    }
+
+    #[test]
+    fn a_stated_size_stays_but_the_limit_of_bytes_binds() {
+        let mut window = DeliveryWindow::new(1_000);
+        window.fix_at_max();
+        assert_eq!(size_after_acks(&mut window, 5, 1, 1_000), 1_000);
+        assert_eq!([1_000_000, 10].map(|rate| size_after(&mut window, rate, 0, 9)), [1_000; 2]);
+        assert!(!window.has_room(100, BYTES_MAX));
     }
 
     #[test]

@@ -11,6 +11,7 @@ mod paths;
 mod newer_retained;
 mod window_commit;
 mod delivery_window;
+mod ack_pace;
 mod subscriptions;
 mod open_requests;
 mod alias;

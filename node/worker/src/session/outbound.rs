@@ -10,12 +10,14 @@
 //! Only a durable session has Committing and Releasing. Each ends when the session group has committed it.
 
 use std::collections::VecDeque;
+use std::num::NonZeroU16;
 
 use holdfast_codec::PacketId;
 use holdfast_node_base::topic::matches_filter;
 use holdfast_node_channel::Assign;
 use holdfast_node_state::session::record::{Position, Stage, Window};
 
+use super::ack_pace::AckPace;
 use super::flight::{Flight, Step};
 use super::flights::Flights;
 use super::replay::{RetainedReplay, topic_of};
@@ -36,6 +38,8 @@ pub struct Outbound {
     flights: Flights,
     /// Messages in flight at most.
     pub window: DeliveryWindow,
+    /// `None` until the client has had several messages in flight, because an idle session pays for each byte.
+    pace: Option<Box<AckPace>>,
     /// Number of identifiers that were used. The next identifier is this number modulo 65535, plus 1.
     counter: u64,
     /// Committed limit of `counter`. Sessions that end with their connection have none.
@@ -210,6 +214,29 @@ impl Outbound {
         {
             self.resend.remove(place);
         }
+    }
+
+    /// A PUBACK or PUBREC has come, which shows how fast the client reads. Its `keep_alive` is in seconds.
+    pub(crate) fn acknowledged(&mut self, packet_id: u16, keep_alive: u32, now: u64) {
+        let Some(number) = self.flights.number(packet_id) else { return };
+        let is_sent = |flight: &&mut Flight| flight.step == Step::Published && flight.source.is_none();
+        let following =
+            self.flights.get(number + 1).filter(is_sent).and_then(|flight| NonZeroU16::new(flight.packet_id));
+        if following.is_some() || self.pace.is_some() {
+            let pace = self.pace.get_or_insert_default().observe(packet_id, following, now);
+            self.window.follow_pace(pace, keep_alive);
+        }
+    }
+
+    /// Undoes the shrinking of the window if the client has acknowledged nothing for its Keep Alive: it may wait for a batch by
+    /// now. Returns whether the window has grown.
+    pub(crate) fn unshrink_if_silent(&mut self, keep_alive: u32, now: u64) -> bool {
+        let is_silent = self.pace.as_ref().is_some_and(|pace| pace.silence(now) > keep_alive * 1_000);
+        let grows = is_silent && self.window.is_shrunk();
+        if grows {
+            self.window.unshrink();
+        }
+        grows
     }
 
     /// Finishes a flight that the client has acknowledged or need not. `now` is the monotonic time, ms.

@@ -474,6 +474,11 @@ impl Worker {
             }
             conn.keep_alive.last_packet_at = second;
         }
+        if let Some(mut open) = self.conns.open_at(key.slot)
+            && open.session.outbound.unshrink_if_silent(open.keep_alive.seconds(), self.now.monotonic)
+        {
+            open.schedule_catch_up();
+        }
         self.set_timer(key);
     }
 

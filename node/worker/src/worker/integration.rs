@@ -42,6 +42,7 @@ pub(crate) fn attach(
         keep_alive: 0,
         assigned: false,
         receive_maximum: client.assignment.settings.window,
+        states_receive_maximum: true,
         packet_max: u32::MAX,
         topic_alias_maximum: 0,
         server_keep_alive: None,

@@ -297,3 +297,16 @@ fn what_is_finished_is_not_sent_again() {
     outbound.finish(1, 0).expect("it is in flight");
     assert!(outbound.resend.is_empty());
 }
+
+#[test]
+fn a_slow_client_that_begins_to_wait_for_a_batch_gets_its_window_back() {
+    let mut outbound = Outbound::clean(u16::MAX);
+    for id in 1..=10 {
+        outbound.push(flight(id, 0));
+    }
+    for id in 1..=5 {
+        outbound.acknowledged(id, 5, u64::from(id) * 1_000);
+    }
+    assert!(!outbound.has_room() && !outbound.unshrink_if_silent(5, 10_000));
+    assert!(outbound.unshrink_if_silent(5, 10_001) && outbound.has_room());
+}

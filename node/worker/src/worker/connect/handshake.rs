@@ -104,6 +104,7 @@ pub(crate) fn attach(
         keep_alive,
         assigned,
         receive_maximum: properties.receive_maximum.map_or(u16::MAX, NonZero::get),
+        states_receive_maximum: properties.receive_maximum.is_some(),
         packet_max: properties.maximum_packet_size.map_or(u32::MAX, NonZero::get),
         topic_alias_maximum: properties.topic_alias_maximum,
         server_keep_alive: (keep_alive != connect.keep_alive).then_some(keep_alive),
@@ -173,10 +174,18 @@ pub(crate) fn refuse_malformed(
 /// The session of a committed CONNECT.
 pub(crate) fn session(env: &Environment, pending: &mut PendingConnack, attached: &Attached) -> Session {
     let core = &attached.record.core;
-    let window = pending.receive_maximum.min(env.settings.inflight_max);
+    let stated_window = if pending.states_receive_maximum {
+        Some(pending.receive_maximum)
+    } else {
+        NonZero::new(env.settings.inflight_default).map(NonZero::get)
+    };
+    let window = stated_window.unwrap_or(u16::MAX).min(env.settings.inflight_max);
     let durable = core.durable() || attached.session_present;
     let mut outbound =
         if durable { Outbound::resume(window, &attached.record.window) } else { Outbound::clean(window) };
+    if stated_window.is_some() {
+        outbound.window.fix_at_max();
+    }
     if let Some(feed) = pending.integration.as_mut().and_then(|own| own.feed.as_mut()) {
         feed.resume(attached);
         outbound.window = DeliveryWindow::fixed(pending.receive_maximum);

@@ -133,6 +133,8 @@ pub struct PendingConnack {
     pub assigned: bool,
     /// Receive Maximum of the client.
     pub receive_maximum: u16,
+    /// Whether the CONNECT has that property.
+    pub(crate) states_receive_maximum: bool,
     /// Maximum Packet Size of the client, bytes.
     pub packet_max: u32,
     /// Topic Alias Maximum of the client.
@@ -202,6 +204,11 @@ impl KeepAlive {
     pub fn start(&mut self, second: u32, keep_alive: u16) {
         let keep_alive = u32::from(keep_alive);
         *self = Self { last_packet_at: second, limit: keep_alive + keep_alive.div_ceil(2) };
+    }
+
+    /// The Keep Alive itself, seconds.
+    pub(crate) fn seconds(&self) -> u32 {
+        self.limit * 2 / 3
     }
 
     /// The limit, seconds; `None`: there is none.

@@ -178,6 +178,7 @@ impl Connections {
             key,
             session,
             peer: &conn.peer,
+            keep_alive: &conn.keep_alive,
             output: Output {
                 bytes: &mut conn.output,
                 bytes_max: &mut conn.output_max,

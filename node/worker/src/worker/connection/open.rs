@@ -3,7 +3,7 @@
 use holdfast_node_base::metrics::Limited;
 use holdfast_node_channel::ConnectionKey;
 
-use super::conn::{List, Listed, Peer};
+use super::conn::{KeepAlive, List, Listed, Peer};
 use super::totals::ClusterTotals;
 use super::work_lists::WorkLists;
 use crate::session::Session;
@@ -14,6 +14,7 @@ pub(crate) struct OpenConnection<'a> {
     pub(crate) key: ConnectionKey,
     pub(crate) session: &'a mut Session,
     pub(crate) peer: &'a Peer,
+    pub(crate) keep_alive: &'a KeepAlive,
     pub(crate) output: Output<'a>,
     pub(crate) listed: &'a mut Listed,
     pub(crate) env: &'a mut Environment,

@@ -21,6 +21,11 @@ impl Delivery {
     ) -> Result<(), Close> {
         let Some(mut sender) = self.sender_of(conns, key) else { return Ok(()) };
         let id = ack.packet_id.get();
+        sender.open.session.outbound.acknowledged(
+            id,
+            sender.open.keep_alive.seconds(),
+            sender.open.env.now.monotonic,
+        );
         match sender.open.session.outbound.by_id(id) {
             Some(flight) if !flight.exactly_once => sender.finish_flight(id),
             // The wrong kind of acknowledgement. MQTT 5.0, 4.3.2.
@@ -39,6 +44,11 @@ impl Delivery {
     ) -> Result<(), Close> {
         let Some(mut sender) = self.sender_of(conns, key) else { return Ok(()) };
         let id = ack.packet_id.get();
+        sender.open.session.outbound.acknowledged(
+            id,
+            sender.open.keep_alive.seconds(),
+            sender.open.env.now.monotonic,
+        );
         match sender.open.session.outbound.by_id(id) {
             Some(flight) if !flight.exactly_once => return Err(Close::ByBroker(ReasonCode::ProtocolError)),
             Some(_) if ack.reason.is_error() => complete_qos2(&mut sender, id),

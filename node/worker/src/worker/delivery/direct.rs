@@ -47,7 +47,10 @@ pub(super) fn write_direct(
 /// Handles the PUBACKs at the front of `bytes`, up to the first one that needs the general path. Returns their length.
 pub(crate) fn take_direct_pubacks(conns: &mut Connections, key: ConnectionKey, bytes: &[u8]) -> usize {
     let Some((conn, _, env)) = conns.direct_receiver(key.slot) else { return 0 };
-    let Some(session) = conn.session() else { return 0 };
+    // A shrunk window grows by the acknowledgements of a batch, so it has to see them.
+    let Some(session) = conn.session().filter(|session| !session.outbound.window.is_shrunk()) else {
+        return 0;
+    };
     let mut used = 0;
     for packet @ [first, length, id @ ..] in bytes.as_chunks::<4>().0 {
         let id = u16::from_be_bytes(*id);

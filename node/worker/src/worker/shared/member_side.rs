@@ -85,7 +85,7 @@ impl MemberSide {
             owner,
             options: u32::from(subscription.options.to_u8()),
             id: subscription.id.unwrap_or(0),
-            capacity: share_window.min(u32::from(session.outbound.window.size())),
+            capacity: share_window.min(u32::from(session.outbound.window.unshrunk_size())),
             held: held_messages(&session.outbound, share),
             term,
             epoch: session.epoch,
