@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use holdfast_codec::{SubscribeOptions, TopicFilter};
+use holdfast_codec::{Qos, SubscribeOptions, TopicFilter};
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::routing::Cover;
 use holdfast_node_channel::{ConnectionKey, Request};
@@ -80,6 +80,8 @@ pub(crate) fn finish_restore(
     let Some(session) = conns.session(key) else { return };
     let Some(restoring) = session.requests.restoring.take() else { return };
     let RestoringSession { subscriptions, positions, ahead } = *restoring;
+    let skips_missed_qos0 =
+        session.client.integration.is_none() && !conns.env.settings.queue_qos0_subscriptions;
     let route = conns.env.context.route;
     let mut next: BTreeMap<u16, u64> = BTreeMap::new();
     for mut subscription in subscriptions {
@@ -95,6 +97,10 @@ pub(crate) fn finish_restore(
             && subscription.starts.as_ref().is_some_and(Positions::is_empty)
         {
             start_now(conns, key, &mut subscription, starts.covered(covers));
+        }
+        if skips_missed_qos0 && subscription.qos() == Qos::AtMostOnce {
+            // The record keeps the old starts, because each return moves them anew.
+            subscription.starts = Some(starts.covered(covers));
         }
         for start in subscription.starts.iter().flat_map(Positions::iter) {
             if let Some(partition) = route.numbered(start.partition).filter(|one| covers.contains(*one)) {
