@@ -22,6 +22,8 @@ mod integration_queue;
 mod qos0_queues;
 mod large_outputs;
 mod encoded;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 
