@@ -176,3 +176,9 @@ def test_qos_0_right_behind_the_first_shared_subscribe_arrives(speak, name):
         topic = f"{name}/{number}"
         client = speak(4, clean=number % 2 == 0).send(mqtt.subscribe(f"$share/g/{topic}") + mqtt.publish(topic, b"x"))
         assert take(client).topic == topic
+
+
+def test_qos_0_right_behind_the_connack_of_a_returning_member_arrives(speak, name):
+    speak(4, name, clean=False).subscribe(f"$share/g/{name}")
+    for number in range(10):
+        assert take(speak(4, name, clean=False).publish(name, bytes([number]), 0)).payload[0] == number

@@ -11,9 +11,9 @@ pub struct OpenRequests {
     pub unanswered: u16,
     /// SUBSCRIBEs among them whose subscriptions have no known start.
     pub unstarted: u16,
-    /// SUBSCRIBEs among them that have started, and hold up publishes until their dispatchers know the member.
+    /// Joins of shared subscriptions that hold up publishes until their dispatchers know the member.
     #[doc(hidden)]
-    pub joining: u16,
+    pub joining: u32,
     /// Subscriptions and positions of a resumed session until the subscriptions are in place.
     pub restoring: Option<Box<RestoringSession>>,
 }

@@ -321,7 +321,10 @@ impl Worker {
         conns.schedule_catch_up(key.slot);
         let starts = starts.map(|starts| delivery.start_positions(starts));
         match (Awaited::from_tag(tag), starts.as_ref()) {
-            (Some(Awaited::Restore), Some(starts)) => delivery::finish_restore(conns, delivery, key, starts),
+            (Some(Awaited::Restore), Some(starts)) => {
+                delivery::finish_restore(conns, delivery, key, starts);
+                self.requests.joining.insert_resumed(conns, key);
+            }
             (Some(Awaited::Restore), None) => self.close(key, Close::ByBroker(ReasonCode::ServerBusy)),
             (Some(Awaited::Request { number }), starts) => {
                 let request = RequestKey { connection: key, number };

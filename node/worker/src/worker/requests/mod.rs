@@ -41,6 +41,7 @@ use super::delivery::replays_changed;
 use super::reports::client_events;
 use super::shared;
 use crate::session::{Session, Subscription};
+use joining::{Join, PendingJoins};
 
 pub(crate) use operator::change_subscription;
 
@@ -49,7 +50,7 @@ pub(crate) use operator::change_subscription;
 pub(crate) struct Requests {
     open: BTreeMap<RequestKey, Request>,
     pub(crate) barriers: own_writes::HeldBarriers,
-    pub(crate) joining: joining::JoiningRequests,
+    pub(crate) joining: PendingJoins,
 }
 
 /// A request of a connection. Requests of one connection are ordered by arrival.
@@ -267,7 +268,7 @@ impl Requests {
 
     fn answer(&mut self, conns: &mut Connections, key: RequestKey) {
         let Some(request) = self.open.remove(&key) else { return };
-        self.joining.remove(conns, key);
+        self.joining.remove(conns, key.connection, Join::Subscribe(key.number));
         let connection = key.connection;
         let removes = matches!(request.stage, Stage::Removal { .. });
         let kind = if removes { EventKind::Unsubscribed } else { EventKind::Subscribed };
@@ -306,6 +307,7 @@ impl Requests {
         key: ConnectionKey,
         share: &str,
     ) {
+        self.joining.remove(conns, key, Join::Resumed(share.into()));
         if conns.session(key).is_none_or(|session| session.requests.unanswered == 0) {
             return;
         }

@@ -11,6 +11,7 @@ use holdfast_node_state::session::op::{self, Kind};
 use holdfast_node_state::session::record::{self, Position, Positions};
 use prost::Message;
 
+use super::joining::Join;
 use super::quotas;
 use super::replay::{REPLAYS_MAX, replay_start, requested_start};
 use super::{Received, Request, RequestKey, RequestedFilter, Requests, Stage};
@@ -139,7 +140,7 @@ impl Requests {
             match starts {
                 Some(starts) => {
                     if filters.iter().any(|requested| requested.subscription.is_shared()) {
-                        self.joining.insert(conns, key);
+                        self.joining.insert(conns, key.connection, Join::Subscribe(key.number));
                     }
                     let stage = put_in_place(conns, delivery, key, filters, &starts);
                     self.open.entry(key).and_modify(|request| request.stage = stage);
