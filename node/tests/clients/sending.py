@@ -106,11 +106,11 @@ def test_no_local_lends_nothing_to_an_overlapping_subscription(speak, name, qos)
 
 
 def test_a_subscription_at_qos_0_gets_what_it_missed_unless_the_setting_is_off(nodes, shared, speak, name):
-    for first, second, missed in [(shared, shared, ["a", "b"]), (nodes[0], nodes[-1], ["b"])]:
+    for first, second, missed in [(shared, shared, ["a", "state", "b"]), (nodes[0], nodes[-1], ["b"])]:
         speak(4, name, first, clean=False).subscribe(f"{name}/+", 0).subscribe(f"{name}/b", 1).send(GOODBYE).end()
         writer = speak(broker=first)
         for _ in range(2):
-            writer.publish(f"{name}/a", b"a").publish(f"{name}/b", b"b")
+            writer.publish(f"{name}/a", b"a").publish(f"{name}/b", b"state", 0, retain=True).publish(f"{name}/b", b"b")
             reader = speak(4, name, second, clean=False)
             assert [take(reader).payload.decode() for _ in missed] == missed
             writer.publish(f"{name}/a", b"live")

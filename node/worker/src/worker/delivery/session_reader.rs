@@ -97,6 +97,9 @@ impl BacklogReader for SessionReader<'_> {
         let ignores_filters = Fault::IgnoreFilter.is_in(self.conns.env.settings.fault);
         let mut sender = self.delivery.sender(self.conns, slot).expect("a backlog ends with its session");
         let session = &*sender.open.session;
+        if !sender.open.env.settings.queue_qos0_subscriptions && is_missed_qos0(session, record, origin) {
+            return true;
+        }
         let receiver = match origin.position() {
             Some(_) if self.budget == 0 || session.may_match_unstarted(record.topic) => return false,
             Some(_) if !session.reads(record) => None,
@@ -110,6 +113,16 @@ impl BacklogReader for SessionReader<'_> {
         self.budget = self.budget.saturating_sub(is_done.into());
         is_done
     }
+}
+
+/// Whether a record is a retained message or a will of QoS 0 that was stored before the client returned.
+fn is_missed_qos0(session: &Session, record: &Record<'_>, origin: Origin<'_>) -> bool {
+    let Some(position) = origin.position() else { return false };
+    // `fed_from` is the tail at the time of the return.
+    let is_before_return = |lag: &Lag| lag.partition == position.partition && position.offset < lag.fed_from;
+    record.qos == Qos::AtMostOnce
+        && session.client.integration.is_none()
+        && session.outbound.lags.iter().any(is_before_return)
 }
 
 /// Whether a record would be sent at QoS 0 before the PUBLISH of an earlier flight.
