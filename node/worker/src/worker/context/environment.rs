@@ -166,8 +166,9 @@ impl Environment {
     pub(crate) fn expiry_left(&self, record: &Record<'_>, stamp: u64) -> Option<Option<u32>> {
         let Some(seconds) = record.expiry else { return Some(None) };
         let passed = self.now.wall.saturating_sub(stamp) / 1_000;
-        let left = u64::from(seconds).checked_sub(passed).filter(|left| *left > 0)?;
-        Some(u32::try_from(left).ok())
+        // An interval of 0 lasts for a second, or no connected subscriber would get the message.
+        let is_alive = passed < u64::from(seconds.max(1));
+        is_alive.then(|| Some(seconds - passed as u32))
     }
 
     /// Sends an operation to a session group.
