@@ -27,7 +27,7 @@ pub mod driver {
 
     /// Transport layers between the socket and MQTT: the PROXY protocol, TLS and WebSocket, in this order.
     pub mod transport {
-        pub use holdfast_node_worker::driver::transport::{
+        pub use holdfast_node_driver::transport::{
             Buffers, ClientAuthorities, ENCODED_BYTES_MAX, FrameError, HEAD_BYTES_MAX, InvalidHeader, PATH,
             Refusal, TlsConfig, TlsFiles, TransportConfig, TransportError, TransportLayers, WebSocketRules,
         };

@@ -53,9 +53,7 @@ pub use access::AccessFileError;
 pub use listeners::certificate_faults;
 pub use threads::Failed;
 #[doc(hidden)]
-pub use {
-    file_check::file_faults, holdfast_node_worker::driver::Channels as WorkerChannels, threads::ThreadHooks,
-};
+pub use {file_check::file_faults, holdfast_node_driver::Channels as WorkerChannels, threads::ThreadHooks};
 
 /// Time that the hub has to answer a query of the admin API.
 const ANSWER_MAX: Duration = Duration::from_secs(5);

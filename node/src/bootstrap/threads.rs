@@ -17,11 +17,11 @@ use holdfast_node_channel::history::HistoryRequest;
 use holdfast_node_channel::query::backup::BackupReader;
 use holdfast_node_channel::{Event, Mailbox, ReadRequest, Request};
 use holdfast_node_config::Config;
+use holdfast_node_driver::transport::TransportConfig;
+use holdfast_node_driver::{self as driver, Channels, NotifyWake};
 use holdfast_node_hub::{self as hub, HubConfig, HubError, OpenedHub};
 use holdfast_node_reader::{HistoryReader, LogReader};
 use holdfast_node_state::meta::{ClusterKey, LEVEL};
-use holdfast_node_worker::driver::transport::TransportConfig;
-use holdfast_node_worker::driver::{self, Channels, NotifyWake};
 use holdfast_node_worker::worker::{Worker, WorkerContext, WorkerCounters};
 use tokio::sync::Notify;
 

@@ -1,8 +1,4 @@
-//! The threads that serve MQTT connections.
-//!
-//! `driver` has the sockets. `worker` has the protocol and does no I/O, so simulations run it unchanged.
+//! The protocol side of the threads that serve MQTT connections. It does no I/O, so simulations run it unchanged.
 
-pub mod driver;
 pub mod worker;
 pub mod session;
-mod task;

@@ -63,12 +63,14 @@ impl Worker {
     }
 
     /// The paused connections of which [`Worker::end_turn`] has handled packets.
-    pub(crate) fn resumed(&self) -> &[ConnectionKey] {
+    #[doc(hidden)]
+    pub fn resumed(&self) -> &[ConnectionKey] {
         &self.publisher.back_pressure.resumed
     }
 
     /// Bytes that the next read of a socket should take at most, so that many paused connections need little memory.
-    pub(crate) fn read_bytes_max(&mut self, key: ConnectionKey) -> usize {
+    #[doc(hidden)]
+    pub fn read_bytes_max(&mut self, key: ConnectionKey) -> usize {
         if self.publisher.back_pressure.buffered_bytes() <= self.conns.env.settings.outstanding_bytes_max {
             return usize::MAX;
         }

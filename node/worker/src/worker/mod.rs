@@ -182,7 +182,8 @@ impl Worker {
         (self.conns.env.step, self.conns.env.receivers_max) = (sessions, sessions - 1);
     }
 
-    pub(crate) fn settings(&self) -> &Settings {
+    #[doc(hidden)]
+    pub fn settings(&self) -> &Settings {
         &self.conns.env.settings
     }
 
@@ -351,7 +352,8 @@ impl Worker {
     }
 
     /// The same, with a reason for operators.
-    pub(crate) fn close_because(&mut self, key: ConnectionKey, close: Close, reason: ProviderReason) {
+    #[doc(hidden)]
+    pub fn close_because(&mut self, key: ConnectionKey, close: Close, reason: ProviderReason) {
         refusals::report(&mut self.conns, key, None, vec![reason]);
         self.close_reported(key, close);
     }

@@ -32,9 +32,11 @@ pub struct Peer {
     /// Number of its listener.
     listener: u16,
     /// Whether it is a web page of another site, which must show a password or token.
-    pub(crate) is_foreign_page: bool,
+    #[doc(hidden)]
+    pub is_foreign_page: bool,
     /// Whether it has asked for a Keep Alive that the TCP probes of its socket do not respect yet.
-    pub(crate) must_postpone_probes: bool,
+    #[doc(hidden)]
+    pub must_postpone_probes: bool,
     /// Client id of a CONNECT that is not answered yet.
     pub(crate) claimed_id: Option<Arc<str>>,
 }
@@ -399,7 +401,8 @@ impl Conn {
     }
 
     /// The size of that packet.
-    pub(crate) fn awaited_packet_bytes(&self) -> Option<usize> {
+    #[doc(hidden)]
+    pub fn awaited_packet_bytes(&self) -> Option<usize> {
         if self.input.len() < LARGE_BYTES {
             return None;
         }

@@ -3,20 +3,20 @@
 //! A socket inherits `mqtt.tcp_keep_alive` from its listener. A sleeping modem answers no probe, so the kernel would end a
 //! connection that MQTT still allows.
 
+use holdfast_node_worker::worker::Conn;
+
 use std::io;
 use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 
-use crate::worker::Conn;
-
 /// The longest idle time before the first probe that Linux accepts.
 const IDLE_MAX: Duration = Duration::from_secs(32_767);
 
 /// Postpones the probes of a connection, once, when its Keep Alive timer has started.
 #[inline]
-pub(super) fn follow_keep_alive(conn: &mut Conn, stream: &TcpStream) {
+pub(crate) fn follow_keep_alive(conn: &mut Conn, stream: &TcpStream) {
     if let Some(seconds) = conn.keep_alive.limit()
         && std::mem::take(&mut conn.peer.must_postpone_probes)
     {

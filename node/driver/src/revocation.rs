@@ -1,17 +1,17 @@
 //! Which connections are open with a client certificate that has been revoked since.
 
 use holdfast_node_channel::ConnectionKey;
+use holdfast_node_transport::TransportConfig;
 use slab::Slab;
 
-use super::Socket;
-use super::transport::TransportConfig;
+use crate::Socket;
 
 /// Connections that are looked at in one step, which takes up to two milliseconds.
 const CONNECTIONS_MAX: usize = 1_024;
 
 /// Walks over all connections after certificates have changed.
 #[derive(Default)]
-pub(super) struct RevocationCheck {
+pub(crate) struct RevocationCheck {
     /// Changes of the certificates of all listeners up to the last walk.
     changes: u64,
     /// Where the walk goes on. `None`: it is over.
@@ -20,7 +20,7 @@ pub(super) struct RevocationCheck {
 
 impl RevocationCheck {
     /// Looks at the next connections, and returns those that have to be closed.
-    pub(super) fn step(
+    pub(crate) fn step(
         &mut self,
         transports: &[TransportConfig],
         sockets: &Slab<Socket>,

@@ -5,11 +5,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use holdfast_node_channel::{ConnectionKey, DrainId, Event};
+use holdfast_node_worker::worker::List;
 use socket2::SockRef;
 
-use super::Driver;
+use crate::Driver;
 use crate::task::{self, Name};
-use crate::worker::List;
 
 /// Maximum number of turns to wait for the reader of the connection, because a client may send without end.
 const TURNS_MAX: usize = 16;
@@ -20,7 +20,7 @@ const PAUSED_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Driver {
     /// Passes the request to the worker after the reader of the connection has emptied its socket.
-    pub(super) fn drain_input(self: &Rc<Self>, connection: ConnectionKey, by: DrainId) {
+    pub(crate) fn drain_input(self: &Rc<Self>, connection: ConnectionKey, by: DrainId) {
         let driver = Rc::clone(self);
         task::spawn_local(Name::DrainInput, async move {
             let mut turns = 0;
@@ -53,7 +53,7 @@ impl Driver {
     }
 
     /// Whether the socket has unread input, or has ended. Input of a client that does not read its answers does not count.
-    pub(super) fn has_unread(&self, key: ConnectionKey) -> bool {
+    pub(crate) fn has_unread(&self, key: ConnectionKey) -> bool {
         let sockets = self.sockets.borrow();
         let at = self.socket_of_slot.borrow().get(key.slot as usize).copied().flatten();
         let Some(socket) =

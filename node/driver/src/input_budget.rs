@@ -17,7 +17,7 @@ const PROGRESS_TIME: u64 = 4_000;
 const MEDIUM_BYTES: usize = 1 << 20;
 
 #[derive(Debug, Default)]
-pub(super) struct InputBudget {
+pub(crate) struct InputBudget {
     half: usize,
     /// Counted bytes of each packet without a reservation, and their sum.
     unreserved: BTreeMap<ConnectionKey, usize>,
@@ -37,12 +37,12 @@ struct Reservation {
 }
 
 impl InputBudget {
-    pub(super) fn new(bytes: usize) -> Self {
+    pub(crate) fn new(bytes: usize) -> Self {
         Self { half: bytes / 2, ..Self::default() }
     }
 
     /// Whether more of a packet may be read. Otherwise [`InputBudget::next_admitted`] returns its connection later.
-    pub(super) fn may_read(
+    pub(crate) fn may_read(
         &mut self,
         key: ConnectionKey,
         received: usize,
@@ -68,13 +68,13 @@ impl InputBudget {
     }
 
     /// The packet of a connection is handled, or the connection has ended.
-    pub(super) fn release(&mut self, key: ConnectionKey) {
+    pub(crate) fn release(&mut self, key: ConnectionKey) {
         self.unreserved_bytes -= self.unreserved.remove(&key).unwrap_or(0);
         self.reserved_bytes -= self.reserved.remove(&key).map_or(0, |reservation| reservation.packet_bytes);
     }
 
     /// A waiting connection that may be read again.
-    pub(super) fn next_admitted(&mut self, now: u64) -> Option<ConnectionKey> {
+    pub(crate) fn next_admitted(&mut self, now: u64) -> Option<ConnectionKey> {
         let (packet_bytes, key) = *self.waiting.first()?;
         if let Some(counted) =
             self.unreserved.get(&key).copied().filter(|_| self.unreserved_bytes >= self.half)
@@ -99,7 +99,7 @@ impl InputBudget {
     }
 
     /// The connections that hold up others.
-    pub(super) fn stalled(&self, now: u64) -> Vec<ConnectionKey> {
+    pub(crate) fn stalled(&self, now: u64) -> Vec<ConnectionKey> {
         let stalled =
             self.reserved.iter().filter(|(_, reservation)| now > reservation.progress_at + PROGRESS_TIME);
         stalled.filter(|_| !self.waiting.is_empty()).map(|(key, _)| *key).collect()

@@ -10,6 +10,7 @@ mod layered;
 mod reasons;
 mod revocation;
 mod tcp_probes;
+mod task;
 
 pub use holdfast_node_transport as transport;
 
@@ -22,24 +23,24 @@ use std::time::Duration;
 
 use holdfast_codec::ReasonCode;
 use holdfast_node_access::logins::ProviderReason;
+use holdfast_node_authentication::Verifiers;
 use holdfast_node_base::clock::Clock;
 use holdfast_node_base::metrics::{Latencies, listener_connections};
 use holdfast_node_channel::history::{HistoryError, HistoryPage, HistoryRequest};
 use holdfast_node_channel::{
     Accepted, ConnectionKey, Event, Mailbox, ReadRequest, ReplayPage, ReplayRequest, Request, Wake,
 };
+use holdfast_node_worker::worker::{Close, List, Now, Outgoing, Worker};
 use slab::Slab;
 use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::Notify;
 
-use crate::task::{self, Name};
-use crate::worker::{Close, List, Now, Outgoing, Worker};
 use connection::{ConnectionReader, Reader};
-use holdfast_node_authentication::Verifiers;
 use input_budget::InputBudget;
 use layered::{Encoder, Handshakes, Layered};
 use revocation::RevocationCheck;
+use task::Name;
 use transport::{TransportConfig, TransportLayers};
 
 /// Interval between two ticks, in which a worker checks its timers.

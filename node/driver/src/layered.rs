@@ -1,5 +1,7 @@
 //! The transport layers of a connection, and encoded bytes that its socket has not accepted.
 
+use holdfast_node_transport::{Buffers, ENCODED_BYTES_MAX, TransportLayers};
+
 use std::cell::RefCell;
 use std::io;
 use std::net::SocketAddr;
@@ -7,8 +9,6 @@ use std::rc::Rc;
 use std::task::{Context, Waker};
 
 use tokio::net::tcp::OwnedWriteHalf;
-
-use super::transport::{Buffers, ENCODED_BYTES_MAX, TransportLayers};
 
 /// Maximum number of unsent encoded bytes. Beyond it, the connection is not read. Only answers of the layers, such as
 /// pongs, can exceed one encoded piece.
@@ -18,33 +18,33 @@ const UNSENT_BYTES_MAX: usize = 2 * ENCODED_BYTES_MAX;
 const HANDSHAKES_MAX: u32 = 4;
 
 /// The layers of a connection, shared by its reader and its writer.
-pub(super) type Shared = Rc<RefCell<Layered>>;
+pub(crate) type Shared = Rc<RefCell<Layered>>;
 
 /// The layers of a connection, and their unsent bytes.
-pub(super) struct Layered {
-    pub(super) layers: TransportLayers,
+pub(crate) struct Layered {
+    pub(crate) layers: TransportLayers,
     /// Encoded bytes that the socket has not accepted.
-    pub(super) unsent: Vec<u8>,
+    pub(crate) unsent: Vec<u8>,
     /// Whether the client has ended the connection while packets before that end still wait.
-    pub(super) has_ended: bool,
+    pub(crate) has_ended: bool,
 }
 
 impl Layered {
-    pub(super) fn new(layers: TransportLayers) -> Shared {
+    pub(crate) fn new(layers: TransportLayers) -> Shared {
         Rc::new(RefCell::new(Self { layers, unsent: Vec::new(), has_ended: false }))
     }
 
     /// Address of the client, if it has ended the connection.
-    pub(super) fn end_of(&self) -> Option<SocketAddr> {
+    pub(crate) fn end_of(&self) -> Option<SocketAddr> {
         self.has_ended.then(|| self.layers.peer())
     }
 
-    pub(super) fn has_unsent(&self) -> bool {
+    pub(crate) fn has_unsent(&self) -> bool {
         !self.unsent.is_empty()
     }
 
     /// Whether the client does not read what is sent to it.
-    pub(super) fn is_blocked(&self) -> bool {
+    pub(crate) fn is_blocked(&self) -> bool {
         self.unsent.len() > UNSENT_BYTES_MAX
     }
 
@@ -52,7 +52,7 @@ impl Layered {
     ///
     /// # Errors
     /// `WouldBlock` if the socket accepts nothing now. After any other error the caller must close the connection.
-    pub(super) fn try_write(
+    pub(crate) fn try_write(
         &mut self,
         socket: &OwnedWriteHalf,
         plain: &[u8],
@@ -81,7 +81,7 @@ impl Layered {
     }
 
     /// Ends all layers. Their last messages are sent if the socket accepts them at once.
-    pub(super) fn finish(&mut self, socket: &OwnedWriteHalf) {
+    pub(crate) fn finish(&mut self, socket: &OwnedWriteHalf) {
         self.layers.finish(&mut self.unsent);
         // The socket is closed next, so a client that does not read misses them.
         let _ = socket.try_write(&self.unsent);
@@ -90,22 +90,22 @@ impl Layered {
 
 /// Buffers that the connections of a worker share to encode and decode.
 #[derive(Default)]
-pub(super) struct Encoder {
+pub(crate) struct Encoder {
     buffers: Buffers,
     out: Vec<u8>,
 }
 
 /// Distributes TLS handshakes over the turns of a worker.
 #[derive(Default)]
-pub(super) struct Handshakes {
+pub(crate) struct Handshakes {
     /// Number of handshake steps in this turn.
-    pub(super) steps: u32,
+    pub(crate) steps: u32,
     waiting: Vec<Waker>,
 }
 
 impl Handshakes {
     /// Whether a connection may continue its handshake in this turn. Otherwise it is woken in a later one.
-    pub(super) fn may_step(&mut self, context: &Context<'_>) -> bool {
+    pub(crate) fn may_step(&mut self, context: &Context<'_>) -> bool {
         if self.steps < HANDSHAKES_MAX {
             return true;
         }
@@ -114,7 +114,7 @@ impl Handshakes {
     }
 
     /// Begins the next turn. Returns whether connections still wait, so that another turn must follow.
-    pub(super) fn next_turn(&mut self) -> bool {
+    pub(crate) fn next_turn(&mut self) -> bool {
         self.steps = 0;
         let first = self.waiting.len().min(HANDSHAKES_MAX as usize);
         for waker in self.waiting.drain(..first) {

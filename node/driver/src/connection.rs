@@ -11,14 +11,14 @@ use std::time::Duration;
 
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_channel::sockets::Permit;
+use holdfast_node_transport::TransportError;
+use holdfast_node_worker::worker::Close;
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::net::tcp::OwnedReadHalf;
 
-use super::layered::{Layered, Shared};
-use super::transport::TransportError;
-use super::{Driver, READ_BYTES, reasons};
+use crate::layered::{Layered, Shared};
 use crate::task::{self, Name};
-use crate::worker::Close;
+use crate::{Driver, READ_BYTES, reasons};
 
 /// Maximum number of reads from a connection before others are read.
 const READS_MAX: usize = 4;
@@ -27,22 +27,22 @@ const READS_MAX: usize = 4;
 const LINGER: Duration = Duration::from_secs(1);
 
 /// The reading half of a socket. It is dropped after the writing half, and before the permit that counts both.
-pub(super) struct Reader {
-    pub(super) half: OwnedReadHalf,
-    pub(super) permit: Permit,
+pub(crate) struct Reader {
+    pub(crate) half: OwnedReadHalf,
+    pub(crate) permit: Permit,
     /// `None`: MQTT directly over TCP.
-    pub(super) layers: Option<Shared>,
+    pub(crate) layers: Option<Shared>,
 }
 
 /// Reads one connection until it closes.
-pub(super) struct ConnectionReader {
+pub(crate) struct ConnectionReader {
     driver: Rc<Driver>,
     key: ConnectionKey,
     read: Option<Reader>,
 }
 
 impl ConnectionReader {
-    pub(super) fn new(driver: Rc<Driver>, key: ConnectionKey, read: Reader) -> Self {
+    pub(crate) fn new(driver: Rc<Driver>, key: ConnectionKey, read: Reader) -> Self {
         Self { driver, key, read: Some(read) }
     }
 

@@ -1,14 +1,13 @@
 //! Errors of the transport layers in words for operators, with the setting that would change them.
 
 use holdfast_node_access::logins::ProviderReason;
+use holdfast_node_transport::TransportError;
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
 
-use super::transport::TransportError;
-
-pub(super) const REVOKED: &str = "its certificate is revoked (listener.*.client_crl)";
+pub(crate) const REVOKED: &str = "its certificate is revoked (listener.*.client_crl)";
 
 /// `None`: the client has closed the connection.
-pub(super) fn of_transport(error: &TransportError) -> Option<ProviderReason> {
+pub(crate) fn of_transport(error: &TransportError) -> Option<ProviderReason> {
     Some(match error {
         TransportError::Closed => return None,
         TransportError::Proxy(error) => {
