@@ -28,18 +28,18 @@ def test_a_connect_may_come_14_seconds_after_the_socket(raw, name):
 
 @pytest.mark.parametrize("has_user", [False, True])
 def test_a_script_above_the_limit_is_slowed_and_loses_nothing(tmp_path, has_user):
-    with running(tmp_path, 'limits.connects.client_id = "5/500ms"\n') as node:
+    with running(tmp_path, 'limits.connects.client_id = "10/s"\n') as node:
         login = add_user(node, "ann") if has_user else ("unverified", "x")
         reader, began = enter(node, "reader", login).subscribe("t"), time.monotonic()
-        for number in range(25):
+        for number in range(30):
             command = f"mosquitto_pub -h {node.host} -p {node.port} -i script -t t -m {number} -q {number % 2}"
             subprocess.run([*command.split(), "-u", login[0], "-P", login[1]], check=True)
         assert time.monotonic() - began > 1.9
-        assert [int(reader.message().payload) for _ in range(25)] == list(range(25))
+        assert [int(reader.message().payload) for _ in range(30)] == list(range(30))
 
 
 def test_clients_that_share_an_id_are_refused_even_after_one_disconnect(tmp_path):
-    with running(tmp_path, 'limits.connects.client_id = "2/500ms"\n') as node:
+    with running(tmp_path, 'limits.connects.client_id = "4/s"\n') as node:
         leave(enter(node, "twin"))
         assert any(attempt(node, "twin")[1] == 0x9F for _ in range(100))
 

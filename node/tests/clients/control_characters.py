@@ -5,8 +5,10 @@ import subprocess
 import pytest
 import raw as mqtt
 from access_api import attempt, enter, put, refusal
-from broker import call
+from bridge_target import Mosquitto
+from broker import call, until
 from integration_api import running, running_cluster
+from integration_bridge import document
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(180)]
 SETTING = "mqtt.allow_control_characters"
@@ -100,3 +102,12 @@ def test_a_retained_one_is_deleted_without_harm_to_subscribers(tmp_path):
         assert call(other, "GET", "retained")[1]["items"] == []
         command = f"mosquitto_sub -h {other.host} -p {other.port} -c -i absent -t a/# -q 1 -C 1 -W 10"
         assert subprocess.check_output(command.split()) == b"end\n"
+
+
+def test_a_stored_one_that_mosquitto_rejects_becomes_a_readable_dead_letter_of_the_bridge(tmp_path, speak):
+    with running(tmp_path, f"{SETTING} = true\n") as node, Mosquitto(tmp_path / "hub") as hub:
+        remote, letters = speak(broker=hub).subscribe("a/#"), enter(node, "").subscribe("$dead_letter/hub")
+        until(lambda: call(node, "PUT", "integrations/hub", document(hub, ["a/#"], attempts_max=2))[0] < 300)
+        enter(node, "").publish("a/b\n", b"bad").publish("a/b", b"good")
+        assert remote.message().payload == b"good"
+        assert (0x26, (b"topic", b"a/b#0A#")) in letters.message().properties

@@ -81,3 +81,16 @@ def test_a_node_with_a_full_index_delivers_it(tmp_path):
         assert any(store(publisher, f"t/{number}", retain=True) == 0x97 for number in range(1000))
         publisher.publish("new", b"live", 0, retain=True)
         assert reader.message().payload == b"live" and "new" not in retained(node)
+
+
+def test_none_is_lost_and_no_old_value_stays_when_the_disk_fills_under_load(tmp_path):
+    with running(tmp_path, GROUPS + 'storage = {bytes_max = "4MiB", reserve_bytes = 0}\n') as node:
+        publisher, reader = enter(node, ""), enter(node, "").subscribe("t")
+        payloads = [bytes([number]) * 10_000 for number in range(100)]
+
+        def send_burst():
+            publisher.send(b"".join(mqtt.publish("t", payload, version=5, retain=True) for payload in payloads))
+            assert [reader.message().payload[0] for _ in payloads] == list(range(100))
+            return retained(node)
+
+        until(send_burst, lambda topics: not topics)
