@@ -25,6 +25,7 @@ pub mod publish_load;
 pub mod liveness;
 pub mod memory_pressure;
 pub mod retained_usage;
+mod slow_readers;
 pub mod view;
 pub mod demand;
 pub mod client_log;

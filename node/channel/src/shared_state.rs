@@ -22,6 +22,7 @@ use crate::liveness::Liveness;
 use crate::memory_pressure::MemoryPressure;
 use crate::publish_load::PublishLoad;
 use crate::retained_usage::RetainedUsages;
+use crate::slow_readers::SlowReaders;
 
 /// Maximum number of bytes of QoS 0 messages that wait for the hub, or for a worker if they come from other nodes.
 const QOS0_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -115,6 +116,9 @@ pub struct SharedState {
     /// Retained messages of the users with a quota.
     #[doc(hidden)]
     pub retained_usages: RetainedUsages,
+    /// Windows of slow clients between their connections.
+    #[doc(hidden)]
+    pub slow_readers: SlowReaders,
     /// Whether sessions and wills may have the forms of feature level 7.
     #[doc(hidden)]
     pub allows_level_7: AtomicBool,
@@ -173,6 +177,7 @@ impl SharedState {
             time: Arc::default(),
             memory: MemoryPressure::default(),
             retained_usages: RetainedUsages::default(),
+            slow_readers: SlowReaders::default(),
             allows_level_7: AtomicBool::new(false),
             allows_order: AtomicBool::new(false),
             kafka_waits: AtomicBool::new(false),

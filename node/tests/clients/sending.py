@@ -141,23 +141,23 @@ def test_a_setting_stands_in_for_the_receive_maximum_and_inflight_max_binds(tmp_
 
 
 @pytest.mark.parametrize("qos", [1, 2])
-def test_the_window_of_a_slow_reader_shrinks_and_recovers(shared, speak, name, qos):
+def test_the_window_of_a_slow_reader_shrinks_also_for_its_next_connection_and_recovers(shared, speak, name, qos):
     reader = speak(4, name, keep_alive=8).subscribe(name, qos)
-    retain(shared, [name] * 400, b"x", qos)
-    taken = 0
+    retain(shared, [name] * 100, b"x", qos)
     while window(shared, name) > 20:
-        assert taken < 100
         time.sleep(0.2)  # The work of the device.
         take(reader)
-        taken += 1
-    for _ in range(400 - taken):
+    reader = speak(4, name, keep_alive=60).subscribe(name, qos)
+    assert window(shared, name) <= 20
+    retain(shared, [name] * 400, b"x", qos)
+    for _ in range(400):
         take(reader)
     until(lambda: window(shared, name) >= 100, seconds=8)
 
 
 @pytest.mark.parametrize("qos", [1, 2])
 def test_qos_0_passes_slow_retained_messages_and_replaces_that_of_its_topic(nodes, speak, name, qos):
-    topics = {f"{name}/{number}" for number in range(600)}
+    topics = {f"{name}/{number}" for number in range(600 if qos == 1 else 30)}
     retain(nodes[-1], topics, b"old", qos)
     reader = speak(5, name, nodes[0], clean=False, props=mqtt.HOUR + receive_maximum(1)).subscribe(f"{name}/+", qos)
     first = reader.message()

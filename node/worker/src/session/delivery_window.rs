@@ -11,8 +11,8 @@ use holdfast_node_integration::settings::WINDOW_BYTES_MAX;
 
 use super::ack_pace::Pace;
 
-/// Size of the window of a very slow client. The second message hides the round trip, and shows the pace.
-const SIZE_MIN: u16 = 2;
+/// Groups of acknowledgements that the window of a very slow client holds. The second one hides the round trip, and shows the pace.
+const GROUPS_MIN: u16 = 2;
 /// A slow client gets the messages that it reads in one of so many parts of its Keep Alive.
 const KEEP_ALIVE_PARTS: u32 = 4;
 /// Size with which a window begins. Unit: messages.
@@ -45,6 +45,8 @@ pub struct DeliveryWindow {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Sizing {
     Adaptive,
+    /// Adaptive, but never below the start: the client works on many messages at once, and needs long for each.
+    Pipelined,
     /// The client, or the operator for it.
     Stated,
     Integration,
@@ -134,23 +136,33 @@ impl DeliveryWindow {
     }
 
     /// Follows the pace of a client with this Keep Alive, in seconds.
-    pub(super) fn follow_pace(&mut self, pace: Pace, keep_alive: u32) {
+    pub(super) fn follow_pace(&mut self, pace: Pace, keep_alive: u32, in_flight: usize) {
         if self.sizing != Sizing::Adaptive || keep_alive == 0 {
             return;
         }
+        let target_ms = keep_alive * 1_000 / KEEP_ALIVE_PARTS;
         match pace {
-            Pace::Unknown => {}
-            // Step by step, because the network may have joined two single acknowledgements.
+            // A client that works one by one never runs dry. This one has, so the small window holds it back.
+            Pace::Pause(ms) if ms > target_ms && self.is_shrunk() => {
+                self.sizing = Sizing::Pipelined;
+                self.unshrink();
+            }
+            Pace::Unknown | Pace::Pause(_) => {}
+            // Step by step, because the network may have joined some single acknowledgements.
             Pace::Batch => self.size += u16::from(self.is_shrunk()),
-            Pace::OneByOne(gap) => {
-                let readable = keep_alive * 1_000 / KEEP_ALIVE_PARTS / u32::from(gap);
-                let readable = u16::try_from(readable).unwrap_or(u16::MAX).max(SIZE_MIN);
+            Pace::OneByOne { message_ms, group } => {
+                let readable = target_ms / message_ms;
+                let readable = u16::try_from(readable).unwrap_or(u16::MAX).max(GROUPS_MIN * group);
                 // A client that is only near the limit keeps its window.
-                if self.is_shrunk() || readable < self.size / 2 {
-                    self.size = readable.min(self.unshrunk_size());
+                if self.is_shrunk() || usize::from(readable) < in_flight / 2 {
+                    self.shrink_to(readable);
                 }
             }
         }
+    }
+
+    pub(super) fn shrink_to(&mut self, size: u16) {
+        self.size = size.min(self.unshrunk_size());
     }
 
     pub(super) fn unshrink(&mut self) {
@@ -160,7 +172,8 @@ impl DeliveryWindow {
     /// Adapts the size after a round trip that took `time`, ms.
     fn end_round(&mut self, time: u64) {
         self.shortest = self.shortest.min(time.try_into().unwrap_or(u16::MAX));
-        if !std::mem::take(&mut self.was_full) || self.sizing != Sizing::Adaptive || self.is_shrunk() {
+        let adapts = matches!(self.sizing, Sizing::Adaptive | Sizing::Pipelined);
+        if !std::mem::take(&mut self.was_full) || !adapts || self.is_shrunk() {
             return;
         }
         let longer = time - u64::from(self.shortest);
@@ -221,6 +234,7 @@ mod tests {
             window.follow_pace(
                 pace.observe(id, NonZeroU16::new(id + 1), u64::from(id / batch) * interval),
                 keep_alive,
+                window.size().into(),
             );
         }
         window.size()
@@ -236,8 +250,15 @@ mod tests {
     }
 
     #[test]
+    fn acknowledgements_in_pairs_count_as_single_ones_and_keep_room_for_two_pairs() {
+        for (interval, size) in [(400, 6), (4_000, 4)] {
+            assert_eq!(size_after_acks(&mut DeliveryWindow::default(), 5, 2, interval), size);
+        }
+    }
+
+    #[test]
     fn it_does_not_shrink_for_batches_parallel_work_or_rare_messages() {
-        for batch in [2, 10, 100] {
+        for batch in [5, 10, 100] {
             assert_eq!(size_after_acks(&mut DeliveryWindow::default(), 5, batch, 4_000), START);
         }
         let mut parallel = AckPace::default();
@@ -252,9 +273,32 @@ mod tests {
     #[test]
     fn a_shrunk_window_recovers_when_the_client_gets_faster() {
         let mut slow = DeliveryWindow::default();
-        assert_eq!(size_after_acks(&mut slow, 5, 1, 1_000), SIZE_MIN);
+        assert_eq!(size_after_acks(&mut slow, 5, 1, 1_000), 2);
         for interval in [0, 5] {
             assert_eq!(size_after_acks(&mut slow.clone(), 5, 1, interval), START);
+        }
+    }
+
+    #[test]
+    fn a_client_that_acknowledges_each_message_after_a_fixed_delay_keeps_up() {
+        for delay in [20_000, 40_000, 80_000] {
+            let mut window = DeliveryWindow::default();
+            let mut pace = AckPace::default();
+            let mut flights = std::collections::VecDeque::new();
+            let mut sent: u16 = 0;
+            // One message is published each second.
+            for second in 1..=900 {
+                let now = u64::from(second) * 1_000;
+                while let Some((id, _)) = flights.pop_front_if(|(_, due)| *due <= now) {
+                    let following = flights.front().and_then(|(id, _)| NonZeroU16::new(*id));
+                    window.follow_pace(pace.observe(id, following, now), 60, flights.len() + 1);
+                }
+                while sent < second && window.has_room(flights.len(), 0) {
+                    sent += 1;
+                    flights.push_back((sent, now + delay));
+                }
+            }
+            assert_eq!((sent, window.size()), (900, START), "{delay} ms");
         }
     }
 

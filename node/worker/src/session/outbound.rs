@@ -224,15 +224,29 @@ impl Outbound {
             self.flights.get(number + 1).filter(is_sent).and_then(|flight| NonZeroU16::new(flight.packet_id));
         if following.is_some() || self.pace.is_some() {
             let pace = self.pace.get_or_insert_default().observe(packet_id, following, now);
-            self.window.follow_pace(pace, keep_alive);
+            self.window.follow_pace(pace, keep_alive, self.flights.len());
         }
+    }
+
+    /// Whether [`Outbound::acknowledged`] need not see the acknowledgements that came together with the last one.
+    pub(crate) fn ignores_rest_of_batch(&self) -> bool {
+        // A shrunk window grows by each of them.
+        !self.window.is_shrunk() && self.pace.as_ref().is_none_or(|pace| pace.is_in_batch())
+    }
+
+    /// Starts with the window that the last connection of a slow client ended with.
+    pub(crate) fn start_shrunk(&mut self, size: u16, now: u64) {
+        self.window.shrink_to(size);
+        self.pace = Some(Box::new(AckPace::since(now)));
     }
 
     /// Undoes the shrinking of the window if the client has acknowledged nothing for its Keep Alive: it may wait for a batch by
     /// now. Returns whether the window has grown.
     pub(crate) fn unshrink_if_silent(&mut self, keep_alive: u32, now: u64) -> bool {
         let is_silent = self.pace.as_ref().is_some_and(|pace| pace.silence(now) > keep_alive * 1_000);
-        let grows = is_silent && self.window.is_shrunk();
+        // An idle client keeps its small window for the next burst.
+        let is_full = self.flights.len() >= usize::from(self.window.size());
+        let grows = is_silent && is_full && self.window.is_shrunk();
         if grows {
             self.window.unshrink();
         }

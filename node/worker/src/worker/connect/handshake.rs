@@ -185,6 +185,10 @@ pub(crate) fn session(env: &Environment, pending: &mut PendingConnack, attached:
         if durable { Outbound::resume(window, &attached.record.window) } else { Outbound::clean(window) };
     if stated_window.is_some() {
         outbound.window.fix_at_max();
+    } else if let Some(size) = env.context.shared.slow_readers.take(attached.publisher)
+        && pending.keep_alive > 0
+    {
+        outbound.start_shrunk(size, env.now.monotonic);
     }
     if let Some(feed) = pending.integration.as_mut().and_then(|own| own.feed.as_mut()) {
         feed.resume(attached);

@@ -47,8 +47,7 @@ pub(super) fn write_direct(
 /// Handles the PUBACKs at the front of `bytes`, up to the first one that needs the general path. Returns their length.
 pub(crate) fn take_direct_pubacks(conns: &mut Connections, key: ConnectionKey, bytes: &[u8]) -> usize {
     let Some((conn, _, env)) = conns.direct_receiver(key.slot) else { return 0 };
-    // A shrunk window grows by the acknowledgements of a batch, so it has to see them.
-    let Some(session) = conn.session().filter(|session| !session.outbound.window.is_shrunk()) else {
+    let Some(session) = conn.session().filter(|session| session.outbound.ignores_rest_of_batch()) else {
         return 0;
     };
     let mut used = 0;

@@ -370,12 +370,19 @@ impl Delivery {
         self.watchers.remove(env, &mut self.subscriptions, all);
     }
 
-    /// Takes a connection that ends out of the budgets of the node.
+    /// Takes a connection that ends out of the budgets of the node, and keeps a shrunk window for its next one.
     pub(crate) fn forget_output(&mut self, conns: &mut Connections, slot: u32) {
         self.queues.remove(conns, slot);
         self.holds.remove(slot);
         self.backlogs.remove(slot);
         self.large.remove(slot);
+        if let Some(open) = conns.open_at(slot).filter(|open| open.session.outbound.window.is_shrunk()) {
+            open.env
+                .context
+                .shared
+                .slow_readers
+                .insert(open.session.publisher, open.session.outbound.window.size());
+        }
     }
 
     /// Removes the subscriptions of a session whose connection ends.
