@@ -159,11 +159,13 @@ def test_the_window_of_a_slow_reader_shrinks_also_for_its_next_connection_and_re
 def test_qos_0_passes_slow_retained_messages_and_replaces_that_of_its_topic(nodes, speak, name, qos):
     topics = {f"{name}/{number}" for number in range(600 if qos == 1 else 30)}
     retain(nodes[-1], topics, b"old", qos)
-    reader = speak(5, name, nodes[0], clean=False, props=mqtt.HOUR + receive_maximum(1)).subscribe(f"{name}/+", qos)
+    reader = speak(5, name, nodes[0], clean=False, props=mqtt.HOUR + receive_maximum(1) + b"\x27\0\0\1\0")
+    reader.subscribe(f"{name}/+", qos)
     first = reader.message()
     topics.remove(first.topic)
     commanded = max(topics)
-    speak(broker=nodes[-1]).publish(min(topics), b"stored").publish(commanded, b"command", 0)
+    writer = speak(broker=nodes[-1]).publish(min(topics), b"stored")
+    writer.publish(min(topics), b"too large" * 30, 0).publish(commanded, b"command", 0)
     assert reader.message().payload == b"command"
     reader.acknowledge(mqtt.PUBACK if qos == 1 else mqtt.PUBREC, first.packet_id)
     while (one := take(reader)).retain:
@@ -189,3 +191,9 @@ def test_a_message_with_an_expiry_of_0_reaches_connected_subscribers(speak, name
     readers = [speak().subscribe(name, qos) for _ in range(4)]
     speak().publish(name, b"now", qos, props=b"\x02\0\0\0\0")
     assert [values(take(reader), 0x02) for reader in readers] == [[0]] * 4
+
+
+def test_a_resent_retained_message_of_the_client_itself_keeps_the_identifier_of_no_local(speak, name):
+    client = speak(5, name, clean=False).publish(name, b"own", retain=True)
+    assert values(client.subscribe(name, 1 | NO_LOCAL, props=identifier(1)).message(), IDENTIFIER) == [1]
+    assert values(speak(5, name, clean=False).message(), IDENTIFIER) == [1]

@@ -81,7 +81,10 @@ fn send_from_queue(sender: &mut SessionSender<'_>, queued: &QueuedMessage) -> Re
         stored: None,
         authorized,
     };
+    let delivered = *sender.open.output.delivered;
     match sender.send(&mut message, options) {
+        // It was too large for the client, so it replaces no retained message.
+        Ok(()) if *sender.open.output.delivered == delivered => {}
         Ok(()) if sender.open.session.outbound.is_overtaken => {
             sender.open.session.outbound.replace_retained(record.topic, u64::MAX)
         }

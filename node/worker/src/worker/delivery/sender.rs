@@ -20,7 +20,7 @@ use super::stored::Stored;
 use crate::session::{AliasesOut, Flight, Step};
 use crate::worker::connection::conn::List;
 use crate::worker::connection::open::OpenConnection;
-use crate::worker::matching::receiver::{Receiver, receiver_of_record};
+use crate::worker::matching::receiver::{Receiver, receiver_of_record, receiver_of_retained};
 use crate::worker::reports::client_events::count_drop;
 use crate::worker::shared::{Finished, MemberSide};
 use crate::worker::tail::origin::LogPosition;
@@ -211,14 +211,15 @@ impl SessionSender<'_> {
         let dup = class == SendClass::Resend && !std::mem::take(&mut flight.is_unsent);
         let Some(record) = source.record(flight.offset) else { return };
         let qos = flight.qos();
-        let had_retain = flight.retained.is_some()
+        let is_retained = flight.retained.is_some();
+        let had_retain = is_retained
             || SubscribeOptions::from_u8(flight.options).is_ok_and(|options| options.retain_as_published);
         // The record of a session has no identifiers, so a resent flight gets those of today's subscriptions.
         let kept_id =
             (class != SendClass::Resend && flight.is_of_one_subscription()).then_some(flight.subscription_id);
         let share = flight.share.clone();
-        // Retained, replayed and imported messages are older than the subscriptions that get them.
-        let precedes_starts = flight.is_of_one_subscription() || record.extension.is_queued();
+        // Replayed and imported messages are older than the subscriptions that get them.
+        let precedes_starts = flight.replayed || record.extension.is_queued();
         let position = (!precedes_starts).then_some(LogPosition::new(flight.partition, flight.offset));
         let Some(authorized) = session.client.authorize(record.topic) else {
             // The client has lost the permission since the flight began.
@@ -232,6 +233,7 @@ impl SessionSender<'_> {
         // [MQTT-3.3.4-3]
         let receiver = match share {
             Some(share) => session.subscription(&share).map(|shared| Receiver::of(slot, shared, authorized)),
+            None if is_retained => receiver_of_retained(session, slot, record.topic),
             None => receiver_of_record(session, slot, &record, position, false),
         };
         let ids = match kept_id {

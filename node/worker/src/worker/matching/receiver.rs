@@ -107,7 +107,7 @@ pub(crate) fn receiver_of_record(
     ignore_filters: bool,
 ) -> Option<Receiver> {
     let is_own_message = session.publisher == record.publisher;
-    let mut matching = session.plain_subscriptions().filter(|subscription| {
+    let matching = session.plain_subscriptions().filter(|subscription| {
         let has_started = position.is_none_or(|position| {
             subscription
                 .starts
@@ -118,7 +118,28 @@ pub(crate) fn receiver_of_record(
         let is_excluded = is_own_message && subscription.options.no_local;
         has_started && !is_excluded && (ignore_filters || subscription.matches(record.topic))
     });
-    let (first, authorized) = (matching.next()?, session.client.authorize(record.topic)?);
+    merge_all(session, slot, record.topic, matching)
+}
+
+/// A session as the receiver of a retained message, to which neither starts nor No Local apply.
+pub(crate) fn receiver_of_retained(session: &Session, slot: u32, topic: &str) -> Option<Receiver> {
+    merge_all(
+        session,
+        slot,
+        topic,
+        session.plain_subscriptions().filter(|subscription| subscription.matches(topic)),
+    )
+}
+
+#[inline(always)]
+fn merge_all<'a>(
+    session: &Session,
+    slot: u32,
+    topic: &str,
+    mut matching: impl Iterator<Item = &'a Subscription>,
+) -> Option<Receiver> {
+    let first = matching.next()?;
+    let authorized = session.client.authorize(topic)?;
     // Mostly one matches. This return builds its receiver where the caller keeps it, which saves a copy.
     let Some(second) = matching.next() else { return Some(Receiver::of(slot, first, authorized)) };
     let mut receiver = Receiver::of(slot, first, authorized);
