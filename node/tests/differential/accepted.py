@@ -89,7 +89,7 @@ ACCEPTED = {
     "will-after-error": Accepted(
         Reason.MOSQUITTO_FAULT,
         "Only DISCONNECT 0x00 discards a will [MQTT-3.1.2-8]. Mosquitto also discards it after a DISCONNECT with an error code "
-        "(handle__disconnect), and after a second CONNECT.",
+        "(handle__disconnect).",
         [Connect("a", will=Will("~/a")), Disconnect("a", code=0x80)]),
     "own-will": Accepted(
         Reason.MOSQUITTO_FAULT,
@@ -140,6 +140,12 @@ ACCEPTED = {
         "A session has a position in the log and no copies (guarantee 7). So a message gets the options and identifiers that the "
         "subscriptions have when it is sent, or sent again. Mosquitto fixes them when the message is published.",
         [*BACKLOG, replace(SUBSCRIBE, properties={"subscription_ids": (7,)}), Acknowledge("a")]),
+    "resent-retained": Accepted(
+        Reason.SPECIFICATION,
+        "A retained message that is sent again can have the identifiers of other subscriptions that match it [MQTT-3.3.4-4]. In "
+        "mosquitto it keeps that of the subscription that asked for it.",
+        [RETAIN, replace(DURABLE, acknowledges=False), SUBSCRIBE,
+         Subscribe("a", [Filter("~/a", qos=1)], properties={"subscription_ids": (7,)}), DURABLE], is_noticed=False),
     "overwritten-retained": Accepted(
         Reason.GUARANTEE,
         "If a retained message is deleted or overwritten before a new subscription has got it, the client may get only the later "
@@ -159,8 +165,8 @@ ACCEPTED = {
         [DURABLE, JOIN, replace(JOIN, client="c"), Drop("a"), PUBLISH]),
     "backlog-of-share": Accepted(
         Reason.GUARANTEE,
-        "The backlog belongs to the shared subscription (guarantee 7). So stored messages wait while all members are absent, "
-        "even if the member that returns gets them at QoS 0.",
+        "The backlog belongs to the shared subscription (guarantee 7). So stored messages wait while all members are absent or "
+        "at their Receive Maximum (4.9), even if a member then gets them at QoS 0.",
         [DURABLE, Subscribe("a", [Filter("$share/~/~/a")]), Drop("a"), PUBLISH, DURABLE]),
     "returning-member": Accepted(
         Reason.SPECIFICATION,
@@ -183,6 +189,11 @@ ACCEPTED = {
         "An absent session gets stored messages even if it receives them at QoS 0, which is optional (4.1). The test sets "
         "`mqtt.queue_qos0_subscriptions = false`.",
         [DURABLE, Subscribe("a", [Filter("~/a")]), Drop("a"), PUBLISH, DURABLE]),
+    "qos0-after-connack": Accepted(
+        Reason.RELEASED,
+        "A weakness of Holdfast that QoS 0 permits (4.3.1): CONNACK does not wait until the subscriptions of a resumed session "
+        "are in place. Until then, it misses the QoS 0 messages of other clients. The test waits for an UNSUBACK first.",
+        [Connect("b", node=1), DURABLE, SUBSCRIBE, *[Drop("a"), DURABLE, Publish("b", "~/a")] * 10]),
     "qos0-behind-backlog": Accepted(
         Reason.GUARANTEE,
         "A QoS 0 message waits for the messages before it (guarantees 3 and 10). In mosquitto it overtakes those that wait for "
@@ -195,7 +206,8 @@ ACCEPTED = {
         [*(replace(RETAIN, topic=f"~/{level}") for level in "dcba"), ONE_AT_A_TIME, SUBSCRIBE]),
     "topic-aliases": Accepted(
         Reason.SPECIFICATION,
-        "Holdfast uses the Topic Aliases that a client offers (3.3.2.3.4). Mosquitto uses none.",
+        "Holdfast uses the Topic Aliases that a client offers (3.3.2.3.4), which can also make a message fit. "
+        "Mosquitto uses none.",
         [Connect("a", properties={"topic_alias_maximum": 1}), SUBSCRIBE, PUBLISH, PUBLISH]),
     "receive-maximum": Accepted(
         Reason.MOSQUITTO_FAULT,
@@ -225,6 +237,15 @@ ACCEPTED = {
         "Local on a share [MQTT-3.8.3-4], Authentication Data without a method, an undefined Payload Format Indicator, and "
         "reason codes or a Server Reference that no client sends. Holdfast closes the connection.",
         [Send("a", "invalid Response Topic: '#' in PUBLISH")]),
+    "second-connect": Accepted(
+        Reason.MOSQUITTO_FAULT,
+        "A second CONNECT only closes the connection [MQTT-3.1.0-2]. Mosquitto also discards the will and the session "
+        "(handle__connect).",
+        [DURABLE, Send("a", "wrong type: CONNECT"), DURABLE], is_noticed=False),
+    "partly-valid-packet": Accepted(
+        Reason.SAFETY,
+        "A malformed SUBSCRIBE or UNSUBSCRIBE has no effect. Mosquitto applies the filters before the mistake.",
+        [DURABLE, Send("a", "surplus byte: in SUBSCRIBE"), DURABLE, PUBLISH], is_noticed=False),
     "invalid-filter": Accepted(
         Reason.RELEASED,
         "In 5.0 Holdfast refuses an invalid filter with 0x8F, and keeps the connection. Mosquitto closes it.",

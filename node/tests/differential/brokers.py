@@ -1,6 +1,7 @@
 """Starts mosquitto and Holdfast with settings under which they should behave alike."""
 
 import contextlib
+import functools
 import re
 import shutil
 import subprocess
@@ -54,6 +55,7 @@ def mosquitto_program() -> str:
     return shutil.which("mosquitto") or MOSQUITTO
 
 
+@functools.cache
 def mosquitto_version() -> str:
     usage = subprocess.run([mosquitto_program(), "-h"], capture_output=True, text=True).stdout
     return re.findall(r"version (\S+)", usage)[0]

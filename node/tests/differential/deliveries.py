@@ -5,16 +5,18 @@ merges the copies for overlapping subscriptions, and applies the two limits that
 """
 
 import itertools
-from collections import defaultdict
+from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 
 import raw
 
 from . import encoding
+from .accepted import MOSQUITTO_VERSION
 from .allowances import Allowances
+from .brokers import mosquitto_version
 from .client import Client
 from .packets import Packet
-from .steps import FOREVER, OBSERVER, Connect, Publish, Will
+from .steps import FOREVER, OBSERVER, Connect, Publish, Step, Subscribe, Will
 from .subscriptions import Subscription
 
 numbers = itertools.count()
@@ -26,6 +28,8 @@ class Delivery:
     # Whether a SUBSCRIBE brought it as a retained message.
     is_replay: bool
     may_be_shared: bool
+    # The protocol level of the connection on which mosquitto first sent it.
+    version: int
     number: int = field(default_factory=numbers.__next__)
 
     @property
@@ -44,6 +48,11 @@ class Delivery:
         return self.stream is not None and self.stream == other.stream
 
 
+def combine(message: Packet, copies: list[Packet]) -> Packet:
+    identifiers = tuple(sorted(number for copy in copies for number in copy.property("subscription_ids", ())))
+    return message._replace(retain=any(copy.retain for copy in copies)).with_properties(subscription_ids=identifiers or None)
+
+
 class Session:
     def __init__(self, options: Connect, allowances: Allowances) -> None:
         self.options = options
@@ -56,13 +65,22 @@ class Session:
         self.resumed_filters: set[str] = set()
         # By mosquitto's Packet Identifier, which it does not use twice within a script.
         self.known: dict[int, Delivery] = {}
+        # The copies that a message stands for when it is sent again. Those at QoS 0 are not repeated.
+        self.merged: dict[int, list[Packet]] = {}
         self.discarded: set[int] = set()
+        # The messages of each topic that mosquitto has sent.
+        self.topics_sent: Counter[str] = Counter()
         # These wait for room in the Receive Maximum.
         self.waiting: list[Delivery] = []
         # The client has got these during the present step.
         self.passed: list[Delivery] = []
 
     def resume(self, options: Connect) -> None:
+        size_max = self.options.number("maximum_packet_size", FOREVER)
+        raises_limit = options.number("maximum_packet_size", FOREVER) > size_max
+        if raises_limit and any(encoding.size(delivery.message) > size_max for delivery in self.known.values()):
+            # No packet shows whether the old connection has already dropped that message.
+            self.allowances.skip_step("maximum-packet-size")
         self.options = options
         self.is_durable = options.is_durable
         self.delayed_will = options.will if options.delays_will else None
@@ -87,8 +105,10 @@ class Session:
         if marks_messages and any(matches(entry.message.topic) for entry in may_be_resent):
             self.allowances.skip_step("changed-subscription")
 
-    def accept(self, client: Client, messages: list[Packet], is_replay: bool) -> None:
+    def accept(self, client: Client, messages: list[Packet], step: Step) -> None:
         """Takes the messages that one step has caused."""
+        is_replay = isinstance(step, Subscribe)
+        self.topics_sent.update(message.topic for message in messages)
         copies: dict[object, list[Packet]] = defaultdict(list)
         for position, message in enumerate(messages):
             if message.packet_id in self.known:
@@ -97,19 +117,27 @@ class Session:
             overlaps = not is_replay and len(self.matching(message.topic)) > 1
             copies[(message.topic, message.payload) if overlaps else position].append(message)
         for group in copies.values():
+            if len(group) > 1 and not group[0].payload and step == self.options:
+                # In the backlog of a client that returns, two empty messages look like two copies of one.
+                self.allowances.skip_step("overlapping-subscriptions")
             for message in self.merge(client, group):
                 may_be_shared = not is_replay and any(match.is_shared for match in self.matching(message.topic))
-                self.waiting.append(Delivery(message, is_replay, may_be_shared))
+                self.waiting.append(Delivery(message, is_replay, may_be_shared, self.options.version))
                 if message.qos:
                     self.known[message.packet_id] = self.waiting[-1]
 
     def accept_again(self, client: Client, message: Packet) -> None:
         """Mosquitto repeats only the copy that was kept, and does not know whether the client has seen it."""
         delivery = self.known[message.packet_id]
-        if self.options.version == 5 and (identifiers := delivery.message.property("subscription_ids")):
-            message = message.with_properties(subscription_ids=identifiers)
-        delivery.message = message._replace(dup=message.dup and message.packet_id in client.flights,
-                                            retain=delivery.message.retain)
+        matches = [match for match in self.matching(message.topic) if not match.is_shared]
+        if delivery.is_replay and len(matches) > 1 and any(match.identifiers for match in matches):
+            self.allowances.skip_step("resent-retained")
+        if copies := self.merged.get(message.packet_id):
+            if delivery.version != self.options.version:
+                # The copies on a connection of MQTT 3.x do not show their identifiers.
+                self.allowances.skip_step("overlapping-subscriptions")
+            message = combine(message, copies)
+        delivery.message = message._replace(dup=message.dup and message.packet_id in client.flights)
         self.waiting.append(delivery)
 
     def merge(self, client: Client, copies: list[Packet]) -> list[Packet]:
@@ -123,8 +151,8 @@ class Session:
         kept, *others = sorted(copies, key=lambda copy: -copy.qos)
         for copy in others:
             self.discard(client, copy)
-        identifiers = tuple(sorted(number for copy in copies for number in copy.property("subscription_ids", ())))
-        return [kept._replace(retain=any(copy.retain for copy in copies)).with_properties(subscription_ids=identifiers or None)]
+        self.merged[kept.packet_id] = [copy for copy in copies if copy.qos]
+        return [combine(kept, copies)]
 
     def discard(self, client: Client, message: Packet) -> None:
         if message.qos:
@@ -132,16 +160,19 @@ class Session:
             kinds = [raw.PUBACK] if message.qos == 1 else [raw.PUBREC, raw.PUBCOMP]
             client.connection.send(b"".join(raw.acknowledge(kind, message.packet_id) for kind in kinds))
 
+    def is_full(self, client: Client) -> bool:
+        return len(client.current_flights) >= self.options.number("receive_maximum", 65535)
+
     def next_message(self, client: Client) -> Packet | None:
         """The next message for which the client has room."""
         size_max = self.options.number("maximum_packet_size", FOREVER)
-        is_full = len(client.current_flights) >= self.options.number("receive_maximum", 65535)
         for delivery in list(self.waiting):
             message = delivery.message
-            if message.qos and is_full and self.allowances.use("receive-maximum"):
+            if message.qos and self.is_full(client) and self.allowances.use("receive-maximum"):
                 continue
             self.waiting.remove(delivery)
             if size_max < FOREVER and encoding.size(message) > size_max and self.allowances.use("maximum-packet-size"):
+                self.check_alias(message, size_max)
                 self.discard(client, message)
                 client.flights.pop(message.packet_id, None)
                 continue
@@ -149,8 +180,18 @@ class Session:
             return message
         return None
 
+    def check_alias(self, message: Packet, size_max: int) -> None:
+        """Skips a message that fits only if Holdfast has a Topic Alias for it."""
+        may_have_alias = self.options.number("topic_alias_maximum", 0) and self.topics_sent[message.topic] > 1
+        if may_have_alias and encoding.size(message._replace(topic="").with_properties(topic_alias=1)) <= size_max:
+            self.allowances.skip_step("topic-aliases")
+
     def check_publish(self, client: Client, message: Publish | Will) -> None:
         """Skips a publish or a will if mosquitto's result does not tell what this session must get."""
+        is_own_will = message is self.options.will and self.matching(message.topic)
+        if is_own_will and mosquitto_version() != MOSQUITTO_VERSION:
+            # Later versions send it on any connection that ends.
+            self.allowances.skip_step("own-will")
         replays = (delivery.message.topic for delivery in (*self.passed, *self.waiting) if delivery.is_replay)
         if message.retain and message.topic in replays:
             self.allowances.skip_step("overwritten-retained")
@@ -158,8 +199,8 @@ class Session:
         # The observer publishes only wills, in mosquitto's place.
         is_will = isinstance(message, Will) or message.client == OBSERVER
         is_stored = is_will or message.qos > 0 or message.retain
-        is_absent = self.is_durable and not client.connection.is_open
-        if is_absent and is_stored and any(min(share.qos, message.qos) == 0 for share in shares):
+        cannot_receive = self.is_full(client) if client.connection.is_open else self.is_durable
+        if cannot_receive and is_stored and any(min(share.qos, message.qos) == 0 for share in shares):
             self.allowances.skip_step("backlog-of-share")
         is_rejoining = client.connection.is_open and any(share.text in self.resumed_filters for share in shares)
         if is_rejoining and not is_stored and message.client != self.options.client:

@@ -87,12 +87,11 @@ class Recorder(Stage):
                     self.track(step, packet)
         if not messages:
             return
-        is_replay = isinstance(step, Subscribe)
-        if is_replay and step.filters[0].is_shared and self.allowances.use("retained-to-share"):
+        if isinstance(step, Subscribe) and step.filters[0].is_shared and self.allowances.use("retained-to-share"):
             for message in messages:
                 self.sessions[name].discard(self.clients[name], message)
         else:
-            self.sessions[name].accept(self.clients[name], messages, is_replay)
+            self.sessions[name].accept(self.clients[name], messages, step)
 
     def track(self, step: Step, response: Packet) -> None:
         """Follows the state of the session that a response confirms."""

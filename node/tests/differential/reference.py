@@ -28,6 +28,7 @@ from .steps import (
     Send,
     Step,
     Subscribe,
+    Unsubscribe,
 )
 
 # The observer sees every message. So a step has a visible end even if no client of the script gets its message.
@@ -88,9 +89,14 @@ class Player:
         needs_connection = not isinstance(first_step(step), Connect | Open | Disconnect | Drop)
         if needs_connection and not self.mosquitto.is_connected(step.client):
             last = self.last_connect.get(step.client, Connect(step.client))
-            yield self.turn(replace(last, node=self.connections.total() % 3))
-        if self.is_possible(first_step(step)):
-            yield self.turn(step)
+            yield from self.turns(replace(last, node=self.connections.total() % 3))
+        if not self.is_possible(first_step(step)):
+            return
+        yield self.turn(step)
+        session = self.mosquitto.sessions.get(step.client)
+        resumes_subscriptions = isinstance(step, Connect) and session and session.subscriptions
+        if resumes_subscriptions and self.mosquitto.allowances.use("qos0-after-connack"):
+            yield self.turn(Unsubscribe(step.client, ["~/none"]))
 
     def is_possible(self, step: Step) -> bool:
         if isinstance(step, Open):

@@ -20,6 +20,12 @@ ONLY_HOLDFAST_REFUSES = {
         r"|invalid value: (payload_format|authentication_data|subscription_ids .* in PUBLISH)"),
     "size-limits": re.compile(r"over a limit"),
 }
+# Mosquitto refuses these packets too, but they change its session.
+SIDE_EFFECTS = {
+    "wrong type: CONNECT": "second-connect",
+    "surplus byte: in SUBSCRIBE": "partly-valid-packet",
+    "surplus byte: in UNSUBSCRIBE": "partly-valid-packet",
+}
 UNFORWARDED_STRING = re.compile(
     r"(?:control character|noncharacter): \w+ in "
     r"(?:a client id|a user name|(?:a user property \w+|reason_string) of (?!PUBLISH|will)(\w+))")
@@ -50,9 +56,9 @@ def send(mosquitto: Recorder, step: Send) -> None:
     if response := refused_filter(mosquitto, step.name, version):
         mosquitto.inboxes[step.client].append(response)
         return
-    loses_will = step.name == "wrong type: CONNECT" and options.will and mosquitto.allowances.use("will-after-error")
+    has_side_effect = step.name in SIDE_EFFECTS and mosquitto.allowances.use(SIDE_EFFECTS[step.name])
     is_tolerated = code and only_holdfast_refuses(mosquitto, step.name)
-    mosquitto.play(Drop(step.client) if loses_will or is_tolerated else step)
+    mosquitto.play(Drop(step.client) if has_side_effect or is_tolerated else step)
     if code and version == 5:
         state_reason(mosquitto, step.client, Packet("DISCONNECT", codes=(code,)))
 

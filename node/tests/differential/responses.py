@@ -51,6 +51,10 @@ class Corrections:
 def connack(packet: Packet, step: Connect, allowances: Allowances) -> Packet:
     if step.number("session_expiry", 0) > SESSION_SECONDS_MAX and allowances.use("session-expiry-limit"):
         packet = packet.with_properties(session_expiry=SESSION_SECONDS_MAX)
+    # Later versions of mosquitto have no highest Keep Alive by default.
+    keeps_no_keep_alive = step.version == 5 and step.keep_alive == 0 and not packet.property("server_keep_alive")
+    if keeps_no_keep_alive and allowances.use("default-limits"):
+        packet = packet.with_properties(server_keep_alive=65535)
     if step.number("request_response_information", 0) and allowances.use("response-information"):
         packet = packet.with_properties(response_information="any")
     return packet
