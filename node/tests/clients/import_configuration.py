@@ -181,3 +181,15 @@ def test_the_bridge_of_the_manual_moves_retained_messages_and_traffic(site):
                 assert new.message().payload == payload
                 new.publish("to/old", payload)
                 assert old.message().payload == payload
+
+
+@pytest.mark.parametrize(("directive", "first"), [("", b"order"), ("queue_qos0_messages true", b"command")])
+def test_a_subscription_at_qos_0_misses_what_it_misses_in_mosquitto(site, directive, first):
+    site.configure(f"listener <a>; allow_anonymous true; {directive}")
+
+    def script():
+        enter(site.at("a"), "device", durable=True).subscribe("commands", 0).subscribe("orders", 1).send(b"\xe0\0").end()
+        enter(site.at("a"), "").publish("commands", b"command").publish("orders", b"order")
+        return enter(site.at("a"), "device", durable=True).message().payload
+
+    assert site.compare(script) == first
