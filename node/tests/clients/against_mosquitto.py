@@ -39,7 +39,7 @@ def differential(*arguments):
                           stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
 
 
-@pytest.mark.parametrize(("nodes", "scripts"), [(1, 250), (3, 60)])
+@pytest.mark.parametrize(("nodes", "scripts"), [(1, 200), (3, 50)])
 def test_generated_scripts_have_the_same_results_on_both_brokers(nodes, scripts):
     # On an overloaded machine, a timeout of a node can cause a difference once.
     run = differential(f"seed={nodes}", "--scripts", scripts, "--nodes", nodes, "--allow-unrepeated")

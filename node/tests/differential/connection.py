@@ -13,6 +13,7 @@ from .steps import FOREVER, Connect
 # The path of a Unix socket, or a host and a port.
 Address = str | tuple[str, int]
 SEND_SECONDS = 60
+PINGRESP = b"\xd0\0"
 
 
 def violation(what: str) -> Packet:
@@ -36,6 +37,7 @@ class Connection:
         self.is_ending = False
         self.awaits_pingresp = False
         self.has_sent_since_ping = False
+        self.unsent = b""
         self.unparsed = b""
         self.aliases_sent: dict[int, str] = {}
         self.aliases_received: dict[int, str] = {}
@@ -44,9 +46,15 @@ class Connection:
         if not self.is_open or self.is_ending:
             return
         self.has_sent_since_ping = True
+        self.unsent += data
+
+    def flush(self) -> None:
+        if not self.unsent:
+            return
         # If the broker has closed the connection, `read` reports that.
         with contextlib.suppress(ConnectionError):
-            self.socket.sendall(data.replace(NAMESPACE.encode(), self.namespace.encode()))
+            self.socket.sendall(self.unsent.replace(NAMESPACE.encode(), self.namespace.encode()))
+        self.unsent = b""
 
     def ping(self) -> None:
         self.send(raw.PING)
@@ -54,6 +62,7 @@ class Connection:
         self.has_sent_since_ping = False
 
     def end(self) -> None:
+        self.flush()
         self.is_ending = True
         with contextlib.suppress(OSError):
             self.socket.shutdown(socket.SHUT_WR)
@@ -71,9 +80,12 @@ class Connection:
         if not data:
             self.close()
             return [violation("an incomplete packet"), CLOSED] if self.unparsed else [CLOSED]
+        if data == PINGRESP and self.awaits_pingresp and not self.unparsed:
+            self.awaits_pingresp = False
+            return []
         self.unparsed += data
         packets = []
-        while packet := self.take_packet():
+        while self.unparsed and (packet := self.take_packet()):
             if packet.kind == "PINGRESP" and self.awaits_pingresp:
                 self.awaits_pingresp = False
             else:

@@ -37,7 +37,7 @@ class Packet(NamedTuple):
     properties: tuple[tuple[str, Any], ...] = ()
 
     def property(self, name: str, default: Any = None) -> Any:
-        return dict(self.properties).get(name, default)
+        return dict(self.properties).get(name, default) if self.properties else default
 
     def with_properties(self, **changes: Any) -> "Packet":
         """A copy with these properties. None removes one."""
@@ -83,6 +83,8 @@ def encode_properties(properties: Properties) -> bytes:
 
 def name_properties(found: list[tuple[int, Any]]) -> tuple[tuple[str, Any], ...]:
     """Sorts the properties. Only the order of User Properties has a meaning."""
+    if not found:
+        return ()
     named: Properties = {}
     for number, value in found:
         name = PROPERTY_NAMES[number]

@@ -1,5 +1,6 @@
 """The clients of one script on mosquitto."""
 
+import contextlib
 from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import replace
@@ -15,6 +16,10 @@ from .subscriptions import subscription
 PATIENCE_SECONDS = 60
 # The properties of CONNECT that a `Session` applies in mosquitto's place.
 LIMITS = {"receive_maximum": "receive-maximum", "maximum_packet_size": "maximum-packet-size"}
+
+
+def may_fill_socket(packets: list[Packet]) -> bool:
+    return len(packets) > 5 or any(len(packet.payload) > 1000 for packet in packets)
 
 
 class Recorder(Stage):
@@ -62,9 +67,12 @@ class Recorder(Stage):
         if not all(connection.is_open for connection in senders):
             # It publishes a will after it has closed the connection.
             self.ping(self.connections[:1], arrived)
-        # A Unix socket is readable as soon as the write returns. The second ping fetches what did not fit into it.
-        receivers = [connection for connection in self.connections if connection in arrived and connection not in senders]
-        self.ping({*receivers, *self.readable(0), *(one for one in self.connections if one.unparsed)}, arrived)
+        # A Unix socket is readable as soon as the write returns.
+        with contextlib.suppress(TimeoutError):
+            for connection, packets in self.read(0):
+                arrived[connection] += packets
+        # Another ping fetches what did not fit into the socket, or into one read.
+        self.ping([one for one in self.connections if one.unparsed or may_fill_socket(arrived.get(one, []))], arrived)
         return arrived
 
     def ping(self, connections: Iterable[Connection], arrived: dict[Connection, list[Packet]]) -> None:

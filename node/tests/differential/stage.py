@@ -63,6 +63,8 @@ class Stage:
         return self.connections[-1]
 
     def readable(self, seconds: float) -> list[Connection]:
+        for connection in self.connections:
+            connection.flush()
         return select.select(self.connections, [], [], seconds)[0]
 
     def read(self, seconds: float) -> Iterator[tuple[Connection, list[Packet]]]:
