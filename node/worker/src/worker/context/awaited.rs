@@ -38,6 +38,8 @@ pub(crate) enum Awaited {
     ShareBacklog { share: u64 },
     /// Entries with messages of a shared subscription that are free again.
     ShareFree { share: u64 },
+    /// The page of a backlog that a session will need next.
+    ReadAhead { number: u64 },
 }
 
 impl Awaited {
@@ -59,6 +61,7 @@ impl Awaited {
             Self::ReplayPage { number } => (13, number),
             Self::ShareBacklog { share } => (14, share),
             Self::ShareFree { share } => (15, share),
+            Self::ReadAhead { number } => (16, number),
         };
         kind << VALUE_BITS | value
     }
@@ -83,6 +86,7 @@ impl Awaited {
             13 => Self::ReplayPage { number: value },
             14 => Self::ShareBacklog { share: value },
             15 => Self::ShareFree { share: value },
+            16 => Self::ReadAhead { number: value },
             _ => return None,
         })
     }
@@ -96,7 +100,7 @@ mod tests {
     fn each_purpose_comes_back_from_its_tag() {
         let all: Vec<_> =
             (0..256).filter_map(|kind| Awaited::from_tag(kind << VALUE_BITS | 65_535)).collect();
-        assert_eq!(all.len(), 16);
+        assert_eq!(all.len(), 17);
         for awaited in all {
             assert_eq!(Awaited::from_tag(awaited.tag()), Some(awaited));
         }

@@ -23,6 +23,9 @@ const BYTES_SPARING: usize = 16 << 20;
 /// Bytes above which no session without room keeps records, and QoS 0 does not wait.
 const BYTES_MAX: usize = 64 << 20;
 
+/// Bytes of the other backlogs above which a session does not read ahead. Those keep the worker busy while it waits.
+const OTHERS_BYTES_MAX: usize = 4 << 20;
+
 /// Milliseconds between two looks at all backlogs.
 const CHECK_INTERVAL: u64 = 250;
 
@@ -106,6 +109,10 @@ impl Backlogs {
         tails: &Tails,
         answer: &ReadAnswer,
     ) -> Range<u64> {
+        // A read-ahead may outlast its backlog.
+        if lags.is_empty() && !self.all.contains_key(&slot) {
+            return 0..0;
+        }
         let mut own = self.take(slot);
         let lost = own.backlog.add_page(lags, tails, answer, self.bytes > BYTES_SPARING);
         self.put(slot, own);
@@ -230,10 +237,16 @@ pub(super) fn read_lags(conns: &mut Connections, delivery: &mut Delivery, slot: 
         .session_at(slot)
         .filter(|session| session.outbound.holds_qos0 || !session.outbound.lags.is_empty());
     let Some(merge) = session.map(|session| merge_of(session, slot)) else { return true };
+    let all_bytes = delivery.backlogs.bytes;
     let (stop, budget) = with_backlog(conns, delivery, slot, |own, reader| {
+        let has_memory = all_bytes <= BYTES_SPARING && all_bytes - own.backlog.bytes() <= OTHERS_BYTES_MAX;
         let (before, stop) = (reader.budget, own.backlog.read(reader, merge));
         own.full_since =
             (stop == Stop::Full).then(|| own.full_since.filter(|_| reader.budget == before).unwrap_or(now));
+        // Only a full session reads ahead. One that finds few messages passes a page at once, and may share its next read.
+        if stop == Stop::Full && has_memory {
+            own.backlog.read_ahead(|from| reader.read_ahead(from));
+        }
         (stop, reader.budget)
     });
     conns.window_changed(slot);
@@ -308,5 +321,49 @@ pub(crate) fn check(conns: &mut Connections, delivery: &mut Delivery) {
     for slot in overtaken {
         with_backlog(conns, delivery, slot, |own, reader| own.backlog.overtake(reader));
         conns.schedule_catch_up(slot);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_codec::{Qos, SubscribeOptions, TopicFilter, Version};
+    use holdfast_log::{Entry, Offset, Stamp};
+    use holdfast_node_base::message::{PackedRecords, Record};
+    use holdfast_node_channel::ReadRequest;
+
+    use super::*;
+    use crate::session::Subscription;
+
+    /// Records of the only entry of a page: more than a session gets in one turn.
+    const PAGE: u32 = 600;
+
+    /// The offsets from which a session asks for more after its first turn with a page. `tail` is the end of the log.
+    fn reads_ahead(tail: u32, bytes_of_others: usize) -> Vec<u64> {
+        let mut conns = Connections::sample();
+        let (mut delivery, key) = (Delivery::new(&conns.env), conns.add_client("away", Version::V5, 60));
+        let filter = TopicFilter::parse("#", &conns.env.settings.limits).unwrap();
+        let new = Subscription::new(&filter, SubscribeOptions::new(Qos::AtLeastOnce), None);
+        conns.open_session(key).subscriptions.add(Subscription { starts: Some(Default::default()), ..new });
+        delivery.tails.start(&[tail.into()]);
+        delivery.backlogs.bytes = bytes_of_others;
+        conns.start_lag(key.slot, 0, 0);
+        read_lags(&mut conns, &mut delivery, key.slot);
+
+        let ReadRequest { connection, tag, partition, .. } = conns.env.out.reads.pop().unwrap();
+        let payload = PackedRecords::from_iter((0..PAGE).map(|_| Record::sample("t", b"x"))).into_payload();
+        let entry = Entry::excerpt(partition.group(), Offset::new(0), PAGE, Stamp::new(0), payload.into());
+        let (entries, through, missing) = (vec![entry.into()], PAGE.into(), Vec::new());
+        let answer = ReadAnswer { connection, tag, partition, entries, through, truncated: 0, missing };
+        let lags = &mut conns.open_session(key).outbound.lags;
+        delivery.backlogs.add_page(key.slot, lags, &delivery.tails, &answer);
+        assert!(!read_lags(&mut conns, &mut delivery, key.slot), "the page outlasts the turn");
+        conns.env.out.reads.iter().map(|read| read.from).collect()
+    }
+
+    #[test]
+    fn a_session_reads_ahead_if_the_log_has_more_and_other_backlogs_are_small() {
+        assert_eq!(reads_ahead(PAGE + 1, OTHERS_BYTES_MAX), [u64::from(PAGE)]);
+        assert!(reads_ahead(PAGE + 1, OTHERS_BYTES_MAX + 1).is_empty());
+        assert!(reads_ahead(PAGE, 0).is_empty());
     }
 }

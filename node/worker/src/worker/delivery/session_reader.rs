@@ -18,7 +18,7 @@ use crate::worker::connection::connections::Connections;
 use crate::worker::context::awaited::Awaited;
 use crate::worker::context::environment::Environment;
 use crate::worker::matching::receiver::{Receiver, receiver_of_record};
-use crate::worker::order::{BacklogReader, LiveOrder};
+use crate::worker::order::{BacklogReader, LiveOrder, ReadAhead};
 use crate::worker::tail::TailRead;
 use crate::worker::tail::origin::{LogPosition, Origin};
 
@@ -40,6 +40,19 @@ pub(super) struct SessionReader<'a> {
 impl<'a> SessionReader<'a> {
     pub(super) fn new(conns: &'a mut Connections, delivery: &'a mut Delivery, slot: u32) -> Self {
         Self { conns, delivery, slot, budget: TURN_MESSAGES_MAX }
+    }
+
+    /// Asks the log reader for a page before a lag has come to it, unless the tail has those entries.
+    pub(super) fn read_ahead(&mut self, from: LogPosition) -> Option<ReadAhead> {
+        let lag = Lag { next: from.offset, ..*self.session().outbound.lag(from.partition)? };
+        let offsets = from.offset..self.delivery.tails.next(from.partition);
+        if offsets.is_empty() || !matches!(self.tail(&lag), TailRead::Missing) {
+            return None;
+        }
+        let tag = Awaited::ReadAhead { number: self.conns.env.next_request() }.tag();
+        let request = ReadRequest { tag, ..read_request(self.conns, self.slot, from) };
+        self.conns.env.out.reads.push(request);
+        Some(ReadAhead { tag, offsets })
     }
 
     #[inline]

@@ -17,6 +17,7 @@ use super::WAIT_MAX;
 use super::live::{LiveOrder, Source};
 use super::loaded::{Condition, Loaded, index_of};
 use super::pages::Pages;
+use super::read_ahead::{Purpose, ReadAhead, ReadAheads};
 use super::reader::{BacklogReader, Merge, Stop};
 use super::reorder::{Key, Ticket};
 use super::unread::Unread;
@@ -29,7 +30,7 @@ const LOADED_BYTES_MAX: usize = 16 << 20;
 
 /// Bytes of loaded records from which on a reader loads no more while the oldest of them waits for the hub.
 const BLOCKED_BYTES_MAX: usize = 256 << 10;
-/// Bytes of the pages of one reader, and of one page at least.
+/// Bytes of the pages of one reader, and of one page at least. Read-ahead adds up to a half, or one entry for each page.
 const PAGES_BYTES: usize = 8 << 20;
 const PAGE_BYTES_MIN: usize = 16 << 10;
 
@@ -43,6 +44,7 @@ const NEAR: u64 = 1_000;
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
     pages: Pages,
+    read_aheads: ReadAheads,
     loaded: Loaded,
     /// Time since which it waits for the log reader.
     reading_since: Option<u64>,
@@ -132,9 +134,10 @@ impl Backlog {
         follows && !self.is_overtaken
     }
 
-    /// Frees the memory of the entries that the reader has not come to.
+    /// Frees the memory of the entries that the reader has not come to, and cancels the read-aheads that no lag waits for.
     pub(crate) fn forget_pages(&mut self) {
         self.pages.forget_entries();
+        self.read_aheads.cancel();
     }
 
     /// Keeps a QoS 0 record until the reader has passed the tails of this moment.
@@ -186,6 +189,14 @@ impl Backlog {
         let (partition, share) =
             (answer.partition.get(), if is_sparing { 0 } else { PAGES_BYTES / lags.len().max(1) });
         let bytes_max = share.max(PAGE_BYTES_MIN);
+        match self.read_aheads.finish(answer) {
+            Purpose::Awaited => {}
+            Purpose::NextPage(offsets) => {
+                self.pages.append(answer, offsets, bytes_max);
+                return 0..0;
+            }
+            Purpose::Cancelled => return 0..0,
+        }
         let Some(lag) = lags.iter_mut().find(|lag| lag.partition == partition) else { return 0..0 };
         (lag.reading, lag.head, self.reading_since) = (false, Head::Unknown, None);
         if lag.requested_to <= lag.next {
@@ -197,6 +208,13 @@ impl Backlog {
         let end = tails.next(partition).min(lag.requested_to);
         self.pages.insert(answer, lag.next..end, bytes_max);
         lost
+    }
+
+    /// Requests the pages behind those that run low.
+    pub(crate) fn read_ahead(&mut self, mut request: impl FnMut(LogPosition) -> Option<ReadAhead>) {
+        for end in self.pages.take_low() {
+            self.read_aheads.start(end.partition, || request(end));
+        }
     }
 
     /// Gives a reader records for as long as it has room, and ends the lags that reach their tails.
@@ -278,7 +296,9 @@ impl Backlog {
                     TailRead::Entry(entry) => return Some(Arc::clone(entry)),
                     TailRead::End => Head::End,
                     TailRead::Missing => {
-                        reader.request_read(at);
+                        if !self.read_aheads.wait(&mut reader.state().0[at]) {
+                            reader.request_read(at);
+                        }
                         continue;
                     }
                 }

@@ -7,6 +7,7 @@ mod backlog;
 mod reader;
 mod loaded;
 mod pages;
+mod read_ahead;
 mod live;
 mod progress;
 mod reorder;
@@ -17,6 +18,7 @@ mod tests;
 
 pub(crate) use backlog::Backlog;
 pub(crate) use live::{Arrival, LiveOrder, Source};
+pub(crate) use read_ahead::ReadAhead;
 pub(crate) use reader::{BacklogReader, Merge, Stop};
 pub(crate) use unread::Unread;
 

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use holdfast_log::Entry;
 use holdfast_node_channel::ReadAnswer;
 
+use crate::worker::tail::origin::LogPosition;
+
 /// By partition.
 #[derive(Debug, Default)]
 pub(super) struct Pages {
@@ -15,30 +17,39 @@ pub(super) struct Pages {
     bytes: usize,
 }
 
-/// The rest of an answer of the log reader.
+/// The rest of an answer of the log reader, and of the read-aheads that continue it.
 #[derive(Debug, Default)]
 struct Page {
     entries: VecDeque<Arc<Entry>>,
     /// No other entry below this offset is for the reader.
     through: u64,
     bytes: usize,
+    /// Low watermark: below it the reader reads ahead. `None`: [`Pages::take_low`] has returned the page, or the last answer was empty.
+    low_bytes: Option<usize>,
 }
 
 impl Page {
-    /// The first entries that an answer has within some offsets, until they have `bytes_max`.
-    fn new(answer: &ReadAnswer, offsets: Range<u64>, bytes_max: usize) -> Self {
+    /// Adds the first entries that an answer has within some offsets, until they have `bytes_max`. Returns their bytes.
+    fn extend(&mut self, answer: &ReadAnswer, offsets: Range<u64>, bytes_max: usize) -> usize {
         let is_within =
             |entry: &&Arc<Entry>| entry.end().get() > offsets.start && entry.base.get() < offsets.end;
-        let mut page = Self { through: answer.through.min(offsets.end), ..Self::default() };
+        let mut bytes = 0;
+        self.through = answer.through.min(offsets.end);
         for entry in answer.entries.iter().filter(is_within) {
-            if page.bytes >= bytes_max {
-                page.through = entry.base.get();
+            if bytes >= bytes_max {
+                self.through = entry.base.get();
                 break;
             }
-            page.bytes += bytes_of(entry);
-            page.entries.push_back(Arc::clone(entry));
+            bytes += bytes_of(entry);
+            self.entries.push_back(Arc::clone(entry));
         }
-        page
+        (self.bytes, self.low_bytes) = (self.bytes + bytes, (bytes > 0).then_some(bytes / 2));
+        bytes
+    }
+
+    /// The offset at which the next page begins. The last entry may reach beyond what was searched.
+    fn end(&self) -> u64 {
+        self.entries.back().map_or(0, |last| last.end().get()).max(self.through)
     }
 }
 
@@ -53,9 +64,28 @@ impl Pages {
 
     /// Replaces the page of a partition by the first entries that an answer has within some offsets.
     pub(super) fn insert(&mut self, answer: &ReadAnswer, offsets: Range<u64>, bytes_max: usize) {
-        let page = Page::new(answer, offsets, bytes_max);
-        self.bytes += page.bytes;
+        let mut page = Page::default();
+        self.bytes += page.extend(answer, offsets, bytes_max);
         self.bytes -= self.pages.insert(answer.partition.get(), page).map_or(0, |old| old.bytes);
+    }
+
+    /// Continues the page that ends where the offsets begin. An answer with a gap is dropped: the reader has to get the page
+    /// first, and then learns of the gap by its own read.
+    pub(super) fn append(&mut self, answer: &ReadAnswer, offsets: Range<u64>, bytes_max: usize) {
+        if let Some(page) = self.pages.get_mut(&answer.partition.get())
+            && page.end() == offsets.start
+            && answer.truncated <= offsets.start
+        {
+            self.bytes += page.extend(answer, offsets, bytes_max);
+        }
+    }
+
+    /// The ends of the pages in which the reader has passed the middle or come to the last entry, each once.
+    pub(super) fn take_low(&mut self) -> impl Iterator<Item = LogPosition> {
+        self.pages.iter_mut().filter_map(|(partition, page)| {
+            page.low_bytes.take_if(|low| page.bytes < *low || page.entries.len() == 1)?;
+            Some(LogPosition::new(*partition, page.end()))
+        })
     }
 
     pub(super) fn forget_entries(&mut self) {

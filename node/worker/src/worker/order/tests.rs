@@ -1,4 +1,4 @@
-//! A backlog that is read from the disk, page by page.
+//! A backlog that reads ahead, with answers that come when the test says so.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -12,6 +12,7 @@ use holdfast_node_channel::ReadAnswer;
 use super::*;
 use crate::session::Lag;
 use crate::worker::connection::connections::Connections;
+use crate::worker::context::awaited::Awaited;
 use crate::worker::context::environment::Environment;
 use crate::worker::tail::origin::Origin;
 use crate::worker::tail::{TailRead, Tails};
@@ -25,8 +26,8 @@ struct Reader {
     live: LiveOrder,
     tails: Tails,
     lags: Vec<Lag>,
-    /// First offsets of the open reads.
-    reads: VecDeque<u64>,
+    /// Tag and first offset of the open reads.
+    reads: VecDeque<(u64, u64)>,
     received: Vec<u64>,
     room: usize,
 }
@@ -50,7 +51,7 @@ impl BacklogReader for Reader {
 
     fn request_read(&mut self, at: usize) {
         (self.lags[at].reading, self.lags[at].requested_to) = (true, u64::MAX);
-        self.reads.push_back(self.lags[at].next);
+        self.reads.push_back((0, self.lags[at].next));
     }
 
     fn wants(&mut self, _: &Record<'_>) -> bool {
@@ -71,8 +72,8 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// A reader of a log that ends at `tail`. It has got six records of the first page.
-    fn within_first_page(tail: u64) -> Self {
+    /// A reader of a log that ends at `tail`. It has got six records, and has asked for the second page.
+    fn reading_ahead(tail: u64) -> Self {
         let (live, reads, received, room) = Default::default();
         let (conns, tails, lags) = (Connections::sample(), Tails::new(1, 0), vec![Lag::new(0, 0)]);
         let reader = Reader { conns, live, tails, lags, reads, received, room };
@@ -80,7 +81,8 @@ impl Fixture {
         fixture.reader.tails.start(&[tail]);
         fixture.expect(1, 0..0, &[0]);
         fixture.answer(0);
-        fixture.expect(6, 0..6, &[]);
+        fixture.expect(5, 0..5, &[]);
+        fixture.expect(1, 5..6, &[PAGE]);
         fixture
     }
 
@@ -90,17 +92,22 @@ impl Fixture {
         let Self { backlog, reader } = self;
         reader.room = room;
         backlog.read(reader, Merge::Session(0));
+        backlog.read_ahead(|from| {
+            let tag = Awaited::ReadAhead { number: reader.conns.env.next_request() }.tag();
+            reader.reads.push_back((tag, from.offset));
+            Some(ReadAhead { tag, offsets: from.offset..reader.tails.next(0) })
+        });
         assert_eq!(std::mem::take(&mut reader.received), Vec::from_iter(offsets));
-        assert_eq!(Vec::from_iter(reader.reads.iter().copied()), open);
+        assert_eq!(Vec::from_iter(reader.reads.iter().map(|(_, from)| *from)), open);
     }
 
     /// Answers the oldest read from a log that is truncated below an offset. Returns the lost offsets.
     fn answer(&mut self, truncated: u64) -> Vec<u64> {
-        let from = self.reader.reads.pop_front().unwrap();
+        let (tag, from) = self.reader.reads.pop_front().unwrap();
         let offsets = from.max(truncated)..from.max(truncated) + PAGE;
         let answer = ReadAnswer {
             connection: None,
-            tag: 0,
+            tag,
             partition: PARTITION,
             through: offsets.end,
             entries: offsets.map(entry).collect(),
@@ -119,28 +126,61 @@ fn entry(offset: u64) -> Arc<Entry> {
 }
 
 #[test]
-fn a_reader_asks_for_the_next_page_at_the_end_of_one() {
-    let mut fixture = Fixture::within_first_page(20);
-    fixture.expect(99, 6..10, &[10]);
-    fixture.backlog.rewind(&mut fixture.reader.lags);
+fn a_reader_passes_the_end_of_a_page_without_waiting() {
+    let mut fixture = Fixture::reading_ahead(30);
     fixture.answer(0);
-    fixture.expect(99, 10..20, &[]);
+    fixture.expect(10, 6..16, &[20]);
+    fixture.answer(0);
+    fixture.expect(99, 16..30, &[]);
     assert_eq!((fixture.backlog.bytes(), fixture.reader.lags.len()), (0, 0));
 }
 
 #[test]
-fn the_rest_of_a_forgotten_page_is_read_again() {
-    let mut fixture = Fixture::within_first_page(30);
+fn a_reader_waits_for_a_late_read_ahead_also_over_a_rewind() {
+    let mut fixture = Fixture::reading_ahead(30);
+    fixture.expect(99, 6..10, &[10]);
+    fixture.backlog.rewind(&mut fixture.reader.lags);
+    fixture.answer(0);
+    fixture.expect(99, 10..20, &[20]);
+}
+
+#[test]
+fn a_cancelled_read_ahead_is_not_taken_for_the_answer_to_a_later_read() {
+    let mut fixture = Fixture::reading_ahead(30);
     fixture.backlog.forget_pages();
+    fixture.expect(99, 0..0, &[10, 6]);
+    fixture.answer(0);
     fixture.expect(99, 0..0, &[6]);
     fixture.answer(0);
     fixture.expect(99, 6..16, &[16]);
 }
 
 #[test]
-fn a_gap_behind_a_page_is_reported_when_the_reader_comes_to_it() {
-    let mut fixture = Fixture::within_first_page(30);
+fn a_gap_behind_a_page_is_reported_once_when_the_reader_comes_to_it() {
+    let mut fixture = Fixture::reading_ahead(30);
+    assert!(fixture.answer(12).is_empty());
     fixture.expect(99, 6..10, &[10]);
     assert_eq!(fixture.answer(12), [10, 11]);
     fixture.expect(99, 12..22, &[22]);
+}
+
+#[test]
+fn what_was_stored_after_the_request_is_read_again_with_the_filters_of_that_time() {
+    for (room, next) in [(0, 6), (99, 10)] {
+        let mut fixture = Fixture::reading_ahead(15);
+        fixture.reader.tails.start(&[30]);
+        fixture.expect(room, 6..next, &[10]);
+        fixture.answer(0);
+        fixture.expect(99, next..15, &[15]);
+    }
+}
+
+#[test]
+fn a_cancelled_read_ahead_keeps_the_place_of_its_partition_until_it_is_answered() {
+    let mut fixture = Fixture::reading_ahead(30);
+    fixture.backlog.forget_pages();
+    fixture.expect(99, 0..0, &[10, 6]);
+    fixture.reader.reads.swap(0, 1);
+    fixture.answer(0);
+    fixture.expect(8, 6..14, &[10]);
 }
