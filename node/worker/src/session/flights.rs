@@ -2,10 +2,15 @@
 
 use std::collections::{HashMap, VecDeque};
 
+use prefetch_index::prefetch_index;
+
 use super::Flight;
 
 /// Packet Identifiers that there are: 1 to 65535.
 const IDS: u32 = 65_535;
+
+/// Places by which both ends of the queue are prefetched. A full window does not stay in the processor's cache.
+const LOOKAHEAD: usize = 8;
 
 /// Queue of flights. Each has a number, which counts on from the first of the session.
 ///
@@ -70,6 +75,10 @@ impl Flights {
             self.queue.reserve_exact(1);
         }
         self.queue.push_back(Some(flight));
+        let (front, back) = self.queue.as_slices();
+        let newest = if back.is_empty() { front } else { back };
+        // A place that is still unused. A prefetch may name any address.
+        prefetch_index(newest, newest.len() + LOOKAHEAD);
         number
     }
 
@@ -112,6 +121,7 @@ impl Flights {
         if let Some(by_id) = &mut self.by_id {
             by_id.remove(&packet_id);
         }
+        prefetch_index(self.queue.as_slices().0, LOOKAHEAD);
         while let Some(None) = self.queue.front() {
             self.queue.pop_front();
             self.base += 1;

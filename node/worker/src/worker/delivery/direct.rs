@@ -5,6 +5,7 @@ use holdfast_node_channel::ConnectionKey;
 
 use super::encoded::{ClientForm, EncodedMessage, PublishForm};
 use super::large_outputs::{LARGE_BYTES, content_bytes};
+use crate::worker::connection::conn::List;
 use crate::worker::connection::connections::Connections;
 use crate::worker::matching::receiver::Receiver;
 
@@ -40,7 +41,9 @@ pub(super) fn write_direct(
     }
     env.counters.message_out(form.qos, conn.output.len() - before);
     conn.delivered = conn.delivered.wrapping_add(1);
-    conns.mark_output(receiver.slot);
+    if !conn.listed.has(List::Output) {
+        conns.mark_output(receiver.slot);
+    }
     true
 }
 

@@ -8,9 +8,11 @@ use holdfast_codec::{PacketId, PublishHead, Qos, Version, encode_publish, publis
 use holdfast_node_access::AuthorizedDelivery;
 use holdfast_node_base::message::Record;
 use holdfast_node_channel::byte_count::{ByteCount, Charge};
+use prefetch_index::prefetch_index;
 
 /// Packets of a message that are encoded straight into their outputs. So few do not repay the allocation of a shape.
-const UNCACHED_PACKETS: usize = 8;
+const UNCACHED_PACKETS: usize = 4;
+const CACHE_LINE_BYTES: usize = 64;
 
 /// A message on its way to sessions, with the encodings that they share.
 #[derive(Debug)]
@@ -18,7 +20,7 @@ pub(super) struct EncodedMessage<'a> {
     record: &'a Record<'a>,
     /// Seconds that are left of its Message Expiry Interval.
     expiry: Option<u32>,
-    /// Packets so far.
+    /// Packets that were encoded without a shape.
     packets: usize,
     shared: Option<Box<SharedEncodings>>,
 }
@@ -119,12 +121,12 @@ impl<'a> EncodedMessage<'a> {
     /// accepts [MQTT-3.1.2-24].
     #[inline(always)]
     pub(super) fn write(&mut self, out: &mut Vec<u8>, form: PublishForm<'_>, client: ClientForm<'_>) -> bool {
-        self.packets += 1;
         let has_common_shape =
             form.ids.is_empty() && !form.dup && client.alias.is_none() && client.topic.is_none();
-        if has_common_shape && self.packets > UNCACHED_PACKETS {
+        if has_common_shape && self.packets >= UNCACHED_PACKETS {
             return self.write_copy(out, form, client);
         }
+        self.packets += 1;
         let head = head(self.record, self.expiry, form, client);
         let fits = client.packet_max == u32::MAX
             || publish_len(client.version, &head, self.record.payload.len()) <= client.packet_max as usize;
@@ -135,7 +137,7 @@ impl<'a> EncodedMessage<'a> {
     }
 
     /// As [`EncodedMessage::write`], with a copy of the packet of the same shape.
-    #[inline]
+    #[inline(always)]
     fn write_copy(&mut self, out: &mut Vec<u8>, form: PublishForm<'_>, client: ClientForm<'_>) -> bool {
         let key = ShapeKey { qos: form.qos, retain: form.retain, version: client.version };
         let shapes = &mut self.shared.get_or_insert_default().shapes;
@@ -155,6 +157,9 @@ impl<'a> EncodedMessage<'a> {
         if let Some(packet_id) = form.packet_id {
             out[packet_id_at..][..2].copy_from_slice(&packet_id.get().to_be_bytes());
         }
+        // The outputs of a wide fan-out do not stay in the processor's cache, and the next message goes here.
+        prefetch_index(&**out, out.len() + CACHE_LINE_BYTES);
+        prefetch_index(&**out, out.len() + 2 * CACHE_LINE_BYTES);
         true
     }
 }

@@ -253,7 +253,7 @@ impl Delivery {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn deliver_qos0(
         &mut self,
         conns: &mut Connections,
