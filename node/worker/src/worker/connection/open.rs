@@ -32,15 +32,32 @@ pub(crate) struct Output<'a> {
 
 impl Output<'_> {
     /// Bytes that wait for the socket.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn unwritten(&self) -> usize {
         self.bytes.len() - self.written
     }
 }
 
 impl OpenConnection<'_> {
+    /// A copy of the borrows, for a rare call on the path of every message. The original then needs no place in memory.
+    #[inline(always)]
+    pub(crate) fn reborrow(&mut self) -> OpenConnection<'_> {
+        let Output { bytes, bytes_max, delivered, written } = &mut self.output;
+        OpenConnection {
+            key: self.key,
+            session: self.session,
+            peer: self.peer,
+            keep_alive: self.keep_alive,
+            output: Output { bytes, bytes_max, delivered, written: *written },
+            listed: self.listed,
+            env: self.env,
+            lists: self.lists,
+            totals: self.totals.as_deref_mut(),
+        }
+    }
+
     /// Lists the connection, so that its output is written.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn mark_output(&mut self) {
         if self.listed.enter(List::Output) {
             self.lists.with_output.push(self.key.slot);
@@ -48,7 +65,7 @@ impl OpenConnection<'_> {
     }
 
     /// Lists the session if messages wait for it, because it may have room now.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn schedule_catch_up(&mut self) {
         if self.session.outbound.has_waiting() && self.listed.enter(List::CatchingUp) {
             self.lists.catching_up.push_back(self.key.slot);
@@ -56,7 +73,7 @@ impl OpenConnection<'_> {
     }
 
     /// Lists the session for a commit of its cursor and window, if its session group keeps them.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn window_changed(&mut self) {
         if !self.session.durable() {
             return;
@@ -73,14 +90,14 @@ impl OpenConnection<'_> {
     }
 
     /// Whether the total of the cluster and the rate limit of the client allow another message to it.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn is_within_rate_limits(&mut self) -> bool {
         let now = self.env.now.monotonic;
         self.totals.as_mut().is_none_or(|totals| totals.may_send(now)) && self.session.client.may_send(now)
     }
 
     /// Counts a message to the client for both limits.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn charge_rate_limits(&mut self) {
         self.session.client.message_sent();
         if let Some(totals) = &mut self.totals {

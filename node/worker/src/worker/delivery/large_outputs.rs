@@ -52,9 +52,9 @@ pub(super) fn content_bytes(record: &Record<'_>) -> usize {
 
 impl LargeOutputs {
     /// Whether a message may go into the output of a connection. Otherwise [`LargeOutputs::take_admitted`] returns it later.
-    #[inline]
+    #[inline(always)]
     pub(super) fn admit(&mut self, open: &mut OpenConnection<'_>, bytes: usize) -> bool {
-        bytes <= LARGE_BYTES || self.admit_large(open, bytes)
+        bytes <= LARGE_BYTES || self.admit_large(&mut open.reborrow(), bytes)
     }
 
     #[cold]

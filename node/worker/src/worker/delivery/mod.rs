@@ -308,7 +308,7 @@ impl Delivery {
         let offer = if is_behind || session.may_match_unstarted(record.topic) {
             Offer::Full
         } else if !session.is_held() {
-            self.offer(conns, receiver, message, Origin::Log(from))
+            self.offer_inlined(conns, receiver, message, Origin::Log(from))
         } else if record.qos == Qos::AtMostOnce && self.queues.make_room(conns, receiver.slot) {
             // In the queue it stays before the plain QoS 0 that follows it.
             self.offer(conns, receiver, message, Origin::Qos0 { stamp: from.entry.stamp.get() })
@@ -325,6 +325,18 @@ impl Delivery {
 
     /// Offers a message that is live, of a backlog or assigned. Without room, QoS 0 is queued or dropped.
     fn offer(
+        &mut self,
+        conns: &mut Connections,
+        receiver: &Receiver,
+        message: &mut EncodedMessage<'_>,
+        origin: Origin<'_>,
+    ) -> Offer {
+        self.offer_inlined(conns, receiver, message, origin)
+    }
+
+    /// As [`Delivery::offer`], for the two callers that nearly all stored messages pass.
+    #[inline(always)]
+    fn offer_inlined(
         &mut self,
         conns: &mut Connections,
         receiver: &Receiver,
@@ -359,7 +371,9 @@ impl Delivery {
         match sender.send(message, options) {
             Ok(()) => holds::drop_older_retained(sender.open.session, receiver, record, origin),
             Err(_) if class == SendClass::Lossless => return Offer::Full,
-            Err(Blocked::RateLimit) => count_drop(&mut sender.open, Dropped::Limited, record.topic),
+            Err(Blocked::RateLimit) => {
+                count_drop(&mut sender.open.reborrow(), Dropped::Limited, record.topic)
+            }
             Err(_) => self.queues.push(conns, receiver, message, origin),
         }
         Offer::Done

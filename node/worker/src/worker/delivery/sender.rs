@@ -94,11 +94,12 @@ impl SessionSender<'_> {
             SendClass::Lossless | SendClass::Lossy => {
                 if !open.is_within_rate_limits() {
                     if class == SendClass::Lossless {
-                        open.wait_for_rate_limits();
+                        open.reborrow().wait_for_rate_limits();
                     }
                     return Err(Blocked::RateLimit);
                 }
-                let is_behind_queue = open.listed.has(List::Queued) && self.queues.first_due(open).is_some();
+                let is_behind_queue =
+                    open.listed.has(List::Queued) && self.queues.first_due(&open.reborrow()).is_some();
                 if is_output_full || is_behind_queue {
                     return Err(Blocked::Output);
                 }
@@ -120,10 +121,10 @@ impl SessionSender<'_> {
     }
 
     /// A message that has waited since the group time `stamp`. `None`: it has expired [MQTT-3.3.2-5], which is counted.
-    #[inline]
+    #[inline(always)]
     pub(super) fn unexpired<'m>(&mut self, record: &'m Record<'m>, stamp: u64) -> Option<EncodedMessage<'m>> {
         let Some(expiry) = self.open.env.expiry_left(record, stamp) else {
-            count_drop(&mut self.open, Dropped::Expired, record.topic);
+            count_drop(&mut self.open.reborrow(), Dropped::Expired, record.topic);
             if let Some(integration) = &self.open.session.client.integration {
                 integration.assignment.status.count(MessageResult::Expired, 1);
             }
@@ -273,12 +274,13 @@ impl SessionSender<'_> {
         }
         let before = open.output.bytes.len();
         if !write_publish(open, message, form) {
-            // It counts as delivered [MQTT-3.1.2-25].
-            count_drop(open, Dropped::PacketTooLarge, message.record().topic);
-            if let Some(packet_id) = form.packet_id {
-                self.finish_flight(packet_id.get());
-            }
-            return;
+            let mut sender = SessionSender {
+                open: open.reborrow(),
+                large: self.large,
+                queues: self.queues,
+                members: self.members,
+            };
+            return sender.discard_too_large(message.record().topic, form.packet_id);
         }
         *open.output.delivered = open.output.delivered.wrapping_add(1);
         open.env.counters.message_out(form.qos, open.output.bytes.len() - before);
@@ -286,9 +288,18 @@ impl SessionSender<'_> {
             open.charge_rate_limits();
         }
         if content_bytes(message.record()) > LARGE_BYTES {
-            self.large.count(open, 0);
+            self.large.count(&mut open.reborrow(), 0);
         }
         open.mark_output();
+    }
+
+    /// Treats a message that is larger than the client accepts as delivered [MQTT-3.1.2-25].
+    #[cold]
+    fn discard_too_large(&mut self, topic: &str, packet_id: Option<PacketId>) {
+        count_drop(&mut self.open, Dropped::PacketTooLarge, topic);
+        if let Some(packet_id) = packet_id {
+            self.finish_flight(packet_id.get());
+        }
     }
 
     /// A flight is finished, so there is room for another one.
@@ -365,7 +376,7 @@ fn write_publish(
 }
 
 /// Appends a PUBLISH with a Topic Alias, if there is one for the topic and the packet fits. MQTT 5.0, 3.3.2.3.4.
-#[inline(never)]
+#[inline]
 fn write_with_alias(
     output: &mut Vec<u8>,
     aliases: &mut AliasesOut,
