@@ -79,7 +79,8 @@ class Search:
         with contextlib.suppress(Differs, OutOfTime):
             brokers_agree()
         script = simplify(self.shortest, self.differs)
-        if difference := self.play(script, PATIENCE_SECONDS):
+        attempts = (self.play(script, PATIENCE_SECONDS) for _ in range(REPEATS))
+        if difference := next(filter(None, attempts), None):
             self.result.failure = report(script, difference)
         return self.result
 
