@@ -130,7 +130,8 @@ class Session:
         """Mosquitto repeats only the copy that was kept, and does not know whether the client has seen it."""
         delivery = self.known[message.packet_id]
         matches = [match for match in self.matching(message.topic) if not match.is_shared]
-        if delivery.is_replay and len(matches) > 1 and any(match.identifiers for match in matches):
+        has_own_subscription_only = [match.identifiers for match in matches] == [message.property("subscription_ids", ())]
+        if delivery.is_replay and not has_own_subscription_only and any(match.identifiers for match in matches):
             self.allowances.skip_step("resent-retained")
         if copies := self.merged.get(message.packet_id):
             if delivery.version != self.options.version:
