@@ -12,3 +12,4 @@ pub(crate) mod client_topics;
 pub(crate) mod qos0;
 pub(crate) mod numbering;
 pub(crate) mod partition_batch;
+mod retained_qos0;

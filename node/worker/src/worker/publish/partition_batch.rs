@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
+use holdfast_node_base::message::PackedRecords;
 use holdfast_node_base::message::PathMasks;
-use holdfast_node_base::message::{Extension, Order, PackedRecords, Record};
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::ConnectionKey;
 
@@ -15,7 +15,7 @@ pub(crate) enum Waiter {
         key: ConnectionKey,
         /// Its number in the session's order of acknowledgements.
         number: u64,
-        /// Whether the record is in [`PartitionBatch::retained_qos0`].
+        /// Whether the record is kept, to be delivered even if the log refuses it.
         is_retained_qos0: bool,
     },
     /// Nobody. A refused record is counted for this reason.
@@ -48,20 +48,4 @@ pub(crate) struct PartitionBatch {
     pub(crate) last_bytes: usize,
     /// One for each record that is not settled, in order.
     pub(crate) unsettled: VecDeque<UnsettledRecord>,
-    /// Those of them that are QoS 0 messages with RETAIN, encoded. They are routed if the log refuses them.
-    pub(crate) retained_qos0: VecDeque<Vec<u8>>,
-}
-
-impl PartitionBatch {
-    /// The waiter for the next record of a client. Keeps the record if it has to be delivered even after a refusal.
-    #[inline]
-    pub(crate) fn add_waiter(&mut self, key: ConnectionKey, number: u64, record: &Record<'_>) -> Waiter {
-        let is_retained_qos0 = record.is_retained_qos0() && !record.is_copy();
-        if is_retained_qos0 {
-            let mut bytes = Vec::new();
-            Record { order: Order::default(), extension: Extension::default(), ..*record }.encode(&mut bytes);
-            self.retained_qos0.push_back(bytes);
-        }
-        Waiter::Client { key, number, is_retained_qos0 }
-    }
 }

@@ -23,6 +23,7 @@ use super::publish_budget::PublishBudget;
 use super::publish_checks::{check_characters, check_limits, report_forbidden};
 use super::qos0::{Qos0Origin, Qos0Path};
 use super::retained_limits;
+use super::retained_qos0::RetainedQos0;
 use crate::session::{Ack, DeferredPublish, ReadyAck};
 use crate::session::{Inbound, UsedPath};
 use crate::worker::connection::connections::Connections;
@@ -42,8 +43,7 @@ pub(crate) struct Publisher {
     pub(crate) deferring: Vec<ConnectionKey>,
     /// Ended connections whose last deferred publish was settled in this turn.
     pub(crate) released: Vec<ConnectionKey>,
-    /// QoS 0 records with RETAIN that the log has just refused, until [`Publisher::route_unretained`].
-    unretained: Vec<(ConnectionKey, Vec<u8>)>,
+    retained_qos0: RetainedQos0,
     pub(crate) budget: PublishBudget,
     pub(crate) back_pressure: BackPressure,
     /// Bytes of copies and events that are not settled.
@@ -92,7 +92,7 @@ impl Publisher {
             is_urgent: false,
             deferring: Vec::new(),
             released: Vec::new(),
-            unretained: Vec::new(),
+            retained_qos0: RetainedQos0::default(),
             budget: PublishBudget::new(partitions),
             back_pressure: BackPressure::default(),
             unawaited_bytes: 0,
@@ -111,6 +111,7 @@ impl Publisher {
         }
         self.filled.clear();
         self.unawaited_bytes = 0;
+        self.retained_qos0 = RetainedQos0::default();
     }
 
     /// Handles a PUBLISH.
@@ -328,7 +329,8 @@ impl Publisher {
         self.is_urgent |= session.inbound.note_publish(now);
         record.order = self.number_logged(&mut session.inbound, partition);
         let number = session.inbound.push(packet_id, ack);
-        let waiter = self.batches[partition.index()].add_waiter(key, number, &record);
+        let waiter =
+            Waiter::Client { key, number, is_retained_qos0: self.retained_qos0.keep(key, number, &record) };
         self.add_record(partition, flags, waiter, |batch| record.encode(batch));
     }
 
@@ -344,7 +346,8 @@ impl Publisher {
         let (record, _) = Record::decode(&deferred.record).expect("it was encoded here");
         let record = Record { order: self.number_logged(inbound, partition), ..record };
         let number = deferred.number.unwrap_or_else(|| inbound.push(deferred.packet_id, deferred.ack));
-        let waiter = self.batches[partition.index()].add_waiter(key, number, &record);
+        let waiter =
+            Waiter::Client { key, number, is_retained_qos0: self.retained_qos0.keep(key, number, &record) };
         self.is_urgent = true;
 
         self.add_record(partition, deferred.flags, waiter, |batch| record.encode(batch));
@@ -447,11 +450,8 @@ impl Publisher {
             let record = batch.unsettled.pop_front().expect("as many are unsettled as were sent");
             let (key, number) = match record.waiter {
                 Waiter::Client { key, number, is_retained_qos0 } => {
-                    if is_retained_qos0
-                        && let Some(bytes) = batch.retained_qos0.pop_front()
-                        && run.refused.is_some()
-                    {
-                        self.unretained.push((key, bytes));
+                    if is_retained_qos0 && !self.retained_qos0.settle(key, number, run.refused.is_some()) {
+                        conns.env.counters.dropped(Dropped::QueueFull);
                     }
                     (key, number)
                 }
@@ -495,7 +495,7 @@ impl Publisher {
     /// Routes the QoS 0 messages with RETAIN that [`Publisher::settle`] has found refused. Later QoS 0 messages of their
     /// connections are still deferred, so they keep their order.
     pub(crate) fn route_unretained(&mut self, conns: &mut Connections, qos0: &mut Qos0Path<'_>) {
-        for (key, bytes) in std::mem::take(&mut self.unretained) {
+        for (key, bytes) in std::mem::take(&mut self.retained_qos0.ready) {
             let (record, _) = Record::decode(&bytes).expect("it was encoded here");
             conns.env.counters.limited(Limited::RetainedDisk);
             if conns.publisher(key).is_some() {
