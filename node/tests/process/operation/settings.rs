@@ -75,10 +75,11 @@ fn too_many_levels_and_too_many_subscriptions_are_refused() {
 #[test]
 fn each_filter_of_a_subscribe_has_its_own_answer_also_beyond_what_is_granted() {
     let (_home, node) = node("[mqtt]\nsubscribe_filters_max = 2\n");
-    let filters = [("a", 1), ("b#", 1), ("c", 0), ("d", 2), ("#e", 1)];
-    let filters: Vec<u8> =
-        filters.iter().flat_map(|(filter, options)| [string(filter), vec![*options]].concat()).collect();
-    for version in [4, 5] {
+    // A malformed filter closes a 3.x connection, but a mistake in `$share` does not.
+    for (version, [first, second]) in [(4, ["$share/b", "$share//e"]), (5, ["b#", "#e"])] {
+        let filters = [("a", 1), (first, 1), ("c", 0), ("d", 2), (second, 1)];
+        let filters: Vec<u8> =
+            filters.iter().flat_map(|(filter, options)| [string(filter), vec![*options]].concat()).collect();
         let mut client = node.clean(version, "client");
         let middle = if version == 5 { &[0][..] } else { &[] };
         client.send(&wire::packet(0x82, &[&[0, 7], middle, &filters].concat()));
@@ -106,9 +107,12 @@ fn timer(client: &Client) -> Option<(u8, u64)> {
 #[test]
 fn the_kernel_asks_silent_sockets_whether_anybody_is_there() {
     const KEEP_ALIVE: u8 = 2;
-    for (settings, most) in [("", 300), ("[mqtt]\ntcp_keep_alive = \"1h\"\n", 3_600)] {
+    for (settings, keep_alive, most) in
+        [("", 60, 300), ("", 600, 900), ("[mqtt]\ntcp_keep_alive = \"1h\"\n", 600, 3_600)]
+    {
         let (_home, node) = node(settings);
-        let client = node.clean(4, "silent");
+        let mut client = node.open(4);
+        assert_eq!(client.connect(Connect { keep_alive, ..Connect::clean("silent") }), (false, 0));
         let mut found = (0, 0);
         // While something of the node is not acknowledged there is another timer.
         eventually("the timer runs", || {
