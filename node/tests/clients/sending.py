@@ -197,3 +197,13 @@ def test_a_resent_retained_message_of_the_client_itself_keeps_the_identifier_of_
     client = speak(5, name, clean=False).publish(name, b"own", retain=True)
     assert values(client.subscribe(name, 1 | NO_LOCAL, props=identifier(1)).message(), IDENTIFIER) == [1]
     assert values(speak(5, name, clean=False).message(), IDENTIFIER) == [1]
+
+
+def test_a_backlog_keeps_its_order_if_the_client_reconnects_before_its_retained_messages(nodes, speak, name):
+    reader = speak(5, name, nodes[0], clean=False, props=mqtt.HOUR + receive_maximum(1)).subscribe(f"{name}/#", 1)
+    topics = [f"{name}/{number}" for number in range(12)]
+    retain(nodes[0], topics, b"x")
+    reader.message()
+    reader.subscribe(topics[-1], 1)
+    reader = speak(5, name, nodes[-1], clean=False)
+    assert [take(reader).topic for _ in range(13)] == topics + topics[-1:]

@@ -15,7 +15,7 @@ use super::joining::Join;
 use super::quotas;
 use super::replay::{REPLAYS_MAX, replay_start, requested_start};
 use super::{Received, Request, RequestKey, RequestedFilter, Requests, Stage};
-use crate::session::{RetainedReplay, Subscription};
+use crate::session::{Outbound, RetainedReplay, Subscription};
 use crate::worker::connection::connections::Connections;
 use crate::worker::delivery::{Delivery, hold_newer_messages, positions, replays_changed};
 use crate::worker::reports::client_events::named_filters;
@@ -324,6 +324,7 @@ fn put_in_place(
             } else {
                 starts.clone()
             };
+            let below = with_lagging_partitions(below, barrier, &conns.open_session(key.connection).outbound);
             let replay = RetainedReplay::new(Arc::clone(&subscription.filter), below, number);
             replays.push(RetainedReplay { barrier: Some(barrier.clone()), ..replay });
         }
@@ -344,6 +345,19 @@ fn put_in_place(
     outbound.replays_after_suback.extend(replays.into_iter().map(|replay| (key.number, replay)));
     hold_newer_messages(conns, delivery, key.connection.slot);
     Stage::Commits { left, accepted: false, added, joining }
+}
+
+/// Adds the offsets of a barrier in the partitions in which the session lags. The record of a replay has no barrier, so the next
+/// connection would otherwise send only a part of the backlog before the retained messages, and break its order.
+fn with_lagging_partitions(below: Positions, barrier: &Positions, outbound: &Outbound) -> Positions {
+    if outbound.lags.is_empty() {
+        return below;
+    }
+    let is_missing =
+        |end: &Position| below.get(end.partition).is_none() && outbound.is_lagging(end.partition as u16);
+    let mut all: Vec<Position> = below.iter().chain(barrier.iter().filter(is_missing)).collect();
+    all.sort_unstable_by_key(|end| end.partition);
+    all.into_iter().collect()
 }
 
 /// The starts, or the positions of the session where an existing subscription has gone on beyond them.
