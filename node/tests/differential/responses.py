@@ -19,7 +19,10 @@ class Corrections:
         self.step = step
         client = mosquitto.clients.get(step.client)
         self.was_version_5 = client is not None and client.connection.options.version == 5
-        is_unknown_release = isinstance(step, Release) and step.packet_id not in client.unreleased
+        # Holdfast keeps no identifier for a message that it has acknowledged and dropped, as it does for 3.x.
+        unreleased = client.unreleased if client else {}
+        stored = [packet_id for packet_id, publish in unreleased.items() if not publish.topic.startswith("$SYS/")]
+        is_unknown_release = isinstance(step, Release) and step.packet_id not in stored
         self.has_unknown_id = is_unknown_release or isinstance(step, Send) and step.name.startswith("unknown Packet Identifier")
 
     def apply(self) -> None:
