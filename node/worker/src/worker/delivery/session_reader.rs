@@ -5,15 +5,13 @@ use std::sync::Arc;
 use holdfast_codec::Qos;
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::Record;
-use holdfast_node_base::routing::Cover;
-use holdfast_node_base::routing::Partition;
+use holdfast_node_base::routing::{Cover, Partition};
 use holdfast_node_channel::ReadRequest;
 
 use super::holds::held_from;
 use super::shared_reads::Plan;
 use super::{Delivery, Offer};
-use crate::session::Lag;
-use crate::session::Session;
+use crate::session::{Lag, Session};
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::awaited::Awaited;
 use crate::worker::context::environment::Environment;

@@ -2,8 +2,7 @@
 
 use std::collections::VecDeque;
 
-use holdfast_node_base::message::PackedRecords;
-use holdfast_node_base::message::PathMasks;
+use holdfast_node_base::message::{PackedRecords, PathMasks};
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::ConnectionKey;
 
