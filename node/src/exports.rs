@@ -64,7 +64,7 @@ pub mod authentication {
 
 /// A connected MQTT session without its socket: publishes that are not acknowledged, messages that are not finished, and subscriptions.
 pub mod session {
-    pub use holdfast_node_worker::session::{
+    pub use holdfast_node_session::{
         Ack, AliasesIn, AliasesOut, DeferredPublish, DeliveryWindow, Feed, Flight, Inbound,
         IntegrationClient, Lag, Lifetime, LogReplay, NewerRetained, OpenRequests, Outbound, Qos2Arrival,
         ReadyAck, RestoringSession, RetainedReplay, Session, SessionClient, Source, Step, Subscription,

@@ -9,6 +9,7 @@ use holdfast_node_base::fault::Fault;
 use holdfast_node_base::metrics::count_window_commits;
 use holdfast_node_base::routing::Cover;
 use holdfast_node_channel::{ConnectionKey, DeliveryProgress, Request};
+use holdfast_node_session::Flight;
 use holdfast_node_state::session::op::{Kind, WindowOp};
 use holdfast_node_state::session::record::Position;
 use holdfast_node_state::session::record::{Positions, Window};
@@ -18,7 +19,6 @@ use super::context::awaited::Awaited;
 use super::delivery::Delivery;
 use super::delivery::backlogs::complete_window;
 use super::delivery::broadcasts;
-use crate::session::Flight;
 
 /// Milliseconds between commits of windows that no packet waits for.
 const WINDOW_INTERVAL: u64 = 100;
@@ -223,7 +223,7 @@ mod tests {
     use holdfast_codec::{SubscribeOptions, TopicFilter, Version};
 
     use super::*;
-    use crate::session::{Step, Subscription};
+    use holdfast_node_session::{Step, Subscription};
 
     /// A worker whose tails are at offset 7.
     struct Parts {

@@ -6,13 +6,13 @@ use std::sync::atomic::Ordering;
 use holdfast_codec::Version;
 use holdfast_node_channel::{ConnectionKey, FeedEvent, FeedRequest, OpenedFeed};
 use holdfast_node_integration::row::client_id;
+use holdfast_node_session::{Feed, IntegrationClient};
 use holdfast_node_state::session::op::{Attach, Kind, RecordTarget, Release};
 use holdfast_node_state::session::record::NEVER;
 
 use super::connection::conn::{PendingConnack, Phase};
 use super::connection::connections::Connections;
 use super::context::awaited::Awaited;
-use crate::session::{Feed, IntegrationClient};
 
 /// Address of a connection without a socket.
 const NO_ADDRESS: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);

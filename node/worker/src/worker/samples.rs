@@ -8,11 +8,11 @@ use holdfast_node_base::metrics::Counters;
 use holdfast_node_base::routing::Routing;
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_channel::shared_state::SharedState;
+use holdfast_node_session::{Inbound, Lifetime, Outbound, Session, TopicAliases};
 
 use super::connection::connections::Connections;
 use super::context::environment::{Environment, Now, WorkerContext};
 use super::{Settings, WorkerCounters};
-use crate::session::{Inbound, Lifetime, Outbound, Session, TopicAliases};
 
 impl WorkerContext {
     /// Worker 0 of 1 on node 1, which is the whole cluster. It has 4 partitions and 1 session group.

@@ -10,6 +10,7 @@ use holdfast_node_channel::query::status::{
 };
 use holdfast_node_channel::topic_rates::UNCOUNTED;
 use holdfast_node_channel::{ConnectionKey, CountSubscribers, ReadConnections, ReadSubscriptions};
+use holdfast_node_session::Session;
 use holdfast_node_state::session::SLOW_BEHIND;
 
 use super::connection::conn::List;
@@ -18,7 +19,6 @@ use super::delivery::Delivery;
 use super::delivery::backlogs::rewind_to_unsent;
 use super::matching::subscriptions::LocalSubscriptions;
 use super::tail::Tails;
-use crate::session::Session;
 
 /// Subscriptions that are read for one answer to the admin API. Those of the last session are completed.
 const SUBSCRIPTIONS_READ_MAX: usize = 4_096;

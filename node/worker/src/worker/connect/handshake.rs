@@ -18,11 +18,13 @@ use holdfast_node_channel::ConnectionKey;
 use holdfast_node_channel::history::without_position;
 use holdfast_node_integration::bridge::mapping::{CLUSTER_PROPERTY, cluster_property};
 use holdfast_node_integration::row::CLIENT_ID_PREFIX;
+use holdfast_node_session::{
+    DeliveryWindow, Inbound, Lifetime, Outbound, Session, SessionClient, TopicAliases,
+};
 use holdfast_node_state::session::Attached;
 use holdfast_node_state::session::op::Attach;
 use holdfast_node_state::session::record::Will;
 
-use crate::session::{DeliveryWindow, Inbound, Lifetime, Outbound, Session, SessionClient, TopicAliases};
 use crate::worker::connection::conn::{AcceptedConnect, PendingConnack};
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::environment::Environment;

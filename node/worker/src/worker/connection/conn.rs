@@ -8,11 +8,11 @@ use holdfast_codec::{Limits, Version, decode_fixed_header};
 use holdfast_node_access::{ClientCertificate, Mechanism, SecurityContext};
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_channel::sockets::{Permit, Sockets};
+use holdfast_node_session::{IntegrationClient, Session};
 use holdfast_node_state::session::op::Attach;
 
 use super::connection_index::Followed;
 use super::delivery_cutoff::DeliveryCutoff;
-use crate::session::{IntegrationClient, Session};
 use holdfast_node_authentication::Attempt;
 
 /// Bytes from which an unfinished packet is gathered instead of being copied with each read.

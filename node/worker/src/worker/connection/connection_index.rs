@@ -6,8 +6,7 @@ use std::hash::BuildHasher;
 
 use foldhash::fast::RandomState;
 use holdfast_node_access::CredentialId;
-
-use crate::session::Session;
+use holdfast_node_session::Session;
 
 /// Sets of slots.
 #[derive(Debug, Default)]

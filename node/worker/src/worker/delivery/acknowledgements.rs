@@ -3,10 +3,10 @@
 use holdfast_codec::{Ack, ReasonCode};
 use holdfast_node_base::routing::hash;
 use holdfast_node_channel::ConnectionKey;
+use holdfast_node_session::{Flight, Step};
 
 use super::Delivery;
 use super::sender::{SendClass, SessionSender};
-use crate::session::{Flight, Step};
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::close::Close;
 use crate::worker::shared::Finished;

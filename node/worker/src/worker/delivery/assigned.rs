@@ -10,11 +10,11 @@ use holdfast_node_base::message::{Records, records};
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{Assign, AssignedMessage, ConnectionKey, ReadAnswer, ReadRequest};
+use holdfast_node_session::{Flight, Session};
 
 use super::catch_up::CatchUp;
 use super::session_reader::follows_unwritten;
 use super::{Delivery, Offer};
-use crate::session::{Flight, Session};
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::awaited::Awaited;
 use crate::worker::matching::receiver::Receiver;

@@ -6,12 +6,12 @@ use std::ops::Range;
 use holdfast_node_base::message::{Awaits, Record};
 use holdfast_node_channel::{ConnectionKey, ReadAnswer};
 use holdfast_node_integration::settings::OrderBy;
+use holdfast_node_session::{Lag, Session};
 use holdfast_node_state::session::order::Ahead;
 use holdfast_node_state::session::record::{Position, Window};
 
 use super::Delivery;
 use super::session_reader::SessionReader;
-use crate::session::{Lag, Session};
 use crate::worker::connection::connections::Connections;
 use crate::worker::order::{Backlog, Merge, Stop, Unread};
 use crate::worker::tail::Tails;
@@ -332,7 +332,7 @@ mod tests {
     use holdfast_node_channel::ReadRequest;
 
     use super::*;
-    use crate::session::Subscription;
+    use holdfast_node_session::Subscription;
 
     /// Records of the only entry of a page: more than a session gets in one turn.
     const PAGE: u32 = 600;

@@ -75,7 +75,7 @@ mod tests {
     use holdfast_node_state::session::record::{Flight, Window};
 
     use super::*;
-    use crate::session::Outbound;
+    use holdfast_node_session::Outbound;
 
     #[test]
     fn a_run_of_pubacks_ends_before_all_that_needs_a_closer_look() {

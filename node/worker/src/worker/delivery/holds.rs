@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::Record;
 use holdfast_node_channel::RetainedScan;
+use holdfast_node_session::Session;
 
 use super::Delivery;
-use crate::session::Session;
 use crate::worker::connection::connections::Connections;
 use crate::worker::matching::receiver::Receiver;
 use crate::worker::tail::origin::{LogPosition, Origin};

@@ -11,9 +11,9 @@ use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::FeedMessage;
 use holdfast_node_integration::logged::is_wanted;
 use holdfast_node_integration::status::Gap;
+use holdfast_node_session::{Flight, IntegrationClient, Session};
 
 use super::encoded::EncodedMessage;
-use crate::session::{Flight, IntegrationClient, Session};
 use crate::worker::connection::connections::Connections;
 
 /// The QoS of the flight for a record. `None`: the integration does not want it.

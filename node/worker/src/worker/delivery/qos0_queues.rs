@@ -8,9 +8,9 @@ use std::rc::Rc;
 
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::byte_count::Charge;
+use holdfast_node_session::Session;
 
 use super::encoded::{EncodedMessage, SharedRecord};
-use crate::session::Session;
 use crate::worker::connection::conn::List;
 use crate::worker::connection::connections::Connections;
 use crate::worker::connection::open::OpenConnection;

@@ -12,13 +12,13 @@ use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{
     ConnectionKey, ReadAnswer, ReadRequest, Request, RetainedPage, RetainedPosition, RetainedScan,
 };
+use holdfast_node_session::{Source, Step};
 
 use super::Delivery;
 use super::integration_queue::count_lost;
 use super::large_outputs::{LARGE_BYTES, content_bytes};
 use super::log_replay::with_position;
 use super::sender::{SendClass, SessionSender};
-use crate::session::{Source, Step};
 use crate::worker::connection::conn::List;
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::awaited::Awaited;

@@ -5,6 +5,7 @@ use holdfast_node_base::logged_message::HistoryPosition;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::topic::matches_filter;
 use holdfast_node_channel::{Request, RetainedHit, RetainedPage, RetainedScan};
+use holdfast_node_session::{Lag, Session};
 
 use super::Delivery;
 use super::holds::replays_changed;
@@ -12,7 +13,6 @@ use super::log_replay::request_log_page;
 use super::resend::resend_retained;
 use super::sender::{Blocked, SendClass, SendOptions, SessionSender};
 use super::stored::Stored;
-use crate::session::{Lag, Session};
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::awaited::Awaited;
 

@@ -11,13 +11,13 @@ use holdfast_codec::{AckKind, PacketId, Qos, ReasonCode, SubscribeOptions, encod
 use holdfast_node_access::AuthorizedDelivery;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::{Dropped, MessageResult};
+use holdfast_node_session::{AliasesOut, Flight, Step};
 
 use super::encoded::{ClientForm, EncodedMessage, PublishForm};
 use super::integration_queue;
 use super::large_outputs::{LARGE_BYTES, LargeOutputs, content_bytes};
 use super::qos0_queues::Qos0Queues;
 use super::stored::Stored;
-use crate::session::{AliasesOut, Flight, Step};
 use crate::worker::connection::conn::List;
 use crate::worker::connection::open::OpenConnection;
 use crate::worker::matching::receiver::{Receiver, receiver_of_record, receiver_of_retained};

@@ -7,11 +7,11 @@ use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::routing::{Cover, Partition};
 use holdfast_node_channel::ReadRequest;
+use holdfast_node_session::{Lag, Session};
 
 use super::holds::held_from;
 use super::shared_reads::Plan;
 use super::{Delivery, Offer};
-use crate::session::{Lag, Session};
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::awaited::Awaited;
 use crate::worker::context::environment::Environment;

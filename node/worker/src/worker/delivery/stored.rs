@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use holdfast_node_channel::RetainedHit;
+use holdfast_node_session::Source;
 
-use crate::session::Source;
 use crate::worker::tail::origin::{LogPosition, LogRecord};
 
 /// Where a message that is being sent was read.

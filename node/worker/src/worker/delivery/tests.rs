@@ -7,13 +7,13 @@ use holdfast_node_base::logged_message::HistoryPosition;
 use holdfast_node_base::message::{EntryFlags, Record, assemble};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{Assign, AssignedMessage, RetainedHit};
+use holdfast_node_session::{
+    DeliveryWindow, Outbound, RetainedReplay, Session, SessionClient, Source, Subscription,
+};
 use holdfast_node_state::session::record::{Flight, Window};
 
 use super::large_outputs::LARGE_BYTES;
 use super::*;
-use crate::session::{
-    DeliveryWindow, Outbound, RetainedReplay, Session, SessionClient, Source, Subscription,
-};
 use crate::worker::Settings;
 
 const PARTITION: Partition = Partition::new(0);

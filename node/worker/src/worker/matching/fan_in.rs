@@ -83,8 +83,8 @@ mod tests {
     use holdfast_node_access::{FileAccess, Policy, Principal, SecurityContext, Stored, parse_acl_file};
 
     use super::*;
-    use crate::session::{SessionClient, Subscription};
     use crate::worker::matching::subscription_index::{Subscriber, SubscriptionIndex};
+    use holdfast_node_session::{SessionClient, Subscription};
 
     fn client(acl: &str) -> SessionClient {
         let files = FileAccess { acl: Some(parse_acl_file(acl).unwrap()), ..FileAccess::default() };

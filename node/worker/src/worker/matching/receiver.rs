@@ -6,9 +6,9 @@ use std::sync::Arc;
 use holdfast_codec::Qos;
 use holdfast_node_access::AuthorizedDelivery;
 use holdfast_node_base::message::Record;
+use holdfast_node_session::{Session, Subscription};
 use smallvec::SmallVec;
 
-use crate::session::{Session, Subscription};
 use crate::worker::tail::origin::LogPosition;
 
 /// The receivers of a message.

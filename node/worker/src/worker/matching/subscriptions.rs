@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{ConnectionKey, FeedReader, Request};
+use holdfast_node_session::Subscription;
 
 use super::filter_counts::FilterCounts;
 use super::receiver::Matches;
 use super::subscription_index::{Subscriber, SubscriptionIndex};
-use crate::session::Subscription;
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::environment::Environment;
 use crate::worker::tail::read_partitions::ReadPartitions;

@@ -8,9 +8,9 @@ use holdfast_log::{Entry, Offset, Stamp};
 use holdfast_node_base::message::{EntryFlags, Record, assemble};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::ReadAnswer;
+use holdfast_node_session::Lag;
 
 use super::*;
-use crate::session::Lag;
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::awaited::Awaited;
 use crate::worker::context::environment::Environment;

@@ -3,9 +3,9 @@
 //! After a refusal, or intents that came too late, only QoS 0 continues: the client sends the rest again, and nothing may overtake that.
 
 use holdfast_node_channel::ConnectionKey;
+use holdfast_node_session::{Outbound, Session};
 
 use super::publisher::Publisher;
-use crate::session::{Outbound, Session};
 use crate::worker::connection::connections::Connections;
 
 /// Keeps the session of a connection that has ended, if it has deferred publishes.

@@ -8,13 +8,13 @@ use holdfast_node_base::message::{ExtensionFields, Record, Records};
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::ConnectionKey;
+use holdfast_node_session::UsedPath;
 
 use super::partition_batch::Waiter;
 use super::publisher::Publisher;
 use super::qos0::Qos0Origin;
 use super::qos0::Qos0Path;
 use super::retained_limits;
-use crate::session::UsedPath;
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::environment::Environment;
 

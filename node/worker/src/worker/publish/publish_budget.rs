@@ -5,8 +5,8 @@
 //! budget of a fast one, and for the whole node, so that [`BASE_BYTES`] count once.
 
 use holdfast_node_base::routing::Partition;
+use holdfast_node_session::DeferredPublish;
 
-use crate::session::DeferredPublish;
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::environment::Environment;
 

@@ -13,6 +13,8 @@ use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::is_reserved;
 use holdfast_node_channel::history::without_position;
 use holdfast_node_channel::{ConnectionKey, PublishBatch, Refused, Request};
+use holdfast_node_session::{Ack, DeferredPublish, ReadyAck};
+use holdfast_node_session::{Inbound, UsedPath};
 use smallvec::SmallVec;
 
 use super::back_pressure::BackPressure;
@@ -24,8 +26,6 @@ use super::publish_checks::{check_characters, check_limits, report_forbidden};
 use super::qos0::{Qos0Origin, Qos0Path};
 use super::retained_limits;
 use super::retained_qos0::RetainedQos0;
-use crate::session::{Ack, DeferredPublish, ReadyAck};
-use crate::session::{Inbound, UsedPath};
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::close::Close;
 use crate::worker::context::environment::Environment;

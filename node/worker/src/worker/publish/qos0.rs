@@ -31,8 +31,8 @@ use holdfast_node_channel::shared_state::LeaderView;
 use holdfast_node_channel::sys_topics::Value;
 use holdfast_node_channel::{BatchOrder, ConnectionKey};
 use holdfast_node_channel::{Event, Qos0Batch, Qos0Pause, Request};
+use holdfast_node_session::DeferredPublish;
 
-use crate::session::DeferredPublish;
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::environment::Environment;
 use crate::worker::delivery::Delivery;
@@ -381,8 +381,8 @@ mod tests {
     use holdfast_node_channel::shared_state::SharedState;
 
     use super::*;
-    use crate::session::Ack;
     use crate::worker::publish::publisher::{AckForm, Publisher};
+    use holdfast_node_session::Ack;
 
     #[test]
     fn a_paused_record_and_the_later_publishes_of_its_connection_wait_for_the_end_of_the_pause() {

@@ -10,10 +10,10 @@ use holdfast_node_base::metrics::Limited;
 use holdfast_node_base::topic::sparkplug;
 use holdfast_node_channel::retained_usage::{RetainedUsage, SharedUsage};
 use holdfast_node_channel::{ConnectionKey, Request};
+use holdfast_node_session::RetainedCheck;
 use holdfast_node_state::partition::OwnedRetained;
 
 use super::client_topics::resolve_topic;
-use crate::session::RetainedCheck;
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::close::Close;
 use crate::worker::context::environment::Environment;

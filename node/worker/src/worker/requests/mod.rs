@@ -11,7 +11,7 @@
 //! none is missed and none comes twice.
 //!
 //! Later packets of the client take effect later: PUBLISH, UNSUBSCRIBE and DISCONNECT stay unread until every earlier
-//! SUBSCRIBE is in place, see [`crate::session::Session::defers`]. SUBSCRIBEs are handled side by side, and take effect
+//! SUBSCRIBE is in place, see [`holdfast_node_session::Session::defers`]. SUBSCRIBEs are handled side by side, and take effect
 //! in order.
 
 pub(crate) mod rights;
@@ -31,6 +31,7 @@ use holdfast_codec::{PacketId, ReasonCode, SubAck, UnsubAck, Version};
 use holdfast_node_base::events::EventKind;
 use holdfast_node_channel::query::subscription::SubscriptionReply;
 use holdfast_node_channel::{ConnectionKey, Refused};
+use holdfast_node_session::{Session, Subscription};
 use holdfast_node_state::session::op::{Kind, Unsubscribe};
 use holdfast_node_state::session::record::Positions;
 
@@ -40,7 +41,6 @@ use super::delivery::Delivery;
 use super::delivery::replays_changed;
 use super::reports::client_events;
 use super::shared;
-use crate::session::{Session, Subscription};
 use joining::{Join, PendingJoins};
 
 pub(crate) use operator::change_subscription;

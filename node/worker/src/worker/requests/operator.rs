@@ -4,10 +4,10 @@
 use holdfast_codec::{PacketId, RawProperties, ReasonCode, Subscribe, TopicFilter, Unsubscribe};
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_channel::query::subscription::SubscriptionRequest;
+use holdfast_node_session::Session;
 use holdfast_node_state::session::op::SubscriptionOutcome;
 
 use super::{Received, Requests};
-use crate::session::Session;
 use crate::worker::connection::connections::Connections;
 use crate::worker::delivery::Delivery;
 

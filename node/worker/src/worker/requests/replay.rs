@@ -2,8 +2,7 @@
 
 use holdfast_codec::{Property, ReasonCode, Subscribe};
 use holdfast_node_base::logged_message::HistoryPosition;
-
-use crate::session::Subscription;
+use holdfast_node_session::Subscription;
 
 /// Name of the property.
 const FROM: &str = "holdfast-from";

@@ -7,8 +7,8 @@ use holdfast_log::GroupId;
 use holdfast_node_access::{AccessRefusal, Block, ClientNames, CredentialId, FoundCredential, Policy};
 use holdfast_node_base::routing::Routing;
 use holdfast_node_channel::{ConnectionKey, CountClosed};
+use holdfast_node_session::Session;
 
-use crate::session::Session;
 use crate::worker::connection::conn::{Conn, Phase};
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::close::Close;

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use holdfast_node_base::routing::Partition;
+use holdfast_node_session::Lag;
 use holdfast_node_state::session::order::Ahead;
 use holdfast_node_state::session::position;
 use holdfast_node_state::session::record::Position;
 
-use crate::session::Lag;
 use crate::worker::order::Backlog;
 use crate::worker::tail::Tails;
 use crate::worker::tail::origin::LogPosition;

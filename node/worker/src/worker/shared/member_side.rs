@@ -9,11 +9,11 @@ use holdfast_node_channel::{
     Assign, AssignedMessage, ConnectionKey, Event, MembersRequest, Request, ShareHeld, ShareMember,
     ShareMemberGone, ShareMessageDone, ShareMessageKind,
 };
+use holdfast_node_session::{Outbound, Session, Step, Subscription};
 use holdfast_node_state::session::op::{Kind, RequestNumber, ShareJoin};
 use holdfast_node_state::session::record::Positions;
 
 use super::row;
-use crate::session::{Outbound, Session, Step, Subscription};
 use crate::worker::connection::conn::Phase;
 use crate::worker::connection::connections::Connections;
 use crate::worker::connection::open::OpenConnection;

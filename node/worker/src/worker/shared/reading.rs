@@ -8,10 +8,10 @@ use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::matches_filter;
 use holdfast_node_channel::{ReadAnswer, ReadRequest};
+use holdfast_node_session::Lag;
 
 use super::buckets::Buckets;
 use super::subscription::SharedSubscription;
-use crate::session::Lag;
 use crate::worker::context::awaited::Awaited;
 use crate::worker::context::environment::Environment;
 use crate::worker::order::{Backlog, BacklogReader, LiveOrder, Merge, Stop};

@@ -12,9 +12,9 @@ use std::sync::Arc;
 
 use holdfast_log::Entry;
 use holdfast_node_base::routing::Partition;
+use holdfast_node_session::Lag;
 
 use super::tail::origin::LogPosition;
-use crate::session::Lag;
 
 /// Tails of all partitions.
 #[derive(Debug)]

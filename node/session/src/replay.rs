@@ -29,9 +29,11 @@ pub struct RetainedReplay {
     /// Messages that have overtaken it.
     pub newer: super::NewerRetained,
     /// Offsets of all partitions when the subscription started. `None`: on an earlier connection, which may have got newer messages.
-    pub(crate) barrier: Option<Positions>,
+    #[doc(hidden)]
+    pub barrier: Option<Positions>,
     /// Whether a live message to one of its topics has passed it.
-    pub(crate) is_passed: bool,
+    #[doc(hidden)]
+    pub is_passed: bool,
 }
 
 /// Progress of a replay of the log.
@@ -91,14 +93,16 @@ impl RetainedReplay {
     }
 
     /// The offset from which on the messages of a partition come behind this replay.
-    pub(crate) fn held_from(&self, partition: u16) -> u64 {
+    #[doc(hidden)]
+    pub fn held_from(&self, partition: u16) -> u64 {
         let partition = partition.into();
         self.below.get(partition).or_else(|| self.barrier.as_ref()?.get(partition)).unwrap_or(0)
     }
 
     /// Whether its first page is missing and may be read before its turn: the result is that of the barrier at any time.
     /// `$SYS` has no log, and so no barrier.
-    pub(crate) fn may_prefetch(&self) -> bool {
+    #[doc(hidden)]
+    pub fn may_prefetch(&self) -> bool {
         self.log.is_none()
             && self.barrier.is_some()
             && self.next == Some(RetainedPosition::default())

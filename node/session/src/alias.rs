@@ -75,7 +75,8 @@ impl AliasesOut {
     }
 
     /// As [`AliasesOut::get`], but a new alias stays free.
-    pub(crate) fn peek(&self, topic: &str) -> Option<(NonZeroU16, bool)> {
+    #[doc(hidden)]
+    pub fn peek(&self, topic: &str) -> Option<(NonZeroU16, bool)> {
         if let Some(alias) = self.aliases.get(topic) {
             return Some((*alias, true));
         }
@@ -84,7 +85,8 @@ impl AliasesOut {
     }
 
     /// A packet with the topic and its new alias is written.
-    pub(crate) fn insert(&mut self, topic: &str, alias: NonZeroU16) {
+    #[doc(hidden)]
+    pub fn insert(&mut self, topic: &str, alias: NonZeroU16) {
         self.aliases.insert(topic.into(), alias);
     }
 }

@@ -32,18 +32,18 @@ use holdfast_node_base::topic::matches_filter;
 use holdfast_node_state::session::record::{self, Positions};
 
 pub use alias::{AliasesIn, AliasesOut, TopicAliases};
-pub(crate) use client::RetainedCheck;
+pub use client::RetainedCheck;
 pub use client::SessionClient;
 pub use delivery_window::DeliveryWindow;
 pub use flight::{Flight, Source, Step};
 pub use inbound::{Ack, DeferredPublish, Inbound, Qos2Arrival, ReadyAck};
 pub use integration::{Feed, IntegrationClient};
-pub(crate) use lag::Head;
+pub use lag::Head;
 pub use lag::Lag;
 pub use newer_retained::NewerRetained;
 pub use open_requests::{OpenRequests, RestoringSession};
 pub use outbound::Outbound;
-pub(crate) use paths::UsedPath;
+pub use paths::UsedPath;
 pub use replay::{LogReplay, RetainedReplay};
 pub use subscriptions::Subscriptions;
 pub use window_commit::WindowCommit;
@@ -139,7 +139,8 @@ impl Subscription {
     }
 
     /// The subscription as its session group keeps it.
-    pub(crate) fn to_record(&self, starts: Positions) -> record::Subscription {
+    #[doc(hidden)]
+    pub fn to_record(&self, starts: Positions) -> record::Subscription {
         record::Subscription {
             filter: self.filter.to_string(),
             options: u32::from(self.options.to_u8()),
@@ -157,7 +158,8 @@ impl Subscription {
 
     /// Whether its filter matches a topic. Backlogs ask for each record, and most filters are a prefix with `#`.
     #[inline]
-    pub(crate) fn matches(&self, topic: &str) -> bool {
+    #[doc(hidden)]
+    pub fn matches(&self, topic: &str) -> bool {
         let filter = self.plain();
         filter.strip_suffix('#').is_some_and(|prefix| prefix.ends_with('/') && topic.starts_with(prefix))
             || matches_filter(filter, topic)
@@ -177,7 +179,8 @@ impl Subscription {
 impl Session {
     /// Whether its subscriptions may bring this record of the log.
     #[inline]
-    pub(crate) fn reads(&self, record: &Record<'_>) -> bool {
+    #[doc(hidden)]
+    pub fn reads(&self, record: &Record<'_>) -> bool {
         match record.extension {
             _ if !record.is_copy() => true,
             queued if queued.is_queued() => queued.client_id() == Some(&self.client_id),
@@ -235,7 +238,8 @@ impl Session {
 
     /// The replay of retained messages for which live messages wait. An integration waits only by [`Session::ordered_replays`].
     #[inline]
-    pub(crate) fn holding_replay(&self) -> Option<&RetainedReplay> {
+    #[doc(hidden)]
+    pub fn holding_replay(&self) -> Option<&RetainedReplay> {
         self.outbound
             .first_retained()
             .filter(|_| !self.outbound.is_overtaken && self.client.integration.is_none())
@@ -243,7 +247,8 @@ impl Session {
 
     /// Whether live messages wait for a replay.
     #[inline]
-    pub(crate) fn is_held(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_held(&self) -> bool {
         self.holding_replay().is_some()
     }
 

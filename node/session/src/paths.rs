@@ -4,7 +4,8 @@ use holdfast_node_base::message::{Awaits, PathMasks};
 
 /// The path of a message, by its partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum UsedPath {
+#[doc(hidden)]
+pub enum UsedPath {
     Log(u16),
     Route(u16),
     /// A route, with a copy in the log.
@@ -13,7 +14,8 @@ pub(crate) enum UsedPath {
 
 /// Times are monotonic seconds.
 #[derive(Debug, Default)]
-pub(crate) struct ConnectionPaths {
+#[doc(hidden)]
+pub struct ConnectionPaths {
     last: Option<UsedPath>,
     /// Time of the last message or acknowledgement.
     active_at: u32,
@@ -48,7 +50,8 @@ impl RecentPaths {
 impl ConnectionPaths {
     /// Notes a message. Returns what it waits for; `None`: it needs no number.
     #[inline]
-    pub(crate) fn note(&mut self, path: UsedPath, follows_unsettled: bool, now: u32) -> Option<Awaits> {
+    #[doc(hidden)]
+    pub fn note(&mut self, path: UsedPath, follows_unsettled: bool, now: u32) -> Option<Awaits> {
         let (last, active_at) =
             (self.last.replace(path).unwrap_or(path), std::mem::replace(&mut self.active_at, now));
         if last == path && self.several.is_none() {
@@ -74,19 +77,22 @@ impl ConnectionPaths {
     }
 
     /// A stored message is settled.
-    pub(crate) fn settled(&mut self, now: u32) {
+    #[doc(hidden)]
+    pub fn settled(&mut self, now: u32) {
         self.active_at = now;
     }
 
     /// The paths that the last message depends on.
     #[inline]
-    pub(crate) fn masks(&self, is_stored: bool) -> PathMasks {
+    #[doc(hidden)]
+    pub fn masks(&self, is_stored: bool) -> PathMasks {
         let Some(recent) = &self.several else { return PathMasks::default() };
         PathMasks { logs: recent.masks.logs | if is_stored { recent.copies } else { 0 }, ..recent.masks }
     }
 
     /// The paths that a will depends on.
-    pub(crate) fn of_will(&self, follows_unsettled: bool, now: u32) -> PathMasks {
+    #[doc(hidden)]
+    pub fn of_will(&self, follows_unsettled: bool, now: u32) -> PathMasks {
         let Some(last) =
             self.last.filter(|_| follows_unsettled || now <= self.active_at + PathMasks::IDLE_SECONDS)
         else {
@@ -98,7 +104,8 @@ impl ConnectionPaths {
     }
 
     /// See [`RecentPaths::routed_through`].
-    pub(crate) fn routed_through(&mut self) -> &mut u64 {
+    #[doc(hidden)]
+    pub fn routed_through(&mut self) -> &mut u64 {
         &mut self.several.get_or_insert_default().routed_through
     }
 }

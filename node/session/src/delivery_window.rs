@@ -79,13 +79,14 @@ impl DeliveryWindow {
     }
 
     /// Gives the window its whole size, for good.
-    pub(crate) fn fix_at_max(&mut self) {
+    #[doc(hidden)]
+    pub fn fix_at_max(&mut self) {
         self.sizing = Sizing::Stated;
         self.size = self.max;
     }
 
     /// A window that has grown to its limit.
-    #[cfg(test)]
+    #[doc(hidden)]
     pub fn grown(max: u16) -> Self {
         Self { size: max, ..Self::new(max) }
     }
@@ -127,11 +128,13 @@ impl DeliveryWindow {
     }
 
     /// The size, or that of the start while it is smaller for a slow client.
-    pub(crate) fn unshrunk_size(&self) -> u16 {
+    #[doc(hidden)]
+    pub fn unshrunk_size(&self) -> u16 {
         self.size.max(START.min(self.max))
     }
 
-    pub(crate) fn is_shrunk(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_shrunk(&self) -> bool {
         self.size < self.unshrunk_size()
     }
 
@@ -190,7 +193,7 @@ mod tests {
     use std::num::NonZeroU16;
 
     use super::*;
-    use crate::session::ack_pace::AckPace;
+    use crate::ack_pace::AckPace;
 
     /// A client that handles so many messages a second, with a network of so many ms, and always more to get. The size after
     /// so many round trips.

@@ -27,7 +27,8 @@ impl NewerRetained {
     }
 
     /// The same. The topics stay for later pages, unless they are too many.
-    pub(crate) fn filter_page(&mut self, mut hits: Vec<RetainedHit>) -> Option<Vec<RetainedHit>> {
+    #[doc(hidden)]
+    pub fn filter_page(&mut self, mut hits: Vec<RetainedHit>) -> Option<Vec<RetainedHit>> {
         let newest = |hit: &RetainedHit| self.0.get(Record::decode(&hit.record)?.0.topic).copied();
         hits.retain(|hit| self.0.is_empty() || newest(hit) <= Some(hit.offset));
         let is_complete = self.0.len() < TOPICS_MAX;

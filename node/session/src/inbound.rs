@@ -42,9 +42,11 @@ pub struct Inbound {
     /// Whether a retained message has come since all publishes were settled.
     has_retained: bool,
     next_token: u64,
-    pub(crate) paths: ConnectionPaths,
+    #[doc(hidden)]
+    pub paths: ConnectionPaths,
     /// Whether a will may follow the publishes.
-    pub(crate) has_will: bool,
+    #[doc(hidden)]
+    pub has_will: bool,
 }
 
 #[derive(Debug, Default)]
@@ -147,7 +149,8 @@ pub struct ReadyAck {
 
 impl Inbound {
     /// Frees the memory of publishes that are all acknowledged.
-    pub(crate) fn free_memory(&mut self) {
+    #[doc(hidden)]
+    pub fn free_memory(&mut self) {
         if self.queue.is_empty() {
             self.queue = VecDeque::new();
         }
@@ -157,18 +160,21 @@ impl Inbound {
     }
 
     /// Notes a PUBLISH with RETAIN.
-    pub(crate) fn note_retained(&mut self) {
+    #[doc(hidden)]
+    pub fn note_retained(&mut self) {
         self.has_retained = true;
     }
 
     /// Whether a retained message may be on its way to the log.
-    pub(crate) fn is_retaining(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_retaining(&self) -> bool {
         self.has_retained && !(self.queue.is_empty() && self.deferred.is_empty())
     }
 
     /// Notes a publish to the log at `now`, monotonic ms. Returns whether it follows the last one so soon that the client may be
     /// waiting for each acknowledgement.
-    pub(crate) fn note_publish(&mut self, now: u64) -> bool {
+    #[doc(hidden)]
+    pub fn note_publish(&mut self, now: u64) -> bool {
         (now as u16).wrapping_sub(std::mem::replace(&mut self.published_at, now as u16)) < URGENT_GAP_MS
     }
 
@@ -214,7 +220,8 @@ impl Inbound {
     }
 
     /// Drops the deferred publishes of QoS 1 and 2, at the end of the connection. Returns them.
-    pub(crate) fn keep_only_qos0(&mut self) -> Vec<DeferredPublish> {
+    #[doc(hidden)]
+    pub fn keep_only_qos0(&mut self) -> Vec<DeferredPublish> {
         let mut dropped = Vec::new();
         for deferred in std::mem::take(&mut self.deferred) {
             match deferred.number {
@@ -254,13 +261,15 @@ impl Inbound {
     }
 
     /// Number of publishes in the order of acknowledgements.
-    pub(crate) fn unacknowledged(&self) -> usize {
+    #[doc(hidden)]
+    pub fn unacknowledged(&self) -> usize {
         self.queue.len()
     }
 
     /// Whether a publish may be unsettled. This is cheaper than counting.
     #[inline]
-    pub(crate) fn has_unacknowledged(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_unacknowledged(&self) -> bool {
         !self.queue.is_empty()
     }
 
@@ -275,7 +284,8 @@ impl Inbound {
     }
 
     /// The hash of the open or refused QoS 2 message with this identifier.
-    pub(crate) fn known_hash(&self, packet_id: u16) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn known_hash(&self, packet_id: u16) -> Option<u64> {
         let refused =
             || self.qos2.as_ref()?.refused.iter().find(|(of, _)| *of == packet_id).map(|(_, hash)| *hash);
         self.open(packet_id).map(|open| open.hash).or_else(refused)

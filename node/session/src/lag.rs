@@ -15,20 +15,26 @@ pub struct Lag {
     /// Below this offset the feed of the partition may have been matched without the filters of this reader.
     pub fed_from: u64,
     /// Messages below this offset have waited for the retained ones of a new subscription.
-    pub(crate) held_to: u64,
+    #[doc(hidden)]
+    pub held_to: u64,
     /// Whether it began with a resume or a gap, and not with a message. Then few records may match, and an index is cheaper than the tail.
-    pub(crate) prefers_index: bool,
+    #[doc(hidden)]
+    pub prefers_index: bool,
     /// What comes next for the reader.
-    pub(crate) head: Head,
+    #[doc(hidden)]
+    pub head: Head,
     /// Records below `next` that wait in memory for their turn.
-    pub(crate) loaded: u32,
+    #[doc(hidden)]
+    pub loaded: u32,
     /// Whether the other partitions no longer wait for its read.
-    pub(crate) is_overdue: bool,
+    #[doc(hidden)]
+    pub is_overdue: bool,
 }
 
 /// What comes next in a partition, from early to late.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Head {
+#[doc(hidden)]
+pub enum Head {
     Unknown,
     /// An entry with this stamp.
     Stamp(u64),
@@ -65,7 +71,8 @@ impl Lag {
     }
 
     /// Whether its next entry is known, and may be read.
-    pub(crate) fn is_readable(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_readable(&self) -> bool {
         !self.reading && matches!(self.head, Head::Stamp(_))
     }
 }

@@ -31,9 +31,11 @@ pub struct SessionClient {
     /// Whether messages to it wait for the total of the cluster.
     pub awaits_total: bool,
     /// What the hub says about its next PUBLISH.
-    pub(crate) retained_check: RetainedCheck,
+    #[doc(hidden)]
+    pub retained_check: RetainedCheck,
     /// The retained messages of its user. `None` until it retains one under a quota.
-    pub(crate) retained_usage: Option<SharedUsage>,
+    #[doc(hidden)]
+    pub retained_usage: Option<SharedUsage>,
     /// Its Receive Maximum. MQTT 5.0, 3.1.2.11.3.
     pub receive_maximum: u16,
     /// The integration that it is. Its rules are fixed for the connection, and it has no rate limits.
@@ -42,7 +44,8 @@ pub struct SessionClient {
 
 /// A question to the hub, whether a PUBLISH may be retained.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum RetainedCheck {
+#[doc(hidden)]
+pub enum RetainedCheck {
     #[default]
     None,
     Asked,
@@ -77,7 +80,8 @@ impl SessionClient {
     }
 
     /// The rule that keeps it from publishing to a topic.
-    pub(crate) fn publish_refusal(&self, topic: &str) -> String {
+    #[doc(hidden)]
+    pub fn publish_refusal(&self, topic: &str) -> String {
         self.access
             .as_ref()
             .map_or_else(|| "the topic is reserved".to_owned(), |access| access.publish_refusal(topic))
@@ -100,19 +104,22 @@ impl SessionClient {
     }
 
     /// Whether it is the same user of the same source.
-    pub(crate) fn is(&self, other: &Principal) -> bool {
+    #[doc(hidden)]
+    pub fn is(&self, other: &Principal) -> bool {
         self.access.as_ref().is_some_and(|access| access.principal().subject() == other.subject())
     }
 
     /// The prefix of all its topics. An integration names whole topics.
     #[inline]
-    pub(crate) fn mount_point(&self) -> Option<&str> {
+    #[doc(hidden)]
+    pub fn mount_point(&self) -> Option<&str> {
         self.access.as_ref()?.mount_point().filter(|_| self.integration.is_none())
     }
 
     /// Whether what it may do with a topic or filter is also allowed with these flags.
     #[inline]
-    pub(crate) fn allows_flags(&self, action: Action, topic: &str, qos: Qos, retain: bool) -> bool {
+    #[doc(hidden)]
+    pub fn allows_flags(&self, action: Action, topic: &str, qos: Qos, retain: bool) -> bool {
         self.access
             .as_ref()
             .is_none_or(|access| access.allows_flags(action, topic, PacketFlags { qos: qos.get(), retain }))
@@ -235,14 +242,16 @@ impl SessionClient {
     }
 
     /// Whether the connection would stay under this policy.
-    pub(crate) fn is_admitted_by(&self, policy: &Arc<Policy>, client_id: &Arc<str>) -> bool {
+    #[doc(hidden)]
+    pub fn is_admitted_by(&self, policy: &Arc<Policy>, client_id: &Arc<str>) -> bool {
         let principal = self.access.as_ref().map(|access| access.principal().clone());
         SecurityContext::new(policy, principal.unwrap_or_else(|| Principal::anonymous(Arc::clone(client_id))))
             .is_ok_and(|context| context.mount_point() == self.mount_point())
     }
 
     /// The quotas of its roles.
-    pub(crate) fn quotas(&self) -> Quotas {
+    #[doc(hidden)]
+    pub fn quotas(&self) -> Quotas {
         self.access
             .as_ref()
             .filter(|_| self.integration.is_none())

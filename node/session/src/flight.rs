@@ -72,7 +72,8 @@ pub enum Source {
 
 impl Source {
     /// The message of the flight with this offset.
-    pub(crate) fn record(&self, offset: u64) -> Option<Record<'_>> {
+    #[doc(hidden)]
+    pub fn record(&self, offset: u64) -> Option<Record<'_>> {
         match self {
             Self::Entry(entry) => {
                 let mut walk = records(&entry.payload);
@@ -84,7 +85,8 @@ impl Source {
     }
 
     /// Group time at which the message was stored, ms.
-    pub(crate) fn stamp(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn stamp(&self) -> u64 {
         match self {
             Self::Entry(entry) => entry.stamp.get(),
             Self::Retained(hit) => hit.stamp,
@@ -94,11 +96,13 @@ impl Source {
 
 impl Flight {
     /// Whether one subscription has asked for it. Any other message is for all plain subscriptions that match.
-    pub(crate) fn is_of_one_subscription(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_of_one_subscription(&self) -> bool {
         self.share.is_some() || self.retained.is_some() || self.replayed
     }
 
-    pub(crate) fn qos(&self) -> Qos {
+    #[doc(hidden)]
+    pub fn qos(&self) -> Qos {
         if self.exactly_once { Qos::ExactlyOnce } else { Qos::AtLeastOnce }
     }
 
