@@ -8,7 +8,7 @@ const TARGETS: &[(&str, &str)] = &[
     ("admin::requester", "admin::auth::requester"),
     ("admin", "admin"),
     ("authentication", "authentication"),
-    ("driver", "worker::driver"),
+    ("driver", "driver"),
     ("hub::access_control", "hub::access::control"),
     ("hub::barriers", "hub::delivery::barriers"),
     ("hub::disk_space", "hub::storage::disk_space"),
