@@ -278,7 +278,7 @@ impl Delivery {
         if is_cluster && session.matches_only_unstarted(record.topic) {
             return conns.env.counters.dropped(Dropped::Disconnected);
         }
-        self.offer(conns, receiver, message, Origin::Qos0 { stamp });
+        self.offer_qos0(conns, receiver, message, stamp);
     }
 
     #[inline]
@@ -307,10 +307,10 @@ impl Delivery {
         let offer = if is_behind || session.may_match_unstarted(record.topic) {
             Offer::Full
         } else if !session.is_held() {
-            self.offer_inlined(conns, receiver, message, Origin::Log(from))
+            self.offer(conns, receiver, message, Origin::Log(from))
         } else if record.qos == Qos::AtMostOnce && self.queues.make_room(conns, receiver.slot) {
             // In the queue it stays before the plain QoS 0 that follows it.
-            self.offer(conns, receiver, message, Origin::Qos0 { stamp: from.entry.stamp.get() })
+            self.offer_qos0(conns, receiver, message, from.entry.stamp.get())
         } else {
             Offer::Full
         };
@@ -322,20 +322,20 @@ impl Delivery {
         }
     }
 
-    /// Offers a message that is live, of a backlog or assigned. Without room, QoS 0 is queued or dropped.
-    fn offer(
+    /// Offers a message that is queued or dropped without room.
+    fn offer_qos0(
         &mut self,
         conns: &mut Connections,
         receiver: &Receiver,
         message: &mut EncodedMessage<'_>,
-        origin: Origin<'_>,
+        stamp: u64,
     ) -> Offer {
-        self.offer_inlined(conns, receiver, message, origin)
+        self.offer(conns, receiver, message, Origin::Qos0 { stamp })
     }
 
-    /// As [`Delivery::offer`], for the two callers that nearly all stored messages pass.
+    /// Offers a message that is live, of a backlog or assigned. Without room, QoS 0 is queued or dropped.
     #[inline(always)]
-    fn offer_inlined(
+    fn offer(
         &mut self,
         conns: &mut Connections,
         receiver: &Receiver,
@@ -368,7 +368,7 @@ impl Delivery {
             authorized: receiver.authorized,
         };
         match sender.send(message, options) {
-            Ok(()) => holds::drop_older_retained(sender.open.session, receiver, record, origin),
+            Ok(_) => holds::drop_older_retained(sender.open.session, receiver, record, origin),
             Err(_) if class == SendClass::Lossless => return Offer::Full,
             Err(Blocked::RateLimit) => {
                 count_drop(&mut sender.open.reborrow(), Dropped::Limited, record.topic)

@@ -7,7 +7,7 @@ use holdfast_node_channel::ConnectionKey;
 use super::Delivery;
 use super::large_outputs::LARGE_BYTES;
 use super::qos0_queues::QueuedMessage;
-use super::sender::{Blocked, SendClass, SendOptions, SessionSender};
+use super::sender::{Blocked, SendClass, SendOptions, SendOutcome, SessionSender};
 use crate::worker::connection::conn::List;
 use crate::worker::connection::connections::Connections;
 use crate::worker::reports::client_events::count_drop;
@@ -81,17 +81,16 @@ fn send_from_queue(sender: &mut SessionSender<'_>, queued: &QueuedMessage) -> Re
         stored: None,
         authorized,
     };
-    let delivered = *sender.open.output.delivered;
     match sender.send(&mut message, options) {
         // It was too large for the client, so it replaces no retained message.
-        Ok(()) if *sender.open.output.delivered == delivered => {}
-        Ok(()) if sender.open.session.outbound.is_overtaken => {
+        Ok(SendOutcome::Discarded) => {}
+        Ok(SendOutcome::Sent) if sender.open.session.outbound.is_overtaken => {
             sender.open.session.outbound.replace_retained(record.topic, u64::MAX)
         }
-        Ok(()) if passes_replay => {
+        Ok(SendOutcome::Sent) if passes_replay => {
             sender.open.session.outbound.pass_replays(record.topic, queued.after_replay)
         }
-        Ok(()) => {}
+        Ok(SendOutcome::Sent) => {}
         // A replay uses up the rate limit, so a passing message waits for it.
         Err(Blocked::RateLimit) if !passes_replay => {
             count_drop(&mut sender.open, Dropped::Limited, record.topic)

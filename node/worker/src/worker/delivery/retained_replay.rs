@@ -152,5 +152,5 @@ fn send_hit(sender: &mut SessionSender<'_>, hit: &RetainedHit) -> Result<(), Blo
         authorized,
     };
     let Some(mut message) = sender.unexpired(&record, hit.stamp) else { return Ok(()) };
-    sender.send(&mut message, options)
+    sender.send(&mut message, options).map(drop)
 }

@@ -46,6 +46,15 @@ pub(super) enum Blocked {
     LargeBudget,
 }
 
+/// What has become of a message for which there was room.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SendOutcome {
+    /// It is written, or its flight has begun.
+    Sent,
+    /// The session can never take it.
+    Discarded,
+}
+
 /// The kind of a message, as far as it decides which limits apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SendClass {
@@ -133,20 +142,20 @@ impl SessionSender<'_> {
         Some(EncodedMessage::new(record, expiry))
     }
 
-    /// Sends a message for the first time. `Ok` also if the session can never take it.
+    /// Sends a message for the first time.
     #[inline(always)]
     pub(super) fn send(
         &mut self,
         message: &mut EncodedMessage<'_>,
         options: SendOptions<'_>,
-    ) -> Result<(), Blocked> {
+    ) -> Result<SendOutcome, Blocked> {
         let SendOptions { class, qos_max, retain, ids, stored, authorized, .. } = options;
         let record = message.record();
         let qos = match &self.open.session.client.integration {
             Some(integration) if integration.feed.is_some() => {
                 // A message that is not stored reaches an integration as a copy in the log.
                 let Some(qos) = stored.and_then(|_| integration_queue::qos_of(integration, record)) else {
-                    return Ok(());
+                    return Ok(SendOutcome::Discarded);
                 };
                 qos
             }
@@ -158,11 +167,12 @@ impl SessionSender<'_> {
         if let Some(stored) = stored
             && qos > Qos::AtMostOnce
         {
-            let Some(packet_id) = self.start_flight(record, qos, stored, options) else { return Ok(()) };
+            let Some(packet_id) = self.start_flight(record, qos, stored, options) else {
+                return Ok(SendOutcome::Sent);
+            };
             form.packet_id = Some(packet_id);
         }
-        self.emit(message, form, class, || stored.map_or(0, Stored::stamp));
-        Ok(())
+        Ok(self.emit(message, form, class, || stored.map_or(0, Stored::stamp)))
     }
 
     /// Takes a message into flight. Returns its identifier if the PUBLISH may follow at once.
@@ -265,12 +275,13 @@ impl SessionSender<'_> {
         form: PublishForm<'_>,
         class: SendClass,
         stamp: impl FnOnce() -> u64,
-    ) {
+    ) -> SendOutcome {
         let open = &mut self.open;
         if let Some(packet_id) = form.packet_id
             && open.session.client.feed().is_some()
         {
-            return integration_queue::pass(open.session, packet_id.get(), message, stamp(), form.dup);
+            integration_queue::pass(open.session, packet_id.get(), message, stamp(), form.dup);
+            return SendOutcome::Sent;
         }
         let before = open.output.bytes.len();
         if !write_publish(open, message, form) {
@@ -280,7 +291,8 @@ impl SessionSender<'_> {
                 queues: self.queues,
                 members: self.members,
             };
-            return sender.discard_too_large(message.record().topic, form.packet_id);
+            sender.discard_too_large(message.record().topic, form.packet_id);
+            return SendOutcome::Discarded;
         }
         *open.output.delivered = open.output.delivered.wrapping_add(1);
         open.env.counters.message_out(form.qos, open.output.bytes.len() - before);
@@ -291,6 +303,7 @@ impl SessionSender<'_> {
             self.large.count(&mut open.reborrow(), 0);
         }
         open.mark_output();
+        SendOutcome::Sent
     }
 
     /// Treats a message that is larger than the client accepts as delivered [MQTT-3.1.2-25].

@@ -119,8 +119,8 @@ impl BacklogReader for SessionReader<'_> {
         let Some(receiver) = &receiver else { return true };
         let must_wait = follows_unwritten(session, receiver, record);
         let Some(mut message) = sender.unexpired(record, origin.stamp()) else { return true };
-        let is_done = !must_wait
-            && self.delivery.offer_inlined(self.conns, receiver, &mut message, origin) == Offer::Done;
+        let is_done =
+            !must_wait && self.delivery.offer(self.conns, receiver, &mut message, origin) == Offer::Done;
         self.budget = self.budget.saturating_sub(is_done.into());
         is_done
     }
