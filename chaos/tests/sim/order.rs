@@ -11,7 +11,7 @@ const NODES: [u8; 5] = [1, 3, 3, 1, 5];
 /// Nodes and seeds that once broke the order under faults: retained QoS 0 passed a flight that waited for its commit; QoS 0 passed
 /// a backlog without a count; QoS 2 of a returning member passed an earlier message of its key, and came while another
 /// member had that key.
-const REGRESSIONS: [(u8, u64); 6] = [
+const REGRESSIONS: [(u8, u64); 7] = [
     (1, 34),
     (3, 72),
     (5, 2),
@@ -20,6 +20,8 @@ const REGRESSIONS: [(u8, u64); 6] = [
     (5, 4_755_076),
     // The checkers lacked the times of messages that were sent after the faults.
     (5, 5_830_048),
+    // Stored QoS 0 was dropped for room, and came late after a crash.
+    (1, 6_434_080),
 ];
 
 fn keeps_promises(scenario: Scenario) {

@@ -38,7 +38,7 @@ use super::context::environment::Environment;
 use super::matching::receiver::{Matches, Receiver, Target, receiver_of_record};
 use super::matching::subscriptions::LocalSubscriptions;
 use super::matching::watchers::Watchers;
-use super::order::{LiveOrder, Merge};
+use super::order::{LiveOrder, Merge, WAIT_MAX};
 use super::reports::client_events::count_drop;
 use super::shared::{Dispatcher, MemberSide, ShareContext};
 use super::tail::Tails;
@@ -373,6 +373,7 @@ impl Delivery {
             Err(Blocked::RateLimit) => {
                 count_drop(&mut sender.open.reborrow(), Dropped::Limited, record.topic)
             }
+            Err(_) if waits_in_log(&sender, receiver, origin) => return Offer::Full,
             Err(_) => self.queues.push(conns, receiver, message, origin),
         }
         Offer::Done
@@ -416,4 +417,14 @@ impl Delivery {
         }
         self.subscriptions.publish_flags(&conns.env);
     }
+}
+
+/// Whether a stored message that is sent at QoS 0 waits in the log for room, and not in the queue.
+///
+/// If the queue dropped it and the node failed before the next cursor, the session would get it after later messages. The wait
+/// lasts as long as order is promised, so a reader that is always too slow still gets recent messages.
+#[inline(always)]
+fn waits_in_log(sender: &SessionSender<'_>, receiver: &Receiver, origin: Origin<'_>) -> bool {
+    let has_cursor = origin.position().is_some() && receiver.share.is_none() && sender.open.session.durable();
+    has_cursor && origin.stamp().abs_diff(sender.open.env.now.wall) < WAIT_MAX
 }

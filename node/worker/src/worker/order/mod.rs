@@ -23,4 +23,4 @@ pub(crate) use reader::{BacklogReader, Merge, Stop};
 pub(crate) use unread::Unread;
 
 /// Milliseconds for which a message waits for an earlier one. Group times have to agree as closely.
-const WAIT_MAX: u64 = 3_000;
+pub(crate) const WAIT_MAX: u64 = 3_000;
