@@ -176,7 +176,7 @@ ACCEPTED = {
     "repeated-pubrel": Accepted(
         Reason.GUARANTEE,
         "A member keeps a QoS 2 exchange until the dispatcher has committed its end (guarantee 2). If the client returns before "
-        "that, it gets PUBREL again, as if its PUBCOMP had been lost.",
+        "that, it gets PUBREL again, as if its PUBCOMP had been lost. That also follows a PUBREC that refused the message.",
         [DURABLE, JOIN, *[replace(PUBLISH, qos=2), Drop("a"), DURABLE] * 5], is_noticed=False),
     "queue-prefix": Accepted(
         Reason.RELEASED,

@@ -28,7 +28,7 @@ class Client:
         self.flights: dict[int, Flight] = {}
         self.unreleased: dict[int, Publish] = {}
         self.has_joined_share = False
-        # The connection on which each Packet Identifier last got a PUBCOMP.
+        # The connection on which each Packet Identifier last ended a QoS 2 exchange, by a PUBCOMP or a refusing PUBREC.
         self.completed: dict[int, Connection] = {}
 
     @property
@@ -94,6 +94,8 @@ class Client:
         is_refused = reason[:1] >= b"\x80"
         if flight.message.qos == 1 or is_refused:
             del self.flights[packet_id]
+        if flight.message.qos == 2 and is_refused:
+            self.completed[packet_id] = self.connection
         return raw.packet(0x40 if flight.message.qos == 1 else 0x50, packet_id.to_bytes(2) + reason)
 
     def is_repeated_pubrel(self, packet: Packet) -> bool:
