@@ -28,7 +28,7 @@ pub struct Config {
     /// one busy group delays the others.
     pub committed_bytes_max: u64,
     /// Bytes of recent entries kept in memory for all groups together. Default 64 MiB. Readers of
-    /// the tail pay no disk read; each group keeps at least its last entry.
+    /// the tail pay no disk read; each group keeps at least its last entry, if that has at most 64 KiB.
     pub tail_cache_bytes: u64,
     /// Time for which an applied entry stays in memory. Default 60 s. A node that writes less than a 512th of
     /// `state_flush_bytes` in this time is idle; see `Engine::wants_idle_flush`.

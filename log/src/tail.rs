@@ -8,15 +8,30 @@ use crate::id::{Index, Offset, Stamp, Term};
 use crate::key::mark::Mark;
 use crate::log_item::LogItem;
 
+/// Bytes up to which the last applied entry stays in memory whatever the limit of the cache is. Each group has such an entry.
+const PINNED_BYTES_MAX: u64 = 64 * 1024;
+
+/// The position of an entry that has left the memory.
+#[derive(Clone, Copy, Debug)]
+struct EvictedEntry {
+    index: Index,
+    term: Term,
+    /// The offset after it.
+    end: Offset,
+}
+
 /// Part of one group's log that is in memory.
 ///
 /// Invariant: the indices of `items` are dense and end at the end of the log. Invariant: everything
-/// from `applied` on is in `items`. Invariant: marks rise in index, base, stamp and bytes, and the first
+/// after `applied` is in `items`, and the item at `applied` is there or in `evicted`.
+/// Invariant: marks rise in index, base, stamp and bytes, and the first
 /// one stands at the first entry with an envelope that is still in the log.
 #[derive(Debug)]
 pub(crate) struct Tail {
     /// Each item with the offset after it.
     items: VecDeque<(Offset, LogItem)>,
+    /// The entry right before `items`, if it was the last applied one when it was evicted.
+    evicted: Option<EvictedEntry>,
     /// Bytes of `items`.
     cached_bytes: u64,
     /// Limit of `cached_bytes`. It is low for a group without history, whose old entries are rarely read.
@@ -43,6 +58,7 @@ impl Tail {
     pub(crate) fn new(origin: (Index, Term)) -> Self {
         Self {
             items: VecDeque::new(),
+            evicted: None,
             cached_bytes: 0,
             cached_bytes_max: u64::MAX,
             total_bytes: 0,
@@ -84,7 +100,10 @@ impl Tail {
         assert!(self.items.is_empty() || item.index() == self.last().next(), "items are dense");
         let end = match &item {
             LogItem::Entry(entry) => entry.end(),
-            LogItem::Raft(_) => self.items.back().map_or(Offset::default(), |(end, _)| *end),
+            LogItem::Raft(_) => {
+                let last_end = self.items.back().map(|(end, _)| *end);
+                last_end.or(self.evicted.map(|entry| entry.end)).unwrap_or_default()
+            }
         };
         let due = match self.marks.back() {
             Some(mark) => {
@@ -121,13 +140,17 @@ impl Tail {
         }
     }
 
-    /// Evicts the oldest item, if a later one is applied, and returns its bytes. The item at `applied` stays,
-    /// so that the end of the log is known after a truncation.
+    /// Evicts the oldest item, if it is applied, and returns its bytes. The item at `applied` stays, or its position if it is
+    /// large, so that the end of the log is known after a truncation.
     pub(crate) fn evict(&mut self) -> Option<u64> {
-        let (_, first) = self.items.front()?;
-        if first.index() >= self.applied {
-            return None;
-        }
+        let (end, first) = self.items.front()?;
+        self.evicted = match first {
+            _ if first.index() < self.applied => None,
+            LogItem::Entry(entry) if entry.index == self.applied && entry.bytes() > PINNED_BYTES_MAX => {
+                Some(EvictedEntry { index: entry.index, term: entry.term, end: *end })
+            }
+            _ => return None,
+        };
         let bytes = first.bytes();
         self.items.pop_front();
         self.cached_bytes -= bytes;
@@ -156,12 +179,17 @@ impl Tail {
 
     /// The last index of the log.
     pub(crate) fn last(&self) -> Index {
-        self.items.back().map_or(self.origin.0, |(_, item)| item.index())
+        self.items.back().map_or(self.last_without_items(), |(_, item)| item.index())
+    }
+
+    /// The last index of the log while `items` is empty.
+    fn last_without_items(&self) -> Index {
+        self.evicted.map_or(self.origin.0, |entry| entry.index)
     }
 
     /// The first index that is in memory, or the one after the end.
     pub(crate) fn first_cached(&self) -> Index {
-        self.items.front().map_or(self.origin.0.next(), |(_, item)| item.index())
+        self.items.front().map_or(self.last_without_items().next(), |(_, item)| item.index())
     }
 
     /// The item at an index, if it is in memory.
@@ -172,7 +200,11 @@ impl Tail {
 
     /// The term at an index; `None` if only the disk has the item.
     pub(crate) fn term(&self, index: Index) -> Option<Term> {
-        if index == self.origin.0 { Some(self.origin.1) } else { self.get(index).map(LogItem::term) }
+        match self.evicted {
+            _ if index == self.origin.0 => Some(self.origin.1),
+            Some(entry) if entry.index == index => Some(entry.term),
+            _ => self.get(index).map(LogItem::term),
+        }
     }
 
     /// The first offset that can be read.
@@ -193,8 +225,8 @@ impl Tail {
     ) -> Vec<Mark> {
         assert!(origin.0 < self.origin.0, "a history has at least one entry");
         assert_eq!(end.index(), self.origin.0, "a history ends where the log began");
-        if self.items.front().is_none_or(|(_, item)| item.index() > self.applied) {
-            // The last applied entry is always in memory, whatever is truncated above it.
+        if self.evicted.is_none() && self.items.front().is_none_or(|(_, item)| item.index() > self.applied) {
+            // The last applied entry is always known, whatever is truncated above it.
             self.cached_bytes += end.bytes();
             self.items.push_front((self.next, end));
         }
@@ -217,8 +249,11 @@ impl Tail {
     pub(crate) fn read(&self, from: Offset, bytes_max: u64) -> Option<Vec<Arc<Entry>>> {
         let at = self.items.partition_point(|(end, _)| *end <= from);
         let whole = self.first_cached() == self.origin.0.next();
-        let covered =
-            at > 0 || whole || matches!(self.items.front(), Some((_, LogItem::Entry(e))) if e.base <= from);
+        let follows_evicted = self.evicted.is_some_and(|entry| entry.end <= from);
+        let covered = at > 0
+            || whole
+            || follows_evicted
+            || matches!(self.items.front(), Some((_, LogItem::Entry(e))) if e.base <= from);
         if !covered {
             return None;
         }
@@ -400,5 +435,22 @@ mod tests {
         assert_eq!(tail.last(), Index::new(44));
         tail.push(raft_entry(45, 4), 100);
         assert_eq!(tail.term(Index::new(45)), Some(Term::new(4)));
+    }
+
+    #[test]
+    fn the_end_of_the_log_is_known_after_a_large_last_entry_is_evicted() {
+        let mut tail = Tail::new((Index::new(0), Term::new(0)));
+        let payload = Bytes::from(vec![7; 100_000]);
+        let entry = Entry::excerpt(GroupId::new(1), Offset::new(0), 3, Stamp::default(), payload);
+        tail.push(LogItem::Entry(Arc::new(Entry { index: Index::new(1), term: Term::new(2), ..entry })), 100);
+        assert_eq!(tail.evict(), None, "it is not applied");
+        tail.applied = Index::new(1);
+        assert!(tail.evict().is_some());
+        tail.push(raft_entry(2, 3), 100);
+        assert_eq!(tail.read(Offset::new(2), 1), None, "only the disk has it");
+        tail.truncate(Index::new(2));
+        assert_eq!((tail.last(), tail.first_cached()), (Index::new(1), Index::new(2)));
+        assert_eq!((tail.term(Index::new(1)), tail.cached_bytes()), (Some(Term::new(2)), 0));
+        assert_eq!([2, 3].map(|from| tail.read(Offset::new(from), 1)), [None, Some(Vec::new())]);
     }
 }

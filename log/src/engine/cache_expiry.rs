@@ -82,3 +82,15 @@ impl CacheExpiry {
         std::mem::take(&mut self.is_flush_due)
     }
 }
+
+/// Evicts applied entries until the cache keeps its limit.
+pub(super) fn evict_to_limit(config: &Config, groups: &Groups, journal: &Journal) {
+    journal.evict();
+    // The journal stops at the largest tail if none of that is applied, as is usual with large messages.
+    for (group, replica) in groups.all_running() {
+        if journal.cached_bytes() <= config.tail_cache_bytes {
+            return;
+        }
+        journal.evict_through(group, replica.progress.applied);
+    }
+}

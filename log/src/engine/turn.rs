@@ -70,7 +70,7 @@ impl Engine {
         self.groups.try_for_each_changed(|replica| replica.collect(&mut self.writes, effects))?;
         self.keep_members()?;
         self.groups.forget_changes();
-        self.journal.evict();
+        super::cache_expiry::evict_to_limit(&self.config, &self.groups, &self.journal);
         self.counters.set_log_totals(self.writes.taken_writes(), self.writes.taken_bytes());
         Ok(())
     }
