@@ -16,7 +16,7 @@ use crate::journal::{Journal, JournalError};
 use crate::key;
 use crate::key::origin::Origin;
 use crate::progress::KeptRecords;
-use crate::store::{Batch, Range, Space, Store, StoreError};
+use crate::store::{Batch, GarbageCollection, Range, Space, Store, StoreError};
 
 /// Bytes of log that make a flush due, as a multiple of `Config::state_flush_bytes`.
 const LOG_BYTES_FACTOR: u64 = 4;
@@ -39,6 +39,10 @@ pub(super) struct Cuts {
     has_new_retired: bool,
     /// Time from which the retired groups are tried again whose compaction found no room.
     retry_at: Option<Duration>,
+    /// The garbage collection that the next flush runs.
+    collection: Option<GarbageCollection>,
+    /// Whether the last one has left a part of its work.
+    has_garbage_left: bool,
 }
 
 impl Cuts {
@@ -95,6 +99,7 @@ impl Engine {
             || self.counters.log_bytes_since_flush() / LOG_BYTES_FACTOR >= self.config.state_flush_bytes
             || self.cuts.wants_flush
             || !self.cuts.requested.is_empty()
+            || self.cuts.collection.is_some()
             || self.groups.all_recovering().any(|(_, recovering)| recovering.wants_flush())
             || self.transfers.wants_flush(&self.groups)
     }
@@ -122,11 +127,17 @@ impl Engine {
         self.cuts.wants_flush = false;
         let cuts = std::mem::take(&mut self.cuts.requested);
         let includes_log = self.expiry.take_due_flush();
-        Ok(Flush { journal: Arc::clone(&self.journal), kept, installed, cuts, includes_log })
+        let collection = self.cuts.collection.take().map(|request| {
+            let origins =
+                self.groups.all_running().map(|(group, _)| (group, self.journal.tail(group).origin.0));
+            PlannedCollection { request, cuts: origins.filter(|(_, cut)| cut.get() > 0).collect() }
+        });
+        Ok(Flush { journal: Arc::clone(&self.journal), kept, installed, cuts, includes_log, collection })
     }
 
     /// Last step of a flush, fast: a restart need not replay the flushed entries any more.
     pub fn flush_end(&mut self, flushed: FinishedFlush) {
+        self.cuts.has_garbage_left |= flushed.has_garbage_left;
         self.cuts.compacted.retain(|group, _| !flushed.skipped.contains(group));
         self.cuts.retired.extend(flushed.skipped.iter().filter(|group| self.groups.spec(**group).is_none()));
         if !flushed.skipped.is_empty() {
@@ -214,6 +225,19 @@ impl Engine {
         }
     }
 
+    /// Lets the next flush run [`Store::collect_garbage`]. It frees only the cuts that are written by then.
+    #[doc(hidden)]
+    pub fn request_garbage_collection(&mut self, request: GarbageCollection) {
+        self.cuts.collection = Some(request);
+        self.cuts.has_garbage_left = false;
+    }
+
+    /// Whether the last garbage collection has left a part of its work to the next one.
+    #[doc(hidden)]
+    pub fn has_garbage_left(&self) -> bool {
+        self.cuts.has_garbage_left
+    }
+
     /// Term of the entry behind which the log is to be cut. If the entry is damaged, and its neighbours have
     /// the same term, it is theirs. Otherwise `None`: the cut waits until the entry is repaired or given
     /// up, or the log is cut further on.
@@ -246,6 +270,26 @@ pub(crate) fn state_batch(group: GroupId, changes: StateBatch, kept: KeptRecords
     batch
 }
 
+/// The garbage collection of a flush.
+struct PlannedCollection {
+    request: GarbageCollection,
+    /// The last entry that was cut from each group.
+    cuts: BTreeMap<GroupId, Index>,
+}
+
+impl PlannedCollection {
+    /// Returns whether it is complete.
+    fn run(self, store: &dyn Store) -> Result<bool, StoreError> {
+        let keys = |(group, cut): (GroupId, Index)| {
+            [Index::new(0), cut.next()].map(|index| key::entry::key(group, index))
+        };
+        let bounds: Vec<_> = self.cuts.into_iter().map(keys).collect();
+        let deleted: Vec<_> =
+            bounds.iter().map(|[from, to]| Range { space: Space::Entry, from, to }).collect();
+        store.collect_garbage(&deleted, self.request)
+    }
+}
+
 /// Slow step of a flush. It may run on another thread.
 #[must_use = "a flush that is begun has to be run and ended"]
 pub struct Flush {
@@ -257,6 +301,7 @@ pub struct Flush {
     cuts: BTreeMap<GroupId, Index>,
     /// Whether the memtables of the log are flushed too.
     includes_log: bool,
+    collection: Option<PlannedCollection>,
 }
 
 impl Flush {
@@ -270,6 +315,8 @@ impl Flush {
         if self.includes_log {
             self.journal.store().flush_log()?;
         }
+        let is_collected =
+            self.collection.map_or(Ok(true), |collection| collection.run(&**self.journal.store()))?;
         let mut skipped = Vec::new();
         for (group, cut) in self.cuts {
             let (from, to) = (key::entry::key(group, Index::new(0)), key::entry::key(group, cut.next()));
@@ -277,7 +324,12 @@ impl Flush {
                 skipped.push(group);
             }
         }
-        Ok(FinishedFlush { kept: self.kept, installed: self.installed, skipped })
+        Ok(FinishedFlush {
+            kept: self.kept,
+            installed: self.installed,
+            skipped,
+            has_garbage_left: !is_collected,
+        })
     }
 }
 
@@ -286,6 +338,8 @@ impl Flush {
 pub struct FinishedFlush {
     /// Groups whose compaction found no room on the disk. The next request tries again.
     skipped: Vec<GroupId>,
+    /// Whether a garbage collection has left a part of its work.
+    has_garbage_left: bool,
     kept: Vec<(GroupId, Index)>,
     /// Groups whose installed snapshot becomes durable.
     installed: Vec<GroupId>,

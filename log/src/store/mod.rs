@@ -55,6 +55,17 @@ pub trait Store: Send + Sync {
         Ok(true)
     }
 
+    /// Frees the space of deleted entries, of old versions of the state and of the write-ahead log, where that is worth the
+    /// writes and the disk has room for them. It is slow. Returns `false` if it has left a part to the next call.
+    #[doc(hidden)]
+    fn collect_garbage(
+        &self,
+        _deleted: &[Range<'_>],
+        _request: GarbageCollection,
+    ) -> Result<bool, StoreError> {
+        Ok(true)
+    }
+
     /// Used and free disk space.
     fn usage(&self) -> Result<Usage, StoreError>;
 
@@ -76,6 +87,18 @@ pub struct Range<'a> {
     pub from: &'a [u8],
     /// The first key after the range.
     pub to: &'a [u8],
+}
+
+/// Request for [`Store::collect_garbage`].
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GarbageCollection {
+    /// Bytes of the entries that are not deleted.
+    pub live_bytes: u64,
+    /// Bytes by which rewritten blob files and state may enlarge the store for a moment.
+    pub growth_bytes_max: u64,
+    /// Whether space is short, so that even little garbage is worth a compaction of the log.
+    pub is_urgent: bool,
 }
 
 /// Disk figures of one node. Unit: bytes.

@@ -2,6 +2,53 @@
 
 /// Part of the files, from the oldest on, whose garbage an automatic compaction collects at most.
 const AUTOMATIC_CUTOFF_MAX: f64 = 0.5;
+/// Bytes that may be rewritten to free one byte.
+pub(super) const REWRITE_FACTOR: u64 = 3;
+
+/// One blob file.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct BlobFile {
+    pub(super) number: u64,
+    live_bytes: u64,
+    garbage_bytes: u64,
+}
+
+impl BlobFile {
+    /// Reads a line of the property `rocksdb.sstables` (RocksDB, `blob_file_meta.cc`). `None`: it describes no blob file.
+    pub(super) fn parse(line: &str) -> Option<Self> {
+        let field = |name: &str| line.split_once(name)?.1.split(' ').next()?.parse::<u64>().ok();
+        let garbage_bytes = field("garbage_blob_bytes: ")?;
+        let live_bytes = field("total_blob_bytes: ")?.saturating_sub(garbage_bytes);
+        Some(Self { number: field("blob_file_number: ")?, live_bytes, garbage_bytes })
+    }
+}
+
+/// The first files, as many as free most for their writes. None, if they have less garbage than `garbage_bytes_min`.
+pub(super) fn worth_rewriting(files: &[BlobFile], garbage_bytes_min: u64) -> &[BlobFile] {
+    let mut garbage_bytes = 0;
+    let mut live_bytes = 0;
+    let mut best_gain = 0;
+    let mut count = 0;
+    for (at, file) in files.iter().enumerate() {
+        garbage_bytes += file.garbage_bytes;
+        live_bytes += file.live_bytes;
+        let gain = (garbage_bytes * REWRITE_FACTOR).saturating_sub(live_bytes);
+        if gain > best_gain && garbage_bytes >= garbage_bytes_min {
+            best_gain = gain;
+            count = at + 1;
+        }
+    }
+    &files[..count]
+}
+
+/// The first files, as many as have at most `room` live bytes together.
+pub(super) fn fitting(files: &[BlobFile], room: u64) -> &[BlobFile] {
+    let rooms = files.iter().scan(room, |left, file| {
+        *left = left.checked_sub(file.live_bytes)?;
+        Some(*left)
+    });
+    &files[..rooms.count()]
+}
 
 /// Figures of the blob files of the log.
 #[derive(Clone, Copy, Debug)]
@@ -21,7 +68,7 @@ impl BlobFiles {
     }
 
     /// Number of files that can be rewritten with `room` free bytes. A quarter of them is left to other writes.
-    pub(super) fn rewritable(self, room: u64) -> u64 {
+    fn rewritable(self, room: u64) -> u64 {
         let room = room / 4 * 3;
         let all_fit = self.bytes.saturating_sub(self.garbage_bytes) <= room;
         if all_fit {
@@ -56,5 +103,17 @@ mod tests {
             ["0", "0.2", "0.5"]
         );
         assert!((1..=49).all(|files| (blobs.cutoff(files) * 49.0) as u64 == files));
+    }
+
+    #[test]
+    fn files_with_little_garbage_are_rewritten_only_to_reach_those_with_much() {
+        let files = [90, 0, 80, 20, 0].map(|garbage_bytes| BlobFile {
+            number: 1,
+            live_bytes: 100 - garbage_bytes,
+            garbage_bytes,
+        });
+        assert_eq!([0, 200].map(|least| worth_rewriting(&files, least).len()), [3, 0]);
+        assert!(worth_rewriting(&files[3..], 0).is_empty());
+        assert_eq!([9, 10, 129, 999].map(|room| fitting(&files, room).len()), [0, 1, 2, 5]);
     }
 }

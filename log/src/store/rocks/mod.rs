@@ -3,6 +3,7 @@
 //! `log/` has a write-ahead log, which is what a sync makes durable. `state/` has none: it becomes
 //! durable by flushes of all its spaces at one point.
 
+mod compaction;
 mod blob_files;
 mod errors;
 mod open;
@@ -21,12 +22,10 @@ use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
 use rocksdb::{
-    BottommostLevelCompaction, ColumnFamily, CompactOptions, DB, DBRawIterator, FlushOptions, ReadOptions,
-    Snapshot, WriteBatch, WriteOptions,
+    ColumnFamily, DB, DBRawIterator, FlushOptions, ReadOptions, Snapshot, WriteBatch, WriteOptions,
 };
 
-use super::{Batch, HalfFigures, Op, Range, Space, Store, StoreError, Usage, Visit};
-use blob_files::BlobFiles;
+use super::{Batch, GarbageCollection, HalfFigures, Op, Range, Space, Store, StoreError, Usage, Visit};
 use errors::{io_error, store_error};
 use open::FolderLock;
 pub use open::create_dir_synced;
@@ -36,10 +35,6 @@ use write_buffer::WriteBuffer;
 
 /// Bytes that RocksDB adds to an operation in a batch, and bytes of the header of a batch, at most.
 const OPERATION_BYTES: usize = 16;
-/// Bytes that RocksDB allocates for a new write-ahead log with the default memtable, rounded up.
-const NEXT_WAL_BYTES: u64 = 80 << 20;
-/// Bytes of tables that an automatic compaction rewrites with the default memtable: 25 files, rounded up.
-const AUTOMATIC_TABLE_BYTES_MAX: u64 = 2 << 30;
 
 /// Two databases in one directory. Only one process at a time can open them.
 pub struct RocksStore {
@@ -54,8 +49,10 @@ pub struct RocksStore {
     compacts_state: AtomicBool,
     /// Part of the blob files, from the oldest on, whose garbage compactions collect.
     blob_gc_cutoff: Mutex<f64>,
-    /// Size at which a blob file ends.
-    blob_file_bytes: u64,
+    /// Size of a memtable of the log, and so of its files.
+    memtable_bytes: u64,
+    /// See [`RocksConfig::compaction_bytes`].
+    compaction_bytes: Option<u64>,
     /// Locked during a write of the log. Only the last write may be unsynced, or a start could not tell a power cut from damage.
     synced: Mutex<SyncedFile>,
     torn_files: Vec<PathBuf>,
@@ -144,52 +141,6 @@ impl RocksStore {
         store_error(&self.path, error)
     }
 
-    /// Turns the garbage collection of blob files on while more than a third of their bytes is deleted. With it, each compaction
-    /// rewrites the older half of the files, or as many as the disk has room for, also those without garbage.
-    fn adjust_blob_gc(&self) -> Result<(), StoreError> {
-        // A collection on another thread adjusts it when it ends.
-        let Ok(mut cutoff) = self.blob_gc_cutoff.try_lock() else { return Ok(()) };
-        let blobs = self.blob_files()?;
-        let room =
-            if blobs.has_much_garbage() { self.compaction_room(AUTOMATIC_TABLE_BYTES_MAX)? } else { None };
-        self.set_blob_gc_cutoff(&mut cutoff, room.map_or(0.0, |room| blobs.automatic_cutoff(room)));
-        Ok(())
-    }
-
-    /// Sets the part of the blob files that compactions rewrite. Returns `false` if that fails: a change writes a file.
-    fn set_blob_gc_cutoff(&self, cutoff: &mut f64, wanted: f64) -> bool {
-        let (db, cf) = self.db(Space::Entry);
-        let (is_on, part) = ((wanted > 0.0).to_string(), wanted.to_string());
-        let options =
-            [("enable_blob_garbage_collection", &*is_on), ("blob_garbage_collection_age_cutoff", &*part)];
-        let is_set = cutoff.total_cmp(&wanted).is_eq() || db.set_options_cf(cf, &options).is_ok();
-        if is_set {
-            *cutoff = wanted;
-        }
-        is_set
-    }
-
-    /// Rewrites all blob files without their garbage, as many at a time as the disk has room for. Returns `false` if it has
-    /// none for the next one.
-    fn collect_blob_garbage(&self) -> Result<bool, StoreError> {
-        let mut cutoff = self.blob_gc_cutoff.lock().expect("no holder of this lock panics");
-        let (db, cf) = self.db(Space::Entry);
-        let mut all_levels = CompactOptions::default();
-        all_levels.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
-        // A compaction takes the oldest files, and writes new ones.
-        let mut remaining = self.blob_files()?.count;
-        while remaining > 0 {
-            let blobs = self.blob_files()?;
-            let files = blobs.rewritable(self.compaction_room(u64::MAX)?.unwrap_or(0)).min(remaining);
-            if files == 0 || !self.set_blob_gc_cutoff(&mut cutoff, blobs.cutoff(files)) {
-                return Ok(false);
-            }
-            db.compact_range_cf_opt(cf, None::<&[u8]>, None::<&[u8]>, &all_levels);
-            remaining -= files;
-        }
-        Ok(true)
-    }
-
     /// The change writes a file. If that fails, the next flush tries again.
     fn start_state_compactions(&self) {
         if !self.compacts_state.load(Ordering::Relaxed) {
@@ -199,28 +150,10 @@ impl RocksStore {
         }
     }
 
-    fn blob_files(&self) -> Result<BlobFiles, StoreError> {
-        let figure = |name| sum(self, [Space::Entry, Space::Meta], name);
-        Ok(BlobFiles {
-            count: figure(c"rocksdb.num-blob-files")?,
-            bytes: figure(c"rocksdb.live-blob-file-size")?,
-            garbage_bytes: figure(c"rocksdb.live-blob-file-garbage-size")?,
-            file_bytes: self.blob_file_bytes,
-        })
-    }
-
-    /// Free bytes for blob files, beside a flush and a compaction that rewrites at most `table_bytes_max` of tables. `None`: the
-    /// disk may have no room even without blob files. A write that fails ends the process.
-    fn compaction_room(&self, table_bytes_max: u64) -> Result<Option<u64>, StoreError> {
-        let bytes = |name| sum(self, [Space::Entry, Space::Meta], name);
-        let rewritten = bytes(c"rocksdb.live-sst-files-size")?.min(table_bytes_max);
-        let tables = bytes(c"rocksdb.cur-size-all-mem-tables")? + rewritten;
-        Ok(self.file_system()?.free_bytes.checked_sub(NEXT_WAL_BYTES + tables))
-    }
-
     /// Flushes both spaces of the log half, so that its write-ahead log is deleted. The caller has checked for room.
     fn flush_log_spaces(&self) -> Result<(), StoreError> {
-        let spaces = [self.db(Space::Entry).1, self.db(Space::Meta).1];
+        // The next write-ahead log is preallocated for the memtable of the first space, so that is the small one.
+        let spaces = [self.db(Space::Meta).1, self.db(Space::Entry).1];
         self.log.flush_cfs_opt(&spaces, &FlushOptions::default()).map_err(|error| self.fatal(&error))
     }
 
@@ -335,7 +268,7 @@ impl Store for RocksStore {
 
     fn flush_log(&self) -> Result<(), StoreError> {
         self.check()?;
-        if self.compaction_room(AUTOMATIC_TABLE_BYTES_MAX)?.is_none() {
+        if self.automatic_compaction_room()?.is_none() {
             return Ok(());
         }
         self.flush_log_spaces()
@@ -382,17 +315,14 @@ impl Store for RocksStore {
 
     fn compact(&self, range: Range<'_>) -> Result<bool, StoreError> {
         self.check()?;
-        if self.compaction_room(u64::MAX)?.is_none() {
-            return Ok(false);
-        }
-        self.adjust_blob_gc()?;
-        self.flush_log_spaces()?;
-        let (db, cf) = self.db(range.space);
-        db.compact_range_cf(cf, Some(range.from), Some(range.to));
-        // Only a compaction finds the garbage, and only a later one collects it.
-        let is_done = !self.blob_files()?.has_much_garbage() || self.collect_blob_garbage()?;
-        self.adjust_blob_gc()?;
-        Ok(is_done)
+        self.compact_deleted(range)
+    }
+
+    fn collect_garbage(&self, deleted: &[Range<'_>], request: GarbageCollection) -> Result<bool, StoreError> {
+        self.check()?;
+        let is_complete = self.collect_log_garbage(deleted, request)?;
+        self.collect_state_garbage(request.growth_bytes_max)?;
+        Ok(is_complete)
     }
 
     fn usage(&self) -> Result<Usage, StoreError> {

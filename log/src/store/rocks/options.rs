@@ -42,6 +42,10 @@ pub struct RocksConfig {
     pub background_jobs: i32,
     /// What a flush or compaction of the log gives the disk at once. Default 256 KiB.
     pub flush_step_bytes: u64,
+    /// Size of the first level below level 0, and the input at which a compaction of lower levels is divided. Input and output
+    /// are on the disk together, so a small disk needs this. Default none: a compaction may take up to 2 GiB.
+    #[doc(hidden)]
+    pub compaction_bytes: Option<u64>,
 }
 
 impl Default for RocksConfig {
@@ -57,6 +61,7 @@ impl Default for RocksConfig {
             open_files_max: 512,
             background_jobs: 2,
             flush_step_bytes: 256 * 1024,
+            compaction_bytes: None,
         }
     }
 }
@@ -104,9 +109,6 @@ pub(super) fn log_spaces(config: &RocksConfig, cache: &Cache) -> Vec<ColumnFamil
     entry.set_enable_blob_files(true);
     entry.set_min_blob_size(config.blob_bytes_min);
     entry.set_blob_file_size(config.log_memtable_bytes as u64);
-    // A blob file has entries of all groups. If one group keeps its log for an absent client, its entries are moved out of files
-    // of which half is deleted. The store turns this garbage collection on when it is needed.
-    entry.set_blob_gc_force_threshold(0.5);
     // Appends must not wait for a compaction: keys rise within a group, so level 0 reads stay cheap.
     entry.set_level_zero_slowdown_writes_trigger(48);
     entry.set_level_zero_stop_writes_trigger(96);
@@ -114,8 +116,9 @@ pub(super) fn log_spaces(config: &RocksConfig, cache: &Cache) -> Vec<ColumnFamil
     entry.set_target_file_size_base(config.log_memtable_bytes as u64);
     // Payloads are opaque and often compressed already; whoever packs entries may compress them once.
     entry.set_compression_type(DBCompressionType::None);
+    limit_compactions(&mut entry, config);
     let mut meta = space(parsed(INSERT_HINTS), cache);
-    meta.set_write_buffer_size(8 * MIB);
+    meta.set_write_buffer_size(config.log_memtable_bytes.min(8 * MIB));
     vec![default_space(), described(Space::Entry, entry), described(Space::Meta, meta)]
 }
 
@@ -128,7 +131,17 @@ pub(super) fn state_spaces(config: &RocksConfig, cache: &Cache) -> Vec<ColumnFam
     let mut side = space(Options::default(), cache);
     side.set_write_buffer_size(config.state_memtable_bytes);
     side.set_compression_type(DBCompressionType::Lz4);
+    limit_compactions(&mut state, config);
+    limit_compactions(&mut side, config);
     vec![default_space(), described(Space::State, state), described(Space::Side, side)]
+}
+
+fn limit_compactions(space: &mut Options, config: &RocksConfig) {
+    if let Some(bytes) = config.compaction_bytes {
+        space.set_max_bytes_for_level_base(bytes);
+        space.set_max_compaction_bytes(bytes);
+        space.set_target_file_size_base(bytes / 4);
+    }
 }
 
 /// The limit as RocksDB wants it: it keeps ten of them for files that are no tables.
@@ -145,7 +158,12 @@ fn common(mut options: Options, config: &RocksConfig) -> Options {
     options.set_advise_random_on_open(false);
     options.set_max_background_jobs(config.background_jobs);
     options.set_keep_log_file_num(4);
-    options.set_max_log_file_size(4 * MIB);
+    // The info logs and the manifest grow with each flush, and must not fill a small disk. RocksDB lets the manifest of a
+    // database with many files exceed its limit.
+    let file_bytes = (config.log_memtable_bytes / 16).clamp(MIB / 8, 4 * MIB);
+    options.set_max_log_file_size(file_bytes);
+    options.set_max_manifest_file_size(4 * file_bytes);
+    options.set_manifest_preallocation_size(MIB / 4);
     options.set_stats_dump_period_sec(0);
     options.set_stats_persist_period_sec(0);
     options
@@ -175,7 +193,10 @@ fn parsed(text: &str) -> Options {
 
 /// The default column family, which RocksDB requires. It stays empty.
 fn default_space() -> ColumnFamilyDescriptor {
-    ColumnFamilyDescriptor::new(DEFAULT_COLUMN_FAMILY_NAME, Options::default())
+    let mut options = Options::default();
+    // The first write-ahead log is preallocated for the largest memtable of all column families.
+    options.set_write_buffer_size(MIB);
+    ColumnFamilyDescriptor::new(DEFAULT_COLUMN_FAMILY_NAME, options)
 }
 
 fn described(space: Space, options: Options) -> ColumnFamilyDescriptor {

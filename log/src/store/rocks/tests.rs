@@ -96,3 +96,82 @@ fn the_state_is_compacted_from_its_first_flush_on() {
     store.state.wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
     assert_eq!(store.figures().unwrap()[1].level0_files, 0);
 }
+
+/// The files of a half with one of these extensions.
+fn files(store: &RocksStore, half: &str, extensions: &[&str]) -> std::collections::BTreeSet<PathBuf> {
+    let paths = store.path.join(half).read_dir().unwrap().map(|file| file.unwrap().path());
+    paths.filter(|path| extensions.iter().any(|end| path.extension() == Some(end.as_ref()))).collect()
+}
+
+fn collection(live_bytes: u64) -> GarbageCollection {
+    GarbageCollection { live_bytes, growth_bytes_max: u64::MAX, is_urgent: false }
+}
+
+#[test]
+fn a_garbage_collection_frees_deleted_entries_and_the_next_one_rewrites_nothing() {
+    // Small entries are in tables, and large ones in blob files.
+    for entry_bytes in [900, 10_000] {
+        let dir = tempfile::tempdir().unwrap();
+        let store = RocksStore::open(dir.path(), &RocksConfig::default()).unwrap();
+        let (db, cf) = store.db(Space::Entry);
+        for first in [0, 50, 100] {
+            (first..first + 50).for_each(|index| db.put_cf(cf, [index], vec![7; entry_bytes]).unwrap());
+            db.flush_cf(cf).unwrap();
+        }
+        let newest_blob = files(&store, "log", &["blob"]).pop_last();
+        db.delete_range_cf(cf, [0], [90]).unwrap();
+        let live_bytes = 60 * entry_bytes as u64;
+        let collect = || {
+            let deleted = [Range { space: Space::Entry, from: &[0], to: &[90] }];
+            assert!(store.collect_garbage(&deleted, collection(live_bytes)).unwrap());
+            db.wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
+            files(&store, "log", &["blob", "sst", "log"])
+        };
+        let left = collect();
+        let bytes: u64 = left.iter().map(|path| path.metadata().unwrap().len()).sum();
+        assert!(bytes < live_bytes / 10 * 11, "{bytes} of {live_bytes}");
+        assert!(newest_blob.is_none_or(|path| left.contains(&path)), "it has no garbage");
+        assert_eq!(collect(), left);
+        assert!((90..150).all(|index| store.get(Space::Entry, &[index]).unwrap().is_some()));
+    }
+}
+
+#[test]
+fn a_garbage_collection_compacts_the_state_only_if_much_of_it_has_changed() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = RocksStore::open(dir.path(), &RocksConfig::default()).unwrap();
+    let mut batch = Batch::default();
+    (0..4_000_u32).for_each(|key| batch.put(Space::State, &key.to_be_bytes(), key.pow(2).to_string()));
+    store.write_state(&batch).unwrap();
+    let versions_after_deleting = |keys: u32| {
+        let mut batch = Batch::default();
+        (0..keys).for_each(|key| batch.delete(Space::State, &key.to_be_bytes()));
+        store.write_state(&batch).unwrap();
+        store.flush_state().unwrap();
+        store.collect_garbage(&[], collection(0)).unwrap();
+        store.state.live_files().unwrap().iter().map(|table| table.num_entries).sum::<u64>()
+    };
+    assert_eq!([0, 10, 3_000].map(versions_after_deleting), [4_000, 4_010, 1_000]);
+}
+
+#[test]
+fn a_store_opens_again_after_its_manifest_was_replaced() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = RocksConfig { log_memtable_bytes: 1 << 20, ..RocksConfig::default() };
+    let store = RocksStore::open(dir.path(), &config).unwrap();
+    let manifest = || std::fs::read(dir.path().join("log/CURRENT")).unwrap();
+    let first_manifest = manifest();
+    let is_replaced = (0..20).any(|number| {
+        // The manifest has the first and the last key of each table.
+        store.log.put_cf(store.db(Space::Entry).1, vec![number; 100_000], [7]).unwrap();
+        store.flush_log().unwrap();
+        manifest() != first_manifest
+    });
+    assert!(is_replaced);
+    let mut batch = Batch::default();
+    batch.put(Space::Entry, b"key", "value");
+    store.write_log(&batch, true).unwrap();
+    drop(store);
+    let store = RocksStore::open(dir.path(), &config).unwrap();
+    assert_eq!(store.get(Space::Entry, b"key").unwrap().unwrap(), "value");
+}
