@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 #[derive(Debug)]
 pub struct PublishLoad {
     excess_bytes: AtomicI64,
+    overshoot_bytes: AtomicI64,
     light_bytes: AtomicUsize,
     virtual_time: AtomicU64,
     /// By worker: the lowest finish tag that waits for the budget of the node. `u64::MAX`: none waits.
@@ -16,6 +17,7 @@ impl PublishLoad {
     pub(crate) fn new(workers: usize) -> Self {
         Self {
             excess_bytes: AtomicI64::new(0),
+            overshoot_bytes: AtomicI64::new(0),
             light_bytes: AtomicUsize::new(0),
             virtual_time: AtomicU64::new(0),
             first_tags: (0..workers).map(|_| AtomicU64::new(u64::MAX)).collect(),
@@ -30,6 +32,16 @@ impl PublishLoad {
     /// Adds a change of one worker's part of [`PublishLoad::excess_bytes`].
     pub fn change_excess_bytes(&self, change: i64) {
         self.excess_bytes.fetch_add(change, Ordering::Relaxed);
+    }
+
+    /// Unsettled bytes above the hard bounds of their workers.
+    pub fn overshoot_bytes(&self) -> i64 {
+        self.overshoot_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Adds a change of one worker's part of [`PublishLoad::overshoot_bytes`].
+    pub fn change_overshoot_bytes(&self, change: i64) {
+        self.overshoot_bytes.fetch_add(change, Ordering::Relaxed);
     }
 
     /// Bytes that light publishers have recently added beyond the budget.

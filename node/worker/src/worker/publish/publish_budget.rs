@@ -40,6 +40,7 @@ pub(crate) struct PublishBudget {
     settled_bytes: usize,
     /// This worker's parts of the node's sums.
     reported_excess_bytes: i64,
+    reported_overshoot_bytes: i64,
     light_bytes: usize,
     /// Monotonic time of the last decay, in intervals.
     decayed_at: u64,
@@ -167,8 +168,10 @@ impl PublishBudget {
         let load = self.partitions[partition.index()];
         let settled_bytes = load.settled_bytes.min(env.settings.outstanding_bytes_max);
         let unsettled_bytes = load.unsettled_bytes.saturating_sub(load.stranded_bytes);
-        // A disk takes a large write in little more time than a small one, so without links only the hard bound applies.
-        if unsettled_bytes + bytes <= settled_bytes || env.context.shared.is_single_node() {
+        if env.context.shared.is_single_node() {
+            // A disk takes a large write in little more time than a small one, so without links only the hard bounds apply.
+            if bytes <= env.settings.outstanding_bytes_max { Room::Partition } else { Room::Node }
+        } else if unsettled_bytes + bytes <= settled_bytes {
             Room::Partition
         } else if unsettled_bytes >= settled_bytes + self.base_bytes_of(load) {
             Room::Exhausted
@@ -198,6 +201,12 @@ impl PublishBudget {
         if change != 0 {
             env.context.shared.publish_load.change_excess_bytes(change);
         }
+        let overshoot =
+            (under_way + admitted_bytes).saturating_sub(env.settings.outstanding_bytes_max) as i64;
+        let change = overshoot - std::mem::replace(&mut self.reported_overshoot_bytes, overshoot);
+        if change != 0 {
+            env.context.shared.publish_load.change_overshoot_bytes(change);
+        }
     }
 
     /// The highest finish tag that may use the budget of the node now. `None`: that is exhausted.
@@ -206,7 +215,11 @@ impl PublishBudget {
         let load = &env.context.shared.publish_load;
         // A worker may get a little ahead of the others, which may see their turn only with their next tick.
         let highest = || load.first_tag_of_others(env.context.worker).saturating_add(BASE_BYTES as u64);
-        (load.excess_bytes() < BASE_BYTES as i64).then(highest)
+        let links_have_room = env.context.shared.is_single_node() || load.excess_bytes() < BASE_BYTES as i64;
+        // A message may be larger than the bound of its worker. A small machine has no memory for one in each worker.
+        let overshoot_bytes_max =
+            env.settings.outstanding_bytes_max as i64 / 2 * i64::from(env.context.workers);
+        (links_have_room && load.overshoot_bytes() <= overshoot_bytes_max).then(highest)
     }
 
     /// Admits a publish beyond the budget if its connection is light: with it, it has `backlog_bytes` unacknowledged. Nobody gets more

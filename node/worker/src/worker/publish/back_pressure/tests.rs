@@ -105,11 +105,15 @@ struct Node {
 
 impl Node {
     fn new(workers: u32, bytes_per_ms: usize, latency_ms: u64) -> Self {
+        Self::with_bound(workers, bytes_per_ms, latency_ms, BOUND, false)
+    }
+
+    fn with_bound(workers: u32, bytes_per_ms: usize, latency_ms: u64, bound: usize, is_single: bool) -> Self {
         let sample = WorkerContext::sample();
-        let shared = Arc::new(SharedState::new(sample.route, workers as usize, false));
+        let shared = Arc::new(SharedState::new(sample.route, workers as usize, is_single));
         sample.route.all_partitions().for_each(|partition| shared.set_lead(partition, LeaderView::local(1)));
         let mut settings =
-            Settings { outstanding_bytes_max: BOUND, connections_max: 1_000, ..Settings::default() };
+            Settings { outstanding_bytes_max: bound, connections_max: 1_000, ..Settings::default() };
         settings.limits.packet_bytes_max = 8 << 20;
         let settings = Arc::new(settings);
         let new_worker = |worker| {
@@ -548,4 +552,16 @@ fn a_bridge_is_slowed_like_a_client_and_hears_of_each_handled_byte() {
         _ => 0,
     });
     assert_eq!(handled.sum::<usize>(), sent_bytes);
+}
+
+#[test]
+fn workers_take_turns_with_messages_above_their_bound() {
+    let mut node = Node::with_bound(8, FAST, 10, 100_000, true);
+    node.flood(8, qos1(0, 400_000));
+    for _ in 0..400 {
+        node.run(1);
+        assert!(node.link.len() <= 2, "{} messages are under way", node.link.len());
+    }
+    let sent: Vec<usize> = node.clients.iter().map(|client| client.sent).collect();
+    assert!(sent.iter().all(|count| *count >= 4), "{sent:?}");
 }
