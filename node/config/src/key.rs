@@ -223,7 +223,7 @@ pub const KEYS: &[Key] = &[
     key("retention.bytes", size(MIB, PIB), ""),
     key("retention.hard_bytes", size(MIB, PIB), "16GiB"),
     key("storage.bytes_max", size(0, PIB), "0"),
-    key("storage.reserve_bytes", size(0, PIB), "512MiB"),
+    key("storage.reserve_bytes", size(0, PIB), ""),
     key("storage.low", count(1, 100), "80"),
     key("storage.memory", size(32 * MIB, 1024 * GIB), ""),
     key("storage.retained_index_bytes", size(1, PIB), ""),

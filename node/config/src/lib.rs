@@ -21,6 +21,7 @@ mod check;
 mod description;
 mod layers;
 mod memory;
+mod disk;
 mod file;
 mod suggestion;
 mod key;
@@ -30,6 +31,8 @@ mod value;
 pub mod oidc;
 
 pub use description::{ListenerDescription, NodeDescription, Setting, Source};
+#[doc(hidden)]
+pub use disk::DiskSizing;
 pub use key::{KEYS, Key};
 pub use memory::StorageMemory;
 pub use mistake::{Mistake, Mistakes, Origin};
@@ -423,7 +426,8 @@ pub struct Retention {
 pub struct Storage {
     /// Maximum size of the data directory, in bytes; `None`: no limit.
     pub bytes_max: Option<u64>,
-    /// Free space of the file system, in bytes, below which new messages are refused with 0x97.
+    /// Free space of the file system, in bytes, below which new messages are refused with 0x97. If the setting is unset, a node
+    /// lowers it on a small disk.
     pub reserve_bytes: u64,
     /// Share of the space that the store can get above which the node gets no replica, in percent.
     pub low_percent: u64,
@@ -441,6 +445,34 @@ pub struct Storage {
     pub stall_timeout: Duration,
     /// Whether writes are synced before they are acknowledged.
     pub fsync: Fsync,
+    /// What the settings leave to the disk.
+    #[doc(hidden)]
+    pub disk: DiskSizing,
+}
+
+impl Storage {
+    /// Lowers the sizes that are unset to what a disk allows. `disk_bytes`: the stored and the free bytes together.
+    #[doc(hidden)]
+    pub fn fit_to_disk(&mut self, disk_bytes: u64) {
+        self.disk.file_bytes = disk::file_bytes(disk_bytes, self.bytes_max);
+        let Some(file_bytes) = self.disk.file_bytes else { return };
+        let file_bytes = usize::try_from(file_bytes).unwrap_or(usize::MAX);
+        self.memory.state_flush = self.memory.state_flush.min(file_bytes);
+        if !self.disk.is_memtable_set {
+            self.memory.memtable = self.memory.memtable.min(file_bytes);
+        }
+        if !self.disk.is_reserve_set {
+            self.reserve_bytes =
+                self.reserve_bytes.min(disk::reserve_bytes(disk_bytes, self.reserve_bytes_needed()));
+        }
+    }
+
+    /// Bytes that the store may still need when it has to stop growing: for a memtable that is flushed, and for the next
+    /// write-ahead log, which is preallocated a tenth larger than a memtable.
+    #[doc(hidden)]
+    pub fn reserve_bytes_needed(&self) -> u64 {
+        self.memory.memtable as u64 / 2 * 5
+    }
 }
 
 /// `storage.fsync`.

@@ -517,3 +517,19 @@ fn the_default_numbers_of_groups_follow_seeds_and_expected_nodes() {
     assert_eq!(groups(3, &[("--nodes-expected", "40")]), (128, 64, false));
     assert_eq!(groups(3, &[("--nodes-expected", "40"), ("--partitions", "20")]), (20, 64, true));
 }
+
+#[test]
+fn an_unset_memtable_and_reserve_follow_a_small_disk() {
+    let mebibytes = |settings: &str, disk: u64| {
+        let mut storage =
+            load_file(&format!("[storage]\nmemory = \"1GiB\"\n{settings}")).expect("valid").storage;
+        storage.fit_to_disk(disk << 20);
+        (storage.memory.memtable >> 20, storage.reserve_bytes >> 20)
+    };
+    let sizes = [10, 200, 400, 2_048, 100_000].map(|disk| mebibytes("", disk));
+    assert_eq!(sizes, [(1, 24), (3, 50), (6, 100), (32, 512), (64, 512)]);
+    assert_eq!(mebibytes("bytes_max = \"256MiB\"", 100_000), (4, 512));
+    assert_eq!(mebibytes("memtable_bytes = \"64MiB\"", 400), (64, 160));
+    assert_eq!(mebibytes("reserve_bytes = \"512MiB\"", 400), (6, 512));
+    assert_eq!(mebibytes("reserve_bytes = 0", 400), (6, 0));
+}

@@ -3,6 +3,7 @@
 mod file_check;
 mod foreign_cluster;
 mod descriptors;
+mod disk_size;
 mod formation;
 mod own_address;
 mod watchdog;
@@ -323,6 +324,7 @@ impl Node {
         let starting = StartWatchdog::start(config, &setup.monitor.stall, &failed)?;
         // Opened first: operators may ask why there is no cluster yet.
         let admin = admin::open(http, setup).map_err(NodeError::Thread)?;
+        let config = &disk_size::fit(config);
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::off_by(config.pretence.clock_ms));
         let seed = seed();
         let held = socket.try_clone().ok();

@@ -9,7 +9,12 @@ use holdfast_node_worker::worker::Settings;
 const CHUNKS_PER_SECOND_MIN: u64 = 16;
 /// Bytes of a chunk. The hub installs one without a pause, and it may have 5,000 rows.
 const CHUNK_BYTES_MAX: u64 = 256 * 1024;
-/// Bytes of unsettled publishes at which every PUBLISH of a worker waits.
+/// Files on level 0 at which a compaction starts on a small disk, and files on the level below. Both fit the reserve together.
+const SMALL_LEVEL_FILES: u8 = 4;
+/// Unsettled publishes get this part of `memory_max`. Each has copies in its entry, a write batch and up to four memtables.
+const OUTSTANDING_MEMORY_DIVISOR: u64 = 64;
+/// Range of a worker's part of them.
+const OUTSTANDING_BYTES_MIN: usize = 1024 * 1024;
 const OUTSTANDING_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 pub(super) fn settings(config: &Config) -> Settings {
@@ -46,7 +51,7 @@ pub(super) fn settings(config: &Config) -> Settings {
         replay: mqtt.replay,
         subscriptions_max: mqtt.subscriptions_max,
         subscribe_filters_max: mqtt.subscribe_filters_max,
-        outstanding_bytes_max: OUTSTANDING_BYTES_MAX,
+        outstanding_bytes_max: outstanding_bytes_max(config),
         tail_bytes_max: config.storage.memory.worker_tail as u64,
         share_window: u32::from(mqtt.shared_inflight_max),
         listeners: listeners.chain([HTTP_LISTENER.to_owned()]).collect(),
@@ -56,15 +61,17 @@ pub(super) fn settings(config: &Config) -> Settings {
     }
 }
 
-/// Bytes that the store may still need when it has to stop growing: for a memtable that is flushed, and for the next
-/// write-ahead log, which is preallocated a tenth larger than a memtable. The first log after a start is always
-/// preallocated for a memtable of 64 MiB.
-fn reserve_bytes_min(memtable_bytes: usize) -> u64 {
-    (memtable_bytes as u64 / 2 * 5).max(160 * 1024 * 1024)
+/// Bytes of unsettled publishes at which every PUBLISH of a worker waits.
+fn outstanding_bytes_max(config: &Config) -> usize {
+    // What is under way when the disk becomes full is written twice, and has to fit the reserve.
+    let by_disk = config.storage.disk.file_bytes.map_or(u64::MAX, |bytes| 2 * bytes);
+    let node_bytes = by_disk.min(config.memory_max / OUTSTANDING_MEMORY_DIVISOR);
+    let worker_bytes = usize::try_from(node_bytes).unwrap_or(usize::MAX) / config.workers;
+    worker_bytes.clamp(OUTSTANDING_BYTES_MIN, OUTSTANDING_BYTES_MAX)
 }
 
 pub(super) fn limits(config: &Config) -> StorageLimits {
-    let least = reserve_bytes_min(config.storage.memory.memtable);
+    let least = config.storage.reserve_bytes_needed();
     if config.storage.reserve_bytes < least {
         tracing::warn!(least, "storage.reserve_bytes is small: a disk that runs full may stop the node");
     }
@@ -111,6 +118,8 @@ pub(super) fn log_config(config: &Config) -> holdfast_log::Config {
 
 pub(super) fn store_config(config: &Config, open_files_max: usize) -> RocksConfig {
     let memory = &config.storage.memory;
+    let file_bytes = config.storage.disk.file_bytes;
+    let defaults = RocksConfig::default();
     RocksConfig {
         open_files_max,
         sync: config.storage.fsync == Fsync::Always,
@@ -119,7 +128,9 @@ pub(super) fn store_config(config: &Config, open_files_max: usize) -> RocksConfi
         wal_bytes_max: 3 * memory.memtable as u64,
         state_memtable_bytes: 4 * memory.state_flush,
         block_cache_bytes: memory.block_cache,
-        ..RocksConfig::default()
+        log_level0_files: file_bytes.map_or(defaults.log_level0_files, |_| SMALL_LEVEL_FILES.into()),
+        compaction_bytes: file_bytes.map(|bytes| bytes * u64::from(SMALL_LEVEL_FILES)),
+        ..defaults
     }
 }
 
@@ -127,5 +138,24 @@ pub(super) fn fsync_name(fsync: Fsync) -> &'static str {
     match fsync {
         Fsync::Always => "always",
         Fsync::UnsafeNone => "unsafe-none",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_node_config::Sources;
+
+    use super::*;
+
+    #[test]
+    fn unsettled_publishes_follow_memory_disk_and_workers() {
+        let mebibytes = |memory: u64, disk: u64, workers| {
+            let defaults = Config::load(&Sources::default()).expect("the defaults are valid");
+            let mut config = Config { memory_max: memory << 20, workers, ..defaults };
+            config.storage.fit_to_disk(disk << 20);
+            settings(&config).outstanding_bytes_max >> 20
+        };
+        assert_eq!([1, 2, 16].map(|workers| mebibytes(256, 100_000, workers)), [4, 2, 1]);
+        assert_eq!([200, 100_000].map(|disk| mebibytes(8_192, disk, 2)), [3, 16]);
     }
 }

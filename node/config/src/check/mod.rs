@@ -10,6 +10,7 @@ use holdfast_node_base::networks::Networks;
 use holdfast_node_base::strategy::{SharedStrategies, SharedStrategy};
 use holdfast_node_base::topic::RoutingRules;
 
+use crate::disk::{DiskSizing, RESERVE_BYTES_MAX};
 use crate::layers::Layers;
 use crate::memory::{StorageMemory, default_memory, memory_limit};
 use crate::mistake::{Mistakes, Origin};
@@ -232,12 +233,19 @@ fn storage(layers: &Layers, workers: usize, memory_max: u64) -> Option<Storage> 
     if let Some(bytes) = given("storage.tail_cache_bytes")? {
         memory.tail_cache = wide(bytes);
     }
-    if let Some(bytes) = given("storage.memtable_bytes")? {
+    let reserve_bytes = layers.number("storage.reserve_bytes");
+    let memtable_bytes = given("storage.memtable_bytes")?;
+    if let Some(bytes) = memtable_bytes {
         memory.memtable = wide(bytes);
     }
     Some(Storage {
         bytes_max: Some(layers.number("storage.bytes_max")?).filter(|max| *max > 0),
-        reserve_bytes: layers.number("storage.reserve_bytes")?,
+        reserve_bytes: reserve_bytes.unwrap_or(RESERVE_BYTES_MAX),
+        disk: DiskSizing {
+            is_memtable_set: memtable_bytes.is_some(),
+            is_reserve_set: reserve_bytes.is_some(),
+            file_bytes: None,
+        },
         low_percent: layers.number("storage.low")?,
         memory,
         retained_index_bytes: given("storage.retained_index_bytes")?.unwrap_or(memory_max / 4),
