@@ -113,6 +113,7 @@ pub struct SharedState {
     /// Whether new state is refused.
     #[doc(hidden)]
     pub memory: MemoryPressure,
+    storage_refusal: RwLock<Option<String>>,
     /// Retained messages of the users with a quota.
     #[doc(hidden)]
     pub retained_usages: RetainedUsages,
@@ -176,6 +177,7 @@ impl SharedState {
             liveness: Liveness::default(),
             time: Arc::default(),
             memory: MemoryPressure::default(),
+            storage_refusal: RwLock::default(),
             retained_usages: RetainedUsages::default(),
             slow_readers: SlowReaders::default(),
             allows_level_7: AtomicBool::new(false),
@@ -186,6 +188,18 @@ impl SharedState {
             large_waiting: ByteCount::default(),
             publish_load: PublishLoad::new(workers),
         }
+    }
+
+    /// The limit of the storage because of which messages are refused, in words. `None`: they are not, or it is unknown.
+    #[doc(hidden)]
+    pub fn storage_refusal(&self) -> Option<String> {
+        self.storage_refusal.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Sets [`SharedState::storage_refusal`].
+    #[doc(hidden)]
+    pub fn set_storage_refusal(&self, cause: Option<String>) {
+        *self.storage_refusal.write().unwrap_or_else(PoisonError::into_inner) = cause;
     }
 
     /// Sets the test mode in which the node serves as if it had a replica of the meta group only.

@@ -478,6 +478,7 @@ impl Hub {
             }
         }
         retention::advance(self, now.monotonic);
+        self.maintenance.check_garbage(now.monotonic, &mut self.groups);
         self.maintenance.flush_if_due(&mut self.groups, &self.workers)
     }
 

@@ -5,9 +5,11 @@ use std::collections::BTreeSet;
 use axum::extract::State;
 use axum::http::Method;
 use axum::{Extension, Json};
-use holdfast_node_api::answer::{Cluster, Node, NodeState, Partition, Reason, Replica, ReplicaState, Time};
+use holdfast_node_api::answer::{
+    Cluster, Node, NodeState, Partition, Reason, Replica, ReplicaState, StorageLimit, Time,
+};
 use holdfast_node_api::findings::{Finding, Health, Level};
-use holdfast_node_api::format::listed;
+use holdfast_node_api::format::{listed, size};
 use holdfast_node_api::rights::VIEWER;
 use holdfast_node_channel::query::Query;
 
@@ -79,30 +81,18 @@ impl ApiState {
 /// service as a whole.
 fn assess(cluster: &Cluster, reasons: &[Reason], attention: Vec<Finding>) -> Health {
     let mut findings = Vec::new();
-    let mut add = |code: &str, level, subject: String, detail: String| {
-        findings.push(Finding {
-            code: code.to_owned(),
-            level,
-            subject,
-            detail,
-            advice: advice(code).to_owned(),
-            cause: None,
-        });
-    };
     let own = cluster.node_id;
     for reason in reasons.iter().filter(|reason| reason.code != "no_leader") {
         let detail = format!("Node {own} does not serve clients: {}.", reason.detail);
-        add("not_serving", Level::Bad, own.to_string(), detail);
+        findings.push(finding("not_serving", Level::Bad, own.to_string(), detail));
     }
     let leaderless = leaderless_groups(cluster);
     let others = if leaderless.is_empty() { OTHERS_SERVE } else { "" };
     for (subject, detail) in leaderless {
-        add("no_leader", Level::Bad, subject, detail);
+        findings.push(finding("no_leader", Level::Bad, subject, detail));
     }
-    for node in cluster.nodes.iter().filter(|node| node.disk_full) {
-        let (level, detail) = full_disk(cluster, node.id);
-        add("disk_full", level, node.id.to_string(), detail);
-    }
+    findings.extend(cluster.nodes.iter().filter(|node| node.disk_full).map(|node| full_disk(cluster, node)));
+    let mut add = |code, level, subject, detail| findings.push(finding(code, level, subject, detail));
     for node in cluster.nodes.iter().filter(|node| node.placement.memory_low) {
         let detail = format!("New state is refused: node {} is near its memory limit.", node.id);
         add("memory_low", Level::Bad, node.id.to_string(), detail);
@@ -202,15 +192,39 @@ fn leaderless_groups(cluster: &Cluster) -> Vec<(String, String)> {
     of_partitions.into_iter().chain(of_sessions.map(|detail| (String::new(), detail))).collect()
 }
 
-/// The effect of a full disk.
-fn full_disk(cluster: &Cluster, node: u64) -> (Level, String) {
+/// The limit that a full node has reached, its effect, and what the node holds.
+fn full_disk(cluster: &Cluster, node: &Node) -> Finding {
+    let id = node.id;
     let refuses =
-        |one: &Partition| one.refuses_messages && one.replicas.iter().any(|replica| replica.node == node);
-    if cluster.partitions.iter().any(refuses) {
-        (Level::Bad, format!("New messages are refused: the disk of node {node} is full."))
+        |one: &Partition| one.refuses_messages && one.replicas.iter().any(|replica| replica.node == id);
+    let is_refusing = cluster.partitions.iter().any(refuses);
+    let at_bytes_max =
+        node.load.storage.filter(|storage| storage.limit_reached == Some(StorageLimit::BytesMax));
+    let detail = match (at_bytes_max.and_then(|storage| storage.limit()), is_refusing) {
+        (Some(limit), true) => format!("New messages are refused: node {id} {limit}."),
+        (Some(limit), false) => format!("Node {id} {limit}: only other nodes store new messages."),
+        (None, true) => format!("New messages are refused: the disk of node {id} is full."),
+        (None, false) => format!("The disk of node {id} is full: only other nodes store new messages."),
+    };
+    let level = if is_refusing { Level::Bad } else { Level::Warn };
+    let general = finding("disk_full", level, id.to_string(), detail);
+    let Some(storage) = node.load.storage else { return general };
+    let more_space = match at_bytes_max {
+        Some(_) => "Raise storage.bytes_max".to_owned(),
+        None => {
+            format!("Free space on its disk beyond storage.reserve_bytes ({})", size(storage.reserve_bytes))
+        }
+    };
+    let less_data = if storage.state_bytes > storage.message_bytes {
+        "delete retained messages or sessions"
     } else {
-        (Level::Warn, format!("The disk of node {node} is full: only other nodes store new messages."))
-    }
+        "remove absent sessions that hold messages back"
+    };
+    Finding { advice: format!("It holds {}. {more_space}, or {less_data}.", storage.contents()), ..general }
+}
+
+fn finding(code: &str, level: Level, subject: String, detail: String) -> Finding {
+    Finding { code: code.to_owned(), level, subject, detail, advice: advice(code).to_owned(), cause: None }
 }
 
 /// The remedy for a finding about the cluster.

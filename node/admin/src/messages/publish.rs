@@ -119,7 +119,11 @@ async fn publish(
             Ok(StatusCode::NO_CONTENT)
         }
         PublishOutcome::Full => {
-            let detail = "the disk of a node is full, or its memory too low for a retained message (memory_max, storage.retained_index_bytes)";
+            let cluster = api.ask(|reply| Query::Cluster { reply }).await?;
+            let is_refusing = cluster.partitions.iter().any(|partition| partition.refuses_messages);
+            let cause = cluster.nodes.iter().find_map(|node| node.load.storage?.cause(node.id));
+            let unknown = "the disk of a node is full, or its memory too low for a retained message (memory_max, storage.retained_index_bytes)";
+            let detail = cause.filter(|_| is_refusing).unwrap_or_else(|| unknown.to_owned());
             Err(Problem::new(StatusCode::INSUFFICIENT_STORAGE, detail))
         }
         PublishOutcome::NotServing => Err(Problem::unavailable("this node is not serving; try another node")),

@@ -8,10 +8,12 @@ use utoipa::ToSchema;
 
 mod placement;
 mod replication;
+mod storage;
 mod time;
 
 pub use placement::{Moves, NodePlacement};
 pub use replication::{CatchUp, LinkProblem};
+pub use storage::{NodeStorage, StorageLimit};
 pub use time::{Date, Time};
 
 /// Response of `/api/v1/cluster`.
@@ -113,6 +115,9 @@ pub struct NodeLoad {
     /// Bytes of its log and state.
     #[schema(required)]
     pub stored_bytes: Option<u64>,
+    /// The parts of these bytes, and their limits. An older version does not report them.
+    #[serde(default)]
+    pub storage: Option<NodeStorage>,
     /// Start time of the process. For a dead node, the time of the last contact.
     #[schema(required)]
     pub since: Option<Time>,

@@ -1,6 +1,6 @@
 //! The lines of `holdfast status` about clients, message rates and disks.
 
-use holdfast_node_api::answer::{Cluster, Node, NodeState};
+use holdfast_node_api::answer::{Cluster, Node, NodeState, StorageLimit};
 use holdfast_node_api::format::{counted, number, rate, size};
 use serde_json::Value;
 
@@ -35,6 +35,13 @@ fn disk(node: &Node) -> String {
     else {
         return "no report".to_owned();
     };
-    let full = if node.disk_full { ", full" } else { "" };
-    format!("{} stored, {} free of {}{full}", size(stored), size(free), size(total))
+    let limit = load.storage.and_then(|storage| storage.bytes_max);
+    let limit = limit.map(|bytes| format!(" of {} allowed", size(bytes))).unwrap_or_default();
+    let full = match load.storage.and_then(|storage| storage.limit_reached) {
+        Some(StorageLimit::BytesMax) => ", full (storage.bytes_max)",
+        Some(StorageLimit::ReserveBytes) => ", full (storage.reserve_bytes)",
+        None if node.disk_full => ", full",
+        None => "",
+    };
+    format!("{} stored{limit}, {} free of {}{full}", size(stored), size(free), size(total))
 }

@@ -5,6 +5,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_log::{Bulk, BulkError, NodeHeartbeat};
+use holdfast_node_api::answer::{NodeStorage, StorageLimit};
 use holdfast_node_base::limits::{QuotaGrant, QuotaReport};
 use holdfast_node_base::metrics::{CatchUpReport, LinkReport};
 use holdfast_node_base::routing::Partition;
@@ -208,6 +209,54 @@ pub(crate) struct NodeFigures {
     /// Its links to other nodes that are saturated or lossy.
     #[prost(message, repeated, tag = "15")]
     pub(crate) links: Vec<LinkReport>,
+    /// The parts of `stored_bytes`, and their limits. `None`: its version does not report them.
+    #[prost(message, optional, tag = "16")]
+    pub(crate) storage: Option<StorageReport>,
+}
+
+/// [`NodeStorage`] between nodes.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct StorageReport {
+    #[prost(uint64, tag = "1")]
+    message_bytes: u64,
+    #[prost(uint64, tag = "2")]
+    state_bytes: u64,
+    #[prost(uint64, tag = "3")]
+    other_bytes: u64,
+    #[prost(uint64, optional, tag = "4")]
+    bytes_max: Option<u64>,
+    #[prost(uint64, tag = "5")]
+    reserve_bytes: u64,
+    #[prost(bool, tag = "6")]
+    is_at_bytes_max: bool,
+    #[prost(bool, tag = "7")]
+    is_at_reserve: bool,
+}
+
+impl From<NodeStorage> for StorageReport {
+    fn from(storage: NodeStorage) -> Self {
+        let NodeStorage { message_bytes, state_bytes, other_bytes, bytes_max, reserve_bytes, .. } = storage;
+        let is_at_bytes_max = storage.limit_reached == Some(StorageLimit::BytesMax);
+        let is_at_reserve = storage.limit_reached == Some(StorageLimit::ReserveBytes);
+        Self {
+            message_bytes,
+            state_bytes,
+            other_bytes,
+            bytes_max,
+            reserve_bytes,
+            is_at_bytes_max,
+            is_at_reserve,
+        }
+    }
+}
+
+impl From<StorageReport> for NodeStorage {
+    fn from(report: StorageReport) -> Self {
+        let StorageReport { message_bytes, state_bytes, other_bytes, bytes_max, reserve_bytes, .. } = report;
+        let reserve = report.is_at_reserve.then_some(StorageLimit::ReserveBytes);
+        let limit_reached = reserve.or(report.is_at_bytes_max.then_some(StorageLimit::BytesMax));
+        Self { message_bytes, state_bytes, other_bytes, bytes_max, reserve_bytes, limit_reached }
+    }
 }
 
 /// Request to confirm that a change of access control is in force.

@@ -200,6 +200,7 @@ impl ClusterView<'_> {
             disk_bytes: usage.total,
             disk_free_bytes: usage.free,
             stored_bytes: usage.used,
+            storage: Some(self.maintenance.space.report(&self.maintenance.limits).into()),
             started: self.started(),
             wide_filters: Some(self.wide_filters as u64),
             partition_bytes_max: own_partition_bytes_max(
@@ -356,6 +357,7 @@ impl ClusterView<'_> {
             disk_bytes: Some(figures.disk_bytes),
             disk_free_bytes: Some(figures.disk_free_bytes),
             stored_bytes: Some(figures.stored_bytes),
+            storage: figures.storage.map(Into::into),
             since: Some(Time(figures.started)),
         });
         Some(Node {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use holdfast_cluster::placement::{GroupMember, is_majority};
 use holdfast_log::{GroupId, NodeId};
+use holdfast_node_api::answer::{NodeStorage, StorageLimit};
 
 /// Interval between two looks at the disk.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -54,9 +55,13 @@ impl StorageLimits {
 
     /// Stored bytes above which the node gets no replica.
     fn low_bytes(&self, usage: DiskUsage) -> u64 {
+        self.available_bytes(usage) / 100 * self.low_percent
+    }
+
+    /// Stored bytes above which the node is full.
+    pub(super) fn available_bytes(&self, usage: DiskUsage) -> u64 {
         let on_disk = self.on_disk(usage).unwrap_or(0);
-        let capacity = if self.store_bytes_max > 0 { on_disk.min(self.store_bytes_max) } else { on_disk };
-        capacity / 100 * self.low_percent
+        if self.store_bytes_max > 0 { on_disk.min(self.store_bytes_max) } else { on_disk }
     }
 
     /// Bytes that the store can get on the disk. `None`: even without it less than the reserve is free.
@@ -74,6 +79,10 @@ pub(crate) struct DiskUsage {
     pub(crate) free: u64,
     /// Size of the file system.
     pub(crate) total: u64,
+    /// The part of `used` that is derived state.
+    pub(crate) state: u64,
+    /// The part of `used` that is entries of partitions.
+    pub(crate) messages: u64,
 }
 
 /// Disk space of this node, compared with its limits.
@@ -84,8 +93,8 @@ pub(crate) struct DiskSpace {
     retention_bytes: Option<u64>,
     /// Stored bytes above which this node gets no replica. `None` before the first look.
     low_bytes: Option<u64>,
-    /// The disk of this node is full.
-    is_full: bool,
+    /// The limit that makes this node full.
+    limit_reached: Option<StorageLimit>,
     /// The disk of any node is full.
     is_any_full: bool,
     /// Groups without a majority that has room.
@@ -113,7 +122,20 @@ impl DiskSpace {
 
     /// Whether the disk of this node is full.
     pub(crate) fn is_full(&self) -> bool {
-        self.is_full
+        self.limit_reached.is_some()
+    }
+
+    /// The contents and the limits of the store, as of the last look.
+    pub(crate) fn report(&self, limits: &StorageLimits) -> NodeStorage {
+        let DiskUsage { used, state, messages, .. } = self.usage;
+        NodeStorage {
+            message_bytes: messages,
+            state_bytes: state,
+            other_bytes: used.saturating_sub(messages + state),
+            bytes_max: (limits.store_bytes_max > 0).then_some(limits.store_bytes_max),
+            reserve_bytes: limits.reserve_bytes,
+            limit_reached: self.limit_reached,
+        }
     }
 
     /// Whether new messages or subscriptions for a group are refused.
@@ -147,22 +169,33 @@ impl DiskSpace {
     pub(crate) fn update(&mut self, usage: DiskUsage, limits: &StorageLimits, peer_full: bool) -> bool {
         let StorageLimits { store_bytes_max, reserve_bytes, .. } = *limits;
         let DiskUsage { used, free, .. } = usage;
-        let slack = if self.is_full { SLACK_PERCENT } else { 0 };
+        let slack = if self.is_full() { SLACK_PERCENT } else { 0 };
         let short = free < reserve_bytes + reserve_bytes / 100 * slack;
         let over = store_bytes_max > 0 && used + store_bytes_max / 100 * slack > store_bytes_max;
-        match (std::mem::replace(&mut self.is_full, short || over), self.is_full) {
+        let was_full = self.is_full();
+        self.usage = usage;
+        // A higher `storage.bytes_max` would not help a full file system.
+        self.limit_reached =
+            if short { Some(StorageLimit::ReserveBytes) } else { over.then_some(StorageLimit::BytesMax) };
+        match (was_full, self.is_full()) {
             (false, true) => {
-                tracing::error!(free, used, "the disk is full: this node stores no new messages")
+                let report = self.report(limits);
+                let limit = report.limit().unwrap_or_default();
+                tracing::error!(
+                    free,
+                    used,
+                    "this node {limit}, and stores no new messages; it holds {}",
+                    report.contents()
+                );
             }
             (true, false) => {
                 tracing::info!(free, used, "there is space again: this node stores new messages")
             }
             _ => {}
         }
-        self.usage = usage;
         self.retention_bytes = Some(limits.retention_bytes(usage));
         self.low_bytes = Some(limits.low_bytes(usage));
-        !std::mem::replace(&mut self.is_any_full, self.is_full || peer_full) && self.is_any_full
+        !std::mem::replace(&mut self.is_any_full, short || over || peer_full) && self.is_any_full
     }
 
     /// Whether the disk of any node is full.
@@ -174,7 +207,7 @@ impl DiskSpace {
     pub(crate) fn set_refusing(&mut self, groups: BTreeSet<GroupId>) {
         match (self.refusing.is_empty(), groups.is_empty()) {
             (true, false) => {
-                tracing::error!(groups = groups.len(), "too many disks are full: new messages are refused")
+                tracing::error!(groups = groups.len(), "too many nodes are full: new messages are refused")
             }
             (false, true) => tracing::info!("every group has room again: new messages are accepted"),
             _ => {}
@@ -211,7 +244,8 @@ mod tests {
     #[test]
     fn history_gets_a_tenth_of_the_disk_and_never_fills_it() {
         let bytes = |free: u64, store_bytes_max: u64| {
-            let usage = DiskUsage { used: 10 << 30, free: free << 30, total: 1_000 << 30 };
+            let usage =
+                DiskUsage { used: 10 << 30, free: free << 30, total: 1_000 << 30, ..DiskUsage::default() };
             let limits =
                 StorageLimits { store_bytes_max: store_bytes_max << 30, reserve_bytes: 2 << 30, ..LIMITS };
             limits.retention_bytes(usage) >> 30
@@ -223,7 +257,7 @@ mod tests {
     fn messages_are_accepted_again_only_with_some_slack() {
         let mut space = DiskSpace::default();
         let mut refused = |used, free| {
-            space.update(DiskUsage { used, free, total: 0 }, &LIMITS, false);
+            space.update(DiskUsage { used, free, ..DiskUsage::default() }, &LIMITS, false);
             space.is_full()
         };
         assert!(!refused(1_000, 100) && refused(0, 99) && refused(0, 119) && !refused(0, 120));
@@ -233,7 +267,7 @@ mod tests {
     #[test]
     fn a_full_disk_of_another_node_is_reported_once_and_is_not_this_node_s() {
         let mut space = DiskSpace::default();
-        let usage = DiskUsage { used: 200, free: 500, total: 0 };
+        let usage = DiskUsage { used: 200, free: 500, ..DiskUsage::default() };
         assert!(space.update(usage, &LIMITS, true) && !space.update(usage, &LIMITS, true));
         assert!(space.is_any_full() && !space.is_full() && space.low_bytes() == Some(480));
         assert!(!space.update(usage, &LIMITS, false) && !space.is_any_full());
@@ -261,5 +295,21 @@ mod tests {
         assert!(space.is_check_due(CHECK_INTERVAL, &LIMITS));
         space.written(1 << 30);
         assert!(space.is_check_due(CHECK_INTERVAL, &LIMITS) && !space.is_check_due(CHECK_INTERVAL, &LIMITS));
+    }
+
+    #[test]
+    fn the_report_names_the_limit_and_divides_the_files() {
+        let report = |used, free| {
+            let mut space = DiskSpace::default();
+            space.update(DiskUsage { used, free, total: 0, state: 100, messages: 700 }, &LIMITS, false);
+            space.report(&LIMITS)
+        };
+        assert_eq!(report(900, 500).limit_reached, None);
+        assert_eq!(report(1_100, 500).limit_reached, Some(StorageLimit::BytesMax));
+        assert_eq!(report(1_100, 50).limit_reached, Some(StorageLimit::ReserveBytes));
+        assert_eq!(
+            report(1_100, 50).contents(),
+            "700 B of messages, 100 B of state and 300 B of other files"
+        );
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use holdfast_log::GroupId;
+use holdfast_node_api::answer::NodeStorage;
 use holdfast_node_base::routing::{META, Partition};
 use holdfast_node_channel::{FlushResult, Request};
 use holdfast_node_state::meta::SWEEP_LEVEL;
@@ -17,6 +18,7 @@ use holdfast_node_state::session::{Backlog, BacklogCount};
 use super::backup::Backups;
 use super::busy_times::BusyTimes;
 use super::disk_space::{DiskSpace, DiskUsage, StorageLimits, lacks_room};
+use super::garbage_schedule::{GarbageSchedule, StoreSample};
 use super::replication_meters::ReplicationMeters;
 use super::retention::Retention;
 use super::sync_times::{FirstSlow, OtherDisks, SyncTimes};
@@ -39,6 +41,8 @@ const COUNTING_TURNS: u32 = 4;
 const SWEEP_STEP: u32 = 256;
 /// The same for all groups that a node leads.
 const SWEPT_MAX: u32 = 2_048;
+/// Time from the cuts of a round to the look at their garbage. They are written by then, and the files are measured again.
+const GARBAGE_CHECK_DELAY: Duration = Duration::from_millis(1_500);
 
 /// Maintenance of one node.
 #[derive(Debug)]
@@ -58,6 +62,9 @@ pub(crate) struct Maintenance {
     /// Turns that have counted since the last pause.
     counting_turns: u32,
     deadlines_at: Duration,
+    garbage: GarbageSchedule,
+    /// Time of the next look at the garbage. `None`: after the next cuts.
+    garbage_check_at: Option<Duration>,
     /// A flush is running.
     flushing: bool,
     pub(crate) flush_on_thread: bool,
@@ -94,6 +101,8 @@ impl Maintenance {
             backlog_at: Duration::ZERO,
             counting_turns: 0,
             deadlines_at: Duration::ZERO,
+            garbage: GarbageSchedule::default(),
+            garbage_check_at: None,
             flushing: false,
             sweep_step: SWEEP_STEP,
             flush_on_thread,
@@ -148,6 +157,7 @@ impl Maintenance {
             self.backlogs.retain(|group, _| groups.leads(*group));
             if self.retention.tick(now.monotonic, groups) {
                 actions.push(MaintenanceAction::CleanUp);
+                self.garbage_check_at = Some(now.monotonic + GARBAGE_CHECK_DELAY);
             }
         }
         self.count_backlog(now.monotonic, groups);
@@ -156,15 +166,19 @@ impl Maintenance {
         }
         if self.space.is_check_due(now.monotonic, &self.limits) {
             let usage = groups.reader.usage()?;
+            let partitions = groups.statuses().filter(|status| Partition::of_group(status.group).is_some());
             let usage = DiskUsage {
                 used: usage.log_bytes + usage.state_bytes,
                 free: usage.free_bytes,
                 total: usage.total_bytes,
+                state: usage.state_bytes,
+                messages: partitions.map(|status| status.log_bytes).sum(),
             };
             if self.space.update(usage, &self.limits, peers.any_full()) {
                 self.retention.check_soon();
             }
             self.find_refusing(groups, peers);
+            groups.leaders.shared().set_storage_refusal(self.refusal_cause(groups, peers));
             let first_slow = match peers.first_slow() {
                 None => FirstSlow::None,
                 Some(node) if node < groups.node => FirstSlow::Lower,
@@ -194,6 +208,16 @@ impl Maintenance {
         let refusing =
             checked.filter(|group| all_refuse || lacks_room(&groups.members(*group), is_full)).collect();
         self.space.set_refusing(refusing);
+    }
+
+    /// The limit because of which messages are refused: that of this node, or else that of another one.
+    fn refusal_cause(&self, groups: &Groups, peers: &Peers) -> Option<String> {
+        if self.space.refusing().is_empty() {
+            return None;
+        }
+        let own = self.space.report(&self.limits).cause(groups.node.get());
+        let of_peer = |node| NodeStorage::from(peers.node_figures(node)?.storage?).cause(node.get());
+        own.or_else(|| peers.connected_nodes().find_map(of_peer))
     }
 
     /// Counts the backlog of one session group after the other, in steps.
@@ -230,6 +254,32 @@ impl Maintenance {
             groups.engine.request_compaction();
         }
         Ok(())
+    }
+
+    /// Lets the next flush collect the garbage of the store, if that is due.
+    pub(crate) fn check_garbage(&mut self, now: Duration, groups: &mut Groups) {
+        if self.flushing || self.garbage_check_at.take_if(|at| *at <= now).is_none() {
+            return;
+        }
+        let usage = self.space.usage();
+        // A backup keeps what it reads. A flush that finds no room ends the process.
+        if self.backups.any_reading() || usage.free < self.limits.reserve_bytes / 2 {
+            return;
+        }
+        let written = groups.engine.figures();
+        let sample = StoreSample {
+            at: now,
+            log_written: written.log_bytes,
+            state_written: written.state_bytes,
+            live: groups.statuses().map(|status| status.log_bytes).sum(),
+            used: usage.used,
+            available: self.limits.available_bytes(usage),
+            is_full: self.space.is_full(),
+            has_garbage_left: groups.engine.has_garbage_left(),
+        };
+        if let Some(request) = self.garbage.add_sample(sample) {
+            groups.engine.request_garbage_collection(request);
+        }
     }
 
     /// Starts a flush of derived state if one is due.

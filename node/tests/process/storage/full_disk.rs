@@ -57,6 +57,15 @@ fn new_messages_are_refused_with_a_reason_and_nothing_else_is() {
         old.publish(&Message::new("other", 1, b"x").id(1));
         assert_eq!(old.next(), None, "it cannot be told, so it is not acknowledged");
     }
+    let limit = "has reached storage.bytes_max (4 MiB)";
+    for event in ["stores no new messages", "MQTT 3 cannot be told so"] {
+        assert!(node.trace.wait(|line| line.contains(event) && line.contains(limit)).is_some(), "{event}");
+    }
+    let health = get(&node, "/api/v1/health");
+    assert!(health.contains(limit) && health.contains("MiB of messages"), "{health}");
+    let (status, problem) =
+        request(&node, "POST", "/api/v1/publish", r#"{"topic":"a","payload":"x","qos":1}"#);
+    assert!(status == 507 && problem.to_string().contains(limit), "{problem}");
 
     five.subscribe("live", 0);
     node.clean(4, "speaker").publish(&Message::new("live", 0, b"still"));
@@ -116,15 +125,17 @@ fn a_larger_limit_ends_it_and_what_was_acknowledged_is_there() {
     durable.expect_silence();
 }
 
-/// A file system of 768 MiB in memory: RocksDB sets 70 MiB aside for each write-ahead log; unmounted when it is dropped.
+/// A file system in memory; unmounted when it is dropped.
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {
     /// `None`, with the reason printed, where mounting is not allowed.
-    fn mount(path: &Path) -> Option<Self> {
+    fn mount(path: &Path, mebibytes: u32) -> Option<Self> {
         std::fs::create_dir_all(path).expect("a folder");
-        let output =
-            Command::new("mount").args(["-t", "tmpfs", "-o", "size=768m", "tmpfs"]).arg(path).output();
+        let output = Command::new("mount")
+            .args(["-t", "tmpfs", "-o", &format!("size={mebibytes}m"), "tmpfs"])
+            .arg(path)
+            .output();
         match output {
             Ok(output) if output.status.success() => Some(Self(path.to_owned())),
             Ok(output) => skip(&String::from_utf8_lossy(&output.stderr)),
@@ -145,14 +156,28 @@ impl Drop for SmallDisk {
 }
 
 #[test]
+fn a_new_node_on_a_small_disk_stores_messages_until_its_reserve_and_starts_again() {
+    let home = Home::new();
+    let Some(_disk) = SmallDisk::mount(&home.data(), 48) else { return };
+    let node = home.start();
+    node.durable(5, "absent").0.subscribe("kept", 1);
+    let taken = fill(&mut node.clean(5, "publisher"), "kept");
+    assert!(taken > 500, "{taken}");
+    assert!(node.trace.wait(|line| line.contains("up to storage.reserve_bytes")).is_some());
+    node.kill();
+    let node = home.start();
+    node.durable(5, "absent").0.expect_message();
+}
+
+#[test]
 fn a_full_file_system_is_refused_before_it_is_full_and_recovers_without_a_restart() {
     let home = Home::new();
-    let Some(disk) = SmallDisk::mount(&home.data()) else { return };
+    let Some(disk) = SmallDisk::mount(&home.data(), 768) else { return };
     // What the store needs to write its memory out, and to begin the next write-ahead log, must fit the reserve.
     home.configure("[storage]\nreserve_bytes = \"160MiB\"\n[retention]\nnode_bytes = \"1GiB\"\n");
     let mut node = home.start();
     let ballast = disk.0.join("ballast");
-    std::fs::write(&ballast, vec![1; 504 * 1024 * 1024]).expect("there is room");
+    std::fs::write(&ballast, vec![1; 564 * 1024 * 1024]).expect("there is room");
     let mut publisher = node.clean(5, "publisher");
     fill(&mut publisher, "a");
     assert!(node.running());
@@ -164,14 +189,14 @@ fn a_full_file_system_is_refused_before_it_is_full_and_recovers_without_a_restar
 #[test]
 fn a_disk_that_takes_nothing_ends_the_node_with_1_and_loses_nothing_acknowledged() {
     let home = Home::new();
-    let Some(disk) = SmallDisk::mount(&home.data()) else { return };
+    let Some(disk) = SmallDisk::mount(&home.data(), 768) else { return };
     home.configure("[storage]\nreserve_bytes = 0\n");
     let mut node = home.start();
     let (mut durable, _) = node.durable(5, "durable");
     durable.subscribe("kept", 1);
     drop(durable);
     let ballast = disk.0.join("ballast");
-    std::fs::write(&ballast, vec![1; 664 * 1024 * 1024]).expect("there is room");
+    std::fs::write(&ballast, vec![1; 724 * 1024 * 1024]).expect("there is room");
     let mut publisher = node.clean(5, "publisher");
     let mut acknowledged = 0_u32;
     loop {

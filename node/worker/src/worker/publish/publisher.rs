@@ -529,9 +529,7 @@ impl Publisher {
             conns.write(key, |out| encode_ack(out, version, kind, packet_id, ready.reason));
         }
         if refused_before_v5 {
-            let reason = "its message was refused, and MQTT 3 cannot be told so (storage.bytes_max, storage.reserve_bytes, memory_max, \
-                storage.retained_index_bytes, limits.action, quotas of its roles)";
-            refusals::limit(conns, key, reason);
+            refusals::refused_before_v5(conns, key);
             self.budget.remove_deferred(conns.open_session(key).inbound.keep_only_qos0());
             return Err(Close::ByBroker(ReasonCode::QuotaExceeded));
         }

@@ -38,6 +38,19 @@ pub(crate) fn limit(conns: &mut Connections, key: ConnectionKey, reason: &str) {
     report(conns, key, None, vec![ProviderReason::failure("limits", reason)]);
 }
 
+/// Reports a 3.x client that is closed because its message was refused.
+#[cold]
+pub(crate) fn refused_before_v5(conns: &mut Connections, key: ConnectionKey) {
+    let refusal = "its message was refused, and MQTT 3 cannot be told so";
+    let settings =
+        "storage.bytes_max, storage.reserve_bytes, memory_max, storage.retained_index_bytes, limits.action";
+    let reason = match conns.env.context.shared.storage_refusal() {
+        Some(cause) => format!("{refusal}: {cause}"),
+        None => format!("{refusal} ({settings}, quotas of its roles)"),
+    };
+    limit(conns, key, &reason);
+}
+
 /// Reports a string with a control character, and returns the close for it. MQTT 5.0, 1.5.4.
 #[cold]
 pub(crate) fn disallowed_character(conns: &mut Connections, key: ConnectionKey, field: &str) -> Close {

@@ -1,0 +1,140 @@
+//! When the store collects its garbage: after traffic has stopped, and before garbage makes the node full.
+//!
+//! RocksDB frees deleted entries along with new writes, at little cost. So steady traffic with enough space causes no collection.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use holdfast_log::store::GarbageCollection;
+
+/// Time over which the writes to the log are compared. It exceeds the time from a last message to the last cut that follows.
+const WINDOW: Duration = Duration::from_secs(60);
+/// A node is quiet if it writes at most these bytes in a window.
+const QUIET_BYTES: u64 = 128 * 1024;
+/// It also is if it writes at most this part of what it wrote in its busiest window since the last collection.
+const QUIET_DIVISOR: u64 = 32;
+/// Bytes that have to be written or cut between two collections of a quiet node.
+const CHANGED_BYTES_MIN: u64 = 4 << 20;
+/// Used part of the available space from which on space is short. It is below the default of `storage.low`.
+const SHORT_PERCENT: u64 = 70;
+/// Part of the available space that has to be cut between two collections while space is short.
+const SHORT_CUT_DIVISOR: u64 = 16;
+
+/// Figures of the store at one time. Unit: bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct StoreSample {
+    /// Monotonic time.
+    pub(super) at: Duration,
+    /// Written to the log since the start.
+    pub(super) log_written: u64,
+    /// Written to the state since the start.
+    pub(super) state_written: u64,
+    /// Entries that are not cut.
+    pub(super) live: u64,
+    /// All files.
+    pub(super) used: u64,
+    /// The value of `used` above which the node is full.
+    pub(super) available: u64,
+    pub(super) is_full: bool,
+    /// Whether the last collection has left a part of its work.
+    pub(super) has_garbage_left: bool,
+}
+
+/// The recent writes of this node.
+#[derive(Debug, Default)]
+pub(super) struct GarbageSchedule {
+    /// The samples of the last window, and the one before it. The oldest is first.
+    samples: VecDeque<StoreSample>,
+    /// Bytes of the busiest window since the last collection.
+    peak_bytes: u64,
+    /// The sample at the last collection. `None`: the store may have garbage from before the start.
+    collected: Option<StoreSample>,
+}
+
+impl GarbageSchedule {
+    /// Adds a sample. Returns the collection that is due.
+    pub(super) fn add_sample(&mut self, sample: StoreSample) -> Option<GarbageCollection> {
+        self.samples.push_back(sample);
+        while self.samples.get(1).is_some_and(|second| second.at + WINDOW <= sample.at) {
+            self.samples.pop_front();
+        }
+        let oldest = self.samples[0];
+        let recent_bytes = sample.log_written - oldest.log_written;
+        self.peak_bytes = self.peak_bytes.max(recent_bytes);
+        let is_quiet = oldest.at + WINDOW <= sample.at
+            && recent_bytes <= QUIET_BYTES.max(self.peak_bytes / QUIET_DIVISOR);
+        let is_short = sample.used > sample.available / 100 * SHORT_PERCENT;
+
+        let garbage_bytes_max = sample.used.saturating_sub(sample.live);
+        let last = self.collected.unwrap_or(StoreSample { live: sample.used, ..sample });
+        let log_bytes = sample.log_written - last.log_written;
+        let state_bytes = sample.state_written - last.state_written;
+        let cut_bytes = (last.live + log_bytes).saturating_sub(sample.live).min(garbage_bytes_max);
+        let has_changed = (log_bytes + state_bytes + cut_bytes).min(garbage_bytes_max) >= CHANGED_BYTES_MIN;
+        let has_cut_much = cut_bytes > sample.available / SHORT_CUT_DIVISOR;
+        // A few small deletions of retained messages may free much.
+        let may_have_deleted_state = state_bytes > 0 && last.at + WINDOW <= sample.at;
+        let is_urgent = is_short && has_cut_much;
+        let is_due = is_urgent
+            || (is_quiet && has_changed)
+            || (sample.is_full && may_have_deleted_state)
+            || sample.has_garbage_left;
+        if !is_due {
+            return None;
+        }
+        self.collected = Some(sample);
+        self.peak_bytes = recent_bytes;
+        // The collection must not make the node refuse messages.
+        let growth_bytes_max =
+            if sample.is_full { u64::MAX } else { sample.available.saturating_sub(sample.used) };
+        Some(GarbageCollection { live_bytes: sample.live, growth_bytes_max, is_urgent })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    /// The seconds within ten minutes at which a store with 128 MiB of history is collected. Nothing else frees its garbage.
+    fn collections(available: u64, garbage: u64, rate_at: impl Fn(u64) -> u64) -> Vec<u64> {
+        let mut schedule = GarbageSchedule::default();
+        let live = 128 * MIB;
+        let mut sample = StoreSample { live, used: live + garbage, available, ..StoreSample::default() };
+        let mut seconds = Vec::new();
+        for second in (10..=600).step_by(10) {
+            sample.at = Duration::from_secs(second);
+            sample.log_written += 10 * rate_at(second);
+            sample.used += 10 * rate_at(second);
+            assert!(sample.used < available / 10 * 8, "the disk is low after {second} s");
+            if schedule.add_sample(sample).is_some() {
+                // Some garbage is not worth a rewrite.
+                sample.used = live + 8 * MIB;
+                seconds.push(second);
+            }
+        }
+        seconds
+    }
+
+    #[test]
+    fn a_node_collects_once_after_its_traffic_has_stopped_or_nearly_so() {
+        for rest in [0, 20_000] {
+            assert_eq!(collections(u64::MAX, 0, |second| if second <= 100 { 5 * MIB } else { rest }), [160]);
+        }
+    }
+
+    #[test]
+    fn garbage_from_before_the_start_is_collected() {
+        assert_eq!(collections(u64::MAX, 500 * MIB, |_| 0), [70]);
+        assert!(collections(u64::MAX, MIB, |_| 0).is_empty());
+    }
+
+    #[test]
+    fn steady_traffic_causes_collections_only_where_space_is_short() {
+        for rate in [10_000, MIB, 100 * MIB] {
+            assert!(collections(u64::MAX, 0, |_| rate).is_empty());
+        }
+        assert_eq!(collections(256 * MIB, 0, |_| MIB)[..3], [60, 110, 160]);
+    }
+}
