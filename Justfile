@@ -136,6 +136,11 @@ bench-postgres *args: build
     @scripts/tools.sh test
     {{env}} sh -c 'HOLDFAST_BIN="$CARGO_TARGET_DIR/release/holdfast" scripts/clients.sh bench postgres "$@"' bench {{args}}
 
+# Measure disk and CPU time with 100,000 absent devices (arguments: --nodes 3)
+bench-absent *args: build
+    @scripts/tools.sh test
+    {{env}} sh -c 'HOLDFAST_BIN="$CARGO_TARGET_DIR/release/holdfast" scripts/clients.sh bench absent_devices "$@"' bench {{args}}
+
 # Measure a million retained topics, and 10 GB of retained payloads (arguments: --only many)
 bench-retained *args: build
     {{env}} sh -c 'scripts/bench-retained.py "$CARGO_TARGET_DIR/release/holdfast" "$@"' bench {{args}}

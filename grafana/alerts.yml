@@ -111,6 +111,12 @@ groups:
         annotations:
           summary: "a certificate in {{ $labels.file }} of {{ $labels.instance }} expires in less than 14 days"
           description: "Replace the file; the node reads it without a restart."
+      - alert: HoldfastBacklogNearLimit
+        expr: holdfast_retention_hard_limit_ratio >= 0.5
+        labels: {severity: warning}
+        annotations:
+          summary: "undelivered messages fill half of retention.hard_bytes in a partition that {{ $labels.instance }} leads"
+          description: "At the limit the oldest are deleted. `holdfast status` names the sessions."
       - alert: HoldfastGapOfRetention
         expr: sum(rate(holdfast_messages_dropped_total{reason="retention_gap"}[5m])) > 0
         labels: {severity: critical}

@@ -135,6 +135,18 @@ impl Reader {
         Some(self.journal.find(group)?.stamp_before(offset))
     }
 
+    /// Offsets and bytes of the log from each mark to the next, without a read. The first bytes may include records that are cut.
+    #[doc(hidden)]
+    pub fn spans(&self, group: GroupId) -> Vec<(std::ops::Range<u64>, u64)> {
+        self.journal.find(group).map(|tail| tail.spans()).unwrap_or_default()
+    }
+
+    /// The log start of the applied entries. A replica that gets no entries may have been cut beyond it.
+    #[doc(hidden)]
+    pub fn applied_start(&self, group: GroupId) -> Option<Offset> {
+        Some(self.journal.find(group)?.applied_start)
+    }
+
     /// Bytes of the log after an index, estimated by the marks and without a read. `None` for an unknown group.
     pub fn bytes_after(&self, group: GroupId, index: Index) -> Option<u64> {
         Some(self.journal.find(group)?.bytes_after(index))

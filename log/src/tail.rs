@@ -45,6 +45,8 @@ pub(crate) struct Tail {
     pub(crate) applied: Index,
     /// The ledger's log start and next offset at `applied`.
     pub(crate) start: Offset,
+    /// The same by the applied entries alone.
+    pub(crate) applied_start: Offset,
     pub(crate) next: Offset,
     pub(crate) stamp: Stamp,
     /// Records below this offset are missing here, because the copy of the history is not complete.
@@ -66,6 +68,7 @@ impl Tail {
             origin,
             applied: origin.0,
             start: Offset::default(),
+            applied_start: Offset::default(),
             next: Offset::default(),
             stamp: Stamp::default(),
             missing_below: None,
@@ -328,6 +331,17 @@ impl Tail {
     /// Bytes of the log.
     pub(crate) fn log_bytes(&self) -> u64 {
         self.total_bytes.saturating_sub(self.marks.front().map_or(0, |mark| mark.before))
+    }
+
+    /// See `Reader::spans`.
+    pub(crate) fn spans(&self) -> Vec<(std::ops::Range<u64>, u64)> {
+        let later_marks = self.marks.iter().skip(1).map(|mark| (mark.base, mark.before));
+        let ends = later_marks.chain([(self.next, self.total_bytes)]);
+        let first = self.first_offset();
+        let spans = self.marks.iter().zip(ends).map(|(mark, (end, before_end))| {
+            (mark.base.max(first).get()..end.min(self.next).get(), before_end.saturating_sub(mark.before))
+        });
+        spans.filter(|(offsets, _)| !offsets.is_empty()).collect()
     }
 
     /// Bytes of the entries after `index`. Entries between two marks are taken to be of one size.

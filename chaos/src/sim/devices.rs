@@ -60,6 +60,9 @@ pub(super) fn configure(config: &mut NodeConfig, scenario: Scenario, seed: &mut 
     let by_client = [SharedStrategy::HashClientId, SharedStrategy::Sticky][seed.below(2) as usize];
     settings.shared_strategies.default = SharedStrategy::HashTopic;
     settings.shared_strategies.by_name.insert("by-client".to_owned(), by_client);
+    if scenario == Scenario::Forgotten {
+        config.limits.age = std::time::Duration::from_secs(1);
+    }
     if scenario == Scenario::OrderCalm {
         (settings.inflight_max, settings.share_window) = (100, 64);
     }

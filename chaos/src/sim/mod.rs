@@ -18,6 +18,7 @@ use holdfast_chaos_checkers::history::{EventKind, History};
 
 mod costs;
 mod kafka;
+mod forgotten;
 mod thin_link;
 mod healthy_nodes;
 mod one_node;
@@ -161,6 +162,7 @@ impl Sim {
         }
         match (self.scenario, self.nodes) {
             (Scenario::OrderCalm | Scenario::OrderReconnects, _) => healthy_nodes::run(&mut world, self),
+            (Scenario::Forgotten, _) => forgotten::run(&mut world, self),
             (Scenario::Kafka, _) => kafka::run(&mut world, self),
             (Scenario::ThinLink, _) => thin_link::run(&mut world, self),
             (_, 1) => one_node::run_storm(&mut world, self),

@@ -24,6 +24,8 @@ pub enum Scenario {
     Kafka,
     /// The standard clients, and one that publishes more than the links carry. No faults; checks that the cluster makes progress
     ThinLink,
+    /// The devices under all faults, with tight retention, and subscribers that stay away while the logs are cleaned
+    Forgotten,
 }
 
 /// Publishers that are made impatient in some simulations. Each scenario has one of them.

@@ -17,6 +17,8 @@ const FAULTS: &[(Fault, &str, u8, u64)] = &[
     (Fault::AckBeforeSync, "acked_is_delivered", 1, 21),
     (Fault::ForgetCursor, "acked_is_delivered", 3, 1),
     (Fault::FloorIgnoresSession, "acked_is_delivered", 3, 54),
+    (Fault::CleaningIgnoresAbsent, "acked_is_delivered", 1, 1),
+    (Fault::CleaningIgnoresFlights, "acked_is_delivered", 1, 1),
     (Fault::ForgetTokens, "qos2_once", 3, 1),
     (Fault::ReverseBatch, "order_per_publisher", 3, 2),
     (Fault::SkipFence, "order_per_publisher", 3, 9),
@@ -82,6 +84,7 @@ fn scenario_of(fault: Fault) -> Scenario {
         | Fault::Qos0Unnumbered
         | Fault::WillWithoutDependencies => Scenario::OrderCalm,
         Fault::ForgetAhead | Fault::LagsTakeTurns | Fault::MoveHeldBucket => Scenario::OrderReconnects,
+        Fault::CleaningIgnoresAbsent | Fault::CleaningIgnoresFlights => Scenario::Forgotten,
         Fault::WatermarkPassesWaiting => Scenario::OrderFaults,
         Fault::OutOfRangeAtFollower
         | Fault::MarkerTooFar

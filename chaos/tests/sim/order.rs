@@ -60,3 +60,8 @@ fn bursts_keep_their_order_while_subscribers_reconnect_with_further_seeds() {
 fn bursts_keep_their_order_under_faults_with_further_seeds() {
     keeps_promises(Scenario::OrderFaults);
 }
+
+#[test]
+fn forgotten_sessions_get_their_messages_from_cleaned_logs_with_further_seeds() {
+    keeps_promises(Scenario::Forgotten);
+}

@@ -251,6 +251,7 @@ impl Journal {
         tail.applied = applied;
         tail.next = ledger.next;
         tail.start = tail.start.max(ledger.start);
+        tail.applied_start = ledger.start;
         tail.stamp = ledger.stamp;
         let mut freed = 0;
         while tail.cached_bytes() > tail.cached_bytes_max {

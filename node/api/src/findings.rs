@@ -55,3 +55,18 @@ pub struct Finding {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
 }
+
+impl Finding {
+    /// A finding on which an operator should act.
+    #[doc(hidden)]
+    pub fn warning(code: &str, subject: &str, detail: String, advice: &str) -> Self {
+        Self {
+            code: code.to_owned(),
+            level: Level::Warn,
+            subject: subject.to_owned(),
+            detail,
+            advice: advice.to_owned(),
+            cause: None,
+        }
+    }
+}

@@ -5,5 +5,6 @@ pub mod rights;
 pub mod secret;
 pub mod page;
 pub mod findings;
+pub mod retention;
 pub mod answer;
 pub mod format;

@@ -101,11 +101,15 @@ pub enum Fault {
     NeededPassesRecord,
     /// Retention ignores consumer groups.
     FloorIgnoresGroup,
+    /// Log cleaning keeps no record for a session that is absent.
+    CleaningIgnoresAbsent,
+    /// Log cleaning keeps no record for an unacknowledged flight.
+    CleaningIgnoresFlights,
 }
 
 impl Fault {
     /// All faults with their names.
-    pub const ALL: [(&str, Fault); 48] = [
+    pub const ALL: [(&str, Fault); 50] = [
         ("ack-before-sync", Fault::AckBeforeSync),
         ("never-sync", Fault::NeverSync),
         ("forget-cursor", Fault::ForgetCursor),
@@ -154,6 +158,8 @@ impl Fault {
         ("commit-of-old-generation", Fault::CommitOfOldGeneration),
         ("needed-passes-record", Fault::NeededPassesRecord),
         ("floor-ignores-group", Fault::FloorIgnoresGroup),
+        ("cleaning-ignores-absent", Fault::CleaningIgnoresAbsent),
+        ("cleaning-ignores-flights", Fault::CleaningIgnoresFlights),
     ];
 
     /// The fault with this name.

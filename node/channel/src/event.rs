@@ -344,6 +344,9 @@ pub struct ReadAnswer {
     pub through: u64,
     /// Of a read by filters: the messages from its first offset up to this one no longer exist.
     pub truncated: u64,
+    /// Of a read by filters: below this offset it has only the messages that durable sessions and shared subscriptions are owed.
+    #[doc(hidden)]
+    pub cleaned_below: u64,
     /// Of a read by offsets: those that no longer exist, because they are truncated or no replica can read them.
     pub missing: Vec<u64>,
 }

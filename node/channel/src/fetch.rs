@@ -7,6 +7,7 @@ use bytes::Bytes;
 use holdfast_log::NodeId;
 use holdfast_node_base::routing::Partition;
 
+use crate::cleaning::{CleaningRequest, CleaningStep};
 use crate::mailbox::Mailbox;
 use crate::retained_hit::{IndexHit, RetainedHit};
 
@@ -60,6 +61,9 @@ pub enum FetchRequest {
     /// Answer to [`FetchEvent::ReadRetained`]. `None`: the replica has changed, so the scan has to be repeated.
     #[doc(hidden)]
     RetainedRead(u64, Option<Vec<RetainedHit>>),
+    /// Answer to [`FetchEvent::Clean`].
+    #[doc(hidden)]
+    Cleaned(CleaningStep),
 }
 
 /// An event for a reader thread.
@@ -72,4 +76,7 @@ pub enum FetchEvent {
     /// The hub asks for the records of retained messages, under this number.
     #[doc(hidden)]
     ReadRetained(u64, Vec<IndexHit>),
+    /// The hub asks for a step of log cleaning.
+    #[doc(hidden)]
+    Clean(Box<CleaningRequest>),
 }

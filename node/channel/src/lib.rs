@@ -20,6 +20,7 @@ pub mod sys_topics;
 pub mod history;
 pub mod topic_rates;
 pub mod shared_state;
+pub mod cleaning;
 pub mod byte_count;
 pub mod publish_load;
 pub mod liveness;

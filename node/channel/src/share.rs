@@ -74,6 +74,10 @@ pub struct ShareReset {
     /// The next offsets. Empty: with new messages.
     #[prost(message, repeated, tag = "2")]
     pub next: Vec<Position>,
+    /// The partitions in which the next offset is the start of the log. What is owed below it stays owed.
+    #[prost(uint32, repeated, tag = "3")]
+    #[doc(hidden)]
+    pub at_log_start: Vec<u32>,
 }
 
 /// A node has begun to dispatch the shared subscriptions of a session group.

@@ -16,6 +16,7 @@ use holdfast_node_base::metrics::NodeTotals;
 use holdfast_node_base::routing::{META, Partition, Routing};
 
 use crate::byte_count::ByteCount;
+use crate::cleaning::CleanedLog;
 use crate::client_log::ClientLog;
 use crate::demand::SharedDemand;
 use crate::liveness::Liveness;
@@ -141,6 +142,12 @@ pub struct SharedState {
     /// Unsettled publishes of the workers.
     #[doc(hidden)]
     pub publish_load: PublishLoad,
+    /// The cleaned part of each partition.
+    #[doc(hidden)]
+    pub cleaned: Arc<[CleanedLog]>,
+    /// The routing of the cluster.
+    #[doc(hidden)]
+    pub route: Routing,
 }
 
 #[derive(Debug, Default)]
@@ -166,6 +173,8 @@ impl SharedState {
             terms: route.all_session_groups().map(|_| AtomicU64::new(0)).collect(),
             terms_changed: AtomicU64::new(0),
             workers: (0..workers).map(|_| WorkerState::default()).collect(),
+            route,
+            cleaned: route.all_partitions().map(|_| CleanedLog::default()).collect(),
             hub_bytes: AtomicUsize::new(0),
             totals: NodeTotals::default(),
             policy: RwLock::default(),

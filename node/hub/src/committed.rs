@@ -84,6 +84,7 @@ impl Hub {
                 self.boot_closed(group, node, boot);
                 self.start_outbox(group);
             }
+            Applied::LogCut(partition, start) => self.groups.publish_bundles(partition, start),
             Applied::Nothing => self.command_applied(tag),
         }
         if let (Some(partition), Some(serving)) = (Partition::of_group(group), &mut self.serving) {

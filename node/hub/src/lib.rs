@@ -314,7 +314,7 @@ impl Hub {
         self.peers.net().flush();
         self.maintenance.busy.hub += self.clock.monotonic() - start;
         // An answer may have made proposals.
-        if answered || self.peers.has_local_input() {
+        if answered || self.peers.has_local_input() || retention::has_work(self) {
             self.workers.wake_hub();
         }
         self.nodes.check_local_node(self.groups.meta(), self.serving.is_some())

@@ -40,6 +40,7 @@ const KINDS: &[(u32, Handler)] = &[
     kind::<crate::delivery::fetches::EndQuery>(),
     // Floors and lists.
     kind::<crate::storage::retention::ReadFloors>(),
+    kind::<crate::storage::retention::ReadClaims>(),
     kind::<crate::storage::log_bounds::ReadBounds>(),
     kind::<crate::sessions::session_questions::SessionDocuments>(),
     kind::<crate::integrations::MeasureLog>(),

@@ -89,7 +89,9 @@ impl Service {
                     context.spawn(Rc::clone(&self.broker.reads).answer_node(id, partition, question))
                 }
                 FetchEvent::Answered(number, answer) => context.node_answered(number, answer),
-                FetchEvent::ReadRetained(..) => unreachable!("only the log reader is asked for them"),
+                FetchEvent::ReadRetained(..) | FetchEvent::Clean(_) => {
+                    unreachable!("only the log reader is asked for them")
+                }
             }
         }
         context.timers.fire();

@@ -61,7 +61,7 @@ impl HistoryReader {
         inbox: Arc<Mailbox<HistoryRequest>>,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        let local = PartitionReader::new(access.reader.clone(), route.partitions());
+        let local = PartitionReader::new(access.reader.clone(), Arc::clone(&access.shared.cleaned));
         let local = local.with_pauses(Pauses::new(Arc::clone(&clock)));
         let partitions = Partitions::new(local, FetchChannel::open(access, FetchKind::History, &inbox));
         Self { partitions, route, inbox, clock }

@@ -5,6 +5,7 @@
 //!
 //! A partition that is not local is read by the same thread of a node with a replica, which sends only matching records.
 
+mod cleaner;
 mod history;
 mod merge;
 mod partitions;
@@ -13,6 +14,7 @@ mod partition_reader;
 mod remote_reads;
 mod retained;
 mod record_reader;
+mod bundles;
 mod records_message;
 mod fetch_channel;
 mod memory_index;
@@ -32,6 +34,7 @@ use holdfast_node_channel::{
     Event, FetchEvent, FetchKind, FetchRequest, LogAccess, Mailbox, ReadAnswer, ReadRequest,
 };
 
+use cleaner::Cleaner;
 use fetch_channel::FetchChannel;
 use record_reader::{Found, RecordReader, required_end};
 use remote_reads::RemoteReads;
@@ -46,6 +49,7 @@ const IDLE: Duration = Duration::from_millis(200);
 pub struct LogReader {
     local: RecordReader,
     remote: RemoteReads,
+    cleaner: Cleaner,
     channel: FetchChannel,
     inbox: Arc<Mailbox<ReadRequest>>,
     /// Requests that wait until a damaged entry is repaired or given up, by its group and index.
@@ -71,7 +75,8 @@ impl LogReader {
         stop: Arc<std::sync::atomic::AtomicBool>,
     ) -> Self {
         Self {
-            local: RecordReader::new(access.reader.clone(), partitions),
+            local: RecordReader::new(access.reader.clone(), Arc::clone(&access.shared.cleaned)),
+            cleaner: Cleaner::default(),
             remote: RemoteReads::default(),
             channel: FetchChannel::open(access, FetchKind::Records, &inbox),
             inbox,
@@ -117,6 +122,11 @@ impl LogReader {
                         .send(FetchRequest::Answer(id, self.local.answer_fetch(partition, question)?));
                 }
                 FetchEvent::Answered(tag, answer) => self.remote.receive(tag, answer),
+                FetchEvent::Clean(request) => {
+                    if let Some(step) = self.cleaner.handle(*request, &self.local.reader)? {
+                        self.channel.send(FetchRequest::Cleaned(step));
+                    }
+                }
                 FetchEvent::ReadRetained(number, found) => {
                     self.channel.send(FetchRequest::RetainedRead(
                         number,
@@ -197,6 +207,7 @@ impl LogReader {
             entries: found.entries,
             through: found.through,
             truncated: found.truncated,
+            cleaned_below: found.cleaned_below,
             missing: found.missing,
         };
         self.workers[request.worker as usize].send_one(Event::Read(Box::new(answer)));

@@ -9,8 +9,10 @@ use holdfast_node_base::message::records;
 use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::is_wildcard;
+use holdfast_node_channel::cleaning::CleanedLog;
 use holdfast_node_channel::history::HistoryFilter;
 
+use crate::bundles::Bundles;
 use crate::index::{Index, first_of, is_complete, segment_of};
 use crate::pauses::Pauses;
 
@@ -26,6 +28,7 @@ const READ_BYTES: u64 = 64 * 1024;
 pub(crate) struct PartitionReader {
     reader: Reader,
     index: Index,
+    cleaned: Arc<[CleanedLog]>,
     /// The last looks into the index, the newest one last.
     lookups: VecDeque<Lookup>,
 }
@@ -114,14 +117,21 @@ impl PartitionAnswer {
 }
 
 impl PartitionReader {
-    pub(crate) fn new(reader: Reader, partitions: u16) -> Self {
-        Self { index: Index::new(reader.clone(), partitions), reader, lookups: VecDeque::new() }
+    pub(crate) fn new(reader: Reader, cleaned: Arc<[CleanedLog]>) -> Self {
+        let partitions = u16::try_from(cleaned.len()).expect("one for each partition");
+        Self { cleaned, index: Index::new(reader.clone(), partitions), reader, lookups: VecDeque::new() }
     }
 
     /// The same reader, with pauses between its reads of the log and of the index.
     pub(crate) fn with_pauses(mut self, pauses: Pauses) -> Self {
         self.index.pauses = Some(pauses);
         self
+    }
+
+    /// The owed messages below the start of the log, for questions about what a session waits for. No page of the history has them.
+    pub(crate) fn bundles(&self, partition: Partition) -> Result<Bundles<'_>, ReadError> {
+        // The hub publishes an index moments after its cut, and no delivery depends on these answers.
+        Bundles::below(0, &self.reader, &self.cleaned, partition)
     }
 
     /// Looks for messages in the segment of an offset, and adds what that costs to `bytes`.
@@ -235,7 +245,8 @@ impl PartitionReader {
     ) -> Result<Option<LoggedMessage>, ReadError> {
         let (first, next) = self.bounds(partition);
         if !(first..next).contains(&offset) {
-            return Ok(None);
+            let bundles = self.bundles(partition)?;
+            return Ok(bundles.messages(&bundles.around(offset)?).find(|message| message.offset == offset));
         }
         let question = PartitionQuestion {
             partition,
@@ -450,7 +461,7 @@ mod tests {
                 })
                 .unwrap();
         }
-        PartitionReader::new(engine.reader(), 1)
+        PartitionReader::new(engine.reader(), [CleanedLog::default()].into())
     }
 
     #[test]

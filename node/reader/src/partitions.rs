@@ -69,7 +69,9 @@ impl Partitions {
                     let answer = answer_encoded(&question, partition, &mut self.local.borrow_mut());
                     self.channel.send(FetchRequest::Answer(id, answer));
                 }
-                FetchEvent::ReadRetained(..) => unreachable!("only the log reader is asked for them"),
+                FetchEvent::ReadRetained(..) | FetchEvent::Clean(_) => {
+                    unreachable!("only the log reader is asked for them")
+                }
                 FetchEvent::Answered(tag, answer) => {
                     if let Some(reply) = self.open.borrow_mut().remove(&tag) {
                         // The request may have failed in another partition.

@@ -190,7 +190,10 @@ impl Question for LastMessage {
             }
             (below, count) = (from, count * 4);
         }
-        Ok((None, below <= first))
+        if below > first {
+            return Ok((None, false));
+        }
+        reader.bundles(partition)?.last_message(&self.topic, self.until, LAST_BYTES)
     }
 }
 
@@ -256,6 +259,13 @@ impl Question for FindMatches {
     type Answer = Matches;
 
     fn answer(&self, partition: Partition, reader: &mut PartitionReader) -> Result<Matches, ReadError> {
+        let bundles = reader.bundles(partition)?;
+        if self.offsets.start < bundles.log_start() {
+            let kept = bundles.search(self.offsets.start, std::slice::from_ref(&self.topics))?;
+            let offsets = kept.entries.iter().flat_map(|entry| entry.base.get()..entry.end().get());
+            let offsets = offsets.filter(|offset| self.offsets.contains(offset)).collect();
+            return Ok(Matches { offsets, rest: kept.through..self.offsets.end, bytes: kept.bytes });
+        }
         let (first, end) = reader.bounds(partition);
         let (from, below) = (self.offsets.start.max(first), self.offsets.end.min(end));
         let answer = ReadMessages::of_topics(&self.topics, from..below).answer(partition, reader)?;

@@ -8,8 +8,10 @@ use holdfast_node_base::message::{Excerpt, Record};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::Trie;
 use holdfast_node_channel::ReadRequest;
+use holdfast_node_channel::cleaning::CleanedLog;
 use prost::Message;
 
+use crate::bundles::Bundles;
 use crate::index::segment_of;
 use crate::index::{Index, is_complete};
 use crate::memory_index::MemoryIndex;
@@ -26,6 +28,7 @@ const FETCH_READS_MAX: usize = 8;
 pub(crate) struct RecordReader {
     pub(crate) reader: Reader,
     index: Index,
+    cleaned: Arc<[CleanedLog]>,
     pub(crate) recent: MemoryIndex,
     /// Whether the index may have rows of each partition.
     is_indexed: Vec<bool>,
@@ -37,6 +40,7 @@ pub(crate) struct Found {
     pub(crate) entries: Vec<Arc<Entry>>,
     pub(crate) through: u64,
     pub(crate) truncated: u64,
+    pub(crate) cleaned_below: u64,
     pub(crate) missing: Vec<u64>,
 }
 
@@ -51,8 +55,10 @@ fn bytes_of(excerpts: &[Excerpt]) -> u64 {
 }
 
 impl RecordReader {
-    pub(crate) fn new(reader: Reader, partitions: u16) -> Self {
+    pub(crate) fn new(reader: Reader, cleaned: Arc<[CleanedLog]>) -> Self {
+        let partitions = u16::try_from(cleaned.len()).expect("one for each partition");
         Self {
+            cleaned,
             index: Index::new(reader.clone(), partitions),
             reader,
             recent: MemoryIndex::default(),
@@ -127,12 +133,13 @@ impl RecordReader {
     /// The records at the first of these offsets, up to [`ANSWER_BYTES`].
     fn select_offsets(&self, partition: Partition, offsets: &[u64]) -> Result<FetchedRecords, ReadError> {
         let (mut answer, mut bytes, mut entries) = (FetchedRecords::default(), 0, Vec::new());
+        let mut bundle = Vec::new();
         for offset in offsets.iter().copied() {
             if offset < answer.through || bytes >= ANSWER_BYTES {
                 continue;
             }
             answer.through = offset.saturating_add(1);
-            if self.take(partition, offset, &mut entries)?.is_some() {
+            if !self.take_or_kept(partition, offset, &mut bundle, &mut entries)? {
                 answer.missing.push(offset);
             }
             if let Some(entry) = entries.pop() {
@@ -164,6 +171,7 @@ impl RecordReader {
                 found => found?,
             };
             (answer.through, answer.truncated) = (found.through, answer.truncated.max(found.truncated));
+            answer.cleaned_below = answer.cleaned_below.max(found.cleaned_below);
             let mut is_wanted = |offset: u64, record: &Record<'_>| {
                 matches.clear();
                 trie.matches(record.topic, &mut matches);
@@ -184,7 +192,22 @@ impl RecordReader {
     /// As [`RecordReader::search`]. Only a complete replica reports a gap: another one may have what this one lacks.
     fn matching(&mut self, partition: Partition, from: u64, filters: &[String]) -> Result<Found, ReadError> {
         let was_complete = is_complete(&self.reader, partition);
-        let found = self.search(partition, from, filters)?;
+        let found = match self.search(partition, from, filters) {
+            // The cut may have come during the search.
+            Err(ReadError::Truncated { first }) => {
+                let bundles = Bundles::below(first.get(), &self.reader, &self.cleaned, partition)?;
+                let kept = bundles.search(from, filters)?;
+                let truncated = if kept.is_gap { kept.through } else { 0 };
+                Found {
+                    entries: kept.entries,
+                    through: kept.through,
+                    truncated,
+                    cleaned_below: bundles.log_start(),
+                    missing: Vec::new(),
+                }
+            }
+            other => other?,
+        };
         let is_doubtful = found.truncated > from || found.through == from;
         if is_doubtful && !(was_complete && is_complete(&self.reader, partition)) {
             return Err(ReadError::NotHeld { first: Offset::new(found.through) });
@@ -195,16 +218,37 @@ impl RecordReader {
     /// Reads the entries that contain the requested offsets.
     fn exact(&self, request: &ReadRequest) -> Result<Found, ReadError> {
         let mut found = Found::default();
+        let mut bundle = Vec::new();
         for offset in &request.offsets {
-            if self.take(request.partition, *offset, &mut found.entries)?.is_some() {
+            if !self.take_or_kept(request.partition, *offset, &mut bundle, &mut found.entries)? {
                 found.missing.push(*offset);
             }
         }
         Ok(found)
     }
 
-    /// Reads the entry that contains `offset`, unless it is the last one of `entries`. If it is truncated or lost, returns the
-    /// first offset after it.
+    /// As [`RecordReader::take`], also below the start of the log. Returns false if the record no longer exists. `bundle` keeps the
+    /// last bundle for the next offset.
+    fn take_or_kept(
+        &self,
+        partition: Partition,
+        offset: u64,
+        bundle: &mut Vec<Arc<Entry>>,
+        entries: &mut Vec<Arc<Entry>>,
+    ) -> Result<bool, ReadError> {
+        let first = match self.take(partition, offset, entries) {
+            Err(ReadError::Truncated { first }) => first.get(),
+            other => return Ok(other?.is_none()),
+        };
+        if bundle.last().is_none_or(|last| last.end().get() <= offset) {
+            *bundle = Bundles::below(first, &self.reader, &self.cleaned, partition)?.around(offset)?;
+        }
+        let kept = bundle.iter().find(|entry| (entry.base.get()..entry.end().get()).contains(&offset));
+        entries.extend(kept.cloned());
+        Ok(kept.is_some())
+    }
+
+    /// Reads the entry that contains `offset`, unless it is the last one of `entries`. If it is lost, returns the first offset after it.
     fn take(
         &self,
         partition: Partition,
@@ -216,7 +260,7 @@ impl RecordReader {
         }
         match self.reader.read(partition.group(), Offset::new(offset), 1) {
             Ok(read) => entries.extend(read.into_iter().next()),
-            Err(ReadError::Truncated { first: next } | ReadError::Lost { next }) => {
+            Err(ReadError::Lost { next }) => {
                 return Ok(Some(next.get()));
             }
             Err(ReadError::Beyond { .. }) => {}
@@ -231,8 +275,7 @@ impl RecordReader {
         let mut found = Found { through: from, ..Found::default() };
         let (first, end) = self.reader.bounds(group).ok_or(ReadError::Unknown(group))?;
         if first.get() > found.through {
-            found.truncated = first.get();
-            found.through = first.get();
+            return Err(ReadError::Truncated { first });
         }
         let mut bytes = 0;
         while found.through < end.get() && bytes < ANSWER_BYTES {
@@ -275,7 +318,7 @@ impl RecordReader {
                         Ok(entries) => entries,
                         // The session has to get what comes before the gap first.
                         Err(ReadError::Lost { .. }) if found.through > from => break,
-                        Err(ReadError::Truncated { first: next } | ReadError::Lost { next }) => {
+                        Err(ReadError::Lost { next }) => {
                             found.truncated = next.get();
                             found.through = next.get();
                             continue;

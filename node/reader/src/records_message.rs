@@ -31,4 +31,7 @@ pub(crate) struct FetchedRecords {
     /// Of a read by offsets: those that no longer exist.
     #[prost(uint64, repeated, tag = "4")]
     pub(crate) missing: Vec<u64>,
+    /// Of a read by filters: below this offset only owed messages are left.
+    #[prost(uint64, tag = "5")]
+    pub(crate) cleaned_below: u64,
 }

@@ -158,9 +158,10 @@ fn fetch(tag: u64, read: &ReadRequest, question: &FetchRecords) -> Fetch {
 }
 
 fn decode(partition: Partition, answer: Option<Bytes>) -> Option<Found> {
-    let FetchedRecords { excerpts, through, truncated, missing } = FetchedRecords::decode(answer?).ok()?;
+    let FetchedRecords { excerpts, through, truncated, cleaned_below, missing } =
+        FetchedRecords::decode(answer?).ok()?;
     let entries = excerpts.into_iter().map(|excerpt| excerpt.into_entry(partition.group()));
-    Some(Found { entries: entries.collect::<Option<_>>()?, through, truncated, missing })
+    Some(Found { entries: entries.collect::<Option<_>>()?, through, truncated, cleaned_below, missing })
 }
 
 impl SharedFetch {
@@ -220,7 +221,7 @@ impl CachedAnswer {
 
     /// The answer to a read. `None`: its offset or one of its filters was not searched.
     fn answer(&self, read: &ReadRequest) -> Option<Found> {
-        let Found { ref entries, through, truncated, .. } = self.found;
+        let Found { ref entries, through, truncated, cleaned_below, .. } = self.found;
         let is_searched = read.from == self.from || (self.from..through).contains(&read.from);
         if read.partition != self.partition || !is_searched {
             return None;
@@ -233,7 +234,7 @@ impl CachedAnswer {
         indexes.sort_unstable();
         indexes.dedup();
         let entries = indexes.into_iter().map(|at| Arc::clone(&entries[at])).collect();
-        Some(Found { entries, through, truncated, missing: Vec::new() })
+        Some(Found { entries, through, truncated, cleaned_below, missing: Vec::new() })
     }
 }
 

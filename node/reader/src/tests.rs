@@ -10,6 +10,7 @@ use holdfast_log::{
 use holdfast_node_base::message::{EntryFlags, Record, records};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::ReadRequest;
+use holdfast_node_channel::cleaning::CleanedLog;
 
 use crate::partition_reader::PartitionReader;
 use crate::questions::{FindOldest, answer_encoded, encode};
@@ -24,6 +25,7 @@ const TOPICS: u32 = 100;
 /// A replica, and a node that reads from it.
 struct Fixture {
     engine: Engine,
+    cleaned: Arc<[CleanedLog]>,
     proposed: u64,
     replica: RecordReader,
     remote: RemoteReads,
@@ -45,8 +47,10 @@ impl Fixture {
         startup.state(id, &mut |_, _| {}).unwrap();
         while startup.replay(id, 1_000).unwrap().is_some() {}
         let engine = startup.start(std::time::Duration::ZERO).unwrap();
-        let (replica, remote) = (RecordReader::new(engine.reader(), 3), RemoteReads::default());
-        let mut fixture = Self { engine, proposed: 0, replica, remote, sent: Vec::new() };
+        let cleaned: Arc<[CleanedLog]> = (0..3).map(|_| CleanedLog::default()).collect();
+        let (replica, remote) =
+            (RecordReader::new(engine.reader(), Arc::clone(&cleaned)), RemoteReads::default());
+        let mut fixture = Self { engine, cleaned, proposed: 0, replica, remote, sent: Vec::new() };
         fixture.run_engine();
         fixture
     }
@@ -68,6 +72,9 @@ impl Fixture {
     }
 
     fn commit(&mut self, body: Body) {
+        if let Body::LogStart(start) = body {
+            self.cleaned[0].publish(start.get(), Default::default());
+        }
         self.proposed += 1;
         let (node, boot, seq) = (NodeId::new(1), BootEpoch::new(1), Sequence::new(self.proposed));
         let (group, stamp) = (PARTITION.group(), Stamp::new(1));
@@ -167,7 +174,7 @@ fn a_replica_that_is_incomplete_or_missing_refuses_and_a_damaged_answer_is_fetch
     let mut fixture = Fixture::new(1, 10);
     let (id, voters) = (Partition::new(1).group(), vec![(ReplicaId::new(1), NodeId::new(2))]);
     fixture.engine.open(GroupSpec { id, history: true, replica: ReplicaId::new(2), voters }).unwrap();
-    let mut history = PartitionReader::new(fixture.engine.reader(), 3);
+    let mut history = PartitionReader::new(fixture.engine.reader(), Arc::clone(&fixture.cleaned));
     [by_filter("t/5", 5), by_offsets(5..6)].into_iter().for_each(|read| fixture.remote.add(read));
     fixture.remote.start_fetches();
     for fetch in std::mem::take(&mut fixture.remote.fetches) {

@@ -29,6 +29,9 @@ pub struct Lag {
     /// Whether the other partitions no longer wait for its read.
     #[doc(hidden)]
     pub is_overdue: bool,
+    /// Whether it began at a position of the session's record.
+    #[doc(hidden)]
+    pub is_resumed: bool,
 }
 
 /// What comes next in a partition, from early to late.
@@ -67,6 +70,7 @@ impl Lag {
             head: Head::Unknown,
             loaded: 0,
             is_overdue: false,
+            is_resumed: false,
         }
     }
 

@@ -188,6 +188,19 @@ impl Session {
         }
     }
 
+    /// Whether log cleaning has kept what the session lacks in a partition. One that was resumed with an expiry of 0 still gets what
+    /// was kept until then.
+    #[doc(hidden)]
+    pub fn has_claim(&self, partition: u16) -> bool {
+        let is_resumed = || {
+            self.outbound
+                .lags
+                .iter()
+                .any(|lag| lag.partition == partition && lag.is_resumed && lag.next < lag.fed_from)
+        };
+        self.client.integration.is_none() && (self.durable() || is_resumed())
+    }
+
     /// Whether the session group keeps subscriptions, cursor and QoS 2 states.
     pub fn durable(&self) -> bool {
         self.lifetime.is_durable()

@@ -341,8 +341,7 @@ impl Node {
         reserved.describe(config, &membership.advertised, admin.address());
         let mut opened = channels.open(config, membership, resources)?;
         // The directory is locked now, so this is not the key of another process.
-        let key = write_operator_key(&config.data_dir).map_err(NodeError::OperatorKey)?;
-        operator_key.get_or_init(|| key);
+        let _ = operator_key.set(write_operator_key(&config.data_dir).map_err(NodeError::OperatorKey)?);
         let serving = Arc::clone(&opened.serving);
         let rate = AcceptRate { shared: Arc::clone(&opened.shared), clock: Arc::clone(&channels.clock) };
         let access = AccessThreads::start(config, &files, &channels, &opened.shared)?;

@@ -77,6 +77,7 @@ pub(super) fn limits(config: &Config) -> StorageLimits {
     }
     StorageLimits {
         age: config.retention.age,
+        queues_qos0: config.mqtt.queue_qos0_subscriptions,
         bytes: config.retention.bytes,
         node_bytes: config.retention.node_bytes,
         hard_bytes: config.retention.hard_bytes,

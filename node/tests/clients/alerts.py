@@ -27,6 +27,7 @@ CASES = {
     "Stalled": ("holdfast_stall_seconds{}", "1+0", "10+0"),
     "MemoryLow": ("holdfast_memory_low{}", "0+0", "1+0"),
     "CertificateEnds": ('holdfast_certificate_end_timestamp_seconds{file="ca.pem"}', "2000000+0", "1000000+0"),
+    "BacklogNearLimit": ("holdfast_retention_hard_limit_ratio", "0.4+0", "0.5+0"),
     "GapOfRetention": ('holdfast_messages_dropped_total{reason="retention_gap"}', "5+0", "5+1"),
     "EntriesLost": ("holdfast_log_lost_entries_total{}", "0+0", "1+0"),
     "Dropped": ('holdfast_messages_dropped_total{reason="queue_full"}', "5+0", "5+1"),

@@ -72,6 +72,7 @@ impl Bench {
                 reserve_bytes: 0,
                 low_percent: 80,
                 low_disk_hold: None,
+                queues_qos0: true,
                 retained_index_bytes: u64::MAX,
                 retained_cache_bytes: u64::MAX,
             },

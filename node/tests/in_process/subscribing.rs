@@ -188,6 +188,7 @@ fn plan(store: &Arc<MemoryStore>, clock: &Arc<TestClock>, events: &Arc<Mailbox<E
             reserve_bytes: 0,
             low_percent: 80,
             low_disk_hold: None,
+            queues_qos0: true,
             retained_index_bytes: u64::MAX,
             retained_cache_bytes: u64::MAX,
         },

@@ -30,6 +30,7 @@ pub(crate) fn needs_attention(cluster: &Cluster, state: &MonitorState) -> Vec<Fi
     slow.sort_by_key(|client| std::cmp::Reverse(client.backlog));
     let mut findings = Vec::from_iter(missing_copies(cluster));
     findings.extend(mass_disconnect(state));
+    findings.extend(super::retention::retention_findings(state));
     findings.extend(super::replication_findings::replication_findings(cluster));
     findings.extend(cluster.nodes.iter().filter_map(|node| certificate(node.id, state)));
     findings.extend(integrations(cluster, state));
@@ -39,17 +40,6 @@ pub(crate) fn needs_attention(cluster: &Cluster, state: &MonitorState) -> Vec<Fi
     findings.extend(super::placement_findings::placement_findings(cluster));
     findings.extend(versions(cluster, state.sample.time));
     findings
-}
-
-fn warning(code: &str, subject: &str, detail: String, advice: &str) -> Finding {
-    Finding {
-        code: code.to_owned(),
-        level: Level::Warn,
-        subject: subject.to_owned(),
-        detail,
-        advice: advice.to_owned(),
-        cause: None,
-    }
 }
 
 fn sum(steps: &[ClusterStep]) -> Activity {
@@ -68,7 +58,7 @@ fn mass_disconnect(state: &MonitorState) -> Option<Finding> {
             number(before)
         ),
     };
-    Some(warning(
+    Some(Finding::warning(
         "mass_disconnect",
         "",
         detail,
@@ -85,7 +75,12 @@ fn missing_copies(cluster: &Cluster) -> Option<Finding> {
     let (left, wanted) =
         cluster.partitions.iter().map(copies).filter(|(left, wanted)| left < wanted).min()?;
     let detail = format!("Partitions have {left} of {wanted} copies.");
-    Some(warning("copies_missing", "", detail, "The node that is down, or a new one, brings them back."))
+    Some(Finding::warning(
+        "copies_missing",
+        "",
+        detail,
+        "The node that is down, or a new one, brings them back.",
+    ))
 }
 
 fn certificate(node: u64, state: &MonitorState) -> Option<Finding> {
@@ -97,7 +92,7 @@ fn certificate(node: u64, state: &MonitorState) -> Option<Finding> {
     };
     let detail = format!("The certificate {} of node {node} {ends}.", end.file);
     let advice = "Replace the file; the node reads it without a restart.";
-    Some(Finding { level, ..warning("certificate_ends", &node.to_string(), detail, advice) })
+    Some(Finding { level, ..Finding::warning("certificate_ends", &node.to_string(), detail, advice) })
 }
 
 /// Integrations that cannot deliver. The last report of a node that is down does not count: another node runs them now.
@@ -107,7 +102,12 @@ fn integrations(cluster: &Cluster, state: &MonitorState) -> Vec<Finding> {
     let reported = runners.filter_map(|node| state.integrations.get(&node.id)).flatten();
     let failing: BTreeMap<_, _> = reported.filter(|(_, one)| one.needs_attention).collect();
     let findings = failing.into_iter().map(|(name, one)| {
-        warning("integration_failing", name, format!("Integration {name} cannot deliver."), &one.reason)
+        Finding::warning(
+            "integration_failing",
+            name,
+            format!("Integration {name} cannot deliver."),
+            &one.reason,
+        )
     });
     findings.collect()
 }
@@ -124,7 +124,7 @@ fn refusals(minute: &Activity) -> impl Iterator<Item = Finding> {
         // The metric has no label for blocked clients.
         let words = if reason == "other" { "blocked, or for a rare reason" } else { reason };
         let detail = format!("{} connections were refused in the last minute ({words}).", number(*count));
-        warning("refusals", reason, detail, advice)
+        Finding::warning("refusals", reason, detail, advice)
     })
 }
 
@@ -141,7 +141,12 @@ fn dropped(minutes: &[Activity]) -> Option<Finding> {
     let (_, reason) = by_reason(&minutes[0]).into_iter().max()?;
     let detail =
         format!("{} messages of QoS 0 were dropped in 5 min.", number(minutes.iter().map(lost).sum()));
-    Some(warning("messages_dropped", reason, detail, &format!("The most frequent reason is {reason}.")))
+    Some(Finding::warning(
+        "messages_dropped",
+        reason,
+        detail,
+        &format!("The most frequent reason is {reason}."),
+    ))
 }
 
 /// A slow consumer falls further behind, or is far behind for ten minutes.
@@ -157,7 +162,7 @@ fn slow_consumer(client: &Client, state: &MonitorState) -> Option<Finding> {
         format!("It has had a large backlog for {}.", duration(lasted / 1_000))
     };
     let detail = format!("{client_id} has a backlog of {}.", counted(*backlog, "message"));
-    Some(warning("client_behind", client_id, detail, &advice))
+    Some(Finding::warning("client_behind", client_id, detail, &advice))
 }
 
 /// Processes of two versions have run for a day.
@@ -168,7 +173,7 @@ fn versions(cluster: &Cluster, now: u64) -> Option<Finding> {
     let named: Vec<String> =
         versions.iter().map(|(version, node)| format!("node {node} runs {version}")).collect();
     let detail = format!("Versions have differed for more than a day: {}.", named.join(", "));
-    (named.len() > 1).then(|| warning("versions_differ", "", detail, "Finish the upgrade."))
+    (named.len() > 1).then(|| Finding::warning("versions_differ", "", detail, "Finish the upgrade."))
 }
 
 /// Names the roles that were stored with an unknown placeholder.
@@ -176,7 +181,7 @@ pub(super) fn ambiguous_roles(policy: &Policy) -> Vec<Finding> {
     let advice = "In an allow rule it matches only the literal text. A deny rule matches both the literal text and the value of \
          the placeholder. Check the role, and save it again.";
     let finding = |name| {
-        warning(
+        Finding::warning(
             "role_ambiguous",
             name,
             format!("A rule of the role {name} has an unknown placeholder."),

@@ -62,7 +62,7 @@ pub(crate) struct ClusterEventList {
 #[schema(as = ClusterEvent)]
 struct ShownEvent {
     #[schema(
-        pattern = "^(node_started|node_down|node_joining|node_draining|node_removed|disk_full|slow_consumer|leader_changed|mass_disconnect|access_changed|no_majority|clock_jumped)$"
+        pattern = "^(node_started|node_down|node_joining|node_draining|node_removed|disk_full|slow_consumer|leader_changed|mass_disconnect|access_changed|no_majority|clock_jumped|messages_removed)$"
     )]
     kind: &'static str,
     level: Level,
@@ -212,6 +212,10 @@ impl ShownEvent {
             Subject::ClockJumped { ahead_ms, .. } => {
                 new("clock_jumped", Level::Warn, None, format!("The clock {}.", jump_text(*ahead_ms)))
             }
+            Subject::MessagesRemoved(loss) => Self {
+                client_id: loss.client_id.clone(),
+                ..new("messages_removed", Level::Bad, None, loss.sentence())
+            },
             Subject::NodeRemoved(node) => of_node("node_removed", Level::Plain, node, "was removed"),
             Subject::DiskFull(node) => {
                 of_node("disk_full", Level::Bad, node, &format!("{is} out of disk space"))

@@ -62,6 +62,11 @@ impl ApiState {
         attention.extend(policy.iter().flat_map(|policy| ambiguous_roles(policy)));
 
         let mut health = assess(&cluster, &reasons, attention);
+        if let Some(owed) = super::retention::owed_sentence(&state.sample.retention) {
+            for finding in health.findings.iter_mut().filter(|finding| finding.code == "disk_full") {
+                finding.advice = format!("{owed} {}", finding.advice);
+            }
+        }
         health.last_finding = state.last_finding.filter(|_| health.findings.is_empty()).map(Time);
         Ok(health)
     }

@@ -8,6 +8,7 @@ mod settings;
 mod rates;
 mod health;
 mod attention;
+mod retention;
 mod placement_findings;
 mod replication_findings;
 mod events;
@@ -21,5 +22,6 @@ pub(crate) fn add(routes: &mut Routes) {
     nodes::add(routes);
     probes::add(routes);
     rates::add(routes);
+    retention::add(routes);
     settings::add(routes);
 }

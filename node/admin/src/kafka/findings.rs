@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_node_api::findings::{Finding, Level};
+use holdfast_node_api::findings::Finding;
 use holdfast_node_api::format::counted;
 use holdfast_node_api::kafka::ViewLag;
 use holdfast_node_channel::kafka::KafkaQuery;
@@ -34,7 +34,7 @@ fn lost((id, lag): (&str, &ViewLag)) -> Finding {
         counted(lag.lost, "message"),
         lag.view
     );
-    warning(
+    Finding::warning(
         "group_lost",
         id,
         detail,
@@ -45,16 +45,10 @@ fn lost((id, lag): (&str, &ViewLag)) -> Finding {
 fn behind((id, lag): (&str, &ViewLag)) -> Finding {
     let detail =
         format!("Consumer group {id} has used more than half of its backlog in the view {}.", lag.view);
-    warning("group_behind", id, detail, "Start or add consumers, or remove the group if nobody needs it.")
-}
-
-fn warning(code: &str, id: &str, detail: String, advice: &str) -> Finding {
-    Finding {
-        code: code.into(),
-        level: Level::Warn,
-        subject: id.into(),
+    Finding::warning(
+        "group_behind",
+        id,
         detail,
-        advice: advice.into(),
-        cause: None,
-    }
+        "Start or add consumers, or remove the group if nobody needs it.",
+    )
 }

@@ -229,6 +229,27 @@ fn passed_by(session: &SessionStatus, message: &LoggedMessage, has_expired: bool
     }
 }
 
+/// Whether a session stands below the offset up to which retention has deleted owed messages of a partition.
+fn has_lost_messages(cursor: &SessionCursor, partition: usize, lost_below: u64) -> bool {
+    let mut plain = cursor.subscriptions.iter().filter(|subscription| !subscription.is_shared());
+    plain.any(|subscription| {
+        subscription
+            .starts
+            .get(partition)
+            .max(cursor.next.get(partition))
+            .is_some_and(|next| *next < lost_below)
+    })
+}
+
+/// The answer for a topic without a stored message, in a partition whose oldest messages are deleted.
+fn removed_sentence(client_id: &str, has_time: bool, has_lost: bool) -> String {
+    let time = if has_time { " up to that time" } else { "" };
+    let unread = if has_lost { format!(", and {client_id} had not read that far") } else { String::new() };
+    format!(
+        "No message is stored for this topic{time}. If there was one with QoS 1, QoS 2 or RETAIN, it was removed by retention{unread}."
+    )
+}
+
 async fn trace(State(api): Shared, id: Id, url: Url<TraceQuery>) -> Result<Json<Trace>, Problem> {
     let client_id = checked_id(id)?;
     let TraceQuery { topic, at } = checked(url)?;
@@ -244,8 +265,14 @@ async fn trace(State(api): Shared, id: Id, url: Url<TraceQuery>) -> Result<Json<
         api.read(|reply| HistoryRequest::Last { topic: topic.clone(), until, reply }).await?;
     let session = api.session(&client_id, Some(&topic)).await?;
     let mut trace = Trace::default();
+    let shared = api.shared().await?;
+    let partition = shared.route.partition(&topic).index();
+    let has_lost = has_lost_messages(&session.cursor, partition, shared.cleaned[partition].counted_below());
     let Some(found) = found else {
-        if complete {
+        let is_cut = api.cluster().await?.partitions.get(partition).is_some_and(|log| log.first_offset > 0);
+        if complete && is_cut {
+            trace.add("published", Some(false), removed_sentence(&client_id, at.is_some(), has_lost));
+        } else if complete {
             let detail =
                 "No message is stored for this topic. Only QoS 1, QoS 2 and retained messages are stored.";
             trace.add("published", Some(false), detail);
@@ -275,7 +302,12 @@ async fn trace(State(api): Shared, id: Id, url: Url<TraceQuery>) -> Result<Json<
     trace.add("committed", Some(true), format!("It is stored in partition {partition} at offset {offset}."));
     if let Some(subscription) = trace.add_subscription(&session, &found) {
         let (passed, detail) = api.delivery(&session, subscription, &found).await?;
-        trace.add("delivered", passed, detail);
+        let earlier = if has_lost {
+            " Earlier messages in its partition were removed by retention before the client read them."
+        } else {
+            ""
+        };
+        trace.add("delivered", passed, detail + earlier);
     }
     Ok(Json(trace))
 }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::connections::ConnectionCounts;
 use super::majority::LostMajority;
+use super::removed_messages::RemovedMessages;
 
 /// Events that are kept.
 pub(crate) const EVENTS_MAX: usize = 1_000;
@@ -46,6 +47,8 @@ pub(crate) enum Subject {
         stamp: u64,
         ahead_ms: i64,
     },
+    /// Nodes know it from feature level 14.
+    MessagesRemoved(RemovedMessages),
     /// A node sees a group without a majority, because these nodes do not answer it.
     NoMajority {
         node: u64,
@@ -92,6 +95,13 @@ impl ClusterEvents {
             sample.clock_jumps.iter().filter(|jump| now < jump.stamp + DAY_MS)
         {
             self.observe(Subject::ClockJumped { stamp, ahead_ms }, stamp, stamp);
+        }
+        for period in sample.losses.iter().filter(|period| now < period.to + DAY_MS) {
+            self.observe(
+                Subject::MessagesRemoved(RemovedMessages::new(cluster.node_id, period)),
+                period.from,
+                period.to,
+            );
         }
         let before = std::mem::replace(&mut self.current, states(sample));
         self.sample_majority(sample);
@@ -151,6 +161,13 @@ impl ClusterEvents {
         }
         let happens_once = matches!(new.subject, Subject::LeaderChanged { .. } | Subject::NodeRemoved(_));
         self.events.retain(|old| {
+            if let (Subject::MessagesRemoved(one), Subject::MessagesRemoved(other)) =
+                (&old.subject, &new.subject)
+                && one.has_period_of(other)
+            {
+                new = old.max(&new).clone();
+                return false;
+            }
             let is_near = old.from <= new.to + GAP_MAX && new.from <= old.to + GAP_MAX;
             if old.subject != new.subject || !(happens_once || is_near) {
                 return true;

@@ -10,6 +10,7 @@ mod journal;
 mod clients;
 mod commits;
 mod events;
+mod removed_messages;
 mod majority;
 mod connections;
 mod rates;

@@ -2,7 +2,7 @@
 //!
 //! | bytes | field |
 //! |---|---|
-//! | 1 | flags: client id, user name, Common Name, copy, owner, queued |
+//! | 1 | flags: client id, user name, Common Name, copy, owner, queued, bundle |
 //! | 2 + n | each flagged name, in this order |
 //!
 //! Unknown flags and further bytes are kept and ignored.
@@ -13,6 +13,8 @@ const COPY: u8 = 0b1000;
 /// The record was imported from the queues of sessions, or is a silent deletion.
 /// It also has `COPY`, so history and shared subscriptions pass it.
 const QUEUED: u8 = 0b10_0000;
+/// The record contains older records that log cleaning has kept. From feature level 14 on.
+const BUNDLE: u8 = 0b100_0000;
 /// Bit of the owner, which follows the other names.
 const OWNER_BIT: u8 = 4;
 
@@ -59,6 +61,10 @@ impl<'a> Extension<'a> {
     /// The block of a record that only deletes a retained message. It is queued for no recipient, so every reader passes it.
     #[doc(hidden)]
     pub const SILENT: Self = Self(&[COPY | QUEUED]);
+
+    /// The block of a bundle. It is queued for no recipient too.
+    #[doc(hidden)]
+    pub const BUNDLE: Self = Self(&[COPY | QUEUED | BUNDLE]);
 
     /// The block of an imported message that was queued. Only the `recipient` finds it in the log, and those whose flights name it.
     #[doc(hidden)]

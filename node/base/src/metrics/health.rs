@@ -49,3 +49,21 @@ pub fn count_window_commits(commits: u64) {
 pub fn count_order_timeouts(waits: u64) {
     counter!("holdfast_order_timeouts_total").increment(waits);
 }
+
+/// Sets how the logs of the led partitions divide, in bytes, and the largest share of the hard limit that is owed in one of them.
+pub fn set_retention(history_bytes: u64, owed_bytes: u64, hard_limit_ratio: f64) {
+    gauge!("holdfast_retention_bytes", "kind" => "history").set(history_bytes as f64);
+    gauge!("holdfast_retention_bytes", "kind" => "owed").set(owed_bytes as f64);
+    gauge!("holdfast_retention_hard_limit_ratio").set(hard_limit_ratio);
+}
+
+/// Counts the bytes that log cleaning has copied.
+pub fn count_cleaning_copies(bytes: u64) {
+    counter!("holdfast_cleaning_copied_bytes_total").increment(bytes);
+}
+
+/// Sets the duration of the last round of log cleaning, and the memory of its claims in bytes.
+pub fn set_cleaning_round(time: std::time::Duration, claim_bytes: u64) {
+    gauge!("holdfast_cleaning_round_seconds").set(time.as_secs_f64());
+    gauge!("holdfast_cleaning_round_memory_bytes").set(claim_bytes as f64);
+}

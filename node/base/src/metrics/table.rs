@@ -234,6 +234,31 @@ pub const METRICS: &[Metric] = &[
         Sort::Gauge,
         "Memory used by the index of retained topics on this node; limited by storage.retained_index_bytes.",
     ),
+    bytes(
+        "holdfast_retention_bytes",
+        Sort::Gauge,
+        "Estimated size of the partitions that this node leads, by kind: history, or owed to sessions.",
+    ),
+    level(
+        "holdfast_retention_hard_limit_ratio",
+        "Owed messages as a share of retention.hard_bytes, in the fullest partition that this node leads.",
+    ),
+    bytes(
+        "holdfast_cleaning_copied_bytes_total",
+        Sort::Counter,
+        "Owed messages that were copied so that retention could delete the others.",
+    ),
+    metric(
+        "holdfast_cleaning_round_seconds",
+        Sort::Gauge,
+        Unit::Seconds,
+        "Duration of the last round of log cleaning.",
+    ),
+    bytes(
+        "holdfast_cleaning_round_memory_bytes",
+        Sort::Gauge,
+        "Estimated memory that the last round of log cleaning used for subscriptions.",
+    ),
     level("holdfast_peer_up", "1 while the other node is connected, by peer."),
     metric(
         "holdfast_peer_rtt_seconds",

@@ -186,6 +186,9 @@ fn set_health() {
     count_window_commits(0);
     count_order_timeouts(0);
     set_retained_index_bytes(0);
+    set_retention(0, 0, 0.0);
+    count_cleaning_copies(0);
+    set_cleaning_round(Default::default(), 0);
 }
 
 fn set_kafka() {

@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use utoipa::ToSchema;
 
 use super::subscription::UnrecordedSearch;
+use crate::cleaning::{LossPeriod, RetentionReport};
 use crate::client_log::ClientLog;
 
 /// A query to the hub.
@@ -106,6 +107,12 @@ pub struct NodeSample {
     /// The last jumps of the clock.
     #[doc(hidden)]
     pub clock_jumps: Vec<ClockJump>,
+    /// The retention of each partition.
+    #[doc(hidden)]
+    pub retention: Vec<RetentionReport>,
+    /// The last losses to retention in partitions that this node led.
+    #[doc(hidden)]
+    pub losses: Vec<LossPeriod>,
     /// Slow consumers of all nodes. The hub knows those with durable sessions.
     pub slow: Vec<Client>,
 }

@@ -51,13 +51,17 @@ pub fn status_in(node: &ApiClient, layout: StatusLayout) -> Result<String, CallE
     let last_step = rates["steps"].as_array().and_then(|steps| steps.last());
     let mut sections =
         vec![words(&health), heading(&cluster), node_table(&cluster, &response["commits"], layout)];
-    let usage = usage(&cluster, last_step);
+    // A node of an earlier release lacks this route.
+    let retention = node.get("/api/v1/retention").ok();
+    let usage = usage(&cluster, last_step, retention.as_ref());
     sections.extend(match layout {
         StatusLayout::Terminal { partitions: false } => [usage, partition_summary(&cluster)],
         StatusLayout::Terminal { partitions: true } => [usage, partition_table(&cluster)],
         StatusLayout::Piped => [partition_table(&cluster), usage],
     });
-    node.set_result(json!({ "health": health, "cluster": response, "rates": last_step }));
+    node.set_result(
+        json!({ "health": health, "cluster": response, "rates": last_step, "retention": retention }),
+    );
     Ok(sections.join("\n"))
 }
 

@@ -1,11 +1,12 @@
 //! The lines of `holdfast status` about clients, message rates and disks.
 
 use holdfast_node_api::answer::{Cluster, Node, NodeState, StorageLimit};
-use holdfast_node_api::format::{counted, number, rate, size};
+use holdfast_node_api::format::{counted, number, printable, rate, size};
+use holdfast_node_api::retention::RetentionUsage;
 use serde_json::Value;
 
 /// `step` is the last step of `/api/v1/rates`, if there is one.
-pub(super) fn usage(cluster: &Cluster, step: Option<&Value>) -> String {
+pub(super) fn usage(cluster: &Cluster, step: Option<&Value>, retention: Option<&RetentionUsage>) -> String {
     let mut lines = vec![("clients", clients(cluster))];
     match step {
         Some(step) => {
@@ -20,6 +21,17 @@ pub(super) fn usage(cluster: &Cluster, step: Option<&Value>) -> String {
     }
     let members = cluster.nodes.iter().filter(|node| node.state != NodeState::Removed);
     lines.extend(members.map(|node| ("disk", format!("node {}: {}", node.id, disk(node)))));
+    if let Some(RetentionUsage { history_bytes, owed_bytes, holders, .. }) = retention {
+        lines.push((
+            "stored",
+            format!("{} of history, {} owed to sessions", size(*history_bytes), size(*owed_bytes)),
+        ));
+        lines.extend(
+            holders
+                .iter()
+                .map(|holder| ("owed", format!("{} to {}", size(holder.bytes), printable(&holder.name)))),
+        );
+    }
     lines.iter().map(|(name, text)| format!("{name:<10}{text}\n")).collect()
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use holdfast_cluster::placement::GroupMember;
 use holdfast_log::{GroupId, GroupStatus, Index, NodeId, Reader, ReplicaId, Standing};
+use holdfast_node_channel::cleaning::RetentionReport;
 use holdfast_node_channel::sys_topics::Stored;
 
 /// The figures of one group.
@@ -38,6 +39,9 @@ pub(crate) struct GroupReport {
     /// Term of the local replica whose figures these are, if `term` is that of the last leader it knew.
     #[prost(uint64, optional, tag = "11")]
     pub(crate) replica_term: Option<u64>,
+    /// Of a partition. `None`: the leader's version does not report it.
+    #[prost(message, optional, tag = "12")]
+    pub(crate) retention: Option<RetentionReport>,
 }
 
 /// One replica of a group.
@@ -86,6 +90,7 @@ impl GroupReport {
             highest_replica: Some(status.highest_replica.get()),
             log_bytes: status.log_bytes,
             replica_term: None,
+            retention: None,
         }
     }
 

@@ -15,6 +15,7 @@ use holdfast_node_base::routing::{META, Partition, Routing};
 use holdfast_node_state::access::OperationTime;
 use holdfast_node_state::changes::Changes;
 use holdfast_node_state::meta::{Meta, MetaKind, MetaOp, MetaOutcome};
+use holdfast_node_state::partition::bundles::BundleUpdate;
 use holdfast_node_state::partition::{Admission, Command, CommandKind, PartitionState, RetainedMemory};
 use holdfast_node_state::producer::ProducerEpoch;
 use holdfast_node_state::session::op::Ops;
@@ -51,6 +52,8 @@ pub(crate) enum Applied {
     Records(Partition),
     /// A proposal of which no record belongs in the log.
     Settled(Partition),
+    /// The log of a partition begins at this offset now.
+    LogCut(Partition, u64),
     /// Session operations with their outcomes.
     Ops(Vec<(holdfast_node_state::session::op::Kind, Outcome)>),
     /// An operation of the meta group.
@@ -282,6 +285,9 @@ impl StateMachines {
                 if !skip || records(&entry.payload).any(|record| record.token.is_some()) {
                     machine.apply(entry.base.get(), entry.stamp.get(), &entry.payload, changes);
                 }
+                if let Some(bundle) = BundleUpdate::of_entry(entry) {
+                    machine.bundles.apply(bundle, entry, changes);
+                }
                 self.admissions[partition.index()].applied(&entry.payload);
                 Ok(Applied::Records(partition))
             }
@@ -289,11 +295,18 @@ impl StateMachines {
                 let command = Command::decode(&*entry.payload).ok().and_then(|command| command.kind);
                 let command = command.ok_or_else(|| unknown(entry.group))?;
                 let settles = matches!(command, CommandKind::Settle(_));
-                machine.command(entry.stamp.get(), command, changes);
+                match command {
+                    CommandKind::Clean(update) => machine.bundles.apply(update, entry, changes),
+                    command => machine.command(entry.stamp.get(), command, changes),
+                }
                 Ok(if settles { Applied::Settled(partition) } else { Applied::Nothing })
             }
             Kind::CloseBoot { node, boot } => Ok(Applied::BootClosed(node, boot)),
-            Kind::LogStart { .. } | Kind::Recovered { .. } => Ok(Applied::Nothing),
+            Kind::LogStart { offset } => {
+                machine.bundles.log_cut(offset.get(), changes);
+                Ok(Applied::LogCut(partition, offset.get()))
+            }
+            Kind::Recovered { .. } => Ok(Applied::Nothing),
         }
     }
 

@@ -14,10 +14,13 @@ use holdfast_node_base::metrics::{
     count_window_commits,
 };
 use holdfast_node_base::routing::{META, Partition, Routing};
+use holdfast_node_channel::cleaning::RetentionReport;
 use holdfast_node_channel::sys_topics::Stored;
 use holdfast_node_state::meta::Meta;
+use holdfast_node_state::partition::bundles::BundleIndex;
 use holdfast_node_state::partition::{Command, CommandKind, Purge};
 use holdfast_node_state::producer::ProducerEpoch;
+use holdfast_node_state::session::LogStart;
 use holdfast_node_state::session::{Sessions, Totals};
 use prost::Message;
 
@@ -48,6 +51,10 @@ pub(crate) struct Groups {
     lost_entries: BTreeMap<GroupId, u64>,
     /// Figures of the groups, as their leaders report them.
     pub(crate) reports: GroupReports,
+    /// The retention of each partition, as its leader knows it. A new leader goes on from the last report.
+    pub(crate) retention: Vec<RetentionReport>,
+    /// The start of each log, a tick old at most where it is local.
+    pub(crate) log_starts: Vec<LogStart>,
 }
 
 /// Change of the leader of a group.
@@ -87,6 +94,8 @@ impl Groups {
             last_read: 0,
             lost_entries: BTreeMap::new(),
             reports: GroupReports::default(),
+            retention: vec![RetentionReport::default(); route.partitions().into()],
+            log_starts: vec![LogStart::default(); route.partitions().into()],
         }
     }
 
@@ -347,17 +356,67 @@ impl Groups {
     /// The reports of the groups that this node leads, for the other nodes.
     pub(crate) fn make_reports(&mut self) -> Vec<GroupReport> {
         let figures = self.led().filter_map(|(group, _)| self.figures(group));
-        let reports: Vec<_> = figures.map(|report| report.with_missing_bytes(&self.reader)).collect();
+        let completed = figures.map(|report| GroupReport {
+            retention: Partition::of_group(GroupId::new(report.group))
+                .map(|partition| self.retention[partition.index()].clone()),
+            ..report.with_missing_bytes(&self.reader)
+        });
+        let reports: Vec<_> = completed.collect();
         self.receive_reports(reports.clone());
         reports
     }
 
     /// Notes the reports of a leader.
     pub(crate) fn receive_reports(&mut self, reports: Vec<GroupReport>) {
-        for report in reports {
-            if self.route.has_group(GroupId::new(report.group)) {
-                self.reports.insert(report);
+        for mut report in reports {
+            let group = GroupId::new(report.group);
+            if !self.route.has_group(group) {
+                continue;
             }
+            if let Some(retention) = report.retention.take()
+                && let Some(partition) = Partition::of_group(group)
+                && !self.leads(group)
+            {
+                self.leaders.shared().cleaned[partition.index()].loss_counted(retention.counted_below);
+                self.retention[partition.index()] = retention;
+            }
+            self.reports.insert(report);
+        }
+    }
+
+    /// The bundle index of this node's replica.
+    pub(crate) fn bundles(&self, partition: Partition) -> &BundleIndex {
+        &self.machines.partitions[partition.index()].bundles
+    }
+
+    /// Gives the readers the bundle index for a log that begins at `start`.
+    pub(crate) fn publish_bundles(&self, partition: Partition, start: u64) {
+        self.leaders.shared().cleaned[partition.index()].publish(start, self.bundles(partition).clone());
+    }
+
+    /// Notes the start of each log. It publishes the indexes of those that got theirs by a restart, a snapshot or a recovery.
+    pub(crate) fn follow_log_starts(&mut self) {
+        for partition in self.route.all_partitions() {
+            let group = partition.group();
+            let first = self.reader.bounds(group).map_or(0, |(first, _)| first.get());
+            // A follower on a full disk cuts its log without the entries that have moved its bundles.
+            let applied = if self.leads(group) {
+                first
+            } else {
+                self.reader.applied_start(group).unwrap_or_default().get()
+            };
+            let is_loaded = || {
+                !self.machines.preloaded.contains(&group)
+                    && self.engine.status(group).is_some_and(|status| !status.recovering)
+            };
+            if applied > self.leaders.shared().cleaned[partition.index()].index().start && is_loaded() {
+                self.publish_bundles(partition, applied);
+            }
+            let reported = || self.reports.get(group).map_or(0, |report| report.first_offset);
+            self.log_starts[partition.index()] = LogStart {
+                offset: if self.has_figures(group) { first } else { reported() },
+                kept_messages: self.retention[partition.index()].kept_messages,
+            };
         }
     }
 

@@ -85,6 +85,8 @@ impl ClusterView<'_> {
             cluster: self.cluster(),
             activity: self.shared.totals().activity(),
             leader_changes: changes.take_while(|change| change.to + CHANGE_AGE_MAX > time).collect(),
+            retention: self.groups.retention.clone(),
+            losses: self.maintenance.retention.losses.periods(),
             clock_jumps: self.groups.meta().date_offsets().jumps.clone(),
             slow,
         }
@@ -203,10 +205,7 @@ impl ClusterView<'_> {
             storage: Some(self.maintenance.space.report(&self.maintenance.limits).into()),
             started: self.started(),
             wide_filters: Some(self.wide_filters as u64),
-            partition_bytes_max: own_partition_bytes_max(
-                self.groups,
-                self.maintenance.space.retention_bytes(),
-            ),
+            partition_bytes_max: own_partition_bytes_max(self.groups, &self.maintenance.space),
             // A replica that has moved counts as gone, also while a backup delays its deletion.
             low_bytes: self.maintenance.space.low_bytes().map(|low| low + self.groups.removed_bytes()),
             sync_micros: self.maintenance.syncs.median().and_then(|time| time.as_micros().try_into().ok()),

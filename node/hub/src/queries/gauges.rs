@@ -4,7 +4,10 @@ use holdfast_cluster::placement::MemberState;
 use holdfast_log::GroupStatus;
 use holdfast_node_base::metrics::{
     ClusterGauges, Levels, PartitionLevels, set_cluster_gauges, set_levels, set_partition, set_peer,
+    set_retention,
 };
+use holdfast_node_base::routing::Partition;
+use holdfast_node_channel::cleaning::RetentionReport;
 use holdfast_node_channel::sys_topics::Stored;
 
 use super::cluster_view::ClusterView;
@@ -43,6 +46,13 @@ pub(crate) fn update_gauges(view: &ClusterView<'_>, maintenance: &Maintenance) -
         rocksdb_table_bytes: log.table_bytes + state.table_bytes,
         rocksdb_compaction_bytes: log.pending_compaction_bytes + state.pending_compaction_bytes,
     });
+    let led =
+        || groups.led().filter_map(|(group, _)| Some(&groups.retention[Partition::of_group(group)?.index()]));
+    set_retention(
+        led().map(RetentionReport::history_bytes).sum(),
+        led().map(RetentionReport::owed_bytes).sum(),
+        led().map(RetentionReport::hard_limit_ratio).fold(0.0, f64::max),
+    );
     set_cluster_gauges(&gauges(view));
     view.peers.figures().iter().for_each(set_peer);
     Ok(())

@@ -157,13 +157,16 @@ pub(crate) fn reset_share(
             return reply.send(ResetOutcome::Unknown).unwrap_or(());
         }
         log_bounds::read(hub, &next.clone(), move |hub, bounds| {
+            let mut at_log_start = Vec::new();
             for at in &mut next {
-                at.next = at.next.max(bounds.get(at.partition as usize).map_or(0, |has| has.start));
+                let start = bounds.get(at.partition as usize).map_or(0, |has| has.start);
+                at_log_start.extend((at.next <= start).then_some(at.partition));
+                at.next = at.next.max(start);
             }
             let Some(leader) = hub.groups.leaders.leader(hub.groups.route.session_group(&share)) else {
                 return reply.send(ResetOutcome::NoDispatcher).unwrap_or(());
             };
-            hub.send_share_message(leader, ShareMessageKind::Reset(ShareReset { share, next }));
+            hub.send_share_message(leader, ShareMessageKind::Reset(ShareReset { share, next, at_log_start }));
             let _ = reply.send(ResetOutcome::Sent);
         });
     });

@@ -40,6 +40,8 @@ pub struct StorageLimits {
     pub retained_index_bytes: u64,
     /// Bytes of small retained messages that stay in memory.
     pub retained_cache_bytes: u64,
+    /// Whether an absent session is owed messages that it would get at QoS 0.
+    pub queues_qos0: bool,
 }
 
 impl StorageLimits {
@@ -237,6 +239,7 @@ mod tests {
         reserve_bytes: 100,
         low_percent: 80,
         low_disk_hold: None,
+        queues_qos0: true,
         retained_index_bytes: u64::MAX,
         retained_cache_bytes: u64::MAX,
     };

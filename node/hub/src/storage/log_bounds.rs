@@ -53,7 +53,7 @@ impl LeaderQuery for ReadBounds {
         if let Some(offset) = self.hold_offset.or(self.hold_time.map(offset_at)) {
             retention.hold(partition, offset);
         }
-        LogBounds { first: first.get().max(retention.proposed_start(partition)), next: next.get() }
+        LogBounds { first: first.get().max(retention.proposed_start(partition, groups)), next: next.get() }
     }
 }
 

@@ -232,6 +232,7 @@ impl Maintenance {
         }
         let Some(group) = self.uncounted.pop() else { return };
         let count = self.backlogs.entry(group).or_default();
+        count.starts.clone_from(&groups.log_starts);
         if !count.step(groups.machines.sessions_of(group), groups.route, &groups.ends(), COUNTED_MAX) {
             self.uncounted.push(group);
             self.counting_turns = (self.counting_turns + 1) % COUNTING_TURNS;

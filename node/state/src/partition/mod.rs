@@ -4,6 +4,7 @@
 //! Pure: an entry changes the state and returns [`Changes`]. The state depends only on the log.
 
 mod admission;
+pub mod bundles;
 mod owners;
 mod scan;
 mod retained;
@@ -22,6 +23,7 @@ use holdfast_node_base::message::{EntryFlags, Record, records};
 
 use crate::changes::Changes;
 use crate::producer::{HighestEpochs, ProducerEpoch};
+use bundles::{BUNDLES, BundleIndex, BundleUpdate};
 use memory::MemoryShare;
 use replacements::Replacements;
 use retained::RETAINED;
@@ -46,6 +48,9 @@ pub struct PartitionState {
     tokens: Tokens,
     owners: owners::Owners,
     fenced: HighestEpochs,
+    /// The owed records of the cleaned part of the log.
+    #[doc(hidden)]
+    pub bundles: BundleIndex,
     retained_bytes: u64,
     memory: MemoryShare,
     replacements: Replacements,
@@ -57,7 +62,7 @@ pub struct PartitionState {
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Command {
     /// Kind of the command. `None` is a command of a later version: the replica stops.
-    #[prost(oneof = "CommandKind", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "CommandKind", tags = "1, 2, 3, 4, 5")]
     pub kind: Option<CommandKind>,
 }
 
@@ -76,6 +81,10 @@ pub enum CommandKind {
     /// Refuse records of this producer epoch, and of earlier ones of its node.
     #[prost(message, tag = "4")]
     Fence(ProducerEpoch),
+    /// Update the bundle index without a new bundle. From feature level 14 on.
+    #[prost(message, tag = "5")]
+    #[doc(hidden)]
+    Clean(BundleUpdate),
 }
 
 /// Remove expired retained messages.
@@ -147,6 +156,8 @@ impl PartitionState {
                 }
             }
             CommandKind::Settle(_) => {}
+            // It needs its entry, so the caller gives it to the index.
+            CommandKind::Clean(_) => {}
             CommandKind::Forget(Forget { incarnations }) => {
                 incarnations.into_iter().for_each(|incarnation| self.tokens.forget(incarnation, changes));
             }
@@ -160,6 +171,7 @@ impl PartitionState {
         match key.split_first() {
             Some((&RETAINED, topic)) => self.load_retained(topic, value).is_some(),
             Some((&TOKENS, incarnation)) => self.tokens.load(incarnation, value).is_some(),
+            Some((&BUNDLES, rest)) => self.bundles.load(rest, value).is_some(),
             Some((&FENCE, _)) => self.fenced.load(key, value),
             _ => false,
         }

@@ -1,12 +1,12 @@
 //! Search for the oldest message of each partition that a durable session or a shared subscription may still need.
 
-use holdfast_node_base::routing::{Partition, Routing};
+use holdfast_node_base::routing::{Cover, Partition, Routing};
 
 use super::group::Sessions;
-use super::record::{Position, SessionRecord};
+use super::record::{PendingRetained, Position, SessionRecord, Subscription};
 
 /// Positions that take as long as the look at a session itself, about.
-const SESSION_POSITIONS: usize = 8;
+pub(super) const SESSION_POSITIONS: usize = 8;
 
 /// Searches the sessions of a group in steps.
 ///
@@ -20,6 +20,9 @@ pub struct FloorSearch {
     /// The floors of the shared subscriptions.
     #[doc(hidden)]
     pub of_shares: Vec<u64>,
+    /// The floors of the replays of the log, which need whole ranges.
+    #[doc(hidden)]
+    pub of_replays: Vec<u64>,
     /// Group time, ms.
     #[doc(hidden)]
     pub recent_since: u64,
@@ -35,6 +38,7 @@ impl FloorSearch {
         Self {
             of_recent: ends.clone(),
             of_shares: ends.clone(),
+            of_replays: ends.clone(),
             recent_since: 0,
             floors: ends,
             ignored_since: u64::MAX,
@@ -55,6 +59,9 @@ impl FloorSearch {
             // The caller has the floors of integrations, whose backlog is limited.
             if record.core.durable() && record.core.configured == 0 && record.core.since < self.ignored_since
             {
+                for replay in &record.window.retained_replays {
+                    lower(&mut self.of_replays, replayed_partitions(replay, route));
+                }
                 let is_recent = record.core.owner.is_some() || record.core.since >= self.recent_since;
                 lower_for_session(
                     group,
@@ -71,7 +78,7 @@ impl FloorSearch {
             }
         }
         for (_, share) in group.shares() {
-            lower(&mut self.of_shares, &share.window.next);
+            lower(&mut self.of_shares, share.window.next.iter().copied());
             for assignment in &share.window.assignments {
                 lower_one(&mut self.of_shares, assignment.partition, assignment.offset);
             }
@@ -85,33 +92,49 @@ impl FloorSearch {
 }
 
 fn lower_for_session(group: &Sessions, record: &SessionRecord, route: Routing, floors: &mut [u64]) {
-    let watermark = group.followed_by(record);
     for flight in record.window.flights.iter().filter(|flight| flight.retained.is_none()) {
         lower_one(floors, flight.partition, flight.offset);
     }
-    // The position of a replay is a time and no offset, so its partitions stay whole until it ends.
-    for replay in record.window.retained_replays.iter().filter(|replay| !replay.log.is_empty()) {
-        let covers = route.covers(&replay.filter);
-        for partition in route.all_partitions().filter(|partition| covers.contains(*partition)) {
-            lower_one(floors, partition.get().into(), 0);
-        }
+    for replay in &record.window.retained_replays {
+        lower(floors, replayed_partitions(replay, route));
     }
-    // A shared subscription has a window of its own.
-    for subscription in record.subscriptions.iter().filter(|one| !one.filter.starts_with("$share/")) {
-        let covers = route.covers(&subscription.filter);
-        for start in subscription.starts.iter() {
-            let Ok(number) = u16::try_from(start.partition) else { continue };
-            if !covers.contains(Partition::new(number)) {
-                continue;
-            }
-            let delivered = watermark.and_then(|watermark| watermark.get(start.partition));
-            let next = record.window.next.get(start.partition).max(delivered);
-            lower_one(floors, start.partition, next.unwrap_or(0).max(start.next));
-        }
+    for subscription in &record.subscriptions {
+        lower(floors, unread_positions(group, record, subscription, route));
     }
 }
 
-fn lower(floors: &mut [u64], positions: &[Position]) {
+/// The partitions that a replay of the log reads, each from offset 0: its position is a time and no offset.
+pub(super) fn replayed_partitions(
+    replay: &PendingRetained,
+    route: Routing,
+) -> impl Iterator<Item = Position> {
+    let covers = if replay.log.is_empty() { Cover::None } else { route.covers(&replay.filter) };
+    let partitions = route.all_partitions().filter(move |partition| covers.contains(*partition));
+    partitions.map(|partition| Position { partition: partition.get().into(), next: 0 })
+}
+
+/// The first offset that a subscription has still to read, in each partition that it covers.
+pub(super) fn unread_positions(
+    group: &Sessions,
+    record: &SessionRecord,
+    subscription: &Subscription,
+    route: Routing,
+) -> impl Iterator<Item = Position> {
+    let watermark = group.followed_by(record);
+    // A shared subscription has a window of its own.
+    let is_shared = subscription.filter.starts_with("$share/");
+    let covers = if is_shared { Cover::None } else { route.covers(&subscription.filter) };
+    let is_covered = move |start: &Position| {
+        u16::try_from(start.partition).is_ok_and(|number| covers.contains(Partition::new(number)))
+    };
+    subscription.starts.iter().filter(is_covered).map(move |start| {
+        let delivered = watermark.and_then(|watermark| watermark.get(start.partition));
+        let next = record.window.next.get(start.partition).max(delivered);
+        Position { next: next.unwrap_or(0).max(start.next), ..start }
+    })
+}
+
+fn lower(floors: &mut [u64], positions: impl Iterator<Item = Position>) {
     for position in positions {
         lower_one(floors, position.partition, position.next);
     }

@@ -24,10 +24,32 @@ impl Backlog {
     }
 }
 
+/// Where the log of a partition begins, and what is left of the messages before.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LogStart {
+    /// The first offset.
+    pub offset: u64,
+    /// Messages in bundles.
+    pub kept_messages: u64,
+}
+
+/// The stored messages of a partition from the offset `next` on, at most.
+fn stored_from(partition: u32, next: u64, starts: &[LogStart], ends: &[u64]) -> Option<u64> {
+    let start = starts.get(partition as usize).copied().unwrap_or_default();
+    let kept = start.offset.saturating_sub(next).min(start.kept_messages);
+    Some(kept + messages_between(next.max(start.offset), *ends.get(partition as usize)?))
+}
+
 impl SessionRecord {
     /// Number of messages after the cursor for each partition that the session reads, in order. `ends` are the next
     /// offsets. Empty for a session that follows the tail or ends with its connection.
     pub fn lag(&self, route: Routing, ends: &[u64]) -> Vec<(u32, u64)> {
+        self.stored_lag(route, &[], ends)
+    }
+
+    /// As [`SessionRecord::lag`], without the messages that retention has deleted.
+    #[doc(hidden)]
+    pub fn stored_lag(&self, route: Routing, starts: &[LogStart], ends: &[u64]) -> Vec<(u32, u64)> {
         if !self.core.durable() || self.window.follows_tail {
             return Vec::new();
         }
@@ -57,7 +79,7 @@ impl SessionRecord {
         let mut lag = Vec::with_capacity(firsts.len());
         lag.extend(firsts.into_iter().filter_map(|(partition, first)| {
             let next = self.window.next.get(partition).unwrap_or(first).max(first);
-            Some((partition, messages_between(next, *ends.get(partition as usize)?)))
+            Some((partition, stored_from(partition, next, starts, ends)?))
         }));
         lag
     }
@@ -66,7 +88,13 @@ impl SessionRecord {
 impl Share {
     /// Number of messages after the cursor, whether they match or not. `ends` are the next offsets of the partitions.
     pub fn lag(&self, ends: &[u64]) -> u64 {
-        let behind = |at: &Position| Some(messages_between(at.next, *ends.get(at.partition as usize)?));
+        self.stored_lag(&[], ends)
+    }
+
+    /// As [`Share::lag`], without the messages that retention has deleted.
+    #[doc(hidden)]
+    pub fn stored_lag(&self, starts: &[LogStart], ends: &[u64]) -> u64 {
+        let behind = |at: &Position| stored_from(at.partition, at.next, starts, ends);
         self.window.next.iter().filter_map(behind).sum()
     }
 }
@@ -74,6 +102,9 @@ impl Share {
 /// Counts the backlog of a session group in steps.
 #[derive(Debug, Default)]
 pub struct BacklogCount {
+    /// The starts of the logs. The caller keeps them current.
+    #[doc(hidden)]
+    pub starts: Vec<LogStart>,
     /// The last complete count.
     complete: BacklogSummary,
     /// Client id of the last counted session; `None` at the start.
@@ -134,7 +165,11 @@ impl BacklogCount {
             }
             looks += LOOKS_PER_COUNT;
             let record = slot.read(id);
-            let behind = record.lag(route, ends).iter().map(|(_, messages)| messages).sum::<u64>();
+            let behind = record
+                .stored_lag(route, &self.starts, ends)
+                .iter()
+                .map(|(_, messages)| messages)
+                .sum::<u64>();
             total.sessions += behind;
             furthest.extend((behind > 0).then(|| (behind, record.core.client_id.clone())));
             if behind > SLOW_BEHIND && record.core.owner.is_some() && slow.len() < SLOW_MAX {
@@ -145,7 +180,7 @@ impl BacklogCount {
         furthest.truncate((2 * FURTHEST_MAX / usize::from(route.session_groups())).max(FURTHEST_MIN));
         self.after = last.map(|id| id.to_string());
         if last.is_none() {
-            total.shares = group.shares().map(|(_, share)| share.lag(ends)).sum();
+            total.shares = group.shares().map(|(_, share)| share.stored_lag(&self.starts, ends)).sum();
             self.complete = std::mem::take(&mut self.so_far);
         }
         last.is_none()

@@ -1,5 +1,6 @@
 //! Session groups: the replicated state of sessions, which outlives their connections.
 
+pub mod claims;
 mod floors;
 mod lag;
 mod load;
@@ -37,7 +38,7 @@ pub use floors::FloorSearch;
 pub use group::Sessions;
 pub use integration::cursor;
 pub use kept_outcomes::{EntryOutcomes, KeptOutcomes};
-pub use lag::{Backlog, BacklogCount, FURTHEST_MAX, SLOW_BEHIND};
+pub use lag::{Backlog, BacklogCount, FURTHEST_MAX, LogStart, SLOW_BEHIND};
 pub use outcome::{Attached, Outcome};
 pub use previous_owners::{OwnerHistory, PreviousOwner};
 pub use record::position;

@@ -2,6 +2,7 @@
 import { useState } from 'preact/hooks';
 import { shellWord } from 'lib/addresses.js';
 import { send } from 'lib/api.js';
+import { diskUse } from 'lib/disk.js';
 import { bytes, count, number } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { cluster, connectionsUnknown, health, isOutdated } from 'lib/live.js';
@@ -16,6 +17,7 @@ import { Title } from 'ui/title.js';
 import { Leaders } from './cluster/leaders.js';
 import { Links } from './cluster/links.js';
 import { Legend, replicaColumn } from './cluster/replicas.js';
+import { StoredMessages } from './cluster/retention.js';
 
 /** The request and the effect of each action on a node. */
 const ACTIONS = {
@@ -58,6 +60,7 @@ export default function Cluster() {
           <${Nodes} view=${view} />
           <${Legend} view=${view} />
           ${view.link_problems.length > 0 && html`<${Links} links=${view.link_problems} />`}
+          <${StoredMessages} />
           <${Leaders} view=${view} />
         `
       : html`<${Loading} rows=${3} height=${55} />`}
@@ -89,11 +92,11 @@ function Nodes({ view }) {
         html` <button class="small" ...${needs('operator')} onClick=${() => setAsked({ id: node.id, action })}>${action}</button>
         `,
     );
-  const disk = ({ disk_bytes: size, disk_free_bytes: free, disk_full: isFull }) =>
-    size > 0 &&
+  const disk = (node) =>
+    node.disk_bytes > 0 &&
     html`
-      <${Meter} share=${1 - free / size} />
-      <small class=${isFull ? 'bad' : ''}>${isFull ? 'full' : `${bytes(free)} free`}</small>
+      <${Meter} share=${diskUse(node).share} />
+      <small class=${node.disk_full ? 'bad' : ''}>${node.disk_full ? 'full' : `${bytes(diskUse(node).free)} free`}</small>
     `;
   const columns = [
     {

@@ -1,5 +1,6 @@
 /** Is it well, and what needs me? */
 import { get } from 'lib/api.js';
+import { diskUse } from 'lib/disk.js';
 import { BURST_GAP_MS, foldEvents } from 'lib/events.js';
 import { count, duration, number, percent } from 'lib/format.js';
 import { html } from 'lib/html.js';
@@ -122,7 +123,9 @@ function Findings({ findings, last_finding: last }) {
   function entry({ code, level, subject, detail, advice }) {
     const own = { client_behind: 'clients', messages_dropped: 'drops', integration_failing: 'integrations' }[code];
     const page = code.startsWith('group_') ? link('kafka', '', { group: subject }) : link(FINDING_PAGES[code] ?? 'cluster');
-    const href = own ? link(own, subject) : page;
+    const isHolder = subject && ['backlog_near_limit', 'messages_removed'].includes(code);
+    const holderPage = subject.startsWith('$share/') ? link('shared', '', { name: subject }) : link('clients', subject);
+    const href = own ? link(own, subject) : isHolder ? holderPage : page;
     const effects = findings.filter(({ cause }) => cause === code).map((effect) => html`<small>${effect.detail}</small>`);
     return html`<li class="entry">
       <${Dot} level=${level} />
@@ -142,7 +145,9 @@ function Findings({ findings, last_finding: last }) {
 }
 
 function Nodes({ nodes, partitions }) {
-  function entry({ id, state, since, address, clients, disk_bytes: size, disk_free_bytes: free, catching_up: catchUp }) {
+  function entry(node) {
+    const { id, state, since, address, clients, disk_bytes: size, catching_up: catchUp } = node;
+    const disk = diskUse(node);
     const name = html`<b><${NodeName} id=${id} /></b>`;
     if (catchUp) {
       return html`<li>
@@ -167,7 +172,7 @@ function Nodes({ nodes, partitions }) {
       <p class="row small soft">
         leads ${count(partitions.filter(({ leader }) => leader === id).length, 'partition')}
         ${size > 0 &&
-          html`<span class="end">disk ${Math.round(100 - (100 * free) / size)} %</span><${Meter} share=${1 - free / size} />`}
+          html`<span class="end">${disk.name} ${Math.round(100 * disk.share)} %</span><${Meter} share=${disk.share} />`}
       </p>
     </li>`;
   }

@@ -60,6 +60,11 @@ impl Fetches {
         Some(())
     }
 
+    /// The mailbox of the log reader, once that has started.
+    pub(crate) fn log_reader(&self) -> Option<&Arc<Mailbox<FetchEvent>>> {
+        self.readers.get(&FetchKind::Records)
+    }
+
     fn notify(&self, fetch: &Fetch, answer: Option<Bytes>) {
         if let Some(reader) = self.readers.get(&fetch.kind) {
             reader.send_one(FetchEvent::Answered(fetch.tag, answer));
@@ -82,6 +87,7 @@ pub(crate) fn handle(hub: &mut Hub, request: FetchRequest) {
                 then(hub, hits);
             }
         }
+        FetchRequest::Cleaned(step) => hub.maintenance.retention.cleaning.step_done(step),
         FetchRequest::Ask(fetch) => fetches.open.add(fetch, hub.clock.monotonic()),
         FetchRequest::Answer(FetchId { node, number }, answer) => {
             fetches.answering.entry(node).or_default().remove(&number);

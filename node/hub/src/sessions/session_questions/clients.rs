@@ -14,7 +14,8 @@ use crate::groups::table::Groups;
 pub(crate) fn client(record: &SessionRecord, groups: &Groups, ends: &[u64]) -> Client {
     let core = &record.core;
     let connected = core.owner.is_some();
-    let backlog = record.lag(groups.route, ends).iter().map(|(_, messages)| messages).sum();
+    let backlog =
+        record.stored_lag(groups.route, &groups.log_starts, ends).iter().map(|(_, messages)| messages).sum();
     Client {
         client_id: core.client_id.clone(),
         state: if connected { SessionState::Connected } else { SessionState::Disconnected },

@@ -61,7 +61,7 @@ pub(super) fn page(
                 .collect(),
             member_count: share.members.len() as u64,
             unacknowledged: share.window.assignments.len() as u64,
-            behind: share.lag(&ends),
+            behind: share.stored_lag(&groups.log_starts, &ends),
         };
         items.push((name.to_owned(), view));
         last = Some(name.to_owned());

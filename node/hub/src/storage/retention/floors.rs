@@ -17,13 +17,41 @@ const SPAN_INTERVALS: u32 = 15;
 /// Samples that are kept. A report whose search is older than all of them is ignored.
 const SAMPLES_MAX: usize = 1_024;
 
+/// The lowest offsets of a partition that may be needed. None is above `horizon`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Floors {
+    /// Every position below this offset is committed.
+    pub(super) horizon: u64,
+    /// Of durable sessions and shared subscriptions.
+    pub(super) sessions: u64,
+    /// Of replays, integrations and consumer groups, which need whole ranges.
+    pub(super) ranges: u64,
+    /// Of all of these. On a low disk it leaves out the sessions that have been absent for long.
+    pub(super) protected: u64,
+}
+
+impl Floors {
+    fn at(offset: u64) -> Self {
+        Self { horizon: offset, sessions: offset, ranges: offset, protected: offset }
+    }
+
+    fn lowest(self, other: Self) -> Self {
+        Self {
+            horizon: self.horizon.min(other.horizon),
+            sessions: self.sessions.min(other.sessions),
+            ranges: self.ranges.min(other.ranges),
+            protected: self.protected.min(other.protected),
+        }
+    }
+}
+
 /// Reports of the session groups and holds for one partition. All times are monotonic.
 #[derive(Debug)]
 pub(super) struct PartitionFloor {
     interval: Duration,
     /// Times, oldest first, each with an offset below which no position was chosen since.
     samples: VecDeque<(Duration, u64)>,
-    reports: BTreeMap<GroupId, u64>,
+    reports: BTreeMap<GroupId, Floors>,
 }
 
 impl PartitionFloor {
@@ -44,22 +72,27 @@ impl PartitionFloor {
 
     /// Keeps the log from `offset` until every session group has reported a search that began a span from now.
     pub(super) fn hold(&mut self, offset: u64) {
-        let sampled = self.samples.iter_mut().map(|(_, lowest)| lowest);
-        sampled.chain(self.reports.values_mut()).for_each(|lowest| *lowest = offset.min(*lowest));
+        self.samples.iter_mut().for_each(|(_, lowest)| *lowest = offset.min(*lowest));
+        self.reports.values_mut().for_each(|floors| *floors = floors.lowest(Floors::at(offset)));
     }
 
-    /// Notes the lowest offset that a session group needs. Its search did not begin before `searched_at`.
-    pub(super) fn report(&mut self, group: GroupId, floor: u64, searched_at: Duration) {
+    /// Notes the lowest offsets that a session group needs. Its search did not begin before `searched_at`.
+    pub(super) fn report(&mut self, group: GroupId, floors: Floors, searched_at: Duration) {
         let earlier = self.samples.partition_point(|(time, _)| *time < searched_at);
         if let Some(at) = earlier.checked_sub(1 + SPAN_INTERVALS as usize) {
-            self.reports.insert(group, floor.min(self.samples[at].1));
+            self.reports.insert(group, floors.lowest(Floors::at(self.samples[at].1)));
         }
     }
 
-    /// The lowest offset that may be needed; 0 until all session groups have reported.
-    pub(super) fn floor(&self, session_groups: u16) -> u64 {
+    /// The floors of all session groups; 0 until all have reported.
+    pub(super) fn floors(&self, session_groups: u16) -> Floors {
         let is_complete = self.reports.len() == usize::from(session_groups);
-        self.reports.values().copied().min().filter(|_| is_complete).unwrap_or(0)
+        self.reports.values().copied().reduce(Floors::lowest).filter(|_| is_complete).unwrap_or_default()
+    }
+
+    /// Whether a session group may have a position below an offset.
+    pub(super) fn may_be_below(&self, group: GroupId, offset: u64) -> bool {
+        self.reports.get(&group).is_none_or(|floors| floors.sessions < offset)
     }
 }
 
@@ -84,13 +117,13 @@ mod tests {
     #[test]
     fn a_floor_needs_all_groups_and_the_report_of_a_silent_group_stays_valid() {
         let mut partition = sampled(0..100);
-        partition.report(GROUPS[0], u64::MAX, time(50));
-        partition.report(GROUPS[1], u64::MAX, time(SPAN));
-        assert_eq!(partition.floor(2), 0);
-        partition.report(GROUPS[1], 20, time(90));
-        assert_eq!(partition.floor(2), 20);
-        partition.report(GROUPS[1], 70, time(99));
-        assert_eq!(partition.floor(2), 49 - SPAN);
+        partition.report(GROUPS[0], Floors::at(u64::MAX), time(50));
+        partition.report(GROUPS[1], Floors::at(u64::MAX), time(SPAN));
+        assert_eq!(partition.floors(2).sessions, 0);
+        partition.report(GROUPS[1], Floors::at(20), time(90));
+        assert_eq!(partition.floors(2).sessions, 20);
+        partition.report(GROUPS[1], Floors::at(70), time(99));
+        assert_eq!(partition.floors(2).sessions, 49 - SPAN);
     }
 
     #[test]
@@ -99,16 +132,16 @@ mod tests {
         partition.hold(3);
         (50..100).for_each(|second| partition.sample(time(second), second));
         for (searched_at, floor) in [(50 + SPAN, 3), (51 + SPAN, 50)] {
-            partition.report(GROUPS[0], u64::MAX, time(searched_at));
-            assert_eq!(partition.floor(1), floor);
+            partition.report(GROUPS[0], Floors::at(u64::MAX), time(searched_at));
+            assert_eq!(partition.floors(1).sessions, floor);
         }
     }
 
     #[test]
     fn a_pause_of_the_node_is_one_step() {
         let mut partition = sampled((0..16).chain([1_000]));
-        partition.report(GROUPS[0], u64::MAX, time(1_001));
-        assert_eq!(partition.floor(1), 1);
+        partition.report(GROUPS[0], Floors::at(u64::MAX), time(1_001));
+        assert_eq!(partition.floors(1).sessions, 1);
     }
 
     /// Positions are committed late, reports arrive late and out of order, and the leader changes.
@@ -141,10 +174,10 @@ mod tests {
                 _ if reports.is_empty() => {}
                 _ => {
                     let (group, floor, at) = reports.swap_remove(below(reports.len() as u64) as usize);
-                    partition.report(group, floor.unwrap_or(u64::MAX), time(at));
+                    partition.report(group, Floors::at(floor.unwrap_or(u64::MAX)), time(at));
                 }
             }
-            first = first.max(partition.floor(2));
+            first = first.max(partition.floors(2).sessions);
             assert!(cursors.iter().all(|(_, offset, _)| first <= *offset), "{now}: {first} {cursors:?}");
         }
         assert!(first > 49_000, "the log is cut only up to {first}");

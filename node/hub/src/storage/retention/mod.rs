@@ -1,7 +1,14 @@
 //! Retention: removes the start of the partitions' logs, as far as age and size allow it and no session needs it.
 //!
-//! The leader of a partition decides. It asks the leaders of all session groups for their floors, in rounds.
+//! The leader of a partition decides. It asks the leaders of all session groups for their floors, in rounds. Where sessions are
+//! in the way, log cleaning first copies what they are owed.
 
+mod cleaning;
+mod claims;
+mod schedule;
+mod losses;
+mod led_partition;
+mod targets;
 mod reports;
 mod consumer_groups;
 mod floors;
@@ -9,18 +16,28 @@ mod floors;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use holdfast_log::{Body, GroupId, Offset, Stamp, Term};
+use holdfast_log::{Body, GroupId, Offset, Stamp};
+use holdfast_node_base::metrics::{count_cleaning_copies, set_cleaning_round};
+use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::Partition;
+use holdfast_node_channel::cleaning::{Loss, LossCause};
+use holdfast_node_state::meta::CLEANING_LEVEL;
 
 use crate::Hub;
 use crate::groups::group_time::millis;
 use crate::groups::table::Groups;
 use crate::peers::leader_queries;
 use crate::proposals::on_commit::OnCommit;
-use floors::PartitionFloor;
+use cleaning::Cleaning;
+use floors::Floors;
+use led_partition::{LedPartition, lossless_start};
+use losses::Losses;
 use reports::{FloorReport, FloorSearches};
+use targets::{StorageView, has_low_disk};
 
+pub(crate) use claims::ReadClaims;
 pub(crate) use reports::ReadFloors;
+pub(crate) use targets::own_partition_bytes_max;
 
 /// Interval between two rounds.
 const RETENTION_INTERVAL: Duration = Duration::from_secs(10);
@@ -28,6 +45,8 @@ const RETENTION_INTERVAL: Duration = Duration::from_secs(10);
 const ASK_INTERVAL: Duration = Duration::from_millis(250);
 /// Time after which a round goes on with the last report of a silent group.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
+/// Interval between two updates of the figures of the led partitions.
+const FIGURES_INTERVAL: Duration = Duration::from_secs(1);
 /// Time of each tick that searches for floors get: a twentieth.
 const SEARCH_TIME: Duration = Duration::from_micros(2_500);
 
@@ -47,20 +66,18 @@ pub(crate) struct Retention {
     asked: BTreeSet<GroupId>,
     ask_at: Duration,
     is_cut_due: bool,
-}
-
-/// A partition that this node leads.
-#[derive(Debug)]
-struct LedPartition {
-    term: Term,
-    floor: PartitionFloor,
-    /// The last start of the log that was proposed in this term.
-    proposed_start: u64,
+    /// The applied index of each session group at its last report.
+    applied: BTreeMap<GroupId, u64>,
+    figures_at: Duration,
+    pub(crate) cleaning: Cleaning,
+    pub(crate) losses: Losses,
 }
 
 impl Retention {
     /// `subscribe_time_max`: longest time from a SUBSCRIBE to its SUBACK.
     pub(crate) fn new(subscribe_time_max: Duration) -> Self {
+        count_cleaning_copies(0);
+        set_cleaning_round(Duration::ZERO, 0);
         Self {
             subscribe_time_max,
             next_round: RETENTION_INTERVAL,
@@ -72,6 +89,10 @@ impl Retention {
             asked: BTreeSet::new(),
             ask_at: Duration::ZERO,
             is_cut_due: false,
+            applied: BTreeMap::new(),
+            figures_at: Duration::ZERO,
+            cleaning: Cleaning::default(),
+            losses: Losses::default(),
         }
     }
 
@@ -86,9 +107,10 @@ impl Retention {
         self.partitions.retain(|partition, led| groups.leaders.leads_in(partition.group()) == Some(led.term));
         for (group, term) in groups.led() {
             let Some(partition) = Partition::of_group(group) else { continue };
-            let new =
-                LedPartition { term, floor: PartitionFloor::new(self.subscribe_time_max), proposed_start: 0 };
-            let led = self.partitions.entry(partition).or_insert(new);
+            let led = self
+                .partitions
+                .entry(partition)
+                .or_insert_with(|| LedPartition::new(term, self.subscribe_time_max));
             led.floor.sample(now, groups.machines.next_offsets[partition.index()]);
         }
         if now < self.next_round {
@@ -110,12 +132,15 @@ impl Retention {
     pub(crate) fn hold(&mut self, partition: Partition, offset: u64) {
         if let Some(led) = self.partitions.get_mut(&partition) {
             led.floor.hold(offset);
+            led.lowest_hold = led.lowest_hold.min(offset);
         }
     }
 
-    /// The offset below which this node has proposed to remove a log.
-    pub(crate) fn proposed_start(&self, partition: Partition) -> u64 {
-        self.partitions.get(&partition).map_or(0, |led| led.proposed_start)
+    /// The offset below which a log is cleaned, or this node has proposed to clean or remove it.
+    pub(crate) fn proposed_start(&self, partition: Partition, groups: &Groups) -> u64 {
+        let proposed =
+            self.partitions.get(&partition).map_or(0, |led| led.proposed_start.max(led.proposed_cleaning));
+        proposed.max(groups.bundles(partition).end())
     }
 
     /// Handles the answer to a query that began at `asked_at`; `None`: the group is silent.
@@ -124,12 +149,23 @@ impl Retention {
         if let Some(report) = report {
             let Some(age) = report.age else { return };
             let searched_at = asked_at.saturating_sub(Duration::from_millis(age));
+            self.applied.insert(group, report.applied);
             for (partition, led) in &mut self.partitions {
                 let number = u32::from(partition.get());
-                let Some(floor) = report.floors.get(&number) else { continue };
+                let Some(&sessions) = report.floors.get(&number) else { continue };
                 let integrations = report.integrations.iter().filter(|one| one.partition == number);
-                let floor = integrations.map(|one| one.kept_from(*partition, groups)).fold(*floor, u64::min);
-                led.floor.report(group, floor, searched_at);
+                let limited =
+                    integrations.map(|one| one.kept_from(*partition, groups)).fold(u64::MAX, u64::min);
+                let replays = report.replays.get(&number).copied().unwrap_or(sessions);
+                let recent =
+                    report.on_low_disk.get(&number).map_or(sessions, |low| low.sessions.min(low.shares));
+                let floors = Floors {
+                    horizon: u64::MAX,
+                    sessions,
+                    ranges: replays.min(limited),
+                    protected: recent.min(limited),
+                };
+                led.floor.report(group, floors, searched_at);
             }
         }
         self.is_cut_due |= self.missing.remove(&group) && self.missing.is_empty();
@@ -139,10 +175,24 @@ impl Retention {
 /// Continues searches and the round, once in each turn of the hub.
 pub(crate) fn advance(hub: &mut Hub, now: Duration) {
     if std::mem::take(&mut hub.maintenance.retention.is_cut_due) {
-        propose_log_starts(hub);
+        let in_use = hub.maintenance.retention.cleaning.current();
+        propose_log_starts(hub, |partition| Some(partition) != in_use);
+        if hub.groups.meta().level() >= CLEANING_LEVEL {
+            cleaning::begin_if_due(hub);
+        }
+    }
+    if let Some(cleaned) = cleaning::advance(hub) {
+        propose_log_starts(hub, |partition| partition == cleaned);
     }
     let own = &mut hub.maintenance.retention;
+    if now >= own.figures_at {
+        own.figures_at = now + FIGURES_INTERVAL;
+        for partition in own.partitions.keys() {
+            update_figures(&mut hub.groups, *partition, hub.maintenance.limits.hard_bytes);
+        }
+    }
     if now >= own.search_at {
+        hub.groups.follow_log_starts();
         (own.search_at, own.search_time) = (now + crate::TICK, Duration::ZERO);
     }
     let began = hub.clock.monotonic();
@@ -167,81 +217,81 @@ pub(crate) fn advance(hub: &mut Hub, now: Duration) {
     }
 }
 
-/// Leaves out the sessions that have been absent for long, in the partitions with a replica on a low disk. They count a gap.
+/// Whether the next turn of the hub has work here, because a commit of this turn lets the cleaning go on.
+pub(crate) fn has_work(hub: &Hub) -> bool {
+    cleaning::is_ready(hub)
+}
+
+/// Renews the figures of a led partition that need no round.
+fn update_figures(groups: &mut Groups, partition: Partition, hard_bytes: u64) {
+    let bundles = &groups.machines.partitions[partition.index()].bundles;
+    let report = &mut groups.retention[partition.index()];
+    let is_first = std::mem::replace(&mut report.hard_bytes, hard_bytes) == 0;
+    if is_first {
+        // Until the first round, all that was kept counts as owed.
+        report.owed.kept_bytes = bundles.ranges_from(0).map(|range| range.bytes).sum();
+        report.owed.bytes = report.owed.kept_bytes;
+    }
+    report.log_bytes = groups.engine.status(partition.group()).map_or(0, |status| status.log_bytes);
+    report.kept_messages = bundles.ranges_from(0).map(|range| range.messages).sum();
+    report.counted_below = groups.leaders.shared().cleaned[partition.index()].counted_below();
+}
+
+/// Keeps the floors without long absences only for the partitions with a replica on a low disk, and completes them.
 fn raise_floors_on_low_disks(hub: &mut Hub, report: &mut FloorReport) {
     let Hub { groups, peers, maintenance, clock, .. } = hub;
-    let (Some(hold), space) = (maintenance.limits.low_disk_hold, &maintenance.space) else { return };
-    let is_low_here = space.is_full() || space.low_bytes().is_some_and(|low| space.usage().used > low);
+    let Some(hold) = maintenance.limits.low_disk_hold else { return report.on_low_disk.clear() };
     let held_from = Stamp::new(clock.now().group.saturating_sub(millis(hold)));
-    for (number, floor) in &report.on_low_disk {
-        let Some(group) = groups.route.numbered(*number).map(Partition::group) else { continue };
-        let mut others =
-            groups.members(group).into_iter().filter_map(|member| peers.node_figures(member.node));
-        if is_low_here
-            || others.any(|figures| figures.low_bytes.is_some_and(|low| figures.stored_bytes > low))
-        {
-            let shares = floor
-                .shares
-                .max(groups.engine.log_start_for(group, held_from, u64::MAX).map_or(0, Offset::get));
-            report.floors.insert(*number, floor.sessions.min(shares));
-        }
-    }
+    report.on_low_disk.retain(|number, floor| {
+        let Some(partition) = groups.route.numbered(*number) else { return false };
+        let recent = groups.engine.log_start_for(partition.group(), held_from, u64::MAX);
+        floor.shares = floor.shares.max(recent.map_or(0, Offset::get));
+        has_low_disk(partition, groups, peers, &maintenance.space)
+    });
 }
 
-/// Proposes new starts of the logs by age and size. A log is not cut beyond its floor, except by the hard limit.
-fn propose_log_starts(hub: &mut Hub) {
+/// Proposes new starts of some logs. A session loses records by that only where the log cannot be cleaned.
+fn propose_log_starts(hub: &mut Hub, is_chosen: impl Fn(Partition) -> bool) {
     let Hub { groups, peers, maintenance, clock, serving: Some(serving), .. } = hub else { return };
-    let (engine, limits) = (&groups.engine, maintenance.limits);
-    let older_than = Stamp::new(clock.now().group.saturating_sub(millis(limits.age)));
-    let own_bytes_max = own_partition_bytes_max(groups, maintenance.space.retention_bytes());
-    for (partition, led) in &mut maintenance.retention.partitions {
+    let now = clock.now();
+    let view = StorageView::new(groups, peers, &maintenance.space, &maintenance.limits, now.group);
+    let Retention { partitions, losses, .. } = &mut maintenance.retention;
+    let may_clean = groups.meta().level() >= CLEANING_LEVEL;
+    for (&partition, led) in partitions.iter_mut().filter(|(partition, _)| is_chosen(**partition)) {
         let group = partition.group();
-        // All replicas of a partition begin at the same offset, so the node with the least room decides.
-        let others = groups
-            .members(group)
-            .into_iter()
-            .filter_map(|one| peers.node_figures(one.node)?.partition_bytes_max);
-        let bytes = others.chain(own_bytes_max).fold(limits.bytes, u64::min);
-        let soft = engine.log_start_for(group, older_than, bytes).map_or(0, Offset::get);
-        let hard = engine.log_start_for(group, Stamp::new(0), limits.hard_bytes).map_or(0, Offset::get);
-        let start = soft.min(led.floor.floor(groups.route.session_groups())).max(hard);
-        let first = engine.status(group).map_or(0, |status| status.first_offset.get());
+        let targets = view.targets(partition);
+        let floors = led.floor.floors(groups.route.session_groups());
+        let lossless = lossless_start(targets, floors, groups.bundles(partition));
+        // This node's replica of the meta group may not know the level yet.
+        let start = if !may_clean && groups.bundles(partition).end() == 0 {
+            targets.soft.min(floors.protected).max(targets.hard)
+        } else if led.has_given_up_cleaning(now.monotonic) {
+            lossless.max(targets.hard)
+        } else {
+            lossless
+        };
         // The log refuses a start below that of an earlier entry.
-        if start > first && start >= led.proposed_start && groups.leaders.leads_in(group) == Some(led.term) {
-            led.proposed_start = start;
-            serving.proposals.push(group, Body::LogStart(Offset::new(start)), OnCommit::Nothing);
+        if start <= targets.first
+            || start < led.proposed_start
+            || groups.leaders.leads_in(group) != Some(led.term)
+        {
+            continue;
         }
-    }
-}
-
-/// Bytes that each partition of this node may have, so that all together fit `node_bytes`. `None`: they fit.
-pub(crate) fn own_partition_bytes_max(groups: &Groups, node_bytes: Option<u64>) -> Option<u64> {
-    let on_disk = groups.statuses().filter(|status| Partition::of_group(status.group).is_some());
-    let bytes = partition_bytes_max(on_disk.map(|status| status.log_bytes).collect(), node_bytes?);
-    (bytes < u64::MAX).then_some(bytes)
-}
-
-/// The size to which the largest partitions are cut so that all together have `total` bytes (max-min fairness).
-fn partition_bytes_max(mut sizes: Vec<u64>, mut total: u64) -> u64 {
-    sizes.sort_unstable();
-    for (at, size) in sizes.iter().enumerate() {
-        let share = total / (sizes.len() - at) as u64;
-        if *size > share {
-            return share;
+        let uncleaned = lossless.max(targets.first).max(led.proposed_start)..start;
+        if may_clean && !uncleaned.is_empty() {
+            let bundles = groups
+                .bundles(partition)
+                .ranges_from(0)
+                .filter(|range| range.bundle.is_some_and(|offset| uncleaned.contains(&offset)));
+            let messages = messages_between(uncleaned.start, uncleaned.end)
+                + bundles.map(|range| range.messages).sum::<u64>();
+            losses.announce(
+                partition,
+                Loss { cause: LossCause::HardLimit, messages, holders: Vec::new() },
+                now.group,
+            );
         }
-        total -= size;
-    }
-    u64::MAX
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn large_partitions_share_what_the_small_ones_leave() {
-        assert_eq!(partition_bytes_max(vec![10, 80, 10], 100), u64::MAX);
-        assert_eq!(partition_bytes_max(vec![10, 500, 0], 100), 90);
-        assert_eq!(partition_bytes_max(vec![60, 500, 10], 100), 45);
+        led.proposed_start = start;
+        serving.proposals.push(group, Body::LogStart(Offset::new(start)), OnCommit::Nothing);
     }
 }

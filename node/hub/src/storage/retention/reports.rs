@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use holdfast_log::{GroupId, Term};
+use holdfast_log::{GroupId, Index, Term};
 use holdfast_node_base::fault::Fault;
 use holdfast_node_state::session::FloorSearch;
 
@@ -19,6 +19,8 @@ use crate::peers::leader_queries::{LeaderQuery, QueryOrigin};
 const SEARCHED_MAX: usize = 2_048;
 /// Time for which the result of a search answers all nodes.
 const REUSE_MAX: Duration = Duration::from_secs(5);
+/// The same if the group has applied no entry since. Only the absences grow meanwhile.
+const UNCHANGED_REUSE_MAX: Duration = Duration::from_secs(120);
 /// Time from an election to the first search. Proposals that have waited for a leader are committed meanwhile.
 const FIRST_SEARCH_DELAY: Duration = Duration::from_secs(2);
 
@@ -45,6 +47,12 @@ pub(crate) struct FloorReport {
     /// The parts of `floors` that count where a disk is low. Empty: all of it counts.
     #[prost(btree_map = "uint32, message", tag = "4")]
     pub(super) on_low_disk: BTreeMap<u32, LowDiskFloor>,
+    /// The parts of `floors` that are replays of the log. Empty: all of it may be.
+    #[prost(btree_map = "uint32, uint64", tag = "5")]
+    pub(super) replays: BTreeMap<u32, u64>,
+    /// The applied index of the group. While it stays, so do the claims.
+    #[prost(uint64, tag = "6")]
+    pub(super) applied: u64,
 }
 
 /// The floors of a partition without the sessions that have been absent for long.
@@ -71,7 +79,7 @@ impl LeaderQuery for ReadFloors {
         let floors: BTreeMap<_, _> = self
             .partitions
             .iter()
-            .filter_map(|number| Some((*number, all.get(*number as usize)?.0)))
+            .filter_map(|number| Some((*number, all.get(*number as usize)?.all)))
             .collect();
         let mut integrations = hub.integrations.floors(origin.group, now.group, groups);
         if !Fault::FloorIgnoresGroup.is_in(groups.fault) {
@@ -82,9 +90,11 @@ impl LeaderQuery for ReadFloors {
         let on_low_disk = floors
             .keys()
             .filter(|_| hold.is_some())
-            .map(|number| (*number, all[*number as usize].1))
+            .map(|number| (*number, all[*number as usize].on_low_disk))
             .collect();
         FloorReport {
+            replays: floors.keys().map(|number| (*number, all[*number as usize].replays)).collect(),
+            applied: groups.applied(origin.group).get(),
             on_low_disk,
             age: Some(millis(now.monotonic.saturating_sub(began_at)) + 1),
             floors,
@@ -103,14 +113,24 @@ pub(super) struct FloorSearches {
 #[derive(Debug)]
 struct GroupSearch {
     term: Term,
+    /// The applied index when the last search began.
+    applied: Index,
     stage: SearchStage,
+}
+
+/// The result of a search for one partition.
+#[derive(Clone, Copy, Debug)]
+struct SearchedFloor {
+    all: u64,
+    replays: u64,
+    on_low_disk: LowDiskFloor,
 }
 
 #[derive(Debug)]
 enum SearchStage {
     Elected { at: Duration },
     Running { began_at: Duration, search: FloorSearch },
-    Done { began_at: Duration, ended_at: Duration, floors: Vec<(u64, LowDiskFloor)> },
+    Done { began_at: Duration, ended_at: Duration, floors: Vec<SearchedFloor> },
 }
 
 impl FloorSearches {
@@ -118,7 +138,11 @@ impl FloorSearches {
     pub(super) fn follow_leaders(&mut self, now: Duration, groups: &Groups) {
         self.groups.retain(|group, one| groups.leaders.leads_in(*group) == Some(one.term));
         for (group, term) in groups.led().filter(|(group, _)| groups.is_session_group(*group)) {
-            self.groups.entry(group).or_insert(GroupSearch { term, stage: SearchStage::Elected { at: now } });
+            self.groups.entry(group).or_insert(GroupSearch {
+                term,
+                applied: Index::default(),
+                stage: SearchStage::Elected { at: now },
+            });
         }
     }
 
@@ -129,12 +153,14 @@ impl FloorSearches {
         now: Now,
         hold: Option<Duration>,
         groups: &Groups,
-    ) -> Option<(Duration, &[(u64, LowDiskFloor)])> {
+    ) -> Option<(Duration, &[SearchedFloor])> {
         let one =
             self.groups.get_mut(&group).filter(|one| groups.leaders.leads_in(group) == Some(one.term))?;
+        let is_unchanged = one.applied == groups.applied(group);
         let due_at = match one.stage {
             SearchStage::Elected { at } => at + FIRST_SEARCH_DELAY,
             SearchStage::Running { .. } => return None,
+            SearchStage::Done { ended_at, .. } if is_unchanged => ended_at + UNCHANGED_REUSE_MAX,
             SearchStage::Done { ended_at, .. } => ended_at + REUSE_MAX,
         };
         if now.monotonic >= due_at {
@@ -143,10 +169,12 @@ impl FloorSearches {
             if Fault::FloorIgnoresSession.is_in(groups.fault) {
                 search.ignore_sessions_since(now.group.saturating_sub(60_000));
             }
+            one.applied = groups.applied(group);
             one.stage = SearchStage::Running { began_at: now.monotonic, search };
         }
         let SearchStage::Done { began_at, floors, .. } = &one.stage else { return None };
-        Some((*began_at, floors))
+        // A search of an unchanged group would find the same now.
+        Some((if is_unchanged { now.monotonic } else { *began_at }, floors))
     }
 
     /// Continues the oldest search, so that none waits for ever. Returns whether there was one.
@@ -163,16 +191,12 @@ impl FloorSearches {
                 .step(groups.machines.sessions_of(group), groups.route, SEARCHED_MAX)
                 .map(<[u64]>::to_vec)
         {
-            let parts = search
-                .of_recent
-                .iter()
-                .zip(&search.of_shares)
-                .map(|(&sessions, &shares)| LowDiskFloor { sessions, shares });
-            one.stage = SearchStage::Done {
-                began_at,
-                ended_at: now,
-                floors: floors.into_iter().zip(parts).collect(),
-            };
+            let floors = floors.into_iter().enumerate().map(|(at, all)| SearchedFloor {
+                all,
+                replays: search.of_replays[at],
+                on_low_disk: LowDiskFloor { sessions: search.of_recent[at], shares: search.of_shares[at] },
+            });
+            one.stage = SearchStage::Done { began_at, ended_at: now, floors: floors.collect() };
         }
         true
     }

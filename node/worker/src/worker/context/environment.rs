@@ -2,12 +2,14 @@
 //! events that leave it.
 
 use std::net::IpAddr;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
 use holdfast_log::GroupId;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::Limited;
+use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::Routing;
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::topic_rates::TopicBatch;
@@ -160,6 +162,12 @@ impl Environment {
     /// The date by which tokens, certificates and blocks are judged, ms since 1970.
     pub(crate) fn date(&self) -> u64 {
         self.context.shared.time.date_at(self.now.monotonic).unwrap_or(self.now.wall)
+    }
+
+    /// Counts offsets that a durable session or a shared subscription has missed, unless they were counted at their cut.
+    pub(crate) fn count_claimed_gap(&mut self, partition: u16, offsets: Range<u64>) {
+        let counted_below = self.context.shared.cleaned[usize::from(partition)].counted_below();
+        self.counters.lost_to_retention(messages_between(offsets.start.max(counted_below), offsets.end));
     }
 
     /// Seconds that are left of the message's expiry, if it has one; `None`: it has expired [MQTT-3.3.2-5].

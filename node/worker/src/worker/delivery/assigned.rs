@@ -201,7 +201,7 @@ pub(crate) fn assigned_read(
         !gone
     });
     for finished in lost {
-        open.env.counters.lost_to_retention(1);
+        open.env.count_claimed_gap(partition.get(), finished.position.offset..finished.position.offset + 1);
         delivery.members.finished(&mut open, finished);
     }
     conns.schedule_catch_up(key.slot);

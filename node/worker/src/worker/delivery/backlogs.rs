@@ -353,7 +353,16 @@ mod tests {
         let payload = PackedRecords::from_iter((0..PAGE).map(|_| Record::sample("t", b"x"))).into_payload();
         let entry = Entry::excerpt(partition.group(), Offset::new(0), PAGE, Stamp::new(0), payload.into());
         let (entries, through, missing) = (vec![entry.into()], PAGE.into(), Vec::new());
-        let answer = ReadAnswer { connection, tag, partition, entries, through, truncated: 0, missing };
+        let answer = ReadAnswer {
+            cleaned_below: 0,
+            connection,
+            tag,
+            partition,
+            entries,
+            through,
+            truncated: 0,
+            missing,
+        };
         let lags = &mut conns.open_session(key).outbound.lags;
         delivery.backlogs.add_page(key.slot, lags, &delivery.tails, &answer);
         assert!(!read_lags(&mut conns, &mut delivery, key.slot), "the page outlasts the turn");

@@ -89,6 +89,15 @@ fn log_read(
 ) -> Result<(), Close> {
     let (partition, session) = (answer.partition.get(), conns.open_session(key));
     let durable = session.durable();
+    // Without a claim, a cleaned range is a gap.
+    let with_gap =
+        (answer.cleaned_below > answer.truncated && !session.has_claim(partition)).then(|| ReadAnswer {
+            truncated: answer.cleaned_below,
+            entries: answer.entries.clone(),
+            missing: Vec::new(),
+            ..*answer
+        });
+    let answer = with_gap.as_ref().unwrap_or(answer);
     let lost = delivery.backlogs.add_page(key.slot, &mut session.outbound.lags, &delivery.tails, answer);
     let missed = messages_between(lost.start, lost.end);
     if missed > 0 {

@@ -120,7 +120,9 @@ pub(crate) fn finish_restore(
         }
     }
     for lag in &mut conns.open_session(key).outbound.lags {
-        (lag.fed_from, lag.prefers_index) = (delivery.tails.next(lag.partition), true);
+        lag.fed_from = delivery.tails.next(lag.partition);
+        lag.prefers_index = true;
+        lag.is_resumed = true;
     }
     hold_newer_messages(conns, delivery, key.slot);
     conns.open_session(key).outbound.commit.restoring = false;

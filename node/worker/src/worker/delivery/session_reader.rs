@@ -10,7 +10,7 @@ use holdfast_node_channel::ReadRequest;
 use holdfast_node_session::{Lag, Session};
 
 use super::holds::held_from;
-use super::shared_reads::Plan;
+use super::shared_reads::{Plan, ReadKey};
 use super::{Delivery, Offer};
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::awaited::Awaited;
@@ -154,7 +154,13 @@ fn request_log_read(conns: &mut Connections, delivery: &mut Delivery, slot: u32,
     let tail = delivery.tails.next(partition);
     let is_shared = from < tail && request.filters.iter().all(|filter| route.covers(filter) == Cover::All);
     let plan = if is_shared {
-        delivery.shared_reads.plan(conns, key, (partition, Arc::clone(&request.filters)), from)
+        let has_claim = conns.open_session(key).has_claim(partition);
+        delivery.shared_reads.plan(
+            conns,
+            key,
+            ReadKey { partition, filters: Arc::clone(&request.filters), has_claim },
+            from,
+        )
     } else {
         Plan::Read(Awaited::Backlog)
     };

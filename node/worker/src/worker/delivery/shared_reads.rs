@@ -1,7 +1,7 @@
 //! Reads of the log that sessions with the same wide filters share. A fleet that resumes would else read each partition once
 //! for each device, mostly to find nothing.
 //!
-//! What is kept is a fact about the log, so it never becomes wrong: in this range no record matches these filters.
+//! What is kept is a fact about the log, so it never becomes wrong: in this range no record that is left matches these filters.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -23,8 +23,14 @@ const WAIT_MAX: u64 = 5_000;
 const FILTERS_MAX: usize = 8;
 const FILTER_BYTES_MAX: usize = 1_024;
 
-/// A partition, and the filters that are read there.
-type ReadKey = (u16, Arc<[String]>);
+/// What sessions must have in common to share a read.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct ReadKey {
+    pub(super) partition: u16,
+    pub(super) filters: Arc<[String]>,
+    /// Only sessions with a claim may skip a cleaned range.
+    pub(super) has_claim: bool,
+}
 
 /// The shared reads of one worker.
 #[derive(Debug, Default)]
@@ -75,8 +81,8 @@ impl SharedReads {
         if let Some(known) = known.filter(|known| known.range.contains(&from)) {
             return Plan::Skip(known.range.end);
         }
-        let is_large =
-            key.1.len() > FILTERS_MAX || key.1.iter().map(String::len).sum::<usize>() > FILTER_BYTES_MAX;
+        let is_large = key.filters.len() > FILTERS_MAX
+            || key.filters.iter().map(String::len).sum::<usize>() > FILTER_BYTES_MAX;
         if is_large || known.is_some_and(|known| known.follows_match && from < known.range.start) {
             return Plan::Read(Awaited::Backlog);
         }
@@ -105,7 +111,9 @@ impl SharedReads {
     /// Lets the sessions read for themselves that have waited too long.
     pub(crate) fn release_late(&mut self, conns: &mut Connections) {
         let now = conns.env.now.monotonic;
-        for ((partition, _), waiting) in self.waiting.iter_mut().filter(|(_, waiting)| now >= waiting.until) {
+        for (ReadKey { partition, .. }, waiting) in
+            self.waiting.iter_mut().filter(|(_, waiting)| now >= waiting.until)
+        {
             for session in std::mem::take(&mut waiting.sessions) {
                 let Some(lag) = conns.session(session).and_then(|session| session.outbound.lag(*partition))
                 else {
@@ -122,9 +130,11 @@ impl SharedReads {
         let Some((from, key)) = self.open.remove(&answer.tag) else { return };
         let found = answer.entries.iter().rev().find(|entry| {
             records(&entry.payload)
-                .any(|record| key.1.iter().any(|filter| matches_filter(filter, record.topic)))
+                .any(|record| key.filters.iter().any(|filter| matches_filter(filter, record.topic)))
         });
-        let start = found.map_or(0, |entry| entry.end().get()).max(answer.truncated).max(from);
+        let gap_end =
+            if key.has_claim { answer.truncated } else { answer.truncated.max(answer.cleaned_below) };
+        let start = found.map_or(0, |entry| entry.end().get()).max(gap_end).max(from);
         let mut new = Unmatched {
             range: start..answer.through.max(start),
             follows_match: start > from,
@@ -139,12 +149,13 @@ impl SharedReads {
             new.range = start.min(old.range.start)..new.range.end.max(old.range.end);
         }
         for session in self.waiting.remove(&key).unwrap_or_default().sessions {
-            let Some(lag) = conns.session(session).and_then(|session| session.outbound.lag(key.0)) else {
+            let Some(lag) = conns.session(session).and_then(|session| session.outbound.lag(key.partition))
+            else {
                 continue;
             };
             lag.reading = false;
             if new.range.contains(&lag.next) {
-                lag.next = new.range.end.min(lag.requested_to).min(tails.next(key.0)).max(lag.next);
+                lag.next = new.range.end.min(lag.requested_to).min(tails.next(key.partition)).max(lag.next);
             }
             conns.schedule_catch_up(session.slot);
         }
@@ -164,7 +175,7 @@ mod tests {
         let (mut conns, mut reads, mut tails) =
             (Connections::sample(), SharedReads::default(), Tails::new(4, 0));
         tails.start(&[90; 4]);
-        let key: ReadKey = (1, ["all/#".to_owned()].into());
+        let key = ReadKey { partition: 1, filters: ["all/#".to_owned()].into(), has_claim: true };
         let [first, within, before] = [10, 30, 15].map(|from| {
             let session = conns.add_client("device", holdfast_codec::Version::V5, 60);
             conns.start_lag(session.slot, 1, from);
@@ -175,6 +186,7 @@ mod tests {
         };
         let partition = holdfast_node_base::routing::Partition::new(1);
         let answer = ReadAnswer {
+            cleaned_below: 0,
             connection: None,
             tag: awaited.tag(),
             partition,
@@ -197,8 +209,8 @@ mod tests {
     #[test]
     fn a_read_that_hangs_holds_up_others_only_for_a_while() {
         let (mut conns, mut reads) = (Connections::sample(), SharedReads::default());
-        let (key, session): (ReadKey, _) =
-            ((1, ["#".to_owned()].into()), conns.add_client("a", holdfast_codec::Version::V5, 60));
+        let key = ReadKey { partition: 1, filters: ["#".to_owned()].into(), has_claim: true };
+        let session = conns.add_client("a", holdfast_codec::Version::V5, 60);
         conns.start_lag(session.slot, 1, 9);
         assert_eq!([0, 9].map(|from| reads.plan(&mut conns, session, key.clone(), from))[1], Plan::Wait);
         conns.env.now.monotonic += WAIT_MAX;

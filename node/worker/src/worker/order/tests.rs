@@ -106,6 +106,7 @@ impl Fixture {
         let (tag, from) = self.reader.reads.pop_front().unwrap();
         let offsets = from.max(truncated)..from.max(truncated) + PAGE;
         let answer = ReadAnswer {
+            cleaned_below: 0,
             connection: None,
             tag,
             partition: PARTITION,

@@ -223,7 +223,7 @@ impl SharedSubscription {
         self.requested.retain(|requested| *requested != partition);
         for offset in &answer.missing {
             if self.free.remove(&LogPosition::new(partition, *offset)).is_some() {
-                env.counters.lost_to_retention(1);
+                env.count_claimed_gap(partition, *offset..offset + 1);
             }
         }
         for entry in &answer.entries {

@@ -33,6 +33,11 @@ pub(super) struct ShareCursor {
 }
 
 impl ShareCursor {
+    /// The next offset of a partition as it was committed last.
+    pub(super) fn committed_in(&self, partition: u32) -> Option<u64> {
+        position(&self.committed, partition)
+    }
+
     /// Continues from the committed next offsets. A partition without one begins at the tail.
     pub(super) fn new(
         committed: &[Position],

@@ -199,7 +199,7 @@ impl Dispatcher {
         // Answers of the log reader to the old number are ignored.
         self.last_number += 1;
         if let Some(share) = &mut self.shares[at] {
-            share.reset(self.last_number, &reset.next, env.context.route, tails);
+            share.reset(self.last_number, reset, env.context.route, tails);
         }
         self.schedule_read(at);
     }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::Dropped;
-use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::matches_filter;
 use holdfast_node_channel::{ReadAnswer, ReadRequest};
@@ -124,7 +123,7 @@ impl SharedSubscription {
         let backlog = self.cursor.backlog.get_or_insert_default();
         let lost = backlog.add_page(&mut self.cursor.lags, tails, answer, self.members.is_empty());
         if !lost.is_empty() {
-            env.counters.lost_to_retention(messages_between(lost.start, lost.end));
+            env.count_claimed_gap(answer.partition.get(), lost);
         }
         true
     }

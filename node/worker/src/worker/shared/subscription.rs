@@ -6,9 +6,10 @@ use std::sync::Arc;
 use holdfast_log::GroupId;
 use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_channel::AssignedMessage;
+use holdfast_node_channel::ShareReset;
 use holdfast_node_channel::{ShareHeld, ShareMember, ShareMemberGone};
 use holdfast_node_state::session::op::{Assignment, ShareWindow};
-use holdfast_node_state::session::record::{Owner, Position};
+use holdfast_node_state::session::record::Owner;
 
 use super::buckets::Buckets;
 use super::cursor::ShareCursor;
@@ -108,12 +109,21 @@ impl SharedSubscription {
     }
 
     /// Continues at these offsets; without offsets, with new messages. Messages that members hold stay with them.
-    pub(super) fn reset(&mut self, number: u64, next: &[Position], route: Routing, tails: &Tails) {
+    pub(super) fn reset(&mut self, number: u64, reset: &ShareReset, route: Routing, tails: &Tails) {
         self.number = number;
         let awaits_feeds = self.cursor.awaits_feeds;
-        self.cursor = ShareCursor::new(next, partitions(route, self.filter()), tails);
+        let mut next = reset.next.clone();
+        // A reset to the start of a log must not pass the owed messages that cleaning has kept below it.
+        let mut log_starts = BTreeMap::new();
+        for start in next.iter_mut().filter(|start| reset.at_log_start.contains(&start.partition)) {
+            log_starts.insert(start.partition, start.next);
+            start.next =
+                self.cursor.committed_in(start.partition).map_or(start.next, |own| own.min(start.next));
+        }
+        let is_kept = |free: &LogPosition| Some(&free.offset) < log_starts.get(&free.partition.into());
+        self.cursor = ShareCursor::new(&next, partitions(route, self.filter()), tails);
         self.cursor.awaits_feeds = awaits_feeds;
-        self.free.retain(|_, to| to.is_some());
+        self.free.retain(|position, to| to.is_some() || is_kept(position));
         self.requested.clear();
         for position in self.held.keys().chain(self.free.keys()) {
             self.cursor.add_assigned(*position, tails);
@@ -339,6 +349,8 @@ fn assignment(position: LogPosition, to: Option<&BoundSession>) -> Assignment {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_node_state::session::record::Position;
+
     use holdfast_codec::{Qos, SubscribeOptions};
 
     use super::*;
@@ -401,11 +413,11 @@ mod tests {
         share.held.insert(at(6), HeldBy { session, bound: false });
         share.free.insert(at(4), None);
         let next = Position { partition: u32::from(partition), next: 5 };
-        share.reset(2, &[next], route, &tails);
+        share.reset(2, &ShareReset { next: vec![next], ..ShareReset::default() }, route, &tails);
         assert_eq!((share.number, share.cursor.next(partition, &tails)), (2, 5));
         assert!(share.free.is_empty() && share.dirty);
         assert!(share.cursor.is_assigned_already(at(6)) && !share.cursor.is_assigned_already(at(7)));
-        share.reset(3, &[], route, &tails);
+        share.reset(3, &ShareReset::default(), route, &tails);
         assert_eq!(share.cursor.next(partition, &tails), 9);
     }
 

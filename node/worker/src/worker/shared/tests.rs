@@ -177,6 +177,7 @@ fn a_shared_subscription_without_members_does_not_read_its_backlog_again_and_aga
     Record::sample("a", b"x").encode(&mut payload);
     let entry = Entry::excerpt(read.partition.group(), Offset::new(4), 1, Stamp::new(50_000), payload.into());
     node.worker.event(Event::Read(Box::new(ReadAnswer {
+        cleaned_below: 0,
         connection: None,
         tag: read.tag,
         partition: read.partition,

@@ -1,0 +1,52 @@
+//! The event of undelivered messages that retention has removed.
+
+use holdfast_node_api::format::{counted, listed};
+use holdfast_node_channel::cleaning::{HOLDERS_MAX, LossCause, LossPeriod};
+use serde::{Deserialize, Serialize};
+
+/// The losses of one period in the partitions that a node led.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct RemovedMessages {
+    node: u64,
+    /// Start of the period, ms since 1970.
+    since: u64,
+    pub(crate) cause: LossCause,
+    messages: u64,
+    /// The sessions and shared subscriptions that lost most. Empty: they are not known.
+    pub(crate) sessions: Vec<String>,
+    /// The first of them, if it is a session.
+    pub(crate) client_id: Option<String>,
+}
+
+impl RemovedMessages {
+    pub(super) fn new(node: u64, LossPeriod { from, total, .. }: &LossPeriod) -> Self {
+        Self {
+            node,
+            since: *from,
+            cause: total.cause,
+            messages: total.messages,
+            sessions: total.holders.iter().map(|holder| holder.name.clone()).collect(),
+            client_id: total
+                .holders
+                .first()
+                .filter(|holder| !holder.is_shared)
+                .map(|holder| holder.name.clone()),
+        }
+    }
+
+    /// Whether both describe one period. Then the greater one is the later description.
+    pub(super) fn has_period_of(&self, other: &Self) -> bool {
+        (self.node, self.since, self.cause) == (other.node, other.since, other.cause)
+    }
+
+    pub(crate) fn sentence(&self) -> String {
+        let messages = counted(self.messages, "undelivered message");
+        let subject = match self.sessions.len() {
+            0 => format!("Up to {messages}"),
+            HOLDERS_MAX.. => format!("{messages} for {} and others", self.sessions[0]),
+            _ => format!("{messages} for {}", listed(&self.sessions)),
+        };
+        let verb = if self.messages == 1 { "was" } else { "were" };
+        format!("{subject} {verb} removed by retention: {}.", self.cause.reason())
+    }
+}

@@ -1,0 +1,117 @@
+//! A partition that this node leads, in one term: how far its log may be cut and cleaned. Pure. Times are monotonic.
+
+use std::time::Duration;
+
+use holdfast_log::Term;
+use holdfast_node_channel::cleaning::CleaningLimits;
+use holdfast_node_state::partition::bundles::BundleIndex;
+
+use super::floors::{Floors, PartitionFloor};
+use super::targets::Targets;
+
+/// Time for which the hard limit waits for holds and for the reports of session groups.
+const HORIZON_WAIT_MAX: Duration = Duration::from_secs(60);
+/// Time for which it waits for rounds of cleaning that fail.
+const FAILING_MAX: Duration = Duration::from_secs(120);
+
+#[derive(Debug)]
+pub(super) struct LedPartition {
+    pub(super) term: Term,
+    pub(super) floor: PartitionFloor,
+    /// The last start of the log that was proposed in this term.
+    pub(super) proposed_start: u64,
+    /// The end of the updates of the bundle index that were proposed in this term.
+    pub(super) proposed_cleaning: u64,
+    /// The lowest hold since the last round of cleaning began.
+    pub(super) lowest_hold: u64,
+    /// Time since which its cleaning fails.
+    pub(super) failing_since: Option<Duration>,
+    /// A time at which the hard limit wanted a start that the log has not reached, and that start.
+    hard_since: Option<(Duration, u64)>,
+}
+
+impl LedPartition {
+    /// `span`: longest time from the choice of a position to its commit.
+    pub(super) fn new(term: Term, span: Duration) -> Self {
+        Self {
+            term,
+            floor: PartitionFloor::new(span),
+            proposed_start: 0,
+            proposed_cleaning: 0,
+            lowest_hold: u64::MAX,
+            failing_since: None,
+            hard_since: None,
+        }
+    }
+
+    /// The limits of a round that begins now.
+    pub(super) fn cleaning_limits(
+        &mut self,
+        now: Duration,
+        targets: Targets,
+        floors: Floors,
+        index: &BundleIndex,
+        hard_bytes: u64,
+    ) -> CleaningLimits {
+        let pending = self.hard_since.filter(|(_, start)| *start > targets.first);
+        self.hard_since = pending.or((targets.hard > 0).then_some((now, targets.hard)));
+        let overdue = self.hard_since.filter(|(since, _)| now >= *since + HORIZON_WAIT_MAX);
+        CleaningLimits {
+            session_floor: floors.sessions,
+            wanted_start: wanted_start(targets, floors, index),
+            horizon: overdue.map_or(floors.horizon, |(_, start)| start.max(floors.horizon)),
+            hard_bytes,
+            hard_start: targets.hard,
+            is_disk_low: targets.is_disk_low,
+            expendable_below: targets.soft.max(index.end()).min(floors.protected),
+        }
+    }
+
+    /// Whether the hard limit cuts without a round.
+    pub(super) fn has_given_up_cleaning(&self, now: Duration) -> bool {
+        self.failing_since.is_some_and(|since| now >= since + FAILING_MAX)
+    }
+}
+
+/// The start that age and size want, as far as the readers of whole ranges allow it. What is cleaned goes too.
+fn wanted_start(targets: Targets, floors: Floors, index: &BundleIndex) -> u64 {
+    targets.soft.max(index.end()).min(floors.ranges.max(floors.protected))
+}
+
+/// The start of a log at which no session loses a record.
+pub(super) fn lossless_start(targets: Targets, floors: Floors, index: &BundleIndex) -> u64 {
+    wanted_start(targets, floors, index).max(targets.hard).min(index.needed_from(floors.sessions))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TARGETS: Targets = Targets { first: 0, soft: 80, hard: 50, is_disk_low: false };
+
+    #[test]
+    fn the_hard_limit_passes_a_consumer_group_at_once_and_a_session_only_by_cleaning() {
+        let start = |sessions: u64, ranges| {
+            let floors = Floors { horizon: 90, sessions, ranges, protected: sessions.min(ranges) };
+            lossless_start(TARGETS, floors, &BundleIndex::default())
+        };
+        assert_eq!([start(90, 90), start(90, 60), start(90, 10), start(10, 90)], [80, 60, 50, 10]);
+    }
+
+    #[test]
+    fn a_hold_delays_the_hard_limit_for_a_minute() {
+        let mut led = LedPartition::new(Term::new(1), Duration::from_secs(5));
+        let horizons = [(0, 50), (59, 60), (60, 70)].map(|(second, hard)| {
+            let targets = Targets { hard, ..TARGETS };
+            led.cleaning_limits(
+                Duration::from_secs(second),
+                targets,
+                Floors::default(),
+                &BundleIndex::default(),
+                1,
+            )
+            .horizon
+        });
+        assert_eq!(horizons, [0, 0, 50]);
+    }
+}

@@ -1,0 +1,37 @@
+//! Losses of owed messages, as the operator learns of them: a line in the log, and periods for the events.
+
+use std::collections::BTreeMap;
+
+use holdfast_node_base::routing::Partition;
+use holdfast_node_channel::cleaning::{Holder, Loss, LossCause, LossPeriod};
+
+/// Time without a loss that ends a period, so a partition that stays at its limit is one event. Unit: ms.
+const PERIOD_GAP: u64 = 600_000;
+
+/// The last period of each cause.
+#[derive(Debug, Default)]
+pub(crate) struct Losses(BTreeMap<LossCause, LossPeriod>);
+
+impl Losses {
+    pub(crate) fn periods(&self) -> Vec<LossPeriod> {
+        self.0.values().cloned().collect()
+    }
+
+    /// Logs a loss, and adds it to its period. `now` is group time, ms.
+    pub(super) fn announce(&mut self, partition: Partition, loss: Loss, now: u64) {
+        let sessions: Vec<&str> = loss.holders.iter().map(|holder| holder.name.as_str()).collect();
+        let reason = loss.cause.reason();
+        tracing::warn!(%partition, messages = loss.messages, ?sessions, "undelivered messages were removed by retention: {reason}");
+        let continues = |period: &&mut LossPeriod| {
+            now < period.to + PERIOD_GAP && period.total.holders.is_empty() == loss.holders.is_empty()
+        };
+        match self.0.get_mut(&loss.cause).filter(continues) {
+            Some(LossPeriod { to, total, .. }) => {
+                *to = now;
+                total.messages += loss.messages;
+                total.holders = Holder::largest(total.holders.iter().chain(&loss.holders));
+            }
+            None => drop(self.0.insert(loss.cause, LossPeriod { from: now, to: now, total: loss })),
+        }
+    }
+}

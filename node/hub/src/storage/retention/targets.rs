@@ -1,0 +1,127 @@
+//! Where age, size and the disks of its replicas want a log to begin, whoever needs it.
+
+use holdfast_log::{Offset, Stamp};
+use holdfast_node_base::routing::Partition;
+
+use crate::groups::group_time::millis;
+use crate::groups::table::Groups;
+use crate::peers::link::Peers;
+use crate::storage::disk_space::{DiskSpace, StorageLimits};
+
+/// The targets of one partition. An offset of 0 wants no cut.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Targets {
+    /// The present start.
+    pub(super) first: u64,
+    /// The start by age and size.
+    pub(super) soft: u64,
+    /// The start by `retention.hard_bytes`.
+    pub(super) hard: u64,
+    pub(super) is_disk_low: bool,
+}
+
+/// The limits and disks that decide the targets at one moment.
+pub(super) struct StorageView<'a> {
+    groups: &'a Groups,
+    peers: &'a Peers,
+    space: &'a DiskSpace,
+    limits: &'a StorageLimits,
+    /// Group time, ms.
+    now: u64,
+    own_bytes_max: Option<u64>,
+}
+
+impl<'a> StorageView<'a> {
+    pub(super) fn new(
+        groups: &'a Groups,
+        peers: &'a Peers,
+        space: &'a DiskSpace,
+        limits: &'a StorageLimits,
+        now: u64,
+    ) -> Self {
+        Self { groups, peers, space, limits, now, own_bytes_max: own_partition_bytes_max(groups, space) }
+    }
+
+    pub(super) fn targets(&self, partition: Partition) -> Targets {
+        let Self { groups, peers, limits, .. } = self;
+        let group = partition.group();
+        // All replicas of a partition begin at the same offset, so the node with the least room decides.
+        let others = groups
+            .members(group)
+            .into_iter()
+            .filter_map(|member| peers.node_figures(member.node)?.partition_bytes_max);
+        let history_bytes = others.chain(self.own_bytes_max).fold(limits.bytes, u64::min);
+        let is_disk_low = has_low_disk(partition, groups, peers, self.space);
+        let bytes = history_bytes.saturating_add(bytes_beside_history(partition, groups, is_disk_low));
+        let start_for = |older_than, bytes| {
+            groups.engine.log_start_for(group, Stamp::new(older_than), bytes).map_or(0, Offset::get)
+        };
+        Targets {
+            first: groups.reader.bounds(group).map_or(0, |(first, _)| first.get()),
+            soft: start_for(self.now.saturating_sub(millis(limits.age)), bytes),
+            hard: start_for(0, limits.hard_bytes),
+            is_disk_low,
+        }
+    }
+
+    /// Free bytes of the fullest disk with a replica of the partition.
+    pub(super) fn free_bytes(&self, partition: Partition) -> u64 {
+        let members = self.groups.members(partition.group()).into_iter();
+        // A full follower gets no entries while the others are a majority.
+        let with_room = members.filter(|member| !self.peers.is_full(member.node));
+        let others =
+            with_room.filter_map(|member| Some(self.peers.node_figures(member.node)?.disk_free_bytes));
+        others.fold(self.space.usage().free, u64::min)
+    }
+}
+
+/// Whether a replica of the partition is on a disk above `storage.low`.
+pub(super) fn has_low_disk(partition: Partition, groups: &Groups, peers: &Peers, space: &DiskSpace) -> bool {
+    let mut others =
+        groups.members(partition.group()).into_iter().filter_map(|member| peers.node_figures(member.node));
+    is_low(space) || others.any(|figures| figures.low_bytes.is_some_and(|low| figures.stored_bytes > low))
+}
+
+fn is_low(space: &DiskSpace) -> bool {
+    space.is_full() || space.low_bytes().is_some_and(|low| space.usage().used > low)
+}
+
+/// Bytes of a log that do not count against the limits for history: the owed ones in bundles. On a low disk history makes room for them.
+fn bytes_beside_history(partition: Partition, groups: &Groups, is_disk_low: bool) -> u64 {
+    if is_disk_low { 0 } else { groups.retention[partition.index()].owed.kept_bytes }
+}
+
+/// Bytes of history that each partition of this node may have, so that all together fit its limit. `None`: they fit.
+pub(crate) fn own_partition_bytes_max(groups: &Groups, space: &DiskSpace) -> Option<u64> {
+    let histories = groups.statuses().filter_map(|status| {
+        let beside = bytes_beside_history(Partition::of_group(status.group)?, groups, is_low(space));
+        Some(status.log_bytes.saturating_sub(beside))
+    });
+    let bytes = partition_bytes_max(histories.collect(), space.retention_bytes()?);
+    (bytes < u64::MAX).then_some(bytes)
+}
+
+/// The size to which the largest partitions are cut so that all together have `total` bytes (max-min fairness).
+fn partition_bytes_max(mut sizes: Vec<u64>, mut total: u64) -> u64 {
+    sizes.sort_unstable();
+    for (at, size) in sizes.iter().enumerate() {
+        let share = total / (sizes.len() - at) as u64;
+        if *size > share {
+            return share;
+        }
+        total -= size;
+    }
+    u64::MAX
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_partitions_share_what_the_small_ones_leave() {
+        assert_eq!(partition_bytes_max(vec![10, 80, 10], 100), u64::MAX);
+        assert_eq!(partition_bytes_max(vec![10, 500, 0], 100), 90);
+        assert_eq!(partition_bytes_max(vec![60, 500, 10], 100), 45);
+    }
+}

@@ -1,0 +1,155 @@
+//! The reading side of log cleaning. For each partition it estimates, counts a loss if there is one, and copies. The hub proposes
+//! the updates. See docs/internals/log-cleaning.md.
+
+mod copy;
+mod loss;
+mod plan;
+mod estimate;
+mod source;
+mod claim_index;
+
+#[cfg(test)]
+mod tests;
+
+use holdfast_log::{ReadError, Reader};
+use holdfast_node_channel::cleaning::{
+    CleaningProgress, CleaningRequest, CleaningStep, CleaningTask, OwedEstimate,
+};
+use holdfast_node_state::partition::bundles::{BundleIndex, BundleUpdate};
+
+use claim_index::ClaimIndex;
+use copy::CopyPass;
+use estimate::{Estimate, Precision};
+use loss::LossCount;
+use plan::Plan;
+use source::Source;
+
+/// The state of a round.
+#[derive(Default)]
+pub(crate) struct Cleaner {
+    claims: ClaimIndex,
+    current: Option<(CleaningTask, Stage)>,
+}
+
+/// What is left to do for a partition.
+enum Stage {
+    Estimating(Estimate),
+    Counting(LossCount, CopyPass),
+    Copying(CopyPass),
+}
+
+impl Cleaner {
+    /// Carries out a request, and returns its answer if it has one.
+    ///
+    /// # Errors
+    /// [`ReadError`] if the store has failed. The caller ends the process.
+    pub(crate) fn handle(
+        &mut self,
+        request: CleaningRequest,
+        reader: &Reader,
+    ) -> Result<Option<CleaningStep>, ReadError> {
+        match request {
+            CleaningRequest::Claims(claims) => claims.into_iter().for_each(|claim| self.claims.add(claim)),
+            CleaningRequest::Begin(task) => {
+                self.claims.begin_partition(task.partition, task.expired_at);
+                let stage = Stage::Estimating(Estimate::new(reader, &task, Precision::Coarse));
+                self.current = Some((task, stage));
+            }
+            CleaningRequest::Continue => {}
+            CleaningRequest::End => {
+                *self = Self::default();
+                return Ok(None);
+            }
+        }
+        let mut step = CleaningStep { claim_bytes: self.claims.bytes as u64, ..CleaningStep::default() };
+        if let Some((task, stage)) = self.current.take() {
+            let mut source = Source { reader, task: &task, claims: &mut self.claims, read_bytes: 0 };
+            match stage.step(&mut source, &mut step) {
+                Ok(Some(stage)) => self.current = Some((task, stage)),
+                Ok(None) => step.progress = CleaningProgress::Done,
+                Err(error @ ReadError::Store(_)) => return Err(error),
+                // The read has started the repair of a damaged entry, or the replica has changed.
+                Err(error) => {
+                    tracing::debug!(%error, partition = %task.partition, "cannot clean a log now");
+                    step.progress = CleaningProgress::Failed;
+                }
+            }
+        }
+        step.next_expiry = self.claims.next_expiry;
+        Ok(Some(step))
+    }
+}
+
+impl Stage {
+    /// Does the work of one step. Returns what is left.
+    fn step(self, source: &mut Source<'_>, step: &mut CleaningStep) -> Result<Option<Self>, ReadError> {
+        Ok(match self {
+            Self::Estimating(mut estimate) => {
+                if !estimate.step(source)? {
+                    return Ok(Some(Self::Estimating(estimate)));
+                }
+                let holders = source.claims.take_holders();
+                let plan = Plan::new(&estimate, &source.task.limits);
+                if plan.loss.is_some() && estimate.precision == Precision::Coarse {
+                    return Ok(Some(Self::Estimating(Estimate::new(
+                        source.reader,
+                        source.task,
+                        Precision::Fine,
+                    ))));
+                }
+                step.estimate = Some(OwedEstimate {
+                    bytes: estimate.owed_bytes(),
+                    kept_bytes: estimate.kept_bytes(),
+                    holders,
+                });
+                Self::planned(plan, estimate, source.task, &mut step.updates)
+            }
+            Self::Counting(mut count, copy) => Some(if count.step(source, step)? {
+                Self::Copying(copy)
+            } else {
+                Self::Counting(count, copy)
+            }),
+            Self::Copying(mut copy) => {
+                (!copy.step(source, &mut step.updates)?).then_some(Self::Copying(copy))
+            }
+        })
+    }
+
+    /// The work that follows from a plan.
+    fn planned(
+        Plan { loss, clean_below }: Plan,
+        estimate: Estimate,
+        task: &CleaningTask,
+        updates: &mut Vec<BundleUpdate>,
+    ) -> Option<Self> {
+        let first = estimate.regions.first()?.offsets.start;
+        let uncleaned_from = first.max(task.index.end());
+        let mut bundles = estimate.bundles;
+        let lost_in_recovery =
+            task.index.ranges_from(0).filter(|range| range.bundle.is_some_and(|offset| offset < first));
+        updates.extend(lost_in_recovery.map(|range| BundleUpdate::gap(range.from..range.to)));
+        // The ranges that all sessions have passed become one gap, or the index would grow for ever.
+        let passed = task.index.range_before(task.limits.session_floor);
+        if let Some(passed) = passed.filter(|last| last.from > 0 || last.bundle.is_some()) {
+            updates.push(BundleUpdate::gap(0..passed.to));
+            bundles.retain(|bundle| bundle.range.to > passed.to);
+        }
+        let given_up =
+            task.index.ranges_from(0).next().filter(|range| range.from == 0 && range.bundle.is_none());
+        let loss = loss.map(|(below, cause)| (border_at(&task.index, below), cause));
+        let Some((below, cause)) = loss.filter(|(below, _)| *below > given_up.map_or(0, |gap| gap.to)) else {
+            return Some(Self::Copying(CopyPass::new(first..clean_below, uncleaned_from, bundles)));
+        };
+        let lost = bundles.extract_if(.., |bundle| bundle.range.to <= below).collect();
+        let count = LossCount::new(cause, lost, uncleaned_from..below);
+        Some(Self::Counting(
+            count,
+            CopyPass::new(first.max(below)..clean_below, uncleaned_from.max(below), bundles),
+        ))
+    }
+}
+
+/// The highest offset up to this one that divides no range of the index.
+fn border_at(index: &BundleIndex, offset: u64) -> u64 {
+    index.ranges_from(offset).next().map_or(offset, |range| range.from.min(offset))
+}

@@ -1,0 +1,351 @@
+//! Rounds of cleaning on a real log, and what sessions read afterwards.
+
+use std::sync::Arc;
+
+use holdfast_codec::Qos;
+use holdfast_log::{
+    Body, BootEpoch, Config, Effects, Engine, GroupSpec, Kind, MemoryStore, NodeId, Offset, Proposal,
+    ReplicaId, Sequence, Stamp, Startup,
+};
+use holdfast_node_base::message::{Extension, PackedRecords, Record, records};
+use holdfast_node_base::routing::{Partition, hash};
+use holdfast_node_base::topic::matches_filter;
+use holdfast_node_channel::ReadRequest;
+use holdfast_node_channel::cleaning::{CleanedLog, CleaningLimits, Loss, LossCause};
+use holdfast_node_state::changes::Changes;
+use holdfast_node_state::session::claims::{Claim, ClaimedFilter};
+use holdfast_node_state::session::record::{Position, Positions};
+use prost::Message;
+
+use super::*;
+use crate::record_reader::{Found, RecordReader};
+
+const PARTITION: Partition = Partition::new(0);
+const KIB: u64 = 1_024;
+
+/// A partition with the parts of a hub that cleaning needs.
+struct Log {
+    engine: Engine,
+    proposed: u64,
+    index: BundleIndex,
+    cleaned: Arc<[CleanedLog]>,
+    copy_bytes_max: u64,
+    sample_bytes: u64,
+    estimate: OwedEstimate,
+    loss: Option<Loss>,
+}
+
+impl Log {
+    fn new() -> Self {
+        let id = PARTITION.group();
+        let replica = ReplicaId::new(1);
+        let spec = GroupSpec { id, history: true, replica, voters: vec![(replica, NodeId::new(1))] };
+        let config = Config { mark_bytes: 4 * KIB, ..Config::default() };
+        let mut startup = Startup::new(Arc::new(MemoryStore::new()), config, 1, vec![spec]).unwrap();
+        startup.state(id, &mut |_, _| {}).unwrap();
+        while startup.replay(id, 1_000).unwrap().is_some() {}
+        let mut log = Self {
+            engine: startup.start(std::time::Duration::ZERO).unwrap(),
+            proposed: 0,
+            index: BundleIndex::default(),
+            cleaned: [CleanedLog::default()].into(),
+            copy_bytes_max: u64::MAX,
+            sample_bytes: u64::MAX,
+            estimate: OwedEstimate::default(),
+            loss: None,
+        };
+        log.apply();
+        log
+    }
+
+    fn apply(&mut self) {
+        while self.engine.is_busy() {
+            let mut effects = Effects::default();
+            self.engine.collect(&mut effects).unwrap();
+            self.engine.commit(&mut effects).unwrap();
+            for entry in effects.committed.iter().map(|committed| committed.entry()) {
+                let is_command = entry.kind == Kind::Command;
+                let update = if is_command {
+                    BundleUpdate::decode(&*entry.payload).ok()
+                } else {
+                    BundleUpdate::of_entry(entry)
+                };
+                if let Some(mut update) = update {
+                    update.term = entry.term.get();
+                    self.index.apply(update, entry, &mut Changes::default());
+                }
+            }
+        }
+    }
+
+    fn commit(&mut self, body: Body) {
+        self.proposed += 1;
+        let seq = Sequence::new(self.proposed);
+        let proposal = Proposal {
+            group: PARTITION.group(),
+            node: NodeId::new(1),
+            boot: BootEpoch::new(1),
+            seq,
+            body,
+            stamp: Stamp::new(1),
+        };
+        self.engine.propose(proposal).unwrap();
+        self.apply();
+    }
+
+    fn offsets(&self) -> std::ops::Range<u64> {
+        let (first, next) = self.engine.reader().bounds(PARTITION.group()).unwrap();
+        first.get()..next.get()
+    }
+
+    fn bytes(&self) -> u64 {
+        self.engine.reader().spans(PARTITION.group()).iter().map(|(_, bytes)| bytes).sum()
+    }
+
+    /// Appends one entry. Returns its first offset.
+    fn append(&mut self, records: &[Record<'_>]) -> u64 {
+        let base = self.offsets().end;
+        let packed: PackedRecords = records.iter().copied().collect();
+        self.commit(Body::Records { count: packed.count(), bytes: packed.into_payload().into() });
+        base
+    }
+
+    /// Appends messages of one KiB. Returns their offsets.
+    fn publish(&mut self, topic: &str, count: usize) -> Vec<u64> {
+        (0..count).map(|_| self.append(&[Record::sample(topic, &[0; KIB as usize])])).collect()
+    }
+
+    /// Limits that want no history.
+    fn limits(&self) -> CleaningLimits {
+        let end = self.offsets().end;
+        CleaningLimits { wanted_start: end, horizon: end, hard_bytes: u64::MAX, ..CleaningLimits::default() }
+    }
+
+    /// Runs a round, and cuts the log. Returns the number of updates.
+    fn clean(&mut self, claims: &[Claim], limits: CleaningLimits) -> usize {
+        let reader = self.engine.reader();
+        let mut cleaner = Cleaner::default();
+        cleaner.handle(CleaningRequest::Claims(claims.to_vec()), &reader).unwrap();
+        let Self { sample_bytes, copy_bytes_max, .. } = *self;
+        let task = CleaningTask {
+            partition: PARTITION,
+            index: self.index.clone(),
+            limits,
+            expired_at: 10_000,
+            sample_bytes,
+            copy_bytes_max,
+        };
+        let mut request = Some(CleaningRequest::Begin(task));
+        let mut updates = 0;
+        while let Some(next) = request {
+            let step = cleaner.handle(next, &reader).unwrap().unwrap();
+            assert_ne!(step.progress, CleaningProgress::Failed);
+            request = (step.progress == CleaningProgress::Running).then_some(CleaningRequest::Continue);
+            self.estimate = step.estimate.unwrap_or(self.estimate.clone());
+            self.loss = step.loss.or(self.loss.take());
+            updates += step.updates.len();
+            for update in step.updates {
+                let bundle = Body::Records { count: 1, bytes: update.to_payload().into() };
+                self.commit(if update.excerpts.is_empty() {
+                    Body::Command(update.encode_to_vec().into())
+                } else {
+                    bundle
+                });
+            }
+        }
+        let start = self.index.needed_from(limits.session_floor);
+        if start > self.offsets().start {
+            self.commit(Body::LogStart(Offset::new(start)));
+            self.index.log_cut(start, &mut Changes::default());
+            self.cleaned[0].publish(start, self.index.clone());
+        }
+        updates
+    }
+
+    fn request(&self, from: u64, filters: &[String], offsets: Vec<u64>) -> Result<Found, ReadError> {
+        let request = ReadRequest {
+            worker: 0,
+            connection: None,
+            tag: 0,
+            partition: PARTITION,
+            from,
+            filters: filters.into(),
+            offsets,
+        };
+        RecordReader::new(self.engine.reader(), Arc::clone(&self.cleaned)).read(&request)
+    }
+
+    /// The offsets that a session reads, and the end of its last gap.
+    fn read(&self, filter: &str, mut from: u64) -> (Vec<u64>, u64) {
+        let mut offsets = Vec::new();
+        let mut gap_end = 0;
+        while from < self.offsets().end {
+            let found = self.request(from, &[filter.to_owned()], Vec::new()).unwrap();
+            assert_eq!(found.cleaned_below > 0, from < self.offsets().start);
+            let all =
+                found.entries.iter().flat_map(|entry| (entry.base.get()..).zip(records(&entry.payload)));
+            offsets.extend(
+                all.filter(|(offset, record)| *offset >= from && matches_filter(filter, record.topic))
+                    .map(|(offset, _)| offset),
+            );
+            gap_end = gap_end.max(found.truncated);
+            from = found.through;
+        }
+        (offsets, gap_end)
+    }
+}
+
+fn claim(name: &str, filter: &str, from: u64) -> Claim {
+    let filter = ClaimedFilter {
+        filter: filter.to_owned(),
+        from: Positions::from_dense(&[from]),
+        ..ClaimedFilter::default()
+    };
+    Claim { name: name.to_owned(), filters: vec![filter], ..Claim::default() }
+}
+
+#[test]
+fn a_broadcast_is_kept_once_is_not_rewritten_and_goes_with_its_last_claim() {
+    let mut log = Log::new();
+    let claims: Vec<_> = (0..1_000).map(|number| claim(&number.to_string(), "alarm/#", 0)).collect();
+    let mut alarms = Vec::new();
+    for _ in 0..5 {
+        alarms.extend(log.publish("alarm/fire", 1));
+        log.publish("camera", 200);
+        log.clean(&claims, log.limits());
+    }
+    assert_eq!(log.read("#", 0), (alarms, 0));
+    assert!(log.bytes() < 16 * KIB && log.index.ranges_from(0).count() <= 2, "{:?}", log.index);
+    assert_eq!(log.clean(&claims, log.limits()), 0);
+    log.clean(&[], log.limits());
+    assert!(log.offsets().is_empty());
+}
+
+#[test]
+fn a_backlog_is_copied_only_when_that_frees_as_much() {
+    let mut log = Log::new();
+    let jobs = log.publish("job", 100);
+    let claims = [claim("worker", "job", 0)];
+    log.publish("camera", 90);
+    assert_eq!(log.clean(&claims, log.limits()), 0);
+    log.publish("camera", 20);
+    log.clean(&claims, log.limits());
+    assert_eq!(log.read("#", 0), (jobs, 0));
+}
+
+#[test]
+fn no_local_expiry_qos_0_and_recipients_decide_what_is_owed_and_a_flight_always_is() {
+    let mut log = Log::new();
+    let plain = Record::sample("t", b"x");
+    let expired = Record { expiry: Some(5), ..plain };
+    let [mut own_queue, mut other_queue] = [Vec::new(), Vec::new()];
+    log.append(&[
+        Record { publisher: 7, ..plain },
+        expired,
+        expired,
+        Record { expiry: Some(50), ..plain },
+        Record { qos: Qos::AtMostOnce, ..plain },
+        Record { extension: Extension::queued(Some("device"), &mut own_queue), ..plain },
+        Record { extension: Extension::queued(Some("gone"), &mut other_queue), ..plain },
+    ]);
+    log.publish("camera", 20);
+    let mut device = Claim { flights: vec![Position { partition: 0, next: 2 }], ..claim("device", "t", 0) };
+    device.filters[0].except_publisher = Some(7);
+    device.filters[0].except_qos0 = true;
+    log.clean(&[device], log.limits());
+    assert_eq!(log.read("t", 0), (vec![2, 3, 5], 0));
+    assert_eq!(log.request(0, &[], vec![1, 2, 4, 5]).unwrap().missing, [1, 4]);
+}
+
+#[test]
+fn the_hard_limit_takes_history_first_and_then_counts_the_oldest_owed_records() {
+    let mut log = Log::new();
+    let claims = [claim("sleeper", "other", 0), claim("worker", "job", 0)];
+    let mut jobs = Vec::new();
+    for has_loss in [false, true] {
+        jobs.extend(log.publish("job", 150));
+        log.publish("camera", 500);
+        log.clean(&claims, CleaningLimits { wanted_start: 0, hard_bytes: 256 * KIB, ..log.limits() });
+        assert!(log.bytes() < 266 * KIB, "{}", log.bytes());
+        assert_eq!(log.loss.is_some(), has_loss);
+    }
+    let Loss { cause, messages, holders } = log.loss.clone().unwrap();
+    assert_eq!((cause, holders.len(), &*holders[0].name), (LossCause::HardLimit, 1, "worker"));
+    let (lost, left) = jobs.split_at(messages as usize);
+    assert_eq!(log.read("job", 0), (left.to_vec(), lost[lost.len() - 1] + 1));
+    assert!(left.len() > 170, "{}", left.len());
+}
+
+#[test]
+fn a_sample_estimates_the_owed_bytes_and_their_holder() {
+    let mut log = Log { sample_bytes: 512 * KIB, ..Log::new() };
+    for _ in 0..500 {
+        log.publish("job", 2);
+        log.publish("camera", 5);
+    }
+    log.clean(&[claim("worker", "job", 0)], CleaningLimits { wanted_start: 0, ..log.limits() });
+    for bytes in [log.estimate.bytes, log.estimate.holders[0].bytes] {
+        assert!((800 * KIB..1_300 * KIB).contains(&bytes), "{:?}", log.estimate);
+    }
+}
+
+#[test]
+fn a_cut_that_the_hub_has_not_applied_is_no_gap() {
+    let mut log = Log::new();
+    log.publish("t", 10);
+    log.commit(Body::LogStart(Offset::new(5)));
+    for (filters, offsets) in [(vec!["t".to_owned()], vec![]), (vec![], vec![0])] {
+        assert!(matches!(log.request(0, &filters, offsets), Err(ReadError::NotHeld { .. })));
+    }
+}
+
+#[test]
+fn sessions_read_all_that_they_are_owed_wherever_rounds_stop() {
+    const FILTERS: [&str; 4] = ["t/0", "t/1/#", "+/2", "t/0"];
+    for seed in 0..8_u64 {
+        let mut draws = seed << 32;
+        let mut below = |bound: u64| {
+            draws += 1;
+            hash(&draws.to_le_bytes()) % bound
+        };
+        let mut log = Log::new();
+        let mut published = Vec::new();
+        let mut positions = [0; FILTERS.len()];
+        for _ in 0..40 {
+            for _ in 0..below(40) {
+                let topics: Vec<_> = (0..=below(5)).map(|_| format!("t/{}", below(20))).collect();
+                let payload = vec![0; 10 << below(10)];
+                let base =
+                    log.append(&Vec::from_iter(topics.iter().map(|topic| Record::sample(topic, &payload))));
+                published.extend((base..).zip(topics));
+            }
+            let end = log.offsets().end;
+            let position = &mut positions[below(4) as usize];
+            *position += below((end - *position) / 2 + 1);
+            log.copy_bytes_max = 1 << below(22);
+            log.sample_bytes = 1 << below(22);
+            let session_floor = *positions.iter().min().unwrap();
+            let claims: Vec<_> =
+                FILTERS.iter().zip(positions).map(|(filter, from)| claim(filter, filter, from)).collect();
+            log.clean(
+                &claims,
+                CleaningLimits {
+                    session_floor,
+                    wanted_start: end.saturating_sub(below(200)),
+                    ..log.limits()
+                },
+            );
+            for (filter, from) in FILTERS.iter().zip(positions) {
+                let owed = published
+                    .iter()
+                    .filter(|(offset, topic)| *offset >= from && matches_filter(filter, topic));
+                assert_eq!(
+                    log.read(filter, from),
+                    (owed.map(|(offset, _)| *offset).collect(), 0),
+                    "seed {seed}"
+                );
+            }
+        }
+        assert!(log.index.end() > *positions.iter().min().unwrap(), "seed {seed} has cleaned nothing");
+    }
+}

@@ -1,0 +1,181 @@
+//! Claims: which records of the logs a durable session or a shared subscription is owed. Permissions play no part, because a role
+//! that is wrong for a moment must destroy nothing.
+
+use holdfast_codec::{Qos, SubscribeOptions};
+use holdfast_node_base::routing::Routing;
+
+use super::floors::{SESSION_POSITIONS, replayed_partitions, unread_positions};
+use super::group::Sessions;
+use super::record::{Position, Positions, SessionRecord};
+use super::share::Share;
+use crate::meta::ClusterKey;
+
+/// Positions of a page, which takes the hub a millisecond or two.
+const PAGE_POSITIONS: usize = 16_384;
+/// Bytes of a name that count as one position.
+const POSITION_BYTES: usize = 8;
+
+/// What one session or shared subscription is owed.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Claim {
+    /// The client id, or `$share/name/filter`.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// Whether it is a shared subscription.
+    #[prost(bool, tag = "2")]
+    pub is_shared: bool,
+    /// Its Topic Filters.
+    #[prost(message, repeated, tag = "3")]
+    pub filters: Vec<ClaimedFilter>,
+    /// Unfinished messages. They are owed whatever their topic and expiry.
+    #[prost(message, repeated, tag = "4")]
+    pub flights: Vec<Position>,
+}
+
+/// The records that match a Topic Filter, from some positions on.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct ClaimedFilter {
+    /// The Topic Filter.
+    #[prost(string, tag = "1")]
+    pub filter: String,
+    /// The first owed offset in each partition.
+    #[prost(message, required, tag = "2")]
+    pub from: Positions,
+    /// With No Local: the hash of the client, whose own records are not owed.
+    #[prost(fixed64, optional, tag = "3")]
+    pub except_publisher: Option<u64>,
+    /// Whether stored records of QoS 0 are not owed.
+    #[prost(bool, tag = "4")]
+    pub except_qos0: bool,
+}
+
+/// The place in a session group at which a page begins. Shared subscriptions follow the sessions.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct ClaimCursor {
+    #[prost(string, optional, tag = "1")]
+    after_session: Option<String>,
+    #[prost(string, optional, tag = "2")]
+    after_share: Option<String>,
+}
+
+/// Some claims of a session group.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct ClaimPage {
+    /// The claims.
+    #[prost(message, repeated, tag = "1")]
+    pub claims: Vec<Claim>,
+    /// `None`: it is the last page.
+    #[prost(message, optional, tag = "2")]
+    pub next: Option<ClaimCursor>,
+}
+
+/// Finds the claims of a session group. Positions fall only with a hold, so earlier pages stay valid.
+pub struct ClaimSearch<'a> {
+    /// The session group.
+    pub group: &'a Sessions,
+    /// The routing of the cluster.
+    pub route: Routing,
+    /// The key of the cluster.
+    pub key: &'a ClusterKey,
+    /// The partitions that are cleaned. A claim is left out unless it begins below one of these offsets.
+    pub below: &'a Positions,
+    /// `mqtt.queue_qos0_subscriptions`.
+    pub queues_qos0: bool,
+}
+
+impl ClaimSearch<'_> {
+    /// The claims behind a cursor.
+    pub fn page(&self, cursor: &ClaimCursor) -> ClaimPage {
+        let mut claims = Vec::new();
+        let mut positions = 0;
+        let mut fills_page = |claim: Option<Claim>| {
+            positions += SESSION_POSITIONS + claim.as_ref().map_or(0, weight);
+            claims.extend(claim.filter(|claim| self.is_behind(claim)));
+            positions >= PAGE_POSITIONS
+        };
+        if cursor.after_share.is_none() {
+            for (id, slot) in self.group.sessions.slots_after(cursor.after_session.as_deref()) {
+                if fills_page(self.of_session(&slot.read(id))) {
+                    let next = ClaimCursor { after_session: Some(id.to_string()), after_share: None };
+                    return ClaimPage { claims, next: Some(next) };
+                }
+            }
+        }
+        for (name, share) in self.group.shares_after(cursor.after_share.as_deref().unwrap_or_default()) {
+            if fills_page(Some(self.of_share(name, share))) {
+                let next = ClaimCursor { after_session: None, after_share: Some(name.to_owned()) };
+                return ClaimPage { claims, next: Some(next) };
+            }
+        }
+        ClaimPage { claims, next: None }
+    }
+
+    fn of_session(&self, record: &SessionRecord) -> Option<Claim> {
+        let core = &record.core;
+        // An integration holds whole ranges, within its own limits.
+        if !core.durable() || core.configured != 0 {
+            return None;
+        }
+        let is_absent = core.owner.is_none();
+        let except_qos0 = is_absent && !self.queues_qos0;
+        let subscribed = record.subscriptions.iter().filter_map(|subscription| {
+            let options = SubscribeOptions::from_u8(u8::try_from(subscription.options).ok()?).ok()?;
+            let is_queued = options.qos > Qos::AtMostOnce || !except_qos0;
+            is_queued.then(|| ClaimedFilter {
+                filter: subscription.filter.clone(),
+                from: self.cleaned(unread_positions(self.group, record, subscription, self.route)),
+                except_publisher: options.no_local.then(|| self.key.publisher(&core.client_id)),
+                except_qos0,
+            })
+        });
+        // A replay holds its whole range anyway. With a claim the operator sees whose it is.
+        let replayed = record.window.retained_replays.iter().map(|replay| ClaimedFilter {
+            filter: replay.filter.clone(),
+            from: self.cleaned(replayed_partitions(replay, self.route)),
+            ..ClaimedFilter::default()
+        });
+        let flights = record.window.flights.iter().filter(|flight| flight.retained.is_none());
+        Some(Claim {
+            name: core.client_id.clone(),
+            is_shared: false,
+            filters: subscribed.chain(replayed).filter(|claimed| !claimed.from.is_empty()).collect(),
+            flights: self
+                .cleaned(flights.map(|flight| Position { partition: flight.partition, next: flight.offset })),
+        })
+    }
+
+    fn of_share(&self, name: &str, share: &Share) -> Claim {
+        let filter = ClaimedFilter {
+            filter: name.splitn(3, '/').last().unwrap_or_default().to_owned(),
+            from: self.cleaned(share.window.next.iter().copied()),
+            ..ClaimedFilter::default()
+        };
+        let assignments = share.window.assignments.iter();
+        Claim {
+            name: name.to_owned(),
+            is_shared: true,
+            filters: vec![filter],
+            flights: self.cleaned(
+                assignments.map(|assigned| Position { partition: assigned.partition, next: assigned.offset }),
+            ),
+        }
+    }
+
+    /// The positions in the partitions that are cleaned.
+    fn cleaned<C: FromIterator<Position>>(&self, positions: impl Iterator<Item = Position>) -> C {
+        positions.filter(|position| self.below.get(position.partition).is_some()).collect()
+    }
+
+    fn is_behind(&self, claim: &Claim) -> bool {
+        let of_filters = claim.filters.iter().flat_map(|claimed| claimed.from.iter());
+        let mut positions = of_filters.chain(claim.flights.iter().copied());
+        positions.any(|position| Some(position.next) < self.below.get(position.partition))
+    }
+}
+
+/// The part of a page that a claim takes, in positions.
+fn weight(claim: &Claim) -> usize {
+    let of_filters =
+        claim.filters.iter().map(|claimed| claimed.from.len() + claimed.filter.len() / POSITION_BYTES);
+    claim.name.len() / POSITION_BYTES + claim.flights.len() + of_filters.sum::<usize>()
+}

@@ -1,0 +1,53 @@
+/** How the stored messages divide into history and owed messages, and who is owed most. */
+import { get } from 'lib/api.js';
+import { bytes, percent } from 'lib/format.js';
+import { html } from 'lib/html.js';
+import { latest } from 'lib/live.js';
+import { useLoad } from 'lib/load.js';
+import { link } from 'lib/router.js';
+import { Failure } from 'ui/states.js';
+import { Table } from 'ui/table.js';
+
+/**
+ * @typedef {{name: string, shared: boolean, bytes: number}} Holder
+ * @typedef {{history_bytes: number, owed_bytes: number, holders: Holder[]}} Usage
+ */
+
+/** @type {{title: string, width?: number, kind?: string, cell: (holder: Holder) => unknown}[]} */
+const COLUMNS = [
+  {
+    title: 'Owed most',
+    cell: ({ name, shared }) => html`<a href=${shared ? link('shared', '', { name }) : link('clients', name)}>${name}</a>`,
+  },
+  { title: 'Kind', width: 180, kind: 'optional', cell: ({ shared }) => (shared ? 'shared subscription' : 'session') },
+  { title: 'Size', width: 100, kind: 'essential right', cell: ({ bytes: size }) => bytes(size) },
+];
+
+/** @param {Usage} usage */
+function Division({ history_bytes: history, owed_bytes: owed, holders }) {
+  return html`
+    <div class="division">
+      <div class="parts">${owed > 0 && html`<i class="owed" style=${{ width: percent(owed / (owed + history)) }} />`}</div>
+      <p><i class="swatch owed" /><b>${bytes(owed)}</b> owed to sessions</p>
+      <p><i class="swatch" /><b>${bytes(history)}</b> of history</p>
+    </div>
+    ${holders.length > 0 &&
+    html`<${Table}
+      label="Sessions that are owed most"
+      columns=${COLUMNS}
+      items=${holders}
+      keyOf=${(/** @type {Holder} */ { name, shared }) => `${shared} ${name}`}
+    />`}
+  `;
+}
+
+export function StoredMessages() {
+  const usage = useLoad(() => get('retention'), [], latest.value);
+  return html`<section>
+    <div class="actions">
+      <h2>Stored messages</h2>
+      <small>estimated, without replicas</small>
+    </div>
+    ${usage.data ? html`<${Division} ...${usage.data} />` : usage.error && html`<${Failure} ...${usage} />`}
+  </section>`;
+}
