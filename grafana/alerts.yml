@@ -155,6 +155,27 @@ groups:
         annotations:
           summary: "the integration {{ $labels.integration }} has given up on messages ({{ $labels.result }})"
           description: "The target refused them, or the backlog exceeded its limit."
+      - alert: HoldfastBacklogGrowing
+        expr: max by (job) (holdfast_findings{code="backlog_growing"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "a durable session has a large and growing backlog"
+          description: "`holdfast status` and the overview of the console name the client."
+      - alert: HoldfastClientIdConflict
+        expr: max by (job) (holdfast_findings{code="client_id_conflict"}) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "two devices keep taking a client id from each other"
+          description: "`holdfast status` and the overview of the console name the client."
+      - alert: HoldfastClientReconnecting
+        expr: max by (job) (holdfast_findings{code="client_reconnecting"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "a client keeps reconnecting"
+          description: "`holdfast status` and the overview of the console name the client."
       - alert: HoldfastFilesNearlyOut
         expr: holdfast_process_open_fds / holdfast_process_max_fds > 0.8
         for: 1m

@@ -62,7 +62,10 @@ fn run(command: Command) -> u8 {
             api.of_one_node().map_or_else(|error| print_misuse(&error), |api| with_api(&api, admin::ready))
         }
         Command::HandOver { force, wait, api } => hand_over(&api, force, Duration::from_secs(wait)),
-        Command::Resource(command) => with_api(command.api(), |api| command.run(api)),
+        Command::Resource(command) => match command.capture() {
+            Some(args) => exit_code(ApiClient::new(command.api()).and_then(|api| args.run(&api, print))),
+            None => with_api(command.api(), |api| command.run(api)),
+        },
         Command::Subscribe { args, api } => {
             exit_code(ApiClient::new(&api).and_then(|api| args.run(&api, print)))
         }

@@ -58,6 +58,10 @@ async fn answer(api: &ApiState, question: NodeQuestion) -> Result<Bytes, Problem
         NodeQuestion::Subscriptions(search) => {
             json(&api.ask(|reply| Query::Status(StatusQuery::Subscriptions { search, reply })).await?)
         }
+        NodeQuestion::Reconnects(only) => json(&api.shared().await?.reconnects.report(only.as_deref())),
+        NodeQuestion::Capture { client_id, action } => {
+            json(&clients::capture::act_here(api, &client_id, action).await?)
+        }
         NodeQuestion::Drops(reason) => json(&clients::drops::of_this_node(api, &reason).await?),
         NodeQuestion::Publishers(wanted) => json(&api.shared().await?.client_log.publisher_names(wanted)),
         NodeQuestion::History(question) => json(&api.monitor.history(question).await),

@@ -1,20 +1,23 @@
 //! Feeds the monitor: it samples this node once a second, and asks the other nodes once in a step.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_node_api::answer::{Client, NodeState};
-use holdfast_node_api::findings::Level;
+use holdfast_node_api::findings::{Finding, Level};
 use holdfast_node_api::page::PageQuery;
-use holdfast_node_base::metrics::{IntegrationState, cpu_seconds, resident_bytes, set_certificate_end};
+use holdfast_node_base::metrics::{
+    IntegrationState, cpu_seconds, resident_bytes, set_certificate_end, set_findings,
+};
 use holdfast_node_base::pem;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::integration::IntegrationQuery;
 use holdfast_node_channel::query::status::{NodeSample, SlowConsumerSearch, StatusQuery};
 use x509_parser::parse_x509_certificate;
 
+use crate::clients::findings::{sample_backlogs, sample_reconnects};
 use crate::context::sessions::id_and_node;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
@@ -31,15 +34,22 @@ const SLOW_MAX: usize = 16;
 const SERIES_MAX: usize = 32;
 const SERIES_NAME_MAX: usize = 128;
 
+/// Codes of findings that have an alert. Their series exist from the start, and the others from their first finding.
+const ALERTED_CODES: &[&str] = &["backlog_growing", "client_id_conflict", "client_reconnecting"];
+
 /// Samples this node. It never returns.
 pub(crate) async fn run(api: Arc<ApiState>) {
     let mut is_restored = false;
+    let mut codes: BTreeSet<String> = ALERTED_CODES.iter().map(|code| (*code).to_owned()).collect();
     loop {
         let began = tokio::time::Instant::now();
         let time = sample(&api).await.unwrap_or_else(|_| {
             api.monitor.state().latest = None;
             0
         });
+        if let Some((health, _)) = api.monitor.state().latest.as_deref() {
+            export_findings(&mut codes, &health.findings);
+        }
         if !is_restored
             && time > 0
             && let Ok(shared) = api.shared().await
@@ -51,6 +61,22 @@ pub(crate) async fn run(api: Arc<ApiState>) {
         // Samples follow whole seconds of group time, so that a step ends on all nodes at once.
         tokio::time::sleep_until(began + Duration::from_millis(INTERVAL - time % INTERVAL + 5)).await;
     }
+}
+
+/// Shows the findings in the metrics. `codes` are those with a series, which returns to 0.
+fn export_findings(codes: &mut BTreeSet<String>, findings: &[Finding]) {
+    codes.extend(findings.iter().map(|finding| finding.code.clone()));
+    for code in codes.iter() {
+        set_findings(code.clone(), findings.iter().filter(|finding| finding.code == *code).count());
+    }
+}
+
+/// Forgets old captures and connects, and judges the remaining connects.
+async fn sample_connections(api: Arc<ApiState>, now: u64) -> Result<(), Problem> {
+    let shared = api.shared().await?;
+    shared.captures.prune(now);
+    shared.reconnects.prune(now);
+    sample_reconnects(&api).await
 }
 
 /// Takes one sample, and returns its time.
@@ -75,6 +101,7 @@ async fn sample(api: &Arc<ApiState>) -> Result<u64, Problem> {
             tokio::spawn(sample_integrations(Arc::clone(api), sample.cluster.node_id));
             tokio::spawn(crate::kafka::sample_groups(Arc::clone(api)));
             tokio::spawn(crate::access::unusable_providers::sample(Arc::clone(api)));
+            tokio::spawn(sample_connections(Arc::clone(api), sample.time));
             tokio::spawn(sample_clients(Arc::clone(api), Arc::clone(&sample)));
         }
         has_ended || sample.is_serving && !before.is_serving
@@ -173,7 +200,9 @@ async fn sample_clients(api: Arc<ApiState>, sample: Arc<NodeSample>) -> Result<(
     api.monitor.state().slow.insert(sample.cluster.node_id, slow);
     let page = PageQuery { limit: 1_000, after: None };
     let behind = api.page(page, |page, reply| Query::FurthestBehind { page, reply }).await?;
-    let mut found = [behind.unwrap_or_default().items, sample.slow.clone()].concat();
+    let furthest = behind.unwrap_or_default().items;
+    tokio::spawn(sample_backlogs(Arc::clone(&api), Arc::clone(&sample), furthest.clone()));
+    let mut found = [furthest, sample.slow.clone()].concat();
     let requested = api.monitor.state().clients.requested(sample.time);
     for client_ids in requested.chunks(20) {
         found.extend(

@@ -178,6 +178,9 @@ pub struct MatchCount {
     pub by_filter: BTreeMap<String, u64>,
     /// Whether the count has ended at its bound, so that there may be more.
     pub is_partial: bool,
+    /// Group time of the oldest counted message, ms since 1970.
+    #[doc(hidden)]
+    pub oldest: Option<u64>,
 }
 
 /// A page of messages in the order of their times.

@@ -30,6 +30,8 @@ mod slow_readers;
 pub mod view;
 pub mod demand;
 pub mod client_log;
+pub mod capture;
+pub mod reconnects;
 pub mod sockets;
 
 pub use access::{AccessChanged, CountClosed};

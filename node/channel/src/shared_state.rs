@@ -16,12 +16,14 @@ use holdfast_node_base::metrics::NodeTotals;
 use holdfast_node_base::routing::{META, Partition, Routing};
 
 use crate::byte_count::ByteCount;
+use crate::capture::Captures;
 use crate::cleaning::CleanedLog;
 use crate::client_log::ClientLog;
 use crate::demand::SharedDemand;
 use crate::liveness::Liveness;
 use crate::memory_pressure::MemoryPressure;
 use crate::publish_load::PublishLoad;
+use crate::reconnects::Reconnects;
 use crate::retained_usage::RetainedUsages;
 use crate::slow_readers::SlowReaders;
 
@@ -103,6 +105,12 @@ pub struct SharedState {
     pub logins: Logins,
     /// Recent events of the clients of this node.
     pub client_log: Arc<ClientLog>,
+    /// The packet captures.
+    #[doc(hidden)]
+    pub captures: Captures,
+    /// Connects and takeovers of the last minute.
+    #[doc(hidden)]
+    pub reconnects: Reconnects,
     limits: SharedLimits,
     demand: SharedDemand,
     /// The lease, and the progress of the hub.
@@ -181,6 +189,8 @@ impl SharedState {
             secrets: RwLock::default(),
             logins: Logins::default(),
             client_log: Arc::default(),
+            captures: Captures::default(),
+            reconnects: Reconnects::default(),
             limits: SharedLimits::default(),
             demand: SharedDemand::default(),
             liveness: Liveness::default(),

@@ -40,6 +40,7 @@ const EXAMPLES: &[&str] = &[
     "clients --user pumps --state disconnected",
     "client show pump-07",
     "client events pump-07",
+    "client capture pump-07 --for 5m",
     "client disconnect pump-07 --forget",
     "client subscribe pump-07 'plant/7/#'",
     "client unsubscribe pump-07 'plant/7/#'",

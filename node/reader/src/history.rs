@@ -181,6 +181,17 @@ impl HistoryReader {
         }
         found.sort();
         found.dedup();
-        Ok(MatchCount { total: found.len() as u64, ..count })
+        let total = found.len() as u64;
+        found.dedup_by_key(|(partition, _)| *partition);
+        Ok(MatchCount { total, oldest: self.oldest_stamp(found).await, ..count })
+    }
+
+    /// The time of the oldest of these messages that can still be read.
+    async fn oldest_stamp(&self, messages: Vec<(Partition, u64)>) -> Option<u64> {
+        let reads = messages.into_iter().map(|(partition, offset)| async move {
+            let message = self.partitions.ask(partition, &MessageAt(offset)).await;
+            message.ok().flatten().map(|message| message.stamp)
+        });
+        stream::iter(reads).buffered(PARALLEL_READS).collect::<Vec<_>>().await.into_iter().flatten().min()
     }
 }

@@ -34,6 +34,9 @@ CASES = {
     "IntegrationFailing": ('holdfast_integration_state{integration="a",state="retrying"}', "0+0", "1+0"),
     "IntegrationUndelivered": ('holdfast_integration_messages_total{integration="a",result="lost"}', "5+0", "5+1"),
     "ConsumerGroupLost": ('holdfast_kafka_group_lost_total{group="a",view="b"}', "5+0", "5+1"),
+    "BacklogGrowing": ('holdfast_findings{code="backlog_growing"}', "0+0", "1+0"),
+    "ClientIdConflict": ('holdfast_findings{code="client_id_conflict"}', "0+0", "1+0"),
+    "ClientReconnecting": ('holdfast_findings{code="client_reconnecting"}', "0+0", "1+0"),
     "FilesNearlyOut": ("holdfast_process_open_fds{}", "10+0", "90+0"),
 }
 OTHERS = {"holdfast_process_max_fds{}": "100+0", 'holdfast_fsync_seconds_bucket{le="1"}': "0+100",

@@ -7,7 +7,7 @@ use axum::http::Method;
 use axum::{Extension, Json};
 use holdfast_codec::ReasonCode;
 use holdfast_node_api::answer::Time;
-use holdfast_node_api::findings::Level;
+use holdfast_node_api::findings::{Finding, Level};
 use holdfast_node_api::rights::{OPERATOR, VIEWER};
 use holdfast_node_base::cluster_time;
 use holdfast_node_channel::client_log::{ClientLogEvent, ClientLogKind, DroppedMessage, EVENTS_MAX};
@@ -15,6 +15,7 @@ use holdfast_node_channel::query::Query;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::findings::reconnect_findings;
 use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
 use crate::context::input::{Id, Shared, checked_id};
@@ -42,6 +43,8 @@ pub(crate) struct ClientEventList {
     /// A block that keeps the client out.
     #[schema(required)]
     block: Option<BlockName>,
+    /// `client_id_conflict` or `client_reconnecting`, if one applies to this client id.
+    findings: Vec<Finding>,
 }
 
 /// The path of a block below `access/blocks`.
@@ -74,7 +77,11 @@ async fn client_events(
     id: Id,
 ) -> Result<Json<ClientEventList>, Problem> {
     let client_id = checked_id(id)?;
-    let found = api.ask_nodes::<Vec<ClientLogEvent>>(&NodeQuestion::ClientEvents(client_id.clone())).await?;
+    let question = NodeQuestion::ClientEvents(client_id.clone());
+    let (found, findings) = tokio::try_join!(
+        api.ask_nodes::<Vec<ClientLogEvent>>(&question),
+        reconnect_findings(&api, Some(client_id.clone()))
+    )?;
     let mut items = Vec::new();
     for (node, events) in found.answers {
         for mut event in events {
@@ -103,7 +110,7 @@ async fn client_events(
             .name_for(&client_id, user.as_deref(), address, cluster_time::date())
             .map(|(kind, value)| BlockName { kind, value });
     }
-    Ok(Json(ClientEventList { items, block, missing_nodes: found.missing }))
+    Ok(Json(ClientEventList { items, block, findings, missing_nodes: found.missing }))
 }
 
 impl ShownEvent {

@@ -5,11 +5,13 @@ use std::time::{Duration, Instant};
 use holdfast_node_api::answer::Client;
 use holdfast_node_api::page::Page;
 use holdfast_node_base::cluster_time;
+use holdfast_node_channel::history::MatchCount;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::status::SessionCursor;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::rates::oldest_seconds;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 
@@ -31,6 +33,9 @@ pub(super) struct ListedClient {
     /// They were not counted, and `waiting` is only an upper bound.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     waiting_is_estimate: bool,
+    /// With `waiting`: the age of the oldest waiting message that was found.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    oldest_waiting_seconds: Option<u64>,
 }
 
 pub(super) async fn listed(
@@ -41,11 +46,12 @@ pub(super) async fn listed(
     let (policy, began, mut items) =
         (api.ask(|reply| Query::Policy { reply }).await?, Instant::now(), Vec::new());
     for client in page.items {
-        let counted = match client.backlog {
-            0 => Some(0),
+        let found = match client.backlog {
+            0 => Some(MatchCount::default()),
             _ if counts && began.elapsed() < COUNT_MAX => count(api, &client).await,
             _ => None,
         };
+        let counted = found.as_ref().filter(|count| !count.is_partial).map(|count| count.total);
         let blocked = policy.as_ref().is_some_and(|policy| {
             policy
                 .blocks()
@@ -55,6 +61,7 @@ pub(super) async fn listed(
         items.push(ListedClient {
             waiting: counts.then(|| counted.unwrap_or(client.backlog)),
             waiting_is_estimate: counts && counted.is_none(),
+            oldest_waiting_seconds: found.as_ref().and_then(oldest_seconds),
             blocked,
             client,
         });
@@ -62,9 +69,9 @@ pub(super) async fn listed(
     Ok(Page { items, next: page.next })
 }
 
-async fn count(api: &ApiState, client: &Client) -> Option<u64> {
+async fn count(api: &ApiState, client: &Client) -> Option<MatchCount> {
     let session = api.session(&client.client_id, None).await.ok()?;
-    let count = api.count_waiting(&session.client, &session.cursor).await.ok()?;
-    (!count.is_partial && client.subscriptions <= SessionCursor::SUBSCRIPTIONS_MAX as u64)
-        .then_some(count.total)
+    let mut count = api.count_waiting(&session.client, &session.cursor).await.ok()?;
+    count.is_partial |= client.subscriptions > SessionCursor::SUBSCRIPTIONS_MAX as u64;
+    Some(count)
 }

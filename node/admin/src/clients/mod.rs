@@ -7,13 +7,16 @@ mod lists;
 mod listed;
 mod mqtt;
 pub(crate) mod actions;
-mod rates;
+pub(crate) mod capture;
 mod events;
+pub(crate) mod findings;
+mod rates;
 
 /// Adds the routes of this folder.
 pub(crate) fn add(routes: &mut Routes) {
     drops::add(routes);
     actions::add(routes);
+    capture::add(routes);
     events::add(routes);
     lists::add(routes);
     mqtt::add(routes);

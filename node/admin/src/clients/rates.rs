@@ -8,6 +8,7 @@ use axum::http::Method;
 use holdfast_node_api::answer::{Client, Time};
 use holdfast_node_api::format::{counted, duration, number, rate};
 use holdfast_node_api::rights::VIEWER;
+use holdfast_node_base::cluster_time::group_time;
 use holdfast_node_channel::client_log::{ClientLogEvent, ClientLogKind, DroppedMessage};
 use holdfast_node_channel::history::{HistoryRequest, MatchCount, MatchRange};
 use holdfast_node_channel::query::status::SessionCursor;
@@ -43,6 +44,9 @@ pub(crate) struct ClientProgress {
     waiting: u64,
     /// Whether the count has ended at its bound.
     waiting_is_more: bool,
+    /// Age of the oldest message that `waiting` counts; null if there is none.
+    #[schema(required)]
+    oldest_waiting_seconds: Option<u64>,
     /// Messages after its cursor, whether they match or not.
     behind: u64,
     /// null until a whole step was observed.
@@ -122,6 +126,7 @@ async fn client_rates(State(api): Shared, id: Id) -> Result<Json<ClientProgress>
         sentence: String::new(),
         waiting: count.total,
         waiting_is_more,
+        oldest_waiting_seconds: oldest_seconds(&count),
         behind: client.backlog,
         delivered_per_second: delivered.map(per_second),
         arriving_per_second: all_arriving.map(per_second),
@@ -189,7 +194,7 @@ impl ApiState {
     }
 
     /// Messages of an interval that match each subscription; `None` where there are too many topics to look at.
-    async fn arriving(&self, cursor: &SessionCursor) -> Result<Vec<Option<u64>>, Problem> {
+    pub(super) async fn arriving(&self, cursor: &SessionCursor) -> Result<Vec<Option<u64>>, Problem> {
         let filters: Vec<String> = cursor.subscriptions.iter().map(|one| one.plain().to_owned()).collect();
         let mut sums = vec![Some(0); filters.len()];
         for (_, counts) in self.ask_nodes::<Vec<Option<u64>>>(&NodeQuestion::Arriving(filters)).await?.answers
@@ -200,6 +205,11 @@ impl ApiState {
         }
         Ok(sums)
     }
+}
+
+/// Age of the oldest message of a count.
+pub(super) fn oldest_seconds(count: &MatchCount) -> Option<u64> {
+    count.oldest.map(|stamp| group_time().saturating_sub(stamp) / 1_000)
 }
 
 fn sentence(client: &Client, progress: &ClientProgress) -> String {

@@ -37,9 +37,18 @@ pub(crate) fn needs_attention(cluster: &Cluster, state: &MonitorState) -> Vec<Fi
     findings.extend(minutes.first().into_iter().flat_map(refusals));
     findings.extend(dropped(&minutes));
     findings.extend(slow.into_iter().filter_map(|client| slow_consumer(client, state)).take(CLIENTS_MAX));
+    findings.extend(growing_backlog(state, &findings));
+    findings.extend_from_slice(&state.reconnects);
     findings.extend(super::placement_findings::placement_findings(cluster));
     findings.extend(versions(cluster, state.sample.time));
     findings
+}
+
+/// A client that is named as a slow consumer already gets no second headline.
+fn growing_backlog(state: &MonitorState, others: &[Finding]) -> Option<Finding> {
+    let finding = state.backlogs.finding(state.sample.time)?;
+    let slow = others.iter().find(|other| other.code == "client_behind" && other.subject == finding.subject);
+    Some(Finding { cause: slow.map(|slow| slow.code.clone()), ..finding })
 }
 
 fn sum(steps: &[ClusterStep]) -> Activity {

@@ -54,6 +54,22 @@ pub(crate) enum NodeQuestion {
     Publishers(std::collections::BTreeSet<u64>),
     /// Stored rates.
     History(crate::monitor::HistoryQuestion),
+    /// Connects and takeovers of one client id, or of those with the most.
+    Reconnects(Option<String>),
+    /// Its recording of a client id, after an action.
+    Capture { client_id: String, action: CaptureAction },
+}
+
+/// An action on a packet capture. Times are group time, ms since 1970.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum CaptureAction {
+    /// Replace the last capture with a new one.
+    Start { from: u64, until: u64 },
+    /// End it early.
+    Stop { until: u64 },
+    /// Return its packets, except the first ones of each node.
+    Read { skipped: BTreeMap<u64, usize> },
 }
 
 /// A request that would change access.

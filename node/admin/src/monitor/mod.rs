@@ -8,6 +8,7 @@ mod access_changes;
 mod refused_logins;
 mod journal;
 mod clients;
+pub(crate) mod backlogs;
 mod commits;
 mod events;
 mod removed_messages;
@@ -22,7 +23,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use holdfast_node_api::answer::{Client, Cluster};
-use holdfast_node_api::findings::Health;
+use holdfast_node_api::findings::{Finding, Health};
 use holdfast_node_channel::query::AccessDocument;
 use holdfast_node_channel::query::status::NodeSample;
 use holdfast_node_channel::shared_state::SharedState;
@@ -62,9 +63,9 @@ pub struct Monitor {
     #[doc(hidden)]
     pub stall: stall::Stall,
     /// Kafka consumer groups that need attention.
-    pub(crate) consumer_groups: tokio::sync::watch::Sender<Vec<holdfast_node_api::findings::Finding>>,
+    pub(crate) consumer_groups: tokio::sync::watch::Sender<Vec<Finding>>,
     /// Providers that some node cannot use.
-    pub(crate) unusable_providers: tokio::sync::watch::Sender<Vec<holdfast_node_api::findings::Finding>>,
+    pub(crate) unusable_providers: tokio::sync::watch::Sender<Vec<Finding>>,
 }
 
 impl Monitor {
@@ -186,6 +187,9 @@ pub(crate) struct MonitorState {
     pub(crate) rates: ClusterRates,
     pub(crate) events: ClusterEvents,
     pub(crate) clients: ClientRates,
+    pub(crate) backlogs: backlogs::Backlogs,
+    /// Findings about takeovers and reconnects.
+    pub(crate) reconnects: Vec<Finding>,
     pub(crate) access_changes: access_changes::AccessChanges,
     pub(crate) refused_logins: refused_logins::RefusedLogins,
     /// Slow consumers that only their nodes know, by node.

@@ -651,6 +651,7 @@ fn the_openapi_description_matches_the_answers() {
             let refusals = [
                 ("post", "/subscriptions", 400),
                 ("post", "/disconnect", 400),
+                ("post", "/capture", 400),
                 ("get", "/mqtt", 426),
                 ("get", "/ca.pem", 404),
             ];

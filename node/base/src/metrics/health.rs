@@ -25,6 +25,11 @@ pub fn set_certificate_end(file: String, end: u64) {
     gauge!("holdfast_certificate_end_timestamp_seconds", "file" => file).set(end as f64);
 }
 
+/// Sets the number of the findings with a code.
+pub fn set_findings(code: String, count: usize) {
+    gauge!("holdfast_findings", "code" => code).set(count as f64);
+}
+
 /// Sets whether this node is near its memory limit.
 pub fn set_memory_low(is_low: bool) {
     gauge!("holdfast_memory_low").set(u8::from(is_low));

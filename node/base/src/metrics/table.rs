@@ -239,6 +239,7 @@ pub const METRICS: &[Metric] = &[
         Sort::Gauge,
         "Estimated size of the partitions that this node leads, by kind: history, or owed to sessions.",
     ),
+    level("holdfast_findings", "Findings in the health of the cluster as this node sees it, by code."),
     level(
         "holdfast_retention_hard_limit_ratio",
         "Owed messages as a share of retention.hard_bytes, in the fullest partition that this node leads.",

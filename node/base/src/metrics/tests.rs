@@ -182,6 +182,7 @@ fn set_health() {
     set_stall(Duration::ZERO);
     set_certificate_end("link.pem".to_owned(), 1);
     set_memory_low(false);
+    set_findings("node_down".to_owned(), 1);
     set_busy_ratio("hub", 0.5);
     count_window_commits(0);
     count_order_timeouts(0);

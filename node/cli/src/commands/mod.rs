@@ -3,6 +3,8 @@
 #[doc(hidden)]
 pub mod resources;
 #[doc(hidden)]
+pub mod capture;
+#[doc(hidden)]
 pub mod subscribe;
 #[doc(hidden)]
 pub mod groups;

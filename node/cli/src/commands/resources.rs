@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use ureq::http::Method;
 
 use super::access::{cell, encode, pending, table, with_query};
+use super::capture::CaptureArgs;
 use super::groups::GroupCommand;
 use super::integrations::read_settings;
 use super::messages::payload;
@@ -179,6 +180,8 @@ pub enum ClientCommand {
         /// Client Identifier
         client_id: String,
     },
+    /// Records its packets on all nodes, and prints them as they come
+    Capture(CaptureArgs),
     /// Closes its connection
     Disconnect {
         /// Client Identifier
@@ -277,6 +280,14 @@ impl ResourceCommand {
         }
     }
 
+    /// The arguments of a capture, for a caller that prints its packets as they come.
+    pub fn capture(&self) -> Option<&CaptureArgs> {
+        match self {
+            Self::Client { command: ClientCommand::Capture(args), .. } => Some(args),
+            _ => None,
+        }
+    }
+
     /// Runs the command. Returns the output.
     ///
     /// # Errors
@@ -359,6 +370,7 @@ impl ClientCommand {
     fn run(&self, api: &ApiClient) -> Result<String, CallError> {
         let (Self::Show { client_id }
         | Self::Events { client_id }
+        | Self::Capture(CaptureArgs { client_id, .. })
         | Self::Disconnect { client_id, .. }
         | Self::Subscribe { client_id, .. }
         | Self::Unsubscribe { client_id, .. }) = self;
@@ -371,7 +383,7 @@ impl ClientCommand {
                 let (mut client, rates): (serde_json::Map<String, Value>, Value) =
                     (api.get(&path)?, api.get(&format!("{path}/rates"))?);
                 client.extend(
-                    ["sentence", "waiting", "waiting_is_more"]
+                    ["sentence", "waiting", "waiting_is_more", "oldest_waiting_seconds"]
                         .map(|name| (name.to_owned(), rates[name].clone())),
                 );
                 api.set_result(client.clone().into());
@@ -384,6 +396,14 @@ impl ClientCommand {
                 ))
             }
             Self::Events { .. } => Ok(table(&api.get(&format!("{path}/events"))?, &["time", "detail"])),
+            Self::Capture(args) => {
+                let mut lines = Vec::new();
+                args.run(api, |line, _| {
+                    lines.push(line.to_owned());
+                    true
+                })?;
+                Ok(lines.join("\n"))
+            }
             Self::Disconnect { forget, .. } => change(
                 Method::DELETE,
                 format!("?forget={forget}"),

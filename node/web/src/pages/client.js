@@ -12,6 +12,7 @@ import { Badge } from 'ui/marks.js';
 import { Loaded, State } from 'ui/states.js';
 import { Title } from 'ui/title.js';
 import { BlockForm } from './access/blocks.js';
+import { Capture } from './client/capture.js';
 import { ClientCharts } from './client/charts.js';
 import { ClientEvents, ClientFacts } from './client/facts.js';
 import { Published } from './client/published.js';
@@ -19,6 +20,7 @@ import { Subscriptions } from './client/subscriptions.js';
 import { Trace } from './client/trace.js';
 
 const POLL_MS = 5000;
+const FINDING_BADGES = { client_id_conflict: 'duplicate id', client_reconnecting: 'reconnecting' };
 
 export default ({ item, query }) => html`<${Client} key=${item} id=${item} query=${query} />`;
 
@@ -39,6 +41,10 @@ function Client({ id, query }) {
   const exists = Boolean(session.data);
   const rates = useLoad(() => (exists ? get(path`clients/${id}/rates`) : undefined), [exists], tick);
   const events = useLoad(() => get(path`clients/${id}/events`), [], tick);
+  const finding = events.data?.findings?.[0];
+  const absence = events.data?.items.some(({ kind }) => kind !== 'refused')
+    ? 'The client was connected earlier. Its session was deleted on disconnect, has expired or was removed.'
+    : 'No recent connection is recorded. An earlier session may have expired or been removed.';
   const main = (client) => html`
     <${ClientCharts} client=${client} rates=${rates.data} events=${events.data?.items ?? []} />
     <${Published} id=${id} />
@@ -46,16 +52,17 @@ function Client({ id, query }) {
     <${Subscriptions} id=${id} rates=${rates.data} tick=${tick} />
   `;
   return html`
-    <${Heading} id=${id} client=${session.data} block=${events.data?.block} onChanged=${poll}>
-      ${exists && html`<${Sentence} ...${rates} />`}
+    <${Heading} id=${id} client=${session.data} block=${events.data?.block} finding=${finding} onChanged=${poll}>
+      ${finding ? html`<b>${finding.detail}</b> ${finding.advice}` : exists && html`<${Sentence} ...${rates} />`}
     <//>
     <div class="columns">
       <div>
         ${session.error?.status === 404
-          ? html`<${State} title="This client has no session" text="The client has never connected, or its session has expired or was removed." />`
+          ? html`<${State} title="This client has no session" text=${events.data ? absence : ''} />`
           : html`<${Loaded} from=${session}>${main}<//>`}
+        <${Capture} id=${id} />
       </div>
-      <div>${exists && html`<${ClientFacts} client=${session.data} />`}<${ClientEvents} events=${events} /></div>
+      <div>${exists && html`<${ClientFacts} client=${session.data} rates=${rates.data} />`}<${ClientEvents} events=${events} /></div>
     </div>
   `;
 }
@@ -67,7 +74,7 @@ function Sentence({ data, error }) {
   return html`${facts}<b>${conclusion}</b>`;
 }
 
-function Heading({ id, client, block, onChanged, children }) {
+function Heading({ id, client, block, finding, onChanged, children }) {
   const [asked, setAsked] = useState(null);
   const isConnected = client?.state === 'connected';
   const [level, state] = !isConnected ? ['plain', 'offline'] : connectionsUnknown.value ? ['plain', 'unknown'] : ['good', 'connected'];
@@ -81,7 +88,8 @@ function Heading({ id, client, block, onChanged, children }) {
     <div class="title">
       <${Title}>${id}<//>
       ${block && html`<${Badge} level="bad">Blocked<//>`}
-      ${client && !block && html`<${Badge} level=${level}>${state}<//>`}
+      ${finding && !block && html`<${Badge} level="warn">${FINDING_BADGES[finding.code]}<//>`}
+      ${client && !block && !finding && html`<${Badge} level=${level}>${state}<//>`}
       <div class="end actions">
         <a class="button" href=${link('messages', '', { client_id: id, from: '-1h' })}>Show messages</a>
         ${ask(block ? 'Unblock' : 'Block')}

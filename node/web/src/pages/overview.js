@@ -17,6 +17,15 @@ const EVENTS_MAX = 4;
 /** All changes of access share one row, so that they leave room for the other events. */
 const EVENT_GAPS_MS = { leader_changed: BURST_GAP_MS, node_started: BURST_GAP_MS, access_changed: Infinity };
 const UNKNOWN = { sentence: 'The state of the cluster is unknown.', detail: 'This page updates as soon as the node responds again.' };
+/** The section in which the subject of a finding has a page of its own. */
+const SUBJECT_PAGES = {
+  backlog_growing: 'clients',
+  client_behind: 'clients',
+  client_id_conflict: 'clients',
+  client_reconnecting: 'clients',
+  integration_failing: 'integrations',
+  messages_dropped: 'drops',
+};
 /** The page for a kind of finding, unless it is the cluster. */
 const FINDING_PAGES = {
   refusals: 'access',
@@ -121,7 +130,7 @@ function Events() {
 
 function Findings({ findings, last_finding: last }) {
   function entry({ code, level, subject, detail, advice }) {
-    const own = { client_behind: 'clients', messages_dropped: 'drops', integration_failing: 'integrations' }[code];
+    const own = SUBJECT_PAGES[code];
     const page = code.startsWith('group_') ? link('kafka', '', { group: subject }) : link(FINDING_PAGES[code] ?? 'cluster');
     const isHolder = subject && ['backlog_near_limit', 'messages_removed'].includes(code);
     const holderPage = subject.startsWith('$share/') ? link('shared', '', { name: subject }) : link('clients', subject);

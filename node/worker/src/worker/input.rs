@@ -93,10 +93,11 @@ impl Worker {
         used
     }
 
-    fn handle_input(&mut self, key: ConnectionKey, bytes: &[u8]) -> usize {
-        let (now, second) = (self.now.monotonic, self.conns.env.second());
-        let limits = self.conns.env.settings.limits;
-        let connect_bytes_max = self.conns.env.settings.connect_bytes_max;
+    /// Bytes have come: restarts Keep Alive, and refills the rate limits.
+    #[inline]
+    fn note_activity(&mut self, key: ConnectionKey) {
+        let now = self.now.monotonic;
+        let second = self.conns.env.second();
         if let Some(conn) = self.conns.get(key) {
             // Any byte proves that the client is alive: a large packet may take longer than Keep Alive.
             conn.keep_alive.last_packet_at = second;
@@ -104,8 +105,15 @@ impl Worker {
                 limiter.refill(now);
             }
         }
+    }
+
+    fn handle_input(&mut self, key: ConnectionKey, bytes: &[u8]) -> usize {
+        let limits = self.conns.env.settings.limits;
+        let connect_bytes_max = self.conns.env.settings.connect_bytes_max;
+        self.note_activity(key);
         let mut used = 0;
         let mut allowance = Allowance::default();
+        let is_recording = self.conns.env.context.shared.captures.is_recording();
         loop {
             let Some(conn) = self.conns.get(key) else { return bytes.len() };
             if conn.reads_paused() || bytes.get(used).is_some_and(|first| conn.defers(*first)) {
@@ -115,6 +123,7 @@ impl Worker {
                 return if closing { bytes.len() } else { used };
             }
             conn.input_waits = false;
+            let may_capture = is_recording && (conn.tap.is_some() || conn.awaits_connect());
             let mut limits = limits;
             let (version, limited) = match &conn.phase {
                 Phase::Open(session) => (session.version, session.client.limiter.is_some()),
@@ -138,6 +147,9 @@ impl Worker {
                         return used;
                     }
                     used += taken;
+                    if may_capture {
+                        self.conns.capture_input(key, rest, version);
+                    }
                     if limited && let Some(limiter) = &mut self.conns.open_session(key).client.limiter {
                         limiter.received(rest[0], taken);
                     }
@@ -149,11 +161,14 @@ impl Worker {
                     };
                     if let Err(close) = handled {
                         self.close(key, close);
-                    } else if matches!(packet, Packet::PubAck(_)) {
+                    } else if matches!(packet, Packet::PubAck(_)) && !may_capture {
                         used += take_direct_pubacks(&mut self.conns, key, &bytes[used..]);
                     }
                 }
                 Err(violation) => {
+                    if may_capture {
+                        self.conns.capture_input(key, rest, version);
+                    }
                     self.close_for_violation(key, violation, rest);
                     return bytes.len();
                 }
@@ -269,7 +284,7 @@ impl Worker {
     }
 
     fn awaits_connect(&mut self, key: ConnectionKey) -> bool {
-        self.conns.get(key).is_some_and(|conn| matches!(conn.phase, Phase::AwaitingConnect))
+        self.conns.get(key).is_some_and(|conn| conn.awaits_connect())
     }
 
     /// Handles a CONNECT. The session group commits it before it is answered.

@@ -117,6 +117,7 @@ impl Worker {
     /// Swaps the slots of connections with output, or which are to be closed, into `into`, which must be empty.
     pub fn take_dirty(&mut self, into: &mut Vec<u32>) {
         self.conns.take_output(into);
+        self.conns.capture_outputs(into);
     }
 
     /// The connection in a slot of [`Worker::take_dirty`].
@@ -132,8 +133,7 @@ impl Worker {
     /// A part of a connection's output is written: the rest moves to the front of the buffer.
     pub fn compact(&mut self, slot: u32) {
         let Some(conn) = self.conns.at(slot) else { return };
-        conn.output.drain(..conn.written);
-        conn.written = 0;
+        conn.consume_output(conn.written, self.now.wall);
     }
 
     /// A socket has accepted output, so its session may have room for more messages.
@@ -441,6 +441,7 @@ impl Worker {
     pub fn remove(&mut self, key: ConnectionKey) {
         if self.conns.get(key).is_some() {
             self.close(key, Close::Lost);
+            self.conns.capture_outputs(&[key.slot]);
             self.conns.remove(key);
         }
     }

@@ -57,10 +57,11 @@ pub(crate) fn read_subscriptions(conns: &mut Connections, question: &ReadSubscri
     question.gather.add(found, None);
 }
 
-/// Describes connections. Those that have ended are left out.
+/// Describes connections. Those that have ended are left out. A new capture reaches its connection this way too.
 pub(crate) fn read_connections(conns: &mut Connections, delivery: &Delivery, question: &ReadConnections) {
     let tails = &delivery.tails;
     for key in &question.connections {
+        conns.follow_captures(*key);
         let Some(mut status) = status(conns, tails, *key) else { continue };
         let session = conns.open_session(*key);
         status.cursor =

@@ -16,15 +16,17 @@ function ofMaximum(value, maximum, format = number) {
   return html`${format(value)} of ${format(maximum)}${value / maximum >= 0.1 && html`<${Meter} share=${value / maximum} />`}`;
 }
 
-export function ClientFacts({ client }) {
+export function ClientFacts({ client, rates: progress }) {
   const { user, address, node, since, will_topic: will, session_expiry_seconds: expiry } = client;
   const connection = client.connection ?? {};
   const limit = ([name, rates]) => [
     `Limit ${name.replaceAll('_', ' ')}`,
     connection.limited_by.includes(name) ? html`<span class="warn">${rates.join(', ')}, reached</span>` : rates.join(', '),
   ];
+  const oldest = progress?.oldest_waiting_seconds;
   const session = [
     ['In flight', ofMaximum(client.inflight, connection.inflight_max)],
+    ['Oldest waiting', oldest ? duration(oldest * 1000) : null],
     ['Subscriptions', ofMaximum(client.subscriptions, connection.subscriptions_max)],
     ['Session expiry', expiry === null ? 'never' : expiry ? duration(expiry * 1000) : 'on disconnect'],
     ['Will', will ? html`<code>${will}</code>` : html`<span class="soft">none</span>`],

@@ -13,6 +13,7 @@ use holdfast_node_state::session::op::Attach;
 
 use super::connection_index::Followed;
 use super::delivery_cutoff::DeliveryCutoff;
+use super::tap::Tap;
 use holdfast_node_authentication::Attempt;
 
 /// Bytes from which an unfinished packet is gathered instead of being copied with each read.
@@ -317,6 +318,8 @@ pub struct Conn {
     pub qos0_cutoff: DeliveryCutoff,
     /// The last broadcast and the last change of access that its session has got.
     pub(crate) followed: Followed,
+    /// `None`: its packets are not captured.
+    pub(crate) tap: Option<Box<Tap>>,
 }
 
 impl Conn {
@@ -338,6 +341,7 @@ impl Conn {
             keep_alive: KeepAlive { last_packet_at: second, limit: 0 },
             qos0_cutoff: DeliveryCutoff::default(),
             followed: Followed::default(),
+            tap: None,
         }
     }
 
@@ -373,6 +377,11 @@ impl Conn {
     #[inline]
     pub(crate) fn is_output_full(&self, bytes_max: usize) -> bool {
         self.unwritten() >= bytes_max || self.listed.has(List::Queued)
+    }
+
+    /// Whether no CONNECT has come yet.
+    pub(crate) fn awaits_connect(&self) -> bool {
+        matches!(self.phase, Phase::AwaitingConnect)
     }
 
     /// Whether the CONNECT was accepted and the connection is not closing.

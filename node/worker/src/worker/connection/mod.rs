@@ -1,10 +1,13 @@
 //! The connections of a worker, with their buffers, timers and work lists.
 
+mod capture;
 pub(crate) mod connections;
 pub(crate) mod open;
 mod work_lists;
 mod idle_buffers;
 pub(crate) mod conn;
+mod tap;
+mod packet_summary;
 mod connection_index;
 mod slots;
 pub(crate) mod delivery_cutoff;

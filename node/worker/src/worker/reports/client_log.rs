@@ -23,6 +23,13 @@ fn add(conns: &mut Connections, key: ConnectionKey, kind: ClientLogKind, event: 
         .session()
         .map(|session| session.publisher)
         .filter(|_| matches!(kind, ClientLogKind::Connected | ClientLogKind::Closed));
+    let address = conn.peer.address();
+    let reconnects = &conns.env.context.shared.reconnects;
+    match kind {
+        ClientLogKind::Connected => reconnects.count_connect(&client_id, address, conns.env.now.wall),
+        ClientLogKind::TakenOver => reconnects.count_takeover(&client_id, conns.env.now.wall),
+        _ => {}
+    }
     let event = ClientLogEvent { time: conns.env.now.wall, publisher, kind: kind.into(), ..event };
     conns.env.context.shared.client_log.add(&client_id, event);
 }
@@ -41,6 +48,8 @@ pub(crate) fn connect_received(conns: &mut Connections, key: ConnectionKey, clie
 
 /// A CONNECT is accepted.
 pub(crate) fn connected(conns: &mut Connections, key: ConnectionKey, session_present: bool) {
+    // A capture may have started since the CONNECT.
+    conns.follow_captures(key);
     let event = ClientLogEvent { session_present, ..of_connect(conns, key) };
     add(conns, key, ClientLogKind::Connected, event);
 }
