@@ -24,6 +24,8 @@ topic readwrite plain/#
 topic readwrite kept/#
 topic readwrite twin/#
 topic readwrite will/#
+topic readwrite $jobs/#
+topic read $dead_letter_shared/jobs/#
 topic write $link/#
 ";
 

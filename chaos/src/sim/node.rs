@@ -198,6 +198,10 @@ impl Node {
         total - std::mem::replace(&mut thread.order_timeouts, total)
     }
 
+    pub(super) fn has_delayed_message(&self) -> bool {
+        self.threads.iter().any(|thread| thread.worker.has_delayed_message())
+    }
+
     /// Passes a query of an operator to the hub.
     pub(super) fn ask(&self, query: holdfast_node::admin::Query) {
         self.requests.mailbox.send_one(Request::Query(query));

@@ -243,7 +243,7 @@ fn wait_until_quiet(world: &mut World, phase: &str) {
             return;
         }
         let now = world.now();
-        if world.recorder.delivered != seen.0 || !world.clients.iter().all(|client| client.is_idle()) {
+        if world.recorder.delivered != seen.0 || !world.is_idle() {
             seen = (world.recorder.delivered, now);
         }
         if now - seen.1 > QUIET_MICROS {

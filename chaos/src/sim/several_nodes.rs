@@ -311,7 +311,7 @@ fn wait_until_quiet(world: &mut World, phase: &str) {
             readers_at = now + READER_IDLE_MICROS;
             run_idle_readers(world);
         }
-        if world.recorder.delivered != seen.0 || !world.clients.iter().all(|client| client.is_idle()) {
+        if world.recorder.delivered != seen.0 || !world.is_idle() {
             seen = (world.recorder.delivered, now);
         }
         if now - seen.1 > QUIET_MICROS {

@@ -81,6 +81,12 @@ pub(super) struct World {
 }
 
 impl World {
+    /// Whether no client has anything open, and no node will send a message later.
+    pub(super) fn is_idle(&self) -> bool {
+        let mut nodes = self.hosts.iter().filter_map(|host| host.node.as_ref());
+        self.clients.iter().all(|client| client.is_idle()) && !nodes.any(|node| node.has_delayed_message())
+    }
+
     pub(super) fn new(sim: &Sim) -> World {
         let (mut seed, nodes) = (Seed::new(sim.seed), usize::from(sim.nodes));
         let mut config = NodeConfig::draw(&mut seed, sim.fault, sim.ignore_local_replicas);

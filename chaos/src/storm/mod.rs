@@ -2,6 +2,7 @@
 
 mod run;
 mod disk_logs;
+mod work_queue;
 mod watch;
 mod schedule;
 mod nemesis;

@@ -10,6 +10,7 @@ use super::context::{FaultLog, StormContext};
 use super::nemesis::NEED_ETHERNET_MTU;
 use super::schedule::{Round, Schedule};
 use super::watch::{self, NodeObservation};
+use super::work_queue::WorkQueue;
 use super::{Storm, disk_logs};
 use crate::cluster::Cluster;
 use crate::report::{Report, RoundResult, StormRecord};
@@ -39,6 +40,7 @@ struct ProgressCheck {
 /// State of a running storm.
 struct StormRun<'a> {
     context: &'a StormContext<'a>,
+    work_queue: Option<&'a WorkQueue<'a>>,
     /// Number of clients that must be ready before the first fault.
     awaited: u64,
     progress_checks: Vec<ProgressCheck>,
@@ -57,8 +59,10 @@ pub(super) fn run(storm: &Storm, progress: &mut dyn Write) -> io::Result<(Report
     let signals = Signals::new();
     let context = StormContext::new(&storm.cluster, &signals, storm.recovery_timeout);
     let awaited = clients.iter().filter(|client| client.is_awaited()).count() as u64;
+    let work_queue = WorkQueue::new(&context, storm.seed)?;
     let mut run = StormRun {
         context: &context,
+        work_queue: work_queue.as_ref(),
         awaited,
         progress_checks: Vec::new(),
         rounds: Vec::new(),
@@ -81,6 +85,7 @@ pub(super) fn run(storm: &Storm, progress: &mut dyn Write) -> io::Result<(Report
             })
             .collect();
         let threads = start_clients(scope, &context, clients, &mut run.progress_checks);
+        work_queue.iter().for_each(|queue| queue.start(scope));
         let ran = run.run_rounds(storm, schedule, &mut recorder);
         signals.stop.store(true, Ordering::SeqCst);
         let events: Vec<Event> = threads.into_iter().flat_map(|thread| joined(thread.join())).collect();
@@ -182,6 +187,11 @@ impl StormRun<'_> {
         self.print("no more faults: waiting for all deliveries")?;
         if !self.context.is_aborted() {
             self.failures.extend(drain(&signals, QUIET));
+            match self.work_queue.map(WorkQueue::settle) {
+                Some(Ok(summary)) => self.print(&summary)?,
+                Some(Err(violation)) => self.failures.push(violation),
+                None => {}
+            }
             for node in self.context.cluster.members() {
                 let address = self.context.node(node).mqtt();
                 self.failures.extend(read_retained(address, recorder).err());

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_node_base::limits::ClientLimits;
-use holdfast_node_base::topic::{is_reserved, is_same, sparkplug};
+use holdfast_node_base::topic::{SHARED_DEAD_LETTERS, is_reserved, is_same, sparkplug};
 
 use crate::acl::Acl;
 use crate::action::Action;
@@ -373,7 +373,7 @@ impl SecurityContext {
         self.decide(Action::Subscribe, topic)
     }
 
-    /// Decides about one topic. A birth certificate also needs the right to the topic of its birth.
+    /// Decides about one topic. A birth certificate, or a dead letter of a shared subscription, also needs the right to its original topic.
     pub fn decide(&self, action: Action, topic: &str) -> bool {
         let verdict = match (&self.rules, self.policy.acl()) {
             _ if self.is_outside_mount_point(topic) => return false,
@@ -389,6 +389,9 @@ impl SecurityContext {
             && topic
                 .strip_prefix(sparkplug::CERTIFICATES)
                 .is_none_or(|birth| sparkplug::is_birth(birth) && self.decide(action, birth))
+            && original_of_dead_letter(topic).is_none_or(|original| {
+                !original.starts_with(SHARED_DEAD_LETTERS) && self.decide(action, original)
+            })
     }
 
     /// Decides about a subscription. `filter` is without Share Name. The members of a shared subscription receive each
@@ -408,11 +411,19 @@ impl SecurityContext {
 
     fn decide_filter(&self, asked: Asked<'_>) -> Grant {
         let (filter, shared, grant) = (asked.topic, asked.share.is_some(), self.grant(asked));
-        if grant == Grant::Refused || !filter.starts_with(sparkplug::ROOT) {
-            return grant;
-        }
-        let births = filter.splitn(4, '/').nth(3).unwrap_or("#");
-        match self.grant(Asked { topic: &[sparkplug::NAMESPACE, births].concat(), ..asked }) {
+        let originals = match grant {
+            Grant::Refused => return grant,
+            _ if filter.starts_with(sparkplug::ROOT) => {
+                [sparkplug::NAMESPACE, filter.splitn(4, '/').nth(3).unwrap_or("#")].concat()
+            }
+            // A wildcard for the original topic also matches those with `$`, so each message is decided.
+            _ if filter.starts_with(SHARED_DEAD_LETTERS) && !shared => return Grant::PerMessage,
+            _ if filter.starts_with(SHARED_DEAD_LETTERS) => {
+                original_of_dead_letter(filter).unwrap_or("#").to_owned()
+            }
+            _ => return grant,
+        };
+        match self.grant(Asked { topic: &originals, ..asked }) {
             Grant::Full => grant,
             other if shared => other,
             _ => Grant::PerMessage,
@@ -465,4 +476,9 @@ fn by_file(acl: &Acl, client: (&Role, &[Rule]), grant_parts: bool, (filter, shar
     } else {
         Grant::Refused
     }
+}
+
+/// The part of a topic or filter behind `$dead_letter_shared/NAME/`.
+fn original_of_dead_letter(topic: &str) -> Option<&str> {
+    Some(topic.strip_prefix(SHARED_DEAD_LETTERS)?.split_once('/')?.1)
 }

@@ -26,6 +26,7 @@ mod sampler;
 mod cluster;
 mod kafka;
 mod integrations;
+mod shared;
 mod clients;
 mod messages;
 mod access;

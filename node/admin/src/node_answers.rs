@@ -63,6 +63,9 @@ async fn answer(api: &ApiState, question: NodeQuestion) -> Result<Bytes, Problem
             json(&clients::capture::act_here(api, &client_id, action).await?)
         }
         NodeQuestion::Drops(reason) => json(&clients::drops::of_this_node(api, &reason).await?),
+        NodeQuestion::RefusedDelivery { client_id, partition, offset } => {
+            json(&api.shared().await?.refused_deliveries.find(&client_id, partition, offset))
+        }
         NodeQuestion::Publishers(wanted) => json(&api.shared().await?.client_log.publisher_names(wanted)),
         NodeQuestion::History(question) => json(&api.monitor.history(question).await),
         NodeQuestion::Description => json(&api.node.get()?.description),

@@ -35,7 +35,14 @@ const SERIES_MAX: usize = 32;
 const SERIES_NAME_MAX: usize = 128;
 
 /// Codes of findings that have an alert. Their series exist from the start, and the others from their first finding.
-const ALERTED_CODES: &[&str] = &["backlog_growing", "client_id_conflict", "client_reconnecting"];
+const ALERTED_CODES: &[&str] = &[
+    "backlog_growing",
+    "client_id_conflict",
+    "client_reconnecting",
+    "shared_backlog_old",
+    "shared_member_slow",
+    "shared_members_absent",
+];
 
 /// Samples this node. It never returns.
 pub(crate) async fn run(api: Arc<ApiState>) {
@@ -100,6 +107,7 @@ async fn sample(api: &Arc<ApiState>) -> Result<u64, Problem> {
             tokio::spawn(sample_shares(Arc::clone(api), sample.cluster.node_id));
             tokio::spawn(sample_integrations(Arc::clone(api), sample.cluster.node_id));
             tokio::spawn(crate::kafka::sample_groups(Arc::clone(api)));
+            tokio::spawn(crate::shared::sample_health(Arc::clone(api)));
             tokio::spawn(crate::access::unusable_providers::sample(Arc::clone(api)));
             tokio::spawn(sample_connections(Arc::clone(api), sample.time));
             tokio::spawn(sample_clients(Arc::clone(api), Arc::clone(&sample)));

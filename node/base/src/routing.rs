@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 
 use holdfast_log::GroupId;
 
-use crate::topic::{RoutingRules, is_reserved, sparkplug};
+use crate::topic::{RoutingRules, SHARED_DEAD_LETTERS, is_reserved, sparkplug};
 
 /// Number of hash slots. Slots, not partitions, are what a topic hashes to, so that a partition can later
 /// be split or moved without rehashing.
@@ -188,7 +188,10 @@ impl Routing {
     /// topics are in none, because no client may publish to them; only events, dead letters and birth certificates are logged.
     pub fn covers(self, filter: &str) -> Cover {
         if is_reserved(filter)
-            && !LOGGED_PREFIXES.iter().chain([&sparkplug::ROOT]).any(|prefix| filter.starts_with(prefix))
+            && !LOGGED_PREFIXES
+                .iter()
+                .chain([&sparkplug::ROOT, &SHARED_DEAD_LETTERS])
+                .any(|prefix| filter.starts_with(prefix))
         {
             return Cover::None;
         }

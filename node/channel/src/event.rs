@@ -207,6 +207,8 @@ pub enum Event {
         done: (u16, u64),
         /// Connection to notify when the end of a QoS 2 message is recorded.
         notify: Option<Box<Owner>>,
+        /// How the member has finished it.
+        outcome: crate::MessageOutcome,
     },
     /// The dispatcher of a shared subscription has registered a member of this worker.
     ShareJoined {

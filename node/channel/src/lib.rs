@@ -27,6 +27,8 @@ pub mod liveness;
 pub mod memory_pressure;
 pub mod retained_usage;
 mod slow_readers;
+pub mod share_policy;
+pub mod refused_deliveries;
 pub mod view;
 pub mod demand;
 pub mod client_log;
@@ -52,8 +54,9 @@ pub use retained_hit::{IndexHit, RecordLocation, RetainedHit};
 pub use secret_check::{Secret, SecretCheck, SecretResult, TokenCheck};
 pub use service_call::{ServiceCall, ServiceQuestion};
 pub use share::{
-    Assign, AssignedMessage, MembersRequest, ShareAssign, ShareDoneRecorded, ShareHeld, ShareJoined,
-    ShareMember, ShareMemberGone, ShareMessage, ShareMessageDone, ShareMessageKind, ShareReset,
+    Assign, AssignedMessage, Departure, MembersRequest, MessageOutcome, ShareAssign, ShareDoneRecorded,
+    ShareHeld, ShareJoined, ShareMember, ShareMemberGone, ShareMessage, ShareMessageDone, ShareMessageKind,
+    ShareReset,
 };
 pub use tally::{CountSubscribers, Tally};
 

@@ -144,6 +144,10 @@ pub struct ShareHeld {
     /// Whether the member has finished it, and only the dispatcher's record is missing.
     #[prost(bool, tag = "4")]
     pub recording: bool,
+    /// With `recording`: its [`MessageOutcome`].
+    #[prost(uint32, tag = "5")]
+    #[doc(hidden)]
+    pub outcome: u32,
 }
 
 /// A member's connection accepts no more messages.
@@ -164,6 +168,59 @@ pub struct ShareMemberGone {
     /// Term of the dispatcher.
     #[prost(uint64, tag = "5")]
     pub term: u64,
+    /// Messages that it has got and not acknowledged.
+    #[prost(message, repeated, tag = "6")]
+    #[doc(hidden)]
+    pub sent: Vec<ShareHeld>,
+    /// Why it goes.
+    #[prost(enumeration = "Departure", tag = "7")]
+    #[doc(hidden)]
+    pub departure: i32,
+}
+
+/// Why a member takes no more messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub enum Departure {
+    /// The broker or an operator has ended it, which counts against no message. Earlier releases say only this.
+    Released = 0,
+    /// It stays connected, and finishes what it holds.
+    Unsubscribed = 1,
+    /// The client has ended or lost its connection.
+    Disconnected = 2,
+    /// It has missed the deadline of the policy.
+    TimedOut = 3,
+}
+
+/// How a member has finished a message. Between nodes it is a number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MessageOutcome {
+    /// The client has taken it: 0.
+    Acknowledged,
+    /// It could not be sent, for example because it had expired: 1.
+    Discarded,
+    /// The client has answered with this Reason Code, of 0x80 or above.
+    Refused(u8),
+}
+
+impl From<MessageOutcome> for u32 {
+    fn from(outcome: MessageOutcome) -> Self {
+        match outcome {
+            MessageOutcome::Acknowledged => 0,
+            MessageOutcome::Discarded => 1,
+            MessageOutcome::Refused(code) => code.into(),
+        }
+    }
+}
+
+impl From<u32> for MessageOutcome {
+    fn from(number: u32) -> Self {
+        match u8::try_from(number) {
+            Ok(0) => Self::Acknowledged,
+            Ok(code @ 0x80..) => Self::Refused(code),
+            _ => Self::Discarded,
+        }
+    }
 }
 
 /// A member has finished a message.
@@ -187,6 +244,10 @@ pub struct ShareMessageDone {
     /// Term of the dispatcher.
     #[prost(uint64, tag = "6")]
     pub term: u64,
+    /// Its [`MessageOutcome`].
+    #[prost(uint32, tag = "7")]
+    #[doc(hidden)]
+    pub outcome: u32,
 }
 
 /// The dispatcher has registered a member.

@@ -24,7 +24,9 @@ use crate::liveness::Liveness;
 use crate::memory_pressure::MemoryPressure;
 use crate::publish_load::PublishLoad;
 use crate::reconnects::Reconnects;
+use crate::refused_deliveries::RefusedDeliveries;
 use crate::retained_usage::RetainedUsages;
+use crate::share_policy::SharePolicyCell;
 use crate::slow_readers::SlowReaders;
 
 /// Maximum number of bytes of QoS 0 messages that wait for the hub, or for a worker if they come from other nodes.
@@ -129,6 +131,12 @@ pub struct SharedState {
     /// Windows of slow clients between their connections.
     #[doc(hidden)]
     pub slow_readers: SlowReaders,
+    /// The policies of shared subscriptions.
+    #[doc(hidden)]
+    pub share_policies: SharePolicyCell,
+    /// The last messages that subscribers have refused.
+    #[doc(hidden)]
+    pub refused_deliveries: RefusedDeliveries,
     /// Whether sessions and wills may have the forms of feature level 7.
     #[doc(hidden)]
     pub allows_level_7: AtomicBool,
@@ -180,6 +188,8 @@ impl SharedState {
             leads: route.all_partitions().map(|_| AtomicU64::new(0)).collect(),
             terms: route.all_session_groups().map(|_| AtomicU64::new(0)).collect(),
             terms_changed: AtomicU64::new(0),
+            share_policies: SharePolicyCell::default(),
+            refused_deliveries: RefusedDeliveries::default(),
             workers: (0..workers).map(|_| WorkerState::default()).collect(),
             route,
             cleaned: route.all_partitions().map(|_| CleanedLog::default()).collect(),

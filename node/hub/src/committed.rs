@@ -376,6 +376,7 @@ impl Hub {
         let nodes: BTreeSet<NodeId> = nodes.collect();
         serving.dispatchers.start(group, term, nodes.clone(), now);
         self.workers.send_to_all(|| Event::DispatcherTerm(group, term));
+        serving.dispatchers.start_unfinished(group, term, &self.groups, &mut self.workers);
         for node in nodes {
             let request = MembersRequest { group: group.get(), term };
             self.send_share_message(node, ShareMessageKind::RequestMembers(request));

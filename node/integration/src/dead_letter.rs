@@ -1,4 +1,5 @@
-//! Dead letters: messages that a target never takes, as records of `$dead_letter/NAME`.
+//! Dead letters: messages that a target never takes, as records of `$dead_letter/NAME`. Those of a shared subscription are
+//! records of `$dead_letter_shared/NAME/TOPIC`.
 //!
 //! A dead letter has the payload and the properties of its message. Further User Properties follow them and describe
 //! message and failure. They are always the last ones, so a publisher cannot forge them.
@@ -7,8 +8,9 @@ use holdfast_codec::{Property, Qos, RawProperties};
 use holdfast_node_base::characters::is_disallowed;
 use holdfast_node_base::cluster_time::{date_of, stamp_of};
 use holdfast_node_base::logged_message::LoggedMessage;
-use holdfast_node_base::message::{ExtensionFields, Record};
+use holdfast_node_base::message::{Extension, ExtensionFields, Record};
 use holdfast_node_base::routing::{Partition, Routing};
+use holdfast_node_base::topic::SHARED_DEAD_LETTERS;
 
 use crate::batch::MessageId;
 use crate::failure::Failure;
@@ -19,6 +21,8 @@ pub const TOPIC_PREFIX: &str = "$dead_letter/";
 /// Names of the added User Properties, in their order.
 const PROPERTIES: [&str; 9] =
     ["topic", "id", "qos", "retain", "timestamp", "error", "status", "attempts", "time"];
+/// Those that come before them in the dead letter of a shared subscription.
+const SHARE_PROPERTIES: [&str; 3] = ["subscription", "member", "reason"];
 /// Characters of the property `error`, at most.
 const ERROR_MAX: usize = 500;
 
@@ -33,9 +37,47 @@ pub struct DeadLetter {
     pub attempts: u32,
 }
 
+/// Where a message of a shared subscription has failed.
+#[derive(Clone, Copy, Debug)]
+pub struct ShareFailure<'a> {
+    /// `$share/name/filter`.
+    pub subscription: &'a str,
+    /// Client id of the last member that had it.
+    pub member: &'a str,
+    /// The kind of the failure, as one word.
+    pub reason: &'a str,
+}
+
 impl DeadLetter {
     /// The encoded record for the topic of the integration `name`. `time` is the present time as in RFC 3339.
     pub fn encode(&self, name: &str, cluster: &str, time: String) -> Vec<u8> {
+        let record = self.message.record();
+        let mut properties = record.properties.to_vec();
+        self.describe(cluster, time, &mut properties);
+        encode_for(
+            &format!("{TOPIC_PREFIX}{name}"),
+            Record { properties: &properties, publisher: 0, ..record },
+        )
+    }
+
+    /// The same for a shared subscription. It keeps its publisher, which may be the ordering key of its retry.
+    #[doc(hidden)]
+    pub fn encode_shared(&self, failure: ShareFailure<'_>, cluster: &str, time: String) -> Vec<u8> {
+        let record = self.message.record();
+        let mut properties = record.properties.to_vec();
+        let member = failure.member.replace(is_disallowed, "");
+        for (name, value) in SHARE_PROPERTIES.iter().zip([failure.subscription, &member, failure.reason]) {
+            Property::UserProperty(name, value).encode(&mut properties);
+        }
+        self.describe(cluster, time, &mut properties);
+        let name = failure.subscription.split('/').nth(1).unwrap_or_default();
+        let topic = format!("{SHARED_DEAD_LETTERS}{name}/{}", record.topic);
+        let extension = if record.is_copy() { Extension::default() } else { record.extension };
+        encode_for(&topic, Record { properties: &properties, extension, ..record })
+    }
+
+    /// Appends [`PROPERTIES`].
+    fn describe(&self, cluster: &str, time: String, properties: &mut Vec<u8>) {
         let Self { message, failure, attempts } = self;
         let record = message.record();
         let values = [
@@ -49,12 +91,41 @@ impl DeadLetter {
             attempts.to_string(),
             time,
         ];
-        let mut properties = record.properties.to_vec();
         for (name, value) in PROPERTIES.iter().zip(&values) {
-            Property::UserProperty(name, value).encode(&mut properties);
+            Property::UserProperty(name, value).encode(properties);
         }
-        encode_for(&format!("{TOPIC_PREFIX}{name}"), Record { properties: &properties, ..record })
     }
+}
+
+/// The shared subscription of a dead letter, and the encoded record that gives it the message again. `None` for other records.
+pub fn encode_shared_retry(dead_letter: &Record<'_>) -> Option<(String, Vec<u8>)> {
+    // Earlier releases let clients publish to these topics.
+    let rest = dead_letter.topic.strip_prefix(SHARED_DEAD_LETTERS).filter(|_| dead_letter.epoch == 0)?;
+    let (_, topic) = rest.split_once('/')?;
+    let all = RawProperties::new(dead_letter.properties);
+    let (properties, [subscription, _, _, _, _, qos, ..]) =
+        split_properties::<{ SHARE_PROPERTIES.len() + PROPERTIES.len() }>(&all)?;
+    let qos = Qos::from_u8(qos.parse().ok()?)?;
+    let mut block = Vec::new();
+    let extension = Extension::retry(subscription, &mut block);
+    let mut bytes = Vec::new();
+    Record { topic, qos, properties: &properties, extension, ..*dead_letter }.encode(&mut bytes);
+    Some((subscription.to_owned(), bytes))
+}
+
+/// The encoded properties of the message inside a dead letter, and the values of the added ones.
+fn split_properties<'a, const ADDED: usize>(
+    all: &'a RawProperties<'_>,
+) -> Option<(Vec<u8>, [&'a str; ADDED])> {
+    let all: Vec<Property<'a>> = all.iter().collect();
+    let (own, added) = all.split_last_chunk::<ADDED>()?;
+    let values = added.each_ref().map(|property| match property {
+        Property::UserProperty(_, value) => *value,
+        _ => "",
+    });
+    let mut properties = Vec::new();
+    own.iter().for_each(|property| property.encode(&mut properties));
+    Some((properties, values))
 }
 
 /// The encoded record that makes the integration `name` send a dead letter again.
@@ -76,7 +147,6 @@ fn encode_for(topic: &str, record: Record<'_>) -> Vec<u8> {
         qos: Qos::AtLeastOnce,
         retain: false,
         slot: Routing::slot(topic),
-        publisher: 0,
         epoch: 0,
         expiry: None,
         token: None,
@@ -92,17 +162,11 @@ fn encode_for(topic: &str, record: Record<'_>) -> Vec<u8> {
 pub fn original(record: &Record<'_>) -> Option<LoggedMessage> {
     record.topic.strip_prefix(CLIENT_ID_PREFIX)?;
     let all = RawProperties::new(record.properties);
-    let all: Vec<Property<'_>> = all.iter().collect();
-    let (own, added) = all.split_last_chunk::<{ PROPERTIES.len() }>()?;
-    let [topic, id, qos, retain, date, ..] = added.each_ref().map(|property| match property {
-        Property::UserProperty(_, value) => *value,
-        _ => "",
-    });
+    let (properties, [topic, id, qos, retain, date, ..]) = split_properties::<{ PROPERTIES.len() }>(&all)?;
     let mut id = id.rsplit('-');
     let (offset, partition) = (id.next()?.parse().ok()?, Partition::new(id.next()?.parse().ok()?));
     let (qos, retain) = (Qos::from_u8(qos.parse().ok()?)?, retain.parse().ok()?);
-    let (mut properties, mut bytes) = (Vec::new(), Vec::new());
-    own.iter().for_each(|property| property.encode(&mut properties));
+    let mut bytes = Vec::new();
     Record { topic: &unescape_topic(topic)?, qos, retain, properties: &properties, ..*record }
         .encode(&mut bytes);
     Some(LoggedMessage { partition, offset, stamp: stamp_of(date.parse().ok()?), record: bytes.into() })

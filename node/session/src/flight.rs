@@ -6,7 +6,7 @@ use std::sync::Arc;
 use holdfast_codec::Qos;
 use holdfast_log::Entry;
 use holdfast_node_base::message::{Record, Records, records};
-use holdfast_node_channel::RetainedHit;
+use holdfast_node_channel::{MessageOutcome, RetainedHit};
 use holdfast_node_state::session::record::{self, Stage};
 
 /// State of a flight.
@@ -27,6 +27,9 @@ pub enum Step {
     Released,
     /// PUBCOMP came; the dispatcher of the shared subscription must record it first.
     RecordingDone,
+    /// The same after a PUBREC that refuses the message with this Reason Code.
+    #[doc(hidden)]
+    RecordingRefusal(u8),
 }
 
 /// A message of QoS 1 or 2 that is not finished.
@@ -95,6 +98,22 @@ impl Source {
 }
 
 impl Flight {
+    /// Whether the next step is the client's.
+    #[doc(hidden)]
+    pub fn awaits_client(&self) -> bool {
+        matches!(self.step, Step::Published | Step::Released)
+    }
+
+    /// How the client has ended it, while its dispatcher has still to record that.
+    #[doc(hidden)]
+    pub fn unrecorded_outcome(&self) -> Option<MessageOutcome> {
+        match self.step {
+            Step::RecordingDone => Some(MessageOutcome::Acknowledged),
+            Step::RecordingRefusal(code) => Some(MessageOutcome::Refused(code)),
+            _ => None,
+        }
+    }
+
     /// Whether one subscription has asked for it. Any other message is for all plain subscriptions that match.
     #[doc(hidden)]
     pub fn is_of_one_subscription(&self) -> bool {
@@ -109,7 +128,9 @@ impl Flight {
     pub(super) fn record(&self) -> record::Flight {
         let stage = match self.step {
             Step::Committing(_) | Step::Published => Stage::Published,
-            Step::Releasing { .. } | Step::Released | Step::RecordingDone => Stage::Released,
+            Step::Releasing { .. } | Step::Released | Step::RecordingDone | Step::RecordingRefusal(_) => {
+                Stage::Released
+            }
         };
         record::Flight {
             packet_id: u32::from(self.packet_id),

@@ -271,6 +271,14 @@ impl Outbound {
         self.flights.remove(number)
     }
 
+    /// Removes a flight that the client has not finished.
+    #[doc(hidden)]
+    pub fn withdraw(&mut self, packet_id: u16) -> Option<Flight> {
+        let number = self.flights.number(packet_id)?;
+        self.forget_resend(number);
+        self.flights.remove(number)
+    }
+
     /// As [`Outbound::finish`], but only a flight of QoS 1 that no dispatcher waits for. Returns whether it was one.
     #[inline(always)]
     #[doc(hidden)]

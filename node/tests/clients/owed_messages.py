@@ -92,6 +92,7 @@ def test_filters_no_local_expiry_and_the_setting_for_qos_0_decide_what_is_kept(t
         assert call(node, "GET", "messages?filter=alarm/%23")[1]["items"] == []
         assert call(node, "POST", "shared_subscriptions/%24share%2Fcrew%2Falarm%2F%23/reset", {"to": "first"})[0] == 202
         assert sorted(receive(durable(node, "worker"), 20)) == sorted(alarms)
+        until(lambda: call(node, "GET", "shared_subscriptions")[1]["items"][0], lambda share: share["behind"] == share["unacknowledged"] == 0)
 
         node.restart()
         assert receive(durable(node, "siren"), 20) == alarms

@@ -20,6 +20,7 @@ PAGES = [
     ("client", "clients/harvest-planner?topic=kelp/north/0417/oxygen", "Committed"),
     ("subscriptions", "subscriptions?topic=kelp/north/0417/temp-03m", "tide-archive"),
     ("shared", "shared?name=$share/graphs/kelp/%2B/%2B/temp-03m", "graphs-2"),
+    ("share-policies", "shared/policies?new=1", "Warn after"),
     ("connect", "connect?language=Python&user=crew", "loop_forever"),
     ("messages", "messages?filter=kelp/%23", "/0417/"),
     ("messages-history", "messages?filter=kelp/north/%23&from=-4m", "celsius"),

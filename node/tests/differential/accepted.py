@@ -173,6 +173,11 @@ ACCEPTED = {
         "A member that returns reaches its dispatcher shortly after its CONNACK. Until then, it can miss the QoS 0 messages of "
         "other clients, which are delivered at most once (4.3.1).",
         [Connect("b"), DURABLE, JOIN, *[Drop("a"), DURABLE, Publish("b", "~/a")] * 5]),
+    "returned-to-share": Accepted(
+        Reason.SPECIFICATION,
+        "The unacknowledged QoS 1 messages of a member that disconnects go back to the shared subscription (4.8.2), which tries "
+        "them one at a time. Mosquitto keeps them in the session, and sends them all again.",
+        [replace(DURABLE, acknowledges=False), JOIN, PUBLISH, PUBLISH, Drop("a"), replace(DURABLE, acknowledges=False)]),
     "repeated-pubrel": Accepted(
         Reason.GUARANTEE,
         "A member keeps a QoS 2 exchange until the dispatcher has committed its end (guarantee 2). If the client returns before "

@@ -181,6 +181,12 @@ class Session:
             return message
         return None
 
+    def check_return(self, client: Client) -> None:
+        """Skips the CONNECT of a member whose last connection has left QoS 1 messages of a shared subscription unacknowledged."""
+        topics = [flight.message.topic for flight in client.flights.values() if flight.message.qos == 1]
+        if self.is_durable and any(match.is_shared for topic in topics for match in self.matching(topic)):
+            self.allowances.skip_step("returned-to-share")
+
     def check_alias(self, message: Packet, size_max: int) -> None:
         """Skips a message that fits only if Holdfast has a Topic Alias for it."""
         may_have_alias = self.options.number("topic_alias_maximum", 0) and self.topics_sent[message.topic] > 1

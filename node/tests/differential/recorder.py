@@ -31,6 +31,8 @@ class Recorder(Stage):
         """Performs a step, and collects everything that follows from it."""
         will = self.sessions[step.client].options.will if step.client in self.sessions else None
         observed_before = len(self.inboxes[OBSERVER])
+        if isinstance(step, Connect) and step.client in self.sessions:
+            self.sessions[step.client].check_return(self.clients[step.client])
         self.perform(self.without_limits(step) if isinstance(step, Connect) else step)
         self.settle(step)
         message = step if isinstance(step, Publish) else will

@@ -4,16 +4,19 @@ use std::borrow::Cow;
 use std::marker::PhantomData;
 
 use axum::Json;
+use axum::http::HeaderMap;
 use holdfast_node_access::is_private_key;
 use holdfast_node_api::answer::Time;
 use holdfast_node_api::page::{Page, PageAnswer, PageQuery};
+use holdfast_node_channel::query::access_answer::AccessAnswer;
 use holdfast_node_channel::query::{AccessDocument, Query};
-use holdfast_node_state::access::AccessKind;
+use holdfast_node_state::access::{AccessChange, AccessKind, Author};
 use serde::Serialize;
 use serde_json::{Map, Value};
 use utoipa::openapi::{AllOfBuilder, RefOr, Schema};
 use utoipa::{IntoParams, PartialSchema, ToSchema};
 
+use crate::auth::changes::expected_version;
 use crate::context::input::{Id, Url, checked, checked_id, page_query};
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
@@ -128,4 +131,19 @@ pub(crate) async fn show_row<T>(
     let name = checked_id(id)?;
     let row = api.row(kind, &name).await?.ok_or_else(|| missing(&name))?;
     Ok(Versioned::new(row.version, Stored::of(&row)))
+}
+
+/// Removes one row, if it has the version that the headers ask for.
+pub(crate) async fn remove_row(
+    api: &ApiState,
+    author: &Author,
+    kind: AccessKind,
+    id: Id,
+    headers: &HeaderMap,
+    missing: fn(&str) -> Problem,
+) -> Result<AccessAnswer, Problem> {
+    let name = checked_id(id)?;
+    let row = api.row(kind, &name).await?.ok_or_else(|| missing(&name))?;
+    let version = expected_version(headers)?.or(Some(row.version));
+    api.change(Some(author), vec![AccessChange::new(kind, name, None).expecting(version)]).await
 }

@@ -38,6 +38,7 @@ pub(crate) fn needs_attention(cluster: &Cluster, state: &MonitorState) -> Vec<Fi
     findings.extend(dropped(&minutes));
     findings.extend(slow.into_iter().filter_map(|client| slow_consumer(client, state)).take(CLIENTS_MAX));
     findings.extend(growing_backlog(state, &findings));
+    findings.extend(state.shares.findings());
     findings.extend_from_slice(&state.reconnects);
     findings.extend(super::placement_findings::placement_findings(cluster));
     findings.extend(versions(cluster, state.sample.time));

@@ -6,19 +6,12 @@ use axum::extract::State;
 use axum::http::{Method, StatusCode};
 use axum::{Extension, Json};
 use holdfast_node_api::rights::{ADMIN, OPERATOR};
-use holdfast_node_base::cluster_time;
-use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage, parse_time};
-use holdfast_node_channel::history::{HistoryFilter, HistoryQuery, HistoryRequest};
-use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::access_answer::AccessAnswer;
-use holdfast_node_channel::query::integration::IntegrationQuery;
-use holdfast_node_channel::query::publish_outcome::PublishOutcome;
 use holdfast_node_integration::dead_letter::{TOPIC_PREFIX, encode_retry, is_own};
 use holdfast_node_integration::row::{CursorCommand, MessagePosition};
 use holdfast_node_state::access::Author;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::Value;
-use tokio::sync::oneshot;
 use utoipa::ToSchema;
 
 use super::rows::{StoredIntegration, audited, existing, hold_logs, log_bounds, offsets_at, session, update};
@@ -27,6 +20,7 @@ use crate::auth::routes::Routes;
 use crate::context::input::{Body, Id, Shared, checked_body, checked_id};
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
+use crate::messages::dead_letters::{Retried, Retry};
 use crate::openapi::Operation;
 
 /// Commands that may wait for the leader of the session group.
@@ -160,23 +154,7 @@ async fn is_unfinished(api: &ApiState, name: &str, position: MessagePosition) ->
     Ok(false)
 }
 
-/// The first and the last dead letter, each as a time or as a position in the history.
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Retry {
-    /// Time or position of the first one.
-    from: Option<String>,
-    /// Time or position of the last one.
-    to: Option<String>,
-}
-
-/// Dead letters that are sent again.
-#[derive(Serialize, ToSchema)]
-pub(super) struct Retried {
-    retried: usize,
-}
-
-/// Copies dead letters to the topic that only their integration reads. So the retry is as durable as any message.
+/// Copies dead letters to the topic that only their integration reads.
 async fn retry(
     State(api): Shared,
     Extension(author): Extension<Author>,
@@ -184,60 +162,10 @@ async fn retry(
     body: Body<Retry>,
 ) -> Result<Json<Retried>, Problem> {
     let StoredIntegration { name, row, .. } = existing(&api, &checked_id(id)?).await?;
-    let Retry { from, to } = checked_body(body)?;
-
-    let last = HistoryPosition { time: u64::MAX, partition: u16::MAX, offset: u64::MAX };
-    let (from, to) = (bound(from, HistoryPosition::default())?, bound(to, last)?);
+    let range = checked_body(body)?.range()?;
     api.audit(&author, vec![audited(&name, "dead_letters/retry")]).await?;
-    let mut query = HistoryQuery {
-        filter: HistoryFilter::topics(&format!("{TOPIC_PREFIX}{name}")),
-        from: HistoryPosition::before(from.time).into(),
-        until: to.time,
-        // A message that fails again is a new dead letter, which this request must not find.
-        below: offsets_at(&api, "now").await?,
-        messages_max: 1_024,
-        bytes_max: 1 << 20,
-        read_max: 16 << 20,
-        time_max: api.answer_max / 5,
-    };
-    let mut retried = 0;
-    loop {
-        let mut page = api.read(|reply| HistoryRequest::Page(Box::new(query.clone()), reply)).await?;
-        page.messages
-            .retain(|message| is_own(message, &row.created_at) && (from..=to).contains(&message.position()));
-        if tokio::time::timeout(api.answer_max, publish(&api, &name, &page.messages)).await != Ok(true) {
-            let detail =
-                format!("the log takes no messages now; at least {retried} dead letters are sent again");
-            return Err(Problem::unavailable(&detail));
-        }
-        retried += page.messages.len();
-        let Some(next) = page.next else { return Ok(Json(Retried { retried })) };
-        query.from = next;
-    }
-}
-
-/// One end of a range of dead letters. A time takes partition and offset from `open`.
-fn bound(text: Option<String>, open: HistoryPosition) -> Result<HistoryPosition, Problem> {
-    let Some(text) = text else { return Ok(open) };
-    let at_time = || Some(HistoryPosition { time: parse_time(&text, cluster_time::group_time())?, ..open });
-    let invalid =
-        || Problem::bad_request(format!("`{text}` is neither a time nor the position of a message"));
-    text.parse().ok().or_else(at_time).ok_or_else(invalid)
-}
-
-/// Stores the retries of dead letters. Returns whether the log has all.
-async fn publish(api: &ApiState, name: &str, letters: &[LoggedMessage]) -> bool {
-    let mut outcomes = Vec::new();
-    for letter in letters {
-        let (reply, outcome) = oneshot::channel();
-        let record = encode_retry(name, letter.record());
-        (api.broker.send)(Query::Integration(IntegrationQuery::Publish { record, reply }));
-        outcomes.push(outcome);
-    }
-    for outcome in outcomes {
-        if outcome.await != Ok(PublishOutcome::Stored) {
-            return false;
-        }
-    }
-    true
+    let retried = api.retry_dead_letters(format!("{TOPIC_PREFIX}{name}"), range, |letter| {
+        is_own(letter, &row.created_at).then(|| encode_retry(&name, letter.record()))
+    });
+    retried.await.map(Json)
 }

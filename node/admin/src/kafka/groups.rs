@@ -19,8 +19,8 @@ use crate::context::input::{
 };
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
-use crate::messages::shared_subscriptions::reset_offsets;
 use crate::openapi::Operation;
+use crate::shared::reset_offsets;
 
 /// Adds the routes of this module.
 pub(super) fn add(routes: &mut Routes) {

@@ -13,7 +13,7 @@ use holdfast_node_channel::view::{View, ViewDocument};
 use holdfast_node_state::access::AccessOutcome;
 use holdfast_node_state::access::{AccessChange, AccessKind, Author};
 
-use crate::access::rows::{ListQuery, Stored, list_rows, show_row};
+use crate::access::rows::{ListQuery, Stored, list_rows, remove_row, show_row};
 use crate::auth::changes::expected_version;
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Id, Shared, Url, checked_body, checked_id};
@@ -103,10 +103,7 @@ async fn delete(
     id: Id,
     Preconditions(headers): Preconditions,
 ) -> Result<AccessAnswer, Problem> {
-    let name = checked_id(id)?;
-    let row = api.row(KIND, &name).await?.ok_or_else(|| missing(&name))?;
-    let version = expected_version(&headers)?.or(Some(row.version));
-    api.change(Some(&author), vec![AccessChange::new(KIND, name, None).expecting(version)]).await
+    remove_row(&api, &author, KIND, id, &headers, missing).await
 }
 
 fn missing(name: &str) -> Problem {

@@ -1,4 +1,4 @@
-//! Routes about messages: history, live view, publishing, topics, traces and shared subscriptions.
+//! Routes about messages: history, live view, publishing, topics, traces and dead letters.
 
 use crate::auth::routes::Routes;
 
@@ -7,14 +7,14 @@ mod live;
 mod publish;
 mod topics;
 mod trace;
-pub(crate) mod shared_subscriptions;
+pub(crate) mod dead_letters;
 
 /// Adds the routes of this folder.
 pub(crate) fn add(routes: &mut Routes) {
     history::add(routes);
     live::add(routes);
     publish::add(routes);
-    shared_subscriptions::add(routes);
+
     topics::add(routes);
     trace::add(routes);
 }

@@ -22,6 +22,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use crate::auth::routes::Routes;
 use crate::context::input::{Id, Shared, Url, checked, checked_id};
+use crate::context::nodes::NodeQuestion;
 use crate::context::sessions::is_unrecorded;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
@@ -326,6 +327,21 @@ impl ApiState {
             .record()
             .expiry
             .is_some_and(|seconds| found.stamp + u64::from(seconds) * 1_000 <= cluster_time::group_time());
+        let question = NodeQuestion::RefusedDelivery {
+            client_id: client_id.clone(),
+            partition: message.partition,
+            offset: message.offset,
+        };
+        if let Some(code) =
+            self.ask_nodes::<Option<u8>>(&question).await?.answers.into_iter().find_map(|(_, code)| code)
+        {
+            return Ok((
+                Some(false),
+                format!(
+                    "{client_id} has received the message, and refused it with the reason code 0x{code:02X}."
+                ),
+            ));
+        }
         let detail = match state(&session.cursor, subscription, message) {
             (DeliveryState::Sent, _) => {
                 format!("The message was sent, and not acknowledged by {client_id}{away}.")

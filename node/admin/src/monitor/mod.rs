@@ -9,6 +9,7 @@ mod refused_logins;
 mod journal;
 mod clients;
 pub(crate) mod backlogs;
+pub(crate) mod shares;
 mod commits;
 mod events;
 mod removed_messages;
@@ -190,6 +191,7 @@ pub(crate) struct MonitorState {
     pub(crate) backlogs: backlogs::Backlogs,
     /// Findings about takeovers and reconnects.
     pub(crate) reconnects: Vec<Finding>,
+    pub(crate) shares: shares::ShareSamples,
     pub(crate) access_changes: access_changes::AccessChanges,
     pub(crate) refused_logins: refused_logins::RefusedLogins,
     /// Slow consumers that only their nodes know, by node.

@@ -243,6 +243,7 @@ fn shared_subscriptions() -> Page<SharedSubscription> {
         member_count: 1,
         unacknowledged: 2,
         behind: 3,
+        ..SharedSubscription::default()
     };
     Page { items: vec![one], next: None }
 }

@@ -354,7 +354,7 @@ pub struct Subscription {
 }
 
 /// A shared subscription.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SharedSubscription {
     /// Share Name.
     pub share: String,
@@ -371,6 +371,29 @@ pub struct SharedSubscription {
     pub unacknowledged: u64,
     /// Backlog: messages after the cursor, whether or not they match the filter.
     pub behind: u64,
+    /// Number of the listed members that are connected.
+    #[serde(default)]
+    pub connected_count: u64,
+    /// Matching messages that no member holds, as last counted. A large backlog is counted only in part.
+    #[serde(default)]
+    pub waiting: u64,
+    /// Age of the oldest message that is waiting or unacknowledged.
+    pub oldest_waiting_seconds: Option<u64>,
+    /// Messages that have come back from members more than once, and are still being tried.
+    #[serde(default)]
+    pub failing: u64,
+    /// Client id of a member that holds the others up.
+    pub slow_member: Option<String>,
+    /// Dead letters since the subscription began.
+    #[serde(default)]
+    pub dead_letters: u64,
+    /// Age of the newest one.
+    pub last_dead_letter_seconds: Option<u64>,
+    /// The unread offsets of each partition. They only travel between nodes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(ignore, value_type = Vec<u64>)]
+    #[doc(hidden)]
+    pub unread: Vec<(u16, std::ops::Range<u64>)>,
 }
 
 /// A member of a shared subscription.

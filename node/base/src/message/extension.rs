@@ -2,7 +2,7 @@
 //!
 //! | bytes | field |
 //! |---|---|
-//! | 1 | flags: client id, user name, Common Name, copy, owner, queued, bundle |
+//! | 1 | flags: client id, user name, Common Name, copy, owner, queued, bundle, retry |
 //! | 2 + n | each flagged name, in this order |
 //!
 //! Unknown flags and further bytes are kept and ignored.
@@ -15,6 +15,8 @@ const COPY: u8 = 0b1000;
 const QUEUED: u8 = 0b10_0000;
 /// The record contains older records that log cleaning has kept. From feature level 14 on.
 const BUNDLE: u8 = 0b100_0000;
+/// The record is for the one shared subscription whose name stands in the place of the user. From feature level 14 on.
+const RETRY: u8 = 0b1000_0000;
 /// Bit of the owner, which follows the other names.
 const OWNER_BIT: u8 = 4;
 
@@ -78,6 +80,20 @@ impl<'a> Extension<'a> {
     #[doc(hidden)]
     pub fn is_queued(self) -> bool {
         self.0.first().is_some_and(|flags| flags & QUEUED != 0)
+    }
+
+    /// The block of a dead letter that is sent again to `$share/name/filter`. It is queued for no session, so all others pass it.
+    #[doc(hidden)]
+    pub fn retry(share: &str, buffer: &'a mut Vec<u8>) -> Self {
+        ExtensionFields { user: Some(share), copy: true, ..ExtensionFields::default() }.encode(buffer);
+        buffer[0] |= QUEUED | RETRY;
+        Self(buffer)
+    }
+
+    /// The shared subscription of [`Extension::retry`].
+    #[doc(hidden)]
+    pub fn retried_share(self) -> Option<&'a str> {
+        self.0.first().filter(|flags| *flags & RETRY != 0).and_then(|_| self.user())
     }
 
     /// Client Identifier of the publisher; of a lifecycle event, that of its client.

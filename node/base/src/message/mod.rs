@@ -103,6 +103,13 @@ impl<'a> Record<'a> {
         self.extension.is_copy()
     }
 
+    /// Whether `$share/name/filter` gets it, if its topic matches.
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_for_share(&self, share: &str) -> bool {
+        !self.is_copy() || self.extension.retried_share() == Some(share)
+    }
+
     /// Whether it is a QoS 0 message with RETAIN. If it cannot be stored, it is still delivered, and the older retained
     /// message is deleted [MQTT-3.3.1-7 of 3.1.1].
     #[doc(hidden)]

@@ -57,10 +57,12 @@ pub enum Dropped {
     LifecycleEvent,
     /// The retained copy of a Sparkplug birth was not stored.
     BirthCertificate,
+    /// The subscriber answered with a Reason Code of 0x80 or above.
+    Refused,
 }
 
 impl Dropped {
-    pub(super) const LABELS: [&str; 15] = [
+    pub(super) const LABELS: [&str; 16] = [
         "outgoing_full",
         "expired",
         "packet_too_large",
@@ -76,6 +78,7 @@ impl Dropped {
         "integration_copy",
         "lifecycle_event",
         "birth_certificate",
+        "refused",
     ];
 
     /// Name in metrics and events.

@@ -72,3 +72,13 @@ pub fn set_cleaning_round(time: std::time::Duration, claim_bytes: u64) {
     gauge!("holdfast_cleaning_round_seconds").set(time.as_secs_f64());
     gauge!("holdfast_cleaning_round_memory_bytes").set(claim_bytes as f64);
 }
+
+/// Counts stored dead letters of shared subscriptions.
+pub fn count_shared_dead_letters(letters: u64) {
+    counter!("holdfast_shared_dead_letters_total").increment(letters);
+}
+
+/// Counts members of shared subscriptions that have missed their deadline.
+pub fn count_ack_timeouts(members: u64) {
+    counter!("holdfast_shared_ack_timeouts_total").increment(members);
+}

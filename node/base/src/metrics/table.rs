@@ -240,6 +240,14 @@ pub const METRICS: &[Metric] = &[
         "Estimated size of the partitions that this node leads, by kind: history, or owed to sessions.",
     ),
     level("holdfast_findings", "Findings in the health of the cluster as this node sees it, by code."),
+    total(
+        "holdfast_shared_dead_letters_total",
+        "Messages of shared subscriptions that were stored as dead letters.",
+    ),
+    total(
+        "holdfast_shared_ack_timeouts_total",
+        "Members of shared subscriptions that were disconnected for missing their deadline.",
+    ),
     level(
         "holdfast_retention_hard_limit_ratio",
         "Owed messages as a share of retention.hard_bytes, in the fullest partition that this node leads.",

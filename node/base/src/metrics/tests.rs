@@ -189,6 +189,8 @@ fn set_health() {
     set_retained_index_bytes(0);
     set_retention(0, 0, 0.0);
     count_cleaning_copies(0);
+    count_ack_timeouts(0);
+    count_shared_dead_letters(0);
     set_cleaning_round(Default::default(), 0);
 }
 

@@ -2,17 +2,21 @@
 
 use std::borrow::Cow;
 
-const RESERVED_LEVELS: [&str; 9] = [
+const RESERVED_LEVELS: [&str; 10] = [
     "$SYS",
     "$share",
     "$queue",
     "$events",
     "$dead_letter",
+    "$dead_letter_shared",
     "$integration",
     "$sparkplug",
     "$kafka",
     "$CONTROL",
 ];
+
+/// Start of the topics of dead letters of shared subscriptions. The Share Name and the original topic follow.
+pub const SHARED_DEAD_LETTERS: &str = "$dead_letter_shared/";
 
 /// Whether a topic or filter begins with a level to which no client may publish.
 #[inline]

@@ -153,7 +153,9 @@ impl IntegrationCommand {
                 let answer = post(name, "skip", json!({ "partition": partition, "offset": offset }))?;
                 done(name, answer, "has skipped the message")
             }
-            Self::DeadLetters { name, from } => list_dead_letters(api, name, from)?,
+            Self::DeadLetters { name, from } => {
+                list_dead_letters(api, &format!("$dead_letter/{name}"), from, &["topic", "error"])?
+            }
             Self::Retry { name, from, to } => {
                 let answer = post(name, "dead_letters/retry", json!({ "from": from, "to": to }))?;
                 format!("{} sent again", answer["retried"])
@@ -293,8 +295,14 @@ fn preview_text(answer: &Value) -> String {
     format!("{text}matching messages a second: {}", counts(&answer["matching"], &["qos0", "qos1", "qos2"]))
 }
 
-fn list_dead_letters(api: &ApiClient, name: &str, from: &str) -> Result<String, CallError> {
-    let filter = encode(&format!("$dead_letter/{name}"));
+/// A table of the dead letters with a Topic Filter, with a column for each of these User Properties.
+pub(super) fn list_dead_letters(
+    api: &ApiClient,
+    filter: &str,
+    from: &str,
+    properties: &[&str],
+) -> Result<String, CallError> {
+    let filter = encode(filter);
     let page: Value = api.get(&format!("/api/v1/messages?limit=50&filter={filter}&from={}", encode(from)))?;
     let mut letters = Vec::new();
     let rows = items(&page["items"]).map(|item| {
@@ -306,9 +314,13 @@ fn list_dead_letters(api: &ApiClient, name: &str, from: &str) -> Result<String, 
                 items(&whole["properties"]["user_properties"]).filter(|one| one["name"] == name).last();
             cell(found.map_or(&Value::Null, |one| &one["value"]))
         };
-        Ok(vec![cell(&item["time"]), cell(&item["position"]), property("topic"), property("error")])
+        Ok([cell(&item["time"]), cell(&item["position"])]
+            .into_iter()
+            .chain(properties.iter().copied().map(property))
+            .collect())
     });
-    let mut text = columns(&["time", "position", "topic", "error"], rows.collect::<Result<_, CallError>>()?);
+    let mut text =
+        columns(&[&["time", "position"], properties].concat(), rows.collect::<Result<_, CallError>>()?);
     api.set_result(json!({ "items": letters, "next_cursor": page["next_cursor"] }));
     if !page["next_cursor"].is_null() {
         let next = items(&page["items"]).last().map_or(&page["looked_until"], |last| &last["position"]);

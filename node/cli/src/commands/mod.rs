@@ -8,6 +8,7 @@ pub mod capture;
 pub mod subscribe;
 #[doc(hidden)]
 pub mod groups;
+pub mod shared;
 pub mod status;
 mod usage;
 pub mod nodes;

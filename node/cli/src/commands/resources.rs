@@ -12,6 +12,7 @@ use super::capture::CaptureArgs;
 use super::groups::GroupCommand;
 use super::integrations::read_settings;
 use super::messages::payload;
+use super::shared::SharedCommand;
 use super::status::columns;
 use crate::client::{ApiArgs, ApiClient, CallError};
 use crate::times::past;
@@ -36,7 +37,7 @@ pub enum ResourceCommand {
         #[command(flatten)]
         api: ApiArgs,
     },
-    /// Lists and resets shared subscriptions
+    /// Manages shared subscriptions, their policies and their dead letters
     Shared {
         /// The command.
         #[command(subcommand)]
@@ -209,21 +210,6 @@ pub enum ClientCommand {
     },
 }
 
-/// Commands for shared subscriptions.
-#[derive(Debug, Subcommand)]
-pub enum SharedCommand {
-    /// Lists the shared subscriptions with their members and lag
-    List(ListArgs),
-    /// Moves a shared subscription to another position in the log
-    Reset {
-        /// Its name: $share/GROUP/FILTER
-        share: String,
-        /// now, first, a time such as 2h (ago) or 08:00, or the position of a message
-        #[arg(allow_hyphen_values = true, value_parser = past)]
-        to: String,
-    },
-}
-
 /// Commands for named documents.
 #[derive(Debug, Subcommand)]
 pub enum DocumentCommand {
@@ -298,18 +284,7 @@ impl ResourceCommand {
         };
         Ok(match self {
             Self::Client { command, .. } => command.run(api)?,
-            Self::Shared { command: SharedCommand::List(list), .. } => table(
-                &pages("shared_subscriptions", &[], list)?,
-                &["share", "filter", "node", "member_count", "unacknowledged", "behind"],
-            ),
-            Self::Shared { command: SharedCommand::Reset { share, to }, .. } => {
-                api.send(
-                    Method::POST,
-                    &format!("/api/v1/shared_subscriptions/{}/reset", encode(share)),
-                    Some(&json!({ "to": to })),
-                )?;
-                format!("{share} continues at {to}")
-            }
+            Self::Shared { command, .. } => command.run(api)?,
             Self::View { command, .. } => command.run(
                 api,
                 "kafka/views",

@@ -14,13 +14,14 @@ use holdfast_node_access::{
 };
 use holdfast_node_base::limits::{LIMITS_SETTING, Limits};
 use holdfast_node_channel::kafka::KafkaEvent;
+use holdfast_node_channel::share_policy::SharePolicies;
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::view::load_views;
 use holdfast_node_channel::{AccessChanged, CountClosed, Event, Tally};
 use holdfast_node_state::access::PASSWORDLESS_IN_USE;
 use holdfast_node_state::access::{AccessChange, AccessKind, AccessOp, AccessTable, CREDENTIALS_IN_USE};
 use holdfast_node_state::meta::ORDER_LEVEL;
-use holdfast_node_state::meta::{INTEGRATIONS_LEVEL, MOUNTS_LEVEL, Meta};
+use holdfast_node_state::meta::{INTEGRATIONS_LEVEL, MOUNTS_LEVEL, Meta, SHARE_POLICY_LEVEL};
 use tokio::sync::oneshot::Sender;
 
 use super::quotas::QuotaExchange;
@@ -101,7 +102,8 @@ impl AccessControl {
             self.shared.demand().cluster_id.get_or_init(|| founding.cluster_id.clone());
         }
         let limits_changed = self.load_limits(table);
-        if !self.publish(workers) && (limits_changed || views_changed) {
+        let shares_changed = self.shared.share_policies.set(SharePolicies::load(table));
+        if !self.publish(workers) && (limits_changed || views_changed || shares_changed) {
             self.send(None, &[], workers);
         }
     }
@@ -201,6 +203,7 @@ impl AccessControl {
     pub(crate) fn follow_level(&self, meta: &Meta) {
         self.shared.allows_level_7.store(meta.allows_level(MOUNTS_LEVEL), Ordering::Release);
         self.shared.allows_order.store(meta.allows_level(ORDER_LEVEL), Ordering::Release);
+        self.shared.share_policies.allow(meta.allows_level(SHARE_POLICY_LEVEL));
         if meta.level() >= INTEGRATIONS_LEVEL {
             self.shared.demand().set_events_known();
         }

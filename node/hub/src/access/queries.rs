@@ -17,7 +17,8 @@ use holdfast_node_state::meta::DATABASES_LEVEL;
 use holdfast_node_state::meta::IMPORTS_LEVEL;
 use holdfast_node_state::meta::KAFKA_LEVEL;
 use holdfast_node_state::meta::{
-    ACCESS_LEVEL, CLIENT_ACTIONS_LEVEL, INTEGRATIONS_LEVEL, MOUNTS_LEVEL, QUOTAS_LEVEL, RAW_LINE_BREAKS_LEVEL,
+    ACCESS_LEVEL, CLIENT_ACTIONS_LEVEL, INTEGRATIONS_LEVEL, MOUNTS_LEVEL, QUOTAS_LEVEL,
+    RAW_LINE_BREAKS_LEVEL, SHARE_POLICY_LEVEL,
 };
 use serde_json::Value;
 use tokio::sync::oneshot::Sender;
@@ -91,7 +92,9 @@ pub(crate) fn feature_level(op: &AccessOp) -> u32 {
     let roles = op.changes.iter().filter(|change| change.kind() == AccessKind::Role);
     let mut roles =
         roles.filter_map(|change| serde_json::from_str::<RoleDocument>(change.document.as_ref()?).ok());
-    if op.changes.iter().any(needs_level_13) {
+    if op.changes.iter().any(|change| change.kind() == AccessKind::SharePolicy) {
+        SHARE_POLICY_LEVEL
+    } else if op.changes.iter().any(needs_level_13) {
         RAW_LINE_BREAKS_LEVEL
     } else if op.changes.iter().any(needs_level_12) {
         KAFKA_LEVEL

@@ -149,6 +149,7 @@ impl DispatcherTerms {
                 client_id: done.client_id.as_str().into(),
                 done: (u16::try_from(done.partition).unwrap_or(u16::MAX), done.offset),
                 notify: done.notify.map(Box::new),
+                outcome: done.outcome.into(),
             };
             workers.send(dispatcher(&done.share, workers.len()), event);
         }
@@ -173,6 +174,32 @@ impl DispatcherTerms {
         current.started.insert(name.to_owned());
         let dispatcher = dispatcher(name, workers.len());
         workers.send(dispatcher, Event::ShareStarted(Box::new(share.window.clone())));
+        // These sessions ended before the last dispatcher had committed that.
+        let bound = share.window.assignments.iter().map(|assignment| &assignment.client_id);
+        let ended: BTreeSet<_> = bound
+            .filter(|client_id| !client_id.is_empty() && !share.members.contains_key(*client_id))
+            .collect();
+        for client_id in ended {
+            workers.send(
+                dispatcher,
+                Event::ShareMemberLeft { share: name.to_owned(), client_id: client_id.clone() },
+            );
+        }
+    }
+
+    /// Starts the shared subscriptions of a group that may have to store dead letters while no member is connected.
+    pub(crate) fn start_unfinished(
+        &mut self,
+        group: GroupId,
+        term: u64,
+        groups: &Groups,
+        workers: &mut WorkerQueues,
+    ) {
+        for (name, share) in groups.machines.sessions_of(group).shares_after("") {
+            if share.window.has_dead_letters && !share.window.assignments.is_empty() {
+                self.start_share(name, term, groups, workers);
+            }
+        }
     }
 
     /// Whether a window is of the current term of its dispatcher.

@@ -32,8 +32,8 @@ pub(super) struct ClaimIndex {
     subscribers: Vec<Vec<Subscriber>>,
     /// By partition and offset.
     flights: BTreeMap<(u32, u64), ClaimId>,
-    /// By client id. It is built when an imported queue needs it.
-    sessions: Option<HashMap<String, ClaimId, RandomState>>,
+    /// By name, and by whether it is shared. It is built when a record for one recipient needs it.
+    recipients: Option<HashMap<(String, bool), ClaimId, RandomState>>,
     /// Devices that left together have equal positions, and share them.
     last_positions: Positions,
     /// Estimated memory, in bytes.
@@ -175,14 +175,18 @@ impl ClaimIndex {
         }
     }
 
-    /// The only session that finds an imported record.
+    /// The only session that finds an imported record, or the only shared subscription that finds a retry.
     fn recipient_of(&mut self, record: &Record<'_>) -> Option<ClaimId> {
-        let client_id = record.extension.is_queued().then(|| record.extension.client_id())??;
-        let sessions = self.sessions.get_or_insert_with(|| {
-            let sessions = (0..).zip(&self.holders).filter(|(_, holder)| !holder.is_shared);
-            sessions.map(|(claim, holder)| (holder.name.clone(), claim)).collect()
+        let extension = Some(record.extension).filter(|extension| extension.is_queued())?;
+        let share = extension.retried_share();
+        let name = share.or(extension.client_id())?;
+        let recipients = self.recipients.get_or_insert_with(|| {
+            (0..)
+                .zip(&self.holders)
+                .map(|(claim, holder)| ((holder.name.clone(), holder.is_shared), claim))
+                .collect()
         });
-        sessions.get(client_id).copied()
+        recipients.get(&(name.to_owned(), share.is_some())).copied()
     }
 }
 

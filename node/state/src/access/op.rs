@@ -29,6 +29,8 @@ pub enum AccessKind {
     Integration = 9,
     /// Topic Filters that Kafka consumers read as one topic.
     View = 10,
+    /// The policy of the shared subscriptions with one Share Name.
+    SharePolicy = 11,
 }
 
 impl AccessKind {
@@ -52,6 +54,7 @@ impl AccessKind {
                 | Self::Block
                 | Self::Integration
                 | Self::View
+                | Self::SharePolicy
         )
     }
 
@@ -62,7 +65,9 @@ impl AccessKind {
             Self::Setting => 64,
             Self::Integration | Self::View => 128,
             Self::Role => 4_096,
-            Self::CertificateRule | Self::Administrator | Self::Token | Self::Login => 1_000,
+            Self::CertificateRule | Self::Administrator | Self::Token | Self::Login | Self::SharePolicy => {
+                1_000
+            }
             Self::Block => 10_000,
             Self::Credential => usize::MAX,
         }

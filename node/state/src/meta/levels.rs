@@ -17,11 +17,14 @@
 /// | 11 | order across topics: numbers of records, dependencies of entries and wills, offsets ahead of a cursor |
 /// | 12 | Kafka consumers: views, consumer groups, `kafka_groups` of roles |
 /// | 13 | offsets between stamps and dates, jumps of the clock as events; `raw_line_breaks` of integrations; probes of proposers; pauses of QoS 0; queries for retained topics on a full disk |
-/// | 14 | log cleaning: bundles and their index, claims, losses as events; packet captures, counts of reconnects |
+/// | 14 | log cleaning: bundles and their index, claims, losses as events; policies, failures and dead letters of shared subscriptions; packet captures, counts of reconnects |
 pub const LEVEL: u32 = 14;
 
 /// Feature level from which nodes capture packets, and report how often clients reconnect.
 pub const CLIENT_DIAGNOSIS_LEVEL: u32 = 14;
+
+/// Feature level from which shared subscriptions have policies, and their windows order, failures and a report.
+pub const SHARE_POLICY_LEVEL: u32 = 14;
 
 /// Feature level from which logs are cleaned.
 pub const CLEANING_LEVEL: u32 = 14;

@@ -81,7 +81,9 @@ impl Shares {
         }
         *member = Membership { incarnation: op.incarnation, at: op.at };
         let own = |assignment: &Assignment| assignment.client_id == op.client_id;
-        share.window.assignments.retain(|one| !own(one) || one.incarnation >= op.incarnation);
+        if !share.window.has_dead_letters {
+            share.window.assignments.retain(|one| !own(one) || one.incarnation >= op.incarnation);
+        }
         put(share, &op.share, changes);
         true
     }
@@ -95,7 +97,9 @@ impl Shares {
         }
         share.members.remove(&op.client_id);
         // A QoS 2 message bound to a session that ends is not offered to another. MQTT 5.0, 4.8.2.
-        share.window.assignments.retain(|assignment| assignment.client_id != op.client_id);
+        if !share.window.has_dead_letters {
+            share.window.assignments.retain(|assignment| assignment.client_id != op.client_id);
+        }
         if share.members.is_empty() {
             self.shares.remove(&op.share);
             changes.delete(key::share(&op.share));

@@ -25,6 +25,7 @@ const SUBJECT_PAGES = {
   client_reconnecting: 'clients',
   integration_failing: 'integrations',
   messages_dropped: 'drops',
+  shared_member_slow: 'clients',
 };
 /** The page for a kind of finding, unless it is the cluster. */
 const FINDING_PAGES = {
@@ -132,7 +133,7 @@ function Findings({ findings, last_finding: last }) {
   function entry({ code, level, subject, detail, advice }) {
     const own = SUBJECT_PAGES[code];
     const page = code.startsWith('group_') ? link('kafka', '', { group: subject }) : link(FINDING_PAGES[code] ?? 'cluster');
-    const isHolder = subject && ['backlog_near_limit', 'messages_removed'].includes(code);
+    const isHolder = subject && (code.startsWith('shared_') || ['backlog_near_limit', 'messages_removed'].includes(code));
     const holderPage = subject.startsWith('$share/') ? link('shared', '', { name: subject }) : link('clients', subject);
     const href = own ? link(own, subject) : isHolder ? holderPage : page;
     const effects = findings.filter(({ cause }) => cause === code).map((effect) => html`<small>${effect.detail}</small>`);

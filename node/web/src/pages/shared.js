@@ -1,21 +1,23 @@
 /** Shared subscriptions: do the members keep up? */
 import { useState } from 'preact/hooks';
 import { path, send } from 'lib/api.js';
-import { count } from 'lib/format.js';
+import { count, duration, number } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { useList } from 'lib/list.js';
-import { latest } from 'lib/live.js';
+import { health, latest } from 'lib/live.js';
 import { linkHere, setQuery } from 'lib/router.js';
 import { fullFilter } from 'lib/topic.js';
 import { Close, needs } from 'ui/controls.js';
-import { ClientLink } from 'ui/details.js';
+import { ClientLink, Facts } from 'ui/details.js';
 import { Amount, Dot, NodeName } from 'ui/marks.js';
 import { PositionForm } from 'ui/position.js';
 import { SeriesCharts } from 'ui/series.js';
 import { TrySubscribe } from 'ui/shell.js';
-import { Notice } from 'ui/states.js';
+import { Allowed, Notice } from 'ui/states.js';
 import { List, Table } from 'ui/table.js';
 import { Title } from 'ui/title.js';
+import { DeadLetters } from './integrations/dead-letters.js';
+import { Policies, PolicySummary } from './shared/policies.js';
 
 const UNACKNOWLEDGED = {
   title: 'Unacknowledged',
@@ -26,15 +28,17 @@ const UNACKNOWLEDGED = {
 const COLUMNS = [
   {
     title: 'Name',
-    width: 140,
+    width: 110,
     cell: (one) => html`<a class="ink" href=${linkHere({ name: fullFilter(one) })} data-row><b>${one.share}</b></a>`,
   },
   { title: 'Topic filter', kind: 'mono', cell: (one) => one.filter },
-  { title: 'Node', width: 110, cell: (one) => html`<${NodeName} id=${one.node} />` },
-  { title: 'Members', width: 84, kind: 'right', cell: (one) => html`<${Amount} value=${one.member_count} />` },
-  UNACKNOWLEDGED,
-  { title: 'Backlog', width: 100, kind: 'right', cell: (one) => html`<${Amount} value=${one.behind} />` },
+  { title: 'State', width: 130, kind: 'essential', cell: (one) => html`<${ShareState} share=${one} />` },
+  { title: 'Members', width: 140, cell: (one) => connected(one) },
+  { title: 'Waiting', width: 80, kind: 'right', cell: (one) => html`<${Amount} value=${one.waiting} />` },
+  { title: 'Oldest', width: 80, kind: 'right secondary', cell: (one) => oldest(one) },
+  { title: 'Dead letters', width: 100, kind: 'right secondary', cell: (one) => html`<${Amount} value=${one.dead_letters} />` },
 ];
+const LETTER_COLUMNS = [{ title: 'Topic', kind: 'mono', cell: ({ topic }) => topic.split('/').slice(2).join('/') }];
 const CHARTS = [
   { name: 'behind', label: 'Backlog', unit: 'messages', color: 'warn' },
   { name: 'unacknowledged', label: 'Unacknowledged', unit: 'messages' },
@@ -53,7 +57,27 @@ const MEMBER_COLUMNS = [
   UNACKNOWLEDGED,
 ];
 
-export default function Shared({ query }) {
+function connected({ connected_count: here, member_count: all, members }) {
+  return `${number(here)}${members.length < all ? '+' : ''} of ${number(all)} connected`;
+}
+
+const oldest = ({ oldest_waiting_seconds: age }) => (age ? duration(age * 1000) : html`<span class="soft">none</span>`);
+
+function ShareState({ share }) {
+  const has = (code) => health.value?.findings.some((finding) => finding.code === code && finding.subject === fullFilter(share));
+  const [, level, text] = [
+    [!share.connected_count, has('shared_members_absent') ? 'warn' : 'off', 'No members'],
+    [share.slow_member, 'warn', 'Held up'],
+    [share.failing, 'warn', 'Retrying'],
+    [has('shared_backlog_old'), 'warn', 'Lagging'],
+    [true, 'good', 'Running'],
+  ].find(([applies]) => applies);
+  return html`<${Dot} level=${level} />${text}`;
+}
+
+export default ({ item, query }) => (item === 'policies' ? html`<${Policies} />` : html`<${Subscriptions} query=${query} />`);
+
+function Subscriptions({ query }) {
   const list = useList('shared_subscriptions', {}, latest.value);
   const selected = list.data?.items.find((one) => fullFilter(one) === query.name);
   return html`
@@ -66,7 +90,7 @@ export default function Shared({ query }) {
         <${List}
           label="Shared subscriptions"
           list=${list}
-          columns=${COLUMNS}
+          columns=${selected ? COLUMNS.slice(0, -2) : COLUMNS}
           keyOf=${fullFilter}
           isSelected=${(one) => one === selected}
           empty=${html`<${TrySubscribe} title="There are no shared subscriptions yet" filter="$share/workers/kelp/#" />`}
@@ -75,6 +99,15 @@ export default function Shared({ query }) {
           html`<section key=${query.name}>
             <${SeriesCharts} prefix="shared/${selected.share}/${selected.filter}/" charts=${() => CHARTS} />
           </section>`}
+        ${selected &&
+        html`<${Allowed} key=${selected.share} least="payloads">
+          <${DeadLetters}
+            title="Dead letters of ${selected.share}"
+            filter=${`$dead_letter_shared/${selected.share}/#`}
+            retryPath=${path`shared_dead_letters/${selected.share}/retry`}
+            before=${LETTER_COLUMNS}
+          />
+        <//>`}
       </div>
       ${selected && html`<${Members} key=${query.name} name=${query.name} share=${selected} onReset=${list.reload} />`}
     </div>
@@ -91,7 +124,19 @@ function Members({ name, share, onReset }) {
   }
   return html`<div class="stack sticky open">
     <div class="row"><h2 class="mono">${name}</h2><${Close} onClick=${() => setQuery({ name: '' })} /></div>
-    <p>${share.behind ? `The backlog is ${count(share.behind, 'message')}, including other topics.` : 'No messages are waiting.'}</p>
+    ${share.slow_member &&
+    html`<${Notice} level="warn" title="Held up.">Messages wait for <${ClientLink} id=${share.slow_member} />.<//>`}
+    <${Facts}
+      facts=${[
+        ['Waiting', count(share.waiting, 'message')],
+        ['Unacknowledged', count(share.unacknowledged, 'message')],
+        ['Retrying', count(share.failing, 'message')],
+        ['Oldest message', oldest(share)],
+        ['Backlog', `${number(share.behind)}, including other topics`],
+        ['Dispatcher', html`<${NodeName} id=${share.node} />`],
+        ['Policy', html`<${PolicySummary} name=${share.share} />`],
+      ]}
+    />
     <${Table} label="Members" columns=${MEMBER_COLUMNS} items=${share.members} />
     ${unlisted > 0 && html`<small>And ${count(unlisted, 'other')}.</small>`}
     ${stage === 'asked'

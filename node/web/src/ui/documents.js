@@ -19,11 +19,12 @@ const close = () => location.assign(address());
  * @param {object} props
  * @param {string} props.target The path of the list in the API.
  * @param {string} props.noun The name of one document.
+ * @param {string} [props.plural]
  * @param {object[]} props.columns Those between the name and the time of the last change.
  * @param {Function} props.Editor Gets the properties for a `DocumentEditor`. `stored` is empty for a new document.
  * @param {any} [props.children] Shown while nothing is selected.
  */
-export function Documents({ target, noun, sentence, columns, empty, Editor, children }) {
+export function Documents({ target, noun, plural = `${noun}s`, sentence, columns, empty, Editor, children }) {
   const { name, new: isNew } = route.value.query;
   const list = useList(target);
   function onDone() {
@@ -45,7 +46,7 @@ export function Documents({ target, noun, sentence, columns, empty, Editor, chil
         <p class="soft grow">${sentence}</p>
         <button class="primary" ...${needs('admin')} onClick=${() => location.assign(address({ new: 1 }))}>New ${noun}</button>
       </div>
-      <${List} label="${capital(noun)}s" list=${list} columns=${all} empty=${empty} isSelected=${(one) => one.name === name} />
+      <${List} label=${capital(plural)} list=${list} columns=${all} empty=${empty} isSelected=${(one) => one.name === name} />
     </div>
     <div class="sticky ${name || isNew ? 'open' : ''}">
       ${name || isNew ? html`<${Selected} key=${name} ...${{ name, target, noun, onDone, Editor }} />` : children}

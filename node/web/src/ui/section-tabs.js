@@ -7,7 +7,13 @@ import { html } from 'lib/html.js';
  * @type {Record<string, Record<string, string>>}
  */
 const SECTIONS = {
-  Clients: { clients: 'All clients', subscriptions: 'Subscriptions', shared: 'Shared subscriptions', connect: 'Connect a device' },
+  Clients: {
+    clients: 'All clients',
+    subscriptions: 'Subscriptions',
+    shared: 'Shared subscriptions',
+    'shared/policies': 'Share policies',
+    connect: 'Connect a device',
+  },
   Integrations: { integrations: 'All integrations', kafka: 'Kafka consumers', 'kafka/views': 'Kafka views' },
   Access: {
     access: 'Refusals',

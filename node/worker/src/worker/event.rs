@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use holdfast_codec::ReasonCode;
 use holdfast_log::{Entry, GroupId};
-use holdfast_node_base::metrics::Connect;
+use holdfast_node_base::metrics::{Connect, count_ack_timeouts};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{
-    ConnectionKey, Event, FeedEvent, ReadAnswer, Refused, ReplayPage, SelectedRecords,
+    ConnectionKey, Departure, Event, FeedEvent, ReadAnswer, Refused, ReplayPage, SelectedRecords,
 };
 use holdfast_node_state::partition::OwnedRetained;
 use holdfast_node_state::session::op::{Detach, Kind};
@@ -72,7 +72,10 @@ impl Worker {
             event @ (Event::SecretChecked { .. }
             | Event::ServiceAnswered { .. }
             | Event::CredentialsFound { .. }) => self.continue_authentication(event),
-            Event::AccessChanged(change) => walks::change_access(self, change.into()),
+            Event::AccessChanged(change) => {
+                self.dispatcher.follow_policies(env);
+                walks::change_access(self, change.into());
+            }
             Event::OpCommitted { connection, tag, outcome } => self.op_committed(connection, tag, outcome),
             Event::BarrierPassed { connection, tag, starts } => {
                 self.qos0.barrier_passed(&self.conns.env);
@@ -139,15 +142,18 @@ impl Worker {
             Event::ShareMember(member) => dispatcher.member_joined(env, tails, &member),
             Event::ShareMemberGone(gone) => dispatcher.member_gone(env, &gone),
             Event::ShareMemberLeft { share, client_id } => dispatcher.member_left(env, &share, &client_id),
-            Event::ShareNodeLost { node, boot } => dispatcher.node_lost(node, boot),
+            Event::ShareNodeLost { node, boot } => dispatcher.node_lost(env, node, boot),
             Event::ShareRemoved(share) => dispatcher.remove(env, subscriptions, &share),
             Event::ShareReset(reset) => dispatcher.reset(env, tails, &reset),
             Event::ShareWindowCommitted(tag) => dispatcher.window_committed(env, tag),
             Event::Assign(assign) => self.catch_up.receive_assignment(conns, delivery, assign),
-            Event::ShareMessageDone { share, client_id, done, notify } => {
-                let (position, notify) = (done.into(), notify.map(|owner| *owner));
-                let finished = MemberFinished { share: &share, client_id: &client_id, position, notify };
-                dispatcher.member_finished(env, finished);
+            Event::ShareMessageDone { share, client_id, done, notify, outcome } => {
+                let notify = notify.map(|owner| *owner);
+                dispatcher.member_finished(
+                    env,
+                    &share,
+                    MemberFinished { client_id: &client_id, position: done.into(), outcome, notify },
+                );
             }
             Event::ShareJoined { connection, share } => {
                 delivery.members.registered(connection, &share);
@@ -403,6 +409,7 @@ impl Worker {
             refusals::limit(&mut self.conns, key, reason);
             self.close(key, Close::ByBroker(ReasonCode::QuotaExceeded));
         }
+        self.close_overdue_members();
         check_holds(&mut self.delivery, &mut self.conns);
         self.delivery.order.tick(self.now.monotonic);
         self.release_ordered();
@@ -422,6 +429,18 @@ impl Worker {
         env.update_demand();
         client_events::write_counts(env);
         env.counters.publish(env.context.shared.totals());
+    }
+
+    /// A message cannot be sent again on a live connection [MQTT-4.4.0-1], so a member that misses its deadline is closed.
+    fn close_overdue_members(&mut self) {
+        for (key, share) in self.ack_deadlines.overdue(&self.conns) {
+            let reason =
+                format!("it has not acknowledged a message of {share} in time (ack_timeout of the policy)");
+            refusals::limit(&mut self.conns, key, &reason);
+            count_ack_timeouts(1);
+            self.delivery.members.leave(&mut self.conns, key, &share, Departure::TimedOut);
+            self.close(key, Close::ByBroker(ReasonCode::QuotaExceeded));
+        }
     }
 
     /// Closes a connection whose time limit has passed, unless this node is the slow one: bytes of the client may wait

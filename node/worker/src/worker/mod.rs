@@ -55,7 +55,7 @@ use publish::publisher::Publisher;
 use publish::qos0::{Qos0Path, Qos0Router};
 use reports::{client_events, client_log, refusals};
 use requests::Requests;
-use shared::Dispatcher;
+use shared::{AckDeadlines, Dispatcher};
 
 use self::delivery::broadcasts;
 
@@ -75,6 +75,7 @@ pub struct Worker {
     delivery: Delivery,
     catch_up: CatchUp,
     dispatcher: Dispatcher,
+    ack_deadlines: AckDeadlines,
     cursors: Cursors,
     requests: Requests,
     publisher: Publisher,
@@ -97,6 +98,7 @@ impl Worker {
             delivery: Delivery::new(&env),
             catch_up: CatchUp::default(),
             dispatcher: Dispatcher::new(route.session_groups()),
+            ack_deadlines: AckDeadlines::default(),
             cursors: Cursors::default(),
             requests: Requests::default(),
             publisher: Publisher::new(route.partitions()),
@@ -245,6 +247,12 @@ impl Worker {
     fn send_messages(&mut self) {
         self.publisher.send_batches(&mut self.conns.env);
         self.qos0.flush(&mut self.conns.env, &self.dispatcher);
+    }
+
+    /// Whether a shared subscription will try a message again later, so that a simulation has to wait for it.
+    #[doc(hidden)]
+    pub fn has_delayed_message(&self) -> bool {
+        self.dispatcher.has_delayed_message(self.now.monotonic)
     }
 
     /// Number of the waits for an earlier message that were given up.
@@ -414,6 +422,7 @@ impl Worker {
         if unanswered {
             self.requests.remove_connection(key);
         }
+        self.delivery.members.connection_closed(&mut self.conns, key, close.departure());
         self.delivery.forget_subscriptions(&mut self.conns, key);
     }
 

@@ -2,7 +2,9 @@
 
 use holdfast_node_api::answer::{ShareMemberView, SharedSubscription};
 use holdfast_node_api::page::{Page, PageQuery};
+use holdfast_node_base::cluster_time::group_time;
 use holdfast_node_state::session::Sessions;
+use holdfast_node_state::session::op::ShareWindow;
 use holdfast_node_state::session::record::SessionRecord;
 use serde::{Deserialize, Serialize};
 
@@ -60,11 +62,33 @@ pub(super) fn page(
                 .map(|client_id| ShareMemberView { client_id, node: None, unacknowledged: None })
                 .collect(),
             member_count: share.members.len() as u64,
-            unacknowledged: share.window.assignments.len() as u64,
+
             behind: share.stored_lag(&groups.log_starts, &ends),
+            ..progress(&share.window, &ends)
         };
         items.push((name.to_owned(), view));
         last = Some(name.to_owned());
     }
     Page { items, next: None }
+}
+
+/// What the committed window says about the messages. `ends` are the next offsets of the partitions.
+fn progress(window: &ShareWindow, ends: &[u64]) -> SharedSubscription {
+    let report = window.report.as_deref().cloned().unwrap_or_default();
+    let age = |stamp: u64| group_time().saturating_sub(stamp) / 1_000;
+    let failures = window.assignments.iter().filter_map(|assignment| assignment.failure.as_ref());
+    let unread = window.next.iter().filter_map(|at| {
+        Some((u16::try_from(at.partition).ok()?, at.next..*ends.get(at.partition as usize)?))
+    });
+    SharedSubscription {
+        unacknowledged: (window.assignments.len() as u64).saturating_sub(report.free),
+        waiting: report.free,
+        oldest_waiting_seconds: report.oldest_stamp.filter(|_| !window.assignments.is_empty()).map(age),
+        failing: failures.filter(|failure| failure.returns > 1).count() as u64,
+        slow_member: report.slow_member,
+        dead_letters: report.dead_letters,
+        last_dead_letter_seconds: report.last_dead_letter.map(age),
+        unread: unread.filter(|(_, offsets)| !offsets.is_empty()).collect(),
+        ..SharedSubscription::default()
+    }
 }

@@ -4,7 +4,7 @@ mod subscription_change;
 mod share_window;
 
 pub use super::watermarks::Watermark;
-pub use share_window::{Assignment, ShareWindow};
+pub use share_window::{Assignment, FailedDelivery, FailureCause, ShareReport, ShareWindow};
 pub use subscription_change::{ChangeSubscription, SubscriptionChange, SubscriptionOutcome};
 
 use super::consumer_groups::ConsumerGroupsOp;

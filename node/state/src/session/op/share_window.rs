@@ -24,6 +24,14 @@ pub struct ShareWindow {
     /// Offsets above `next` that were delivered.
     #[prost(message, repeated, tag = "6")]
     pub ahead: Vec<Ahead>,
+    /// Whether QoS 2 messages outlast the sessions to which they are bound, to become dead letters. From feature level 14 on.
+    #[prost(bool, tag = "7")]
+    #[doc(hidden)]
+    pub has_dead_letters: bool,
+    /// From feature level 14 on.
+    #[prost(message, optional, boxed, tag = "8")]
+    #[doc(hidden)]
+    pub report: Option<Box<ShareReport>>,
 }
 
 /// A message of a shared subscription that is not finished.
@@ -41,4 +49,69 @@ pub struct Assignment {
     /// Incarnation of that session.
     #[prost(uint64, tag = "4")]
     pub incarnation: u64,
+    /// Its place in the order across partitions; 0: only offsets order the messages. From feature level 14 on.
+    #[prost(uint64, tag = "5")]
+    #[doc(hidden)]
+    pub number: u64,
+    /// From feature level 14 on.
+    #[prost(message, optional, boxed, tag = "6")]
+    #[doc(hidden)]
+    pub failure: Option<Box<FailedDelivery>>,
+}
+
+/// The failures of one message.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct FailedDelivery {
+    /// Connections that their clients have ended while they held it.
+    #[prost(uint32, tag = "1")]
+    pub returns: u32,
+    /// The failures that count against it.
+    #[prost(uint32, tag = "2")]
+    pub attempts: u32,
+    /// Client id of the last member at which it failed alone.
+    #[prost(string, tag = "3")]
+    pub member: String,
+    /// How it failed there.
+    #[prost(enumeration = "FailureCause", tag = "4")]
+    pub cause: i32,
+    /// Reason Code of a refusal.
+    #[prost(uint32, tag = "5")]
+    pub reason_code: u32,
+    /// Whether it only waits until its dead letter is stored.
+    #[prost(bool, tag = "6")]
+    pub is_given_up: bool,
+}
+
+/// How a delivery to a member has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub enum FailureCause {
+    /// The connection ended.
+    Disconnected = 0,
+    /// The member missed its deadline.
+    AckTimeout = 1,
+    /// It answered with a Reason Code of 0x80 or above.
+    Refused = 2,
+    /// Its session ended during a QoS 2 delivery.
+    SessionEnded = 3,
+}
+
+/// What a dispatcher tells the operator. Times are group time, ms.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct ShareReport {
+    /// The time at which the oldest unfinished message was stored.
+    #[prost(uint64, optional, tag = "1")]
+    pub oldest_stamp: Option<u64>,
+    /// Unfinished messages that no member holds.
+    #[prost(uint64, tag = "2")]
+    pub free: u64,
+    /// Client id of a member that holds the others up.
+    #[prost(string, optional, tag = "3")]
+    pub slow_member: Option<String>,
+    /// Dead letters so far.
+    #[prost(uint64, tag = "4")]
+    pub dead_letters: u64,
+    /// The time of the last one.
+    #[prost(uint64, optional, tag = "5")]
+    pub last_dead_letter: Option<u64>,
 }

@@ -116,9 +116,8 @@ fn operation(machine: &Sessions, (what, who, x, y): Step) -> Option<Kind> {
         19 => Kind::ShareJoin(ShareJoin { share, client_id, incarnation, starts: positions(&[1, 2]), at }),
         20 => Kind::ShareLeave(ShareLeave { share, client_id, at }),
         21 => {
-            let assignments = vec![Assignment { partition: 0, offset: u64::from(y), client_id, incarnation }];
-            let (next, changes_only, ahead) = (positions(&[9]), x > 127, Vec::new());
-            Kind::ShareWindow(ShareWindow { share, next, assignments, term: 1, changes_only, ahead })
+            let assignment = Assignment { offset: y.into(), client_id, incarnation, ..Assignment::default() };
+            Kind::ShareWindow(share_window(share, assignment, x))
         }
         _ => return None,
     })
@@ -181,5 +180,17 @@ proptest! {
                 prop_assert!(core.owner.is_some() || !record.window.follows_tail, "nobody moves its tail");
             }
         }
+    }
+}
+
+fn share_window(share: String, assignment: Assignment, flags: u8) -> ShareWindow {
+    ShareWindow {
+        share,
+        next: positions(&[9]),
+        assignments: vec![assignment],
+        term: 1,
+        changes_only: flags > 127,
+        has_dead_letters: flags % 2 == 1,
+        ..ShareWindow::default()
     }
 }

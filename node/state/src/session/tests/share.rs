@@ -24,7 +24,7 @@ fn leave(client_id: &str, epoch: u64) -> ShareLeave {
 }
 
 fn assigned(offset: u64, client_id: &str) -> Assignment {
-    Assignment { partition: 0, offset, client_id: client_id.into(), incarnation: 1 }
+    Assignment { partition: 0, offset, client_id: client_id.into(), incarnation: 1, ..Assignment::default() }
 }
 
 fn members(world: &World) -> Vec<(&str, u64)> {

@@ -1,6 +1,6 @@
-/** Messages that the target has refused. They stay in the log, also after they were sent again. */
+/** Messages that an integration or a shared subscription has given up. They stay in the log, also after they were sent again. */
 import { useState } from 'preact/hooks';
-import { get, path, send } from 'lib/api.js';
+import { get, send } from 'lib/api.js';
 import { count, moment } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { useList } from 'lib/list.js';
@@ -13,13 +13,14 @@ import { ActionError, Confirm, useAction } from 'ui/forms.js';
 import { Loaded, Notice } from 'ui/states.js';
 import { List } from 'ui/table.js';
 
-export function DeadLetters({ name }) {
-  const list = useList('messages', { filter: `$dead_letter/${name}`, from: 'first' }, latest.value);
+/** `filter` matches them, and `retryPath` is the route that sends them again. `before` are columns before the payload. */
+export function DeadLetters({ filter, retryPath, before = [], title = 'Dead letters' }) {
+  const list = useList('messages', { filter, from: 'first' }, latest.value);
   const [opened, setOpened] = useState(null);
   const [isAsked, setAsked] = useState(false);
   const [result, setResult] = useState(null);
   const { run, error } = useAction();
-  const retry = (range) => send('POST', path`integrations/${name}/dead_letters/retry`, range).then(setResult);
+  const retry = (range) => send('POST', retryPath, range).then(setResult);
   const time = ({ time: at, position }) =>
     html`<button
       class="link soft right"
@@ -35,12 +36,13 @@ export function DeadLetters({ name }) {
     </button>`;
   const columns = [
     { title: 'Time', width: 150, cell: time },
+    ...before,
     { title: 'Payload', kind: 'mono', cell: ({ payload }) => preview(fromBase64(payload)) },
     { width: 96, kind: 'right', cell: again },
   ];
   return html`<section>
     <div class="row">
-      <h2>Dead letters</h2>
+      <h2>${title}</h2>
       ${list.data?.items.length > 0 &&
         html`<button class="small end" ...${needs('admin')} onClick=${() => setAsked(true)}>Send all again</button>`}
     </div>

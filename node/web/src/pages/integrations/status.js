@@ -75,7 +75,9 @@ export function Integration({ name }) {
             : html`<p class="soft">None.</p>`}
         </section>
         <${Trials} read=${() => ({ name })} />
-        <${Allowed} least="payloads"><${DeadLetters} name=${name} /><//>
+        <${Allowed} least="payloads">
+          <${DeadLetters} filter=${`$dead_letter/${name}`} retryPath=${path`integrations/${name}/dead_letters/retry`} />
+        <//>
       </div>
       <${Figures} settings=${settings} status=${status} onSkip=${() => setAsked({ action: 'skip', message: status.oldest })} />
     </div>

@@ -1,6 +1,7 @@
 //! Reasons for which a connection ends.
 
 use holdfast_codec::{ReasonCode, Violation};
+use holdfast_node_channel::Departure;
 
 /// Reason why a connection ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +25,18 @@ pub enum Close {
 }
 
 impl Close {
+    /// What it means for a member of a shared subscription. A client that restarts may take over its own session.
+    pub(crate) fn departure(self) -> Departure {
+        match self {
+            Self::ByClient { .. }
+            | Self::Lost
+            | Self::ByBroker(ReasonCode::KeepAliveTimeout | ReasonCode::SessionTakenOver) => {
+                Departure::Disconnected
+            }
+            Self::ByBroker(_) | Self::Blocked { .. } => Departure::Released,
+        }
+    }
+
     /// The Reason Code of the DISCONNECT that the broker sends; `None`: it sends none.
     pub(crate) fn reason(self) -> Option<ReasonCode> {
         match self {

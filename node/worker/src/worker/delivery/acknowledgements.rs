@@ -1,14 +1,17 @@
 //! What moves a flight on: the acknowledgements of its client, and the commits that its packets wait for. MQTT 5.0, 4.3.
 
 use holdfast_codec::{Ack, ReasonCode};
+use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::routing::hash;
-use holdfast_node_channel::ConnectionKey;
+use holdfast_node_channel::refused_deliveries::RefusedDelivery;
+use holdfast_node_channel::{ConnectionKey, MessageOutcome};
 use holdfast_node_session::{Flight, Step};
 
 use super::Delivery;
 use super::sender::{SendClass, SessionSender};
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::close::Close;
+use crate::worker::reports::client_events::count_drop;
 use crate::worker::shared::Finished;
 use crate::worker::tail::origin::LogPosition;
 
@@ -27,7 +30,11 @@ impl Delivery {
             sender.open.env.now.monotonic,
         );
         match sender.open.session.outbound.by_id(id) {
-            Some(flight) if !flight.exactly_once => sender.finish_flight(id),
+            Some(flight) if !flight.exactly_once && ack.reason.is_error() => {
+                count_refusal(&mut sender, id, ack.reason);
+                sender.finish_flight(id, MessageOutcome::Refused(ack.reason.get()));
+            }
+            Some(flight) if !flight.exactly_once => sender.finish_flight(id, MessageOutcome::Acknowledged),
             // The wrong kind of acknowledgement. MQTT 5.0, 4.3.2.
             Some(_) => return Err(Close::ByBroker(ReasonCode::ProtocolError)),
             // A second acknowledgement, or one of a message that this owner sent under another identifier.
@@ -51,12 +58,18 @@ impl Delivery {
         );
         match sender.open.session.outbound.by_id(id) {
             Some(flight) if !flight.exactly_once => return Err(Close::ByBroker(ReasonCode::ProtocolError)),
-            Some(_) if ack.reason.is_error() => complete_qos2(&mut sender, id),
+            Some(flight) if ack.reason.is_error() && flight.unrecorded_outcome().is_none() => {
+                count_refusal(&mut sender, id, ack.reason);
+                complete_qos2(&mut sender, id, Step::RecordingRefusal(ack.reason.get()));
+            }
             Some(flight) => match flight.step {
                 Step::Published => sender.release_flight(id),
                 Step::Released => sender.send_pubrel(id, ReasonCode::Success),
                 // The PUBREL follows, or is not needed.
-                Step::Releasing { .. } | Step::RecordingDone | Step::Committing(_) => {}
+                Step::Releasing { .. }
+                | Step::RecordingDone
+                | Step::RecordingRefusal(_)
+                | Step::Committing(_) => {}
             },
             None if !ack.reason.is_error() => sender.send_pubrel(id, ReasonCode::PacketIdentifierNotFound),
             None => {}
@@ -68,7 +81,7 @@ impl Delivery {
         let Some(mut sender) = self.sender_of(conns, key) else { return };
         let id = ack.packet_id.get();
         if sender.open.session.outbound.by_id(id).is_some_and(|flight| flight.step == Step::Released) {
-            complete_qos2(&mut sender, id);
+            complete_qos2(&mut sender, id, Step::RecordingDone);
         }
     }
 
@@ -84,7 +97,7 @@ impl Delivery {
         let Some(session) = conns.session(key) else { return };
         let is_its_share = |share: &str| share_hash.is_none_or(|known| known == hash(share.as_bytes()));
         let is = |flight: &&Flight| {
-            flight.step == Step::RecordingDone
+            flight.unrecorded_outcome().is_some()
                 && flight.share.as_deref().is_some_and(is_its_share)
                 && LogPosition::new(flight.partition, flight.offset) == position
         };
@@ -127,11 +140,30 @@ impl Delivery {
 
 /// The client has finished a QoS 2 message. The session forgets one of a shared subscription only when the dispatcher has
 /// recorded that, or a later dispatcher would assign it again.
-fn complete_qos2(sender: &mut SessionSender<'_>, packet_id: u16) {
+fn complete_qos2(sender: &mut SessionSender<'_>, packet_id: u16, step: Step) {
     let Some(flight) = sender.open.session.outbound.by_id(packet_id) else { return };
-    let Some(share) = flight.share.clone() else { return sender.finish_flight(packet_id) };
-    if std::mem::replace(&mut flight.step, Step::RecordingDone) != Step::RecordingDone {
+    let Some(share) = flight.share.clone() else {
+        return sender.finish_flight(packet_id, MessageOutcome::Acknowledged);
+    };
+    flight.step = step;
+    if let Some(outcome) = flight.unrecorded_outcome() {
         let position = LogPosition::new(flight.partition, flight.offset);
-        sender.members.finished(&mut sender.open, Finished { share, position, exactly_once: true });
+        sender.members.finished(&mut sender.open, Finished { share, position, exactly_once: true, outcome });
     }
+}
+
+/// The client has answered a PUBLISH with a Reason Code of 0x80 or above. It is not sent again [MQTT-4.4.0-2].
+#[cold]
+fn count_refusal(sender: &mut SessionSender<'_>, packet_id: u16, reason: ReasonCode) {
+    let open = &mut sender.open;
+    let Some(&mut Flight { partition, offset, .. }) = open.session.outbound.by_id(packet_id) else { return };
+    let refusal = RefusedDelivery {
+        client: hash(open.session.client_id.as_bytes()),
+        partition,
+        offset,
+        reason_code: reason.get(),
+    };
+    open.env.context.shared.refused_deliveries.add(refusal);
+    // A flight does not keep its topic.
+    count_drop(open, Dropped::Refused, "");
 }

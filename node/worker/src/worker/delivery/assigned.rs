@@ -4,15 +4,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use holdfast_codec::SubscribeOptions;
+use holdfast_codec::{Qos, SubscribeOptions};
 use holdfast_log::Entry;
-use holdfast_node_base::message::{Records, records};
+use holdfast_node_base::message::{Record, Records, records};
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::routing::Partition;
-use holdfast_node_channel::{Assign, AssignedMessage, ConnectionKey, ReadAnswer, ReadRequest};
-use holdfast_node_session::{Flight, Session};
+use holdfast_node_channel::{Assign, AssignedMessage, ConnectionKey, Departure, ReadAnswer, ReadRequest};
+use holdfast_node_session::{Flight, Session, Source};
 
 use super::catch_up::CatchUp;
+use super::large_outputs::content_bytes;
+use super::sender::SendClass;
 use super::session_reader::follows_unwritten;
 use super::{Delivery, Offer};
 use crate::worker::connection::connections::Connections;
@@ -50,7 +52,9 @@ impl CatchUp {
         if !delivery.members.accepts(&assign) {
             return;
         }
-        let Some(session) = conns.session(key) else { return };
+        let Some(session) = conns.session(key) else {
+            return delivery.members.reject(&mut conns.env, &assign);
+        };
         // Assigned again because it had not arrived. The end of one is recorded, and that of a second one is not.
         if position(&assign.body).is_some_and(|position| has_assigned(session, &assign.share, position)) {
             return;
@@ -196,7 +200,7 @@ pub(crate) fn assigned_read(
         let gone = answer.missing.contains(offset);
         if gone {
             let position = LogPosition::new(partition.get(), *offset);
-            lost.push(Finished { share: Arc::clone(&assign.share), position, exactly_once: false });
+            lost.push(Finished::discarded(&assign.share, position));
         }
         !gone
     });
@@ -238,6 +242,12 @@ fn send_assignment(conns: &mut Connections, delivery: &mut Delivery, slot: u32, 
             return Offer::Full;
         }
         if let Some(mut message) = sender.unexpired(&record, origin.stamp()) {
+            if let Origin::Log(from) = origin
+                && options.qos.min(record.qos) == Qos::AtLeastOnce
+                && let Some(offer) = resend_withdrawn(conns, delivery, assign, &record, from)
+            {
+                return offer;
+            }
             return delivery.offer(conns, &receiver, &mut message, origin);
         }
     } else if session.subscription(&assign.share).is_some_and(|share| session.client.may_subscribe(share)) {
@@ -245,14 +255,41 @@ fn send_assignment(conns: &mut Connections, delivery: &mut Delivery, slot: u32, 
         count_drop(&mut sender.open, Dropped::NotAuthorized, record.topic);
     } else {
         // A client that loses the permission leaves the shared subscription, and its dispatcher assigns the message again.
+        delivery.members.leave(conns, assign.connection, &assign.share, Departure::Released);
         return Offer::Done;
     }
     // Unfinished, a dropped message would fill the window of the member.
     if let Some(position) = origin.position() {
-        let share = Arc::clone(&assign.share);
-        sender.members.finished(&mut sender.open, Finished { share, position, exactly_once: false });
+        sender.members.finished(&mut sender.open, Finished::discarded(&assign.share, position));
     }
     Offer::Done
+}
+
+/// Sends a message under the Packet Identifier that it had in the last connection of the session. `None`: it had none, or that is in use.
+fn resend_withdrawn(
+    conns: &mut Connections,
+    delivery: &mut Delivery,
+    assign: &Assign,
+    record: &Record<'_>,
+    from: LogRecord<'_>,
+) -> Option<Offer> {
+    let key = assign.connection;
+    let packet_id = delivery.members.withdrawn_id(key, &assign.share, from.position)?;
+    let mut sender = delivery.sender_of(conns, key)?;
+    let outbound = &mut sender.open.session.outbound;
+    if outbound.by_id(packet_id).is_some() {
+        return None;
+    }
+    if outbound.has_unwritten_flight()
+        || sender.room(SendClass::Lossless, Qos::AtLeastOnce, content_bytes(record)).is_err()
+    {
+        return Some(Offer::Full);
+    }
+    let flight = delivery.members.take_withdrawn(key, packet_id)?;
+    delivery
+        .sender_of(conns, key)?
+        .resume_flight(Flight { source: Some(Source::Entry(Arc::clone(from.entry))), ..flight });
+    Some(Offer::Done)
 }
 
 fn position(body: &AssignedMessage) -> Option<LogPosition> {

@@ -209,7 +209,7 @@ impl Delivery {
             }
             match target {
                 Target::Session(receiver) => self.deliver_to(conns, receiver, &mut encoded, message.origin),
-                _ if message.record.is_copy() => {}
+                Target::Watcher(_) if message.record.is_copy() => {}
                 Target::Watcher(at) => self.watchers.receive(conns.env.second(), *at, message),
                 Target::Share(at) => dispatcher.dispatch(
                     &mut ShareContext { env: &mut conns.env, tails: &self.tails, order: &mut self.order },
@@ -409,9 +409,7 @@ impl Delivery {
         }
         for (at, subscription) in subscriptions.iter().enumerate() {
             let Some(subscription) = subscription else { continue };
-            if subscription.is_shared() {
-                self.members.leave(conns, key, &subscription.filter);
-            } else {
+            if !subscription.is_shared() {
                 self.subscriptions.remove_plain(conns, key.slot, at, subscription);
             }
         }

@@ -124,6 +124,7 @@ pub(crate) fn finish_restore(
         lag.prefers_index = true;
         lag.is_resumed = true;
     }
+    delivery.members.withdraw_flights(conns, key);
     hold_newer_messages(conns, delivery, key.slot);
     conns.open_session(key).outbound.commit.restoring = false;
     if let Some(mut sender) = delivery.sender_of(conns, key) {

@@ -11,6 +11,7 @@ use holdfast_codec::{AckKind, PacketId, Qos, ReasonCode, SubscribeOptions, encod
 use holdfast_node_access::AuthorizedDelivery;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::{Dropped, MessageResult};
+use holdfast_node_channel::MessageOutcome;
 use holdfast_node_session::{AliasesOut, Flight, Step};
 
 use super::encoded::{ClientForm, EncodedMessage, PublishForm};
@@ -212,6 +213,14 @@ impl SessionSender<'_> {
         (!awaits_commit).then_some(packet_id)
     }
 
+    /// Sends a flight of the last connection again that its dispatcher has assigned anew [MQTT-4.4.0-1]. There is room for it.
+    pub(super) fn resume_flight(&mut self, flight: Flight) {
+        let packet_id = flight.packet_id;
+        self.open.session.outbound.push(flight);
+        self.open.window_changed();
+        self.transmit(packet_id, SendClass::Resend);
+    }
+
     /// The second half of [`SessionSender::send`], for a flight that has waited for its commit or is sent again.
     pub(super) fn transmit(&mut self, packet_id: u16, class: SendClass) {
         let session = &mut *self.open.session;
@@ -237,7 +246,7 @@ impl SessionSender<'_> {
             return if dup {
                 self.complete_without_message(packet_id)
             } else {
-                self.finish_flight(packet_id)
+                self.discard_flight(packet_id)
             };
         };
         let slot = self.open.key.slot;
@@ -261,7 +270,7 @@ impl SessionSender<'_> {
         } else {
             self.unexpired(&record, source.stamp())
         };
-        let Some(mut message) = message else { return self.finish_flight(packet_id) };
+        let Some(mut message) = message else { return self.discard_flight(packet_id) };
         let form =
             PublishForm { qos, retain, dup, ids: &ids, packet_id: PacketId::new(packet_id), authorized };
         self.emit(&mut message, form, class, || source.stamp());
@@ -311,17 +320,22 @@ impl SessionSender<'_> {
     fn discard_too_large(&mut self, topic: &str, packet_id: Option<PacketId>) {
         count_drop(&mut self.open, Dropped::PacketTooLarge, topic);
         if let Some(packet_id) = packet_id {
-            self.finish_flight(packet_id.get());
+            self.discard_flight(packet_id.get());
         }
     }
 
+    /// Ends a flight without an answer of the client.
+    pub(super) fn discard_flight(&mut self, packet_id: u16) {
+        self.finish_flight(packet_id, MessageOutcome::Discarded);
+    }
+
     /// A flight is finished, so there is room for another one.
-    pub(super) fn finish_flight(&mut self, packet_id: u16) {
+    pub(super) fn finish_flight(&mut self, packet_id: u16, outcome: MessageOutcome) {
         let open = &mut self.open;
         let Some(flight) = open.session.outbound.finish(packet_id, open.env.now.monotonic) else { return };
         if let Flight { share: Some(share), partition, offset, exactly_once, .. } = flight {
             let position = LogPosition::new(partition, offset);
-            self.members.finished(open, Finished { share, position, exactly_once });
+            self.members.finished(open, Finished { share, position, exactly_once, outcome });
         }
         open.window_changed();
         open.schedule_catch_up();
@@ -332,7 +346,7 @@ impl SessionSender<'_> {
     pub(super) fn complete_without_message(&mut self, packet_id: u16) {
         match self.open.session.outbound.by_id(packet_id) {
             Some(flight) if flight.exactly_once && !flight.is_unsent => self.release_flight(packet_id),
-            _ => self.finish_flight(packet_id),
+            _ => self.discard_flight(packet_id),
         }
     }
 

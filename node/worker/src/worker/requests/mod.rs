@@ -30,7 +30,7 @@ use std::sync::Arc;
 use holdfast_codec::{PacketId, ReasonCode, SubAck, UnsubAck, Version};
 use holdfast_node_base::events::EventKind;
 use holdfast_node_channel::query::subscription::SubscriptionReply;
-use holdfast_node_channel::{ConnectionKey, Refused};
+use holdfast_node_channel::{ConnectionKey, Departure, Refused};
 use holdfast_node_session::{Session, Subscription};
 use holdfast_node_state::session::op::{Kind, Unsubscribe};
 use holdfast_node_state::session::record::Positions;
@@ -345,7 +345,7 @@ impl Requests {
         let Some(at) = session.place_of(filter) else { return false };
         let subscription = session.subscriptions.remove(at).expect("it was just found");
         if subscription.is_shared() {
-            delivery.members.leave(conns, key, &subscription.filter);
+            delivery.members.leave(conns, key, &subscription.filter, Departure::Unsubscribed);
             self.member_known(conns, delivery, key, &subscription.filter);
         } else {
             delivery.subscriptions.remove_plain(conns, key.slot, at, &subscription);

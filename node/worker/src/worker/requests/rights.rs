@@ -6,6 +6,7 @@ use holdfast_codec::ReasonCode;
 use holdfast_log::GroupId;
 use holdfast_node_access::{AccessRefusal, Block, ClientNames, CredentialId, FoundCredential, Policy};
 use holdfast_node_base::routing::Routing;
+use holdfast_node_channel::Departure;
 use holdfast_node_channel::{ConnectionKey, CountClosed};
 use holdfast_node_session::Session;
 
@@ -106,7 +107,7 @@ fn follow(
     change(session).map_err(refused)?;
     let after = readable_shares(session);
     for share in before.iter().filter(|share| !after.contains(share)) {
-        delivery.members.leave(conns, key, share);
+        delivery.members.leave(conns, key, share, Departure::Released);
         requests.member_known(conns, delivery, key, share);
     }
     for share in after.iter().filter(|share| !before.contains(share)) {

@@ -1,43 +1,49 @@
-//! The assignment of messages to the members of a shared subscription, also of those that are free again.
+//! The assignment of one message to a member of a shared subscription.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_codec::Qos;
 use holdfast_node_base::fault::Fault;
-use holdfast_node_base::message::{Excerpt, Record, records};
+use holdfast_node_base::message::{Excerpt, Record};
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::routing::Partition;
-use holdfast_node_channel::{Assign, AssignedMessage, ConnectionKey, ReadAnswer, ReadRequest};
+use holdfast_node_channel::{Assign, AssignedMessage, ConnectionKey};
 use holdfast_node_state::session::record::Owner;
 
 use super::MemberEvent;
 use super::buckets::Choice;
-use super::members::BoundSession;
-use super::members::HeldBy;
 use super::subscription::SharedSubscription;
-use crate::worker::context::awaited::Awaited;
+use super::unfinished::{HeldBy, Qos0Message, Unfinished};
 use crate::worker::context::environment::Environment;
-use crate::worker::tail::Tails;
-use crate::worker::tail::origin::{LogPosition, LogRecord};
+use crate::worker::order::WAIT_MAX;
+use crate::worker::tail::origin::LogRecord;
 
-/// Free messages that are assigned in one turn at most.
-const FREE_MAX: usize = 256;
-
-/// Bytes of QoS 0 that wait behind a commit. More is dropped.
+/// Bytes of QoS 0 that wait behind a commit, or behind free messages. More is dropped.
 const QUEUED_QOS0_BYTES_MAX: usize = 16 << 20;
 
 impl SharedSubscription {
-    /// Whether a member can take one of the free messages.
-    pub(super) fn can_assign_free(&self) -> bool {
-        self.free.values().any(|to| self.members.can_take(to.as_ref()))
+    /// Assigns a QoS 0 message, or keeps it behind the free messages of its publisher for as long as order is promised.
+    pub(super) fn assign_qos0(&mut self, env: &mut Environment, record: &Record<'_>, stamp: u64) {
+        if !(self.orders_connections() && self.free.waiting_keys.contains(&record.publisher)) {
+            return self.send_qos0(env, record, stamp);
+        }
+        if self.waiting_qos0.bytes > QUEUED_QOS0_BYTES_MAX {
+            return env.counters.dropped(Dropped::QueueFull);
+        }
+        let until = env.now.monotonic + WAIT_MAX;
+        let mut message =
+            Qos0Message { after: self.last_message, key: record.publisher, until, stamp, record: Vec::new() };
+        record.encode(&mut message.record);
+        self.waiting_qos0.bytes += message.bytes();
+        self.waiting_qos0.queue.push_back(message);
     }
 
     /// Assigns a QoS 0 message, whether its member has room or not.
-    pub(super) fn assign_qos0(&mut self, env: &mut Environment, record: &Record<'_>, stamp: u64) {
+    pub(super) fn send_qos0(&mut self, env: &mut Environment, record: &Record<'_>, stamp: u64) {
         let chosen = match &mut self.buckets {
             Some(buckets) => buckets
-                .choose(record, &self.members, &self.held)
+                .choose(buckets.key(record), &self.members, &self.held)
                 .map(|(Choice::Member(at) | Choice::Moving(at))| at),
             None => self.members.choose_for_qos0(),
         };
@@ -63,50 +69,77 @@ impl SharedSubscription {
         }
     }
 
-    /// Assigns a logged message for the first time. With a key, those that are free again come first.
+    /// Assigns a logged message for the first time, or sets it aside. Returns false if it has to wait in the log.
     pub(super) fn assign_new(
         &mut self,
         env: &mut Environment,
         record: &Record<'_>,
         from: LogRecord<'_>,
     ) -> bool {
-        !(self.buckets.is_some() && self.can_assign_free()) && self.assign_record(env, record, from, None)
+        let key = self.buckets.as_ref().map(|buckets| buckets.key(record));
+        let knows_waiting_keys =
+            self.free.is_empty() || self.free.checked_for == Some(self.members.version());
+        if !self.term.open || self.free.is_full() || key.is_some() && !knows_waiting_keys {
+            return false;
+        }
+        let must_wait = key.is_some_and(|key| self.free.waiting_keys.contains(&key));
+        let chosen = if must_wait { None } else { self.choose(env, key) };
+        if chosen.is_none() && !self.may_set_aside(env) {
+            return false;
+        }
+        let message = Unfinished { key, ..self.next_message(from.entry.stamp.get()) };
+        match chosen {
+            Some(chosen) => self.assign_to(env, chosen, record, from, message),
+            None => self.free.set_aside(from.position, message),
+        }
+        self.dirty = true;
+        true
+    }
+
+    /// Whether other keys go on while one waits. If members are merely busy they do not, because the log is the cheaper queue.
+    fn may_set_aside(&self, env: &Environment) -> bool {
+        self.buckets.is_some()
+            && self.members.can_take(None)
+            && (self.free.has_failures || self.members.iter().any(|member| member.is_stalled(env.now.monotonic)))
+            // An earlier release would not know their order.
+            && env.context.shared.share_policies.are_allowed()
     }
 
     /// The member for a logged message, if it has room.
-    fn choose(
-        &mut self,
-        env: &Environment,
-        record: &Record<'_>,
-        bound: Option<&BoundSession>,
-    ) -> Option<usize> {
-        let Some(buckets) = &mut self.buckets else {
-            return self.members.choose(bound);
-        };
-        let held =
-            if Fault::MoveHeldBucket.is_in(env.settings.fault) { &BTreeMap::new() } else { &self.held };
-        if bound.is_some() {
-            return self
-                .members
-                .choose(bound)
-                .filter(|at| buckets.admit_bound(record, *at, &self.members, held));
+    pub(super) fn choose(&mut self, env: &Environment, key: Option<u64>) -> Option<usize> {
+        match key {
+            Some(key) => self.member_of(env, key).filter(|at| self.members.get(*at).has_room()),
+            None => self.members.choose(None),
         }
-        let Choice::Member(at) = buckets.choose(record, &self.members, held)? else { return None };
-        self.members.get(at).has_room().then_some(at)
     }
 
-    /// Assigns a logged message to a member. Returns false if no member has room.
-    fn assign_record(
+    /// The member to which a key belongs. `None`: there is none, or the key is moving.
+    pub(super) fn member_of(&mut self, env: &Environment, key: u64) -> Option<usize> {
+        let held =
+            if Fault::MoveHeldBucket.is_in(env.settings.fault) { &BTreeMap::new() } else { &self.held };
+        match self.buckets.as_mut()?.choose(key, &self.members, held)? {
+            Choice::Member(at) => Some(at),
+            Choice::Moving(_) => None,
+        }
+    }
+
+    /// Whether the order of its key lets a message go to the member at an index.
+    pub(super) fn admits(&mut self, key: Option<u64>, at: usize) -> bool {
+        self.buckets
+            .as_mut()
+            .zip(key)
+            .is_none_or(|(buckets, key)| buckets.admit_at(key, at, &self.members, &self.held))
+    }
+
+    /// Assigns a logged message to the member at an index.
+    pub(super) fn assign_to(
         &mut self,
         env: &mut Environment,
+        chosen: usize,
         record: &Record<'_>,
         from: LogRecord<'_>,
-        bound: Option<&BoundSession>,
-    ) -> bool {
-        if !self.term.open {
-            return false;
-        }
-        let Some(chosen) = self.choose(env, record, bound) else { return false };
+        mut message: Unfinished,
+    ) {
         let member = self.members.get(chosen);
         let excerpt = (member.needs_records && member.owner.node != env.context.node)
             .then(|| Excerpt::of_one(record, from.position.offset, from.entry.stamp.get()));
@@ -121,20 +154,16 @@ impl SharedSubscription {
         let member = self.members.get_mut(chosen);
         let qos = member.options.qos.min(record.qos);
         if qos > Qos::AtMostOnce {
-            member.holds += 1;
-            let by = HeldBy { session: member.session.clone(), bound: qos == Qos::ExactlyOnce };
-            let bound = by.bound;
-            self.held.insert(from.position, by);
-            if let Some(buckets) = &mut self.buckets {
-                buckets.assigned(record, from, !self.free.contains_key(&from.position));
-            }
+            member.hold(env.now.monotonic);
+            let bound = qos == Qos::ExactlyOnce;
+            // If it comes back, its key should not have to wait for a read.
+            message.entry = (message.key.is_some() && !bound).then(|| Arc::clone(from.entry));
+            self.held.insert(from.position, HeldBy { session: member.session.clone(), bound, message });
             if bound {
-                self.after_commit.push((to, event));
-                return true;
+                return self.after_commit.push((to, event));
             }
         }
         self.send_in_order(env, to, event);
-        true
     }
 
     fn assign(&self, member: usize, body: AssignedMessage, excerpt: Option<Excerpt>) -> (Owner, MemberEvent) {
@@ -150,93 +179,6 @@ impl SharedSubscription {
             body,
         };
         (member.owner, MemberEvent::Assign(Box::new(assign), excerpt))
-    }
-
-    /// Assigns free messages that are in memory, and asks the log reader for the others.
-    pub(super) fn assign_free(&mut self, env: &mut Environment, tails: &Tails) {
-        let ready = self
-            .free
-            .iter()
-            .filter(|(_, to)| self.members.can_take(to.as_ref()) || to.is_none() && self.buckets.is_some());
-        let ready = ready.map(|(position, to)| (*position, to.clone()));
-        let mut ready: Vec<(LogPosition, Option<BoundSession>)> =
-            ready.take(if self.buckets.is_some() { usize::MAX } else { FREE_MAX }).collect();
-        ready.sort_by_cached_key(|(position, _)| {
-            self.buckets.as_ref().and_then(|buckets| buckets.message(*position)).map_or(0, |one| one.number)
-        });
-        let mut missing: BTreeMap<u16, Vec<u64>> = BTreeMap::new();
-        for (position, to) in ready.into_iter().take(FREE_MAX) {
-            let LogPosition { partition, offset } = position;
-            let kept = self
-                .buckets
-                .as_ref()
-                .and_then(|buckets| buckets.message(position))
-                .map(|message| &message.entry);
-
-            match kept.or_else(|| tails.entry(partition, offset)).cloned() {
-                Some(_) if self.buckets.is_some() && missing.contains_key(&partition) => {}
-                Some(entry) => {
-                    self.assign_free_message(env, LogRecord { position, entry: &entry }, to.as_ref())
-                }
-                None if offset < tails.next(partition) => missing.entry(partition).or_default().push(offset),
-                // It has not arrived here yet.
-                None => {}
-            }
-            // A later one that is bound to a session needs no room, and would pass this one.
-            if self.buckets.is_some()
-                && !missing.contains_key(&partition)
-                && self.free.contains_key(&position)
-            {
-                break;
-            }
-        }
-        for (partition, offsets) in missing {
-            if self.requested.contains(&partition) {
-                continue;
-            }
-            self.requested.push(partition);
-            env.out.reads.push(ReadRequest {
-                worker: env.context.worker,
-                connection: None,
-                tag: Awaited::ShareFree { share: self.number }.tag(),
-                partition: Partition::new(partition),
-                from: 0,
-                filters: Arc::from([]),
-                offsets,
-            });
-        }
-    }
-
-    fn assign_free_message(&mut self, env: &mut Environment, from: LogRecord<'_>, to: Option<&BoundSession>) {
-        let mut walk = records(&from.entry.payload);
-        walk.skip_records(from.position.offset - from.entry.base.get());
-        let Some(record) = walk.next() else { return };
-        if self.assign_record(env, &record, from, to) {
-            self.free.remove(&from.position);
-        }
-    }
-
-    /// Entries with free messages came from the log.
-    pub(super) fn free_read(&mut self, env: &mut Environment, answer: &ReadAnswer) {
-        let partition = answer.partition.get();
-        let range = |from, to| LogPosition::new(partition, from)..LogPosition::new(partition, to);
-        self.requested.retain(|requested| *requested != partition);
-        for offset in &answer.missing {
-            if self.free.remove(&LogPosition::new(partition, *offset)).is_some() {
-                env.count_claimed_gap(partition, *offset..offset + 1);
-            }
-        }
-        for entry in &answer.entries {
-            let free = self.free.range(range(entry.base.get(), entry.end().get()));
-            let free: Vec<_> = free.map(|(position, to)| (*position, to.clone())).collect();
-            for (position, to) in free {
-                self.assign_free_message(env, LogRecord { position, entry }, to.as_ref());
-                let is_absent = to.is_some() && !self.members.can_take(to.as_ref());
-                if self.buckets.is_some() && !is_absent && self.free.contains_key(&position) {
-                    return;
-                }
-            }
-        }
     }
 }
 

@@ -5,8 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use holdfast_log::GroupId;
-use holdfast_node_base::fault::Fault;
-use holdfast_node_base::metrics::Dropped;
+use holdfast_node_base::metrics::{count_ack_timeouts, count_shared_dead_letters};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{
     FeedReader, ReadAnswer, Request, ShareFlush, ShareMember, ShareMemberGone, ShareReset,
@@ -14,6 +13,7 @@ use holdfast_node_channel::{
 use holdfast_node_state::session::op::ShareWindow;
 use holdfast_node_state::session::record::Owner;
 
+use super::membership::MemberFinished;
 use super::reading::ShareContext;
 use super::subscription::{DispatcherTerm, SharedSubscription};
 use super::{MemberEvent, row};
@@ -23,12 +23,14 @@ use crate::worker::matching::subscription_index::Subscriber;
 use crate::worker::matching::subscriptions::LocalSubscriptions;
 use crate::worker::order::{LiveOrder, Stop};
 use crate::worker::tail::Tails;
-use crate::worker::tail::origin::{LogPosition, Message, Origin};
+use crate::worker::tail::origin::{Message, Origin};
 
 /// Milliseconds between commits of a window that no member waits for.
 const COMMIT_INTERVAL: u64 = 100;
 /// Milliseconds between commits of the window of a shared subscription that gets no messages.
 const IDLE_COMMIT_INTERVAL: u64 = 5_000;
+/// A large window is committed less often: a millisecond later for this many free messages.
+const FREE_PER_MILLISECOND: usize = 8;
 
 /// The shared subscriptions that this worker dispatches.
 #[derive(Debug)]
@@ -56,19 +58,11 @@ pub(crate) struct Dispatcher {
     router_terms: Arc<[u64]>,
 }
 
-/// A message that a member has finished.
-#[derive(Debug)]
-pub(crate) struct MemberFinished<'a> {
-    /// `$share/name/filter`.
-    pub(crate) share: &'a str,
-    pub(crate) client_id: &'a str,
-    pub(crate) position: LogPosition,
-    /// Owner of a QoS 2 message, which waits until its end is committed.
-    pub(crate) notify: Option<Owner>,
-}
-
 impl Dispatcher {
     pub(crate) fn new(session_groups: u16) -> Self {
+        // An alert sees the first increase only of a series that exists.
+        count_ack_timeouts(0);
+        count_shared_dead_letters(0);
         Self {
             shares: Vec::new(),
             names: HashMap::new(),
@@ -87,6 +81,12 @@ impl Dispatcher {
     /// Whether there are messages to read or to assign without waiting for anything.
     pub(crate) fn has_more(&self) -> bool {
         !self.to_read.is_empty()
+    }
+
+    /// Whether a message that has come back waits for the end of its delay.
+    pub(crate) fn has_delayed_message(&self, now: u64) -> bool {
+        let mut free = self.shares.iter().flatten().flat_map(|share| share.free.iter());
+        free.any(|free| free.message.failure.as_ref().is_some_and(|failure| now < failure.retry_at))
     }
 
     /// Sets the terms that the router of the next QoS 0 messages knows. Returns the old ones.
@@ -179,15 +179,30 @@ impl Dispatcher {
         }
     }
 
-    /// A shared subscription has no members any more, not even absent sessions.
-    pub(crate) fn remove(&mut self, env: &Environment, subscriptions: &mut LocalSubscriptions, share: &str) {
-        if let Some(at) = self.names.get(share).copied() {
-            self.drop_share(env, subscriptions, at);
+    /// A shared subscription has no members any more, not even absent sessions. It stays until its dead letters are stored.
+    pub(crate) fn remove(
+        &mut self,
+        env: &mut Environment,
+        subscriptions: &mut LocalSubscriptions,
+        name: &str,
+    ) {
+        let Some((at, share)) = self.find(name) else { return };
+        subscriptions.remove_dispatched(env, share.filter(), Subscriber::Share(at));
+        share.last_member_left(env);
+        self.names.remove(name);
+    }
+
+    /// The policies may have changed.
+    pub(crate) fn follow_policies(&mut self, env: &Environment) {
+        for at in 0..self.shares.len() {
+            if self.shares[at].as_mut().is_some_and(|share| share.follow_policy(env)) {
+                self.schedule_read(at);
+            }
         }
     }
 
     fn drop_share(&mut self, env: &Environment, subscriptions: &mut LocalSubscriptions, at: usize) {
-        let Some(share) = self.shares[at].take() else { return };
+        let Some(share) = self.shares[at].take().filter(|share| !share.is_removed) else { return };
         subscriptions.remove_dispatched(env, share.filter(), Subscriber::Share(at));
         self.names.remove(&share.name);
         self.to_read.retain(|listed| *listed != at);
@@ -211,17 +226,17 @@ impl Dispatcher {
             return;
         }
         let Some((at, share)) = self.find(&joined.share) else { return };
-        let Some(dropped) = share.member_joined(joined, tails) else { return };
-        (0..dropped).for_each(|_| env.counters.dropped(Dropped::SessionEnded));
+        if !share.member_joined(env, joined, tails) {
+            return;
+        }
         MemberEvent::Joined(Arc::clone(&share.name)).send(env, joined.owner);
         self.schedule_read(at);
     }
 
     /// The connection of a member has ended, or the member has unsubscribed.
-    pub(crate) fn member_gone(&mut self, env: &Environment, gone: &ShareMemberGone) {
-        let lose = Fault::LoseShared.is_in(env.settings.fault);
+    pub(crate) fn member_gone(&mut self, env: &mut Environment, gone: &ShareMemberGone) {
         let Some((at, share)) = self.find(&gone.share) else { return };
-        if share.member_gone(gone, lose) {
+        if share.member_gone(env, gone) {
             self.schedule_read(at);
         }
     }
@@ -229,29 +244,32 @@ impl Dispatcher {
     /// A member has left permanently, or its session has ended.
     pub(crate) fn member_left(&mut self, env: &mut Environment, share: &str, client_id: &str) {
         let Some((at, share)) = self.find(share) else { return };
-        let dropped = share.member_left(client_id);
-        (0..dropped).for_each(|_| env.counters.dropped(Dropped::SessionEnded));
+        share.member_left(env, client_id);
         self.schedule_read(at);
     }
 
     /// The boots of a node up to this one have ended, or the node cannot be reached: its members are gone.
-    pub(crate) fn node_lost(&mut self, node: u64, boot: u64) {
+    pub(crate) fn node_lost(&mut self, env: &mut Environment, node: u64, boot: u64) {
         for at in 0..self.shares.len() {
-            if self.shares[at].as_mut().is_some_and(|share| share.node_lost(node, boot)) {
+            if self.shares[at].as_mut().is_some_and(|share| share.node_lost(env, node, boot)) {
                 self.schedule_read(at);
             }
         }
     }
 
     /// A member has finished a message.
-    pub(crate) fn member_finished(&mut self, env: &mut Environment, finished: MemberFinished<'_>) {
-        let MemberFinished { share, client_id, position, notify } = finished;
+    pub(crate) fn member_finished(
+        &mut self,
+        env: &mut Environment,
+        share: &str,
+        finished: MemberFinished<'_>,
+    ) {
         if let Some((at, share)) = self.find(share) {
-            share.message_finished(client_id, position, notify);
+            share.message_finished(env, finished);
             self.schedule_read(at);
-        } else if let Some(owner) = notify {
+        } else if let Some(owner) = finished.notify {
             // The shared subscription is gone, and messages that were bound to sessions are gone with it.
-            MemberEvent::done_recorded(share, position).send(env, owner);
+            MemberEvent::done_recorded(share, finished.position).send(env, owner);
         }
     }
 
@@ -291,7 +309,8 @@ impl Dispatcher {
         };
         let is = |share: &SharedSubscription| share.number == number;
         let Some(at) = self.shares.iter().position(|share| share.as_ref().is_some_and(is)) else { return };
-        if self.shares[at].as_mut().is_some_and(|share| share.log_read(env, tails, answer)) {
+        if let Some(share) = &mut self.shares[at] {
+            share.log_read(env, tails, answer);
             self.schedule_read(at);
         }
     }
@@ -301,7 +320,7 @@ impl Dispatcher {
         let due = env.now.monotonic >= self.committed_at + COMMIT_INTERVAL;
         if due {
             self.committed_at = env.now.monotonic;
-            self.schedule_due(env.now.monotonic);
+            self.check_timers(env, tails);
         }
         for at in std::mem::take(&mut self.to_read) {
             if let Some(Some(share)) = self.shares.get_mut(at)
@@ -316,7 +335,7 @@ impl Dispatcher {
             self.idle_committed_at = env.now.monotonic;
         }
         for at in 0..self.shares.len() {
-            let Some(share) = &mut self.shares[at] else { continue };
+            let Some(share) = self.shares[at].as_mut().filter(|share| !share.is_removed) else { continue };
             if idle_due && !share.dirty && !share.members.can_take(None) {
                 share.cursor.rewind();
             }
@@ -330,8 +349,10 @@ impl Dispatcher {
                     }
                 }
             }
+            let has_rested =
+                env.now.monotonic >= share.committed_at + (share.free.len() / FREE_PER_MILLISECOND) as u64;
             if !share.after_commit.is_empty()
-                || (due && share.dirty)
+                || (due && share.dirty && has_rested)
                 || (idle_due && share.cursor.is_behind(tails))
             {
                 self.commit_window(env, tails, at);
@@ -339,21 +360,18 @@ impl Dispatcher {
         }
     }
 
-    /// Schedules those whose waits are over, and those with free messages that a member can take: the entries may not have been
-    /// here when they were looked for.
-    fn schedule_due(&mut self, now: u64) {
+    fn check_timers(&mut self, env: &mut Environment, tails: &Tails) {
         for at in 0..self.shares.len() {
-            let Some(share) = &mut self.shares[at] else { continue };
-            let backlog = share.cursor.backlog();
-            if backlog.is_read_overdue(now) || backlog.is_qos0_overdue(now) || share.can_assign_free() {
+            if self.shares[at].as_mut().is_some_and(|share| share.check_timers(env, tails)) {
                 self.schedule_read(at);
             }
+            self.shares[at].take_if(|share| share.is_removed && share.free.is_empty());
         }
     }
 
     fn commit_window(&mut self, env: &mut Environment, tails: &Tails, at: usize) {
         let Some(share) = &mut self.shares[at] else { return };
-        let window = share.take_window(env.context.route, tails);
+        let window = share.take_window(env, tails);
         let after = std::mem::take(&mut share.after_commit);
         let mut tag = 0;
         if !after.is_empty() {

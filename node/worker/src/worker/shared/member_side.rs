@@ -6,10 +6,10 @@ use std::sync::Arc;
 use holdfast_log::GroupId;
 use holdfast_node_base::routing::dispatcher;
 use holdfast_node_channel::{
-    Assign, AssignedMessage, ConnectionKey, Event, MembersRequest, Request, ShareHeld, ShareMember,
-    ShareMemberGone, ShareMessageDone, ShareMessageKind,
+    Assign, AssignedMessage, ConnectionKey, Departure, Event, MembersRequest, MessageOutcome, Request,
+    ShareHeld, ShareMember, ShareMemberGone, ShareMessageDone, ShareMessageKind,
 };
-use holdfast_node_session::{Outbound, Session, Step, Subscription};
+use holdfast_node_session::{Flight, Outbound, Session, Subscription};
 use holdfast_node_state::session::op::{Kind, RequestNumber, ShareJoin};
 use holdfast_node_state::session::record::Positions;
 
@@ -30,6 +30,8 @@ pub(crate) struct MemberSide {
     registering: BTreeSet<(ConnectionKey, Arc<str>)>,
     /// Whether a partition was not local at the last check.
     lacked_partition: bool,
+    /// The QoS 1 flights that resumed sessions have given back to their dispatchers.
+    withdrawn: BTreeMap<ConnectionKey, Vec<Flight>>,
 }
 
 /// The node that dispatches the shared subscriptions of a session group.
@@ -48,6 +50,14 @@ pub(crate) struct Finished {
     pub(crate) position: LogPosition,
     /// Whether it was delivered at QoS 2: the session keeps it until the dispatcher has recorded its end.
     pub(crate) exactly_once: bool,
+    pub(crate) outcome: MessageOutcome,
+}
+
+impl Finished {
+    /// A message that the client has not got, and never will.
+    pub(crate) fn discarded(share: &Arc<str>, position: LogPosition) -> Self {
+        Self { share: Arc::clone(share), position, exactly_once: false, outcome: MessageOutcome::Discarded }
+    }
 }
 
 impl MemberSide {
@@ -56,6 +66,7 @@ impl MemberSide {
             dispatchers: vec![None; usize::from(session_groups)],
             registering: BTreeSet::new(),
             lacked_partition: false,
+            withdrawn: BTreeMap::new(),
         }
     }
 
@@ -152,28 +163,118 @@ impl MemberSide {
     }
 
     /// A connection leaves a shared subscription. Assigned messages that wait for room go back to the dispatcher.
-    pub(crate) fn leave(&mut self, conns: &mut Connections, key: ConnectionKey, share: &Arc<str>) {
+    pub(crate) fn leave(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        share: &Arc<str>,
+        departure: Departure,
+    ) {
         self.registering.remove(&(key, Arc::clone(share)));
         let owner = conns.env.owner(key);
         let Some(session) = conns.session(key) else { return };
         let assigned = session.outbound.assigned.iter().filter(|assign| assign.share == *share);
         let unsent = assigned.filter_map(|assign| unsent(&assign.body)).collect();
         session.outbound.assigned.retain(|assign| assign.share != *share);
+        let flights = session.outbound.flights().filter(|flight| flight.share.as_ref() == Some(share));
+        let sent = flights.filter(|flight| flight.awaits_client()).map(held).collect();
         let client_id = session.client_id.to_string();
         let Some(KnownDispatcher { node, term }) = self.dispatcher_of(&conns.env, share) else { return };
-        let gone = ShareMemberGone { share: share.to_string(), client_id, owner, unsent, term };
+        let gone = ShareMemberGone {
+            share: share.to_string(),
+            client_id,
+            owner,
+            unsent,
+            term,
+            sent,
+            departure: departure.into(),
+        };
         send(&mut conns.env, node, ShareMessageKind::Gone(gone));
+    }
+
+    /// A connection ends. It leaves its shared subscriptions, and those whose messages it has kept after an UNSUBSCRIBE.
+    pub(crate) fn connection_closed(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        departure: Departure,
+    ) {
+        if !conns.index.members.contains(&key.slot) {
+            return;
+        }
+        self.withdrawn.remove(&key);
+        let session = &*conns.open_session(key);
+        let of_flights = session.outbound.flights().filter_map(|flight| flight.share.as_ref());
+        let of_assigned = session.outbound.assigned.iter().map(|assign| &assign.share);
+        let shares: BTreeSet<Arc<str>> =
+            shares_of(session).chain(of_flights).chain(of_assigned).cloned().collect();
+        for share in &shares {
+            self.leave(conns, key, share, departure);
+        }
+    }
+
+    /// A message has come for a connection that has ended. If that had unsubscribed, its dispatcher may not know of the end.
+    pub(crate) fn reject(&self, env: &mut Environment, assign: &Assign) {
+        if let Some(KnownDispatcher { node, term }) = self.dispatcher_of(env, &assign.share)
+            && unsent(&assign.body).is_some()
+        {
+            let gone = ShareMemberGone {
+                share: assign.share.to_string(),
+                owner: env.owner(assign.connection),
+                term,
+                ..ShareMemberGone::default()
+            };
+            send(env, node, ShareMessageKind::Gone(gone));
+        }
+    }
+
+    /// Takes the QoS 1 messages of its shared subscriptions out of a resumed session. Their dispatchers have taken them back, and
+    /// decide who gets them when. MQTT 5.0, 4.8.2.
+    pub(crate) fn withdraw_flights(&mut self, conns: &mut Connections, key: ConnectionKey) {
+        let session = conns.open_session(key);
+        let is_taken_back = |flight: &&Flight| {
+            !flight.exactly_once
+                && flight.share.as_ref().is_some_and(|share| session.place_of(share).is_some())
+        };
+        let ids: Vec<u16> =
+            session.outbound.flights().filter(is_taken_back).map(|flight| flight.packet_id).collect();
+        if !ids.is_empty() {
+            self.withdrawn
+                .insert(key, ids.into_iter().filter_map(|id| session.outbound.withdraw(id)).collect());
+        }
+    }
+
+    /// The Packet Identifier under which the last connection of a session got a message.
+    pub(crate) fn withdrawn_id(
+        &self,
+        key: ConnectionKey,
+        share: &Arc<str>,
+        position: LogPosition,
+    ) -> Option<u16> {
+        let is = |flight: &&Flight| {
+            LogPosition::new(flight.partition, flight.offset) == position
+                && flight.share.as_ref() == Some(share)
+        };
+        self.withdrawn.get(&key)?.iter().find(is).map(|flight| flight.packet_id)
+    }
+
+    /// Removes a flight of [`MemberSide::withdraw_flights`].
+    pub(crate) fn take_withdrawn(&mut self, key: ConnectionKey, packet_id: u16) -> Option<Flight> {
+        let flights = self.withdrawn.get_mut(&key)?;
+        let at = flights.iter().position(|flight| flight.packet_id == packet_id)?;
+        Some(flights.swap_remove(at))
     }
 
     /// Tells the dispatcher that a session has finished a message.
     pub(crate) fn finished(&self, open: &mut OpenConnection<'_>, finished: Finished) {
-        let Finished { share, position, exactly_once } = finished;
+        let Finished { share, position, exactly_once, outcome } = finished;
         let Some(KnownDispatcher { node, term }) = self.dispatcher_of(open.env, &share) else { return };
         let client_id = Arc::clone(&open.session.client_id);
         let env = &mut *open.env;
         if node == env.context.node && !exactly_once && self.registering.is_empty() {
             let worker = dispatcher(&share, env.context.workers as usize);
-            let event = Event::ShareMessageDone { share, client_id, done: position.into(), notify: None };
+            let event =
+                Event::ShareMessageDone { share, client_id, done: position.into(), notify: None, outcome };
             return env.out.peers[worker as usize].push(event);
         }
         // Reports of members go through the hub, and this message must not overtake them.
@@ -183,6 +284,7 @@ impl MemberSide {
             partition: u32::from(position.partition),
             offset: position.offset,
             notify: exactly_once.then(|| env.owner(open.key)),
+            outcome: outcome.into(),
             term,
         };
         send(env, node, ShareMessageKind::Done(done));
@@ -236,32 +338,37 @@ pub(crate) fn rejoin(conns: &mut Connections, key: ConnectionKey, share: &str, s
 
 /// Finished QoS 2 messages of shared subscriptions that the session no longer has, and whose end is not recorded.
 fn recording_after_unsubscribe(session: &Session) -> impl Iterator<Item = Finished> {
-    let flights = session.outbound.flights().filter(|flight| flight.step == Step::RecordingDone);
-    flights.filter_map(|flight| {
+    session.outbound.flights().filter_map(|flight| {
+        let outcome = flight.unrecorded_outcome()?;
         let share = flight.share.as_ref().filter(|share| session.place_of(share).is_none())?;
         let position = LogPosition::new(flight.partition, flight.offset);
-        Some(Finished { share: Arc::clone(share), position, exactly_once: true })
+        Some(Finished { share: Arc::clone(share), position, exactly_once: true, outcome })
     })
 }
 
 /// Messages of a shared subscription that a session has not finished.
 fn held_messages(outbound: &Outbound, share: &str) -> Vec<ShareHeld> {
     let flights = outbound.flights().filter(|flight| flight.share.as_deref() == Some(share));
-    let flights = flights.map(|flight| ShareHeld {
+    let assigned = outbound.assigned.iter().filter(|assign| *assign.share == *share);
+    flights.map(held).chain(assigned.filter_map(|assign| unsent(&assign.body))).collect()
+}
+
+fn held(flight: &Flight) -> ShareHeld {
+    let outcome = flight.unrecorded_outcome();
+    ShareHeld {
         partition: u32::from(flight.partition),
         offset: flight.offset,
         exactly_once: flight.exactly_once,
-        recording: flight.step == Step::RecordingDone,
-    });
-    let assigned = outbound.assigned.iter().filter(|assign| *assign.share == *share);
-    flights.chain(assigned.filter_map(|assign| unsent(&assign.body))).collect()
+        recording: outcome.is_some(),
+        outcome: outcome.map_or(0, u32::from),
+    }
 }
 
 /// An assigned message of the log that waits for room.
 fn unsent(body: &AssignedMessage) -> Option<ShareHeld> {
     let AssignedMessage::Log { partition, offset, .. } = body else { return None };
     let partition = u32::from(partition.get());
-    Some(ShareHeld { partition, offset: *offset, exactly_once: false, recording: false })
+    Some(ShareHeld { partition, offset: *offset, ..ShareHeld::default() })
 }
 
 #[cfg(test)]
@@ -298,7 +405,7 @@ mod tests {
         let mut finish = |members: &mut MemberSide, offset| {
             conns.env.out.requests.clear();
             let position = LogPosition::new(0, offset);
-            let finished = Finished { share: Arc::clone(&share), position, exactly_once: false };
+            let finished = Finished::discarded(&share, position);
             members.finished(&mut conns.open_at(key.slot).unwrap(), finished);
             (conns.env.out.requests.len(), conns.env.out.peers[0].len())
         };

@@ -6,6 +6,21 @@ use holdfast_codec::{Qos, SubscribeOptions};
 use holdfast_node_channel::ShareMember;
 use holdfast_node_state::session::record::Owner;
 
+/// Time without an acknowledgement after which other keys no longer wait for a member. Unit: ms.
+const STALLED_AFTER: u64 = 500;
+/// The same for a message that needs a member to itself.
+const SILENT_AFTER: u64 = 30_000;
+
+/// Whether a connected member still has the subscription.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum MemberState {
+    Subscribed,
+    /// It only finishes what it holds [MQTT-3.10.4-3].
+    Unsubscribed,
+    /// The same, and the end of its membership is committed.
+    Left,
+}
+
 /// A session to which messages can be bound.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct BoundSession {
@@ -29,6 +44,15 @@ pub(super) struct Member {
     pub(super) holds: u32,
     /// As [`ShareMember::needs_records`].
     pub(super) needs_records: bool,
+    pub(super) state: MemberState,
+    /// Monotonic time of its last acknowledgement, or of the first message after it had none, ms.
+    pub(super) progress_at: u64,
+    /// Whether this connection has acknowledged a message.
+    pub(super) has_succeeded: bool,
+    /// It tries a message alone, and gets no other one before this monotonic time, ms.
+    pub(super) trial_until: Option<u64>,
+    /// Whether such a message waits until it holds nothing.
+    pub(super) is_reserved: bool,
 }
 
 impl Member {
@@ -43,6 +67,11 @@ impl Member {
             capacity: 0,
             holds: 0,
             needs_records: false,
+            state: MemberState::Subscribed,
+            progress_at: 0,
+            has_succeeded: false,
+            trial_until: None,
+            is_reserved: false,
         };
         member.update(joined);
         member
@@ -55,8 +84,36 @@ impl Member {
         (self.id, self.capacity, self.needs_records) = (joined.id, joined.capacity, joined.needs_records);
     }
 
+    pub(super) fn is_subscribed(&self) -> bool {
+        self.state == MemberState::Subscribed
+    }
+
     pub(super) fn has_room(&self) -> bool {
-        self.holds < self.capacity
+        self.holds < self.capacity && self.is_subscribed() && self.trial_until.is_none() && !self.is_reserved
+    }
+
+    /// Time for which it has held messages and acknowledged none, ms.
+    fn silence(&self, now: u64) -> u64 {
+        if self.holds == 0 { 0 } else { now.saturating_sub(self.progress_at) }
+    }
+
+    pub(super) fn is_stalled(&self, now: u64) -> bool {
+        self.silence(now) >= STALLED_AFTER
+    }
+
+    /// It gets a message that it has to acknowledge.
+    pub(super) fn hold(&mut self, now: u64) {
+        if self.holds == 0 {
+            self.progress_at = now;
+        }
+        self.holds += 1;
+    }
+
+    /// It holds one message less.
+    pub(super) fn release(&mut self, now: u64) {
+        self.holds = self.holds.saturating_sub(1);
+        self.progress_at = now;
+        self.trial_until = None;
     }
 }
 
@@ -75,9 +132,30 @@ impl Members {
         self.version += 1;
     }
 
-    pub(super) fn remove(&mut self, at: usize) {
-        self.all.swap_remove(at);
+    pub(super) fn remove(&mut self, at: usize) -> Member {
         self.version += 1;
+        self.all.swap_remove(at)
+    }
+
+    pub(super) fn set_state(&mut self, at: usize, state: MemberState) {
+        self.version += 1;
+        self.all[at].state = state;
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Member> {
+        self.all.iter()
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Member> {
+        self.all.iter_mut()
+    }
+
+    pub(super) fn named(&self, client_id: &str) -> Option<usize> {
+        self.position(|member| *member.session.client_id == *client_id)
+    }
+
+    fn subscribed(&self) -> impl Iterator<Item = usize> {
+        (0..self.all.len()).filter(|at| self.all[*at].is_subscribed())
     }
 
     pub(super) fn get(&self, at: usize) -> &Member {
@@ -96,13 +174,14 @@ impl Members {
         self.version
     }
 
+    /// Whether none takes new messages.
     pub(super) fn is_empty(&self) -> bool {
-        self.all.is_empty()
+        self.subscribed().next().is_none()
     }
 
     /// The member whose client id has the highest score.
     pub(super) fn highest(&self, score: impl Fn(&str) -> u64) -> Option<usize> {
-        (0..self.all.len()).max_by_key(|at| score(&self.all[*at].session.client_id))
+        self.subscribed().max_by_key(|at| score(&self.all[*at].session.client_id))
     }
 
     /// Removes and returns the members for which `is` holds.
@@ -135,11 +214,22 @@ impl Members {
 
     /// The member for a QoS 0 message: the next one, whether it has room or not.
     pub(super) fn choose_for_qos0(&mut self) -> Option<usize> {
-        if self.all.is_empty() {
-            return None;
-        }
-        self.next = (self.next + 1) % self.all.len();
+        let count = self.all.len();
+        self.next =
+            (1..=count).map(|step| (self.next + step) % count).find(|at| self.all[*at].is_subscribed())?;
         Some(self.next)
+    }
+
+    /// The member that should try a message alone. It may still hold others. `failed` is the client id at which the message has
+    /// failed alone: the next attempt goes to a member that works, or one broken member would use up the attempts of good messages.
+    pub(super) fn choose_for_trial(&self, failed: &str, now: u64) -> Option<usize> {
+        self.subscribed().min_by_key(|at| {
+            let member = &self.all[*at];
+            let may_hang =
+                member.silence(now) >= SILENT_AFTER || member.trial_until.is_some() && member.is_stalled(now);
+            let is_unproven = !failed.is_empty() && !member.has_succeeded;
+            (may_hang, *member.session.client_id == *failed, is_unproven, member.holds)
+        })
     }
 
     /// Index of the member after the one at index `at`, if there are several.
@@ -147,25 +237,10 @@ impl Members {
         (self.all.len() > 1).then(|| (at + 1) % self.all.len())
     }
 
-    /// The member with this client id holds one message less.
-    pub(super) fn release(&mut self, client_id: &str) {
-        if let Some(member) = self.all.iter_mut().find(|member| &*member.session.client_id == client_id) {
-            member.holds = member.holds.saturating_sub(1);
-        }
-    }
-
     #[cfg(test)]
     pub(super) fn owners(&self) -> Vec<Owner> {
         self.all.iter().map(|member| member.owner).collect()
     }
-}
-
-/// A message that a member has not finished.
-#[derive(Clone, Debug)]
-pub(super) struct HeldBy {
-    pub(super) session: BoundSession,
-    /// Whether it is of QoS 2, so that no other session may get it.
-    pub(super) bound: bool,
 }
 
 #[cfg(test)]
@@ -191,7 +266,7 @@ mod tests {
         }
         assert_eq!(chosen, [0, 2, 0]);
         assert!(!members.can_take(None));
-        members.release("client2");
+        members.get_mut(members.named("client2").unwrap()).release(0);
         assert_eq!(members.choose(None), Some(2));
     }
 

@@ -11,12 +11,19 @@
 
 mod cursor;
 mod members;
+mod failures;
+mod unfinished;
 mod buckets;
+mod dead_letters;
 mod subscription;
+mod membership;
 mod assigning;
+mod redelivery;
+mod timers;
 mod reading;
 mod dispatcher;
 mod member_side;
+mod deadlines;
 
 #[cfg(test)]
 mod tests;
@@ -35,8 +42,10 @@ use holdfast_node_state::session::record::Owner;
 use super::context::environment::Environment;
 use super::tail::origin::LogPosition;
 
-pub(crate) use dispatcher::{Dispatcher, MemberFinished};
+pub(crate) use deadlines::AckDeadlines;
+pub(crate) use dispatcher::Dispatcher;
 pub(crate) use member_side::{Finished, MemberSide, join, rejoin};
+pub(crate) use membership::MemberFinished;
 pub(crate) use reading::ShareContext;
 
 /// A message of a dispatcher to a member.

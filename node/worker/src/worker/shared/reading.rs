@@ -9,7 +9,6 @@ use holdfast_node_base::topic::matches_filter;
 use holdfast_node_channel::{ReadAnswer, ReadRequest};
 use holdfast_node_session::Lag;
 
-use super::buckets::Buckets;
 use super::subscription::SharedSubscription;
 use crate::worker::context::awaited::Awaited;
 use crate::worker::context::environment::Environment;
@@ -31,11 +30,6 @@ struct ShareReader<'a, 'b> {
 }
 
 impl SharedSubscription {
-    /// Whether it keeps the order of each publisher.
-    pub(super) fn orders_connections(&self) -> bool {
-        self.buckets.as_ref().is_some_and(Buckets::is_by_publisher)
-    }
-
     fn with_backlog<T>(
         &mut self,
         context: &mut ShareContext<'_>,
@@ -52,13 +46,15 @@ impl SharedSubscription {
         if self.cursor.backlog().is_qos0_overdue(context.env.now.monotonic) {
             self.with_backlog(context, |backlog, reader| backlog.overtake(reader));
         }
-        if !self.term.open || self.cursor.awaits_feeds.is_some() {
+        if !self.term.open || self.is_removed || self.cursor.awaits_feeds.is_some() {
             return Stop::Idle;
         }
         self.assign_free(context.env, context.tails);
-        self.dirty |= !self.cursor.lags.is_empty();
+        let was_behind = !self.cursor.lags.is_empty();
         let merge = if self.orders_connections() { Merge::Connections } else { Merge::Partitions };
         let stop = self.with_backlog(context, |backlog, reader| backlog.read(reader, merge));
+        // One that is held up tries again and again, and must not commit each time.
+        self.dirty |= was_behind && stop != Stop::Full;
         if stop == Stop::Full && self.members.is_empty() {
             self.cursor.rewind();
         }
@@ -100,7 +96,8 @@ impl SharedSubscription {
         from: LogRecord<'_>,
     ) -> bool {
         let position = from.position;
-        if !self.cursor.follows_tail(position.partition)
+        if !record.is_for_share(&self.name)
+            || !self.cursor.follows_tail(position.partition)
             || self.cursor.is_assigned_already(position)
             || self.cursor.backlog().is_ahead(position)
         {
@@ -114,18 +111,16 @@ impl SharedSubscription {
         must_merge
     }
 
-    /// Entries came from the log. Returns whether the dispatcher can read on at once.
-    pub(super) fn log_read(&mut self, env: &mut Environment, tails: &Tails, answer: &ReadAnswer) -> bool {
+    /// Entries came from the log.
+    pub(super) fn log_read(&mut self, env: &mut Environment, tails: &Tails, answer: &ReadAnswer) {
         if let Some(Awaited::ShareFree { .. }) = Awaited::from_tag(answer.tag) {
-            self.free_read(env, answer);
-            return self.buckets.is_some() && !self.can_assign_free();
+            return self.free_read(env, answer);
         }
         let backlog = self.cursor.backlog.get_or_insert_default();
         let lost = backlog.add_page(&mut self.cursor.lags, tails, answer, self.members.is_empty());
         if !lost.is_empty() {
             env.count_claimed_gap(answer.partition.get(), lost);
         }
-        true
     }
 }
 
@@ -161,7 +156,7 @@ impl BacklogReader for ShareReader<'_, '_> {
     }
 
     fn wants(&mut self, record: &Record<'_>) -> bool {
-        !record.is_copy() && matches_filter(self.share.filter(), record.topic)
+        record.is_for_share(&self.share.name) && matches_filter(self.share.filter(), record.topic)
     }
 
     fn offer(&mut self, record: &Record<'_>, origin: Origin<'_>) -> bool {

@@ -64,12 +64,19 @@ impl Node {
             client_id: "diver".into(),
             done: (0, offset),
             notify: Some(Box::new(OWNER)),
+            outcome: holdfast_node_channel::MessageOutcome::Acknowledged,
         });
     }
 }
 
 fn window(offset: u64) -> ShareWindow {
-    let assignment = Assignment { partition: 0, offset, client_id: "diver".into(), incarnation: 5 };
+    let assignment = Assignment {
+        partition: 0,
+        offset,
+        client_id: "diver".into(),
+        incarnation: 5,
+        ..Assignment::default()
+    };
     ShareWindow {
         share: SHARE.into(),
         assignments: vec![assignment],

@@ -49,7 +49,16 @@ async fn list(
     url: Url<OnlyPageQuery>,
 ) -> Result<Json<PageAnswer<SharedSubscription>>, Problem> {
     let found = api.page(checked_page(url)?, |page, reply| Query::SharedSubscriptions { page, reply });
-    Ok(Json(found.await?.unwrap_or_default().into()))
+    let mut page = found.await?.unwrap_or_default();
+    let state = api.monitor.state();
+    for share in &mut page.items {
+        state.shares.unread(&full_name(share)).complete(share);
+    }
+    Ok(Json(page.into()))
+}
+
+pub(super) fn full_name(share: &SharedSubscription) -> String {
+    format!("$share/{}/{}", share.share, share.filter)
 }
 
 #[derive(Deserialize, ToSchema)]

@@ -1,0 +1,237 @@
+//! A shared subscription with a policy, whose members crash on some jobs, hang on others and refuse a third kind.
+//!
+//! Its topics begin with `$`, so the other clients of a storm do not see them.
+
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::thread::{self, Scope};
+use std::time::{Duration, Instant};
+
+use holdfast_chaos_checkers::jobs::JobLedger;
+use holdfast_node::admin::ApiClient;
+use holdfast_node::strategy::SharedStrategy;
+use serde_json::json;
+
+use super::context::StormContext;
+use crate::client::Client;
+use crate::seed::Seed;
+use crate::wait::wait_until;
+use crate::wire::{self, Ack, Connect, Level, Packet, Publish};
+
+const MEMBERS: u64 = 3;
+/// Each has topics of its own, so some keys go on while others wait for a bad job.
+const PRODUCERS: u64 = 2;
+const JOB_INTERVAL: Duration = Duration::from_millis(100);
+/// A client tries another node when its own has been silent for this long.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// Time for the last jobs. A bad one may need two more attempts, each after the longest delay.
+const SETTLE_MAX: Duration = Duration::from_secs(150);
+
+/// What a member does with a job.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reaction {
+    Finish,
+    Refuse,
+    Crash,
+    Hang,
+}
+
+impl Reaction {
+    /// Only the first producer has even numbers, and so bad jobs.
+    fn to(job: u64) -> Self {
+        match job % 400 {
+            10 | 210 => Self::Crash,
+            30 => Self::Hang,
+            rest if rest % 40 == 20 => Self::Refuse,
+            _ => Self::Finish,
+        }
+    }
+}
+
+pub(super) struct WorkQueue<'a> {
+    context: &'a StormContext<'a>,
+    ledger: Mutex<JobLedger>,
+    /// Subscribers that have got their first SUBACK.
+    subscribed: AtomicU64,
+    seed: u64,
+}
+
+impl<'a> WorkQueue<'a> {
+    /// Sets the policy. `None`: the cluster is somebody else's, or of a release without policies.
+    pub(super) fn new(context: &'a StormContext<'a>, seed: u64) -> io::Result<Option<Self>> {
+        let node = context.node(0);
+        let Some(api) = node.api().filter(|_| context.cluster.directory().is_some()) else { return Ok(None) };
+        if node.request("GET /api/v1/shared_policies", context.recovery_timeout)?.0 == 404 {
+            return Ok(None);
+        }
+        let strategy = SharedStrategy::NAMES[seed as usize % SharedStrategy::NAMES.len()];
+        let policy = json!({ "ack_timeout": "1s", "attempts_max": 2, "strategy": strategy });
+        let put = || ApiClient::new(api)?.put("/api/v1/shared_policies/jobs", &policy);
+        // A new cluster may not have raised its feature level yet.
+        if !wait_until(context.recovery_timeout, || put().is_ok()) {
+            put().map_err(io::Error::other)?;
+        }
+        Ok(Some(Self { context, ledger: Mutex::default(), subscribed: AtomicU64::new(0), seed }))
+    }
+
+    /// Starts its clients. They end with the other clients of the storm.
+    pub(super) fn start<'scope>(&'scope self, scope: &'scope Scope<'scope, '_>) {
+        let mut seeds = Seed::new(self.seed);
+        for number in 0..=MEMBERS {
+            let seed = seeds.branch();
+            let is_member = number < MEMBERS;
+            let name = if is_member { format!("job-member-{number}") } else { "job-dead-letters".to_owned() };
+            let mut is_subscribed = false;
+            scope.spawn(move || {
+                self.stay_connected(&name, seed, |client| self.consume(client, is_member, &mut is_subscribed))
+            });
+        }
+        for number in 0..PRODUCERS {
+            let seed = seeds.branch();
+            let mut job = number;
+            scope.spawn(move || {
+                self.stay_connected(&format!("job-producer-{number}"), seed, |client| {
+                    self.produce(client, &mut job)
+                })
+            });
+        }
+    }
+
+    /// Waits for the results of all jobs. Returns their numbers in words, or the violation.
+    pub(super) fn settle(&self) -> Result<String, String> {
+        wait_until(SETTLE_MAX, || self.ledger().unsettled().is_empty());
+        let ledger = self.ledger();
+        let letters = ledger.dead_letters.len();
+        let good = ledger.dead_letters.iter().filter(|job| Reaction::to(**job) == Reaction::Finish).count();
+        let summary = format!(
+            "work queue: each of {} jobs is done or a dead letter ({letters} dead letters, {good} of good jobs)",
+            ledger.acked.len()
+        );
+        ledger.violation().map_or(Ok(summary), Err)
+    }
+
+    fn ledger(&self) -> MutexGuard<'_, JobLedger> {
+        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn is_running(&self) -> bool {
+        !self.context.signals.stop.load(Ordering::SeqCst)
+    }
+
+    fn stay_connected(
+        &self,
+        client_id: &str,
+        mut seed: Seed,
+        mut work: impl FnMut(&mut Client) -> io::Result<()>,
+    ) {
+        let connect = Connect {
+            level: Level::V5,
+            client_id,
+            clean: false,
+            keep_alive: 0,
+            expiry: 86_400,
+            receive_maximum: 0,
+        };
+        while self.is_running() {
+            let (_, endpoint) = self.context.addresses.pick(&mut seed);
+            if let Ok((mut client, connack)) = Client::open(&endpoint, &connect, SILENCE_MAX)
+                && connack.code == 0
+            {
+                // Every error is the end of this connection.
+                work(&mut client).ok();
+            }
+            thread::sleep(JOB_INTERVAL);
+        }
+    }
+
+    /// Publishes one job at a time. Good ones go on after the storm, because attempts count only while other jobs succeed.
+    fn produce(&self, client: &mut Client, job: &mut u64) -> io::Result<()> {
+        while self.is_running() {
+            thread::sleep(JOB_INTERVAL);
+            let is_checked = self.context.signals.publish.load(Ordering::SeqCst);
+            if self.subscribed.load(Ordering::SeqCst) <= MEMBERS || !is_checked && job.is_multiple_of(2) {
+                continue;
+            }
+            *job += PRODUCERS;
+            let mut out = Vec::new();
+            let topic = format!("$jobs/{}", *job % 14);
+            wire::publish(
+                &mut out,
+                Level::V5,
+                &Publish {
+                    topic: &topic,
+                    payload: &job.to_be_bytes(),
+                    qos: 1,
+                    dup: false,
+                    retain: false,
+                    packet_id: 1,
+                },
+            );
+            client.send(&out)?;
+            let sent_at = Instant::now();
+            let mut answer = None;
+            while answer.is_none() && sent_at.elapsed() < SILENCE_MAX {
+                client.read(|packet| {
+                    answer = if let Packet::Ack { code, .. } = packet { Some(code) } else { None };
+                    answer.is_none()
+                })?;
+            }
+            if answer.ok_or(io::ErrorKind::TimedOut)? < 0x80 && is_checked {
+                self.ledger().acked.insert(*job);
+            }
+        }
+        Ok(())
+    }
+
+    /// Works on jobs as a member, or collects the dead letters.
+    fn consume(&self, client: &mut Client, is_member: bool, is_subscribed: &mut bool) -> io::Result<()> {
+        let filter = if is_member { "$share/jobs/$jobs/#" } else { "$dead_letter_shared/jobs/#" };
+        let mut out = Vec::new();
+        wire::subscribe(&mut out, Level::V5, 1, &[(filter, 1)]);
+        let mut reaction = Reaction::Finish;
+        let mut pinged_at = Instant::now();
+        while self.is_running() && reaction != Reaction::Crash && client.idle_time() < SILENCE_MAX {
+            if pinged_at.elapsed() > SILENCE_MAX / 5 {
+                pinged_at = Instant::now();
+                wire::ping(&mut out);
+            }
+            client.send(&std::mem::take(&mut out))?;
+            client.read(|packet| {
+                match packet {
+                    Packet::Suback { codes: [1], .. } if !*is_subscribed => {
+                        *is_subscribed = true;
+                        self.subscribed.fetch_add(1, Ordering::SeqCst);
+                    }
+                    Packet::Publish { packet_id, payload, .. } if reaction != Reaction::Hang => {
+                        reaction = self.handle(payload, packet_id, is_member, &mut out);
+                    }
+                    _ => {}
+                }
+                reaction != Reaction::Crash
+            })?;
+        }
+        Ok(())
+    }
+
+    fn handle(&self, payload: &[u8], packet_id: u16, is_member: bool, out: &mut Vec<u8>) -> Reaction {
+        // A damaged job is missed by its number.
+        let job = u64::from_be_bytes(payload.try_into().unwrap_or_default());
+        let reaction = if is_member { Reaction::to(job) } else { Reaction::Finish };
+        match reaction {
+            Reaction::Finish => {
+                let ledger = &mut *self.ledger();
+                let results = if is_member { &mut ledger.done } else { &mut ledger.dead_letters };
+                results.insert(job);
+                wire::ack(out, Ack::Puback, packet_id);
+            }
+            Reaction::Refuse => {
+                let [high, low] = packet_id.to_be_bytes();
+                // PUBACK with Unspecified error.
+                out.extend([0x40, 3, high, low, 0x80]);
+            }
+            Reaction::Crash | Reaction::Hang => {}
+        }
+        reaction
+    }
+}

@@ -1,0 +1,176 @@
+//! The shared subscriptions that have unfinished messages or dead letters, as last sampled, and the findings about them.
+
+use std::collections::BTreeMap;
+
+use holdfast_node_api::answer::SharedSubscription;
+use holdfast_node_api::findings::Finding;
+use holdfast_node_api::format::{counted, duration, number};
+
+/// Seconds for which messages may wait while no member is connected, as during a deployment.
+const ABSENCE_MAX: u64 = 30;
+/// The same with members, unless the policy has `warn_after`.
+const AGE_MAX: u64 = 600;
+/// Seconds for which a dead letter is new.
+const DEAD_LETTER_AGE_MAX: u64 = 3_600;
+/// Findings of each kind, at most.
+const FINDINGS_MAX: usize = 3;
+
+#[derive(Debug, Default)]
+pub(crate) struct ShareSamples {
+    /// By `$share/name/filter`.
+    pub(crate) by_name: BTreeMap<String, ShareSample>,
+    /// The name behind which the next sample begins.
+    pub(crate) after: Option<String>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct ShareSample {
+    pub(crate) unread: UnreadCount,
+    pub(crate) findings: Vec<Finding>,
+}
+
+/// The matching messages behind the cursor.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct UnreadCount {
+    /// Group time, ms.
+    pub(crate) counted_at: u64,
+    pub(crate) messages: u64,
+    pub(crate) is_partial: bool,
+    /// At the time of the count, so an old count never raises a finding.
+    pub(crate) oldest_seconds: Option<u64>,
+}
+
+impl ShareSamples {
+    pub(crate) fn unread(&self, name: &str) -> UnreadCount {
+        self.by_name.get(name).map(|sample| sample.unread).unwrap_or_default()
+    }
+
+    pub(crate) fn findings(&self) -> Vec<Finding> {
+        let mut chosen: Vec<Finding> = Vec::new();
+        for finding in self.by_name.values().flat_map(|sample| &sample.findings) {
+            if chosen.iter().filter(|other| other.code == finding.code).count() < FINDINGS_MAX {
+                chosen.push(finding.clone());
+            }
+        }
+        chosen
+    }
+}
+
+impl UnreadCount {
+    /// Adds what only the admin API knows to the answer of the session groups.
+    pub(crate) fn complete(self, share: &mut SharedSubscription) {
+        let connected = || share.members.iter().filter(|member| member.node.is_some());
+        share.connected_count = connected().count() as u64;
+        // Without a connected member there may be no dispatcher that would take the name back.
+        share.slow_member.take_if(|_| share.connected_count == 0);
+        if !std::mem::take(&mut share.unread).is_empty() {
+            share.waiting += self.messages;
+            share.oldest_waiting_seconds = share.oldest_waiting_seconds.max(self.oldest_seconds);
+        }
+    }
+}
+
+impl ShareSample {
+    /// Judges a shared subscription. `warn_after` is that of its policy, in seconds.
+    pub(crate) fn new(
+        name: &str,
+        mut share: SharedSubscription,
+        unread: UnreadCount,
+        warn_after: Option<u64>,
+    ) -> Self {
+        unread.complete(&mut share);
+        let mut findings = Vec::new();
+        let age = share.oldest_waiting_seconds.unwrap_or(0);
+        let amount = if unread.is_partial { "at least " } else { "" };
+        let backlog = format!(
+            "{amount}{}, the oldest from {} ago",
+            counted(share.waiting + share.unacknowledged, "unfinished message"),
+            duration(age)
+        );
+        let is_absent = share.connected_count == 0 && share.members.len() as u64 == share.member_count;
+        if let Some(member) = &share.slow_member {
+            let detail =
+                format!("{member} holds up {name}: messages wait for it while other members have room.");
+            findings.push(Finding::warning(
+                "shared_member_slow",
+                member,
+                detail,
+                "Restart it, or set a deadline with `holdfast shared set NAME --ack-timeout`.",
+            ));
+        }
+        if is_absent && age >= warn_after.unwrap_or(ABSENCE_MAX) {
+            let detail = format!(
+                "{name} has no member to serve it (0 of {} connected), and {backlog}.",
+                number(share.member_count)
+            );
+            findings.push(Finding::warning(
+                "shared_members_absent",
+                name,
+                detail,
+                "Start its members, or delete their sessions if they will not return.",
+            ));
+        } else if age >= warn_after.unwrap_or(AGE_MAX) {
+            let advice = match share.failing {
+                0 => "Check that its members acknowledge their messages, or add members.",
+                _ => {
+                    "Messages keep coming back from its members. `holdfast shared set NAME --attempts-max` makes dead letters of them."
+                }
+            };
+            findings.push(Finding::warning(
+                "shared_backlog_old",
+                name,
+                format!("{name} has {backlog}."),
+                advice,
+            ));
+        }
+        if let Some(age) = share.last_dead_letter_seconds.filter(|age| *age < DEAD_LETTER_AGE_MAX) {
+            let detail = format!(
+                "{name} has {}, the newest from {} ago.",
+                counted(share.dead_letters, "dead letter"),
+                duration(age)
+            );
+            findings.push(Finding::warning("shared_dead_letters", name, detail, "Look at them, and send them again once the cause is fixed. Retention deletes them like other messages."));
+        }
+        Self { unread, findings }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_node_api::answer::ShareMemberView;
+
+    use super::*;
+
+    #[test]
+    fn messages_may_wait_briefly_without_members_and_longer_with_them_unless_the_policy_has_its_own_time() {
+        let cases = [
+            (None, None, None, None),
+            (None, Some(29), None, None),
+            (None, Some(30), None, Some("shared_members_absent")),
+            (None, Some(700), Some(86_400), None),
+            (Some(1), Some(599), None, None),
+            (Some(1), Some(600), None, Some("shared_backlog_old")),
+            (Some(1), Some(5), Some(5), Some("shared_backlog_old")),
+        ];
+        for (node, oldest_seconds, warn_after, code) in cases {
+            let members = vec![ShareMemberView { client_id: "a".into(), node, unacknowledged: None }];
+            let share = SharedSubscription {
+                members,
+                member_count: 1,
+                unread: vec![(0, 0..9)],
+                ..SharedSubscription::default()
+            };
+            let sample = ShareSample::new(
+                "$share/g/a",
+                share,
+                UnreadCount { oldest_seconds, ..UnreadCount::default() },
+                warn_after,
+            );
+            assert_eq!(
+                sample.findings.first().map(|finding| &*finding.code),
+                code,
+                "{node:?} {oldest_seconds:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! The retry of the dead letters of a share name.
+
+use std::collections::BTreeSet;
+
+use axum::extract::State;
+use axum::http::{Method, StatusCode};
+use axum::{Extension, Json};
+use holdfast_node_api::page::PageQuery;
+use holdfast_node_api::rights::ADMIN;
+use holdfast_node_base::topic::SHARED_DEAD_LETTERS;
+use holdfast_node_channel::query::Query;
+use holdfast_node_channel::share_policy::check_share_name;
+use holdfast_node_integration::dead_letter::encode_shared_retry;
+use holdfast_node_state::access::{AuditedAction, Author};
+
+use super::subscriptions::full_name;
+use crate::auth::routes::Routes;
+use crate::context::input::{Body, Id, Shared, checked_body, checked_id};
+use crate::context::state::ApiState;
+use crate::http::problem::Problem;
+use crate::messages::dead_letters::{Retried, Retry};
+use crate::openapi::Operation;
+
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        retry,
+        Operation::new(Method::POST, "/api/v1/shared_dead_letters/{name}/retry", ADMIN)
+            .named(
+                "retrySharedDeadLetters",
+                "Sends the dead letters of a share name again, each to its own subscription alone.",
+            )
+            .description("Dead letters of a subscription that no longer exists are left out.")
+            .fails(404, "No shared subscription has this share name."),
+    );
+}
+
+async fn retry(
+    State(api): Shared,
+    Extension(author): Extension<Author>,
+    id: Id,
+    body: Body<Retry>,
+) -> Result<Json<Retried>, Problem> {
+    let name = checked_id(id)?;
+    check_share_name(&name).map_err(Problem::bad_request)?;
+    let range = checked_body(body)?.range()?;
+    let subscriptions = subscriptions_of(&api, &name).await?;
+    if subscriptions.is_empty() {
+        let detail = format!("no shared subscription has the share name \"{name}\"; start a member first");
+        return Err(Problem::new(StatusCode::NOT_FOUND, detail));
+    }
+    api.audit(&author, vec![AuditedAction::new("shared_retry", &name, None)]).await?;
+    let retried = api.retry_dead_letters(format!("{SHARED_DEAD_LETTERS}{name}/#"), range, |letter| {
+        let (subscription, record) = encode_shared_retry(&letter.record())?;
+        subscriptions.contains(&subscription).then_some(record)
+    });
+    retried.await.map(Json)
+}
+
+/// The shared subscriptions with a share name.
+async fn subscriptions_of(api: &ApiState, name: &str) -> Result<BTreeSet<String>, Problem> {
+    let prefix = format!("$share/{name}/");
+    let mut found = BTreeSet::new();
+    let mut after = Some(prefix.clone());
+    while after.as_ref().is_some_and(|last| last.starts_with(&prefix)) {
+        let page = api
+            .page(PageQuery { limit: 100, after }, |page, reply| Query::SharedSubscriptions { page, reply })
+            .await?
+            .unwrap_or_default();
+        found.extend(page.items.iter().filter(|share| share.share == name).map(full_name));
+        after = page.next;
+    }
+    Ok(found)
+}

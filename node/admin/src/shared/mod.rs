@@ -1,0 +1,18 @@
+//! Routes about shared subscriptions: their state, policies and dead letters.
+
+use crate::auth::routes::Routes;
+
+mod dead_letters;
+mod health;
+mod policies;
+mod subscriptions;
+
+pub(crate) use health::sample_health;
+pub(crate) use subscriptions::reset_offsets;
+
+/// Adds the routes of this folder.
+pub(crate) fn add(routes: &mut Routes) {
+    dead_letters::add(routes);
+    policies::add(routes);
+    subscriptions::add(routes);
+}

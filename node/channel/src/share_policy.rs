@@ -1,0 +1,158 @@
+//! Policies of shared subscriptions: one for each Share Name, stored in the meta group.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, PoisonError, RwLock};
+
+use holdfast_node_base::characters::is_disallowed;
+use holdfast_node_base::strategy::SharedStrategy;
+use holdfast_node_base::units::duration;
+use holdfast_node_state::access::{AccessKind, AccessTable};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+const NAME_BYTES_MAX: usize = 256;
+const SECONDS_MAX: u64 = 365 * 24 * 3_600;
+const ATTEMPTS_MAX: u32 = 1_000;
+
+/// The policy of all shared subscriptions with one share name. With any policy, refused messages become dead letters.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = SharedPolicy)]
+pub struct SharePolicyDocument {
+    /// A member is disconnected if its oldest message stays unacknowledged for this long. If omitted, there is no deadline.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(example = "5m")]
+    pub ack_timeout: Option<String>,
+    /// Failed attempts after which a QoS 1 message becomes a dead letter. If omitted, it is tried without end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 1, maximum = 1000)]
+    pub attempts_max: Option<u32>,
+    /// `round_robin`, `hash_topic`, `hash_clientid` or `sticky`. If omitted, the settings of the nodes apply.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(example = "hash_topic")]
+    pub strategy: Option<String>,
+    /// The health warns when a message has waited for this long. If omitted, it is ten minutes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(example = "1h")]
+    pub warn_after: Option<String>,
+}
+
+/// A policy whose settings are checked.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SharePolicy {
+    /// `ack_timeout`.
+    pub ack_timeout_ms: Option<u64>,
+    /// `attempts_max`.
+    pub attempts_max: Option<u32>,
+    /// `strategy`.
+    pub strategy: Option<SharedStrategy>,
+    /// `warn_after`.
+    pub warn_after_ms: Option<u64>,
+}
+
+/// Checks a Share Name [MQTT-4.8.2-2].
+///
+/// # Errors
+/// The rule, in words.
+pub fn check_share_name(name: &str) -> Result<(), String> {
+    let has_illegal =
+        name.chars().any(|character| matches!(character, '/' | '+' | '#' | '\0') || is_disallowed(character));
+    if has_illegal || !(1..=NAME_BYTES_MAX).contains(&name.len()) {
+        return Err(format!(
+            "expected the NAME of $share/NAME/FILTER: 1 to {NAME_BYTES_MAX} bytes without /, +, # and control characters"
+        ));
+    }
+    Ok(())
+}
+
+impl SharePolicy {
+    /// Checks the settings.
+    ///
+    /// # Errors
+    /// The first mistake, in words.
+    pub fn new(document: &SharePolicyDocument) -> Result<Self, String> {
+        let millis = |field: &str, text: &str| {
+            let time = duration(text).filter(|time| (1..=SECONDS_MAX).contains(&time.as_secs()));
+            time.map(|time| time.as_millis() as u64)
+                .ok_or_else(|| format!("{field}: expected a duration from 1s to 365d, such as 5m"))
+        };
+        let named = |name| {
+            SharedStrategy::named(name)
+                .ok_or_else(|| format!("strategy: expected one of {}", SharedStrategy::NAMES.join(", ")))
+        };
+        if document.attempts_max.is_some_and(|attempts| !(1..=ATTEMPTS_MAX).contains(&attempts)) {
+            return Err(format!("attempts_max: expected a number from 1 to {ATTEMPTS_MAX}"));
+        }
+        Ok(Self {
+            ack_timeout_ms: document
+                .ack_timeout
+                .as_deref()
+                .map(|text| millis("ack_timeout", text))
+                .transpose()?,
+            attempts_max: document.attempts_max,
+            strategy: document.strategy.as_deref().map(named).transpose()?,
+            warn_after_ms: document
+                .warn_after
+                .as_deref()
+                .map(|text| millis("warn_after", text))
+                .transpose()?,
+        })
+    }
+}
+
+/// All policies, by Share Name.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct SharePolicies(pub BTreeMap<String, SharePolicy>);
+
+impl SharePolicies {
+    /// The policies of the meta group.
+    pub fn load(table: &AccessTable) -> Self {
+        let rows = table.rows_of(AccessKind::SharePolicy, Bound::Unbounded);
+        let parse = |document: &str| SharePolicy::new(&serde_json::from_str(document).ok()?).ok();
+        Self(rows.filter_map(|(name, row)| Some((name.to_owned(), parse(&row.document)?))).collect())
+    }
+
+    /// The policy of `$share/name/filter`.
+    pub fn of(&self, share: &str) -> Option<&SharePolicy> {
+        self.0.get(share.split('/').nth(1)?)
+    }
+
+    /// Whether any has a deadline.
+    pub fn has_ack_timeout(&self) -> bool {
+        self.0.values().any(|policy| policy.ack_timeout_ms.is_some())
+    }
+}
+
+/// The policies in force, as all threads of a node read them.
+#[derive(Debug, Default)]
+pub struct SharePolicyCell {
+    policies: RwLock<Arc<SharePolicies>>,
+    are_allowed: AtomicBool,
+}
+
+impl SharePolicyCell {
+    /// The policies.
+    pub fn get(&self) -> Arc<SharePolicies> {
+        Arc::clone(&self.policies.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Replaces them. Returns whether they have changed.
+    pub fn set(&self, policies: SharePolicies) -> bool {
+        let mut current = self.policies.write().unwrap_or_else(PoisonError::into_inner);
+        let has_changed = **current != policies;
+        *current = Arc::new(policies);
+        has_changed
+    }
+
+    /// Whether the feature level allows policies, and with them the order, failures and report in a window.
+    pub fn are_allowed(&self) -> bool {
+        self.are_allowed.load(Ordering::Acquire)
+    }
+
+    /// Sets [`SharePolicyCell::are_allowed`].
+    pub fn allow(&self, are_allowed: bool) {
+        self.are_allowed.store(are_allowed, Ordering::Release);
+    }
+}

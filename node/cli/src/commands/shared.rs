@@ -1,0 +1,139 @@
+//! `holdfast shared`: shared subscriptions, their policies and their dead letters.
+
+use std::num::NonZeroUsize;
+
+use clap::Subcommand;
+use holdfast_node_base::strategy::SharedStrategy;
+use holdfast_node_base::topic::SHARED_DEAD_LETTERS;
+use serde_json::json;
+use ureq::http::Method;
+
+use super::access::{encode, pending, table};
+use super::integrations::list_dead_letters;
+use crate::client::{ApiClient, CallError};
+use crate::times::past;
+
+const SUBSCRIPTION: [&str; 9] = [
+    "share",
+    "filter",
+    "node",
+    "member_count",
+    "unacknowledged",
+    "behind",
+    "connected_count",
+    "oldest_waiting_seconds",
+    "dead_letters",
+];
+const POLICY: [&str; 5] = ["name", "ack_timeout", "attempts_max", "strategy", "warn_after"];
+
+/// Commands for shared subscriptions.
+#[derive(Debug, Subcommand)]
+pub enum SharedCommand {
+    /// Lists the shared subscriptions with their members and lag
+    List {
+        /// Maximum number of rows
+        #[arg(long, value_name = "N", default_value = "100")]
+        limit: NonZeroUsize,
+    },
+    /// Moves a shared subscription to another position in the log
+    Reset {
+        /// Its name: $share/GROUP/FILTER
+        share: String,
+        /// now, first, a time such as 2h (ago) or 08:00, or the position of a message
+        #[arg(allow_hyphen_values = true, value_parser = past)]
+        to: String,
+    },
+    /// Replaces the policy of a share name; with any policy, refused messages become dead letters
+    Set {
+        /// The NAME of $share/NAME/FILTER
+        #[arg(value_parser = share_name)]
+        name: String,
+        /// Disconnect a member whose oldest message stays unacknowledged for this long [default: never]
+        #[arg(long, value_name = "DURATION")]
+        ack_timeout: Option<String>,
+        /// Make a dead letter of a message after this many failed attempts [default: never]
+        #[arg(long, value_name = "N")]
+        attempts_max: Option<u32>,
+        /// How a member is chosen [default: as in the settings of the nodes]
+        #[arg(long, ignore_case = true, value_parser = SharedStrategy::NAMES)]
+        strategy: Option<String>,
+        /// Warn when a message has waited for this long [default: 10m, or 30s without a connected member]
+        #[arg(long, value_name = "DURATION")]
+        warn_after: Option<String>,
+    },
+    /// Lists the policies
+    Policies,
+    /// Removes the policy of a share name
+    Unset {
+        /// The NAME of $share/NAME/FILTER
+        #[arg(value_parser = share_name)]
+        name: String,
+    },
+    /// Lists the messages that were given up
+    DeadLetters {
+        /// The NAME of $share/NAME/FILTER
+        #[arg(value_parser = share_name)]
+        name: String,
+        /// Start time: 1h (ago), 08:00, 2026-12-31T12:00:00Z, `first`, or the position of the previous dead letter
+        #[arg(long, value_name = "TIME", default_value = "first", allow_hyphen_values = true, value_parser = past)]
+        from: String,
+    },
+    /// Sends dead letters again, each to its own shared subscription alone
+    Retry {
+        /// The NAME of $share/NAME/FILTER
+        #[arg(value_parser = share_name)]
+        name: String,
+        /// Time or position of the first [default: the oldest]
+        #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = past)]
+        from: Option<String>,
+        /// Time or position of the last [default: the newest]
+        #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = past)]
+        to: Option<String>,
+    },
+}
+
+/// A whole `$share/NAME/FILTER` would otherwise list no dead letters, as if there were none.
+fn share_name(text: &str) -> Result<String, &'static str> {
+    if text.is_empty() || text.contains(['/', '+', '#']) {
+        Err("expected only the NAME of $share/NAME/FILTER")
+    } else {
+        Ok(text.to_owned())
+    }
+}
+
+impl SharedCommand {
+    pub(super) fn run(&self, api: &ApiClient) -> Result<String, CallError> {
+        let policy_path = |name: &str| format!("/api/v1/shared_policies/{}", encode(name));
+        Ok(match self {
+            Self::List { limit } => {
+                table(&api.pages("/api/v1/shared_subscriptions", limit.get())?, &SUBSCRIPTION)
+            }
+            Self::Reset { share, to } => {
+                let path = format!("/api/v1/shared_subscriptions/{}/reset", encode(share));
+                api.send(Method::POST, &path, Some(&json!({ "to": to })))?;
+                format!("{share} continues at {to}")
+            }
+            Self::Set { name, ack_timeout, attempts_max, strategy, warn_after } => {
+                let policy = json!({ "ack_timeout": ack_timeout, "attempts_max": attempts_max, "strategy": strategy, "warn_after": warn_after });
+                let answer = api.send(Method::PUT, &policy_path(name), Some(&policy))?;
+                pending(&answer, &format!("the policy of {name} is set"))
+            }
+            Self::Policies => table(&api.pages("/api/v1/shared_policies", usize::MAX)?, &POLICY),
+            Self::Unset { name } => {
+                let answer = api.send(Method::DELETE, &policy_path(name), None)?;
+                pending(&answer, &format!("the policy of {name} is removed"))
+            }
+            Self::DeadLetters { name, from } => list_dead_letters(
+                api,
+                &format!("{SHARED_DEAD_LETTERS}{name}/#"),
+                from,
+                &["topic", "reason", "member", "attempts"],
+            )?,
+            Self::Retry { name, from, to } => {
+                let path = format!("/api/v1/shared_dead_letters/{}/retry", encode(name));
+                let answer = api.send(Method::POST, &path, Some(&json!({ "from": from, "to": to })))?;
+                format!("{} sent again", answer["retried"])
+            }
+        })
+    }
+}

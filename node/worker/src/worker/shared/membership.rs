@@ -1,0 +1,372 @@
+//! What members tell their dispatcher: they come, finish messages and go. Their unfinished messages become free or are given up.
+
+use std::collections::BTreeSet;
+
+use holdfast_node_base::fault::Fault;
+use holdfast_node_base::metrics::Dropped;
+use holdfast_node_channel::{Departure, MessageOutcome, ShareHeld, ShareMember, ShareMemberGone};
+use holdfast_node_state::session::op::FailureCause;
+use holdfast_node_state::session::record::Owner;
+
+use super::failures::Return;
+use super::members::{BoundSession, Member, MemberState};
+use super::subscription::SharedSubscription;
+use super::unfinished::{HeldBy, Unfinished};
+use super::{MemberEvent, position_of};
+use crate::worker::context::environment::Environment;
+use crate::worker::tail::Tails;
+use crate::worker::tail::origin::LogPosition;
+
+/// A message that a member has finished.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MemberFinished<'a> {
+    pub(crate) client_id: &'a str,
+    pub(crate) position: LogPosition,
+    pub(crate) outcome: MessageOutcome,
+    /// Owner of a QoS 2 message, which waits until its end is committed.
+    pub(crate) notify: Option<Owner>,
+}
+
+impl SharedSubscription {
+    /// A member has joined, has joined again, or was asked to report itself. Returns false if the client has a newer owner.
+    pub(super) fn member_joined(
+        &mut self,
+        env: &mut Environment,
+        joined: &ShareMember,
+        tails: &Tails,
+    ) -> bool {
+        if let Some(at) = self.members.named(&joined.client_id) {
+            let member = self.members.get_mut(at);
+            if member.epoch > joined.epoch {
+                // A node that was stalled reports a connection that has lost its session.
+                return false;
+            }
+            if member.owner == joined.owner {
+                // The connection is the same, so messages that are under way to it arrive.
+                member.update(joined);
+                self.members.set_state(at, MemberState::Subscribed);
+                return true;
+            }
+            self.members.remove(at);
+        }
+        self.add_member(env, joined, tails);
+        true
+    }
+
+    /// Adds a member with the messages that it holds. Messages that were assigned to it and have not arrived are free
+    /// again, those of QoS 2 for its session alone.
+    fn add_member(&mut self, env: &mut Environment, joined: &ShareMember, tails: &Tails) {
+        let mut member = Member::new(joined);
+        let client_id = &*joined.client_id;
+        self.end_bound(env, |session| {
+            &*session.client_id == client_id && session.incarnation < joined.incarnation
+        });
+        let reported: BTreeSet<LogPosition> = joined.held.iter().map(position_of).collect();
+        let lost = self.held.extract_if(.., |position, by| {
+            &*by.session.client_id == client_id && !reported.contains(position)
+        });
+        for (position, by) in lost {
+            self.free.insert(position, by.bound.then(|| member.session.clone()), by.message);
+        }
+        for held in &joined.held {
+            self.claim(&member.session, held, env.now.wall, tails);
+            if held.recording {
+                let finished = MemberFinished {
+                    client_id,
+                    position: position_of(held),
+                    outcome: held.outcome.into(),
+                    notify: Some(joined.owner),
+                };
+                self.message_finished(env, finished);
+            }
+        }
+        let holds = self.held.values().filter(|by| &*by.session.client_id == client_id).count();
+        member.holds = u32::try_from(holds).unwrap_or(u32::MAX);
+        member.progress_at = env.now.monotonic;
+        self.members.push(member);
+        self.dirty = true;
+    }
+
+    /// A member reports that it holds a message: no other member gets it. `now` is group time.
+    fn claim(&mut self, session: &BoundSession, held: &ShareHeld, now: u64, tails: &Tails) {
+        let position = position_of(held);
+        if self.held.contains_key(&position) {
+            return;
+        }
+        let message = if self.free.get_mut(position).is_some() {
+            self.take_free(position, &session.client_id)
+        } else {
+            // Either an earlier dispatcher assigned it after its last commit, or it is finished.
+            self.cursor.add_assigned(position, tails).then(|| self.next_message(now))
+        };
+        if let Some(message) = message {
+            self.held
+                .insert(position, HeldBy { session: session.clone(), bound: held.exactly_once, message });
+            self.lacks_keys = true;
+        }
+    }
+
+    /// Removes a free message that this client may have.
+    fn take_free(&mut self, position: LogPosition, client_id: &str) -> Option<Unfinished> {
+        let free = self.free.get_mut(position)?;
+        if free.message.is_given_up() || free.to.as_ref().is_some_and(|to| &*to.client_id != client_id) {
+            return None;
+        }
+        self.free.remove(position).map(|free| free.message)
+    }
+
+    /// A connection takes no more messages. Returns false if it was no member.
+    pub(super) fn member_gone(&mut self, env: &mut Environment, gone: &ShareMemberGone) -> bool {
+        let Some(at) = self.members.position(|member| member.owner == gone.owner) else { return false };
+        let is_its = |by: &HeldBy| *by.session.client_id == *gone.client_id;
+        for position in gone.unsent.iter().map(position_of) {
+            for (position, by) in self.held.extract_if(position..=position, |_, by| is_its(by)) {
+                self.free.insert(position, None, by.message);
+                self.members.get_mut(at).release(env.now.monotonic);
+            }
+        }
+        self.dirty = true;
+        match gone.departure() {
+            Departure::Unsubscribed if self.members.get(at).holds > 0 => {
+                self.members.set_state(at, MemberState::Unsubscribed);
+                return true;
+            }
+            Departure::Unsubscribed | Departure::Released => {}
+            Departure::Disconnected => {
+                self.count_returns(gone, FailureCause::Disconnected, env.now.monotonic)
+            }
+            Departure::TimedOut => self.count_returns(gone, FailureCause::AckTimeout, env.now.monotonic),
+        }
+        if Fault::LoseShared.is_in(env.settings.fault) {
+            self.held.retain(|_, by| by.bound || !is_its(by));
+        }
+        let member = self.members.remove(at);
+        self.release_messages(env, &member);
+        true
+    }
+
+    /// Notes the failure of the QoS 1 messages that a member had got.
+    fn count_returns(&mut self, gone: &ShareMemberGone, cause: FailureCause, now: u64) {
+        let returned = Return { member: &gone.client_id, cause, was_alone: gone.sent.len() == 1, at: now };
+        for position in gone.sent.iter().map(position_of) {
+            if let Some(by) = self
+                .held
+                .get_mut(&position)
+                .filter(|by| !by.bound && *by.session.client_id == *gone.client_id)
+            {
+                self.outcomes.failed(
+                    by.message.failure.get_or_insert_default(),
+                    returned,
+                    self.policy.as_ref(),
+                );
+            }
+        }
+    }
+
+    /// The end of a membership is committed: the member has unsubscribed, or its session has ended.
+    pub(super) fn member_left(&mut self, env: &mut Environment, client_id: &str) {
+        match self.members.named(client_id) {
+            Some(at) if !self.members.get(at).is_subscribed() => {
+                return self.members.set_state(at, MemberState::Left);
+            }
+            Some(at) => drop(self.members.remove(at)),
+            None => {}
+        }
+        self.free_held(client_id);
+        self.end_bound(env, |session| &*session.client_id == client_id);
+    }
+
+    /// The last membership has ended. Only the messages that become dead letters stay.
+    pub(super) fn last_member_left(&mut self, env: &mut Environment) {
+        let members = self.members.take(|_| true);
+        self.end_bound(env, |session| {
+            members.iter().all(|member| member.is_subscribed() || member.session != *session)
+        });
+        self.held.clear();
+        self.free.retain(|free| free.message.is_given_up());
+        self.is_removed = true;
+    }
+
+    /// The boots of a node up to this one have ended, or it cannot be reached. That counts against no message. Returns false if it
+    /// had no members.
+    pub(super) fn node_lost(&mut self, env: &mut Environment, node: u64, boot: u64) -> bool {
+        let gone = self.members.take(|member| member.owner.node == node && member.owner.boot <= boot);
+        gone.iter().for_each(|member| self.release_messages(env, member));
+        !gone.is_empty()
+    }
+
+    pub(super) fn message_finished(&mut self, env: &mut Environment, finished: MemberFinished<'_>) {
+        let MemberFinished { client_id, position, outcome, notify } = finished;
+        let message = if self.held.get(&position).is_some_and(|by| &*by.session.client_id == client_id) {
+            if let Some(at) = self.members.named(client_id) {
+                let member = self.members.get_mut(at);
+                member.release(env.now.monotonic);
+                member.has_succeeded |= outcome == MessageOutcome::Acknowledged;
+                if member.holds == 0 && !member.is_subscribed() {
+                    self.members.remove(at);
+                }
+            }
+            self.held.remove(&position).map(|by| by.message)
+        } else {
+            self.take_free(position, client_id)
+        };
+        match (outcome, message) {
+            (MessageOutcome::Acknowledged, _) => self.outcomes.succeeded(),
+            // No other member gets it [MQTT-4.8.2-6].
+            (MessageOutcome::Refused(code), Some(mut message)) if self.policy.is_some() => {
+                message.failure.get_or_insert_default().give_up(client_id, FailureCause::Refused, code);
+                self.free.insert(position, None, message);
+            }
+            _ => {}
+        }
+        self.dirty = true;
+        if let Some(owner) = notify {
+            self.after_commit.push((owner, MemberEvent::done_recorded(&self.name, position)));
+        }
+    }
+
+    /// Takes back what a removed member held. QoS 2 stays bound to its session [MQTT-4.8.2-4], while that is a member.
+    fn release_messages(&mut self, env: &mut Environment, member: &Member) {
+        self.free_held(&member.session.client_id);
+        if member.state == MemberState::Left {
+            self.end_bound(env, |session| *session == member.session);
+        }
+    }
+
+    /// Frees the messages of QoS 1 that a client holds.
+    fn free_held(&mut self, client_id: &str) {
+        for (position, by) in
+            self.held.extract_if(.., |_, by| !by.bound && &*by.session.client_id == client_id)
+        {
+            self.free.insert(position, None, by.message);
+        }
+        self.dirty = true;
+    }
+
+    /// No other member gets the messages that are bound to sessions that have ended [MQTT-4.8.2-5]. With a policy they become dead
+    /// letters.
+    fn end_bound(&mut self, env: &mut Environment, has_ended: impl Fn(&BoundSession) -> bool) {
+        for (position, by) in self.held.extract_if(.., |_, by| by.bound && has_ended(&by.session)) {
+            self.free.insert(position, Some(by.session), by.message);
+        }
+        let has_dead_letters = self.policy.is_some();
+        self.free.retain(|free| {
+            let Some(session) = free.to.take_if(|session| has_ended(session)) else { return true };
+            env.counters.dropped(Dropped::SessionEnded);
+            free.message.failure.get_or_insert_default().give_up(
+                &session.client_id,
+                FailureCause::SessionEnded,
+                0,
+            );
+            has_dead_letters
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_node_state::session::record::Position;
+
+    use holdfast_codec::{Qos, SubscribeOptions};
+
+    use holdfast_node_channel::ShareReset;
+    use holdfast_node_state::session::op::ShareWindow;
+
+    use super::super::subscription::DispatcherTerm;
+    use super::*;
+
+    const OWNER: Owner = Owner { node: 1, boot: 1, worker: 0, connection: 7 };
+
+    fn joined(incarnation: u64, held: Vec<ShareHeld>) -> ShareMember {
+        ShareMember {
+            client_id: "diver".into(),
+            incarnation,
+            owner: Owner { connection: incarnation, ..OWNER },
+            options: u32::from(SubscribeOptions::new(Qos::ExactlyOnce).to_u8()),
+            capacity: 10,
+            held,
+            epoch: incarnation,
+            ..ShareMember::default()
+        }
+    }
+
+    fn held(offset: u64, exactly_once: bool) -> ShareHeld {
+        ShareHeld { partition: 0, offset, exactly_once, ..ShareHeld::default() }
+    }
+
+    /// A shared subscription without messages, and the tails of its worker at offset 0.
+    fn share() -> (SharedSubscription, Tails) {
+        let (env, tails) = (Environment::sample(), Tails::new(4, u64::MAX));
+        let window = ShareWindow { share: "$share/crew/a".into(), ..ShareWindow::default() };
+        let term = DispatcherTerm { term: 3, open: true };
+        (SharedSubscription::new(&window, term, 1, &env, &tails), tails)
+    }
+
+    #[test]
+    fn messages_of_a_member_that_is_gone_are_free_at_qos_1_and_bound_at_qos_2() {
+        let (mut share, tails) = share();
+        let env = &mut Environment::sample();
+        assert!(share.member_joined(env, &joined(5, vec![held(1, false), held(2, true)]), &tails));
+        let owner = Owner { connection: 5, ..OWNER };
+        let gone = ShareMemberGone { client_id: "diver".into(), owner, ..ShareMemberGone::default() };
+        assert!(share.member_gone(env, &gone) && !share.member_gone(env, &gone));
+        assert_eq!(share.free.get_mut(LogPosition::new(0, 1)).unwrap().to, None);
+        assert!(share.held.get(&LogPosition::new(0, 2)).is_some_and(|by| by.bound));
+    }
+
+    #[test]
+    fn mqtt_4_8_2_5_a_message_that_is_bound_to_an_ended_session_is_dropped() {
+        let (mut share, tails) = share();
+        let env = &mut Environment::sample();
+        share.member_joined(env, &joined(5, vec![held(2, true)]), &tails);
+        assert!(share.member_joined(env, &joined(6, Vec::new()), &tails));
+        assert!(share.held.is_empty() && share.free.is_empty());
+        assert!(!share.member_joined(env, &joined(5, Vec::new()), &tails), "the older owner");
+    }
+
+    #[test]
+    fn after_a_reset_members_keep_what_they_hold_and_get_the_rest() {
+        let (mut share, mut tails) = share();
+        tails.start(&[9; 4]);
+        let route = Environment::sample().context.route;
+        let partition = route.partition("a").get();
+        let at = |offset| LogPosition::new(partition, offset);
+        let session = BoundSession { client_id: "diver".into(), incarnation: 5 };
+        share.held.insert(at(6), HeldBy { session, bound: false, message: Unfinished::default() });
+        share.free.insert(at(4), None, Unfinished::default());
+        let next = Position { partition: u32::from(partition), next: 5 };
+        share.reset(2, &ShareReset { next: vec![next], ..ShareReset::default() }, route, &tails);
+        assert_eq!((share.number, share.cursor.next(partition, &tails)), (2, 5));
+        assert!(share.free.is_empty() && share.dirty);
+        assert!(share.cursor.is_assigned_already(at(6)) && !share.cursor.is_assigned_already(at(7)));
+        share.reset(3, &ShareReset::default(), route, &tails);
+        assert_eq!(share.cursor.next(partition, &tails), 9);
+    }
+
+    #[test]
+    fn a_finished_message_is_neither_held_nor_free() {
+        let (mut share, tails) = share();
+        let env = &mut Environment::sample();
+        share.member_joined(env, &joined(5, vec![held(1, false), held(2, true)]), &tails);
+        share.message_finished(
+            env,
+            MemberFinished {
+                client_id: "diver",
+                position: LogPosition::new(0, 1),
+                outcome: MessageOutcome::Acknowledged,
+                notify: None,
+            },
+        );
+        assert!(share.after_commit.is_empty());
+        share.message_finished(
+            env,
+            MemberFinished {
+                client_id: "diver",
+                position: LogPosition::new(0, 2),
+                outcome: MessageOutcome::Acknowledged,
+                notify: Some(OWNER),
+            },
+        );
+        assert!(share.held.is_empty() && share.after_commit.len() == 1 && share.dirty);
+    }
+}
