@@ -155,6 +155,33 @@ groups:
         annotations:
           summary: "the integration {{ $labels.integration }} has given up on messages ({{ $labels.result }})"
           description: "The target refused them, or the backlog exceeded its limit."
+      - alert: HoldfastSharedMembersAbsent
+        expr: max by (job) (holdfast_findings{code="shared_members_absent"}) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "messages wait for a shared subscription that has no connected member"
+          description: "`holdfast status` and the overview of the console name it."
+      - alert: HoldfastSharedBacklogOld
+        expr: max by (job) (holdfast_findings{code="shared_backlog_old"}) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "a message of a shared subscription has waited for too long"
+          description: "`holdfast status` and the overview of the console name it."
+      - alert: HoldfastSharedMemberSlow
+        expr: max by (job) (holdfast_findings{code="shared_member_slow"}) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "a member of a shared subscription holds the others up"
+          description: "`holdfast status` and the overview of the console name it."
+      - alert: HoldfastSharedDeadLetters
+        expr: sum by (job) (rate(holdfast_shared_dead_letters_total[5m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "a shared subscription has new dead letters"
+          description: "`holdfast status` and the overview of the console name it."
       - alert: HoldfastBacklogGrowing
         expr: max by (job) (holdfast_findings{code="backlog_growing"}) > 0
         for: 10m
