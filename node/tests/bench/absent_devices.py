@@ -1,7 +1,7 @@
 """Disk and CPU time of a node or cluster whose absent devices are each owed one command, among much other traffic.
 
-The same traffic goes to a set-up without sessions, to one with a tenth of them, and to one with all. They run side by side, so all
-have the same machine. Afterwards every device returns to the killed nodes, and to a restored backup.
+The same traffic goes to a set-up without sessions, to one with a tenth of them, and to one with all. They run side by side, so
+all have the same machine. Afterwards every device returns to the killed nodes, and to a restored backup.
 """
 
 import argparse
@@ -45,7 +45,9 @@ def connected_batches(nodes: list[Broker], count: int) -> Iterator[dict[int, mqt
     """The durable sessions of all devices, some at a time. Each batch disconnects afterwards."""
     for first in range(0, count, BATCH):
         numbers = range(first, min(first + BATCH, count))
-        devices = {number: mqtt.Raw(nodes[number % len(nodes)]).send(mqtt.connect(f"device-{number}", clean=False)) for number in numbers}
+        devices = {
+            number: mqtt.Raw(nodes[number % len(nodes)]).send(mqtt.connect(f"device-{number}", clean=False)) for number in numbers
+        }
         for device in devices.values():
             device.socket.settimeout(60)
             assert device.expect(mqtt.CONNACK)[1] == 0
@@ -79,7 +81,7 @@ def check_commands(nodes: list[Broker], count: int) -> None:
 
 def publish_all(client: mqtt.Raw, messages: list[tuple[str, bytes]], qos: int) -> None:
     for first in range(0, len(messages), WINDOW):
-        window = dict(enumerate(messages[first:first + WINDOW], 1))
+        window = dict(enumerate(messages[first : first + WINDOW], 1))
         client.send(b"".join(mqtt.publish(topic, payload, qos, number) for number, (topic, payload) in window.items()))
         for number in window:
             client.expect(mqtt.PUBREC if qos == 2 else mqtt.PUBACK, number)
@@ -101,11 +103,16 @@ def publish(nodes: list[Broker], options: argparse.Namespace) -> list[tuple[floa
     rounds = []
     began = time.monotonic()
     for tick in range(ticks):
-        commands, pictures = (range(total * tick // ticks, total * (tick + 1) // ticks) for total in (options.devices, options.bytes // options.payload))
+        commands, pictures = (
+            range(total * tick // ticks, total * (tick + 1) // ticks)
+            for total in (options.devices, options.bytes // options.payload)
+        )
         publish_all(commander, [(f"device/{number}/command", b"%d" % number) for number in commands], 2)
         publish_all(camera, [(f"camera/{number % 100}", picture) for number in pictures], 1)
         if tick > ticks // 3 and tick % (10 * TICKS_PER_SECOND) == 0:
-            rounds.append((metric(nodes[0], "holdfast_cleaning_round_seconds"), metric(nodes[0], "holdfast_cleaning_round_memory_bytes")))
+            rounds.append(
+                (metric(nodes[0], "holdfast_cleaning_round_seconds"), metric(nodes[0], "holdfast_cleaning_round_memory_bytes"))
+            )
         time.sleep(max(began + (tick + 1) / TICKS_PER_SECOND - time.monotonic(), 0))
     print(f"the traffic took {time.monotonic() - began:.0f} s", flush=True)
     return rounds
@@ -129,7 +136,9 @@ def measure(nodes: list[Broker], sessions: int, options: argparse.Namespace) -> 
     before = cpu_seconds(nodes)
     seconds, sizes = zip(*publish(nodes, options), strict=True)
     time.sleep(options.quiet)
-    return Figures(sessions, cpu_seconds(nodes) - before, max(map(directory_bytes, nodes)), statistics.median(seconds), max(sizes))
+    return Figures(
+        sessions, cpu_seconds(nodes) - before, max(map(directory_bytes, nodes)), statistics.median(seconds), max(sizes)
+    )
 
 
 def start(stack: contextlib.ExitStack, directory: pathlib.Path, count: int) -> Cluster:
@@ -145,20 +154,32 @@ def start(stack: contextlib.ExitStack, directory: pathlib.Path, count: int) -> C
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    for name, default in {"nodes": 1, "devices": 100_000, "bytes": 2_000_000_000, "payload": 10_000, "seconds": 300, "quiet": 120}.items():
+    for name, default in {
+        "nodes": 1,
+        "devices": 100_000,
+        "bytes": 2_000_000_000,
+        "payload": 10_000,
+        "seconds": 300,
+        "quiet": 120,
+    }.items():
         parser.add_argument(f"--{name}", type=int, default=default)
     options = parser.parse_args()
     with contextlib.ExitStack() as stack:
         root = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        clusters = {sessions: start(stack, root / str(sessions), options.nodes) for sessions in (0, options.devices // 10, options.devices)}
+        clusters = {
+            sessions: start(stack, root / str(sessions), options.nodes)
+            for sessions in (0, options.devices // 10, options.devices)
+        }
         for sessions, cluster in clusters.items():
             subscribe(cluster.nodes, sessions)
         print("the devices have subscribed", flush=True)
         with ThreadPoolExecutor() as pool:
             rows = list(pool.map(lambda sessions: measure(clusters[sessions].nodes, sessions, options), clusters))
-        print("| sessions | CPU seconds | largest data directory, MiB | median round, s | its claims, MiB |\n| ---: | ---: | ---: | ---: | ---: |")
+        print("| sessions | CPU seconds | largest data directory, MiB | median round, s | its claims, MiB |")
+        print("| ---: | ---: | ---: | ---: | ---: |")
         for row in rows:
-            print(f"| {row.sessions:,} | {row.cpu_seconds:.1f} | {row.directory_bytes / MIB:.0f} | {row.round_seconds:.2f} | {row.round_bytes / MIB:.1f} |", flush=True)
+            print(f"| {row.sessions:,} | {row.cpu_seconds:.1f} | {row.directory_bytes / MIB:.0f} ", end="")
+            print(f"| {row.round_seconds:.2f} | {row.round_bytes / MIB:.1f} |", flush=True)
 
         full = clusters[options.devices]
         (root / "restored/node-0").mkdir(parents=True)

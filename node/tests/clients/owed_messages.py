@@ -36,6 +36,7 @@ def usage(node):
 
 def bury(node):
     """Publishes pictures to all partitions, and waits until retention has cut every log behind its earlier messages."""
+
     def partitions():
         return call(node, "GET", "cluster")[1]["partitions"]
 
@@ -71,8 +72,14 @@ def trace(node, client_id, query):
 
 def test_filters_no_local_expiry_and_the_setting_for_qos_0_decide_what_is_kept(tmp_path):
     with running(tmp_path, TIGHT + "mqtt.queue_qos0_subscriptions = false\n") as node:
-        for client_id, topic, options in [("siren", "alarm/#", 2), ("once", "alarm/#", 1), ("viewer", "camera/#", 0),
-                                          ("worker", "$share/crew/alarm/#", 1), ("echo", "chat", 5), ("late", "offer", 1)]:
+        for client_id, topic, options in [
+            ("siren", "alarm/#", 2),
+            ("once", "alarm/#", 1),
+            ("viewer", "camera/#", 0),
+            ("worker", "$share/crew/alarm/#", 1),
+            ("echo", "chat", 5),
+            ("late", "offer", 1),
+        ]:
             leave(durable(node, client_id).subscribe(topic, options))
         stuck = durable(node, "stuck").subscribe("ticket", 1)
         publisher = enter(node, "")
@@ -92,7 +99,10 @@ def test_filters_no_local_expiry_and_the_setting_for_qos_0_decide_what_is_kept(t
         assert call(node, "GET", "messages?filter=alarm/%23")[1]["items"] == []
         assert call(node, "POST", "shared_subscriptions/%24share%2Fcrew%2Falarm%2F%23/reset", {"to": "first"})[0] == 202
         assert sorted(receive(durable(node, "worker"), 20)) == sorted(alarms)
-        until(lambda: call(node, "GET", "shared_subscriptions")[1]["items"][0], lambda share: share["behind"] == share["unacknowledged"] == 0)
+        until(
+            lambda: call(node, "GET", "shared_subscriptions")[1]["items"][0],
+            lambda share: share["behind"] == share["unacknowledged"] == 0,
+        )
 
         node.restart()
         assert receive(durable(node, "siren"), 20) == alarms
@@ -145,12 +155,17 @@ def test_a_loss_is_announced_before_it_happens_and_counted_once(tmp_path):
         publisher = enter(node, "")
         for order in orders[50:]:
             publisher.publish("orders", order.ljust(100_000))
-        until(lambda: usage(node), lambda now: 7 * MIB < now["owed_bytes"] + now["history_bytes"] <= 8 * MIB and metric(node, GAP) > 60)
+        until(
+            lambda: usage(node),
+            lambda now: 7 * MIB < now["owed_bytes"] + now["history_bytes"] <= 8 * MIB and metric(node, GAP) > 60,
+        )
         lost = int(metric(node, GAP))
         sentence = f"{lost} undelivered messages for billing were removed by retention: a partition reached retention.hard_bytes."
         until(lambda: findings(node).get("messages_removed", {}).get("detail") == sentence)
         events = call(node, "GET", "cluster/events")[1]["items"]
-        assert [(event["client_id"], event["detail"]) for event in events if event["kind"] == "messages_removed"] == [("billing", sentence)]
+        assert [(event["client_id"], event["detail"]) for event in events if event["kind"] == "messages_removed"] == [
+            ("billing", sentence)
+        ]
         assert any("removed by retention" in line and "billing" in line for line in node.lines)
         for query in ("topic=orders", f"topic=orders&at={early}"):
             assert "removed by retention" in trace(node, "billing", query)["sentence"]

@@ -14,7 +14,7 @@ pub(crate) const LARGE_MESSAGES: u64 = 10_000;
 const LARGE_PARTIAL_MESSAGES: u64 = 1_000;
 /// Owed bytes from which such a backlog is large, however few messages the count has reached.
 const LARGE_BYTES: u64 = 16 << 20;
-/// Sessions with a large backlog that are counted in a step, and as many others.
+/// Sessions with a large backlog that are counted in a step. Of the others it is one.
 const COUNTED_MAX: usize = 5;
 /// Time after its last growth for which a backlog is a finding, ms.
 const GROWTH_AGE_MAX: u64 = 300_000;
@@ -70,11 +70,11 @@ impl Backlogs {
         let last = |client_id: &str| self.0.get(client_id).copied().unwrap_or_default().last;
         let mut client_ids: Vec<&String> = candidates.keys().collect();
         client_ids.sort_by_cached_key(|client_id| last(client_id).time);
-        // Those that are owed most do not queue behind a sleeping fleet.
+        // Those that are owed most do not queue behind a sleeping fleet. Each message has at least one byte.
         let (likely, others): (Vec<&String>, Vec<&String>) = client_ids
             .into_iter()
-            .partition(|client_id| candidates[*client_id] > 0 || last(client_id).is_large());
-        [likely, others].into_iter().flat_map(|ids| ids.into_iter().take(COUNTED_MAX)).cloned().collect()
+            .partition(|client_id| candidates[*client_id] >= LARGE_MESSAGES || last(client_id).is_large());
+        likely.into_iter().take(COUNTED_MAX).chain(others.into_iter().take(1)).cloned().collect()
     }
 
     pub(crate) fn record(&mut self, client_id: String, sample: BacklogSample) {
@@ -148,6 +148,6 @@ mod tests {
         let mut candidates: BTreeMap<String, u64> = (0..1_000).map(|id| (id.to_string(), 0)).collect();
         candidates.insert("erp".to_owned(), 1 << 20);
         let selected = Backlogs::default().select(&candidates);
-        assert_eq!((selected[0].as_str(), selected.len()), ("erp", 1 + COUNTED_MAX));
+        assert_eq!((selected[0].as_str(), selected.len()), ("erp", 2));
     }
 }

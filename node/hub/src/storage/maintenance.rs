@@ -37,6 +37,9 @@ const BACKLOG_INTERVAL: Duration = Duration::from_secs(1);
 const COUNTED_MAX: usize = 128;
 /// Turns in a row that count. Then the count pauses for a tick, so that it takes a small part of the time.
 const COUNTING_TURNS: u32 = 4;
+/// Pause after a group for each turn that it took, so a large absent fleet costs less than a hundredth of a core.
+const PAUSE_PER_TURN: Duration = Duration::from_millis(80);
+const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// Sessions that a sweep changes, about 2 ms. A group has at most one sweep in a tick.
 const SWEEP_STEP: u32 = 256;
 /// The same for all groups that a node leads.
@@ -59,7 +62,7 @@ pub(crate) struct Maintenance {
     /// Groups that have still to be counted in this pass. The last one is counted now.
     uncounted: Vec<GroupId>,
     backlog_at: Duration,
-    /// Turns that have counted since the last pause.
+    /// Turns that have counted the present group.
     counting_turns: u32,
     deadlines_at: Duration,
     garbage: GarbageSchedule,
@@ -235,8 +238,13 @@ impl Maintenance {
         count.starts.clone_from(&groups.log_starts);
         if !count.step(groups.machines.sessions_of(group), groups.route, &groups.ends(), COUNTED_MAX) {
             self.uncounted.push(group);
-            self.counting_turns = (self.counting_turns + 1) % COUNTING_TURNS;
-            self.backlog_at = if self.counting_turns == 0 { now + crate::TICK } else { now };
+            self.counting_turns += 1;
+            self.backlog_at =
+                if self.counting_turns.is_multiple_of(COUNTING_TURNS) { now + crate::TICK } else { now };
+        } else {
+            self.backlog_at = now
+                + (PAUSE_PER_TURN * std::mem::take(&mut self.counting_turns))
+                    .clamp(BACKLOG_INTERVAL, PAUSE_MAX);
         }
     }
 
