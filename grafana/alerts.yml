@@ -176,6 +176,13 @@ groups:
         annotations:
           summary: "a member of a shared subscription holds the others up"
           description: "`holdfast status` and the overview of the console name it."
+      - alert: HoldfastSharedMessageFailing
+        expr: max by (job) (holdfast_findings{code="shared_message_failing"}) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "a message keeps coming back from the members of a shared subscription"
+          description: "`holdfast status` and the overview of the console name it."
       - alert: HoldfastSharedDeadLetters
         expr: sum by (job) (rate(holdfast_shared_dead_letters_total[5m])) > 0
         labels: {severity: warning}

@@ -42,6 +42,7 @@ const ALERTED_CODES: &[&str] = &[
     "shared_backlog_old",
     "shared_member_slow",
     "shared_members_absent",
+    "shared_message_failing",
 ];
 
 /// Samples this node. It never returns.

@@ -127,6 +127,10 @@ pub struct ShareMember {
     /// Whether its node lacks any partition, so that assignments contain their records.
     #[prost(bool, tag = "11")]
     pub needs_records: bool,
+    /// Whether its session ends with its connection.
+    #[prost(bool, tag = "12")]
+    #[doc(hidden)]
+    pub is_clean: bool,
 }
 
 /// An unfinished message of a member.

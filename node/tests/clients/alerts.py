@@ -37,6 +37,7 @@ CASES = {
     "SharedMembersAbsent": ('holdfast_findings{code="shared_members_absent"}', "0+0", "1+0"),
     "SharedBacklogOld": ('holdfast_findings{code="shared_backlog_old"}', "0+0", "1+0"),
     "SharedMemberSlow": ('holdfast_findings{code="shared_member_slow"}', "0+0", "1+0"),
+    "SharedMessageFailing": ('holdfast_findings{code="shared_message_failing"}', "0+0", "1+0"),
     "SharedDeadLetters": ("holdfast_shared_dead_letters_total", "5+0", "5+1"),
     "BacklogGrowing": ('holdfast_findings{code="backlog_growing"}', "0+0", "1+0"),
     "ClientIdConflict": ('holdfast_findings{code="client_id_conflict"}', "0+0", "1+0"),

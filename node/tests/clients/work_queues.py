@@ -104,13 +104,23 @@ class Queue:
                 client.socket.shutdown(socket.SHUT_RDWR)
         for thread in self.threads:
             thread.join()
-        call(self.nodes[0], "POST", "disconnect", {"client_ids": [f"{self.name}-{number}" for number in self.clients], "forget": True})
+        call(
+            self.nodes[0],
+            "POST",
+            "disconnect",
+            {"client_ids": [f"{self.name}-{number}" for number in self.clients], "forget": True},
+        )
 
     def publish(self, jobs, publisher=""):
         """Publishes in one burst, each job to a topic of its own. Returns the payloads."""
         payloads = [str(job).encode() for job in jobs]
         client = enter(self.nodes[0], publisher)
-        client.send(b"".join(mqtt.publish(f"{self.name}/{payload.decode()}", payload, 1, at, version=5) for at, payload in enumerate(payloads, 1)))
+        client.send(
+            b"".join(
+                mqtt.publish(f"{self.name}/{payload.decode()}", payload, 1, at, version=5)
+                for at, payload in enumerate(payloads, 1)
+            )
+        )
         for _ in payloads:
             client.expect(mqtt.PUBACK)
         client.send(b"\xe0\0").end()
@@ -123,7 +133,11 @@ class Queue:
         return [delivery for delivery in self.deliveries if delivery.payload == payload]
 
     def status(self):
-        return next(share for share in call(self.nodes[0], "GET", "shared_subscriptions")[1]["items"] if share["filter"] == f"{self.name}/#")
+        return next(
+            share
+            for share in call(self.nodes[0], "GET", "shared_subscriptions")[1]["items"]
+            if share["filter"] == f"{self.name}/#"
+        )
 
     def dead_letters(self):
         letters = json.loads(self.command("dead-letters", self.share, "--json"))["items"]
@@ -131,7 +145,11 @@ class Queue:
 
     def finding(self, code):
         def found():
-            return [one for one in call(self.nodes[1], "GET", "health")[1]["findings"] if one["code"] == code and self.filter in one["detail"]]
+            return [
+                one
+                for one in call(self.nodes[1], "GET", "health")[1]["findings"]
+                if one["code"] == code and self.filter in one["detail"]
+            ]
 
         return until(found)[0]
 
@@ -154,6 +172,7 @@ def test_a_job_that_crashes_its_readers_is_tried_ever_less_often_and_the_others_
     attempts = until(lambda: queue.attempts(b"crash"), lambda attempts: len(attempts) >= 5)
     assert attempts[4].time - attempts[3].time >= 2
     assert queue.status()["failing"] == 1 and not queue.dead_letters()
+    assert queue.finding("shared_message_failing")["subject"] == queue.filter
 
 
 def test_only_the_later_jobs_of_its_key_wait_for_a_job_that_fails(queue):
@@ -170,9 +189,13 @@ def test_other_keys_pass_a_hung_member_and_its_own_keep_their_order_over_a_failo
     hung = queue.join(0)
     queue.start(1, 2)
     devices = [queue.publish([f"{device}-{number}" for number in range(100)], f"device-{device}") for device in range(40)]
-    status = until(queue.status, lambda status: status["unacknowledged"] == 64 and status["waiting"] + 64 + len(queue.done) == 4000 and queue.done)
+    status = until(
+        queue.status,
+        lambda status: status["unacknowledged"] == 64 and status["waiting"] + 64 + len(queue.done) == 4000 and queue.done,
+    )
     assert len(queue.done) % 100 == 0 and len(queue.done) > 1000, status
     assert queue.finding("shared_member_slow")["subject"] == f"{queue.name}-0"
+    assert call(queue.nodes[1], "GET", f"clients/{queue.name}-0/events")[1]["findings"][0]["code"] == "shared_member_slow"
     replace_dispatcher(cluster, queue)
     hung.close()
     queue.await_done([job for jobs in devices for job in jobs])
@@ -223,7 +246,9 @@ def test_a_refusal_is_counted_and_traced_for_a_plain_subscriber(cluster, name, q
     assert "refused it with the reason code 0x99" in call(first, "GET", f"clients/{name}/trace?topic={name}")[1]["sentence"]
 
 
-@pytest.mark.parametrize(("job", "reason", "strategy"), [("crash", "disconnected", "round_robin"), ("hang", "ack_timeout", "hash_topic")])
+@pytest.mark.parametrize(
+    ("job", "reason", "strategy"), [("crash", "disconnected", "round_robin"), ("hang", "ack_timeout", "hash_topic")]
+)
 def test_a_job_that_uses_up_its_attempts_is_a_dead_letter_and_its_neighbours_are_not(queue, job, reason, strategy):
     queue.start(0, 1, 2)
     queue.command("set", queue.share, "--ack-timeout", "2s", "--attempts-max", "2", "--strategy", strategy)
@@ -232,6 +257,36 @@ def test_a_job_that_uses_up_its_attempts_is_a_dead_letter_and_its_neighbours_are
     assert (letter["topic"], letter["reason"], letter["attempts"]) == (f"{queue.name}/{job}", reason, "2")
     assert letter["member"] == f"{queue.name}-{queue.attempts(job.encode())[-1].member}"
     queue.await_done(others)
+
+
+def test_a_bad_job_is_given_up_although_all_other_jobs_wait_behind_it(queue):
+    queue.command("set", queue.share, "--attempts-max", "3", "--strategy", "sticky")
+    queue.start(0, 1, 2)
+    jobs = queue.publish(["crash", *range(100)])[1:]
+    queue.await_done(jobs)
+    assert queue.done == jobs and len(until(queue.dead_letters)) == 1
+
+
+def test_a_bad_job_spares_the_last_clean_member_until_another_one_is_back(queue):
+    holder = queue.join(0, durable=False)
+    queue.publish(["crash"])
+    for number in (1, 2):
+        assert holder.message().payload == b"crash"
+        crashed, holder = holder, queue.join(number, durable=False)
+        crashed.close()
+    until(queue.status, lambda status: status["failing"] == 1 and status["oldest_waiting_seconds"] >= 3)
+    queue.publish(["good"])
+    assert holder.message().payload == b"good"
+    assert queue.join(0, durable=False).message().payload == b"crash"
+
+
+def test_a_job_that_is_too_large_for_its_member_is_a_dead_letter(queue):
+    queue.command("set", queue.share)
+    member = mqtt.Raw(queue.nodes[1], 5).send(mqtt.connect("", 5, props=b"\x27\0\0\1\0"))
+    member.expect(mqtt.CONNACK)
+    member.subscribe(queue.filter, 1)
+    queue.publish(["x" * 300])
+    assert [letter["reason"] for letter in until(queue.dead_letters)] == ["too_large"]
 
 
 def test_the_deadline_runs_from_when_a_job_is_the_oldest_and_qos_2_stays_with_its_member(queue):
@@ -294,8 +349,13 @@ def test_a_refused_job_is_a_dead_letter_whose_retry_reaches_its_subscription_alo
     queue.command("set", queue.share)
     member = queue.join(0, qos)
     topic = f"{queue.name}/a"
-    bystanders = [enter(queue.nodes[1], "").subscribe(wanted, 0).subscribe("$dead_letter/#") for wanted in (topic, f"$share/{queue.share}/{topic}")]
-    publisher = enter(queue.nodes[2], "").publish(topic, b"job", qos, props=b"\x26" + mqtt.string("subscription") + mqtt.string("forged"))
+    bystanders = [
+        enter(queue.nodes[1], "").subscribe(wanted, 0).subscribe("$dead_letter/#")
+        for wanted in (topic, f"$share/{queue.share}/{topic}")
+    ]
+    publisher = enter(queue.nodes[2], "").publish(
+        topic, b"job", qos, props=b"\x26" + mqtt.string("subscription") + mqtt.string("forged")
+    )
     first = member.message()
     for count in (1, 2):
         refuse(member, first)
@@ -338,7 +398,9 @@ def test_health_and_console_show_absent_members_and_dead_letters(queue):
 
 def test_reading_a_dead_letter_needs_the_permission_for_its_original_topic(own):
     worker = add_user(own, "worker")
-    reader = add_user(own, "reader", rules=[{"allow": "subscribe", "topic": topic} for topic in ("$dead_letter_shared/#", "open/#")])
+    reader = add_user(
+        own, "reader", rules=[{"allow": "subscribe", "topic": topic} for topic in ("$dead_letter_shared/#", "open/#")]
+    )
     holdfast("shared", "set", "crew", "--http", own.http)
     listener = enter(own, "reader", reader).subscribe("$dead_letter_shared/#", 1)
     member = enter(own, "member", worker).subscribe("$share/crew/#", 1)
@@ -350,9 +412,16 @@ def test_reading_a_dead_letter_needs_the_permission_for_its_original_topic(own):
     listener.nothing()
 
 
-@pytest.mark.parametrize(("share", "policy", "cause"), [
-    ("a%2Fb", {}, "NAME"), ("a", {"ack_timeout": "5"}, "ack_timeout"), ("a", {"attempts_max": 0}, "attempts_max"),
-    ("a", {"strategy": "random"}, "hash_topic"), ("a", {"attempts": 3}, "attempts")])
+@pytest.mark.parametrize(
+    ("share", "policy", "cause"),
+    [
+        ("a%2Fb", {}, "NAME"),
+        ("a", {"ack_timeout": "5"}, "ack_timeout"),
+        ("a", {"attempts_max": 0}, "attempts_max"),
+        ("a", {"strategy": "random"}, "hash_topic"),
+        ("a", {"attempts": 3}, "attempts"),
+    ],
+)
 def test_a_wrong_policy_is_refused_with_its_cause(cluster, share, policy, cause):
     status, problem = call(cluster.nodes[0], "PUT", f"shared_policies/{share}", policy)
     assert status == 400 and cause in problem["detail"]

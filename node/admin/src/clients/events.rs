@@ -43,7 +43,7 @@ pub(crate) struct ClientEventList {
     /// A block that keeps the client out.
     #[schema(required)]
     block: Option<BlockName>,
-    /// `client_id_conflict` or `client_reconnecting`, if one applies to this client id.
+    /// `client_id_conflict`, `client_reconnecting` or `shared_member_slow`, if one applies to this client id.
     findings: Vec<Finding>,
 }
 
@@ -78,7 +78,7 @@ async fn client_events(
 ) -> Result<Json<ClientEventList>, Problem> {
     let client_id = checked_id(id)?;
     let question = NodeQuestion::ClientEvents(client_id.clone());
-    let (found, findings) = tokio::try_join!(
+    let (found, mut findings) = tokio::try_join!(
         api.ask_nodes::<Vec<ClientLogEvent>>(&question),
         reconnect_findings(&api, Some(client_id.clone()))
     )?;
@@ -110,6 +110,7 @@ async fn client_events(
             .name_for(&client_id, user.as_deref(), address, cluster_time::date())
             .map(|(kind, value)| BlockName { kind, value });
     }
+    findings.extend(api.monitor.state().shares.slow_member(&client_id));
     Ok(Json(ClientEventList { items, block, findings, missing_nodes: found.missing }))
 }
 

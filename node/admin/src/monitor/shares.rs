@@ -12,6 +12,8 @@ const ABSENCE_MAX: u64 = 30;
 const AGE_MAX: u64 = 600;
 /// Seconds for which a dead letter is new.
 const DEAD_LETTER_AGE_MAX: u64 = 3_600;
+/// Returns of one message from which it needs attention.
+const RETURNS_MIN: u32 = 4;
 /// Findings of each kind, at most.
 const FINDINGS_MAX: usize = 3;
 
@@ -43,6 +45,12 @@ pub(crate) struct UnreadCount {
 impl ShareSamples {
     pub(crate) fn unread(&self, name: &str) -> UnreadCount {
         self.by_name.get(name).map(|sample| sample.unread).unwrap_or_default()
+    }
+
+    /// The finding that names a client as a slow member.
+    pub(crate) fn slow_member(&self, client_id: &str) -> Option<Finding> {
+        let mut findings = self.by_name.values().flat_map(|sample| &sample.findings);
+        findings.find(|finding| finding.code == "shared_member_slow" && finding.subject == client_id).cloned()
     }
 
     pub(crate) fn findings(&self) -> Vec<Finding> {
@@ -79,7 +87,7 @@ impl ShareSample {
         warn_after: Option<u64>,
     ) -> Self {
         unread.complete(&mut share);
-        let mut findings = Vec::new();
+        let mut findings = Vec::from_iter(failing_message(name, &share));
         let age = share.oldest_waiting_seconds.unwrap_or(0);
         let amount = if unread.is_partial { "at least " } else { "" };
         let backlog = format!(
@@ -110,12 +118,7 @@ impl ShareSample {
                 "Start its members, or delete their sessions if they will not return.",
             ));
         } else if age >= warn_after.unwrap_or(AGE_MAX) {
-            let advice = match share.failing {
-                0 => "Check that its members acknowledge their messages, or add members.",
-                _ => {
-                    "Messages keep coming back from its members. `holdfast shared set NAME --attempts-max` makes dead letters of them."
-                }
-            };
+            let advice = "Check which of its members have unacknowledged messages, or add members.";
             findings.push(Finding::warning(
                 "shared_backlog_old",
                 name,
@@ -125,7 +128,7 @@ impl ShareSample {
         }
         if let Some(age) = share.last_dead_letter_seconds.filter(|age| *age < DEAD_LETTER_AGE_MAX) {
             let detail = format!(
-                "{name} has {}, the newest from {} ago.",
+                "{name} has stored {} so far, the newest {} ago.",
                 counted(share.dead_letters, "dead letter"),
                 duration(age)
             );
@@ -133,6 +136,18 @@ impl ShareSample {
         }
         Self { unread, findings }
     }
+}
+
+fn failing_message(name: &str, share: &SharedSubscription) -> Option<Finding> {
+    let message = share.failing_message.filter(|message| message.returns >= RETURNS_MIN)?;
+    let detail = format!(
+        "Members of {name} have disconnected {} times while they held the message at offset {} of partition {}.",
+        number(message.returns.into()),
+        message.offset,
+        message.partition
+    );
+    let advice = "Check the logs of the members. A QoS 1 message is tried until it succeeds or reaches the attempts_max of a policy. QoS 2 stays until its session is deleted.";
+    Some(Finding::warning("shared_message_failing", name, detail, advice))
 }
 
 #[cfg(test)]

@@ -382,6 +382,8 @@ pub struct SharedSubscription {
     /// Messages that have come back from members more than once, and are still being tried.
     #[serde(default)]
     pub failing: u64,
+    /// The one of them that has come back most often.
+    pub failing_message: Option<FailingMessage>,
     /// Client id of a member that holds the others up.
     pub slow_member: Option<String>,
     /// Dead letters since the subscription began.
@@ -394,6 +396,17 @@ pub struct SharedSubscription {
     #[schema(ignore, value_type = Vec<u64>)]
     #[doc(hidden)]
     pub unread: Vec<(u16, std::ops::Range<u64>)>,
+}
+
+/// A message that keeps coming back from the members of a shared subscription.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct FailingMessage {
+    /// Its partition.
+    pub partition: u32,
+    /// Its offset.
+    pub offset: u64,
+    /// Connections that have ended while they held it.
+    pub returns: u32,
 }
 
 /// A member of a shared subscription.

@@ -20,7 +20,7 @@ import { Subscriptions } from './client/subscriptions.js';
 import { Trace } from './client/trace.js';
 
 const POLL_MS = 5000;
-const FINDING_BADGES = { client_id_conflict: 'duplicate id', client_reconnecting: 'reconnecting' };
+const FINDING_BADGES = { client_id_conflict: 'duplicate id', client_reconnecting: 'reconnecting', shared_member_slow: 'slow member' };
 
 export default ({ item, query }) => html`<${Client} key=${item} id=${item} query=${query} />`;
 

@@ -1,6 +1,6 @@
 //! Shared subscriptions of one session group, and the sessions of members.
 
-use holdfast_node_api::answer::{ShareMemberView, SharedSubscription};
+use holdfast_node_api::answer::{FailingMessage, ShareMemberView, SharedSubscription};
 use holdfast_node_api::page::{Page, PageQuery};
 use holdfast_node_base::cluster_time::group_time;
 use holdfast_node_state::session::Sessions;
@@ -76,7 +76,14 @@ pub(super) fn page(
 fn progress(window: &ShareWindow, ends: &[u64]) -> SharedSubscription {
     let report = window.report.as_deref().cloned().unwrap_or_default();
     let age = |stamp: u64| group_time().saturating_sub(stamp) / 1_000;
-    let failures = window.assignments.iter().filter_map(|assignment| assignment.failure.as_ref());
+    let failures = window.assignments.iter().filter_map(|assignment| {
+        let returns = assignment.failure.as_ref()?.returns;
+        (returns > 1).then_some(FailingMessage {
+            partition: assignment.partition,
+            offset: assignment.offset,
+            returns,
+        })
+    });
     let unread = window.next.iter().filter_map(|at| {
         Some((u16::try_from(at.partition).ok()?, at.next..*ends.get(at.partition as usize)?))
     });
@@ -84,7 +91,8 @@ fn progress(window: &ShareWindow, ends: &[u64]) -> SharedSubscription {
         unacknowledged: (window.assignments.len() as u64).saturating_sub(report.free),
         waiting: report.free,
         oldest_waiting_seconds: report.oldest_stamp.filter(|_| !window.assignments.is_empty()).map(age),
-        failing: failures.filter(|failure| failure.returns > 1).count() as u64,
+        failing: failures.clone().count() as u64,
+        failing_message: failures.rev().max_by_key(|message| message.returns),
         slow_member: report.slow_member,
         dead_letters: report.dead_letters,
         last_dead_letter_seconds: report.last_dead_letter.map(age),

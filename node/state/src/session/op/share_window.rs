@@ -80,6 +80,9 @@ pub struct FailedDelivery {
     /// Whether it only waits until its dead letter is stored.
     #[prost(bool, tag = "6")]
     pub is_given_up: bool,
+    /// The returns from members that held nothing else, whether they counted or not.
+    #[prost(uint32, tag = "7")]
+    pub lone_returns: u32,
 }
 
 /// How a delivery to a member has failed.

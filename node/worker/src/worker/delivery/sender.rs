@@ -320,7 +320,7 @@ impl SessionSender<'_> {
     fn discard_too_large(&mut self, topic: &str, packet_id: Option<PacketId>) {
         count_drop(&mut self.open, Dropped::PacketTooLarge, topic);
         if let Some(packet_id) = packet_id {
-            self.discard_flight(packet_id.get());
+            self.finish_flight(packet_id.get(), MessageOutcome::Refused(ReasonCode::PacketTooLarge.get()));
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_codec::ReasonCode;
 use holdfast_node_api::answer::Time;
 use holdfast_node_base::logged_message::LoggedMessage;
 use holdfast_node_base::message::Record;
@@ -73,6 +74,9 @@ impl DeadLetters {
             }
             FailureCause::AckTimeout => {
                 ("ack_timeout", "the member did not acknowledge the message in time".to_owned())
+            }
+            FailureCause::Refused if failed.reason_code == u32::from(ReasonCode::PacketTooLarge.get()) => {
+                ("too_large", "the message is larger than the member accepts".to_owned())
             }
             FailureCause::Refused => {
                 ("refused", format!("the member refused the message with 0x{:02X}", failed.reason_code))

@@ -3,6 +3,8 @@
 use holdfast_node_channel::share_policy::SharePolicy;
 use holdfast_node_state::session::op::{FailedDelivery, FailureCause};
 
+use crate::worker::tail::origin::LogPosition;
+
 /// Delay after the second return of a message. Each further one doubles it.
 const DELAY_MIN: u64 = 500;
 const DELAY_MAX: u64 = 60_000;
@@ -10,6 +12,8 @@ const DELAY_MAX: u64 = 60_000;
 /// because a member that acknowledges in batches never finishes a single message.
 const ISOLATION_MIN: u64 = 3_000;
 const ISOLATION_MAX: u64 = 3_600_000;
+/// Returns alone after which a later message of the same key may be sent as a probe. That bends the order, so it comes late.
+const PROBE_AFTER: u32 = 5;
 
 /// The failures of one message.
 #[derive(Clone, Debug, Default)]
@@ -25,6 +29,7 @@ pub(super) struct Failure {
 /// The end of a connection that had not acknowledged a message.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Return<'a> {
+    pub(super) position: LogPosition,
     pub(super) member: &'a str,
     pub(super) cause: FailureCause,
     /// Whether the member held no other message of the subscription.
@@ -39,6 +44,15 @@ pub(super) struct Outcomes {
     successes: u64,
     /// Whether the last result was a failure.
     pub(super) is_failing: bool,
+    pub(super) probe: Option<Probe>,
+}
+
+/// A message that keeps failing may hold up the very messages whose success would count against it. Then one of those is sent before
+/// its turn. The position is that of the failing message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Probe {
+    Wanted(LogPosition),
+    Sent(LogPosition),
 }
 
 impl Failure {
@@ -65,6 +79,7 @@ impl Failure {
         self.retry_at = 0;
         self.committed = FailedDelivery {
             returns: self.committed.returns,
+            lone_returns: self.committed.lone_returns,
             attempts: self.committed.attempts.saturating_add(1),
             member: member.to_owned(),
             cause: cause.into(),
@@ -77,6 +92,7 @@ impl Failure {
 impl Outcomes {
     pub(super) fn succeeded(&mut self) {
         self.successes += 1;
+        self.probe.take_if(|probe| matches!(probe, Probe::Wanted(_)));
         self.is_failing = false;
     }
 
@@ -95,11 +111,17 @@ impl Outcomes {
         if returned.was_alone {
             returned.member.clone_into(&mut committed.member);
             committed.set_cause(returned.cause);
+            committed.lone_returns = committed.lone_returns.saturating_add(1);
         }
+        let attempts_max = policy.and_then(|policy| policy.attempts_max);
+        let was_probed = self.probe.take_if(|probe| *probe == Probe::Sent(returned.position)).is_some();
         if returned.was_alone && others_succeed {
-            committed.attempts = committed.attempts.saturating_add(1);
-            committed.is_given_up =
-                policy.and_then(|policy| policy.attempts_max).is_some_and(|most| committed.attempts >= most);
+            // One probe stands for all attempts so far, or each would need another message out of order.
+            committed.attempts =
+                if was_probed { committed.lone_returns } else { committed.attempts.saturating_add(1) };
+            committed.is_given_up = attempts_max.is_some_and(|most| committed.attempts >= most);
+        } else if attempts_max.is_some_and(|most| committed.lone_returns >= PROBE_AFTER.max(most - 1)) {
+            self.probe = Some(Probe::Wanted(returned.position));
         }
         *failure =
             Failure { successes: self.successes, ..Failure::restore(std::mem::take(committed), returned.at) };
@@ -117,8 +139,13 @@ fn delay(returns: u32) -> u64 {
 mod tests {
     use super::*;
 
-    const ALONE: Return<'_> =
-        Return { member: "a", cause: FailureCause::Disconnected, was_alone: true, at: 0 };
+    const ALONE: Return<'_> = Return {
+        position: LogPosition { partition: 0, offset: 0 },
+        member: "a",
+        cause: FailureCause::Disconnected,
+        was_alone: true,
+        at: 0,
+    };
 
     #[test]
     fn an_attempt_counts_only_if_it_was_alone_and_another_message_has_succeeded_since_the_last() {

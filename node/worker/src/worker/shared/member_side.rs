@@ -101,6 +101,7 @@ impl MemberSide {
             term,
             epoch: session.epoch,
             needs_records,
+            is_clean: session.lifetime.expiry == 0,
         };
         self.registering.insert((key, Arc::clone(share)));
         send(&mut conns.env, node, ShareMessageKind::Member(member));

@@ -45,6 +45,8 @@ pub(super) struct Member {
     /// As [`ShareMember::needs_records`].
     pub(super) needs_records: bool,
     pub(super) state: MemberState,
+    /// As [`ShareMember::is_clean`].
+    is_clean: bool,
     /// Monotonic time of its last acknowledgement, or of the first message after it had none, ms.
     pub(super) progress_at: u64,
     /// Whether this connection has acknowledged a message.
@@ -68,6 +70,7 @@ impl Member {
             holds: 0,
             needs_records: false,
             state: MemberState::Subscribed,
+            is_clean: joined.is_clean,
             progress_at: 0,
             has_succeeded: false,
             trial_until: None,
@@ -172,6 +175,11 @@ impl Members {
 
     pub(super) fn version(&self) -> u64 {
         self.version
+    }
+
+    /// Whether the subscription may end with one connection.
+    pub(super) fn is_one_clean_session(&self) -> bool {
+        matches!(&self.all[..], [only] if only.is_clean)
     }
 
     /// Whether none takes new messages.

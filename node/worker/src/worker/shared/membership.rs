@@ -145,21 +145,18 @@ impl SharedSubscription {
         true
     }
 
-    /// Notes the failure of the QoS 1 messages that a member had got.
+    /// Notes the failure of the messages that a member had got.
     fn count_returns(&mut self, gone: &ShareMemberGone, cause: FailureCause, now: u64) {
-        let returned = Return { member: &gone.client_id, cause, was_alone: gone.sent.len() == 1, at: now };
         for position in gone.sent.iter().map(position_of) {
-            if let Some(by) = self
-                .held
-                .get_mut(&position)
-                .filter(|by| !by.bound && *by.session.client_id == *gone.client_id)
-            {
-                self.outcomes.failed(
-                    by.message.failure.get_or_insert_default(),
-                    returned,
-                    self.policy.as_ref(),
-                );
-            }
+            let Some(by) = self.held.get_mut(&position).filter(|by| *by.session.client_id == *gone.client_id)
+            else {
+                continue;
+            };
+            let returned =
+                Return { position, member: &gone.client_id, cause, was_alone: gone.sent.len() == 1, at: now };
+            // QoS 2 has to be completed, however often it fails [MQTT-4.8.2-4].
+            let policy = self.policy.as_ref().filter(|_| !by.bound);
+            self.outcomes.failed(by.message.failure.get_or_insert_default(), returned, policy);
         }
     }
 
@@ -183,6 +180,11 @@ impl SharedSubscription {
             members.iter().all(|member| member.is_subscribed() || member.session != *session)
         });
         self.held.clear();
+        let unfinished = self.free.iter().filter(|free| !free.message.is_given_up()).count();
+        if unfinished > 0 {
+            env.counters.dropped_some(Dropped::SessionEnded, u32::try_from(unfinished).unwrap_or(u32::MAX));
+            tracing::info!(subscription = ?self.name, unfinished, "a shared subscription has lost its last member, so its backlog is deleted");
+        }
         self.free.retain(|free| free.message.is_given_up());
         self.is_removed = true;
     }

@@ -11,6 +11,7 @@ use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{ReadAnswer, ReadRequest};
 
 use super::buckets::{BUCKETS, Buckets, bucket_of};
+use super::failures::Probe;
 use super::subscription::SharedSubscription;
 use super::unfinished::{FreeMessage, Qos0Message, Unfinished};
 use crate::worker::context::awaited::Awaited;
@@ -22,6 +23,8 @@ use crate::worker::tail::origin::{LogPosition, LogRecord, records_from};
 const READS_MAX: usize = 128;
 /// After a pass without result, the next one waits a millisecond for this many free messages.
 const MESSAGES_PER_PAUSE: usize = 256;
+/// Further delay of a message that has come back twice, while it could end the whole subscription. The other members restart meanwhile. Unit: ms.
+const LAST_MEMBER_DELAY: u64 = 60_000;
 
 struct Pass<'a> {
     share: &'a mut SharedSubscription,
@@ -35,6 +38,8 @@ struct Pass<'a> {
     /// Whether the key of a message is not known, so that all later ones wait.
     lacks_key: bool,
     has_failures: bool,
+    /// The key of which one message may pass a failing one, and the position of that.
+    probe: Option<(u64, LogPosition)>,
     reads: Vec<LogPosition>,
     /// The QoS 0 messages that it has not reached.
     qos0: VecDeque<Qos0Message>,
@@ -66,6 +71,7 @@ impl SharedSubscription {
             full_buckets: [false; BUCKETS as usize],
             lacks_key: false,
             has_failures: false,
+            probe: None,
             reads: Vec::new(),
         };
         pass.find_held_keys();
@@ -157,7 +163,12 @@ impl Pass<'_> {
         let mut alone_until = None;
         if let Some(failure) = free.message.failure.as_mut().filter(|_| free.to.is_none()) {
             self.has_failures = true;
-            if now < failure.retry_at {
+            let endangers_backlog =
+                failure.committed.returns > 1 && self.share.members.is_one_clean_session();
+            if now < failure.retry_at + if endangers_backlog { LAST_MEMBER_DELAY } else { 0 } {
+                if self.share.outcomes.probe == Some(Probe::Wanted(free.position)) {
+                    self.probe = key.zip(Some(free.position));
+                }
                 // After an outage thousands wait like this.
                 free.message.entry = None;
                 return false;
@@ -167,7 +178,11 @@ impl Pass<'_> {
         if key.is_some_and(|key| self.unread_keys.contains(&key)) {
             self.load(free.position, &free.message);
         }
-        if self.lacks_key || key.is_some_and(|key| self.waiting_keys.contains(&key)) {
+        // One that has failed alone may be bad itself.
+        let is_unsuspected =
+            free.message.failure.as_ref().is_none_or(|failure| failure.committed.lone_returns < 2);
+        let probe = self.probe.take_if(|(of, _)| key == Some(*of) && is_unsuspected);
+        if self.lacks_key || probe.is_none() && key.is_some_and(|key| self.waiting_keys.contains(&key)) {
             return false;
         }
         let chosen = match (&free.to, alone_until) {
@@ -185,6 +200,9 @@ impl Pass<'_> {
         let message = Unfinished { stamp: entry.stamp.get(), ..std::mem::take(&mut free.message) };
         let from = LogRecord { position: free.position, entry: &entry };
         self.share.assign_to(self.env, chosen, &record_at(&entry, free.position), from, message);
+        if let Some((_, failing)) = probe {
+            self.share.outcomes.probe = Some(Probe::Sent(failing));
+        }
         if alone_until.is_some() {
             let member = self.share.members.get_mut(chosen);
             member.is_reserved = false;

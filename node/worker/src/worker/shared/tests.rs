@@ -91,6 +91,7 @@ fn member() -> ShareMember {
         client_id: "diver".into(),
         incarnation: 5,
         needs_records: false,
+        is_clean: false,
         owner: OWNER,
         options: u32::from(SubscribeOptions::new(Qos::ExactlyOnce).to_u8()),
         id: 0,
