@@ -228,3 +228,19 @@ def test_a_mistake_in_the_settings_stops_only_the_highest_pod(release, pods):
     release.run("kubectl", "delete", "--wait=false", "--ignore-not-found", "pod", "holdfast-2")
     pods.roll_out()
     release.run("kubectl", "rollout", "status", "statefulset/holdfast")
+
+
+def test_an_upgrade_renews_only_a_server_certificate_in_its_last_year(release):
+    def upgraded(values):
+        release.upgrade(values)
+        return release.secrets()["holdfast-server"]
+
+    release.install(tls={"days": 364}, serviceAccount={"create": True},
+                    kafka={"enabled": True, "domain": "k.example", "service": {"type": "LoadBalancer"}})
+    first = release.secrets()["holdfast-server"]
+    renewed = upgraded("tls.days=366")
+    assert renewed["tls.crt"] != first["tls.crt"] and renewed["ca.crt"] == first["ca.crt"]
+    assert upgraded("tls.days=824") == renewed
+    # Earlier charts have not stored the end.
+    release.call("secrets/holdfast-server", {"data": {"expires": None}})
+    assert upgraded("replicas=4")["tls.crt"] == renewed["tls.crt"]

@@ -1,7 +1,9 @@
 """What helm makes of the values of the chart, without a cluster."""
 
+import base64
 import json
 import re
+import shutil
 import subprocess
 import tomllib
 
@@ -41,6 +43,12 @@ def test_helm_lint_finds_nothing():
     ("settings.cluster.tls.ca=other", "the chart decides settings.cluster.tls.ca"),
     ("settings.node_id=1", "the chart decides settings.node_id"),
     ("settings.a b=1", "which is not a key"),
+    ("service.loadBalancerClass=a.example/b", "needs service.type LoadBalancer"),
+    ("fullnameOverride=A.b", "fullnameOverride"),
+    (r"podLabels.app\.kubernetes\.io/name=other", "leave it out of podLabels"),
+    ("kafka.enabled=true,kafka.port=8883", "kafka.port is taken"),
+    ("kafka.enabled=true,kafka.service.type=LoadBalancer", "need kafka.domain"),
+    ("kafka.enabled=true,kafka.service.type=LoadBalancer,kafka.domain=k.example,kafka.tls=false", "kafka.tls"),
     ("tls.certManager.enabled=true", "needs tls.hosts"),
     (f"{INGRESS},ingress.tlsSecret=", "needs ingress.tlsSecret"),
     (f"{INGRESS},ingress.controllerNamespace=", "needs ingress.controllerNamespace"),
@@ -117,3 +125,75 @@ def test_each_node_is_scraped_once_under_the_job_that_the_alerts_expect():
     service, = (found for found in objects.values() if selector <= found["metadata"]["labels"].items())
     assert service["spec"]["publishNotReadyAddresses"]
     assert re.fullmatch(re.search(r'up\{job=~"(.*?)"', alerts)[1], service["metadata"]["labels"][monitor["jobLabel"]])
+
+
+def settings_of(objects):
+    return tomllib.loads(objects["ConfigMap"]["data"]["holdfast.toml"])
+
+
+def environment_of(objects):
+    container, = objects["StatefulSet"]["spec"]["template"]["spec"]["containers"]
+    return {variable["name"]: variable.get("value") for variable in container["env"]}
+
+
+def ask_certificate(objects, *arguments):
+    pem = base64.b64decode(objects["Secret-server"]["data"]["tls.crt"]).decode()
+    return subprocess.run(["openssl", "x509", "-noout", *arguments], input=pem, capture_output=True, text=True).stdout
+
+
+def test_the_server_certificate_is_short_enough_for_apple():
+    objects = render("replicas=1")
+    assert "will expire" in ask_certificate(objects, "-checkend", str(825 * 86400))
+    assert "will not expire" in ask_certificate(objects, "-checkend", str(823 * 86400))
+
+
+@pytest.mark.parametrize(("values", "domain"), [
+    ("replicas=3", "kelp-holdfast-nodes.default.svc.cluster.local"),
+    ("kafka.domain=k.example,kafka.service.type=LoadBalancer", "k.example")])
+def test_each_pod_has_an_address_for_kafka_that_its_certificate_names(values, domain):
+    objects = render(f"kafka.enabled=true,service.type=LoadBalancer,{values}")
+    assert settings_of(objects)["listeners"]["kafkas"] == "0.0.0.0:9093"
+    assert environment_of(objects)["HOLDFAST_LISTENERS_KAFKA_ADVERTISE"] == f"$(POD_NAME).{domain}"
+    for host in (f"kelp-holdfast-2.{domain}", "kelp-holdfast-kafka"):
+        assert "does match" in ask_certificate(objects, "-checkhost", host)
+    assert {"port": 9093} in objects["NetworkPolicy"]["spec"]["ingress"][0]["ports"]
+    assert [port["name"] for port in objects["Service"]["spec"]["ports"]] == ["mqtts"]
+    own = [found["spec"]["selector"]["statefulset.kubernetes.io/pod-name"] for name, found in objects.items() if "kafka-" in name]
+    assert own == [f"kelp-holdfast-{ordinal}" for ordinal in range(3) if "domain" in values]
+
+
+def test_the_console_needs_no_ready_pod_and_knows_its_names():
+    objects = render("replicas=3")
+    assert objects["Service-console"]["spec"]["publishNotReadyAddresses"]
+    names = {f"kelp-holdfast-{name}.default.svc.cluster.local" for name in ("console", "2.kelp-holdfast-nodes")}
+    assert names <= set(settings_of(objects)["http"]["hosts"])
+    assert objects["StatefulSet"]["spec"]["template"] == render("replicas=5")["StatefulSet"]["spec"]["template"]
+
+
+def test_with_ipv6_no_listener_is_only_for_ipv4():
+    values = "ipv6=true,kafka.enabled=true,listeners.mqtt.enabled=true"
+    assert "0.0.0.0" not in template(values)
+    assert environment_of(render(values))["HOLDFAST_LISTENERS_HTTP"] == "[::]:8083"
+
+
+def test_labels_service_account_and_class_reach_their_objects():
+    objects = render("podLabels.team=iot,serviceAccount.create=true,service.type=LoadBalancer,service.loadBalancerClass=a/b")
+    spec = objects["StatefulSet"]["spec"]
+    assert spec["template"]["metadata"]["labels"].items() - spec["selector"]["matchLabels"].items() == {("team", "iot")}
+    assert spec["template"]["spec"]["serviceAccountName"] == objects["ServiceAccount"]["metadata"]["name"]
+    assert objects["Service"]["spec"]["loadBalancerClass"] == "a/b"
+    assert "ServiceAccount" not in render("serviceAccount.name=own")
+
+
+def test_subcharts_have_a_condition_and_their_own_names_and_pods(tmp_path):
+    shutil.copytree(CHART, tmp_path / "charts/holdfast")
+    enabled = {"east": True, "west": True, "north": False}
+    dependencies = [{"name": "holdfast", "version": "0.0.0", "alias": name, "condition": f"{name}.enabled"} for name in enabled]
+    values = {name: {"enabled": is_on, "image": "holdfast", "fullnameOverride": name} for name, is_on in enabled.items()}
+    parent = {"apiVersion": "v2", "name": "plant", "version": "1.0.0", "dependencies": dependencies}
+    (tmp_path / "Chart.yaml").write_text(json.dumps(parent))
+    (tmp_path / "values.yaml").write_text(json.dumps(values | {"global": {"site": "a"}}))
+    objects = list(filter(None, yaml.safe_load_all(run("helm", "template", "kelp", tmp_path))))
+    assert {found["metadata"]["name"].split("-")[0] for found in objects} == {"east", "west"}
+    east, west = (found["spec"]["selector"] for found in objects if found["kind"] == "StatefulSet")
+    assert east != west

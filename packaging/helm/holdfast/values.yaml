@@ -5,6 +5,12 @@ image: ""
 imagePullPolicy: IfNotPresent
 imagePullSecrets: []
 
+# The name of the StatefulSet, with which all other names begin. Choose it at the install: another name is another cluster.
+fullnameOverride: ""
+clusterDomain: cluster.local
+# Listens on [::], which a cluster without IPv4 needs.
+ipv6: false
+
 # Nodes. Drain and remove a node before you lower it.
 replicas: 3
 
@@ -29,11 +35,28 @@ service:
   externalTrafficPolicy: Local
   # With LoadBalancer: the networks that may connect, such as 192.0.2.0/24. Empty is all.
   loadBalancerSourceRanges: []
+  loadBalancerClass: ""
+
+# The listener for Kafka consumers. They connect to each pod, by default under its name inside the cluster.
+kafka:
+  enabled: false
+  tls: true
+  port: 9093
+  # For consumers outside the cluster: each pod gets a service of its own, and calls itself POD.DOMAIN.
+  domain: ""
+  # These services.
+  service:
+    type: ClusterIP
+    annotations: {}
+    loadBalancerSourceRanges: []
+    loadBalancerClass: ""
 
 # The certificate that MQTT clients see. By default the chart makes it, with an authority of its own.
 tls:
   # Names and addresses that clients use.
   hosts: []
+  # The lifetime of the chart's certificate. Apple's clients refuse more than 825 days. An upgrade in its last year renews it.
+  days: 824
   # A secret with tls.crt and tls.key.
   existingSecret: ""
   certManager:
@@ -96,6 +119,13 @@ tolerations: []
 topologySpreadConstraints: []
 priorityClassName: ""
 podAnnotations: {}
+podLabels: {}
+# No token of it is mounted, because Holdfast does not call Kubernetes.
+serviceAccount:
+  create: false
+  # Empty is the name of the StatefulSet with `create`, and otherwise the namespace's default.
+  name: ""
+  annotations: {}
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 10001

@@ -1,9 +1,39 @@
-{{- define "holdfast.name" -}}
+{{- define "holdfast.defaultName" -}}
 {{ contains "holdfast" .Release.Name | ternary .Release.Name (print .Release.Name "-holdfast") }}
 {{- end }}
 
-{{- define "holdfast.labels" -}}
-{{ dict "app.kubernetes.io/name" "holdfast" "app.kubernetes.io/instance" .Release.Name | toJson }}
+{{- define "holdfast.name" -}}
+{{ .Values.fullnameOverride | default (include "holdfast.defaultName" .) }}
+{{- end }}
+
+{{/* Two subcharts of one release differ only in their names, and must not select each other's pods. */}}
+{{- define "holdfast.labels" }}
+  {{- $name := include "holdfast.name" . }}
+  {{- $instance := eq $name (include "holdfast.defaultName" .) | ternary .Release.Name $name }}
+  {{- dict "app.kubernetes.io/name" "holdfast" "app.kubernetes.io/instance" $instance | toJson }}
+{{- end }}
+
+{{/* The names under which the cluster's DNS knows a service, as JSON. Takes a dict with `root` and `name`. */}}
+{{- define "holdfast.dnsNames" }}
+  {{- $service := print .name "." .root.Release.Namespace }}
+  {{- $domain := .root.Values.clusterDomain | default "cluster.local" }}
+  {{- list .name $service (print $service ".svc") (print $service ".svc." $domain) | toJson }}
+{{- end }}
+
+{{- define "holdfast.anyAddress" -}}
+{{ if .Values.ipv6 }}[::]{{ else }}0.0.0.0{{ end }}
+{{- end }}
+
+{{/* What follows the name of a pod in its address for Kafka consumers. */}}
+{{- define "holdfast.kafkaDomain" }}
+  {{- $nodes := include "holdfast.dnsNames" (dict "root" . "name" (print (include "holdfast.name" .) "-nodes")) }}
+  {{- .Values.kafka.domain | default (fromJsonArray $nodes | last) }}
+{{- end }}
+
+{{- define "holdfast.serviceAccount" }}
+  {{- with .Values.serviceAccount }}
+    {{- if .name }}{{ .name }}{{ else if .create }}{{ include "holdfast.name" $ }}{{ end }}
+  {{- end }}
 {{- end }}
 
 {{/* The metadata of an object. Takes a dict with `root`, and optionally `suffix`, `labels` and `annotations`. */}}

@@ -22,8 +22,9 @@
       {{- fail (printf "the chart decides settings.%s; leave it out" $key) }}
     {{- end }}
   {{- end }}
+  {{- $any := include "holdfast.anyAddress" . }}
   {{- $_ := merge $settings (dict
-      "listeners.cluster" "0.0.0.0:7883"
+      "listeners.cluster" (print $any ":7883")
       "cluster.tls.ca" "/etc/holdfast/link/ca.pem"
       "cluster.tls.cert" "/etc/holdfast/link/node.pem"
       "cluster.tls.key" "/etc/holdfast/link/node.key"
@@ -34,19 +35,22 @@
     {{- $_ := set $settings "tls.ca" "/etc/holdfast/server/ca.crt" }}
   {{- end }}
   {{- range $name, $listener := include "holdfast.listeners" . | fromJson }}
-    {{- $address := print "0.0.0.0:" $listener.port }}
+    {{- $address := print $any ":" $listener.port }}
     {{- if has $name (list "mqtt" "mqtts" "ws" "wss") }}
       {{- if ne $name ($listener.kind | default $name) }}
         {{- fail (printf "listeners.%s cannot have another kind; give the listener another name" $name) }}
       {{- end }}
       {{- $_ := set $settings (print "listeners." $name) $address }}
     {{- else }}
-      {{- $_ := set $settings (print "listener." $name ".kind") (required (printf "listeners.%s needs a kind" $name) $listener.kind) }}
+      {{- $_ := set $settings (print "listener." $name ".kind") (required (printf "listeners.%s needs a kind; for Kafka, set kafka.enabled" $name) $listener.kind) }}
       {{- $_ := set $settings (print "listener." $name ".address") $address }}
     {{- end }}
   {{- end }}
-  {{- $console := print (include "holdfast.name" .) "-console" }}
-  {{- $hosts := concat (list $console (print $console "." .Release.Namespace ".svc")) (get $settings "http.hosts" | default list) }}
+  {{- if (.Values.kafka).enabled }}
+    {{- $_ := set $settings (ternary "listeners.kafkas" "listeners.kafka" .Values.kafka.tls) (print $any ":" .Values.kafka.port) }}
+  {{- end }}
+  {{- $console := include "holdfast.dnsNames" (dict "root" . "name" (print (include "holdfast.name" .) "-console")) }}
+  {{- $hosts := concat (fromJsonArray $console) (get $settings "http.hosts" | default list) }}
   {{- if .Values.ingress.enabled }}
     {{- $hosts = append $hosts .Values.ingress.host }}
     {{- if not (hasKey $settings "http.plain_login") }}{{ $_ := set $settings "http.plain_login" true }}{{ end }}

@@ -1,7 +1,7 @@
 {{- /* Refuses what the schema cannot: values that contradict each other, or the running cluster. */}}
 {{- $name := include "holdfast.name" . }}
 {{- if not (regexMatch "^[a-z][a-z0-9-]{0,51}$" $name) }}
-  {{- fail (printf "%s cannot name pods and services; begin the release's name with a letter, use no dots, and keep it short" $name) }}
+  {{- fail (printf "%s cannot name pods and services; begin the release's name or fullnameOverride with a letter, use no dots, and keep it short" $name) }}
 {{- end }}
 
 {{- $ports := list 8083 }}
@@ -12,8 +12,14 @@
   {{- fail "no listener is enabled" }}
 {{- end }}
 
-{{- if and .Values.service.loadBalancerSourceRanges (ne .Values.service.type "LoadBalancer") }}
-  {{- fail "service.loadBalancerSourceRanges needs service.type LoadBalancer" }}
+{{- if and (.Values.kafka).enabled (has (int (.Values.kafka).port) $ports) }}
+  {{- fail "kafka.port is taken; choose another" }}
+{{- end }}
+
+{{- range $label, $_ := include "holdfast.labels" . | fromJson }}
+  {{- if hasKey ($.Values.podLabels | default dict) $label }}
+    {{- fail (printf "the chart decides the label %s; leave it out of podLabels" $label) }}
+  {{- end }}
 {{- end }}
 
 {{- with .Values.tls }}

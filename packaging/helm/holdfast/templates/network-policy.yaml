@@ -16,6 +16,9 @@ spec:
         {{- range $name, $_ := include "holdfast.listeners" . | fromJson }}
         - {port: {{ quote $name }}}
         {{- end }}
+        {{- if (.Values.kafka).enabled }}
+        - {port: {{ .Values.kafka.port }}}
+        {{- end }}
     - from:
         - podSelector:
             matchLabels: {{ include "holdfast.labels" . }}

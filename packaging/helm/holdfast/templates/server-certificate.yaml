@@ -1,4 +1,4 @@
-{{- /* The certificate that MQTT clients see. The chart's own is made again, by the same authority, when tls.hosts changes. */}}
+{{- /* The certificate that clients see. The chart's own is made again, by the same authority, when its names change or it ends within a year. */}}
 {{- $name := include "holdfast.name" . }}
 {{- $hosts := include "holdfast.hosts" . | fromJson }}
 {{- if .Values.tls.certManager.enabled }}
@@ -18,13 +18,27 @@ spec:
     {{- end }}
     {{- include "holdfast.makeAuthority" (dict "name" "Holdfast CA" "data" $authority) }}
   {{- end }}
+  {{- if and (.Values.kafka).enabled (.Values.kafka).tls }}
+    {{- $bootstrap := include "holdfast.dnsNames" (dict "root" . "name" (print $name "-kafka")) | fromJsonArray }}
+    {{- $pods := print "*." (include "holdfast.kafkaDomain" .) }}
+    {{- $_ := set $hosts "dnsNames" (concat $hosts.dnsNames $bootstrap (list $pods)) }}
+  {{- end }}
+  {{- $service := include "holdfast.dnsNames" (dict "root" . "name" $name) | fromJsonArray }}
+  {{- if not (hasSuffix ".svc.cluster.local" (last $service)) }}
+    {{- $_ := set $hosts "dnsNames" (append $hosts.dnsNames (last $service)) }}
+  {{- end }}
   {{- $wanted := toJson $hosts | b64enc }}
-  {{- if ne $wanted (get $data "hosts") }}
-    {{- $service := print $name "." .Release.Namespace }}
-    {{- $names := concat $hosts.dnsNames (list $name $service (print $service ".svc") (print $service ".svc.cluster.local") "localhost") }}
+  {{- /* Helm cannot read a certificate, so the secret has its end. One without `expires` lasts 100 years. */}}
+  {{- $now := now | unixEpoch | int64 }}
+  {{- $secondsLeft := sub (get $data "expires" | b64dec | int64) $now }}
+  {{- $endsSoon := and (hasKey $data "expires") (lt $secondsLeft (mul 365 86400)) }}
+  {{- if or $endsSoon (ne $wanted (get $data "hosts")) }}
+    {{- $days := .Values.tls.days | default 824 | int }}
+    {{- $names := concat $hosts.dnsNames $service (list "localhost") }}
     {{- $issuer := buildCustomCert (get $authority "ca.pem") (get $authority "ca.key") }}
-    {{- $made := genSignedCertWithKey $name $hosts.ipAddresses (uniq $names) 36500 $issuer (genPrivateKey "ecdsa") }}
+    {{- $made := genSignedCertWithKey $name $hosts.ipAddresses (uniq $names) $days $issuer (genPrivateKey "ecdsa") }}
     {{- $data = dict "hosts" $wanted "ca.crt" (get $authority "ca.pem") "tls.crt" (b64enc $made.Cert) "tls.key" (b64enc $made.Key) }}
+    {{- $_ := set $data "expires" (add $now (mul $days 86400) | toString | b64enc) }}
   {{- end }}
   {{- include "holdfast.keptSecret" (dict "root" . "suffix" "server-authority" "data" $authority) }}
   {{- include "holdfast.keptSecret" (dict "root" . "suffix" "server" "data" $data) }}

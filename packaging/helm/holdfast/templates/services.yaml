@@ -15,6 +15,8 @@ apiVersion: v1
 kind: Service
 {{ include "holdfast.metadata" (dict "root" . "suffix" "console") }}
 spec:
+  # Without a majority no pod is ready, and the console must still say why.
+  publishNotReadyAddresses: true
   selector: {{ include "holdfast.labels" . }}
   ports:
     - {name: http, port: 8083}
@@ -39,13 +41,7 @@ apiVersion: v1
 kind: Service
 {{ include "holdfast.metadata" (dict "root" . "annotations" .Values.service.annotations) }}
 spec:
-  type: {{ .Values.service.type }}
-  {{- if ne .Values.service.type "ClusterIP" }}
-  externalTrafficPolicy: {{ .Values.service.externalTrafficPolicy }}
-  {{- end }}
-  {{- with .Values.service.loadBalancerSourceRanges }}
-  loadBalancerSourceRanges: {{ toJson . }}
-  {{- end }}
+  {{- include "holdfast.exposure" .Values.service }}
   selector: {{ include "holdfast.labels" . }}
   ports:
     {{- range $name, $listener := $served }}

@@ -24,11 +24,14 @@ spec:
           requests: {storage: {{ .Values.storage.size }}}
   template:
     metadata:
-      labels: {{ $labels }}
-      # Pods restart when settings change. The seeds are left out, so scaling restarts none.
+      labels: {{ merge (fromJson $labels) (.Values.podLabels | default dict) | toJson }}
+      # Pods restart when settings change. The names of the pods are left out, so scaling restarts none.
       {{- $checksum := toJson $settings | sha256sum }}
       annotations: {{ merge (dict "checksum/settings" $checksum) .Values.podAnnotations | toJson }}
     spec:
+      {{- with include "holdfast.serviceAccount" . }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       automountServiceAccountToken: false
       enableServiceLinks: false
       terminationGracePeriodSeconds: 60
@@ -59,6 +62,12 @@ spec:
             # The image sets these two, and would hide the file.
             - {name: HOLDFAST_LISTENERS_MQTT, value: {{ get $settings "listeners.mqtt" | default "off" | quote }}}
             - {name: HOLDFAST_ALLOW_ANONYMOUS, value: {{ quote $settings.allow_anonymous }}}
+            {{- if .Values.ipv6 }}
+            - {name: HOLDFAST_LISTENERS_HTTP, value: "[::]:8083"}
+            {{- end }}
+            {{- if (.Values.kafka).enabled }}
+            - {name: HOLDFAST_LISTENERS_KAFKA_ADVERTISE, value: "$(POD_NAME).{{ include "holdfast.kafkaDomain" . }}"}
+            {{- end }}
             {{- range .Values.extraEnv }}
             - {{ toJson . }}
             {{- end }}
@@ -67,6 +76,9 @@ spec:
             - {name: cluster, containerPort: 7883, protocol: UDP}
             {{- range $listener, $values := include "holdfast.listeners" . | fromJson }}
             - {name: {{ quote $listener }}, containerPort: {{ $values.port }}}
+            {{- end }}
+            {{- if (.Values.kafka).enabled }}
+            - {containerPort: {{ .Values.kafka.port }}}
             {{- end }}
           startupProbe:
             httpGet: {path: /healthz, port: http}
