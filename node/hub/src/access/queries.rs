@@ -15,6 +15,7 @@ use holdfast_node_integration::row::IntegrationRow;
 use holdfast_node_state::access::{AccessChange, AccessKind, AccessOp, AccessRow, AccessTable, AuditRecord};
 use holdfast_node_state::meta::DATABASES_LEVEL;
 use holdfast_node_state::meta::IMPORTS_LEVEL;
+use holdfast_node_state::meta::INTEROPERABILITY_LEVEL;
 use holdfast_node_state::meta::KAFKA_LEVEL;
 use holdfast_node_state::meta::{
     ACCESS_LEVEL, CLIENT_ACTIONS_LEVEL, INTEGRATIONS_LEVEL, MOUNTS_LEVEL, QUOTAS_LEVEL,
@@ -94,6 +95,8 @@ pub(crate) fn feature_level(op: &AccessOp) -> u32 {
         roles.filter_map(|change| serde_json::from_str::<RoleDocument>(change.document.as_ref()?).ok());
     if op.changes.iter().any(|change| change.kind() == AccessKind::SharePolicy) {
         SHARE_POLICY_LEVEL
+    } else if op.changes.iter().any(needs_level_14) {
+        INTEROPERABILITY_LEVEL
     } else if op.changes.iter().any(needs_level_13) {
         RAW_LINE_BREAKS_LEVEL
     } else if op.changes.iter().any(needs_level_12) {
@@ -113,6 +116,22 @@ pub(crate) fn feature_level(op: &AccessOp) -> u32 {
     } else {
         CLIENT_ACTIONS_LEVEL
     }
+}
+
+fn needs_level_14(change: &AccessChange) -> bool {
+    let fields: &[&str] = match change.kind() {
+        AccessKind::Integration => &[
+            "/settings/each",
+            "/settings/newest_by",
+            "/settings/tls/skip_name_check",
+            "/settings/auth/tls/skip_name_check",
+        ],
+        AccessKind::Provider => &["/postgres/skip_name_check"],
+        AccessKind::View => &["/markers"],
+        _ => return false,
+    };
+    let document = change.document.as_ref().and_then(|text| serde_json::from_str::<Value>(text).ok());
+    document.is_some_and(|document| fields.iter().any(|field| document.pointer(field).is_some()))
 }
 
 fn needs_level_13(change: &AccessChange) -> bool {

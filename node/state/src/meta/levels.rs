@@ -17,7 +17,7 @@
 /// | 11 | order across topics: numbers of records, dependencies of entries and wills, offsets ahead of a cursor |
 /// | 12 | Kafka consumers: views, consumer groups, `kafka_groups` of roles |
 /// | 13 | offsets between stamps and dates, jumps of the clock as events; `raw_line_breaks` of integrations; probes of proposers; pauses of QoS 0; queries for retained topics on a full disk |
-/// | 14 | log cleaning: bundles and their index, claims, losses as events; policies, failures and dead letters of shared subscriptions; packet captures, counts of reconnects |
+/// | 14 | log cleaning: bundles and their index, claims, losses as events; policies, failures and dead letters of shared subscriptions; packet captures, counts of reconnects; `each`, `newest_by`, `skip_name_check`, `markers` of views, SCRAM keys after SASLprep |
 pub const LEVEL: u32 = 14;
 
 /// Feature level from which nodes capture packets, and report how often clients reconnect.
@@ -28,6 +28,9 @@ pub const SHARE_POLICY_LEVEL: u32 = 14;
 
 /// Feature level from which logs are cleaned.
 pub const CLEANING_LEVEL: u32 = 14;
+
+/// Feature level that `each`, `newest_by`, `skip_name_check`, `markers` and SCRAM keys after SASLprep need.
+pub const INTEROPERABILITY_LEVEL: u32 = 14;
 
 /// Feature level from which the meta group keeps the offsets between stamps and dates.
 pub const DATE_OFFSETS_LEVEL: u32 = 13;
