@@ -290,7 +290,7 @@ need_kafka() {
         say "npm could not install KafkaJS (details in .tools/npm.log)"
         exit 1
     }
-    for name in librdkafka tansu consumers; do
+    for name in librdkafka tansu consumers quix; do
         need_requirements "$name" "$root/node/tests/clients/requirements-$name.txt"
     done
 }

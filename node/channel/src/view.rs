@@ -34,6 +34,10 @@ pub struct ViewDocument {
     /// Whether records have headers.
     #[serde(default = "default_headers")]
     pub headers: bool,
+    /// Whether control records move consumers past messages outside the view. Default: `true`. Set it to `false` for
+    /// clients that show control records as messages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub markers: Option<bool>,
     /// Maximum size of the backlog that is kept for each consumer group.
     #[serde(default = "default_backlog_max")]
     pub backlog_max: ByteSize,

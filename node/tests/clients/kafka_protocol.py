@@ -96,7 +96,7 @@ def test_a_damaged_request_closes_only_its_own_connection(node, name):
     ]:
         assert Wire(node, before=start).receive() is None
         assert reason in str(call(node, "GET", "access/refusals")[1])
-    assert bystander.ask(request(18, 9)).take("hi") == (35, 18)
+    assert bystander.ask(request(18, 9)).take("hi") == (35, 19)
     bystander.socket.sendall(struct.pack(">i", (1 << 20) + 1))
     assert bystander.receive() is None
     until(lambda: metric(node, "holdfast_kafka_connections") == 0)

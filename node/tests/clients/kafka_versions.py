@@ -8,7 +8,7 @@ from kafka_wire import Wire, batches, request, string
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(180)]
 ANN, VIEW = ("ann", "open sesame"), "sensors"
-POLICY_VIOLATION, MEMBER_ID_REQUIRED = 44, 79
+POLICY_VIOLATION, NO_TRANSACTIONS, MEMBER_ID_REQUIRED = 44, 53, 79
 
 
 def build(kind, fields):
@@ -60,6 +60,8 @@ def check_view(ask):
     assert (topic.partitions[0].high_watermark, batches(topic.partitions[0].records)) == (1, [(0, 0, 1, False)])
     [topic] = ask("producer.Produce", acks=1, topic_data=[{"name": VIEW, "partition_data": [{"records": b"x"}]}]).responses
     assert topic.partition_responses[0].error_code == POLICY_VIOLATION
+    assert ask("producer.InitProducerId", transactional_id=None).producer_id == 0
+    ask("producer.InitProducerId", (NO_TRANSACTIONS,), transactional_id="t")
     [topic] = ask(
         "admin.DescribeConfigs", resources=[{"resource_type": 2, "resource_name": VIEW, "configuration_keys": None}]
     ).results

@@ -58,6 +58,7 @@ def samples(view):
         request(15, 4, array(string("sample")) + b"\0"),
         request(16, 2),
         request(17, 1, string("PLAIN")),
+        request(22, 1, string("t") + bytes(4)),
         request(32, 3, array(b"\2" + string(view) + array()) + bytes(2)),
         request(36, 1, sized(b"\0a\0b")),
         request(42, 1, array(string("sample"))),

@@ -17,6 +17,7 @@ use holdfast_node_channel::view::View;
 
 use super::broker::Broker;
 use super::budget::{Budget, Reservation};
+use super::gaps::{Gaps, gets_markers};
 use crate::clients::Client;
 use crate::reads::{EXAMINED_BYTES_MAX, Page, Selection, marker};
 use crate::timers::unless;
@@ -39,6 +40,7 @@ pub(super) struct FetchState {
     /// The partition that is first in the next answer.
     turn: usize,
     rate: Buckets,
+    gaps: Gaps,
 }
 
 /// One partition of one view.
@@ -46,6 +48,7 @@ struct Part {
     view: Arc<View>,
     partition: Partition,
     selection: Arc<Selection>,
+    has_markers: bool,
     /// The offset at which the client would continue without a marker.
     position: u64,
     /// All offsets below this one are examined.
@@ -80,6 +83,17 @@ impl Part {
     fn has_unexamined(&self) -> bool {
         self.bounds.as_ref().is_some_and(|bounds| self.next < bounds.end)
     }
+
+    /// The log start offset and the high watermark. `is_alone`: the request names no other partition.
+    fn shown_bounds(&self, is_alone: bool) -> Option<Range<u64>> {
+        let bounds = self.bounds.as_ref()?;
+        // kafka-go fetches single partitions, and disconnects after an empty answer below the high watermark.
+        let is_at_end = !self.has_unexamined() || is_alone && self.batches.is_empty();
+        if is_at_end && !self.has_markers {
+            return Some(bounds.start.min(self.position)..self.position);
+        }
+        Some(bounds.start..bounds.end.max(self.next))
+    }
 }
 
 pub(super) async fn fetch(
@@ -89,7 +103,7 @@ pub(super) async fn fetch(
     mut request: FetchRequest,
     out: &mut Encoder,
 ) {
-    let mut topics = prepare(broker, client, std::mem::take(&mut request.topics));
+    let mut topics = prepare(broker, client, &state.gaps, std::mem::take(&mut request.topics));
     if topics.values().flat_map(|partitions| partitions.values()).any(Result::is_err) {
         request.wait_ms = 0;
     }
@@ -98,6 +112,7 @@ pub(super) async fn fetch(
         .flat_map(|partitions| partitions.values_mut().flatten())
         .map(Box::as_mut)
         .collect();
+    let is_alone = parts.len() == 1;
     let first = state.turn % parts.len().max(1);
     parts.rotate_left(first);
     state.rate.follow(&client.rates(), broker.context.timers.now());
@@ -111,19 +126,21 @@ pub(super) async fn fetch(
         let view = client.view(name).map(|view| view.created);
         for slot in partitions.values_mut() {
             if let Ok(part) = slot
-                && let Err(error) = view.and_then(|created| finish(broker, name, created, part))
+                && let Err(error) =
+                    view.and_then(|created| finish(broker, name, created, part, &mut state.gaps))
             {
                 *slot = Err(error);
             }
         }
     }
     out.no_throttle().since(7).error(None).since(7).i32(0); // no fetch session
-    out.topics(topics, encode_partition);
+    out.topics(topics, |out, part| encode_partition(out, part, is_alone));
 }
 
 fn prepare(
     broker: &Broker,
     client: &Client,
+    gaps: &Gaps,
     topics: Topics<(i64, u64)>,
 ) -> Topics<Result<Box<Part>, ErrorCode>> {
     let (context, mut endpoints, mut prepared) = (&broker.context, None, Topics::new());
@@ -140,12 +157,14 @@ fn prepare(
             {
                 return Err(ErrorCode::NotLeaderOrFollower);
             }
-            let next = offset.try_into().map_err(|_| ErrorCode::OffsetOutOfRange)?;
+            let position = offset.try_into().map_err(|_| ErrorCode::OffsetOutOfRange)?;
+            let next = gaps.skip(&name, &view, partition, position);
             Ok(Box::new(Part {
+                has_markers: gets_markers(&view, &client.id()),
                 view,
                 partition,
                 selection,
-                position: next,
+                position,
                 next,
                 bytes_left,
                 batches: Vec::new(),
@@ -156,10 +175,8 @@ fn prepare(
                 is_in_range: None,
             }))
         };
-        prepared.insert(
-            name,
-            partitions.into_iter().map(|(number, wanted)| (number, part(number, wanted))).collect(),
-        );
+        let parts = partitions.into_iter().map(|(number, wanted)| (number, part(number, wanted))).collect();
+        prepared.insert(name, parts);
     }
     prepared
 }
@@ -295,12 +312,13 @@ async fn check_ranges(Broker { context, .. }: &Broker, parts: &mut [&mut Part]) 
     !join_all(checks).await.contains(&Some(false))
 }
 
-/// Adds the marker, if the client may still read the view.
+/// Adds the marker or remembers the gap, if the client may still read the view.
 fn finish(
     Broker { context, .. }: &Broker,
     name: &str,
     created: u64,
     part: &mut Part,
+    gaps: &mut Gaps,
 ) -> Result<(), ErrorCode> {
     if part.is_in_range == Some(false) {
         return Err(ErrorCode::OffsetOutOfRange);
@@ -308,7 +326,9 @@ fn finish(
     if part.bounds.is_none() || part.view.created != created {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
-    if part.next > part.position {
+    if !part.has_markers {
+        gaps.remember(name, &part.view, part.partition, part.position..part.next);
+    } else if part.next > part.position {
         let last = part.next - u64::from(!Fault::MarkerTooFar.is_in(context.config.fault));
         part.batches.push(marker(last, date_of(context.group_time())));
     }
@@ -318,12 +338,10 @@ fn finish(
     Ok(())
 }
 
-fn encode_partition(out: &mut Encoder, part: Result<Box<Part>, ErrorCode>) -> &mut Encoder {
+fn encode_partition(out: &mut Encoder, part: Result<Box<Part>, ErrorCode>, is_alone: bool) -> &mut Encoder {
     let (error, part) = (part.as_ref().err().copied(), part.ok());
-    let (start, end) = part
-        .as_ref()
-        .and_then(|part| part.bounds.as_ref().map(|bounds| (bounds.start, bounds.end.max(part.next))))
-        .unzip();
+    let bounds = part.as_ref().and_then(|part| part.shown_bounds(is_alone));
+    let (start, end) = bounds.map(|bounds| (bounds.start, bounds.end)).unzip();
     // High watermark and last stable offset are the same. There is no aborted transaction, and no preferred replica.
     out.error(error).offset(end).offset(end).since(5).offset(start).empty_array().since(11).i32(-1);
     out.i32(part.as_ref().map_or(0, |part| part.bytes() as i32));

@@ -8,10 +8,11 @@ use crate::wire::{Encoder, ErrorCode, Topics, VERSIONS};
 
 const TOPIC_RESOURCE: i8 = 2;
 /// What a view is, in the settings of a Kafka topic.
-const TOPIC_CONFIGS: [(&str, &str); 3] = [
+const TOPIC_CONFIGS: [(&str, &str); 4] = [
     ("cleanup.policy", "delete"),
     ("compression.type", "uncompressed"),
     ("message.timestamp.type", "CreateTime"),
+    ("retention.bytes", "-1"),
 ];
 pub(super) const READ_ONLY: &str = "Kafka clients can only read; publish by MQTT or the HTTP API";
 
@@ -98,13 +99,16 @@ pub(super) fn describe_configs(
     out: &mut Encoder,
 ) {
     out.no_throttle().array(resources, |out, ((kind, name), keys)| {
-        let view = (kind == TOPIC_RESOURCE).then(|| client.view(&name).map(drop));
+        let view = (kind == TOPIC_RESOURCE).then(|| client.view(&name).map(|view| view.backlog_ms));
+        let retention_ms = view.and_then(Result::ok).map(|ms| ms.to_string());
+        let configs = retention_ms
+            .iter()
+            .flat_map(|ms| TOPIC_CONFIGS.into_iter().chain([("retention.ms", ms.as_str())]));
         let is_wanted = |key: &str| {
-            view == Some(Ok(()))
-                && keys.as_ref().is_none_or(|keys| keys.is_empty() || keys.iter().any(|wanted| wanted == key))
+            keys.as_ref().is_none_or(|keys| keys.is_empty() || keys.iter().any(|wanted| wanted == key))
         };
         out.error(view.and_then(Result::err)).nullable_string(None).i8(kind).string(&name);
-        out.array(TOPIC_CONFIGS.into_iter().filter(|(key, _)| is_wanted(key)), |out, (key, value)| {
+        out.array(configs.filter(|(key, _)| is_wanted(key)), |out, (key, value)| {
             // Read only, a default, not sensitive, no synonyms; a string without documentation.
             out.string(key)
                 .string(value)
@@ -118,6 +122,17 @@ pub(super) fn describe_configs(
                 .nullable_string(None)
         })
     });
+}
+
+/// Frameworks start an idempotent producer even if they only read. All get the same id, since none can write with it.
+pub(super) fn init_producer_id(client: &Client, is_transactional: bool, out: &mut Encoder) {
+    out.no_throttle();
+    if is_transactional {
+        client.report(READ_ONLY);
+        out.error(Some(ErrorCode::TransactionalIdAuthorizationFailed)).i64(-1).i16(-1);
+    } else {
+        out.error(None).i64(0).i16(0); // producer_id, producer_epoch
+    }
 }
 
 pub(super) fn refuse_produce(topics: Topics<()>, out: &mut Encoder) {

@@ -8,6 +8,7 @@ mod metadata;
 mod sasl;
 mod broker;
 mod budget;
+mod gaps;
 
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -122,6 +123,9 @@ impl Connection {
             Request::Metadata(names) => metadata::metadata(broker, client, names, out),
             Request::FindCoordinator(group) => metadata::find_coordinator(broker, client, group, out),
             Request::DescribeConfigs(resources) => metadata::describe_configs(client, resources, out),
+            Request::InitProducerId { is_transactional } => {
+                metadata::init_producer_id(client, is_transactional, out)
+            }
             Request::Produce { acks, topics } => {
                 client.report(metadata::READ_ONLY);
                 // Without acknowledgements only the end of the connection tells the client.

@@ -19,6 +19,11 @@ pub(crate) enum Malformed {
     TooMany,
     #[error("this listener does not know version {version} of the request with API key {key}")]
     Unsupported { key: i16, version: i16 },
+    #[error(
+        "this listener does not know version {version} of the request with API key {key}; set the client to Kafka 2.3.0 \
+         (`kafka_version` in Telegraf, `Config.Version` in Sarama)"
+    )]
+    Version { key: i16, version: i16 },
 }
 
 pub(crate) struct Decoder<'a> {

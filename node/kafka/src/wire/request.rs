@@ -23,12 +23,13 @@ const DESCRIBE_GROUPS: i16 = 15;
 const LIST_GROUPS: i16 = 16;
 const SASL_HANDSHAKE: i16 = 17;
 const API_VERSIONS: i16 = 18;
+const INIT_PRODUCER_ID: i16 = 22;
 const DESCRIBE_CONFIGS: i16 = 32;
 const SASL_AUTHENTICATE: i16 = 36;
 const DELETE_GROUPS: i16 = 42;
 
 /// API keys and their versions. Without Produce, librdkafka does not use record format 2.
-pub(crate) const VERSIONS: [(i16, RangeInclusive<i16>); 18] = [
+pub(crate) const VERSIONS: [(i16, RangeInclusive<i16>); 19] = [
     (PRODUCE, 3..=8),
     (FETCH, 4..=11),
     (LIST_OFFSETS, 1..=5),
@@ -44,6 +45,7 @@ pub(crate) const VERSIONS: [(i16, RangeInclusive<i16>); 18] = [
     (LIST_GROUPS, 0..=2),
     (SASL_HANDSHAKE, 0..=1),
     (API_VERSIONS, 0..=3),
+    (INIT_PRODUCER_ID, 0..=1),
     (DESCRIBE_CONFIGS, 1..=3),
     (SASL_AUTHENTICATE, 0..=1),
     (DELETE_GROUPS, 0..=1),
@@ -67,6 +69,9 @@ pub(crate) enum Request {
     FindCoordinator(Option<String>),
     /// The keys of each type and name. `None`: all.
     DescribeConfigs(BTreeMap<(i8, String), Option<Vec<String>>>),
+    InitProducerId {
+        is_transactional: bool,
+    },
     Produce {
         acks: i16,
         topics: Topics<()>,
@@ -131,19 +136,26 @@ pub(crate) fn decode(frame: &[u8]) -> Result<(Header, Request), Malformed> {
         client_id: input.nullable_string()?.unwrap_or_default(),
     };
     input.version = version;
-    let request = match key {
-        // Its body has only the name of the software, and each version gets an answer.
-        API_VERSIONS => Request::ApiVersions,
-        _ if !VERSIONS.iter().any(|(known, versions)| *known == key && versions.contains(&version)) => {
-            return Err(Malformed::Unsupported { key, version });
-        }
+    // Its body has only the name of the software, and each version gets an answer.
+    if key == API_VERSIONS {
+        return Ok((header, Request::ApiVersions));
+    }
+    match VERSIONS.iter().find(|(known, _)| *known == key) {
+        Some((_, versions)) if versions.contains(&version) => Ok((header, body(key, input)?)),
+        Some(_) => Err(Malformed::Version { key, version }),
+        None => Err(Malformed::Unsupported { key, version }),
+    }
+}
+
+fn body(key: i16, input: &mut Decoder<'_>) -> Result<Request, Malformed> {
+    Ok(match key {
         SASL_HANDSHAKE => Request::SaslHandshake(input.string()?),
         SASL_AUTHENTICATE => Request::SaslAuthenticate(input.bytes()?),
         METADATA => {
             let topics: Option<BTreeSet<_>> = input.nullable_array(Decoder::string)?;
             input.skip_since(4, 1)?; // allow_auto_topic_creation
             input.skip_since(8, 2)?; // include_authorized_operations
-            Request::Metadata(topics.filter(|topics| version > 0 || !topics.is_empty()))
+            Request::Metadata(topics.filter(|topics| input.version > 0 || !topics.is_empty()))
         }
         FIND_COORDINATOR => {
             let name = input.string()?;
@@ -156,6 +168,11 @@ pub(crate) fn decode(frame: &[u8]) -> Result<(Header, Request), Malformed> {
             input.take(1)?; // include_synonyms
             input.skip_since(3, 1)?; // include_documentation
             Request::DescribeConfigs(resources)
+        }
+        INIT_PRODUCER_ID => {
+            let is_transactional = input.nullable_string()?.is_some_and(|id| !id.is_empty());
+            input.take(4)?; // transaction_timeout_ms
+            Request::InitProducerId { is_transactional }
         }
         PRODUCE => {
             let (_transaction, acks, _timeout) = (input.nullable_string()?, input.i16()?, input.i32()?);
@@ -178,8 +195,7 @@ pub(crate) fn decode(frame: &[u8]) -> Result<(Header, Request), Malformed> {
         }
         DELETE_GROUPS => Request::DeleteGroups(group_ids(input)?),
         _ => Request::Group(input.string()?, group_request(key, input)?),
-    };
-    Ok((header, request))
+    })
 }
 
 fn group_ids(input: &mut Decoder<'_>) -> Result<BTreeSet<String>, Malformed> {

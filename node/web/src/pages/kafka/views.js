@@ -10,7 +10,7 @@ import { Notice, State } from 'ui/states.js';
 
 /**
  * @typedef {{name: string, topics: string[], readers: string[], qos0: string, headers: boolean, backlog_max: string,
- *   backlog_age: string}} View
+ *   backlog_age: string, markers?: boolean}} View
  */
 
 /** @type {import('ui/table.js').Column[]} */
@@ -36,13 +36,14 @@ export const Views = () =>
 
 /** @param {{stored: Partial<View>}} props */
 function Editor(props) {
-  const { name, topics, readers, qos0, headers = true, backlog_max: size = '10GiB', backlog_age: age = '7d' } = props.stored;
+  const { name, topics, readers, qos0, headers = true, markers = true, backlog_max: size = '10GiB', backlog_age: age = '7d' } = props.stored;
   /** @param {Record<string, string>} values */
   const read = (values) => ({
     topics: topics ?? lines(values.topics),
     readers: values.readers.trim() || readers ? lines(values.readers) : undefined,
     qos0: qos0 ?? (values.qos0 ? 'forward' : 'skip'),
     headers: Boolean(values.headers),
+    markers: values.markers ? undefined : false,
     backlog_max: values.size,
     backlog_age: values.age,
   });
@@ -70,6 +71,7 @@ function Editor(props) {
       </div>
       <${Check} label="Store QoS 0 messages for this view" name="qos0" initial=${qos0 !== 'skip'} disabled=${Boolean(name)} />
       <${Check} label="Add MQTT properties as record headers" name="headers" initial=${headers} />
+      <${Check} label="Send markers (turn off if a client shows them as messages)" name="markers" initial=${markers} />
     <//>
     ${name && html`<section><${Command} name=${name} readers=${readers} /></section>`}
   `;
