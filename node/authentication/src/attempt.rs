@@ -272,6 +272,7 @@ impl Attempt {
         });
         let (credential, keys) = found.next().unzip();
         drop(found);
+        scram.accept_prepared(credential.as_ref().map_or(&[], |found| &found.credential.scram));
         self.candidates =
             credential.map(|found| Candidate::Credential(Box::new(found), None)).into_iter().collect();
         match scram.challenge(keys.as_ref(), policy.secret().bytes()) {

@@ -15,6 +15,7 @@ import pytest
 import raw as mqtt
 from access_api import EVERYTHING, attempt, enter, put, refusal, store, subscribed
 from broker import call, holdfast, until
+from http_target import Answer, HttpTarget
 from integration_api import running
 from provider_examples import shell, token
 
@@ -232,3 +233,33 @@ def test_an_unverified_email_address_neither_names_nor_admits_a_client(node):
     refusal(node, "has not verified")
     tokens(node, user_claim="email", require=[{"claim": "email_verified", "any_of": [True, False]}])
     assert attempt(node, "", login(email="a@b.example", email_verified=False))[1] == 0
+
+
+def test_a_string_is_a_role_only_if_its_claim_is_named(node):
+    put(node, "roles/device", {"rules": [{"allow": "both", "topic": "own"}]})
+    assert attempt(node, "pump", login(roles="device"))[1] == 0x87
+    refusal(node, "to take a string as one role")
+    tokens(node, roles_claim="roles")
+    assert allowed(enter(node, "pump", login(roles="device")), "own", "other") == ["own"]
+
+
+def test_a_modulus_may_have_a_leading_zero_and_padding(node, tmp_path):
+    def openssl(line, data=None):
+        return subprocess.run(["openssl", *line.split()], input=data, cwd=tmp_path, check=True, capture_output=True).stdout
+
+    def encoded(data):
+        return base64.urlsafe_b64encode(data).rstrip(b"=")
+
+    def is_admitted(key):
+        parts = [{"alg": "RS256", "kid": key["kid"]}, {"sub": "ann", "exp": LATER}]
+        signed = b".".join(encoded(json.dumps(part).encode()) for part in parts)
+        password = signed + b"." + encoded(openssl("dgst -sha256 -sign rsa", signed))
+        return attempt(node, "pump", ("any", password.decode()))[1] == 0
+
+    openssl("genrsa -out rsa 2048")
+    modulus = bytes.fromhex(openssl("rsa -in rsa -noout -modulus").decode().split("=")[1])
+    forms = [encoded(b"\0" + modulus), base64.urlsafe_b64encode(modulus), base64.b64encode(b"\0" + modulus)]
+    keys = [{"kty": "RSA", "kid": str(at), "e": "AAEAAQ==", "n": form.decode()} for at, form in enumerate(forms)]
+    with HttpTarget(lambda _: Answer(200, json.dumps({"keys": keys}).encode())) as issuer:
+        put(node, "providers/one", {"roles": ["all"], "jwt": {"jwks_url": issuer.url}})
+        until(lambda: all(map(is_admitted, keys)))

@@ -77,3 +77,10 @@ def test_a_device_with_a_wrong_scram_password_is_limited_and_its_neighbours_get_
 
 def test_scram_guesses_with_ever_new_names_count_against_the_address(node):
     assert_limited([by_mqtt(node, f"user-{number}", "pump") for number in range(25)])
+
+
+@pytest.mark.parametrize("begin", [by_mqtt, by_kafka])
+def test_a_password_counts_with_and_without_saslprep(node, begin):
+    written = "I\u00adX\u00a0a\u0308"
+    put(node, "users/ann", {"password": written, "scram": True})
+    assert [begin(node, "ann", "a")(password) for password in (written, "IX \u00e4", "IX a")] == [0, 0, WRONG]

@@ -61,6 +61,12 @@ def test_groups_give_the_role_and_the_local_administrator_needs_no_provider(tmp_
                 tab = sign_on("shift")
                 tab.sees("The groups whose members get the role viewer")
                 expect(sign_on("guests").page.get_by_role("alert")).to_contain_text("no group")
+                cancelled = sign_on(None).page
+                cancelled.get_by_text("Cancel").click()
+                expect(cancelled.get_by_role("alert")).to_contain_text("End-User aborted interaction")
+                cancelled.goto(base + "?state=other&error=forged&error_description=call+me")
+                expect(cancelled.get_by_role("alert")).to_contain_text("forged")
+                expect(cancelled.get_by_role("alert")).not_to_contain_text("call me")
             finally:
                 provider.kill()
         identity = f"sso:http://localhost:{port}#shift"
@@ -90,7 +96,7 @@ def scripted_provider(tmp_path, settings=""):
     def encoded(data):
         return base64.urlsafe_b64encode(data if isinstance(data, bytes) else json.dumps(data).encode()).decode().rstrip("=")
 
-    def log_in(key="key", alg="EdDSA", state=None, **changes):
+    def log_in(key="key", alg="EdDSA", state=None, field=None, **changes):
         with contextlib.closing(http.client.HTTPConnection(node.http)) as connection:
             connection.request("POST", "/api/v1/login/sso")
             begun = connection.getresponse()
@@ -100,8 +106,9 @@ def scripted_provider(tmp_path, settings=""):
         signed = encoded({"alg": alg}) + "." + encoded({name: value for name, value in claims.items() if value is not None})
         (tmp_path / "signed").write_text(signed)
         answer["id_token"] = signed + "." + encoded(openssl(f"pkeyutl -sign -rawin -inkey {key} -in signed"))
-        return call(node, "POST", "login/sso/finish", {"code": "c", "state": state or query["state"]},
-                    {"Cookie": begun.headers["Set-Cookie"].split(";")[0]})[0]
+        status, body = call(node, "POST", "login/sso/finish", {"code": "c", "state": state or query["state"]},
+                            {"Cookie": begun.headers["Set-Cookie"].split(";")[0]})
+        return body[field] if field else status
 
     for name in ("key", "other"):
         openssl(f"genpkey -algorithm ed25519 -out {name}")
@@ -140,3 +147,16 @@ def test_an_unverified_email_address_gives_no_role(tmp_path):
         assert (log_in(), log_in(email_verified=False)) == (200, 401)
         answer["email_verified"] = "false"
         assert log_in(email_verified=True) == 401
+
+
+def test_the_ways_of_entra_id_and_keycloak_are_taken_or_explained(tmp_path):
+    with scripted_provider(tmp_path) as (node, answer, log_in):
+        answer |= {"expires_in": "3599", "scope": ["openid"], "userinfo_endpoint": answer["issuer"], "sub": "7"}
+        answer["keys"][0]["x"] += "="
+        assert log_in() == 200
+        for claims, words in [({"groups": ["/it"]}, "/it"), ({"groups": None}, "sent no claim"),
+                              ({"groups": None, "_claim_names": {"groups": "src1"}}, "overage")]:
+            assert words in log_in(field="detail", **claims)
+            until(lambda words=words: words in "".join(node.lines))
+        answer["groups"] = ["it"]
+        assert log_in(field="display_name", groups=None, preferred_username="ann") == "ann"

@@ -33,6 +33,9 @@ pub struct DatabaseSettings {
     /// CA certificates for TLS, in PEM format. Default: the system's CA certificates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ca: Option<String>,
+    /// Accepts a certificate of `ca` that is for another host name.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    skip_name_check: bool,
 }
 
 /// The database, ready to be asked. Its `Debug` output has only the URL.
@@ -43,6 +46,8 @@ pub struct Database {
     pub password: Option<Box<[u8]>>,
     /// As in the settings.
     pub ca: Option<String>,
+    /// As in the settings.
+    pub skip_name_check: bool,
     /// Takes user name and client id, and returns up to two rows, each as one text of JSON.
     pub statement: String,
     /// Whether the query reads the user name. Otherwise that is only a claim, which gives no rights.
@@ -61,6 +66,12 @@ impl DatabaseSettings {
     pub(super) fn check(&self) -> Result<(), ProviderFault> {
         self.password_file.as_deref().map(check_secret_name).transpose()?;
         Connection::new(self.ca.as_deref(), None)?.check()?;
+        if self.skip_name_check && self.ca.is_none() {
+            return Err(ProviderFault::Setting(
+                "skip_name_check",
+                "needs `ca`, because anybody can get a certificate from a public CA".to_owned(),
+            ));
+        }
         self.url().and_then(|_| self.statement()).map(drop)
     }
 
@@ -97,6 +108,7 @@ impl Database {
             url: settings.url()?,
             password: settings.password_file.as_ref().map(read).transpose()?,
             ca: settings.ca.clone(),
+            skip_name_check: settings.skip_name_check,
             statement: settings.statement()?,
             checks_user: settings.query.contains(PLACEHOLDERS[0]),
             checks_client_id: settings.query.contains(PLACEHOLDERS[1]),

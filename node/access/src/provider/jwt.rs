@@ -54,6 +54,7 @@ pub struct TokenSettings {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user_claim: Option<String>,
     /// The claim that holds the role names. Default: `roles`. With `false`, no roles are taken from the token.
+    /// If you name the claim, it may also be a string with one role.
     #[serde(default, deserialize_with = "RolesClaim::given", skip_serializing_if = "Option::is_none")]
     pub roles_claim: Option<RolesClaim>,
     /// CA certificates for `jwks_url`, in PEM format. Default: the system's CA certificates.
@@ -339,6 +340,11 @@ fn roles(claims: &Claims, setting: Option<&RolesClaim>) -> Result<Option<Vec<Box
         Some(RolesClaim::Named(claim)) => (claim.as_str(), values(claims, claim).map(Value::Array)),
         _ => ("roles", claims.get("roles").cloned()),
     };
+    if roles.as_ref().is_some_and(Value::is_string) {
+        return Err(format!(
+            "the claim `{claim}` of the token is not a list of names; set jwt.roles_claim to \"{claim}\" to take a string as one role"
+        ));
+    }
     let names = roles.map(serde_json::from_value).transpose();
     names.map_err(|_| format!("the claim `{claim}` of the token is not a list of names (jwt.roles_claim)"))
 }

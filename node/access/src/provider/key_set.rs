@@ -4,12 +4,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use hyper::Uri;
-use jsonwebtoken::jwk::{AlgorithmParameters, Jwk};
+use jsonwebtoken::jwk::AlgorithmParameters;
 use jsonwebtoken::{DecodingKey, Validation};
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::ProviderAnswer;
+use super::jwk::parse_jwk;
 
 /// Interval between two reads of a key set.
 const READ_INTERVAL: Duration = Duration::from_secs(5 * 60);
@@ -38,7 +39,7 @@ impl Key {
 
     /// A public key of a set. `None`: it is for something else, of an unknown kind, or a secret, which does not belong there.
     fn of_set(key: Value) -> Option<(Option<String>, Self)> {
-        let key: Jwk = serde_json::from_value(key).ok()?;
+        let key = parse_jwk(key)?;
         if matches!(key.algorithm, AlgorithmParameters::OctetKey(_)) {
             return None;
         }

@@ -101,15 +101,33 @@ impl ScramKeys {
     pub fn of_password(mechanism: Mechanism, password: &[u8]) -> Result<Self, getrandom::Error> {
         let mut salt = [0; SALT_BYTES];
         getrandom::fill(&mut salt)?;
-        let salted = mechanism.salted(password, &salt, ITERATIONS);
+        Ok(Self::derive(mechanism, password, &salt, ITERATIONS))
+    }
+
+    /// Keys with the same salt for the password after SASLprep; `None` if that gives no other password.
+    ///
+    /// RFC 5802, 2.2, tells clients to prepare it, but many do not. So a user has keys for both forms.
+    #[doc(hidden)]
+    pub fn after_saslprep(&self, password: &str) -> Option<Self> {
+        let prepared = stringprep::saslprep(password).ok()?;
+        if prepared == password || prepared.is_empty() {
+            return None;
+        }
+        let mechanism = Mechanism::named(&self.mechanism)?;
+        let salt = BASE64_STANDARD.decode(&self.salt).ok()?;
+        Some(Self::derive(mechanism, prepared.as_bytes(), &salt, NonZeroU32::new(self.iterations)?))
+    }
+
+    fn derive(mechanism: Mechanism, password: &[u8], salt: &[u8], iterations: NonZeroU32) -> Self {
+        let salted = mechanism.salted(password, salt, iterations);
         let client_key = mechanism.hmac(&salted, b"Client Key");
-        Ok(Self {
+        Self {
             mechanism: mechanism.name().to_owned(),
             salt: BASE64_STANDARD.encode(salt),
-            iterations: ITERATIONS.get(),
+            iterations: iterations.get(),
             stored_key: BASE64_STANDARD.encode(mechanism.hash(client_key.as_ref())),
             server_key: BASE64_STANDARD.encode(mechanism.hmac(&salted, b"Server Key")),
-        })
+        }
     }
 }
 
@@ -155,6 +173,8 @@ pub struct ScramExchange {
     /// Nonces of both sides.
     nonce: String,
     challenge: Option<(Keys, String)>,
+    /// Keys of the same password after SASLprep.
+    prepared: Option<Keys>,
     /// What may precede the nonce in the last message.
     nonce_prefix: String,
 }
@@ -185,6 +205,7 @@ impl ScramExchange {
             bare: bare.into(),
             nonce: nonce.to_owned(),
             challenge: None,
+            prepared: None,
             nonce_prefix: String::new(),
         })
     }
@@ -208,6 +229,13 @@ impl ScramExchange {
     /// Whether these keys can verify the client.
     pub fn accepts(&self, keys: &ScramKeys) -> bool {
         Keys::of_credential(self.mechanism, keys).is_some()
+    }
+
+    /// Also accepts a proof for the keys of [`ScramKeys::after_saslprep`], if a credential has them among these.
+    #[doc(hidden)]
+    pub fn accept_prepared(&mut self, all: &[ScramKeys]) {
+        let mut usable = all.iter().filter_map(|keys| Keys::of_credential(self.mechanism, keys));
+        self.prepared = usable.next().and_then(|first| usable.find(|keys| keys.salt == first.salt));
     }
 
     /// The first message of the broker. `keys` are those of the user; `None`: there is no such user, which must not show.
@@ -256,13 +284,17 @@ impl ScramExchange {
         }
         let proof = BASE64_STANDARD.decode(proof).map_err(|_| broken())?;
         let message = format!("{},{challenge},{unproved}", self.bare);
-        let signature = self.mechanism.hmac(&keys.stored_key, message.as_bytes());
-        if proof.len() != signature.as_ref().len() {
+        if proof.len() != self.mechanism.hash(b"").as_ref().len() {
             return Err(broken());
         }
-        let client_key: Vec<u8> = proof.iter().zip(signature.as_ref()).map(|(a, b)| a ^ b).collect();
-        let stored_key = self.mechanism.hash(&client_key);
-        verify_slices_are_equal(stored_key.as_ref(), &keys.stored_key).map_err(|_| wrong())?;
+        let is_proved = |keys: &&Keys| {
+            let signature = self.mechanism.hmac(&keys.stored_key, message.as_bytes());
+            let client_key: Vec<u8> = proof.iter().zip(signature.as_ref()).map(|(a, b)| a ^ b).collect();
+            verify_slices_are_equal(self.mechanism.hash(&client_key).as_ref(), &keys.stored_key).is_ok()
+        };
+        // A wrong proof always costs two checks, so the time says nothing about the user.
+        let forms = [keys, self.prepared.as_ref().unwrap_or(keys)];
+        let keys = forms.into_iter().find(is_proved).ok_or_else(wrong)?;
         let signature = self.mechanism.hmac(&keys.server_key, message.as_bytes());
         Ok(format!("v={}", BASE64_STANDARD.encode(signature)).into_bytes())
     }

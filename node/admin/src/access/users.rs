@@ -8,8 +8,10 @@ use holdfast_node_access::{Credential, CredentialId, Mechanism, PasswordHash, Sc
 use holdfast_node_api::page::PageAnswer;
 use holdfast_node_api::rights::OPERATOR;
 use holdfast_node_base::cluster_time::date;
+use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::access_answer::AccessAnswer;
 use holdfast_node_state::access::{AccessChange, AccessKind, Author, CREDENTIALS_IN_USE};
+use holdfast_node_state::meta::INTEROPERABILITY_LEVEL;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
@@ -320,7 +322,15 @@ async fn write(
     if merge && old.is_none() {
         return Err(missing(&id));
     }
-    let (credential, password) = merged(old.as_ref(), new, merge).await?;
+    let has_new_keys = new.scram;
+    let (mut credential, password) = merged(old.as_ref(), new, merge).await?;
+    let has_prepared_keys = has_new_keys && credential.scram.len() > Mechanism::ALL.len();
+    if has_prepared_keys
+        && api.ask(|reply| Query::Cluster { reply }).await?.feature_level < INTEROPERABILITY_LEVEL
+    {
+        // Earlier releases ignore them, so a login would depend on the node.
+        credential.scram.truncate(Mechanism::ALL.len());
+    }
     check_roles(api, &credential.roles).await?;
     begin_credentials(api, &author).await?;
     // Without a condition of the client the row must still be the one that was read, because its secret may be kept.
@@ -449,11 +459,13 @@ async fn hash(
     Ok(hashed.map_err(|_| no_random())?.map_err(|_| no_random())?.to_text())
 }
 
-/// Keys for all mechanisms of SCRAM, made on another thread.
+/// Keys for all mechanisms of SCRAM, made on another thread. Those after SASLprep come last.
 async fn scram_keys(password: String) -> Result<Vec<ScramKeys>, Problem> {
     let keys = move || {
         let of_password = |mechanism| ScramKeys::of_password(mechanism, password.as_bytes());
-        Mechanism::ALL.into_iter().map(of_password).collect::<Result<_, _>>()
+        let verbatim = Mechanism::ALL.into_iter().map(of_password).collect::<Result<Vec<_>, _>>()?;
+        let prepared = verbatim.iter().filter_map(|keys| keys.after_saslprep(&password)).collect();
+        Ok([verbatim, prepared].concat())
     };
     tokio::task::spawn_blocking(keys)
         .await

@@ -4,6 +4,7 @@ use crate::auth::routes::Routes;
 
 mod sso;
 mod oidc;
+mod received_groups;
 mod administrators;
 mod tokens;
 mod login;

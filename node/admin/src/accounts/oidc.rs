@@ -5,12 +5,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_node_access::is_claim_verified;
+use holdfast_node_access::{is_claim_verified, parse_jwk};
 use holdfast_node_api::secret::SecretDigest;
 use holdfast_node_base::cluster_time::date;
 use holdfast_node_base::{pem, text};
 use holdfast_node_config::oidc::{Oidc, is_protected};
-use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, DecodingKey, Validation};
 use oauth2::basic::{
     BasicClient, BasicErrorResponse, BasicRevocationErrorResponse, BasicTokenIntrospectionResponse,
@@ -27,6 +26,7 @@ use serde_json::Value;
 use ureq::Agent;
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
+use super::received_groups::ReceivedGroups;
 use crate::auth::sso_identity::SsoIdentity;
 
 const REQUEST_MAX: Duration = Duration::from_secs(5);
@@ -114,9 +114,14 @@ impl IdentityProvider {
     }
 
     /// The person to whom the provider has given a code.
-    pub(super) fn identify(self, secret: &str, code: String) -> Result<SsoIdentity, String> {
+    pub(super) fn identify(
+        self,
+        secret: &str,
+        code: String,
+    ) -> Result<(SsoIdentity, ReceivedGroups), String> {
         let (tokens, settings) = (self.exchange(secret, code)?, &self.settings);
-        let mut claims = self.verify(&tokens.extra_fields().id_token, secret)?;
+        let id_token = self.verify(&tokens.extra_fields().id_token, secret)?;
+        let mut claims = id_token.clone();
         let subject = claims["sub"]
             .as_str()
             .filter(|sub| (1..=NAME_MAX).contains(&sub.len()))
@@ -149,9 +154,12 @@ impl IdentityProvider {
             .collect();
         let display_name = ["preferred_username", "email", "name"]
             .iter()
-            .find_map(|name| claims[name].as_str().filter(|text| text.len() <= NAME_MAX))
+            .flat_map(|name| [&claims[name], &id_token[name]])
+            .find_map(|name| name.as_str().filter(|text| (1..=NAME_MAX).contains(&text.len())))
             .map(str::to_owned);
-        Ok(SsoIdentity { issuer: self.metadata.issuer, subject, display_name, groups })
+        let received =
+            ReceivedGroups::new(&settings.groups_claim, claim(&claims, &settings.groups_claim), &id_token);
+        Ok((SsoIdentity { issuer: self.metadata.issuer, subject, display_name, groups }, received))
     }
 
     fn exchange(&self, secret: &str, code: String) -> Result<Tokens, String> {
@@ -173,7 +181,8 @@ impl IdentityProvider {
         }
         let send = |request: HttpRequest| -> Result<HttpResponse, ureq::Error> {
             let (head, body) = self.agent.run(request)?.into_parts();
-            Ok(HttpResponse::from_parts(head, body.into_with_config().limit(ANSWER_BYTES_MAX).read_to_vec()?))
+            let body = body.into_with_config().limit(ANSWER_BYTES_MAX).read_to_vec()?;
+            Ok(HttpResponse::from_parts(head, without_unused_fields(body)))
         };
         client
             .exchange_code(AuthorizationCode::new(code))
@@ -201,7 +210,7 @@ impl IdentityProvider {
             .iter()
             .filter(|key| key["use"] != "enc" && header.kid.as_ref().is_none_or(|id| key["kid"] == *id));
         let key = keys
-            .find_map(|key| DecodingKey::from_jwk(&Jwk::deserialize(key).ok()?).ok())
+            .find_map(|key| DecodingKey::from_jwk(&parse_jwk(key.clone())?).ok())
             .ok_or("the provider has no key for its ID token")?;
         let mut validation = Validation::new(header.alg);
         validation.set_issuer(&[&self.settings.issuer]);
@@ -226,6 +235,13 @@ impl IdentityProvider {
         }
         Ok(claims)
     }
+}
+
+/// A token response without the fields that a login does not need. Providers give them other types than RFC 6749, 5.1.
+fn without_unused_fields(body: Vec<u8>) -> Vec<u8> {
+    let Ok(Value::Object(mut fields)) = serde_json::from_slice(&body) else { return body };
+    fields.retain(|name, _| !matches!(name.as_str(), "expires_in" | "scope" | "refresh_token"));
+    Value::Object(fields).to_string().into_bytes()
 }
 
 /// Refuses a person whose groups would come from a claim that the provider calls unverified.

@@ -116,14 +116,15 @@ async fn finish(
     let secret = secret.ok_or_else(|| {
         refused("this login was not begun in this browser, or took more than ten minutes".to_owned())
     })?;
-    let person =
+    let (person, received) =
         with_provider(oidc, move |provider| provider.identify(&secret, code)).await?.map_err(refused)?;
     let author = Author { name: person.name(), address: peer.address.to_string() };
     let Some(rights) = person.rights(oidc) else {
+        let received = received.describe(&oidc.groups_claim);
         tracing::warn!(
             identity = author.name,
             address = author.address,
-            "a login without a group is refused"
+            "a login without a group is refused: {received}"
         );
         if api.monitor.state().refused_logins.admit(&author.name, cluster_time::group_time()) {
             let name = format!(
@@ -133,10 +134,7 @@ async fn finish(
             // The person is refused also if the record cannot be written.
             let _ = api.audit(&author, vec![AuditedAction::new("login", &name, None)]).await;
         }
-        let detail = format!(
-            "you are in no group that has a role here; the claim `{}` names your groups",
-            oidc.groups_claim
-        );
+        let detail = format!("you are in no group that has a role here; {received}");
         return Err(Problem::new(StatusCode::FORBIDDEN, detail).with_code("not_allowed"));
     };
     let (mut identity, secret) = (Identity::new(&author.name, rights), new_secret()?);

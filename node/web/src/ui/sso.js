@@ -12,15 +12,27 @@ async function begin() {
   // The cookie of the login must be set where the provider returns to.
   if (new URL(home.value).origin !== location.origin) return location.assign(home.value + location.hash);
   sessionStorage.setItem('page', location.hash);
-  location.assign((await send('POST', 'login/sso', {})).url);
+  const { url } = await send('POST', 'login/sso', {});
+  sessionStorage.setItem('state', new URL(url).searchParams.get('state') ?? '');
+  location.assign(url);
+}
+
+/** @param {Record<string, string>} response */
+function refusal({ state, error, error_description: description }) {
+  const code = /^\w{1,40}$/.exec(error ?? '') ?? 'no code';
+  // Anybody can write a link with such a text, so it is shown only for a login that this tab has begun.
+  const isOwn = state === sessionStorage.getItem('state');
+  const reason = isOwn && description ? `: ${description.slice(0, 500)}` : '';
+  return new Error(`the provider refused the login (${code})${reason}`);
 }
 
 async function finish() {
-  const { code, state, error } = Object.fromEntries(new URLSearchParams(location.search));
+  const response = Object.fromEntries(new URLSearchParams(location.search));
+  const { code, state } = response;
   if (!state) return;
   needsLogin.value = true;
   history.replaceState(null, '', location.pathname + (sessionStorage.getItem('page') ?? ''));
-  if (!code) throw new Error(`the provider refused the login (${/^\w{1,40}$/.exec(error ?? '') ?? 'no code'})`);
+  if (!code) throw refusal(response);
   await send('POST', 'login/sso/finish', { code, state });
   location.reload();
 }
