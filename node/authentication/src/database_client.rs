@@ -100,6 +100,7 @@ async fn open(database: &Database) -> Result<DatabaseConnection, Failure> {
         ca: database.ca.as_ref().map(|pem| Box::<[u8]>::from(pem.as_bytes()).into()),
         cert: None,
         key: None,
+        skip_name_check: database.skip_name_check,
     };
     let tls = database.url.has_tls.then(|| files.config().map(Arc::new)).transpose()?;
     let login =

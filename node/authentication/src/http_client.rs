@@ -164,6 +164,7 @@ impl HttpClient {
             ca: authorities.map(|pem| Box::<[u8]>::from(pem.as_bytes()).into()),
             cert: None,
             key: None,
+            skip_name_check: false,
         };
         let config = Arc::new(files.config().map_err(|_| RequestError::Authorities)?);
         all.insert(key, Arc::clone(&config));

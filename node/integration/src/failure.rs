@@ -94,7 +94,7 @@ impl InvalidSetting {
 /// One step of a connection test.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct Step {
-    /// Its name: `resolve`, `connect`, `tls`, `login`, `metadata`, `table`, `positions` or `send`.
+    /// Its name: `resolve`, `connect`, `tls`, `login`, `metadata`, `database`, `table`, `positions` or `send`.
     pub step: &'static str,
     /// Its duration.
     pub seconds: f64,

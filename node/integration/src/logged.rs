@@ -8,7 +8,7 @@ use holdfast_node_base::message::Record;
 
 use crate::batch::{Message, MessageId};
 use crate::failure::Failure;
-use crate::settings::IntegrationSettings;
+use crate::settings::{IntegrationSettings, KindSettings};
 
 /// Whether an integration wants a record that one of its filters matches.
 #[inline]
@@ -36,10 +36,15 @@ pub fn for_target(message: &LoggedMessage) -> Message<'_> {
     }
 }
 
-/// Whether a message meets the condition `when`.
+/// Whether a message meets the condition `when`, and has no empty list for `each`.
 ///
 /// # Errors
 /// A [`Failure`] for the status if the condition has no result. The message is skipped.
 pub fn meets_condition(settings: &IntegrationSettings, message: &LoggedMessage) -> Result<bool, Failure> {
+    if let KindSettings::Target(target) = &settings.kind
+        && target.has_empty_list(message.record().payload)
+    {
+        return Ok(false);
+    }
     settings.when.as_ref().map_or(Ok(true), |condition| condition.holds(&for_target(message)))
 }

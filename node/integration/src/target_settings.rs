@@ -64,6 +64,17 @@ impl TargetSettings {
         }
     }
 
+    /// Whether `each` names a list that is empty in this payload.
+    pub(crate) fn has_empty_list(&self, payload: &[u8]) -> bool {
+        match self {
+            Self::Http(settings) => settings.has_empty_list(payload),
+            Self::Kafka(_) => false,
+            Self::Postgres(settings) => {
+                settings.elements().is_ok_and(|elements| elements.is_empty_in(payload))
+            }
+        }
+    }
+
     /// Whether requests contain client id, user name or certificate name of the publisher.
     pub fn needs_names(&self) -> bool {
         match self {

@@ -24,6 +24,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::feed;
+use crate::refusal_streak::counted_publisher;
 use crate::run::{DRAIN_MAX, Run};
 use crate::schedule::{Item, Request, Scheduler};
 use crate::target::Target;
@@ -147,6 +148,10 @@ impl BatchSender {
         while may_start && let Some(request) = self.scheduler.next_request(now) {
             self.requests.spawn(send(Arc::clone(&self.run), Arc::clone(&self.target), request));
         }
+        let has_expired = !self.scheduler.expired.is_empty();
+        if has_expired && !self.is_held && self.scheduler.retry_at().is_none() {
+            self.run.clear_waiting();
+        }
         for expired in self.scheduler.expired.drain(..) {
             self.run.assignment.status.count(MessageResult::Expired, 1);
             self.finished.push(expired.packet_id);
@@ -185,7 +190,9 @@ impl BatchSender {
                 OrderBy::None => self.suspects.remove(message.record().topic).unwrap_or(packet_id.into()),
             };
             let bytes = message.record.len();
+            let publisher = counted_publisher(&message, position, &self.run.assignment.settings.schedule);
             let mut item = Item::new(Unfinished { packet_id, position, message }, key, bytes, now);
+            item.publisher = publisher;
             item.expires_at = expiry.map(|seconds| now + Duration::from_secs(seconds.into()));
             self.scheduler.push(item);
         }
@@ -270,7 +277,9 @@ impl BatchSender {
             self.target.same_destination(&for_target(&one.message), &for_target(&other.message))
         };
         let Some(item) = self.scheduler.failed(request, &failure, self.run.now(), same_destination) else {
-            if !self.is_held && failure.kind != FailureKind::Refused {
+            if let Some(finding) = self.scheduler.refusal_finding(&failure) {
+                self.run.set_waiting(&finding, self.scheduler.retry_at());
+            } else if !self.is_held && failure.kind != FailureKind::Refused {
                 let mut shown = failure;
                 if let Some(MessageId { partition, offset }) = repeated {
                     shown.reason +=

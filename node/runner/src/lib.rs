@@ -6,6 +6,7 @@ mod batches;
 mod transactions;
 pub mod bridge;
 mod schedule;
+mod refusal_streak;
 mod feed;
 mod run;
 pub mod target;

@@ -168,8 +168,12 @@ impl Connector {
         let Some(tls) = &self.tls else { return Ok(None) };
         let read =
             |name: &Option<SecretName>| name.as_ref().map(|name| self.outbound.secret(name)).transpose();
-        let files =
-            TlsFiles { ca: read(&tls.ca_file)?, cert: read(&tls.cert_file)?, key: read(&tls.key_file)? };
+        let files = TlsFiles {
+            ca: read(&tls.ca_file)?,
+            cert: read(&tls.cert_file)?,
+            key: read(&tls.key_file)?,
+            skip_name_check: tls.skip_name_check,
+        };
         let mut last = self.config.lock().unwrap_or_else(PoisonError::into_inner);
         if last.as_ref().is_none_or(|(old, _)| *old != files) {
             let config = Arc::new(files.config()?);

@@ -6,7 +6,7 @@ import json
 import tomllib
 
 import pytest
-from broker import until
+from broker import call, until
 from database_servers import PASSWORD, ClickHouse, Influx, VictoriaMetrics
 from http_target import Answer, HttpTarget
 from integration_api import TIME_LIMIT, Integration
@@ -165,3 +165,54 @@ def test_defaults_have_their_type_and_a_condition_selects_messages(node, name, c
         *values, time, stamp = target.requests[0].json()
         assert values == [0, None, "0", 30.5] and round(datetime.datetime.fromisoformat(time).timestamp() * 1000) == stamp
         assert out.post("preview")["messages"] == 1
+
+
+def test_the_test_of_influx_checks_database_and_login_and_writes_nothing(node, influx, name):
+    settings = {"kind": "influx", "topics": ["t"], "url": influx.url, "auth": LOGIN, "database": "plant",
+                "measurement": name, "fields": {"v": "1"}}
+    assert node.steps(name, settings=settings)["database"] is None and not influx.rows(f"SELECT * FROM {name}")
+    assert "database not found" in node.steps(name, settings=settings | {"database": "other"})["database"]
+    assert "401" in node.steps(name, settings=settings | {"auth": LOGIN | {"password_file": "token"}})["database"]
+    with HttpTarget(lambda _: Answer(400, b"incoming write was empty")) as target, VictoriaMetrics() as victoria:
+        for change in ({"url": target.url, "api": 3}, {"url": victoria.url}):
+            assert node.steps(name, settings=settings | change)["database"] is None
+
+
+def test_each_element_of_a_list_is_one_point_also_after_a_repeat(node, influx, name):
+    node.save(name, kind="influx", url=influx.url, auth=LOGIN, database="plant", measurement=name, each="${payload}",
+              fields={"n": "${item}i"})
+    out = send_batch(node, name, name, [[], *([n, n + 1, n + 2] for n in range(0, 600, 3))])
+    out.wait_counts(delivered=200, skipped=1)
+    out.post("seek", to="earliest")
+    out.wait_counts(delivered=400)
+    assert sorted(point["n"] for point in influx.rows(f"SELECT * FROM {name}")) == list(range(600))
+
+
+def test_a_server_that_refuses_all_publishers_is_waited_for(node, name):
+    with HttpTarget(lambda _: Answer(400, b"Please provide either orgID or org")) as target:
+        node.save(name, kind="influx", url=target.url, bucket="b", measurement="m", fields={"v": "${payload}"})
+        assert "orgID" in node.steps(name)["database"]
+        out = send_batch(node, name, f"{name}/first", [0])
+        out.wait_counts(dead_letter=1)
+        for device in range(3):
+            node.publish_all([(f"{name}/{device}", b"1")] * 50)
+        assert "several publishers" in out.wait_state("misconfigured")["reason"]
+        until(lambda: "several publishers" in str(call(node, "GET", "health")[1]))
+        target.script = lambda _: 204
+        assert out.wait_counts(delivered=150, dead_letter=1)["state"] == "running"
+
+
+def test_the_settings_of_level_14_wait_for_it(tmp_path):
+    node = TargetNode(tmp_path)
+    node.environment["HOLDFAST_FAULT"] = "feature-level=13"
+    url = "postgres://a@127.0.0.1:1/b"
+    table = {"kind": "postgres", "topics": ["t"], "url": url, "table": "t", "columns": {"k": "1", "n": "1"}, "key": ["k"]}
+    changes = [{"each": "${payload}"}, {"newest_by": "n"}, {"tls": {"ca_file": "ca.pem", "skip_name_check": False}}]
+    provider = {"url": url, "query": "SELECT ${user}", "ca": (node.secrets / "ca.pem").read_text(), "skip_name_check": True}
+    with node:
+        until(lambda: call(node, "PUT", "kafka/views/v", {"topics": ["t"]})[0] == 204)
+        for path, body in [*(("integrations/out", table | change) for change in changes),
+                           ("kafka/views/v", {"topics": ["t"], "markers": False}),
+                           ("access/providers/db", {"postgres": provider})]:
+            status, answer = call(node, "PUT", path, body)
+            assert (status, answer["code"]) == (409, "feature_level"), body

@@ -70,6 +70,10 @@ pub(super) struct Integration {
     table: Option<String>,
     /// `postgres`, required: values with placeholders, by column.
     columns: Option<BTreeMap<String, String>>,
+    /// `postgres`, `influx`: a list in the payload, such as `${payload.readings}`. Each element gives a row or point.
+    each: Option<String>,
+    /// `postgres` with `key`: the column whose highest value wins.
+    newest_by: Option<String>,
     /// `postgres`: `false` needs no table for positions, and may store a row twice.
     exactly_once: Option<bool>,
     /// `postgres`.
@@ -230,6 +234,8 @@ struct IntegrationTls {
     ca_file: Option<String>,
     cert_file: Option<String>,
     key_file: Option<String>,
+    /// Accepts a certificate of `ca_file` that is for another host name.
+    skip_name_check: Option<bool>,
 }
 
 /// A number of bytes, or a string such as `16MiB`.

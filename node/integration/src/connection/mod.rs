@@ -7,5 +7,6 @@ pub mod proxy;
 pub mod addresses;
 pub mod timeout;
 pub mod tls;
+mod private_ca;
 pub mod server;
 pub mod secret;

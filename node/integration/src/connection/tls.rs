@@ -8,6 +8,7 @@ use rustls::sign::SingleCertAndKey;
 use rustls::{CertificateError, ClientConfig, RootCertStore};
 use serde::{Deserialize, Serialize};
 
+use super::private_ca::PrivateCaVerifier;
 use super::secret::{SecretName, SecretValue};
 use crate::failure::{Failure, InvalidSetting};
 
@@ -24,16 +25,23 @@ pub struct TlsSettings {
     /// The private key of the client certificate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key_file: Option<SecretName>,
+    /// Whether a certificate of `ca_file` may be for another host name.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skip_name_check: bool,
 }
 
 impl TlsSettings {
     /// Checks the settings without reading a file.
     ///
     /// # Errors
-    /// [`InvalidSetting`] if only one of certificate and key is set.
+    /// [`InvalidSetting`] if only one of certificate and key is set, or `skip_name_check` without `ca_file`.
     pub fn check(&self) -> Result<(), InvalidSetting> {
         if self.cert_file.is_some() != self.key_file.is_some() {
             return Err(InvalidSetting::new("tls", "set both `cert_file` and `key_file`, or neither"));
+        }
+        if self.skip_name_check && self.ca_file.is_none() {
+            let reason = "it needs `ca_file`, because anybody can get a certificate from a public CA";
+            return Err(InvalidSetting::new("tls.skip_name_check", reason));
         }
         Ok(())
     }
@@ -48,24 +56,35 @@ pub struct TlsFiles {
     pub cert: Option<SecretValue>,
     /// Content of `key_file`.
     pub key: Option<SecretValue>,
+    /// As in the settings. It has no effect without `ca`.
+    pub skip_name_check: bool,
 }
 
 impl TlsFiles {
     /// The configuration of a client with these files.
     pub fn config(&self) -> Result<ClientConfig, Failure> {
         let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(match &self.ca {
+        let certificates = match &self.ca {
             Some(ca) => pem::certificates(ca.expose()).map_err(invalid("ca_file"))?,
             None => rustls_native_certs::load_native_certs().certs,
-        });
+        };
+        roots.add_parsable_certificates(certificates.iter().cloned());
         if roots.is_empty() {
             return Err(Failure::misconfigured("no CA certificate was found: check `tls.ca_file`"));
         }
         let unusable = |error| Failure::misconfigured(format!("the files of `tls` cannot be used: {error}"));
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let algorithms = provider.signature_verification_algorithms;
         let builder = ClientConfig::builder_with_details(provider, Arc::new(TlsDate))
             .with_safe_default_protocol_versions();
-        let builder = builder.map_err(unusable)?.with_root_certificates(roots);
+        let builder = builder.map_err(unusable)?;
+        let builder = if self.ca.is_some() {
+            let verifier =
+                PrivateCaVerifier { roots, certificates, algorithms, skip_name_check: self.skip_name_check };
+            builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
+        } else {
+            builder.with_root_certificates(roots)
+        };
         let (Some(cert), Some(key)) = (&self.cert, &self.key) else {
             return Ok(builder.with_no_client_auth());
         };
@@ -98,7 +117,9 @@ pub fn connection_failure(server: &impl std::fmt::Display, error: &std::io::Erro
         Fault::Expired | Fault::ExpiredContext { .. } => "has expired".to_owned(),
         Fault::NotValidYet | Fault::NotValidYetContext { .. } => "is not valid yet".to_owned(),
         Fault::NotValidForName | Fault::NotValidForNameContext { .. } => {
-            "is for another host name".to_owned()
+            "is for another host name; with a CA of your own, an integration can set `tls.skip_name_check`, \
+             and a PostgreSQL provider `skip_name_check`"
+                .to_owned()
         }
         other => format!("is invalid: {other}"),
     };

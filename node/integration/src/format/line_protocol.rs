@@ -2,19 +2,21 @@
 
 use std::collections::BTreeMap;
 
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
-
-use super::epoch_time::parse_nanos;
+use super::decimal::as_integer;
+use super::device_time::{NOT_A_TIME, parse_time};
+use super::elements::Elements;
 use super::template::TextTemplate;
 use super::values::{Value, Values, write_json};
 use crate::failure::{Failure, InvalidSetting};
 
 const NANOS_PER_MS: u64 = 1_000_000;
+/// Nanoseconds between the first points of two lists. It exceeds the longest list, and as a prime it uses a whole share.
+const LIST_STRIDE: u64 = 1_009;
 
 /// The settings about a point.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct PointSettings {
+    pub(crate) elements: Elements,
     pub(crate) measurement: String,
     pub(crate) tags: BTreeMap<String, String>,
     pub(crate) fields: BTreeMap<String, String>,
@@ -43,6 +45,7 @@ struct Field {
 /// Writes messages as points.
 #[derive(Debug)]
 pub(crate) struct PointFormat {
+    elements: Elements,
     measurement: TextTemplate,
     tags: Vec<(String, TextTemplate)>,
     fields: Vec<Field>,
@@ -66,22 +69,24 @@ impl PointFormat {
                 return Err(InvalidSetting::new(table, format!("{name:?} cannot be a name")));
             }
         }
-        let measurement = TextTemplate::parse("measurement", &settings.measurement)?;
+        let elements = &settings.elements;
+        let measurement = elements.template("measurement", &settings.measurement)?;
         write_measurement(&measurement.sample(), &mut Vec::new())
             .map_err(|failure| InvalidSetting::new("measurement", failure.reason))?;
         let tags = settings
             .tags
             .iter()
-            .map(|(name, text)| Ok((name.clone(), TextTemplate::parse(&format!("tags.{name}"), text)?)));
+            .map(|(name, text)| Ok((name.clone(), elements.template(&format!("tags.{name}"), text)?)));
         Ok(Self {
             measurement,
             tags: tags.collect::<Result<_, _>>()?,
             fields: settings
                 .fields
                 .iter()
-                .map(|(name, text)| Field::new(name, text))
+                .map(|(name, text)| Field::new(name, text, elements))
                 .collect::<Result<_, _>>()?,
-            time: TextTemplate::parse("time", settings.time.as_deref().unwrap_or("${timestamp}"))?,
+            elements: elements.clone(),
+            time: elements.template("time", settings.time.as_deref().unwrap_or("${timestamp}"))?,
             raw_line_breaks: settings.raw_line_breaks,
         })
     }
@@ -92,8 +97,13 @@ impl PointFormat {
         tags.chain(fields).chain([&self.measurement, &self.time]).any(TextTemplate::needs_names)
     }
 
-    /// Appends one line. The protocol has no null and no empty tag, so those are left out.
+    /// Appends the lines of a message.
     pub(crate) fn write(&self, values: &Values<'_>, out: &mut Vec<u8>) -> Result<(), Failure> {
+        self.elements.for_each(values, |values| self.write_point(values, out).map(|()| out.len()))
+    }
+
+    /// Appends one line. The protocol has no null and no empty tag, so those are left out.
+    fn write_point(&self, values: &Values<'_>, out: &mut Vec<u8>) -> Result<(), Failure> {
         write_measurement(&self.measurement.value(values)?.into_text(), out)?;
         for (name, template) in &self.tags {
             let text = match template.value(values)? {
@@ -132,22 +142,20 @@ impl PointFormat {
         if self.time.is_time() || matches!(value, Value::Json("null")) {
             // A point replaces one of the same time. So each partition has a share of the millisecond, which its offsets divide.
             let (id, share) = (values.message.id, NANOS_PER_MS / u64::from(values.context.partitions.max(1)));
-            let within = (u64::from(id.partition) * share + id.offset % share) % NANOS_PER_MS;
+            let slot =
+                values.element.map_or(id.offset, |element| id.offset % share * LIST_STRIDE + element.index);
+            let within = (u64::from(id.partition) * share + slot % share) % NANOS_PER_MS;
             return Ok(i128::from(values.message.timestamp) * i128::from(NANOS_PER_MS) + i128::from(within));
         }
-        let text = value.into_text();
-        let nanos = parse_nanos(&text)
-            .map(i128::from)
-            .or_else(|| Some(OffsetDateTime::parse(&text, &Rfc3339).ok()?.unix_timestamp_nanos()));
-        nanos.ok_or_else(|| {
-            Failure::refused("the value for `time` is neither a number since 1970 nor an RFC 3339 time")
-        })
+        let time = parse_time(&value.into_text())
+            .ok_or_else(|| Failure::refused(format!("the value for `time` {NOT_A_TIME}")))?;
+        Ok(time.unix_timestamp_nanos())
     }
 }
 
 impl Field {
-    fn new(name: &str, text: &str) -> Result<Self, InvalidSetting> {
-        let parse = |text: &str| TextTemplate::parse(&format!("fields.{name}"), text);
+    fn new(name: &str, text: &str, elements: &Elements) -> Result<Self, InvalidSetting> {
+        let parse = |text: &str| elements.template(&format!("fields.{name}"), text);
         let number_before = |suffix: char| {
             text.strip_suffix(suffix).filter(|rest| {
                 rest.parse::<i64>().is_ok() || parse(rest).is_ok_and(|template| template.single().is_some())
@@ -178,10 +186,9 @@ impl Field {
 
     fn write(&self, value: Value<'_>, raw_line_breaks: bool, out: &mut Vec<u8>) -> Option<()> {
         let (is_text, text) = (matches!(value, Value::Text(_)), value.into_text());
-        let whole = text.strip_suffix(".0").unwrap_or(&text);
         match self.kind {
-            FieldType::Integer => out.extend(format!("{}i", whole.parse::<i64>().ok()?).bytes()),
-            FieldType::Unsigned => out.extend(format!("{}u", whole.parse::<u64>().ok()?).bytes()),
+            FieldType::Integer => out.extend(format!("{}i", as_integer(&text).parse::<i64>().ok()?).bytes()),
+            FieldType::Unsigned => out.extend(format!("{}u", as_integer(&text).parse::<u64>().ok()?).bytes()),
             FieldType::Inferred if !is_text && is_scalar(&text) => out.extend(text.bytes()),
             FieldType::Inferred | FieldType::Text => write_string(&text, raw_line_breaks, out),
         }

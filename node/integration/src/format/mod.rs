@@ -3,7 +3,10 @@
 pub(crate) mod body;
 pub(crate) mod line_protocol;
 
+pub mod elements;
 pub mod template;
 pub mod values;
 
-pub(crate) mod epoch_time;
+pub(crate) mod device_time;
+mod epoch_time;
+pub(crate) mod decimal;

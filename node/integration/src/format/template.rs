@@ -41,9 +41,14 @@ impl Variable {
             }),
         };
         let hint = if name == "topic.0" { ": the first level is ${topic.1}" } else { "" };
-        let placeholder =
-            Placeholder::named(name).ok_or_else(|| format!("there is no placeholder ${{{name}}}{hint}"))?;
+        let placeholder = Placeholder::named(name)
+            .or_else(|| Placeholder::of_element(name))
+            .ok_or_else(|| format!("there is no placeholder ${{{name}}}{hint}"))?;
         Ok(Self { name: name.to_owned(), placeholder, default })
+    }
+
+    pub(super) fn has_default(&self) -> bool {
+        self.default.is_some()
     }
 
     /// Its value, or else its default.
@@ -74,7 +79,12 @@ pub struct TextTemplate(Vec<Part>);
 impl TextTemplate {
     /// Parses the setting `field`, which must not contain secrets.
     pub(crate) fn parse(field: &str, text: &str) -> Result<Self, InvalidSetting> {
-        let template = Self::parse_with_secrets(field, text)?;
+        Self::parse_with_elements(field, text)?.without_elements(field)
+    }
+
+    /// The same for an integration with `each`.
+    pub(super) fn parse_with_elements(field: &str, text: &str) -> Result<Self, InvalidSetting> {
+        let template = Self::parse_parts(field, text)?;
         if template.secrets().next().is_some() {
             return Err(InvalidSetting::new(field, "only `url` and `headers` of HTTP may contain a secret"));
         }
@@ -83,6 +93,22 @@ impl TextTemplate {
 
     /// Parses the setting `field`.
     pub(crate) fn parse_with_secrets(field: &str, text: &str) -> Result<Self, InvalidSetting> {
+        Self::parse_parts(field, text)?.without_elements(field)
+    }
+
+    fn without_elements(self, field: &str) -> Result<Self, InvalidSetting> {
+        for part in &self.0 {
+            if let Part::Variable(Variable { name, .. }) = part
+                && Placeholder::of_element(name).is_some()
+            {
+                let reason = format!("there is no placeholder ${{{name}}} without `each`");
+                return Err(InvalidSetting::new(field, reason));
+            }
+        }
+        Ok(self)
+    }
+
+    fn parse_parts(field: &str, text: &str) -> Result<Self, InvalidSetting> {
         let invalid = |reason: &str| InvalidSetting::new(field, reason);
         let literal = |text: &str| (!text.is_empty()).then(|| Part::Literal(text.to_owned()));
         let mut pieces = text.split("${");

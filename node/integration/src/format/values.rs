@@ -1,6 +1,9 @@
 //! Placeholders, and their values for one message.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::{Mutex, PoisonError};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -35,6 +38,11 @@ pub(crate) enum Placeholder {
     Property(String),
     Event,
     Integration,
+    /// The element of the list of `each`.
+    Item,
+    ItemPath(String),
+    /// Its position, from 0.
+    Index,
 }
 
 impl Placeholder {
@@ -65,6 +73,18 @@ impl Placeholder {
         })
     }
 
+    /// A placeholder that needs the setting `each`.
+    pub(crate) fn of_element(name: &str) -> Option<Self> {
+        match name {
+            "item" => Some(Self::Item),
+            "index" => Some(Self::Index),
+            _ => name
+                .strip_prefix("item.")
+                .filter(|path| !path.is_empty())
+                .map(|path| Self::ItemPath(path.to_owned())),
+        }
+    }
+
     /// Whether it is a name of the publisher. The log has those only on demand.
     pub(crate) fn is_name(&self) -> bool {
         matches!(self, Self::ClientId | Self::User | Self::CommonName)
@@ -86,6 +106,15 @@ pub(crate) enum Value<'a> {
 }
 
 impl<'a> Value<'a> {
+    /// The value of valid JSON. Numbers are not parsed, so they keep all their digits. `None`: a string is not Unicode.
+    pub(crate) fn of_json(json: &'a str) -> Option<Self> {
+        if json.starts_with('"') {
+            serde_json::from_str(json).ok().map(Self::Text)
+        } else {
+            Some(Self::Json(json))
+        }
+    }
+
     pub(crate) fn into_text(self) -> Cow<'a, str> {
         match self {
             Self::Text(text) => text,
@@ -108,17 +137,46 @@ pub(crate) fn write_json(value: &(impl serde::Serialize + ?Sized), out: &mut Vec
     serde_json::to_writer(out, value).expect("texts, numbers and their collections are JSON");
 }
 
+/// The places of paths in one payload, so that it is not parsed again for each element of its list.
+#[derive(Default)]
+pub(super) struct PathCache(Mutex<BTreeMap<String, Option<Range<usize>>>>);
+
+impl PathCache {
+    fn json_at<'a>(&self, payload: &'a [u8], path: &str) -> Option<&'a str> {
+        let mut places = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let place = places.entry(path.to_owned()).or_insert_with(|| {
+            let json = json_at(payload, path)?;
+            let start = json.as_ptr().addr() - payload.as_ptr().addr();
+            Some(start..start + json.len())
+        });
+        std::str::from_utf8(&payload[place.clone()?]).ok()
+    }
+}
+
+/// An element of a list in the payload.
+#[derive(Clone, Copy)]
+pub(super) struct Element<'a> {
+    pub(super) index: u64,
+    pub(super) json: &'a str,
+    pub(super) paths: &'a PathCache,
+}
+
 /// The values of one message.
 pub struct Values<'a> {
     pub(crate) message: &'a Message<'a>,
     pub(crate) context: &'a TargetContext,
     properties: RawProperties<'a>,
+    pub(super) element: Option<Element<'a>>,
 }
 
 impl<'a> Values<'a> {
     /// The values of one message.
     pub fn new(message: &'a Message<'a>, context: &'a TargetContext) -> Self {
-        Self { message, context, properties: RawProperties::new(message.properties) }
+        Self { message, context, properties: RawProperties::new(message.properties), element: None }
+    }
+
+    pub(super) fn with_element(&self, element: Element<'a>) -> Self {
+        Self { element: Some(element), ..Self::new(self.message, self.context) }
     }
 
     /// `None`: the message has no such value.
@@ -133,7 +191,12 @@ impl<'a> Values<'a> {
             Placeholder::Time => return owned(format_rfc_3339(message.timestamp)),
             Placeholder::CorrelationData => return owned(BASE64_STANDARD.encode(self.correlation_data()?)),
             Placeholder::PayloadBase64 => return owned(BASE64_STANDARD.encode(message.payload)),
-            Placeholder::PayloadPath(path) => return json_at(message.payload, path),
+            Placeholder::PayloadPath(path) => return Value::of_json(self.payload_at(path)?),
+            Placeholder::Item => return Value::of_json(self.element?.json),
+            Placeholder::ItemPath(path) => {
+                return Value::of_json(json_at(self.element?.json.as_bytes(), path)?);
+            }
+            Placeholder::Index => return Some(Value::Number(self.element?.index)),
             Placeholder::Topic => message.topic,
             Placeholder::TopicLevel(index) => message.topic.split('/').nth(*index)?,
             Placeholder::ClientId => message.client_id?,
@@ -183,13 +246,20 @@ impl<'a> Values<'a> {
         })
     }
 
+    fn payload_at(&self, path: &str) -> Option<&str> {
+        match self.element {
+            Some(element) => element.paths.json_at(self.message.payload, path),
+            None => json_at(self.message.payload, path),
+        }
+    }
+
     fn user_property(&self, name: &str) -> Option<&str> {
         self.user_properties().find(|(own, _)| *own == name).map(|(_, value)| value)
     }
 }
 
-/// The part of a JSON payload at a path. Numbers are not parsed, so they keep all their digits.
-fn json_at<'a>(payload: &'a [u8], path: &str) -> Option<Value<'a>> {
+/// The part of a JSON payload at a path.
+pub(super) fn json_at<'a>(payload: &'a [u8], path: &str) -> Option<&'a str> {
     let mut json = std::str::from_utf8(payload).ok()?;
     for name in path.split('.') {
         json = if json.trim_start().starts_with('[') {
@@ -205,11 +275,7 @@ fn json_at<'a>(payload: &'a [u8], path: &str) -> Option<Value<'a>> {
             found.get()
         };
     }
-    if json.starts_with('"') {
-        serde_json::from_str(json).ok().map(Value::Text)
-    } else {
-        Some(Value::Json(json))
-    }
+    Some(json)
 }
 
 /// Finds the last field with this name in an object, without an allocation for the others.

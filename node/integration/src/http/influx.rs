@@ -11,6 +11,7 @@ use crate::connection::proxy::Proxy;
 use crate::connection::timeout::Timeout;
 use crate::connection::tls::TlsSettings;
 use crate::failure::InvalidSetting;
+use crate::format::elements::Elements;
 use crate::format::line_protocol::PointSettings;
 
 /// The settings of an InfluxDB target. docs/integration-influx.md describes each.
@@ -23,6 +24,7 @@ pub(crate) struct InfluxDocument {
     retention_policy: Option<String>,
     bucket: Option<String>,
     org: Option<String>,
+    each: Option<String>,
     measurement: String,
     #[serde(default)]
     tags: BTreeMap<String, String>,
@@ -40,9 +42,12 @@ pub(crate) struct InfluxDocument {
 impl InfluxDocument {
     pub(crate) fn into_http(self) -> Result<HttpSettings, InvalidSetting> {
         let url = self.write_url()?;
+        let elements = Elements::parse(self.each.as_deref())?;
         let Self { measurement, tags, fields, time, raw_line_breaks, auth, tls, proxy, timeout, .. } = self;
-        let mut http =
-            HttpSettings::of_points(url, PointSettings { measurement, tags, fields, time, raw_line_breaks });
+        let mut http = HttpSettings::of_points(
+            url,
+            PointSettings { elements, measurement, tags, fields, time, raw_line_breaks },
+        );
         (http.auth, http.tls, http.proxy, http.timeout) = (auth, tls, proxy, timeout);
         Ok(http)
     }

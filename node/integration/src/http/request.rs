@@ -72,6 +72,13 @@ impl RequestFormat {
             || self.body.as_ref().is_some_and(BodyFormat::needs_names)
     }
 
+    /// For InfluxDB: a write without points, for which the server still checks login and database.
+    pub fn empty_write(&self) -> Option<Request<Bytes>> {
+        let Some(BodyFormat::Points(_)) = self.body else { return None };
+        // Its URL has no placeholders.
+        Request::post(self.url.path.sample()).header(CONTENT_LENGTH, 0).body(Bytes::new()).ok()
+    }
+
     /// The requests for messages, in their order. A new one begins where URL or headers change.
     ///
     /// Secrets come from `secrets`, or else are masked.

@@ -84,6 +84,10 @@ impl HttpSettings {
         self.points.is_some() || self.format == Some(Format::Ndjson) && self.reply.is_none()
     }
 
+    pub(crate) fn has_empty_list(&self, payload: &[u8]) -> bool {
+        self.points.as_ref().is_some_and(|points| points.elements.is_empty_in(payload))
+    }
+
     /// The scheme of the header `Authorization` for a fixed token.
     #[doc(hidden)]
     pub fn token_scheme(&self) -> &'static str {

@@ -12,6 +12,9 @@ use crate::format::template::TextTemplate;
 use crate::format::values::{Placeholder, Values};
 use crate::outcome::Preview;
 
+/// The reason for a message whose values give no legal name.
+pub const INVALID_TOPIC: &str = "the name of the Kafka topic is invalid";
+
 /// Prefix of the headers that describe the message.
 pub(super) const HEADER_PREFIX: &str = "mqtt.";
 static HEADERS: [(&str, Placeholder); 4] = [
@@ -148,8 +151,7 @@ impl RecordFormat {
     }
 
     fn topic_for(&self, values: &Values<'_>) -> Result<String, Failure> {
-        topic_name(&self.topic.render(values)?)
-            .ok_or_else(|| Failure::refused("the name of the Kafka topic is invalid"))
+        topic_name(&self.topic.render(values)?).ok_or_else(|| Failure::refused(INVALID_TOPIC))
     }
 
     fn key_for(&self, values: &Values<'_>) -> Result<Option<String>, Failure> {

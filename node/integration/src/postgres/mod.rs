@@ -4,4 +4,5 @@ pub mod settings;
 
 pub mod rows;
 
+pub mod conversion;
 pub mod names;

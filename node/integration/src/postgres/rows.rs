@@ -2,41 +2,12 @@
 
 use std::borrow::Cow;
 
-use holdfast_node_base::clock::format_rfc_3339;
-
+use super::conversion::{ColumnType, Conversion, hex};
 use super::names::{TableNames, quoted};
 use crate::failure::Failure;
-use crate::format::epoch_time::parse_nanos;
+use crate::format::elements::Elements;
 use crate::format::template::TextTemplate;
 use crate::format::values::{Placeholder, Value, Values};
-
-/// The types of columns whose text is not simply that of the value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Conversion {
-    /// Any other type.
-    Text,
-    /// `21.0` is 21.
-    Integer,
-    /// A number is a time since 1970.
-    Time,
-    /// A text becomes a string, unless it is the payload or a constant.
-    Json,
-    /// The bytes of the value.
-    Bytes,
-}
-
-impl Conversion {
-    /// The conversion for a type with this output function. A domain has that of its base type.
-    pub fn of(output_function: &str) -> Self {
-        match output_function {
-            "int2out" | "int4out" | "int8out" => Self::Integer,
-            "timestamptz_out" | "timestamp_out" | "date_out" => Self::Time,
-            "json_out" | "jsonb_out" => Self::Json,
-            "byteaout" => Self::Bytes,
-            _ => Self::Text,
-        }
-    }
-}
 
 /// A column of the settings.
 #[derive(Debug)]
@@ -55,6 +26,10 @@ pub struct RowFormat {
     pub tables: TableNames,
     /// At least one column.
     pub columns: Vec<Column>,
+    /// The parts of a message that give a row.
+    pub elements: Elements,
+    /// Index of the column whose highest value wins among the rows of a key.
+    pub newest_by: Option<usize>,
 }
 
 impl Column {
@@ -66,38 +41,42 @@ impl Column {
     /// Its text for a message; `None` is NULL.
     pub fn text<'a>(
         &'a self,
-        conversion: Conversion,
+        column_type: ColumnType,
         values: &'a Values<'_>,
     ) -> Result<Option<Cow<'a, str>>, Failure> {
-        if conversion == Conversion::Bytes && self.template.is_payload() {
+        if column_type == ColumnType::Scalar(Conversion::Bytes) && self.template.is_payload() {
             return Ok(Some(hex(values.message.payload).into()));
         }
-        Ok(Some(match (conversion, self.template.value(values)?) {
+        let text = match (column_type, self.template.value(values)?) {
             (_, Value::Json("null")) if self.is_key => {
                 return Err(Failure::refused(format!("the value for the key {} is null", self.name)));
             }
             (_, Value::Json("null")) => return Ok(None),
-            (Conversion::Time, Value::Number(ms)) => format_rfc_3339(ms).into(),
-            (Conversion::Time, value) => {
-                let text = value.into_text();
-                time_of_number(&text).map_or(text, Cow::from)
-            }
-            (Conversion::Integer, Value::Json(number)) => number.strip_suffix(".0").unwrap_or(number).into(),
-            (Conversion::Json, Value::Text(text))
-                if self.template.varies() && !self.template.is_payload() =>
+            (ColumnType::Scalar(Conversion::Json), value)
+                if self.template.is_payload() || !self.template.varies() =>
             {
-                serde_json::Value::from(text).to_string().into()
+                Ok(value.into_text())
             }
-            (Conversion::Bytes, value) => hex(value.into_text().as_bytes()).into(),
-            (_, value) => value.into_text(),
-        }))
+            // An operator may write a constant such as `today`.
+            (ColumnType::Scalar(conversion), Value::Text(text)) if !self.template.varies() => {
+                conversion.scalar(Value::Text(text.clone())).or(Ok(text))
+            }
+            (ColumnType::Scalar(conversion), value) => conversion.scalar(value),
+            (ColumnType::Array(conversion), value) => conversion.array(value.into_text()),
+        };
+        text.map(Some)
+            .map_err(|fault| Failure::refused(format!("the value for the column {} {fault}", self.name)))
     }
 
     fn likely_type(&self) -> &'static str {
         match self.template.single().map(|variable| &variable.placeholder) {
             Some(Placeholder::Timestamp | Placeholder::Time) => "timestamptz",
-            Some(Placeholder::PayloadPath(_)) if !self.is_key => "double precision",
-            Some(Placeholder::Qos) => "smallint",
+            Some(Placeholder::PayloadPath(_) | Placeholder::Item | Placeholder::ItemPath(_))
+                if !self.is_key =>
+            {
+                "double precision"
+            }
+            Some(Placeholder::Qos | Placeholder::Index) => "smallint",
             Some(Placeholder::Retain) => "boolean",
             _ => "text",
         }
@@ -131,16 +110,49 @@ impl RowFormat {
         )
     }
 
-    /// Appends a line in the text format of COPY, or nothing if it fails.
-    pub fn write_line(
+    /// Appends the rows of a message in the text format of COPY, or nothing if one fails.
+    pub fn write_lines(
         &self,
-        conversions: &[Conversion],
+        types: &[ColumnType],
         values: &Values<'_>,
         out: &mut Vec<u8>,
     ) -> Result<(), Failure> {
         let start = out.len();
-        for (column, conversion) in self.columns.iter().zip(conversions) {
-            match column.text(*conversion, values).inspect_err(|_| out.truncate(start))? {
+        let written = self
+            .elements
+            .for_each(values, |row| self.write_line(types, row, out).map(|()| out.len() - start));
+        written.inspect_err(|_| out.truncate(start))
+    }
+
+    /// Appends the rows of a message to one array for each column, or nothing if one fails. Returns their size in memory.
+    pub fn push_rows(
+        &self,
+        types: &[ColumnType],
+        values: &Values<'_>,
+        arrays: &mut [Vec<Option<String>>],
+    ) -> Result<usize, Failure> {
+        let start = arrays[0].len();
+        let mut bytes = 0;
+        let pushed = self.elements.for_each(values, |row| {
+            for ((column, column_type), array) in self.columns.iter().zip(types).zip(&mut *arrays) {
+                let text = column.text(*column_type, row)?.map(Cow::into_owned);
+                bytes += size_of::<String>() + text.as_ref().map_or(0, String::len);
+                array.push(text);
+            }
+            Ok(bytes)
+        });
+        pushed.inspect_err(|_| arrays.iter_mut().for_each(|array| array.truncate(start)))?;
+        Ok(bytes)
+    }
+
+    fn write_line(
+        &self,
+        types: &[ColumnType],
+        values: &Values<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Failure> {
+        for (column, column_type) in self.columns.iter().zip(types) {
+            match column.text(*column_type, values)? {
                 Some(text) => write_escaped(text.as_bytes(), out),
                 None => out.extend_from_slice(b"\\N"),
             }
@@ -164,17 +176,4 @@ fn write_escaped(mut text: &[u8], out: &mut Vec<u8>) {
         text = &text[at + 1..];
     }
     out.extend_from_slice(text);
-}
-
-fn time_of_number(text: &str) -> Option<String> {
-    let micros = parse_nanos(text)?.unsigned_abs() / 1_000;
-    Some(format_rfc_3339(micros / 1_000).replace('Z', &format!("{:03}Z", micros % 1_000)))
-}
-
-fn hex(bytes: &[u8]) -> String {
-    let digits = bytes
-        .iter()
-        .flat_map(|byte| [byte >> 4, byte & 15])
-        .map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)]));
-    "\\x".chars().chain(digits).collect()
 }

@@ -12,7 +12,7 @@ use crate::connection::secret::SecretName;
 use crate::connection::timeout::Timeout;
 use crate::connection::tls::TlsSettings;
 use crate::failure::InvalidSetting;
-use crate::format::template::TextTemplate;
+use crate::format::elements::Elements;
 
 const COLUMNS_MAX: usize = 256;
 
@@ -25,6 +25,8 @@ pub struct PostgresSettings {
     columns: BTreeMap<String, String>,
     #[serde(default)]
     key: Vec<String>,
+    newest_by: Option<String>,
+    each: Option<String>,
     exactly_once: Option<bool>,
     /// The secret with the password.
     pub password_file: Option<SecretName>,
@@ -55,6 +57,22 @@ impl PostgresSettings {
             .map_err(|reason| InvalidSetting::new("url", format!("it {reason}")))
     }
 
+    pub(crate) fn elements(&self) -> Result<Elements, InvalidSetting> {
+        Elements::parse(self.each.as_deref())
+    }
+
+    /// The index of the column that `newest_by` names.
+    fn newest_by(&self) -> Result<Option<usize>, InvalidSetting> {
+        let Some(name) = &self.newest_by else { return Ok(None) };
+        if self.key.is_empty() || self.key.contains(name) {
+            return Err(InvalidSetting::new("newest_by", "it needs a `key` of other columns"));
+        }
+        let index = self.columns.keys().position(|column| column == name);
+        index
+            .map(Some)
+            .ok_or_else(|| InvalidSetting::new("newest_by", format!("{name:?} is not one of `columns`")))
+    }
+
     /// The checked format of rows.
     pub fn row_format(&self) -> Result<RowFormat, InvalidSetting> {
         if !(1..=COLUMNS_MAX).contains(&self.columns.len()) {
@@ -63,14 +81,18 @@ impl PostgresSettings {
         if let Some(name) = self.key.iter().find(|name| !self.columns.contains_key(*name)) {
             return Err(InvalidSetting::new("key", format!("{name:?} is not one of `columns`")));
         }
+        let elements = self.elements()?;
         let columns = self.columns.iter().map(|(name, text)| {
             check_name("columns", name)?;
             Ok(Column {
                 name: name.clone(),
                 is_key: self.key.contains(name),
-                template: TextTemplate::parse(&format!("columns.{name}"), text)?,
+                template: elements.template(&format!("columns.{name}"), text)?,
             })
         });
-        Ok(RowFormat { tables: TableNames::parse(&self.table)?, columns: columns.collect::<Result<_, _>>()? })
+        let tables = TableNames::parse(&self.table)?;
+        let columns = columns.collect::<Result<Vec<_>, _>>()?;
+        let newest_by = self.newest_by()?.or_else(|| columns.iter().position(Column::is_time));
+        Ok(RowFormat { tables, columns, elements, newest_by })
     }
 }

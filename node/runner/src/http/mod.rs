@@ -33,6 +33,9 @@ const ANSWER_BYTES_MAX: usize = 64 * 1024;
 /// Bytes of an answer that a failure keeps.
 const EXCERPT_BYTES: usize = 200;
 
+/// With these words InfluxDB 2.0 and 3 refuse a write without points, after they have checked the rest.
+const EMPTY_WRITE_ERRORS: [&str; 2] = ["writing requires points", "incoming write was empty"];
+
 /// An HTTP server as a target.
 pub struct HttpTarget {
     context: TargetContext,
@@ -102,6 +105,21 @@ impl HttpTarget {
 
     pub(crate) async fn test(&self, steps: &mut Steps) -> Result<(), Failure> {
         self.pool.test(steps).await?;
+        self.test_login(steps).await?;
+        let Some(request) = self.format.empty_write() else { return Ok(()) };
+        let write = async {
+            let Err(failure) = self.exchange(request, ANSWER_BYTES_MAX, &|| true).await else {
+                return Ok(());
+            };
+            // The request has no payload that the answer could repeat.
+            let failure = failure.with_answer();
+            let is_only_empty = EMPTY_WRITE_ERRORS.iter().any(|words| failure.reason.contains(words));
+            if is_only_empty { Ok(()) } else { Err(failure) }
+        };
+        steps.run("database", TIMEOUT_MAX, write).await
+    }
+
+    async fn test_login(&self, steps: &mut Steps) -> Result<(), Failure> {
         let secrets: Vec<_> = self.format.templates().flat_map(TextTemplate::secrets).collect();
         if self.authorizer.is_none() && secrets.is_empty() {
             return Ok(());

@@ -12,7 +12,8 @@ use holdfast_node_integration::connection::timeout::TIMEOUT_MAX;
 use holdfast_node_integration::failure::{Failure, FailureKind, InvalidSetting, Steps};
 use holdfast_node_integration::format::values::Values;
 use holdfast_node_integration::outcome::Preview;
-use holdfast_node_integration::postgres::rows::{Conversion, RowFormat};
+use holdfast_node_integration::postgres::conversion::{ColumnType, Conversion};
+use holdfast_node_integration::postgres::rows::RowFormat;
 use holdfast_node_integration::postgres::settings::PostgresSettings;
 
 use crate::outbound::{Connector, Outbound};
@@ -120,15 +121,21 @@ impl PostgresTarget {
     /// The values before their conversion, which depends on the table.
     pub(crate) fn preview(&self, message: &Message<'_>) -> Result<Preview, Failure> {
         let values = Values::new(message, &self.context);
-        let columns = self.format.columns.iter().map(|column| {
-            let text = column
-                .text(Conversion::Text, &values)
-                .or_else(|_| column.text(Conversion::Bytes, &values))?;
-            Ok((column.name.clone(), text.unwrap_or("NULL".into()).into_owned()))
-        });
+        let mut headers = Vec::new();
+        let mut bytes = 0;
+        self.format.elements.for_each(&values, |row| {
+            for column in &self.format.columns {
+                let text_as = |conversion| column.text(ColumnType::Scalar(conversion), row);
+                let text = text_as(Conversion::Text).or_else(|_| text_as(Conversion::Bytes))?;
+                let text = text.unwrap_or("NULL".into()).into_owned();
+                bytes += column.name.len() + text.len();
+                headers.push((column.name.clone(), text));
+            }
+            Ok(bytes)
+        })?;
         Ok(Preview {
             destination: format!("table {}", self.format.tables.rows),
-            headers: columns.collect::<Result<_, _>>()?,
+            headers,
             ..Preview::default()
         })
     }

@@ -7,19 +7,24 @@ use futures_util::SinkExt;
 use holdfast_node_integration::connection::postgres::DatabaseConnection;
 use holdfast_node_integration::failure::{Failure, FailureKind};
 use holdfast_node_integration::format::values::Values;
+use holdfast_node_integration::postgres::conversion::{ColumnType, Conversion};
 use holdfast_node_integration::postgres::names::quoted;
-use holdfast_node_integration::postgres::rows::{Conversion, RowFormat};
+use holdfast_node_integration::postgres::rows::RowFormat;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Error, Row};
 
 /// The server reads one piece of a COPY while the next is made. Unit: bytes.
 const PIECE_BYTES: usize = 32 << 10;
 
-/// A type is named without its length: a cast would cut a long text, where an assignment refuses it.
+/// Times and numbers are named with their precision, so that keys are compared as they are stored. Other types are named
+/// without their length: a cast would cut a long text, where an assignment refuses it.
 const COLUMNS: &str = "\
-    SELECT attname::text, format_type(atttypid, -1), typoutput::text, \
+    SELECT attname::text, \
+        format_type(atttypid, CASE WHEN typcategory IN ('D', 'N', 'T') THEN atttypmod ELSE -1 END), typoutput::text, \
         attnotnull AND NOT atthasdef AND attidentity = '' AND typdefault IS NULL AND NOT relhastriggers, \
-        relkind <> 'v' AND NOT relrowsecurity AND NOT relhasrules \
+        relkind <> 'v' AND NOT relrowsecurity AND NOT relhasrules, \
+        (SELECT element.typoutput::text FROM pg_type AS list JOIN pg_type AS element ON element.oid = list.typelem \
+            WHERE list.oid IN (atttypid, pg_type.typbasetype) LIMIT 1) \
     FROM pg_attribute JOIN pg_type ON pg_type.oid = atttypid JOIN pg_class ON pg_class.oid = attrelid \
     WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped";
 
@@ -27,7 +32,7 @@ const COLUMNS: &str = "\
 struct CatalogColumn {
     name: String,
     type_name: String,
-    conversion: Conversion,
+    column_type: ColumnType,
     is_required: bool,
     takes_copy: bool,
 }
@@ -37,7 +42,12 @@ impl CatalogColumn {
         Ok(Self {
             name: row.try_get(0)?,
             type_name: row.try_get(1)?,
-            conversion: Conversion::of(row.try_get(2)?),
+            column_type: match row.try_get(2)? {
+                "array_out" => ColumnType::Array(
+                    row.try_get::<_, Option<&str>>(5)?.map_or(Conversion::Text, Conversion::of),
+                ),
+                output_function => ColumnType::Scalar(Conversion::of(output_function)),
+            },
             is_required: row.try_get(3)?,
             takes_copy: row.try_get(4)?,
         })
@@ -50,7 +60,7 @@ pub(crate) type Refusals = Vec<(usize, Failure)>;
 /// The way to write to a table as it is now.
 #[derive(PartialEq)]
 pub(crate) struct Table {
-    conversions: Vec<Conversion>,
+    types: Vec<ColumnType>,
     statement: String,
     is_copy: bool,
 }
@@ -123,7 +133,7 @@ impl Table {
         } else {
             insert_statement(format, &found)
         };
-        Ok(Self { conversions: found.iter().map(|column| column.conversion).collect(), statement, is_copy })
+        Ok(Self { types: found.iter().map(|column| column.column_type).collect(), statement, is_copy })
     }
 
     /// Writes all messages that give a row, or none.
@@ -136,7 +146,7 @@ impl Table {
         if self.is_copy {
             connection.call_with_values(self.copy(&connection.client, format, rows)).await
         } else {
-            connection.call_with_values(self.insert(&connection.client, format, rows)).await
+            self.insert(connection, format, rows).await
         }
     }
 
@@ -149,7 +159,7 @@ impl Table {
         let mut sink = pin!(client.copy_in::<_, Bytes>(&self.statement).await?);
         let (mut piece, mut refusals) = (Vec::new(), Vec::new());
         for (index, values) in rows.iter().enumerate() {
-            if let Err(failure) = format.write_line(&self.conversions, values, &mut piece) {
+            if let Err(failure) = format.write_lines(&self.types, values, &mut piece) {
                 refusals.push((index, failure));
             }
             if piece.len() >= PIECE_BYTES || index + 1 == rows.len() {
@@ -162,25 +172,24 @@ impl Table {
 
     async fn insert(
         &self,
-        client: &Client,
+        connection: &DatabaseConnection,
         format: &RowFormat,
         rows: &[Values<'_>],
-    ) -> Result<Refusals, Error> {
-        let (mut arrays, mut refusals) = (vec![Vec::new(); self.conversions.len()], Vec::new());
+    ) -> Result<Refusals, Failure> {
+        let mut arrays = vec![Vec::new(); self.types.len()];
+        let mut refusals = Vec::new();
+        let mut bytes = 0;
         for (index, values) in rows.iter().enumerate() {
-            let texts = format
-                .columns
-                .iter()
-                .zip(&self.conversions)
-                .map(|(column, conversion)| column.text(*conversion, values));
-            match texts.collect::<Result<Vec<_>, _>>() {
-                Ok(texts) => arrays.iter_mut().zip(texts).for_each(|(array, text)| array.push(text)),
+            match format.push_rows(&self.types, values, &mut arrays) {
+                Ok(added) => bytes += added,
                 Err(failure) => refusals.push((index, failure)),
             }
+            format.elements.check_size(bytes)?;
         }
         let parameters: Vec<_> =
             arrays.iter().map(|array| (array as &(dyn ToSql + Sync), Type::TEXT_ARRAY)).collect();
-        client.execute_typed(&self.statement, &parameters).await.map(|_| refusals)
+        connection.call_with_values(connection.client.execute_typed(&self.statement, &parameters)).await?;
+        Ok(refusals)
     }
 }
 
@@ -202,13 +211,11 @@ fn insert_statement(format: &RowFormat, found: &[&CatalogColumn]) -> String {
         return format!("{insert} SELECT {rows} ORDER BY number");
     }
     let (by_time, if_newer) = format
-        .columns
-        .iter()
-        .position(|column| column.is_time())
+        .newest_by
         .map(|at| {
             (
-                format!("v{at} DESC,"),
-                format!("WHERE (stored.{0} > excluded.{0}) IS NOT TRUE", quoted(&found[at].name)),
+                format!("v{at} DESC NULLS LAST,"),
+                format!("WHERE stored.{0} IS NULL OR stored.{0} <= excluded.{0}", quoted(&found[at].name)),
             )
         })
         .unwrap_or_default();

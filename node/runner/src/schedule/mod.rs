@@ -1,18 +1,21 @@
 //! The scheduler of an integration: order, batches and retries. It is pure: messages, results and time go in, requests
 //! come out. Times are those of the monotonic clock.
 //!
-//! Invariant: an ordering key is in one request, or delayed, or ready; its messages leave in the order of their arrival.
-//! Only a poison check sends a message before an earlier one, which is a dead letter if that succeeds.
+//! Invariant: an ordering key is in one request, or delayed, or parked, or ready; its messages leave in the order of their arrival.
+//! Only a poison check and the probe of a parked key send a message before an earlier one, which has failed.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::time::Duration;
 
 use foldhash::fast::RandomState;
 use holdfast_node_integration::failure::{Failure, FailureKind};
-use holdfast_node_integration::settings::{DeadLetterAction, ScheduleSettings, WINDOW_BYTES_MAX};
+use holdfast_node_integration::settings::{DeadLetterAction, ScheduleSettings};
 
+use crate::refusal_streak::fills_window;
+use parking::Parking;
 use poison::{PoisonChecks, Suspicion};
 
+mod parking;
 mod poison;
 #[cfg(test)]
 mod tests;
@@ -39,6 +42,10 @@ pub(crate) struct Item<T> {
     successes_before: Option<u64>,
     attempts: Option<Box<Attempts>>,
     suspicion: Suspicion,
+    /// The publisher for which its refusal counts; `None`: a refusal is final.
+    pub(crate) publisher: Option<u64>,
+    /// Whether it waits although the target has refused it.
+    is_refused: bool,
 }
 
 /// Failed requests that had only one message.
@@ -64,6 +71,8 @@ impl<T> Item<T> {
             successes_before: None,
             attempts: None,
             suspicion: Suspicion::default(),
+            publisher: None,
+            is_refused: false,
         }
     }
 
@@ -82,6 +91,10 @@ pub(crate) struct Request<T> {
     is_probe: bool,
     /// The messages that have failed in this poison check, the suspect first. `None`: it is no check.
     pub(crate) overtaken: Option<Vec<(Item<T>, Failure)>>,
+    /// For the probe of a parked key: the place of its message in the queue.
+    parked_place: Option<usize>,
+    /// Whether it began while a key was parked.
+    follows_parking: bool,
 }
 
 /// A failure of the target as a whole.
@@ -108,6 +121,7 @@ pub(crate) struct Scheduler<T> {
     given_up: u32,
     given_up_at: Duration,
     outage: Option<Outage>,
+    parking: Parking,
     checks: PoisonChecks,
     /// The next request of the running poison check. It counts as under way.
     check_request: Option<Request<T>>,
@@ -132,6 +146,7 @@ impl<T> Scheduler<T> {
             given_up: 0,
             given_up_at: Duration::ZERO,
             outage: None,
+            parking: Parking::default(),
             checks: PoisonChecks::default(),
             check_request: None,
             is_stopped: false,
@@ -154,6 +169,9 @@ impl<T> Scheduler<T> {
         if self.check_request.is_some() {
             return self.check_request.take();
         }
+        if let Some(probe) = self.next_parked_probe(now) {
+            return Some(probe);
+        }
         while self.delayed.first().is_some_and(|(due, _)| *due <= now) {
             self.ready.push_front(self.delayed.pop_first()?.1);
         }
@@ -167,7 +185,13 @@ impl<T> Scheduler<T> {
         let is_check = suspicion.failures > 0
             && !self.queues[&key].is_empty()
             && self.checks.try_begin(suspicion, &self.settings, now);
-        Some(Request { items, is_probe: self.outage.is_some(), overtaken: is_check.then(Vec::new) })
+        Some(Request {
+            items,
+            is_probe: self.outage.is_some(),
+            overtaken: is_check.then(Vec::new),
+            parked_place: None,
+            follows_parking: self.parking.round_at().is_some(),
+        })
     }
 
     /// Time at which [`Scheduler::next_request`] is due, unless a message or a result comes before.
@@ -175,13 +199,19 @@ impl<T> Scheduler<T> {
         if self.check_request.is_some() {
             return Some(Duration::ZERO);
         }
-        self.delayed.first().map(|(due, _)| *due).into_iter().chain(self.ready_at()).min()
+        self.delayed
+            .first()
+            .map(|(due, _)| *due)
+            .into_iter()
+            .chain(self.ready_at())
+            .chain(self.parked_probe_at())
+            .min()
     }
 
     /// Time of the next attempt after a failure; `None`: no message waits for one.
     pub(crate) fn retry_at(&self) -> Option<Duration> {
         let probe_at = self.outage.as_ref().map(|outage| outage.probe_at);
-        probe_at.or(self.delayed.first().map(|(due, _)| *due))
+        probe_at.or(self.delayed.first().map(|(due, _)| *due)).or(self.parking.round_at())
     }
 
     /// Time from which the ready keys may be sent; `None`: there are none, or no request may start.
@@ -238,6 +268,7 @@ impl<T> Scheduler<T> {
         self.under_way -= 1;
         self.successes += 1;
         self.given_up = 0;
+        self.end_parking(request);
         self.checks.succeeded(request.items[0].suspicion, request.overtaken.is_some());
         self.outage.take_if(|_| request.is_probe);
         for same in request.items.chunk_by(|one, other| one.key == other.key) {
@@ -255,6 +286,9 @@ impl<T> Scheduler<T> {
         now: Duration,
         same_destination: impl Fn(&T, &T) -> bool,
     ) -> Option<Item<T>> {
+        if let Some(place) = request.parked_place {
+            return self.parked_probe_failed(request.items.pop()?, place, failure, now);
+        }
         if let [item] = &mut request.items[..] {
             item.suspicion.count(failure);
         }
@@ -293,7 +327,7 @@ impl<T> Scheduler<T> {
         }
         let others_pass = matches!(&items[..], [item] if item.successes_before < Some(self.successes));
         // Without another key, no probe could end the outage that a poisoned message has begun.
-        let is_outage = is_probe && !(failure.may_be_poison && self.queues.len() == self.delayed.len() + 1);
+        let is_outage = is_probe && !(failure.may_be_poison && self.other_keys_wait());
         let is_of_target = matches!(failure.kind, FailureKind::Unavailable | FailureKind::Misconfigured);
         // A target that forbids a batch is not overloaded, so the halves go at once.
         let is_halved = items.len() > 1
@@ -335,8 +369,7 @@ impl<T> Scheduler<T> {
         now: Duration,
     ) -> Option<Item<T>> {
         let is_unclear = failure.kind == FailureKind::Unclear;
-        let all_wait =
-            (is_unclear || item.suspicion.has_new_check()) && self.delayed.len() + 1 == self.queues.len();
+        let all_wait = (is_unclear || item.suspicion.has_new_check()) && self.other_keys_wait();
         // No other message can come in, so none can show that the target works.
         let blocks_window =
             all_wait && (others_pass || !self.queues[&item.key].is_empty()) && self.is_full(&item);
@@ -353,6 +386,13 @@ impl<T> Scheduler<T> {
         if is_used_up {
             (self.given_up, self.given_up_at) = (self.given_up.saturating_add(1), now);
         }
+        if failure.kind == FailureKind::Refused && item.publisher.is_some() {
+            self.parking.streak.count(failure, item.publisher);
+            if self.parking.streak.is_shared(failure) {
+                self.park(item, now);
+                return None;
+            }
+        }
         if is_used_up || failure.kind == FailureKind::Refused {
             self.is_stopped = self.settings.dead_letter == DeadLetterAction::Stop;
             self.release(item.key);
@@ -364,10 +404,14 @@ impl<T> Scheduler<T> {
         None
     }
 
-    /// Whether this message and the waiting ones fill the window. The worker may count some more bytes for them.
+    /// Whether all keys but that of the failed request are delayed or parked.
+    fn other_keys_wait(&self) -> bool {
+        self.delayed.len() + self.parking.keys.len() + 1 == self.queues.len()
+    }
+
+    /// Whether this message and the waiting ones fill the window.
     fn is_full(&self, item: &Item<T>) -> bool {
-        let all = || self.queues.values().flatten().chain([item]);
-        all().count() >= self.window || all().map(|one| one.bytes).sum::<usize>() >= WINDOW_BYTES_MAX / 4 * 3
+        fills_window(self.queues.values().flatten().chain([item]).map(|item| item.bytes), self.window)
     }
 
     /// Puts messages back at the front of their queues. Returns their keys in order.

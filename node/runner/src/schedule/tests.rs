@@ -241,8 +241,81 @@ fn a_batch_waits_until_it_is_full_or_old_and_leaves_expired_messages_out() {
     assert_eq!(scheduler.expired, [3]);
 }
 
+/// The same with three publishers, which take turns.
+fn with_publishers(messages_max: usize, keys: &[u64]) -> Scheduler<usize> {
+    let mut scheduler = scheduler(messages_max, keys);
+    for item in scheduler.queues.values_mut().flatten() {
+        item.publisher = Some(item.message as u64 % 3);
+    }
+    scheduler
+}
+
+#[test]
+fn a_target_that_refuses_all_publishers_costs_one_message_and_no_order() {
+    for keys in [vec![1; 90], [1, 2, 3].repeat(30), (0..90).collect()] {
+        for (messages_max, end) in [(1, 2), (1, 40_000), (10, 2), (10, 40_000)] {
+            let answer = |_, second| (second < end).then(|| Failure::refused("400"));
+            assert_ended(&keys, &run_against(with_publishers(messages_max, &keys), |_| 0, answer), &[0]);
+        }
+    }
+}
+
+#[test]
+fn probes_find_a_good_message_behind_the_bad_ones_of_several_publishers() {
+    for keys in [vec![1; 90], [1, 2, 3].repeat(30), (0..90).collect()] {
+        let [delivered, dead] = run(with_publishers(10, &keys), FailureKind::Refused, |one| one < 80);
+        assert!(delivered.len() == 10 && delivered[9] < 30 && dead.len() == 80, "{delivered:?}");
+    }
+}
+
+#[test]
+fn a_full_window_of_refused_messages_makes_room_slowly() {
+    let [_, dead] = run(with_publishers(1, &[1; 110]), FailureKind::Refused, |_| true);
+    assert!(dead.len() == 11 && dead[1] > 600 && dead[10] > dead[1] + 400, "{dead:?}");
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn no_mix_of_results_loses_or_repeats_a_parked_message(
+        keys in prop::collection::vec(0..6u64, 1..80),
+        messages_max in 1..4usize,
+        choices in prop::collection::vec(any::<usize>(), 0..300),
+    ) {
+        let mut scheduler = with_publishers(messages_max, &keys);
+        for item in scheduler.queues.values_mut().flatten().filter(|item| item.message % 7 == 0) {
+            item.expires_at = Some(3 * SECOND);
+        }
+        let (mut choices, mut now) = (choices.into_iter(), START);
+        let (mut under_way, mut ended) = (Vec::new(), Vec::new());
+        loop {
+            under_way.extend(std::iter::from_fn(|| scheduler.next_request(now)));
+            if under_way.is_empty() {
+                let Some(due) = scheduler.wake_at() else { break };
+                now = now.max(due);
+                continue;
+            }
+            let choice = choices.next().unwrap_or(0);
+            let request = under_way.remove(choice / 20 % under_way.len());
+            let failure = match choice % 20 {
+                0 => {
+                    scheduler.succeeded(&request);
+                    ended.extend(messages(&request));
+                    continue;
+                }
+                1 => Failure::unavailable("503"),
+                2 => Failure::new(FailureKind::Unclear, "500"),
+                3 => Failure::refused("413"),
+                _ => Failure::refused("400"),
+            };
+            ended.extend(scheduler.failed(request, &failure, now, |_, _| true).map(|item| item.message));
+        }
+        ended.append(&mut scheduler.expired);
+        ended.sort_unstable();
+        prop_assert_eq!(ended, Vec::from_iter(0..keys.len()));
+        prop_assert!(scheduler.queues.is_empty());
+    }
 
     #[test]
     fn each_message_ends_once_and_in_the_order_of_its_key(

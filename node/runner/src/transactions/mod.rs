@@ -6,6 +6,7 @@
 //! Invariant: a message is finished only after the session has recorded that the database has it.
 
 mod writer;
+mod probes;
 mod transaction;
 mod confirmed;
 
@@ -23,9 +24,10 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::feed::{self, Feed};
 use crate::postgres::PostgresTarget;
+use crate::refusal_streak::counted_publisher;
 use crate::run::{DRAIN_MAX, Run};
 use confirmed::Confirmed;
-use transaction::Queued;
+use transaction::{Evidence, Queued};
 use writer::{Progress, Writer};
 
 /// Time between two records in the session, unless a quarter of the window or [`RECORD_BYTES`] wait for one.
@@ -159,6 +161,8 @@ impl Relay<'_> {
             let expires_at = expiry.map(|seconds| now + Duration::from_secs(seconds.into()));
             match feed::select(self.run, self.rights.as_ref(), message) {
                 Some(message) => selected.push(Queued {
+                    publisher: counted_publisher(&message, position, &self.run.assignment.settings.schedule),
+                    evidence: Evidence::Untried,
                     packet_id,
                     position,
                     message,

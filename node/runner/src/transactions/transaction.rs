@@ -20,12 +20,25 @@ const SAVEPOINTS_MAX: usize = 48;
 /// Failed statements of one transaction.
 const FAILURES_MAX: usize = 256;
 
+/// What is known about a message that the database may refuse.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Evidence {
+    Untried,
+    /// It was refused, and nothing has succeeded since.
+    Refused,
+    /// The database would take a later message, so a refusal of this one is final.
+    Overtaken,
+}
+
 /// An unfinished message.
 pub(super) struct Queued {
     pub(super) packet_id: u16,
     /// Its position in the window. A dead letter that is sent again has another one than its message.
     pub(super) position: MessageId,
     pub(super) message: LoggedMessage,
+    /// The publisher for which its refusal counts.
+    pub(super) publisher: Option<u64>,
+    pub(super) evidence: Evidence,
     pub(super) is_retained: bool,
     pub(super) expires_at: Option<Duration>,
     /// The reason why it gets no row. It is counted already.
@@ -33,6 +46,12 @@ pub(super) struct Queued {
 }
 
 impl Queued {
+    /// Whether this failure may keep it waiting. An unknown error may do so whatever `dead_letter` says.
+    pub(super) fn may_wait(&self, failure: &Failure) -> bool {
+        self.evidence != Evidence::Overtaken
+            && (self.publisher.is_some() || failure.kind != FailureKind::Refused)
+    }
+
     /// Its name in the table of replays; `None`: its position tells whether the database has it.
     fn replay_id(&self, confirmed: &Confirmed) -> Option<String> {
         let id = MessageId { partition: self.message.partition.get(), offset: self.message.offset };
@@ -56,7 +75,21 @@ pub(super) struct Prepared {
     /// Dead letters that were sent again, and that an earlier retry has written.
     pub(super) repeats: Vec<usize>,
     pub(super) refusals: Refusals,
+    /// The last message that got a row.
+    pub(super) last_written: Option<usize>,
     pub(super) offsets: Vec<i64>,
+}
+
+impl Prepared {
+    /// Leaves the refusals behind the last row to the next transaction: the table may take nothing from there on.
+    fn end_at_last_row(&mut self, batch: &[Queued]) {
+        let Some(last) = self.last_written else { return };
+        let open = self.refusals.iter().position(|(at, failure)| *at > last && batch[*at].may_wait(failure));
+        if let Some(open) = open {
+            self.count = self.refusals[open].0;
+            self.refusals.truncate(open);
+        }
+    }
 }
 
 /// Writes transactions.
@@ -107,6 +140,7 @@ impl<'a> RowWriter<'a> {
             wanted.retain(|at| prepared.repeats.binary_search(at).is_err());
         }
         self.write_rows(claim, batch, &wanted, &mut prepared).await?;
+        prepared.end_at_last_row(batch);
         prepared.repeats.retain(|at| *at < prepared.count);
         if let Some(tables) = with_replays {
             let unwritten: HashSet<_> =
@@ -157,11 +191,19 @@ impl<'a> RowWriter<'a> {
             };
             match written {
                 Ok(refusals) => {
+                    let is_written =
+                        |at: &usize| refusals.binary_search_by_key(at, |(refused, _)| *refused).is_err();
+                    let last = (0..part.len()).rfind(is_written).map(|at| part[at]);
+                    prepared.last_written = last.or(prepared.last_written);
                     prepared.refusals.extend(refusals.into_iter().map(|(at, failure)| (part[at], failure)));
                     (savepoints, wanted, before) = (savepoints + 1, rest, "RELEASE part; SAVEPOINT part");
                 }
-                Err(failure) if failure.kind == FailureKind::Refused => {
+                Err(failure) if failure.kind != FailureKind::Unavailable => {
                     claim.connection.execute("ROLLBACK TO part").await?;
+                    if failure.kind != FailureKind::Refused {
+                        // An unknown error is narrowed down too, unless it comes without any row.
+                        claim.table.write(&claim.connection, &self.target.format, &[]).await?;
+                    }
                     (failures, before) = (failures + 1, "");
                     if let [at] = part {
                         prepared.refusals.push((*at, failure));

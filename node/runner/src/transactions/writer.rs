@@ -2,21 +2,24 @@
 //!
 //! Dead letters are stored before the COMMIT that passes their messages.
 
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use holdfast_node_base::metrics::MessageResult;
 use holdfast_node_integration::batch::check_may_send;
 use holdfast_node_integration::dead_letter::DeadLetter;
-use holdfast_node_integration::failure::{Failure, Steps};
+use holdfast_node_integration::failure::{Failure, FailureKind, Steps};
 use holdfast_node_integration::settings::{DeadLetterAction, ScheduleSettings};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::time::sleep;
 
 use super::confirmed::Confirmed;
-use super::transaction::{Claim, Prepared, Queued, RowWriter};
+use super::probes::{Prober, Verdict};
+use super::transaction::{Claim, Evidence, Prepared, Queued, RowWriter};
 use crate::postgres::PostgresTarget;
 use crate::postgres::table::{Refusals, Table};
+use crate::refusal_streak::RefusalStreak;
 use crate::run::Run;
 
 /// Time between two looks at positions and columns. Behind a pooler a failover does not close the connection.
@@ -32,11 +35,20 @@ pub(super) struct Progress {
     pub(super) bytes: usize,
 }
 
+/// Why a transaction was rolled back.
+enum Halt {
+    /// The first message is a dead letter, and those stop the integration.
+    Stop(Failure),
+    /// The table seems to take no message.
+    Wait(Failure),
+}
+
 pub(super) struct Writer<'a> {
     run: &'a Run,
     target: &'a PostgresTarget,
     limits: ScheduleSettings,
     rows: RowWriter<'a>,
+    prober: Prober<'a>,
     confirmed: Confirmed,
     arrivals: UnboundedReceiver<Vec<Queued>>,
     queue: Vec<Queued>,
@@ -58,6 +70,7 @@ impl<'a> Writer<'a> {
             target,
             limits: run.assignment.settings.schedule,
             rows: RowWriter::new(target),
+            prober: Prober { target, settings: &run.assignment.settings, streak: RefusalStreak::default() },
             confirmed,
             arrivals,
             queue: Vec::new(),
@@ -110,14 +123,48 @@ impl<'a> Writer<'a> {
             }
             if count > 0 {
                 let result = self.commit(&mut claim, count).await;
-                self.count_request(result.as_ref().err(), now);
-                if let Some(refusal) = result? {
-                    let position = self.queue[0].position;
-                    self.run.record_failure(&refusal);
-                    self.run.set_held(position.partition, position.offset, &refusal);
-                    self.run.stopped().await;
+                let failure = match &result {
+                    Err(failure) | Ok(Some(Halt::Wait(failure))) => Some(failure),
+                    Ok(_) => None,
+                };
+                self.count_request(failure, now);
+                match result? {
+                    Some(Halt::Stop(refusal)) => self.stop(&refusal).await,
+                    Some(Halt::Wait(refusal)) => self.wait(&refusal).await,
+                    None => {}
                 }
             }
+        }
+    }
+
+    async fn stop(&self, refusal: &Failure) {
+        let position = self.queue[0].position;
+        self.run.record_failure(refusal);
+        self.run.set_held(position.partition, position.offset, refusal);
+        self.run.stopped().await;
+    }
+
+    /// Waits for the next round of probes. A message that was not tried yet waits only for `retry.delay`.
+    async fn wait(&mut self, refusal: &Failure) {
+        let streak = &self.prober.streak;
+        self.run.record_failure(refusal);
+        let unknown = (refusal.kind != FailureKind::Refused).then(|| refusal.clone());
+        if let Some(finding) = unknown.or_else(|| streak.finding(refusal)) {
+            self.failures = 1;
+            self.run.set_waiting(&finding, streak.probe_at);
+        }
+        let until_round = streak.probe_at.unwrap_or_default().saturating_sub(self.run.now());
+        let untried = async {
+            sleep(self.limits.delay).await;
+            let is_untried = |queued: &Queued| queued.evidence == Evidence::Untried;
+            if !self.queue.iter().any(is_untried) {
+                self.queue.extend(self.arrivals.recv().await.unwrap_or_default());
+            }
+        };
+        tokio::select! {
+            () = untried => {}
+            () = sleep(until_round) => {}
+            () = self.run.stopped() => {}
         }
     }
 
@@ -163,8 +210,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Commits up to `count` messages. Returns the failure of the first one if that holds the integration.
-    async fn commit(&mut self, claim: &mut Claim, mut count: usize) -> Result<Option<Failure>, Failure> {
+    /// Commits up to `count` messages. Returns the reason if it commits none.
+    async fn commit(&mut self, claim: &mut Claim, mut count: usize) -> Result<Option<Halt>, Failure> {
         let (now, status) = (self.run.now(), &self.run.assignment.status);
         for queued in self.queue[..count]
             .iter_mut()
@@ -172,21 +219,16 @@ impl<'a> Writer<'a> {
         {
             status.count(*queued.result.insert(MessageResult::Expired), 1);
         }
-        let Prepared { count, repeats, refusals, offsets } = loop {
-            let prepared = self.rows.prepare(claim, &self.queue[..count], &self.confirmed).await?;
-            let Some((at, refusal)) = prepared.refusals.first() else { break prepared };
-            // A column may have got another type.
-            let table = Table::describe(&claim.connection, &self.target.format).await?;
-            if table == claim.table && self.limits.dead_letter != DeadLetterAction::Stop {
-                break prepared;
-            }
-            claim.connection.execute("ROLLBACK").await?;
-            match *at {
-                _ if table != claim.table => claim.table = table,
-                0 => return Ok(Some(refusal.clone())),
-                before => count = before,
-            }
-        };
+        if self.prober.streak.probe_at.is_some() {
+            // One message shows whether the table is repaired.
+            let first = self.queue[..count].iter().position(|queued| queued.result.is_none());
+            count = first.map_or(count, |first| first + 1);
+        }
+        let Prepared { count, repeats, refusals, last_written, offsets } =
+            match self.prepare(claim, count).await? {
+                ControlFlow::Continue(prepared) => prepared,
+                ControlFlow::Break(halt) => return Ok(Some(halt)),
+            };
         self.give_up(refusals).await;
         check_may_send(&|| self.run.may_send())?;
         claim.connection.execute("COMMIT").await?;
@@ -196,8 +238,56 @@ impl<'a> Writer<'a> {
         status.count(MessageResult::Delivered, delivered as u64);
         status.count(MessageResult::Skipped, repeats.len() as u64);
         self.finish(count);
-        self.succeeded();
+        if last_written.is_some() {
+            self.prober.succeeded(&mut self.queue);
+        }
+        if self.prober.streak.probe_at.is_none() {
+            self.succeeded();
+        }
         Ok(None)
+    }
+
+    /// Writes a transaction whose refusals are all dead letters.
+    async fn prepare(
+        &mut self,
+        claim: &mut Claim,
+        mut count: usize,
+    ) -> Result<ControlFlow<Halt, Prepared>, Failure> {
+        loop {
+            let prepared = self.rows.prepare(claim, &self.queue[..count], &self.confirmed).await?;
+            let Some((at, refusal)) = prepared.refusals.first() else {
+                return Ok(ControlFlow::Continue(prepared));
+            };
+            // A column may have got another type.
+            let table = Table::describe(&claim.connection, &self.target.format).await?;
+            let mut halt = None;
+            if table != claim.table {
+                claim.table = table;
+            } else {
+                let stops = self.limits.dead_letter == DeadLetterAction::Stop;
+                match self.judge(claim, &prepared).await? {
+                    Verdict::GiveUp if !stops => return Ok(ControlFlow::Continue(prepared)),
+                    Verdict::GiveUp if *at == 0 => halt = Some(Halt::Stop(refusal.clone())),
+                    Verdict::GiveUp => count = *at,
+                    Verdict::TryAgain => {}
+                    Verdict::Wait(failure) => halt = Some(Halt::Wait(failure)),
+                }
+            }
+            claim.connection.execute("ROLLBACK").await?;
+            if let Some(halt) = halt {
+                return Ok(ControlFlow::Break(halt));
+            }
+        }
+    }
+
+    async fn judge(&mut self, claim: &Claim, prepared: &Prepared) -> Result<Verdict, Failure> {
+        if prepared.last_written.is_some() {
+            return Ok(Verdict::GiveUp);
+        }
+        while let Ok(messages) = self.arrivals.try_recv() {
+            self.queue.extend(messages);
+        }
+        self.prober.judge(claim, &mut self.queue, &prepared.refusals, self.run.now()).await
     }
 
     async fn give_up(&mut self, refusals: Refusals) {

@@ -66,6 +66,7 @@ export const KINDS = {
       { path: 'password_file', label: 'Password file', hint: IN_SECRETS },
       { path: 'query', label: 'Query', required, rows: 2, placeholder: 'SELECT password_hash, roles FROM devices WHERE name = ${user}' },
       CA,
+      { path: 'skip_name_check', label: 'Accept any host name from this CA', as: 'flag', when: (settings) => settings.ca },
     ],
   },
 };

@@ -5,6 +5,7 @@ const required = true;
 const IN_SECRETS = 'A file in access.secrets_dir.';
 const WHEN = { path: 'when', label: 'Condition', placeholder: 'payload.c > 30', hint: 'Optional. Only messages that match this CEL expression are sent.' };
 const TOPICS = [{ path: 'topics', label: 'Topic filters', as: 'lines', rows: 2, placeholder: 'kelp/#', hint: 'One per line.' }, WHEN];
+const EACH = { path: 'each', label: 'List of readings', placeholder: '${payload.readings}', hint: 'Optional. Each element is stored by itself, as ${item}.' };
 const pairs = (path, label, ...example) => ({ path, label, as: 'pairs', options: [example] });
 const url = (placeholder) => ({ path: 'url', label: 'URL', placeholder, required });
 
@@ -30,6 +31,7 @@ const hasTls = (settings) => settings.tls;
 const tls = (label = 'Use custom TLS certificates') => [
   { path: 'tls', label, as: 'table' },
   { path: 'tls.ca_file', label: 'CA certificate file', when: hasTls, hint: `${IN_SECRETS} Leave empty to use the system's CAs.` },
+  { path: 'tls.skip_name_check', label: 'Accept any host name from this CA', as: 'flag', when: (settings) => settings.tls?.ca_file },
   { path: 'tls.cert_file', label: 'Client certificate file', half, when: hasTls },
   { path: 'tls.key_file', label: 'Client key file', half, when: hasTls },
 ];
@@ -60,6 +62,8 @@ export const KINDS = {
       ...tls('Use TLS'),
       { path: 'table', label: 'Table', placeholder: 'readings', required },
       pairs('columns', 'Columns', 'celsius', '${payload.c}'),
+      EACH,
+      { path: 'newest_by', label: 'Newest row by', placeholder: 'time', hint: 'Optional, with a key. The row with the highest value in this column is kept.' },
     ],
     initial: { columns: { time: '${timestamp}', topic: '${topic}', payload: '${payload}' } },
     example: '"key": ["topic"], which keeps only the newest row of each topic',
@@ -78,6 +82,7 @@ export const KINDS = {
       { path: 'measurement', label: 'Measurement', placeholder: 'temperature', required },
       pairs('tags', 'Tags', 'device', '${topic.2}'),
       pairs('fields', 'Fields', 'celsius', '${payload.c}'),
+      EACH,
       { path: 'raw_line_breaks', label: 'Keep line breaks in fields (never for VictoriaMetrics)', as: 'flag' },
     ],
     initial: { api: 2, tags: { topic: '${topic}' }, fields: { value: '${payload}' } },
