@@ -129,7 +129,9 @@ async fn sample(api: &Arc<ApiState>) -> Result<u64, Problem> {
 
 /// Fetches the last step from the other nodes, when they have had time to end it.
 async fn complete_step(api: Arc<ApiState>, sample: Arc<NodeSample>) -> Result<(), Problem> {
-    let first_end = api.monitor.certificates.iter().filter_map(|path| sample_certificates(path)).min();
+    let now = holdfast_node_base::cluster_time::date_of(sample.time);
+    let ends = api.monitor.certificates.iter().filter_map(|path| sample_certificates(path));
+    let first_end = ends.min_by_key(|end| (!end.is_near(now), end.time));
     api.monitor.state().certificates.insert(sample.cluster.node_id, first_end);
     tokio::time::sleep(Duration::from_millis(INTERVAL.saturating_sub(sample.time % STEP))).await;
     api.fetch_reports().await?;
@@ -176,12 +178,17 @@ async fn sample_integrations(api: Arc<ApiState>, node: u64) -> Result<(), Proble
 /// Finds the first end of a certificate in a file, and shows it in the metrics.
 fn sample_certificates(path: &Path) -> Option<CertificateEnd> {
     let certificates = pem::certificates(&std::fs::read(path).ok()?).ok()?;
-    let ends = certificates
-        .iter()
-        .filter_map(|der| Some(parse_x509_certificate(der).ok()?.1.validity().not_after.timestamp()));
-    let seconds = u64::try_from(ends.min()?).unwrap_or(0);
+    let periods =
+        certificates.iter().filter_map(|der| Some(parse_x509_certificate(der).ok()?.1.validity().clone()));
+    let first = periods.min_by_key(|period| period.not_after)?;
+    let is_long_lived = first.not_after.timestamp() - first.not_before.timestamp() >= 365 * 86_400;
+    let seconds = u64::try_from(first.not_after.timestamp()).unwrap_or(0);
     set_certificate_end(path.display().to_string(), seconds);
-    Some(CertificateEnd { time: seconds * 1_000, file: path.file_name()?.to_string_lossy().into_owned() })
+    Some(CertificateEnd {
+        time: seconds * 1_000,
+        file: path.file_name()?.to_string_lossy().into_owned(),
+        is_long_lived,
+    })
 }
 
 /// Slow consumers of this node whose sessions end with their connections.

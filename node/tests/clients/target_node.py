@@ -80,7 +80,7 @@ class TargetNode(Broker):
             context.verify_mode = ssl.CERT_REQUIRED
         return context
 
-    def signed_tls(self, folder, host, days):
+    def signed_tls(self, folder, host, days, age=9):
         """A server's context with a certificate of `ca.pem` for this host. It ends `days` after now."""
         def openssl(line):
             subprocess.run(["openssl", *line.split()], cwd=folder, check=True, capture_output=True)
@@ -94,7 +94,7 @@ class TargetNode(Broker):
         openssl(f"req -new -newkey ed25519 -nodes -keyout server.key -out request -subj /CN={host} "
                 f"-addext subjectAltName=DNS:{host}")
         openssl(f"ca -batch -config ca.cnf -name own -rand_serial -md sha256 -outdir . -in request -out server.pem "
-                f"-cert {self.secrets}/ca.pem -keyfile {self.secrets}/ca.key -startdate {date(-9)} -enddate {date(days)}")
+                f"-cert {self.secrets}/ca.pem -keyfile {self.secrets}/ca.key -startdate {date(-age)} -enddate {date(days)}")
         return self.server_tls(folder)
 
     def publish_all(self, messages):

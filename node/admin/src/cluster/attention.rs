@@ -95,13 +95,13 @@ fn missing_copies(cluster: &Cluster) -> Option<Finding> {
 
 fn certificate(node: u64, state: &MonitorState) -> Option<Finding> {
     let now = cluster_time::date_of(state.sample.time);
-    let end = state.certificates.get(&node)?.as_ref().filter(|end| end.time < now + 14 * DAY)?;
+    let end = state.certificates.get(&node)?.as_ref().filter(|end| end.is_near(now))?;
     let (level, ends) = match end.time.checked_sub(now) {
         Some(left) => (Level::Warn, format!("ends in {}", duration(left / 1_000))),
         None => (Level::Bad, "has ended".to_owned()),
     };
     let detail = format!("The certificate {} of node {node} {ends}.", end.file);
-    let advice = "Replace the file; the node reads it without a restart.";
+    let advice = "Replace the file, or run `helm upgrade` if the chart has made it; the node reads it without a restart.";
     Some(Finding { level, ..Finding::warning("certificate_ends", &node.to_string(), detail, advice) })
 }
 

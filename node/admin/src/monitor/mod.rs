@@ -167,6 +167,17 @@ pub(crate) struct CertificateEnd {
     pub(crate) time: u64,
     /// Name of its file.
     pub(crate) file: String,
+    /// Whether it was issued for a year or more.
+    #[serde(default)]
+    pub(crate) is_long_lived: bool,
+}
+
+impl CertificateEnd {
+    /// Whether the health warns of it. Programs renew short-lived certificates late, so an early warning would never end.
+    pub(crate) fn is_near(&self, now: u64) -> bool {
+        let days = if self.is_long_lived { 90 } else { 14 };
+        self.time < now + days * 86_400_000
+    }
 }
 
 /// An integration whose messages waited for its target at the end of a step.
