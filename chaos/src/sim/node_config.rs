@@ -72,6 +72,8 @@ fn draw_worker_settings(seed: &mut Seed, fault: Option<Fault>) -> Settings {
         replay: true,
         retained_available: true,
         sparkplug_aware: true,
+        bridge_states: false,
+        payload_bytes_max: usize::MAX,
         outstanding_bytes_max: [4_096, 1 << 20][seed.below(2) as usize],
         tail_bytes_max: 32 << 20,
         share_window: [1, 4, 64][seed.below(3) as usize],

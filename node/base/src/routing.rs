@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 
 use holdfast_log::GroupId;
 
-use crate::topic::{RoutingRules, SHARED_DEAD_LETTERS, is_reserved, sparkplug};
+use crate::topic::{RoutingRules, SHARED_DEAD_LETTERS, bridge_state, is_reserved, sparkplug};
 
 /// Number of hash slots. Slots, not partitions, are what a topic hashes to, so that a partition can later
 /// be split or moved without rehashing.
@@ -121,6 +121,10 @@ impl Routing {
     /// The part of a topic name that selects its slot.
     #[inline]
     fn key(self, topic: &str) -> &str {
+        // The states of bridges share a partition, so that `$SYS/#` does not depend on all leaders.
+        if topic.starts_with(bridge_state::SYS_ROOT) {
+            return bridge_state::SYS_ROOT;
+        }
         self.rules.map_or(topic, |rules| rules.key(topic))
     }
 
@@ -185,9 +189,11 @@ impl Routing {
     }
 
     /// The partitions whose messages `filter` can match: one if its routing key has no wildcard, else all. Reserved
-    /// topics are in none, because no client may publish to them; only events, dead letters and birth certificates are logged.
+    /// topics are in none, because no client may publish to them; only events, dead letters, birth certificates and the
+    /// states of bridges are logged.
     pub fn covers(self, filter: &str) -> Cover {
         if is_reserved(filter)
+            && !bridge_state::reads_states(filter)
             && !LOGGED_PREFIXES
                 .iter()
                 .chain([&sparkplug::ROOT, &SHARED_DEAD_LETTERS])
@@ -335,7 +341,14 @@ mod tests {
             assert_eq!(route.covers(filter), Cover::All, "{filter}");
         }
         assert_eq!(route.covers("a/b"), Cover::One(route.partition("a/b")));
-        for filter in ["$SYS/#", "$SYS/broker/uptime", "$CONTROL"] {
+        for filter in ["$SYS/#", "$SYS/broker/connection/+/state"] {
+            assert_eq!(
+                route.covers(filter),
+                Cover::One(route.partition(&bridge_state::topic("a"))),
+                "{filter}"
+            );
+        }
+        for filter in ["$SYS/broker/load/#", "$SYS/broker/uptime", "$CONTROL"] {
             assert_eq!(route.covers(filter), Cover::None, "{filter}");
             assert!(route.all_partitions().all(|partition| !route.covers(filter).contains(partition)));
         }

@@ -9,6 +9,7 @@ use holdfast_node_state::session::record::TargetSession;
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::ConnectionKey;
+use crate::sys_topics::Value;
 
 /// A request of the integration thread to a worker.
 #[derive(Debug)]
@@ -41,6 +42,12 @@ pub enum FeedEvent {
     TargetRecorded,
     /// The messages of one turn, in the order of each partition.
     Messages(Vec<FeedMessage>),
+    /// For a bridge with `resend_retained`: it has got all messages from before its connection. The retained ones follow.
+    #[doc(hidden)]
+    CaughtUp,
+    /// For a bridge: the statistics of `$SYS`.
+    #[doc(hidden)]
+    Statistics(Arc<[Value]>),
 }
 
 /// An attached session.
@@ -84,4 +91,7 @@ pub struct FeedMessage {
     /// Whether it comes from the retained messages, and so not in the order of its partition.
     #[doc(hidden)]
     pub is_retained: bool,
+    /// Whether it was due before this connection of the session began.
+    #[doc(hidden)]
+    pub is_missed: bool,
 }

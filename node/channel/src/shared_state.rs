@@ -143,6 +143,9 @@ pub struct SharedState {
     /// Whether records may have numbers: feature level 11.
     #[doc(hidden)]
     pub allows_order: AtomicBool,
+    /// Whether the log may have the states of bridges: feature level 14.
+    #[doc(hidden)]
+    pub allows_bridge_states: AtomicBool,
     /// Whether a Kafka consumer waits for records. The hub clears it when it says that there are some.
     #[doc(hidden)]
     pub kafka_waits: AtomicBool,
@@ -211,6 +214,7 @@ impl SharedState {
             slow_readers: SlowReaders::default(),
             allows_level_7: AtomicBool::new(false),
             allows_order: AtomicBool::new(false),
+            allows_bridge_states: AtomicBool::new(false),
             kafka_waits: AtomicBool::new(false),
             queued_qos0: ByteCount::default(),
             large_outputs: ByteCount::default(),

@@ -121,6 +121,7 @@ pub const KEYS: &[Key] = &[
     key("listener.*.client_certificate", Kind::Choice(&["none", "optional", "required"]), "none"),
     key("listener.*.client_ca", Kind::Text, ""),
     key("listener.*.client_crl", Kind::Text, ""),
+    key("listener.*.tls_version_min", Kind::Choice(&["1.2", "1.3"]), "1.2"),
     key("listener.*.tls_record_bytes_max", size(256, 16 * KIB), ""),
     key("listener.*.proxy_from", Kind::List, ""),
     key("listener.*.forwarded_from", Kind::List, ""),
@@ -186,6 +187,7 @@ pub const KEYS: &[Key] = &[
     key("shutdown.grace", seconds(0, 600), "10s"),
     // MQTT allows packets up to 256 MiB.
     key("mqtt.packet_bytes_max", size(KIB, 256 * MIB), "8MiB"),
+    key("mqtt.payload_bytes_max", size(1, 256 * MIB), ""),
     key("mqtt.incoming_node_bytes", size(MIB, 1024 * GIB), ""),
     key("mqtt.connect_bytes_max", size(KIB, 256 * MIB), "64KiB"),
     key("mqtt.connect_timeout", seconds(1, 600), "30s"),
@@ -215,6 +217,7 @@ pub const KEYS: &[Key] = &[
     key("mqtt.sessions_max", count(0, 1_000_000_000_000), "0"),
     key("mqtt.retained_available", Kind::Switch, "true"),
     key("mqtt.sparkplug_aware", Kind::Switch, "true"),
+    key("mqtt.bridge_states", Kind::Switch, "false"),
     key("mqtt.replay", Kind::Switch, "true"),
     key("mqtt.sys_interval", seconds(0, 3_600), "10s"),
     key("events.publish", Kind::List, ""),

@@ -217,6 +217,8 @@ pub struct ListenerTls {
     pub clients: ClientCertificates,
     /// Largest record that is sent, in bytes; `None`: what TLS allows, or what the client asks for.
     pub record_bytes_max: Option<usize>,
+    /// Whether TLS 1.2 is refused.
+    pub requires_tls_1_3: bool,
 }
 
 /// `listener.NAME.client_certificate`. `ca` is a file with the authorities that issue certificates of clients, `crl`
@@ -398,6 +400,10 @@ pub struct Mqtt {
     pub retained_available: bool,
     /// Whether Sparkplug births are retained below `$sparkplug/certificates/`.
     pub sparkplug_aware: bool,
+    /// Whether a client may publish to `$SYS/broker/connection/ID/state` with its own id.
+    pub bridge_states: bool,
+    /// Messages of clients with a larger payload are dropped. Unit: bytes.
+    pub payload_bytes_max: usize,
     /// Whether clients may ask for earlier messages.
     pub replay: bool,
     /// Interval between two publications of the `$SYS` topics; zero: they are not served.

@@ -8,7 +8,6 @@ use holdfast_node_channel::kafka::{KafkaEvent, KafkaRequest};
 use holdfast_node_channel::query::backup::BackupQuery;
 use holdfast_node_channel::query::publish_outcome::PublishOutcome;
 use holdfast_node_channel::query::{NodeAction, NodeRefusal, NodeReply, PublishedMessage, Query};
-use holdfast_node_channel::sys_topics::reads_sys_topics;
 use holdfast_node_channel::{Event, Refused, ReplyTo, Request, RetainedScan, ShareMessageKind};
 use holdfast_node_state::meta::{MetaKind, PlacementOp};
 use holdfast_node_state::session::op::Kind;
@@ -166,7 +165,7 @@ impl Hub {
     }
 
     fn scan_retained(&mut self, scan: RetainedScan) {
-        if !reads_sys_topics(&scan.filter) {
+        if !crate::delivery::retained::is_at_statistics(&scan) {
             return crate::delivery::retained::send_page(self, scan);
         }
         let page = self.sys_topics.page(&scan, self.clock.now(), &self.groups);

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use holdfast_node_access::{Grant, Policy, Principal, Proof, Rights, SecurityContext, StoredRole};
+use holdfast_node_access::{Action, Grant, Policy, Principal, Proof, Rights, SecurityContext, StoredRole};
 use serde_json::json;
 use tokio::sync::watch;
 
+use crate::bridge::options::Notifications;
 use crate::row::client_id;
 use crate::settings::IntegrationSettings;
 use crate::status::StatusRecorder;
@@ -81,6 +82,12 @@ impl IntegrationRole {
         };
         let context = SecurityContext::new(&policy, principal.clone())
             .map_err(|refusal| format!("the role \"{role}\" cannot be used: {refusal}"))?;
+        if let Some(options) = settings.bridge().map(|bridge| &bridge.options)
+            && options.notifications != Notifications::Off
+            && !context.decide(Action::Publish, &options.notification_topic)
+        {
+            return Err(format!("the role \"{role}\" may not publish to {}", options.notification_topic));
+        }
         let is_refused = |filter: &&str| context.may_subscribe(filter, false) == Grant::Refused;
         match settings.subscriptions().map(|(filter, _)| filter).find(is_refused) {
             Some(filter) => Err(format!("the role \"{role}\" may not subscribe to {filter}")),

@@ -117,11 +117,12 @@ pub fn seal(
 }
 
 /// The servers that get the secrets of these settings.
-fn servers(settings: &Value) -> [Value; 5] {
+fn servers(settings: &Value) -> [Value; 6] {
     let fields = [
         &settings["url"],
         &settings["auth"]["token_url"],
         &settings["server"],
+        &settings["fallback_servers"],
         &settings["servers"],
         &settings["proxy"],
     ];

@@ -7,7 +7,7 @@ use holdfast_codec::{Limits, Qos, TopicFilter};
 use holdfast_node_base::events::{EVENTS_FILTER, EventKind, EventKinds};
 use holdfast_node_base::logged_message::parse_time;
 use holdfast_node_base::routing::hash;
-use holdfast_node_base::topic::{is_reserved, overlaps};
+use holdfast_node_base::topic::{bridge_state, is_reserved, overlaps};
 use holdfast_node_base::units::{duration, size};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -125,6 +125,7 @@ impl ScheduleSettings {
 #[serde(rename_all = "snake_case")]
 enum Qos0 {
     Forward,
+    Connected,
     Skip,
 }
 
@@ -140,14 +141,21 @@ impl IntegrationSettings {
         let events = fields.take::<Vec<EventKind>>("events")?.filter(|kinds| !kinds.is_empty());
         let is_bridge = own.get("kind").is_some_and(|kind| kind == "mqtt");
         let parse = if is_bridge { KindParts::of_bridge } else { KindParts::of_target };
-        let KindParts { kind, filters, schedule } = parse(own, &mut fields, events.is_some())?;
+        let KindParts { mut kind, filters, schedule } = parse(own, &mut fields, events.is_some())?;
+        let qos0 = fields.take("qos0")?;
+        if qos0 == Some(Qos0::Connected) {
+            let KindSettings::Mqtt(bridge) = &mut kind else {
+                return Err(InvalidSetting::new("qos0", "only a bridge can have `connected`"));
+            };
+            bridge.options.drops_qos0_backlog = true;
+        }
         let settings = Self {
             kind,
             filters,
             events: events.map(|kinds| kinds.into_iter().collect()),
             role: fields.take("role")?,
             when: fields.take::<String>("when")?.as_deref().map(Condition::parse).transpose()?.map(Arc::new),
-            forwards_qos0: fields.take("qos0")? != Some(Qos0::Skip),
+            forwards_qos0: qos0 != Some(Qos0::Skip),
             start: fields.take("start")?.unwrap_or_else(|| "now".to_owned()),
             retained: fields.take("retained")?.unwrap_or(is_bridge),
             window: fields.count("window", u16::MAX)?.unwrap_or(8_192),
@@ -174,8 +182,9 @@ impl IntegrationSettings {
             if TopicFilter::parse(filter, &Limits::default()).is_none() || filter.contains('\0') {
                 return Err(InvalidSetting::new("topics", format!("{filter:?} is not a valid topic filter")));
             }
-            if is_reserved(filter) && !is_logged {
-                let reason = "of the reserved topics only `$events/` and `$dead_letter/` can be read";
+            let is_bridged_sys = self.bridge().is_some() && filter.starts_with(bridge_state::SYS_ROOT);
+            if is_reserved(filter) && !is_logged && !is_bridged_sys {
+                let reason = "of the reserved topics only `$events/` and `$dead_letter/` can be read, and `$SYS/` by a bridge";
                 return Err(InvalidSetting::new(
                     if self.bridge().is_some() { "out" } else { "topics" },
                     reason,

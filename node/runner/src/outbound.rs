@@ -9,7 +9,7 @@ use holdfast_node_integration::connection::connector::{self, Route};
 use holdfast_node_integration::connection::proxy::Proxy;
 use holdfast_node_integration::connection::secret::{SecretName, SecretSource, SecretValue};
 use holdfast_node_integration::connection::server::Server;
-use holdfast_node_integration::connection::tls::{TlsFiles, TlsSettings};
+use holdfast_node_integration::connection::tls::{TlsFiles, TlsProtocol, TlsSettings};
 use holdfast_node_integration::failure::{Failure, Steps};
 use holdfast_node_integration::sealing::{SEALED_PREFIX, SealingKey};
 use rustls::ClientConfig;
@@ -103,7 +103,14 @@ impl Outbound {
 
     /// A connector with TLS, or without it if `tls` is `None`. `timeout` limits each step of a connection.
     pub fn connector(&self, tls: Option<TlsSettings>, timeout: Duration) -> Connector {
-        Connector { outbound: self.clone(), tls, timeout, is_forwarded: false, config: Mutex::default() }
+        Connector {
+            outbound: self.clone(),
+            tls,
+            protocol: TlsProtocol::default(),
+            timeout,
+            is_forwarded: false,
+            config: Mutex::default(),
+        }
     }
 }
 
@@ -118,6 +125,7 @@ impl SecretSource for Outbound {
 pub struct Connector {
     outbound: Outbound,
     tls: Option<TlsSettings>,
+    pub(crate) protocol: TlsProtocol,
     timeout: Duration,
     /// Whether a proxy reads the requests.
     pub(crate) is_forwarded: bool,
@@ -176,7 +184,7 @@ impl Connector {
         };
         let mut last = self.config.lock().unwrap_or_else(PoisonError::into_inner);
         if last.as_ref().is_none_or(|(old, _)| *old != files) {
-            let config = Arc::new(files.config()?);
+            let config = Arc::new(files.config_for(&self.protocol)?);
             *last = Some((files, config));
         }
         Ok(last.as_ref().map(|(_, config)| Arc::clone(config)))

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use holdfast_node_channel::{FeedEvent, FeedMessage};
 use holdfast_node_integration::assignment::Assignment;
 use holdfast_node_state::session::Attached;
-use holdfast_node_state::session::record::TargetSession;
+use holdfast_node_state::session::record::{Positions, TargetSession};
 use tokio::sync::mpsc::UnboundedSender;
 
 /// An integration as the client of its session.
@@ -26,9 +26,21 @@ pub struct Feed {
     pub messages: Vec<FeedMessage>,
     /// Of a bridge: its session at the target, until the integration thread gets it.
     pub target: TargetSession,
+    /// Next offset of each partition when the session was restored.
+    #[doc(hidden)]
+    pub connected_at: Positions,
+    /// Whether the retained messages are still to be sent again, behind the backlog.
+    #[doc(hidden)]
+    pub owes_retained: bool,
 }
 
 impl Feed {
+    /// Whether the message at an offset was stored before this connection began.
+    #[doc(hidden)]
+    pub fn has_missed(&self, partition: u16, offset: u64) -> bool {
+        self.connected_at.get(partition.into()).is_some_and(|start| offset < start)
+    }
+
     /// Continues from the record of the session. If the previous owner has recorded nothing, its CONNECT may have begun a
     /// new session at the target, so no subscription is certain.
     pub fn resume(&mut self, attached: &Attached) {

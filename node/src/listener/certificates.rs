@@ -160,9 +160,10 @@ fn configuration(files: &ListenerTls) -> Result<TlsFiles, CertificateError> {
     let provider = Arc::new(aws_lc_rs::default_provider());
     let keys = files.pairs.iter().map(|(cert, key)| pair(cert, key));
     let resolver = Arc::new(BySni(keys.collect::<Result<_, _>>()?));
-    // TLS 1.2 and 1.3. No early data: it could be replayed.
-    let builder = ServerConfig::builder_with_details(provider, Arc::new(TlsDate))
-        .with_safe_default_protocol_versions()?;
+    let versions = if files.requires_tls_1_3 { &[&rustls::version::TLS13] } else { rustls::DEFAULT_VERSIONS };
+    // No early data: it could be replayed.
+    let builder =
+        ServerConfig::builder_with_details(provider, Arc::new(TlsDate)).with_protocol_versions(versions)?;
     let mut clients = None;
     let mut config = match &files.clients {
         ClientCertificates::None => {
@@ -302,7 +303,12 @@ mod tests {
         let path = |name: &str| dir.path().join(name);
         write_server_files(dir.path(), &["localhost".to_owned()]).expect("written");
         let pairs = vec![(path("server.pem"), path("server.key"))];
-        let files = ListenerTls { pairs, clients: ClientCertificates::None, record_bytes_max: None };
+        let files = ListenerTls {
+            pairs,
+            clients: ClientCertificates::None,
+            record_bytes_max: None,
+            requires_tls_1_3: false,
+        };
         let mut loaded = Certificates::load(files.clone()).expect("good files");
         assert!(loaded.reload().is_none());
         let old = fs::read(path("server.pem")).expect("there");

@@ -43,7 +43,8 @@ class Accepted(Raw):
         self.socket = listener.accept()[0]
         self.socket.settimeout(WAIT_SECONDS)
         self.connect = self.expect(CONNECT)
-        self.version = self.connect[6]
+        self.version = self.connect[6] & 0x7F
+        self.has_bridge_bit = self.connect[6] >= 0x80
         self.send(packet(0x20, bytes([present, reason]) + block(self.version, props)))
 
     def answer(self, kind, code=0):
@@ -79,8 +80,8 @@ class _Proxy:
 class StallingProxy(_Proxy):
     """Forwards TCP to a broker until `budget` bytes have passed. `first` has the first bytes of each connection."""
 
-    def __init__(self, broker):
-        self.listener = socket.create_server(("127.0.0.1", 0))
+    def __init__(self, broker, port=0):
+        self.listener = socket.create_server(("127.0.0.1", port))
         self.broker, self.port, self.lock = broker, self.listener.getsockname()[1], threading.Lock()
         self.sockets, self.new, self.first, self.budget = {self.listener: None}, set(), [], math.inf
 

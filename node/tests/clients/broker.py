@@ -13,7 +13,7 @@ import time
 
 READY_SECONDS = 30
 WAIT_SECONDS = 600 if os.environ.get("INTEGRATIONS_FULL_SIZE") else 90
-MOSQUITTO = "/usr/sbin/mosquitto"
+MOSQUITTO = os.environ.get("MOSQUITTO_BIN", "/usr/sbin/mosquitto")
 ANSI = re.compile(r"\x1b\[[0-9;]*m")
 
 

@@ -195,5 +195,6 @@ def test_a_session_without_a_user_does_not_get_that_of_the_one_before(site):
 
 def test_a_forgotten_volume_is_reported(site):
     site.configure("listener <a>; persistence true; persistence_location ~/volume/")
-    text = succeeds(*site.command())
+    assert run(*site.command())[0] == 1 and not (site.folder / "node").exists()
+    text = succeeds(*site.command("--allow-unsupported"))
     assert "no sessions and no retained messages are imported" in text and "--root" in text, text

@@ -110,8 +110,8 @@ def test_3_1_1_is_refused_on_the_same_topics_and_works_with_prefixes(node, hub, 
 
 
 @pytest.mark.parametrize("change", [
-    {"server": "mqtt://ann:sesame@hub"}, {"server": "http://hub"}, {"tls": {}}, {"mqtt_version": 3}, {"client_id": ""},
-    {"out": []}, {"out": [{"filter": "a/#/b"}]}, {"out": [{"filter": "$SYS/#"}]}, {"out": [{"filter": "a", "qos_max": 3}]},
+    {"server": "mqtt://ann:sesame@hub"}, {"server": "http://hub"}, {"tls": {}}, {"mqtt_version": 2}, {"client_id": ""},
+    {"out": []}, {"out": [{"filter": "a/#/b"}]}, {"out": [{"filter": "$kafka/#"}]}, {"out": [{"filter": "a", "qos_max": 3}]},
     {"out": [{"filter": "a/#", "remove_prefix": "b/"}]}, {"out": [{"filter": "a", "remote_prefix": "+/"}]},
     {"out": [{"filter": "a", "local_prefix": "b/"}]}, {"in": [{"filter": "#", "local_prefix": "$events/"}]},
     {"topics": ["a"]}, {"batch": {}}, {"events": ["connected"]}, {"keep_alive": "0s"}, {"auth": "sesame"}], ids=str)

@@ -3,6 +3,8 @@
 docs/internals/differential.md explains the method. Each module uses only those below it.
 
     __main__       the command line, and parallel batches
+    bridges        plays outages on a configuration with bridges, under mosquitto and imported
+    bridge_side    what crosses to one side of a bridge, and what is retained there
     search         one batch: Hypothesis generates scripts, and shrinks one that differs
     simplify       the last pass of shrinking
     generator      the strategies for scripts

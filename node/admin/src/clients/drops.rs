@@ -90,7 +90,9 @@ pub(super) fn in_words(reason: &str) -> &'static str {
         "not_authorized" => "the client has no permission for the topic",
         "outgoing_full" => "the subscriber reads QoS 0 more slowly than it arrives",
         "expired" => "the Message Expiry Interval had passed",
-        "packet_too_large" => "the message is larger than the subscriber accepts",
+        "packet_too_large" => {
+            "the message is larger than the subscriber accepts, or than mqtt.payload_bytes_max"
+        }
         "retention_gap" => "retention removed messages before the subscriber read them",
         "disconnected" => "the subscriber was not connected, and QoS 0 is not stored",
         "no_leader" => "the partition had no leader, and QoS 0 does not wait",

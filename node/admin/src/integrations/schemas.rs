@@ -23,7 +23,8 @@ pub(super) struct Integration {
     events: Option<Vec<String>>,
     /// Role that limits its topics.
     role: Option<String>,
-    #[schema(pattern = "^(forward|skip)$")]
+    /// Only `mqtt` has `connected`: QoS 0 messages from before a connection are skipped.
+    #[schema(pattern = "^(forward|connected|skip)$")]
     qos0: Option<String>,
     /// `now`, `earliest` or a time.
     start: Option<String>,
@@ -119,8 +120,8 @@ pub(super) struct Integration {
     server: Option<String>,
     /// `mqtt`, required: Client Identifier at the target.
     client_id: Option<String>,
-    /// `mqtt`: 4 is MQTT 3.1.1.
-    #[schema(minimum = 4, maximum = 5)]
+    /// `mqtt`: 4 is MQTT 3.1.1, and 3 is MQTT 3.1.
+    #[schema(minimum = 3, maximum = 5)]
     mqtt_version: Option<u64>,
     /// `mqtt`: messages to the target.
     #[schema(max_items = 64)]
@@ -128,8 +129,8 @@ pub(super) struct Integration {
     /// `mqtt`: messages from the target.
     #[schema(max_items = 64)]
     r#in: Option<Vec<IntegrationIn>>,
-    /// `mqtt`: `drop` clears the RETAIN flag.
-    #[schema(pattern = "^(keep|drop)$")]
+    /// `mqtt`: `drop` clears the RETAIN flag, and `drop_outgoing` only towards the target.
+    #[schema(pattern = "^(keep|drop|drop_outgoing)$")]
     retain: Option<String>,
     /// `mqtt`: unacknowledged messages to the target.
     #[schema(minimum = 1, maximum = 65535)]
@@ -138,6 +139,33 @@ pub(super) struct Integration {
     keep_alive: Option<String>,
     /// `mqtt`: time for which the target keeps the session; 5.0 only.
     session_expiry: Option<String>,
+    /// `mqtt`: servers that are tried when `server` fails.
+    #[schema(max_items = 16)]
+    fallback_servers: Option<Vec<String>>,
+    /// `mqtt`: stays with a fallback server when `server` returns.
+    round_robin: Option<bool>,
+    /// `mqtt`: connects with the bridge bit of mosquitto; before 5.0 only.
+    try_private: Option<bool>,
+    /// `mqtt`: each connection begins a new session at the target.
+    clean_start: Option<bool>,
+    /// `mqtt`: skips the outgoing messages from before a connection.
+    drop_backlog: Option<bool>,
+    /// `mqtt`: retained messages cross again at each connection.
+    resend_retained: Option<bool>,
+    /// `mqtt`: prefixes are any text, and not whole levels.
+    literal_prefixes: Option<bool>,
+    /// `mqtt`: the brokers at which the bridge publishes its state.
+    #[schema(pattern = "^(off|local|both)$")]
+    notifications: Option<String>,
+    /// `mqtt`: topic of the state.
+    notification_topic: Option<String>,
+    /// `mqtt`: largest packet to the target.
+    packet_bytes_max: Option<Size>,
+    /// `mqtt`: lowest version of TLS.
+    #[schema(pattern = "^1[.][23]$")]
+    tls_version_min: Option<String>,
+    /// `mqtt`: protocol name for the TLS extension ALPN.
+    alpn: Option<String>,
     /// `http`, `influx`; `mqtt` has only `basic`.
     auth: Option<IntegrationAuth>,
     /// Names of files in `access.secrets_dir`.
@@ -186,9 +214,9 @@ struct IntegrationSasl {
 struct IntegrationOut {
     /// Topic Filter on the side that the messages come from.
     filter: String,
-    /// Removed from the topic; it ends with `/`.
+    /// Removed from the topic; it ends with `/`, except with `literal_prefixes`.
     remove_prefix: Option<String>,
-    /// Put before the rest; it ends with `/`.
+    /// Put before the rest; it ends with `/`, except with `literal_prefixes`.
     remote_prefix: Option<String>,
     #[schema(maximum = 2)]
     qos_max: Option<u64>,
@@ -199,9 +227,9 @@ struct IntegrationOut {
 struct IntegrationIn {
     /// Topic Filter on the side that the messages come from.
     filter: String,
-    /// Removed from the topic; it ends with `/`.
+    /// Removed from the topic; it ends with `/`, except with `literal_prefixes`.
     remove_prefix: Option<String>,
-    /// Put before the rest; it ends with `/`.
+    /// Put before the rest; it ends with `/`, except with `literal_prefixes`.
     local_prefix: Option<String>,
     #[schema(maximum = 2)]
     qos_max: Option<u64>,

@@ -9,7 +9,7 @@ use holdfast_codec::Property;
 use holdfast_node_api::rights::OPERATOR;
 use holdfast_node_base::characters::{self, Verdict};
 use holdfast_node_base::cluster_time;
-use holdfast_node_base::topic::{is_reserved, is_wildcard, sparkplug};
+use holdfast_node_base::topic::{bridge_state, is_reserved, is_wildcard, sparkplug};
 use holdfast_node_channel::history::POSITION;
 use holdfast_node_channel::query::publish_outcome::PublishOutcome;
 use holdfast_node_channel::query::{PublishedMessage, Query};
@@ -161,7 +161,9 @@ fn message(message: Message) -> Result<PublishedMessage, &'static str> {
         return Err("`topic` and `response_topic` must have from 1 to 4096 bytes, and no wildcard");
     }
     let is_deletion = retain && payload.iter().chain(&payload_base64).all(String::is_empty);
-    if is_reserved(&topic) && !(is_deletion && topic.starts_with(sparkplug::CERTIFICATES)) {
+    let is_deletable =
+        topic.starts_with(sparkplug::CERTIFICATES) || bridge_state::client_id(&topic).is_some();
+    if is_reserved(&topic) && !(is_deletion && is_deletable) {
         return Err("the first level of this topic belongs to the broker");
     }
     if qos > 2 {

@@ -3,6 +3,7 @@
 //! All functions are pure. The codec has validated names and filters; an invalid filter is taken literally. Callers
 //! remove `$share/name/` from a filter first.
 
+pub mod bridge_state;
 mod trie;
 
 mod edge;

@@ -21,8 +21,15 @@ const KINDS: [(&str, ListenerKind); 6] = [
     ("kafka", ListenerKind::Kafka),
     ("kafkas", ListenerKind::Kafkas),
 ];
-const OF_TLS: [&str; 6] =
-    ["tls_record_bytes_max", "cert", "key", "client_certificate", "client_ca", "client_crl"];
+const OF_TLS: [&str; 7] = [
+    "tls_record_bytes_max",
+    "tls_version_min",
+    "cert",
+    "key",
+    "client_certificate",
+    "client_ca",
+    "client_crl",
+];
 const OF_WEBSOCKET: [&str; 3] = ["path", "forwarded_from", "origins"];
 
 const KAFKA_ADVERTISE: &str = "listeners.kafka_advertise";
@@ -92,7 +99,7 @@ pub(super) fn own_tls(layers: &Layers, prefix: &str, used_by: &str, mistakes: &m
         }
     }
     let pairs = certs.iter().zip(&keys).map(|(cert, key)| (cert.into(), key.into())).collect();
-    ListenerTls { pairs, clients: ClientCertificates::None, record_bytes_max: None }
+    ListenerTls { pairs, clients: ClientCertificates::None, record_bytes_max: None, requires_tls_1_3: false }
 }
 
 /// Host and port of the setting `key`, for the Kafka listener that `used_by` binds to `address`.
@@ -351,6 +358,7 @@ impl Table<'_> {
             pairs,
             clients,
             record_bytes_max: self.layers.number(&self.key("tls_record_bytes_max")).map(wide),
+            requires_tls_1_3: self.text("tls_version_min") == Some("1.3"),
         }
     }
 }

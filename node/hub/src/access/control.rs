@@ -13,6 +13,7 @@ use holdfast_node_access::{
     ClusterSecret, CredentialId, FileAccess, FoundCredential, Policy, Stored, StoredDocument,
 };
 use holdfast_node_base::limits::{LIMITS_SETTING, Limits};
+use holdfast_node_base::topic::bridge_state;
 use holdfast_node_channel::kafka::KafkaEvent;
 use holdfast_node_channel::share_policy::SharePolicies;
 use holdfast_node_channel::shared_state::SharedState;
@@ -202,6 +203,7 @@ impl AccessControl {
     /// Tells the workers what the feature level of the cluster allows.
     pub(crate) fn follow_level(&self, meta: &Meta) {
         self.shared.allows_level_7.store(meta.allows_level(MOUNTS_LEVEL), Ordering::Release);
+        self.shared.allows_bridge_states.store(meta.allows_level(bridge_state::LEVEL), Ordering::Release);
         self.shared.allows_order.store(meta.allows_level(ORDER_LEVEL), Ordering::Release);
         self.shared.share_policies.allow(meta.allows_level(SHARE_POLICY_LEVEL));
         if meta.level() >= INTEGRATIONS_LEVEL {

@@ -6,6 +6,8 @@ use bytes::Bytes;
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::routing::Partition;
+use holdfast_node_base::topic::bridge_state::{reads_states, reads_statistics};
+use holdfast_node_channel::sys_topics::reads_sys_topics;
 use holdfast_node_channel::{Event, IndexHit, RetainedHit, RetainedPage, RetainedPosition, RetainedScan};
 use holdfast_node_state::partition::Bounds;
 
@@ -27,6 +29,8 @@ const PREFETCH_LOOKED_MAX: usize = LOOKED_MAX / 64;
 const PARTITIONS_AHEAD: usize = 8;
 /// Time after which leaders are asked anew, if this node still serves.
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// Stands for the statistics of `$SYS` in a position. They follow the states of bridges, which are in a real partition.
+const STATISTICS: Partition = Partition::new(u16::MAX - 1);
 
 /// Asks for retained messages of one partition.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -150,6 +154,12 @@ fn below(scan: &RetainedScan, partition: Partition) -> Option<u64> {
     scan.below.get(partition.index()).copied()
 }
 
+/// Whether the next page of a scan has statistics of `$SYS`, and no stored messages.
+pub(crate) fn is_at_statistics(scan: &RetainedScan) -> bool {
+    let is_past_states = || scan.after.partition == STATISTICS.get() || !reads_states(&scan.filter);
+    reads_sys_topics(&scan.filter) && is_past_states()
+}
+
 /// Sends the next page of the retained messages that a filter matches to the worker, now or when leaders have answered.
 pub(crate) fn send_page(hub: &mut Hub, scan: RetainedScan) {
     let (route, mut page, mut next) = (&hub.groups.route, IndexPage::default(), None);
@@ -246,6 +256,7 @@ fn finish(
     mut page: RetainedPage,
     following: Option<Partition>,
 ) {
+    let following = following.or(reads_statistics(&scan.filter).then_some(STATISTICS));
     let start = following.map(|next| RetainedPosition { partition: next.get(), topic: String::new() });
     page.next = page.next.or(start);
     workers.send(scan.from.worker, Event::Retained(Box::new(page)));

@@ -87,7 +87,8 @@ impl SysTopicsPublisher {
                 record: Bytes::from(record),
             }
         });
-        let next = next.map(|topic| RetainedPosition { partition: 0, topic: topic.to_owned() });
+        let next =
+            next.map(|topic| RetainedPosition { partition: scan.after.partition, topic: topic.to_owned() });
         RetainedPage { connection, tag, hits: hits.collect(), next }
     }
 }

@@ -1,12 +1,12 @@
 //! mosquitto.conf with its included files. Each directive has an outcome from the start, so none is left out in silence.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::fmt::Display;
 use std::path::Path;
 use std::rc::Rc;
 
 use super::directives::{Scope, classify};
-use super::roots::{Roots, files_in};
+use super::roots::Roots;
 use crate::report::{Outcome, Place, Report};
 use crate::source::Source;
 
@@ -19,12 +19,20 @@ pub(super) struct Directive {
     /// The `plugin_opt_*` of a plugin.
     pub(super) options: RefCell<Section>,
     outcome: RefCell<(Outcome, String)>,
+    /// Whether the outcome was marked, and is not just the default of its name.
+    is_marked: Cell<bool>,
 }
 
 impl Directive {
-    /// Says what has become of it. An error stays.
+    /// Says what has become of it. An error stays. So does the need for consent, which one of several listeners may have.
     pub(super) fn mark(&self, outcome: Outcome, text: impl Display) {
-        if self.outcome.borrow().0 != Outcome::Error {
+        let was_marked = self.is_marked.replace(true);
+        let stays = match self.outcome.borrow().0 {
+            Outcome::Error => true,
+            Outcome::NeedsConsent => was_marked && !matches!(outcome, Outcome::Error | Outcome::NeedsConsent),
+            _ => false,
+        };
+        if !stays {
             self.outcome.replace((outcome, text.to_string()));
         }
     }
@@ -74,6 +82,11 @@ impl Section {
         self.all(names).last()
     }
 
+    /// The same without a borrow of the section.
+    pub(super) fn shared(&self, names: &'static str) -> Option<Rc<Directive>> {
+        self.0.iter().rfind(|directive| names.split(' ').any(|name| name == directive.name)).cloned()
+    }
+
     /// Whether a switch is on, which is taken as this.
     pub(super) fn switch(&self, names: &'static str, taken_as: &str) -> Option<bool> {
         self.get(names).map(|directive| directive.taken(taken_as).is_on())
@@ -108,7 +121,7 @@ struct Context {
 impl Conf {
     pub(super) fn read(roots: Roots<'_>, report: &mut Report) -> Self {
         let mut conf = Self { listeners: vec![Section::default()], ..Self::default() };
-        conf.read_file(roots.conf, Some(roots), report);
+        conf.read_file(&roots.follow(roots.conf), Some(roots), report);
         conf
     }
 
@@ -141,11 +154,12 @@ impl Conf {
                 value: value.trim().to_owned(),
                 options: RefCell::default(),
                 outcome: (outcome, advice.to_owned()).into(),
+                is_marked: Cell::new(false),
             });
             self.add(&directive, scope, &mut context);
             if let Some(roots) = roots.filter(|_| directive.name == "include_dir")
-                && let Some(files) =
-                    directive.ok(files_in(&roots.locate(&directive.value), |extension| extension == "conf"))
+                && let Some(files) = directive
+                    .ok(roots.files_in(&roots.locate(&directive.value), |extension| extension == "conf"))
             {
                 directive.taken(format!("{} files", files.len()));
                 files.iter().for_each(|file| self.read_file(file, None, report));

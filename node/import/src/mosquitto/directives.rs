@@ -29,8 +29,8 @@ const DIRECTIVES: &[(Scope, &str, Outcome, &str)] = &[
     (Global, "set_tcp_nodelay retry_interval store_clean_interval retain_expiry_interval packet_buffer_size websockets_headers_size",
         NotNeeded, "the node handles this automatically"),
     (Global, "memory_limit", NotSupported, "set memory_max, which also counts the caches"),
-    (Global, "upgrade_outgoing_qos", NotSupported, "the QoS of a message is never raised; publish with the QoS that subscribers need"),
-    (Global, "allow_duplicate_messages", NotSupported, "a client gets a message once; use Subscription Identifiers to see which filters matched"),
+    (Global, "upgrade_outgoing_qos", NeedsConsent, "the QoS of a message is never raised; publish with the QoS that subscribers need"),
+    (Global, "allow_duplicate_messages", NeedsConsent, "a client gets a message once; use Subscription Identifiers to see which filters matched"),
     (Global, "check_retain_source", NotSupported, "a retained message stays when its publisher loses its permissions; delete it in the console"),
     (Global, "enable_control_api", NotSupported, "use the admin API"),
     (Global, "clientid_prefixes", NeedsConsent, "use `holdfast block add pattern`, or give each user its client ids"),
@@ -39,15 +39,16 @@ const DIRECTIVES: &[(Scope, &str, Outcome, &str)] = &[
     (Security, "plugin auth_plugin", NeedsConsent, PLUGINS),
     (Security, "plugin_opt_* auth_opt_* auth_plugin_deny_special_chars", NotNeeded, "it is an option of a plugin"),
     (Security, "psk_file", NeedsConsent, PSK),
-    (Security, "auto_id_prefix allow_zero_length_clientid", NotSupported, "a client without an id gets one from the node; give the clients ids"),
+    (Security, "allow_zero_length_clientid", NeedsConsent, "a client without an id is admitted, and gets one from the node"),
+    (Security, "auto_id_prefix", NotSupported, "a client without an id gets one from the node; give the clients ids"),
     (Listener, "listener port bind_address socket_domain protocol mount_point max_connections max_topic_alias certfile keyfile cafile \
         capath crlfile require_certificate use_identity_as_username websockets_origin listener_allow_anonymous", NotNeeded, UNUSED),
     (Listener, "ciphers ciphers_tls1.3 dhparamfile", NotNeeded, "TLS offers only cipher suites with forward secrecy and AEAD"),
-    (Listener, "tls_version", NotSupported, "TLS 1.2 and 1.3 are served; for others use a proxy that terminates TLS"),
+    (Listener, "tls_version", NeedsConsent, "TLS 1.2 and 1.3 are served; for others use a proxy that terminates TLS"),
     (Listener, "tls_engine tls_engine_kpass_sha1 tls_keyform", NotSupported, "keys are read from files; use a proxy that terminates TLS"),
-    (Listener, "disable_client_cert_date_checks", NotSupported, "expired certificates are refused; renew them"),
+    (Listener, "disable_client_cert_date_checks", NeedsConsent, "expired certificates are refused; renew them"),
     (Listener, "http_dir", NotSupported, "serve the files with a web server"),
-    (Listener, "max_qos maximum_qos", NotSupported, "every QoS is served; set it in the clients"),
+    (Listener, "max_qos maximum_qos", NeedsConsent, "every QoS is served; set it in the clients"),
     (Listener, "max_topic_alias_broker listener_auto_id_prefix", NotNeeded, "the node handles this automatically"),
     (Listener, "psk_hint", NeedsConsent, PSK),
     (Listener, "plugin_use", NeedsConsent, PLUGINS),
@@ -58,30 +59,27 @@ const DIRECTIVES: &[(Scope, &str, Outcome, &str)] = &[
     (Listener, "enable_proxy_protocol proxy_protocol_v2_require_tls", NeedsConsent, "name the proxies in listener.*.proxy_from"),
     (Bridge, "connection address addresses topic clientid remote_clientid username remote_username password remote_password \
         keepalive_interval bridge_protocol_version bridge_cafile bridge_capath bridge_certfile bridge_keyfile bridge_tls_use_os_certs \
-        bridge_outgoing_retain bridge_session_expiry_interval", NotNeeded, UNUSED),
-    (Bridge, "local_clientid local_username local_password local_cleansession", NotNeeded, "an integration is not a client of its own node"),
-    (Bridge, "try_private restart_timeout bridge_attempt_unsubscribe bridge_reload_type bridge_tcp_* bridge_max_topic_alias \
-        bridge_receive_maximum bridge_tls_version bridge_ciphers*", NotNeeded, "the bridge handles this automatically"),
-    (Bridge, "cleansession", NotSupported, "a bridge keeps its session; limit it with session_expiry and backlog_age"),
-    (Bridge, "notifications notifications_local_only notification_topic", NotSupported, "`holdfast integration list` and the metrics show its state"),
-    (Bridge, "start_type idle_timeout threshold", NotSupported, "a bridge stays connected; `holdfast integration pause` stops it"),
-    (Bridge, "round_robin", NotSupported, "a bridge has one server; use a name with several addresses"),
-    (Bridge, "bridge_insecure", NotSupported, "the name of the server is checked; use the one in its certificate"),
-    (Bridge, "bridge_alpn", NotSupported, "use a port of the server that needs no ALPN"),
-    (Bridge, "bridge_bind_address bridge_max_packet_size", NotSupported, "set a route, or a Maximum Packet Size at the server"),
+        bridge_outgoing_retain bridge_session_expiry_interval try_private restart_timeout cleansession local_cleansession notifications \
+        notifications_local_only notification_topic round_robin bridge_alpn bridge_max_packet_size idle_timeout threshold", NotNeeded, UNUSED),
+    (Bridge, "local_clientid local_username local_password", NotNeeded, "an integration is not a client of its own node"),
+    (Bridge, "bridge_attempt_unsubscribe bridge_reload_type bridge_tcp_* bridge_max_topic_alias bridge_receive_maximum bridge_ciphers* \
+        bridge_fatal_sub_errors", NotNeeded, "the bridge handles this automatically"),
+    (Bridge, "start_type", NeedsConsent, "a bridge stays connected; `holdfast integration pause` stops it"),
+    (Bridge, "bridge_insecure", NeedsConsent, "the bridge connects only if the certificate of the server has its name; use that name"),
+    (Bridge, "bridge_tls_version", NeedsConsent, "the bridge connects only with TLS 1.2 or 1.3"),
+    (Bridge, "bridge_bind_address", NeedsConsent, "the system chooses the source address; set a route"),
     (Bridge, "bridge_require_ocsp", NeedsConsent, "OCSP is not checked; use short-lived certificates"),
     (Bridge, "bridge_psk bridge_identity", NeedsConsent, PSK),
 ];
 
-const PLUGINS: &str =
-    "only dynamic security is read; use an authentication provider (docs/providers.md) or an integration";
+const PLUGINS: &str = "only dynamic security, password files and ACL files are read; use an authentication provider (docs/providers.md) or an integration";
 const PSK: &str = "there are no pre-shared keys; use certificates, or a proxy that terminates TLS";
 
 /// Directives with the value at which they ask for what a node does anyway.
 const AS_HERE: &str = "upgrade_outgoing_qos=false allow_duplicate_messages=false check_retain_source=false \
     memory_limit=0 enable_control_api=false allow_zero_length_clientid=true tls_version=tlsv1.2 tls_keyform=pem max_qos=2 maximum_qos=2 \
-    disable_client_cert_date_checks=false use_username_as_clientid=false use_subject_as_username=false cleansession=false \
-    notifications=false start_type=automatic round_robin=false bridge_insecure=false bridge_require_ocsp=false";
+    disable_client_cert_date_checks=false use_username_as_clientid=false use_subject_as_username=false \
+    start_type=automatic bridge_tls_version=tlsv1.2 bridge_insecure=false bridge_require_ocsp=false";
 
 /// The scope of a directive, and its outcome with the reason if the import does not use it.
 pub(super) fn classify(name: &str, value: &str) -> (Scope, Outcome, &'static str) {

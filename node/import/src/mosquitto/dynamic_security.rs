@@ -169,14 +169,38 @@ impl Acl {
     }
 }
 
+/// Keeps one rule of each type and topic. Versions of mosquitto read different ones, so it is the one that allows least.
+fn without_repeats(acls: Vec<(Place, Acl)>, report: &mut Report) -> Vec<(Place, Acl)> {
+    let effects =
+        HashSet::<_>::from_iter(acls.iter().map(|(_, acl)| (acl.acltype.to_lowercase(), acl.allow)));
+    let strictness =
+        |acl: &Acl| (!acl.allow, if acl.allow { acl.priority.saturating_neg() } else { acl.priority });
+    let mut kept: Vec<(Place, Acl)> = Vec::new();
+    let mut indices = HashMap::new();
+    for (place, acl) in acls {
+        let kind = acl.acltype.to_lowercase();
+        let at = *indices.entry((kind.clone(), acl.topic.clone())).or_insert(kept.len());
+        let Some((_, first)) = kept.get(at) else {
+            kept.push((place, acl));
+            continue;
+        };
+        // A priority matters only against a rule with the opposite effect.
+        if strictness(first) != strictness(&acl) && effects.contains(&(kind, !acl.allow)) {
+            let text = "the role has two different rules with this type and topic; the stricter one is taken";
+            report.add(&place, Outcome::NeedsConsent, text);
+        } else {
+            report.add(&place, Outcome::NotNeeded, "the role has this rule twice");
+        }
+        if strictness(&acl) > strictness(first) {
+            kept[at] = (place, acl);
+        }
+    }
+    kept
+}
+
 impl Role<'_> {
     fn rules(&self, source: &Source, has_placeholders: bool, report: &mut Report) -> Vec<FirstMatchRule> {
-        let (mut acls, mut seen) = (source.items::<Acl>(&self.acls, report), HashSet::new());
-        if let Some((place, _)) =
-            acls.iter().find(|(_, acl)| !seen.insert((acl.acltype.to_lowercase(), &acl.topic)))
-        {
-            report.error(place, "the role has two rules with this type and topic, which versions of mosquitto read differently");
-        }
+        let mut acls = without_repeats(source.items::<Acl>(&self.acls, report), report);
         acls.sort_by_key(|(_, acl)| {
             (!acl.acltype.eq_ignore_ascii_case("subscribeLiteral"), Reverse(acl.priority))
         });

@@ -2,9 +2,15 @@
 
 use super::conf::Conf;
 use super::settings::Settings;
+use crate::report::Outcome;
 
 /// Room for the topic and the properties, which `message_size_limit` does not count.
 const HEADER_BYTES: i64 = 1_024;
+
+/// The lowest, the default and the highest value of `mqtt.packet_bytes_max`.
+const PACKET_BYTES_MIN: i64 = 1 << 10;
+const PACKET_BYTES_DEFAULT: i64 = 8 << 20;
+const PACKET_BYTES_MAX: i64 = 256 << 20;
 
 /// Directive, setting, the highest value, and its unit. With 0 or less mosquitto has no limit.
 const LIMITS: [(&str, &str, i64, &str); 4] = [
@@ -23,6 +29,29 @@ fn seconds(text: &str) -> Option<u64> {
         .filter(|seconds| *seconds > 0)
 }
 
+/// A packet above `max_packet_size` closes its connection. A payload above `message_size_limit` is only dropped.
+fn read_sizes(conf: &Conf, settings: &mut Settings) {
+    let limit = |name, key: &str| {
+        let directive =
+            conf.global.get(name)?.taken(format!("{key}; without a limit a packet has at most 8 MiB"));
+        let bytes = directive.number().filter(|bytes| *bytes > 0)?;
+        Some((directive, bytes.min(PACKET_BYTES_MAX)))
+    };
+    if let Some((_, bytes)) = limit("message_size_limit", "mqtt.payload_bytes_max") {
+        settings.set("mqtt.payload_bytes_max", bytes);
+        if bytes + HEADER_BYTES > PACKET_BYTES_DEFAULT {
+            settings.set("mqtt.packet_bytes_max", PACKET_BYTES_MAX.min(bytes + HEADER_BYTES));
+        }
+    }
+    if let Some((directive, bytes)) = limit("max_packet_size", "mqtt.packet_bytes_max") {
+        settings.set("mqtt.packet_bytes_max", bytes.max(PACKET_BYTES_MIN));
+        if bytes < PACKET_BYTES_MIN {
+            directive
+                .mark(Outcome::NeedsConsent, "packets of up to 1 KiB are accepted; use message_size_limit");
+        }
+    }
+}
+
 pub(super) fn read(conf: &Conf, settings: &mut Settings) {
     let number = |name, taken_as: &str| conf.global.get(name)?.taken(taken_as).number();
     for (name, key, max, unit) in LIMITS {
@@ -32,30 +61,15 @@ pub(super) fn read(conf: &Conf, settings: &mut Settings) {
             None => {}
         }
     }
-    let sizes = [
-        ("max_packet_size", 0, "mqtt.packet_bytes_max, from 1 KiB; without a limit it is 8 MiB"),
-        (
-            "message_size_limit",
-            HEADER_BYTES,
-            "mqtt.packet_bytes_max, with 1 KiB more for the topic; without a limit it is 8 MiB",
-        ),
-    ];
-    if let Some(bytes) = sizes
-        .into_iter()
-        .filter_map(|(name, more, text)| {
-            Some(number(name, text).filter(|bytes| *bytes > 0)?.saturating_add(more))
-        })
-        .min()
-    {
-        settings.set("mqtt.packet_bytes_max", bytes.clamp(1 << 10, 256 << 20));
-    }
+    read_sizes(conf, settings);
     if let Some(interval) = number("sys_interval", "mqtt.sys_interval, up to an hour") {
         settings.set("mqtt.sys_interval", format!("{}s", interval.clamp(0, 3_600)));
     }
     if let Some(is_on) = conf.global.switch("retain_available", "mqtt.retained_available") {
         settings.set("mqtt.retained_available", is_on);
     }
-    let taken_as = "mqtt.queue_qos0_subscriptions; a message that is published with QoS 0 is not queued";
+    let taken_as =
+        "mqtt.queue_qos0_subscriptions; a message that is published with QoS 0 is queued only for bridges";
     let queues_qos0 = conf.global.switch("queue_qos0_messages", taken_as);
     settings.set("mqtt.queue_qos0_subscriptions", queues_qos0.unwrap_or(false));
     let aliases = conf.listeners.iter().filter_map(|section| {

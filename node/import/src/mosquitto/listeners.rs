@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket}
 use holdfast_node_access::MountPoint;
 use toml::Table;
 
-use super::conf::{Conf, Section};
+use super::conf::{Conf, Directive, Section};
 use super::roots::Roots;
 use super::security::{Security, SecurityReader, Users};
 use super::settings::{Settings, inside};
@@ -14,6 +14,8 @@ use super::tls;
 use crate::report::Outcome;
 
 const DEFAULT_PORT: u16 = 1883;
+const OPEN_ACL: &str =
+    "pattern readwrite #\npattern read $SYS/#\npattern write $SYS/broker/connection/+/state\n";
 const HTTP_PORT: u16 = 8083;
 /// With one of these before the first `listener` of a file, mosquitto opens its default listener too.
 const OF_DEFAULT_LISTENER: &str = "certfile psk_hint password_file psk_file plugin auth_plugin";
@@ -25,6 +27,26 @@ pub(super) struct Listener {
     /// Values of `address`, or that of `socket`.
     addresses: Vec<String>,
     table: Table,
+}
+
+/// The name of the loopback interface.
+const LOOPBACK: &str = "lo";
+
+/// The addresses of a host. A WebSocket listener of mosquitto may name an interface instead.
+fn resolve(directive: &Directive, host: &str) -> Option<BTreeSet<IpAddr>> {
+    if host == LOOPBACK {
+        return Some([Ipv4Addr::LOCALHOST.into()].into());
+    }
+    match (host, 0).to_socket_addrs() {
+        Ok(addresses) => Some(addresses.map(|address| address.ip()).collect()),
+        Err(error) => {
+            let text = format!(
+                "{host} has no address here: {error}; name an IP address, or the listener is left out"
+            );
+            directive.mark(Outcome::NeedsConsent, text);
+            None
+        }
+    }
 }
 
 fn addresses(section: &Section, is_local: bool, roots: Roots<'_>) -> Option<(u16, Vec<String>)> {
@@ -44,13 +66,12 @@ fn addresses(section: &Section, is_local: bool, roots: Roots<'_>) -> Option<(u16
     }
     let has_ipv6 = UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).is_ok();
     let domain = section.get("socket_domain").map(|domain| domain.taken("the address of a listener"));
+    let loopback =
+        section.get("bind_interface").filter(|interface| host.is_none() && interface.word() == LOOPBACK);
+    let is_local =
+        loopback.map(|interface| interface.taken("the address of a listener")).is_some() || is_local;
     let mut found: BTreeSet<IpAddr> = match host {
-        Some((directive, host)) => directive
-            .ok((host, port)
-                .to_socket_addrs()
-                .map_err(|error| format!("{host} has no address here: {error}")))?
-            .map(|address| address.ip())
-            .collect(),
+        Some((directive, host)) => resolve(directive, host)?,
         None if is_local => [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()].into(),
         // It includes IPv4.
         None if has_ipv6 && domain.is_none() => [Ipv6Addr::UNSPECIFIED.into()].into(),
@@ -89,7 +110,7 @@ fn read_one(
         Some((_, "websockets")) => "ws",
         Some((other, _)) => {
             other.mark(
-                Outcome::NotSupported,
+                Outcome::NeedsConsent,
                 "only mqtt and websockets are served; the admin API has a port of its own",
             );
             return None;
@@ -222,8 +243,7 @@ fn write(listeners: &[Listener], settings: &mut Settings) {
             settings.set(format!("{owner}.acl_file"), file.clone());
         } else if has_stored && *allows_anonymous && !matches!(users, Users::Stored(_)) {
             // Otherwise the anonymous group of dynamic security would count here too.
-            let file =
-                settings.add_file("access", "open-acl", b"pattern readwrite #\npattern read $SYS/#\n".into());
+            let file = settings.add_file("access", "open-acl", OPEN_ACL.into());
             settings.set(format!("{name}.acl_file"), inside(&file));
         }
     }

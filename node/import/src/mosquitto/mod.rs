@@ -5,6 +5,7 @@ mod bridges;
 mod limits;
 mod listeners;
 mod security;
+mod file_plugins;
 mod tls;
 mod settings;
 mod conf;
@@ -44,6 +45,7 @@ pub fn read(conf: &Path, roots: &[Root], now: u64) -> NodePlan {
         (Roots { conf, roots }, Settings::default(), AccessPlan::default());
     let conf = Conf::read(roots, &mut access.report);
     settings.set("data_dir", settings::inside("data"));
+    settings.set("mqtt.bridge_states", true);
     limits::read(&conf, &mut settings);
     let listeners = listeners::read(&conf, &mut SecurityReader::new(roots, &mut settings, &mut access));
     let report = &mut access.report;

@@ -38,8 +38,9 @@ pub(super) fn read(conf: &Conf, roots: Roots<'_>, report: &mut Report) -> Option
     let place = Place::from(&*path);
     let database = match File::open(&path).and_then(|file| Ok((file.metadata()?.len(), file))) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            report.note(
+            report.add(
                 &persistence.place,
+                Outcome::NeedsConsent,
                 format!("no sessions and no retained messages are imported: {}", unreadable(&path, &error)),
             );
             return None;

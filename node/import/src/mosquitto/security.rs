@@ -9,6 +9,7 @@ use holdfast_node_access::{AclScope, acl_lines, parse_password_file};
 use super::access_files::read_acl;
 use super::conf::{Conf, Directive, Section};
 use super::dynamic_security;
+use super::file_plugins::{ACL, PASSWORDS};
 use super::roots::{Roots, unreadable};
 use super::settings::{Settings, inside};
 use crate::plan::AccessPlan;
@@ -161,18 +162,19 @@ impl<'a> SecurityReader<'a> {
         let plugins = section.all("plugin auth_plugin").chain(conf.global.all("global_plugin")).chain(loaded);
         let (dynamic, others): (Vec<_>, Vec<_>) =
             plugins.partition(|plugin| plugin.value.contains("mosquitto_dynamic_security"));
+        let passwords = PASSWORDS.find(section, &others);
+        let acl = ACL.find(section, &others);
         let anonymous = listener
             .switch("listener_allow_anonymous", "allow_anonymous")
             .or_else(|| section.switch("allow_anonymous", "allow_anonymous"));
-        let is_open =
-            is_local && dynamic.is_empty() && others.is_empty() && section.get("password_file").is_none();
+        let is_open = is_local && dynamic.is_empty() && others.is_empty() && passwords.is_none();
         let mut security = Security { allows_anonymous: anonymous.unwrap_or(is_open), ..Security::default() };
         let identity = listener
             .get("use_identity_as_username")
             .filter(|directive| directive.is_on() && has_certificates);
         for plugin in &dynamic {
             security.users = Users::Stored(self.dynamic_security(plugin).unwrap_or_default());
-            for other in section.all("password_file acl_file").chain(identity) {
+            for other in [passwords.as_deref(), acl.as_deref(), identity].into_iter().flatten() {
                 other.mark(
                     Outcome::NeedsConsent,
                     "with dynamic security, this setting is not used; move these users and rules into dynamic security",
@@ -182,24 +184,22 @@ impl<'a> SecurityReader<'a> {
         if !dynamic.is_empty() {
             return security;
         }
-        let (acl_file, named) =
-            section.get("acl_file").and_then(|directive| self.copy(directive, "acl")).unzip();
+        let (acl_file, named) = acl.as_ref().and_then(|directive| self.copy(directive, "acl")).unzip();
         security.acl_file = acl_file;
         if let Some(identity) = identity {
             identity.taken("user_from_certificate");
             (security.users, security.allows_anonymous) = (Users::Certificates, false);
         } else if let Some((file, names)) =
-            section.get("password_file").and_then(|directive| self.copy(directive, "passwords"))
+            passwords.as_ref().and_then(|directive| self.copy(directive, "passwords"))
         {
             security.users = Users::File(file, names);
         } else if others.iter().find_map(|plugin| self.plugin_files(plugin, &mut security)).is_none()
-            && let Some(acl) = section
-                .get("acl_file")
-                .filter(|_| security.allows_anonymous && named.is_some_and(|names| !names.is_empty()))
+            && let Some(acl) =
+                acl.filter(|_| security.allows_anonymous && named.is_some_and(|names| !names.is_empty()))
         {
             self.plan.report.add(
                 &acl.place,
-                Outcome::NotSupported,
+                Outcome::NeedsConsent,
                 "user names without a password_file: such clients are anonymous here; give them passwords",
             );
         }

@@ -6,8 +6,9 @@ use toml::Table;
 use x509_parser::parse_x509_certificate;
 
 use super::conf::{Directive, Section};
-use super::roots::{Roots, files_in, unreadable};
+use super::roots::{Roots, unreadable};
 use super::settings::{Settings, inside};
+use crate::report::Outcome;
 use crate::source::read_bytes;
 
 /// The content of the file that a directive names.
@@ -20,7 +21,7 @@ pub(super) fn content(directive: &Directive, roots: Roots<'_>) -> Option<Vec<u8>
 pub(super) fn certificates(directive: &Directive, roots: Roots<'_>) -> Vec<Vec<u8>> {
     let path = roots.locate(&directive.value);
     let files = if directive.name.ends_with("capath") {
-        directive.ok(files_in(&path, |extension| extension.parse::<u8>().is_ok())).unwrap_or_default()
+        directive.ok(roots.files_in(&path, |extension| extension.parse::<u8>().is_ok())).unwrap_or_default()
     } else {
         vec![path]
     };
@@ -65,6 +66,9 @@ pub(super) fn of_listener(section: &Section, roots: Roots<'_>, settings: &mut Se
     let (mut table, required) =
         (Table::new(), section.get("require_certificate").filter(|directive| directive.is_on()));
     let (Some(cert), Some(key)) = (section.get("certfile"), section.get("keyfile")) else {
+        section
+            .all("tls_version")
+            .for_each(|version| version.mark(Outcome::NotNeeded, "the listener has no TLS"));
         return section
             .get("certfile keyfile cafile capath")
             .or(required)
@@ -92,6 +96,10 @@ pub(super) fn of_listener(section: &Section, roots: Roots<'_>, settings: &mut Se
     }
     table.insert("cert".into(), vec![copy(&[cert], "server.pem", to_pem(&chain))].into());
     table.insert("key".into(), vec![copy(&[key], "server.key", content(key, roots)?)].into());
+    if let Some(version) = section.get("tls_version").filter(|version| version.word() == "tlsv1.3") {
+        version.taken("tls_version_min");
+        table.insert("tls_version_min".into(), "1.3".into());
+    }
     if let Some(required) = required {
         required.taken("client_certificate").ok(authorities
             .first()

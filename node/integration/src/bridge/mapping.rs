@@ -67,7 +67,11 @@ impl<'a> Mapper<'a> {
         let mapping = self.settings.outgoing_mapping(record.topic).ok_or(Unmapped::NoFilter)?;
         mapping.rename(record.topic, &mut self.topic);
         self.extend_path(record.properties, false)?;
-        self.head(record.qos.min(mapping.qos_max), record.retain, record.expiry)
+        self.head(
+            record.qos.min(mapping.qos_max),
+            record.retain && self.settings.options.sends_retain,
+            record.expiry,
+        )
     }
 
     /// The local PUBLISH for one of the target. It keeps its QoS: the subscription has limited that.

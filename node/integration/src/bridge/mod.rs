@@ -1,4 +1,6 @@
 //! The MQTT bridge: its settings, and the mapping of messages.
 
+pub mod level;
 pub mod mapping;
 pub mod settings;
+pub mod options;

@@ -5,17 +5,22 @@ use std::time::Duration;
 
 use holdfast_codec::{Limits, Qos, TopicFilter, Version, topic_name_valid};
 use holdfast_node_base::topic::{is_reserved, matches_filter, overlaps};
-use holdfast_node_base::units::duration;
+use holdfast_node_base::units::{duration, size};
 use serde::Deserialize;
+use serde_json::Value;
 
+use super::options::{BridgeOptions, Notifications};
 use crate::connection::proxy::Proxy;
 use crate::connection::secret::SecretName;
 use crate::connection::server::Server;
-use crate::connection::tls::TlsSettings;
+use crate::connection::tls::{TlsProtocol, TlsSettings};
 use crate::failure::InvalidSetting;
 
 /// Mappings of one direction, at most.
 const MAPPINGS_MAX: usize = 64;
+
+/// Entries of `fallback_servers`, at most.
+const FALLBACK_SERVERS_MAX: usize = 16;
 
 /// Default of `inflight_max` in 3.1.1, which has no Receive Maximum. Mosquitto drops QoS 2 messages beyond it.
 const INFLIGHT_3_1_1: u16 = 20;
@@ -30,7 +35,7 @@ pub struct BridgeSettings {
     pub proxy: Option<Proxy>,
     /// `None`: plain TCP.
     pub tls: Option<TlsSettings>,
-    /// 3.1.1 or 5.0.
+    /// Version of MQTT.
     pub version: Version,
     /// Client Identifier at the target.
     pub client_id: String,
@@ -50,6 +55,9 @@ pub struct BridgeSettings {
     pub inflight_max: u16,
     /// Time limit of each step of a connection.
     pub timeout: Duration,
+    /// All further settings.
+    #[doc(hidden)]
+    pub options: BridgeOptions,
 }
 
 /// The table `auth`.
@@ -74,9 +82,11 @@ pub struct Mapping {
     pub qos_max: Qos,
     /// Length of `$share/name/` in the filter.
     share_len: usize,
-    /// Each prefix is empty or ends with a slash.
+    /// Each prefix is empty or ends with a slash, unless it is literal.
     remove_prefix: String,
     add_prefix: String,
+    /// Whether the prefixes are any text, as in mosquitto, and not whole levels.
+    is_literal: bool,
 }
 
 impl Mapping {
@@ -100,6 +110,7 @@ impl Mapping {
         match topic.strip_prefix(&self.remove_prefix) {
             Some(rest) => out.push_str(rest),
             // `a/#` also matches `a`, which is the prefix without its slash.
+            None if self.is_literal => out.push_str(topic),
             None => drop(out.pop()),
         }
     }
@@ -132,6 +143,18 @@ pub struct BridgeDocument {
     session_expiry: Option<String>,
     inflight_max: Option<NonZeroU16>,
     timeout: Option<String>,
+    fallback_servers: Option<Vec<String>>,
+    round_robin: Option<bool>,
+    try_private: Option<bool>,
+    clean_start: Option<bool>,
+    drop_backlog: Option<bool>,
+    resend_retained: Option<bool>,
+    literal_prefixes: Option<bool>,
+    notifications: Option<Notifications>,
+    notification_topic: Option<String>,
+    packet_bytes_max: Option<Value>,
+    tls_version_min: Option<String>,
+    alpn: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -150,6 +173,7 @@ struct MappingDocument {
 enum Retain {
     Keep,
     Drop,
+    DropOutgoing,
 }
 
 impl BridgeDocument {
@@ -158,7 +182,7 @@ impl BridgeDocument {
     /// # Errors
     /// The first [`InvalidSetting`]. The document must not be saved.
     pub fn check(self) -> Result<BridgeSettings, InvalidSetting> {
-        let (server, tls) = match (self.server.split_once("://"), self.tls) {
+        let (server, tls) = match (self.server.split_once("://"), self.tls.clone()) {
             (Some(("mqtt", _)), Some(_)) => {
                 return Err(InvalidSetting::new("tls", "needs a `server` with mqtts://"));
             }
@@ -170,17 +194,33 @@ impl BridgeDocument {
         let server = server.ok_or_else(|| InvalidSetting::new("server", expected))?;
         tls.iter().try_for_each(TlsSettings::check)?;
         let (version, inflight_max) = match self.mqtt_version {
+            Some(3) => (Version::V3, INFLIGHT_3_1_1),
             Some(4) => (Version::V4, INFLIGHT_3_1_1),
             Some(5) | None => (Version::V5, u16::MAX),
-            Some(_) => return Err(InvalidSetting::new("mqtt_version", "expected 5, or 4 for MQTT 3.1.1")),
+            Some(_) => {
+                return Err(InvalidSetting::new(
+                    "mqtt_version",
+                    "expected 5, 4 for MQTT 3.1.1, or 3 for MQTT 3.1",
+                ));
+            }
         };
-        if version == Version::V4 && self.session_expiry.is_some() {
+        if version == Version::V5 && self.try_private.is_some() {
+            return Err(InvalidSetting::new("try_private", "needs `mqtt_version` 3 or 4"));
+        }
+        if version < Version::V5 && self.session_expiry.is_some() {
             return Err(InvalidSetting::new("session_expiry", "needs `mqtt_version` 5"));
         }
         check_name("client_id", &self.client_id)?;
         self.auth.iter().try_for_each(|BridgeAuth::Basic { user, .. }| check_name("auth.user", user))?;
         let keep_alive = time("keep_alive", self.keep_alive.as_deref().unwrap_or("30s"), ["1s", "18h"])?;
-        let expiry = time("session_expiry", self.session_expiry.as_deref().unwrap_or("7d"), ["1s", "3650d"])?;
+        let options = self.options(tls.is_some())?;
+        let is_literal = self.literal_prefixes == Some(true);
+        let default_expiry = if options.clean_start { "0s" } else { "7d" };
+        let expiry = time(
+            "session_expiry",
+            self.session_expiry.as_deref().unwrap_or(default_expiry),
+            ["0s", "3650d"],
+        )?;
         let settings = BridgeSettings {
             server,
             tls,
@@ -188,15 +228,69 @@ impl BridgeDocument {
             client_id: self.client_id,
             auth: self.auth,
             proxy: self.proxy,
-            outgoing: mappings("out", self.out)?,
-            incoming: mappings("in", self.incoming)?,
+            outgoing: mappings("out", self.out, is_literal)?,
+            incoming: mappings("in", self.incoming, is_literal)?,
             keeps_retain: self.retain != Some(Retain::Drop),
             keep_alive: u16::try_from(keep_alive.as_secs()).unwrap_or(u16::MAX),
             session_expiry: u32::try_from(expiry.as_secs()).unwrap_or(u32::MAX),
             inflight_max: self.inflight_max.map_or(inflight_max, NonZeroU16::get),
             timeout: time("timeout", self.timeout.as_deref().unwrap_or("10s"), ["1ms", "10m"])?,
+            options,
         };
         settings.check_directions().map(|()| settings)
+    }
+
+    fn options(&self, has_tls: bool) -> Result<BridgeOptions, InvalidSetting> {
+        let notifications = self.notifications.unwrap_or_default();
+        Ok(BridgeOptions {
+            fallback_servers: self.fallback_servers(has_tls)?,
+            round_robin: self.round_robin == Some(true),
+            try_private: self.try_private,
+            clean_start: self.clean_start == Some(true),
+            drops_backlog: self.drop_backlog == Some(true),
+            drops_qos0_backlog: false,
+            resends_retained: self.resend_retained == Some(true),
+            sends_retain: matches!(self.retain, None | Some(Retain::Keep)),
+            packet_bytes_max: self.packet_bytes_max()?,
+            notifications,
+            notification_topic: notifications.topic(self.notification_topic.as_deref(), &self.client_id)?,
+            tls: self.tls_protocol(has_tls)?,
+        })
+    }
+
+    fn fallback_servers(&self, has_tls: bool) -> Result<Vec<Server>, InvalidSetting> {
+        let (scheme, port) = if has_tls { ("mqtts://", 8883) } else { ("mqtt://", 1883) };
+        let parse = |text: &String| Server::parse(text.strip_prefix(scheme)?, port);
+        let servers: Option<Vec<_>> = self.fallback_servers.iter().flatten().map(parse).collect();
+        let reason = format!("expected at most {FALLBACK_SERVERS_MAX} of {scheme}HOST:PORT, like `server`");
+        servers
+            .filter(|all| all.len() <= FALLBACK_SERVERS_MAX)
+            .ok_or_else(|| InvalidSetting::new("fallback_servers", reason))
+    }
+
+    fn packet_bytes_max(&self) -> Result<u32, InvalidSetting> {
+        let Some(value) = &self.packet_bytes_max else { return Ok(u32::MAX) };
+        match value.as_u64().or_else(|| size(value.as_str()?)) {
+            Some(bytes @ 1..) => Ok(u32::try_from(bytes).unwrap_or(u32::MAX)),
+            _ => Err(InvalidSetting::new("packet_bytes_max", "expected a size such as \"128KiB\"")),
+        }
+    }
+
+    fn tls_protocol(&self, has_tls: bool) -> Result<TlsProtocol, InvalidSetting> {
+        for (field, value) in [("tls_version_min", &self.tls_version_min), ("alpn", &self.alpn)] {
+            if value.is_some() && !has_tls {
+                return Err(InvalidSetting::new(field, "needs a `server` with mqtts://"));
+            }
+        }
+        if self.alpn.as_ref().is_some_and(|name| !(1..=255).contains(&name.len())) {
+            return Err(InvalidSetting::new("alpn", "expected 1 to 255 bytes"));
+        }
+        let requires_1_3 = match self.tls_version_min.as_deref() {
+            None | Some("1.2") => false,
+            Some("1.3") => true,
+            Some(_) => return Err(InvalidSetting::new("tls_version_min", "expected \"1.2\" or \"1.3\"")),
+        };
+        Ok(TlsProtocol { requires_1_3, alpn: self.alpn.clone() })
     }
 }
 
@@ -204,6 +298,16 @@ impl BridgeSettings {
     /// The mapping of a local topic; `None`: it does not go to the target.
     pub fn outgoing_mapping(&self, topic: &str) -> Option<&Mapping> {
         self.outgoing.iter().find(|mapping| mapping.matches(topic))
+    }
+
+    /// Whether some topics cross in both directions.
+    #[doc(hidden)]
+    pub fn is_two_way(&self) -> bool {
+        self.incoming.iter().any(|incoming| self.sends_to(incoming))
+    }
+
+    fn sends_to(&self, incoming: &Mapping) -> bool {
+        self.outgoing.iter().any(|out| overlaps(&out.renamed_filter(), incoming.plain()))
     }
 
     fn check_directions(&self) -> Result<(), InvalidSetting> {
@@ -217,9 +321,9 @@ impl BridgeSettings {
                     format!("the local topics of {filter:?} would be reserved topics: set `local_prefix`");
                 return Err(InvalidSetting::new("in", reason));
             }
-            let returns = |out: &Mapping| overlaps(&out.renamed_filter(), incoming.plain());
-            if self.version == Version::V4 && self.outgoing.iter().any(returns) {
-                let advice = "MQTT 3.1.1 cannot prevent the loop, so use prefixes or `mqtt_version` 5";
+            let may_echo = self.version < Version::V5 && self.options.try_private.is_none();
+            if may_echo && self.sends_to(incoming) {
+                let advice = "MQTT 3 may loop them back, so use prefixes, `mqtt_version` 5 or `try_private`";
                 return Err(InvalidSetting::new(
                     "in",
                     format!("{filter:?} matches topics of `out`: {advice}"),
@@ -242,7 +346,11 @@ fn time(field: &str, text: &str, [min, max]: [&str; 2]) -> Result<Duration, Inva
     found.ok_or_else(|| InvalidSetting::new(field, format!("expected a duration from {min} to {max}")))
 }
 
-fn mappings(field: &str, documents: Vec<MappingDocument>) -> Result<Vec<Mapping>, InvalidSetting> {
+fn mappings(
+    field: &str,
+    documents: Vec<MappingDocument>,
+    is_literal: bool,
+) -> Result<Vec<Mapping>, InvalidSetting> {
     if documents.len() > MAPPINGS_MAX {
         return Err(InvalidSetting::new(field, format!("at most {MAPPINGS_MAX} filters")));
     }
@@ -257,11 +365,13 @@ fn mappings(field: &str, documents: Vec<MappingDocument>) -> Result<Vec<Mapping>
         let parsed = TopicFilter::parse(&filter, &limits).filter(|_| !filter.contains(char::is_control));
         let plain = parsed.ok_or_else(|| invalid("this is not a valid topic filter"))?.filter();
         for prefix in [&remove_prefix, &add_prefix].into_iter().filter(|prefix| !prefix.is_empty()) {
-            if !prefix.ends_with('/')
+            if !is_literal && !prefix.ends_with('/')
                 || prefix.contains(char::is_control)
                 || !topic_name_valid(prefix, &limits)
             {
-                return Err(invalid("a prefix must end with a slash and must not contain a wildcard"));
+                return Err(invalid(
+                    "a prefix must not contain a wildcard, and must end with a slash unless `literal_prefixes` is set",
+                ));
             }
         }
         if !plain.starts_with(&remove_prefix) {
@@ -273,7 +383,7 @@ fn mappings(field: &str, documents: Vec<MappingDocument>) -> Result<Vec<Mapping>
         let qos_max =
             Qos::from_u8(qos_max.unwrap_or(2)).ok_or_else(|| invalid("`qos_max` must be 0, 1 or 2"))?;
         let share_len = filter.len() - plain.len();
-        all.push(Mapping { filter, qos_max, share_len, remove_prefix, add_prefix });
+        all.push(Mapping { filter, qos_max, share_len, remove_prefix, add_prefix, is_literal });
     }
     Ok(all)
 }

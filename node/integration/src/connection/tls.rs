@@ -5,7 +5,7 @@ use std::sync::Arc;
 use holdfast_node_base::cluster_time::TlsDate;
 use holdfast_node_base::pem;
 use rustls::sign::SingleCertAndKey;
-use rustls::{CertificateError, ClientConfig, RootCertStore};
+use rustls::{CertificateError, ClientConfig, RootCertStore, SupportedProtocolVersion};
 use serde::{Deserialize, Serialize};
 
 use super::private_ca::PrivateCaVerifier;
@@ -47,6 +47,15 @@ impl TlsSettings {
     }
 }
 
+/// What a client offers in its handshake.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TlsProtocol {
+    /// Whether TLS 1.2 is refused.
+    pub requires_1_3: bool,
+    /// Name of the application protocol. RFC 7301.
+    pub alpn: Option<String>,
+}
+
 /// The contents of the files of [`TlsSettings`].
 #[derive(Debug, PartialEq, Eq)]
 pub struct TlsFiles {
@@ -63,6 +72,22 @@ pub struct TlsFiles {
 impl TlsFiles {
     /// The configuration of a client with these files.
     pub fn config(&self) -> Result<ClientConfig, Failure> {
+        self.with_versions(rustls::DEFAULT_VERSIONS)
+    }
+
+    /// The same with another handshake.
+    #[doc(hidden)]
+    pub fn config_for(&self, protocol: &TlsProtocol) -> Result<ClientConfig, Failure> {
+        let mut config = if protocol.requires_1_3 {
+            self.with_versions(&[&rustls::version::TLS13])
+        } else {
+            self.config()
+        }?;
+        config.alpn_protocols.extend(protocol.alpn.clone().map(String::into_bytes));
+        Ok(config)
+    }
+
+    fn with_versions(&self, versions: &[&'static SupportedProtocolVersion]) -> Result<ClientConfig, Failure> {
         let mut roots = RootCertStore::empty();
         let certificates = match &self.ca {
             Some(ca) => pem::certificates(ca.expose()).map_err(invalid("ca_file"))?,
@@ -75,8 +100,8 @@ impl TlsFiles {
         let unusable = |error| Failure::misconfigured(format!("the files of `tls` cannot be used: {error}"));
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let algorithms = provider.signature_verification_algorithms;
-        let builder = ClientConfig::builder_with_details(provider, Arc::new(TlsDate))
-            .with_safe_default_protocol_versions();
+        let builder =
+            ClientConfig::builder_with_details(provider, Arc::new(TlsDate)).with_protocol_versions(versions);
         let builder = builder.map_err(unusable)?;
         let builder = if self.ca.is_some() {
             let verifier =

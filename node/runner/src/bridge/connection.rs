@@ -3,16 +3,19 @@
 use std::num::NonZero;
 
 use holdfast_codec::{
-    ConnAck, Connect, Limits, Packet, Property, Qos, RawProperties, ReasonCode, Side, Version, decode,
+    ConnAck, Connect, Limits, Packet, Property, Qos, RawProperties, ReasonCode, Side, Version, Will, decode,
 };
 use holdfast_node_base::characters::has_disallowed;
 use holdfast_node_integration::bridge::mapping::{CLUSTER_PROPERTY, cluster_property};
+use holdfast_node_integration::bridge::options::Notifications;
 use holdfast_node_integration::bridge::settings::{BridgeAuth, BridgeSettings};
 use holdfast_node_integration::connection::secret::SecretValue;
 use holdfast_node_integration::connection::tls::connection_failure;
 use holdfast_node_integration::failure::{Failure, FailureKind, Steps};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use super::local_state::DISCONNECTED;
+use super::offer::Offer;
 use crate::outbound::{Connector, Outbound, StreamIo};
 
 /// Receive Maximum of a bridge. The session group stores each unfinished QoS 2 message.
@@ -42,6 +45,14 @@ impl TargetLimits {
     }
 }
 
+/// The connector for the servers of a bridge.
+pub(super) fn connector(settings: &BridgeSettings, outbound: &Outbound) -> Connector {
+    let mut connector =
+        outbound.through(settings.proxy.as_ref()).connector(settings.tls.clone(), settings.timeout);
+    connector.protocol = settings.options.tls.clone();
+    connector
+}
+
 /// An open connection to a target.
 pub struct TargetConnection<'a> {
     settings: &'a BridgeSettings,
@@ -51,6 +62,7 @@ pub struct TargetConnection<'a> {
     pub input: Vec<u8>,
     /// Id of the target, if it is a cluster of Holdfast.
     pub(super) cluster: Option<String>,
+    pub(super) offer: Offer,
 }
 
 impl<'a> TargetConnection<'a> {
@@ -64,7 +76,7 @@ impl<'a> TargetConnection<'a> {
         steps: &mut Steps,
     ) -> Result<Self, Failure> {
         let stream = connector.connect(&settings.server, steps).await?.into_io();
-        Ok(Self { settings, stream, input: Vec::new(), cluster: None })
+        Ok(Self { settings, stream, input: Vec::new(), cluster: None, offer: Offer::new(settings) })
     }
 
     /// Sends CONNECT and waits for CONNACK. A test has a clean session under another client id, so that it does not take
@@ -86,8 +98,20 @@ impl<'a> TargetConnection<'a> {
         }
         let client_id = format!("{}{}", settings.client_id, if is_test { "-test" } else { "" });
         let mut question = Vec::new();
+        let has_will = !is_test && settings.options.notifications == Notifications::Both;
+        let will = Will {
+            qos: self.offer.will_qos,
+            retain: self.offer.will_retain,
+            topic: &settings.options.notification_topic,
+            payload: DISCONNECTED,
+            delay: 0,
+            message_expiry: None,
+            forward: RawProperties::EMPTY,
+        };
         let mut connect = Connect {
-            clean_start: is_test,
+            bridge: !is_test && self.offer.bridge_bit,
+            will: has_will.then_some(will),
+            clean_start: is_test || settings.options.clean_start,
             keep_alive: settings.keep_alive,
             username: user,
             password,
@@ -160,13 +184,15 @@ fn accept(settings: &BridgeSettings, connack: &ConnAck<'_>) -> Result<TargetLimi
     }
     let properties = &connack.properties;
     let receive_maximum = properties.receive_maximum.map_or(u16::MAX, NonZero::get);
+    // MQTT 3.1 does not say. To assume a session completes the exchanges of QoS 2 in any case.
+    let assumes_session = settings.version == Version::V3 && !settings.options.clean_start;
+    let packet_max = properties.maximum_packet_size.map_or(Limits::WIDEST.packet_bytes_max, NonZero::get);
     Ok(TargetLimits {
-        session_present: connack.session_present,
+        session_present: connack.session_present || assumes_session,
         inflight_max: usize::from(receive_maximum.min(settings.inflight_max)),
         qos_max: properties.maximum_qos,
-        packet_max: properties.maximum_packet_size.map_or(Limits::WIDEST.packet_bytes_max, NonZero::get)
-            as usize,
-        retain_available: properties.retain_available,
+        packet_max: packet_max.min(settings.options.packet_bytes_max) as usize,
+        retain_available: properties.retain_available && settings.options.sends_retain,
         // [MQTT-3.2.2-21]. With 0 the bridge still pings, to notice a dead connection.
         keep_alive: properties
             .server_keep_alive

@@ -1,6 +1,8 @@
 //! Messages from the target of a bridge. Each becomes a PUBLISH of the local session with the same Packet Identifier,
 //! and the target gets the acknowledgement of that session: when the message is committed.
 
+use std::time::Duration;
+
 use holdfast_codec::{
     Ack, AckKind, PacketId, Publish, PublishHead, Qos, ReasonCode, Version, encode_publish,
 };
@@ -14,6 +16,7 @@ use holdfast_node_integration::bridge::settings::BridgeSettings;
 use holdfast_node_integration::failure::Failure;
 
 use super::effects::Effects;
+use super::retained::RetainedExchange;
 
 /// A topic that the session refuses. It replaces that of a dropped message, whose acknowledgement so keeps its place in
 /// the order [MQTT-4.6.0-2].
@@ -48,7 +51,13 @@ impl<'a> Incoming<'a> {
     }
 
     /// Passes a message to the session. It never has DUP: a message that a full disk has refused is new when it returns.
-    pub(super) fn publish(&mut self, publish: &Publish<'_>, effects: &mut Effects) {
+    pub(super) fn publish(
+        &mut self,
+        publish: &Publish<'_>,
+        retained: &mut RetainedExchange,
+        now: Duration,
+        effects: &mut Effects,
+    ) {
         let Publish { qos, packet_id, .. } = *publish;
         if self.is_draining && qos > Qos::AtMostOnce {
             return;
@@ -65,6 +74,7 @@ impl<'a> Incoming<'a> {
             }
             Ok(mut head) => {
                 head.retain &= self.local.retain_available;
+                head.retain = head.retain && retained.accept(retained.pair(head.topic, publish.topic), now);
                 let start = effects.to_session.len();
                 encode_publish(&mut effects.to_session, Version::V5, head, publish.payload);
                 // A packet beyond the limits of this node would close the session, again after each reconnect.

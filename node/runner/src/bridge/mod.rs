@@ -13,11 +13,15 @@ mod relay;
 mod outgoing;
 mod incoming;
 mod subscriptions;
+mod statistics;
+mod retained;
 mod decoder;
 mod retries;
 mod effects;
 pub mod probe;
 pub mod connection;
+mod offer;
+mod local_state;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -25,17 +29,21 @@ use std::time::Duration;
 
 use holdfast_codec::{Disconnect, Packet};
 use holdfast_node_channel::{Event, FeedEvent, FeedRequest, OpenedFeed};
+use holdfast_node_integration::bridge::options::Notifications;
 use holdfast_node_integration::bridge::settings::BridgeSettings;
+use holdfast_node_integration::connection::server::Server;
 use holdfast_node_integration::connection::tls::connection_failure;
 use holdfast_node_integration::failure::{Failure, Steps};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::outbound::Connector;
 use crate::run::{DRAIN_MAX, Run};
-use connection::{TargetConnection, TargetLimits, check_read};
-use relay::Relay;
+use connection::{TargetConnection, TargetLimits, check_read, connector};
+use offer::Offer;
+use relay::{History, Relay};
 use retries::Retries;
 
 /// Bytes of one read from the target, at least.
@@ -47,18 +55,51 @@ const STABLE_TIME: Duration = Duration::from_secs(10);
 /// Time for the last packets of a connection.
 const CLOSE_MAX: Duration = Duration::from_millis(100);
 
+/// Time for the last state of a run.
+const LAST_STATE_MAX: Duration = Duration::from_millis(300);
+
+/// Interval at which a bridge that uses a fallback server tries the first one.
+const PRIMARY_INTERVAL: Duration = Duration::from_secs(5);
+
 /// Runs until the run is stopped or loses its session.
 pub(crate) async fn run(run: &Arc<Run>, settings: &BridgeSettings) {
-    let connector = run
-        .context
-        .outbound
-        .through(settings.proxy.as_ref())
-        .connector(settings.tls.clone(), settings.timeout);
-    let bridge = Bridge { run, settings, connector };
-    let mut retries = Retries::new(run.assignment.settings.schedule);
-    while let Err(failure) = bridge.attempt(&mut retries).await {
+    let (state, changes) = watch::channel(false);
+    let connections = async {
+        keep_connected(run, settings, state).await;
+        sleep(LAST_STATE_MAX).await;
+    };
+    tokio::select! {
+        () = connections => {}
+        () = local_state::publish_changes(run, &settings.options, changes) => {}
+    }
+}
+
+/// Tries the servers in turn, and waits after each round.
+async fn keep_connected(run: &Arc<Run>, settings: &BridgeSettings, state: watch::Sender<bool>) {
+    let options = &settings.options;
+    let connector = connector(settings, &run.context.outbound);
+    let servers = std::iter::once(&settings.server).chain(&options.fallback_servers);
+    let of_server = |server: &Server| BridgeSettings { server: server.clone(), ..settings.clone() };
+    let mut targets = Vec::from_iter(servers.map(|server| (of_server(server), Offer::new(settings))));
+    let mut history =
+        History { retries: Retries::new(run.assignment.settings.schedule), retained: Default::default() };
+    let count = targets.len();
+    let mut next = 0;
+    loop {
+        let (target, offer) = &mut targets[next];
+        let primary = (next > 0 && !options.round_robin).then_some(&settings.server);
+        let bridge = Bridge { run, settings: target, connector: &connector, primary, state: &state };
+        let failure = match bridge.attempt(offer, &mut history).await {
+            Ok(Ended::Run) => return,
+            Ok(Ended::Fallback) => {
+                next = 0;
+                continue;
+            }
+            Err(failure) => failure,
+        };
+        next = (next + 1) % count;
         let now = run.now();
-        let at = retries.next_attempt(now);
+        let at = if next == 0 { history.retries.next_attempt(now) } else { now };
         run.record_failure(&failure);
         run.set_waiting(&failure, Some(at));
         if bridge.unless_stopped(sleep(at - now)).await.is_none() {
@@ -67,11 +108,24 @@ pub(crate) async fn run(run: &Arc<Run>, settings: &BridgeSettings) {
     }
 }
 
-/// A bridge. Its functions return `Ok` when the run must end, and a [`Failure`] when it must connect again.
+/// Why a connection has ended without a failure.
+#[derive(Clone, Copy)]
+enum Ended {
+    /// The run must end.
+    Run,
+    /// The first server can be reached again.
+    Fallback,
+}
+
+/// A bridge to one server. Its functions return a [`Failure`] when it must connect again.
 struct Bridge<'a> {
     run: &'a Arc<Run>,
     settings: &'a BridgeSettings,
-    connector: Connector,
+    connector: &'a Connector,
+    /// The server to which it returns as soon as it can.
+    primary: Option<&'a Server>,
+    /// Whether messages cross.
+    state: &'a watch::Sender<bool>,
 }
 
 /// The two sides of a bridge.
@@ -80,7 +134,7 @@ struct Sides<'a> {
     feed: UnboundedReceiver<FeedEvent>,
 }
 
-impl Bridge<'_> {
+impl<'a> Bridge<'a> {
     async fn unless_stopped<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         if !self.run.may_send() {
             return None;
@@ -92,31 +146,96 @@ impl Bridge<'_> {
     }
 
     /// One connection, under an epoch of its own.
-    async fn attempt(&self, retries: &mut Retries) -> Result<(), Failure> {
+    async fn attempt(&self, offer: &mut Offer, history: &mut History) -> Result<Ended, Failure> {
         let (run, began, mut steps) = (self.run, self.run.now(), Steps::default());
         let count = |failure: Option<&Failure>| {
             run.assignment.status.request(failure.map(|one| one.kind), run.now() - began)
         };
-        let open = TargetConnection::open(self.settings, &self.connector, &mut steps);
-        let Some(target) = self.unless_stopped(open).await.filter(|_| run.may_send()) else { return Ok(()) };
+        let open = TargetConnection::open(self.settings, self.connector, &mut steps);
+        let Some(target) = self.unless_stopped(open).await.filter(|_| run.may_send()) else {
+            return Ok(Ended::Run);
+        };
         let mut target = target.inspect_err(|failure| count(Some(failure)))?;
         let (sender, mut feed) = unbounded_channel();
         run.worker().send_one(Event::Feed(FeedRequest::Open(Arc::clone(&run.assignment), sender)));
-        let Some(Some(FeedEvent::Opened(local))) = self.unless_stopped(feed.recv()).await else {
-            return Ok(());
+        let Some(Some(FeedEvent::Opened(mut local))) = self.unless_stopped(feed.recv()).await else {
+            return Ok(Ended::Run);
         };
-        let login = steps.run("login", self.settings.timeout, target.login(&run.context.outbound, false));
+        let login = self.login(&mut target, offer, &mut local);
         let login = self.unless_stopped(login).await.inspect(|login| count(login.as_ref().err()));
         let mut sides = Sides { target, feed };
         let result = match login {
-            Some(Ok(limits)) => self.serve(&mut sides, &local, limits, retries).await,
+            Some(Ok(limits)) => self.serve(&mut sides, &local, limits, history).await,
             Some(Err(failure)) => Err(failure),
-            None => Ok(()),
+            None => Ok(Ended::Run),
         };
         drop(sides.target);
         run.worker().send_one(Event::Feed(FeedRequest::Close(local.connection)));
         while sides.feed.recv().await.is_some() {}
         result
+    }
+
+    /// Logs in, on new sockets while the target refuses parts of the offer. Later connections begin with what it has accepted.
+    async fn login(
+        &self,
+        target: &mut TargetConnection<'a>,
+        offer: &mut Offer,
+        local: &mut OpenedFeed,
+    ) -> Result<TargetLimits, Failure> {
+        let Self { run, settings, .. } = *self;
+        // Such a bridge relies on the bit, so a passing fault must not take it away.
+        let needs_bit = settings.options.try_private == Some(true);
+        let mut steps = Steps::default();
+        let mut is_guess = false;
+        target.offer = *offer;
+        let mut limits = loop {
+            let late_at = run.now() + settings.timeout;
+            let failure = match steps
+                .run("login", settings.timeout, target.login(&run.context.outbound, false))
+                .await
+            {
+                Ok(limits) => break limits,
+                Err(failure) => failure,
+            };
+            let is_only_slow = needs_bit && run.now() >= late_at;
+            let Some(smaller) = target.offer.after(&failure).filter(|_| !is_only_slow) else {
+                return Err(failure);
+            };
+            is_guess |= failure.status.is_none();
+            *target = TargetConnection::open(settings, self.connector, &mut steps).await?;
+            target.offer = smaller;
+            if !run.may_send() {
+                return Err(failure);
+            }
+        };
+        if is_guess {
+            // The unanswered CONNECT may have begun a new session.
+            local.target.filters.iter_mut().for_each(|filter| filter.qos = None);
+        }
+        if !(is_guess && needs_bit) {
+            *offer = target.offer;
+        }
+        if !settings.options.fallback_servers.is_empty() {
+            // The unfinished exchanges belong to the server of the last connection.
+            limits.session_present &= local.target.name.starts_with(&format!("{} ", settings.server));
+        }
+        Ok(limits)
+    }
+
+    /// Waits until the connection has to end although it works.
+    async fn must_end(&self) -> Ended {
+        let primary_returns = async {
+            let Some(primary) = self.primary else { return std::future::pending().await };
+            sleep(PRIMARY_INTERVAL).await;
+            while self.connector.connect(primary, &mut Steps::default()).await.is_err() {
+                sleep(PRIMARY_INTERVAL).await;
+            }
+        };
+        self.unless_stopped(primary_returns).await.map_or(Ended::Run, |()| Ended::Fallback)
+    }
+
+    fn set_connected(&self, is_connected: bool) {
+        self.state.send_if_modified(|state| std::mem::replace(state, is_connected) != is_connected);
     }
 
     /// A connection from its CONNACK to its DISCONNECT.
@@ -125,21 +244,30 @@ impl Bridge<'_> {
         sides: &mut Sides<'_>,
         local: &OpenedFeed,
         limits: TargetLimits,
-        retries: &mut Retries,
-    ) -> Result<(), Failure> {
+        history: &mut History,
+    ) -> Result<Ended, Failure> {
         let began = self.run.now();
-        let mut relay = Relay::new(self.run, self.settings, local, limits, retries);
+        let mut relay =
+            Relay::new(self.run, self.settings, local, limits, sides.target.offer.bridge_bit, history);
         relay.incoming.mapper.target_cluster = sides.target.cluster.take();
         let result = self.exchange(sides, &mut relay, Duration::from_secs(limits.keep_alive.into())).await;
+        self.set_connected(false);
         relay.report(self.run.now(), true);
         let mut last =
             if relay.is_confirmed() { std::mem::take(&mut relay.effects.to_target) } else { Vec::new() };
-        Disconnect::default().encode(self.settings.version, &mut last);
+        // A DISCONNECT would discard the will, which sets the state at the target.
+        let has_will = self.settings.options.notifications == Notifications::Both;
+        if !has_will {
+            Disconnect::default().encode(self.settings.version, &mut last);
+        }
         let close = async {
             while let Some(flight) = relay.dead_letters.join_next().await {
                 relay.effects.end_flight(flight.expect("no panic"));
             }
             sides.target.send(&last).await.ok()?;
+            if has_will {
+                sides.target.stream.shutdown().await.ok()?;
+            }
             // Unread bytes would reset the connection, and the target could lose the last acknowledgements.
             tokio::io::copy(&mut sides.target.stream, &mut tokio::io::sink()).await.ok()
         };
@@ -148,7 +276,7 @@ impl Bridge<'_> {
         relay.report(self.run.now(), true);
         drop(relay);
         if self.run.now() >= began + STABLE_TIME {
-            retries.reset_delay();
+            history.retries.reset_delay();
         }
         result
     }
@@ -159,10 +287,11 @@ impl Bridge<'_> {
         sides: &mut Sides<'_>,
         relay: &mut Relay<'_>,
         keep_alive: Duration,
-    ) -> Result<(), Failure> {
+    ) -> Result<Ended, Failure> {
         let (run, settings, input) = (self.run, self.settings, &mut sides.target.input);
         let (mut reader, mut writer) = tokio::io::split(&mut sides.target.stream);
-        let (mut stopped, mut drain_until, mut is_flushed) = (pin!(run.stopped()), None, true);
+        let (mut stopped, mut drain_until, mut is_flushed) = (pin!(self.must_end()), None, true);
+        let mut ended = Ended::Run;
         let (mut read_at, mut ping_at) = (run.now(), run.now() + keep_alive);
         let failure = loop {
             let now = run.now();
@@ -177,9 +306,10 @@ impl Bridge<'_> {
                 drain_until.get_or_insert(now + DRAIN_MAX);
             }
             let retry_at = if relay.is_confirmed() && drain_until.is_none() { relay.send(now) } else { None };
+            self.set_connected(relay.is_ready);
             let report_at = relay.report(now, false);
             if drain_until.is_some_and(|until| until <= now || relay.is_idle()) {
-                return Ok(());
+                return Ok(ended);
             }
             let silent_at = read_at + keep_alive + settings.timeout;
             if now >= silent_at {
@@ -199,7 +329,7 @@ impl Bridge<'_> {
             tokio::select! {
                 event = sides.feed.recv() => match event {
                     Some(event) => relay.receive_from_session(event, run.now())?,
-                    None => return Ok(()),
+                    None => return Ok(Ended::Run),
                 },
                 read = reader.read_buf(input), if may_read => match check_read(settings, read) {
                     Ok(()) => read_at = run.now(),
@@ -212,7 +342,10 @@ impl Bridge<'_> {
                 Some(flight) = relay.dead_letters.join_next() => {
                     relay.effects.end_flight(flight.expect("no panic"));
                 }
-                () = &mut stopped, if drain_until.is_none() => relay.incoming.is_draining = true,
+                reason = &mut stopped, if drain_until.is_none() => {
+                    ended = reason;
+                    relay.incoming.is_draining = true;
+                }
                 () = sleep(wake_at.saturating_sub(now)) => {}
             }
         };

@@ -5,12 +5,16 @@ use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
 use foldhash::fast::RandomState;
-use holdfast_codec::{Ack, AckKind, PacketId, Qos, ReasonCode, Version, encode_publish, publish_len};
+use holdfast_codec::{
+    Ack, AckKind, PacketId, PublishHead, Qos, ReasonCode, Version, encode_publish, publish_len,
+};
 use holdfast_node_access::{Action, SecurityContext};
 use holdfast_node_base::logged_message::LoggedMessage;
+use holdfast_node_base::message::Record;
 use holdfast_node_channel::FeedMessage;
 use holdfast_node_integration::assignment::Assignment;
-use holdfast_node_integration::bridge::mapping::{Mapper, Unmapped};
+use holdfast_node_integration::bridge::mapping::{Mapper, Unmapped, plain_head};
+use holdfast_node_integration::bridge::options::{BridgeOptions, Notifications};
 use holdfast_node_integration::bridge::settings::BridgeSettings;
 use holdfast_node_integration::dead_letter::{DeadLetter, is_own, original};
 use holdfast_node_integration::failure::{Failure, FailureKind};
@@ -20,6 +24,8 @@ use holdfast_node_integration::settings::DeadLetterAction;
 
 use super::connection::{TargetLimits, message_refused};
 use super::effects::{Effects, UnsentFlight};
+use super::local_state::{CONNECTED, is_own_state};
+use super::retained::RetainedExchange;
 use super::retries::Retries;
 
 /// Bytes that wait for the socket, above which no further message is encoded.
@@ -41,6 +47,8 @@ struct Unacknowledged {
     expires_at: Option<Duration>,
     /// The target has refused it before.
     was_refused: bool,
+    /// It comes from the retained messages.
+    is_retained: bool,
 }
 
 /// A Packet Identifier that counts for the Receive Maximum of the target.
@@ -51,6 +59,8 @@ enum Sent {
     Releasing,
     /// PUBREL was sent.
     Released,
+    /// The state of the bridge, which is no flight of the session.
+    State,
 }
 
 /// Reason why no message is sent.
@@ -66,6 +76,10 @@ pub(super) enum Pause {
 pub(super) struct Outgoing<'a> {
     assignment: &'a Assignment,
     version: Version,
+    options: &'a BridgeOptions,
+    pub(super) retained: &'a mut RetainedExchange,
+    /// Whether the target has still to learn that the bridge is connected.
+    owes_state: bool,
     limits: TargetLimits,
     mapper: Mapper<'a>,
     rights: Option<SecurityContext>,
@@ -87,10 +101,14 @@ impl<'a> Outgoing<'a> {
         settings: &'a BridgeSettings,
         limits: TargetLimits,
         retries: &'a mut Retries,
+        retained: &'a mut RetainedExchange,
     ) -> Self {
         Self {
             assignment,
             version: settings.version,
+            options: &settings.options,
+            retained,
+            owes_state: settings.options.notifications == Notifications::Both,
             limits,
             mapper: Mapper::new(settings, &assignment.cluster),
             rights: assignment.role.as_ref().map(|role| role.context()),
@@ -121,11 +139,18 @@ impl<'a> Outgoing<'a> {
 
     /// Queues a flight of the session.
     pub(super) fn push(&mut self, flight: FeedMessage, now: Duration, effects: &mut Effects) {
-        let FeedMessage { packet_id, expiry, mut message, exactly_once, is_repeat, .. } = flight;
+        let FeedMessage { packet_id, expiry, mut message, exactly_once, is_repeat, is_retained, is_missed } =
+            flight;
         let position = MessagePosition { partition: message.partition.get().into(), offset: message.offset };
         let record = message.record();
-        // No Local does not apply to retained messages.
-        let mut is_allowed = record.publisher != self.assignment.publisher;
+        let is_present_state = !is_missed && !is_retained && record.payload == CONNECTED;
+        if is_own_state(self.options, &record) && !is_present_state {
+            return effects.finished.push(packet_id);
+        }
+        // No Local does not apply to retained messages. A target that has lost its data needs those that came from it.
+        let is_resent = is_retained && self.options.resends_retained;
+        let mut is_allowed = is_resent || record.publisher != self.assignment.publisher;
+        let is_dropped = self.is_dropped(&record, is_missed, is_retained);
         if let Some(first) = original(&record) {
             is_allowed = is_own(&message, &self.assignment.created_at)
                 && self.rights.as_ref().is_none_or(|own| own.decide(Action::Subscribe, first.record().topic));
@@ -137,7 +162,7 @@ impl<'a> Outgoing<'a> {
         }
         self.received += 1;
         self.is_sorted &= !self.retries.has_suspects();
-        self.queue.push_back(Unacknowledged {
+        let one = Unacknowledged {
             number: self.received,
             packet_id: PacketId::new(packet_id).expect("a flight has one"),
             position,
@@ -146,11 +171,65 @@ impl<'a> Outgoing<'a> {
             is_repeat,
             expires_at: expiry.map(|seconds| now + Duration::from_secs(seconds.into())),
             was_refused: false,
-        });
+            is_retained,
+        };
+        if is_dropped {
+            effects.skipped += 1;
+            self.retries.forget(position);
+            return effects.end_flight(self.unsent(&one));
+        }
+        self.queue.push_back(one);
+    }
+
+    /// Whether a message is skipped because it has missed its connection. It also notes the changes of retained values.
+    fn is_dropped(&mut self, record: &Record<'_>, is_missed: bool, is_retained: bool) -> bool {
+        let options = self.options;
+        let may_drop = is_missed && (options.drops_backlog || options.drops_qos0_backlog);
+        let is_change = options.resends_retained && record.retain && !is_retained;
+        if !may_drop && !is_change {
+            return false;
+        }
+        // A dead letter that is sent again has no mapping yet, and is never dropped.
+        let Ok(head) = self.mapper.outgoing(record) else { return false };
+        let is_dropped = may_drop && (options.drops_backlog || head.qos == Qos::AtMostOnce);
+        if !is_change {
+            return is_dropped;
+        }
+        let topic = self.retained.pair(record.topic, head.topic);
+        let is_lost_deletion = is_dropped && record.payload.is_empty();
+        self.retained.local_change(topic, !is_lost_deletion);
+        // Behind a long backlog the target's value may have come first. The replay would not have this one then.
+        is_lost_deletion || is_dropped && !self.retained.is_fetched(topic)
+    }
+
+    /// Tells the target that the bridge is connected, once.
+    pub(super) fn send_state(&mut self, effects: &mut Effects) {
+        if !self.owes_state || self.sent.len() >= self.limits.inflight_max {
+            return;
+        }
+        // Flights count upwards, so the identifier before the oldest one is needed last.
+        let oldest = self.queue.front().map_or(0, |one| one.packet_id.get());
+        let mut earlier = (1..=u16::MAX).filter_map(|distance| PacketId::new(oldest.wrapping_sub(distance)));
+        let Some(packet_id) = earlier.find(|id| !self.uses(*id)) else { return };
+        let qos = self.limits.limit_qos(Qos::AtLeastOnce);
+        let head = PublishHead {
+            packet_id: Some(packet_id),
+            retain: self.limits.retain_available,
+            ..plain_head(&self.options.notification_topic, qos)
+        };
+        encode_publish(&mut effects.to_target, self.version, head, CONNECTED);
+        self.sent.extend((qos > Qos::AtMostOnce).then_some((packet_id, Sent::State)));
+        self.owes_state = false;
+    }
+
+    /// Stops waiting for the acknowledgement of the state. A target that ignores its topic must not hold up messages.
+    pub(super) fn forget_state(&mut self) {
+        self.sent.retain(|_, sent| !matches!(sent, Sent::State));
     }
 
     /// Sends messages as far as the target has room [MQTT-3.3.4-7].
     pub(super) fn send(&mut self, now: Duration, effects: &mut Effects) {
+        self.send_state(effects);
         self.pause.take_if(|pause| matches!(pause, Pause::Until(at, _) if *at <= now));
         while self.pause.is_none() && effects.to_target.len() < UNWRITTEN_MAX {
             if !std::mem::replace(&mut self.is_sorted, true) {
@@ -162,7 +241,7 @@ impl<'a> Outgoing<'a> {
             let is_doubtful = next.was_refused || self.retries.is_suspect(next.position);
             let is_probe = is_doubtful || next.is_repeat && self.retries.isolated > 0;
             let room = if is_probe || self.is_probing { 1 } else { self.limits.inflight_max };
-            if self.sent.len() >= room {
+            if self.sent.len() >= room || matches!(self.sent.get(&next.packet_id), Some(Sent::State)) {
                 return;
             }
             self.is_probing = is_probe;
@@ -203,6 +282,9 @@ impl<'a> Outgoing<'a> {
                 return effects.end_flight(flight);
             }
         };
+        if one.is_retained && self.retained.is_fetched(self.retained.pair(record.topic, head.topic)) {
+            return effects.end_flight(flight);
+        }
         // An exchange at QoS 2 that may have begun is completed, also if `qos_max` is lower now.
         let qos = if flight.needs_release { one.qos } else { self.limits.limit_qos(head.qos.min(one.qos)) };
         (head.qos, head.packet_id) = (qos, Some(one.packet_id));
@@ -231,6 +313,8 @@ impl<'a> Outgoing<'a> {
     pub(super) fn acknowledge(&mut self, qos: Qos, ack: &Ack<'_>, now: Duration, effects: &mut Effects) {
         let one = match self.sent.remove(&ack.packet_id) {
             Some(Sent::Published(one)) if one.qos == qos => one,
+            // A bridge works without the permission for its state, as that of mosquitto does.
+            Some(Sent::State) => return,
             other => return self.sent.extend(other.map(|other| (ack.packet_id, other))),
         };
         if ack.reason.is_error() {
@@ -306,7 +390,7 @@ impl<'a> Outgoing<'a> {
         let numbered = self.sent.iter().filter_map(|(packet_id, sent)| match sent {
             Sent::Published(one) => Some((one.number, *packet_id)),
             Sent::Released => Some((u64::MAX, *packet_id)),
-            Sent::Releasing => None,
+            Sent::Releasing | Sent::State => None,
         });
         numbered.min()
     }

@@ -9,14 +9,14 @@ use holdfast_node_integration::bridge::settings::BridgeSettings;
 use holdfast_node_integration::failure::{Failure, Step, Steps};
 use holdfast_node_integration::outcome::Preview;
 
-use super::connection::{TargetConnection, message_refused, unexpected};
+use super::connection::{TargetConnection, connector, message_refused, unexpected};
 use crate::outbound::Outbound;
 
 /// Connects and logs in. With `send` it publishes one message to the first filter of `out`, with `test` for each
 /// wildcard. Returns the steps up to the first one that failed.
 pub async fn test(settings: &BridgeSettings, outbound: &Outbound, send: bool) -> Vec<Step> {
     let (mut steps, timeout) = (Steps::default(), settings.timeout);
-    let connector = outbound.through(settings.proxy.as_ref()).connector(settings.tls.clone(), timeout);
+    let connector = connector(settings, outbound);
     if let Ok(mut connection) = TargetConnection::open(settings, &connector, &mut steps).await
         && let Ok(limits) = steps.run("login", timeout, connection.login(outbound, true)).await
     {

@@ -15,7 +15,9 @@ use super::decoder::{Decoded, Decoder};
 use super::effects::{Effects, UnsentFlight};
 use super::incoming::Incoming;
 use super::outgoing::{Outgoing, Pause, UNWRITTEN_MAX};
+use super::retained::RetainedExchange;
 use super::retries::Retries;
+use super::statistics::Statistics;
 use super::subscriptions::TargetSubscriptions;
 use crate::run::Run;
 
@@ -25,6 +27,12 @@ const UNHANDLED_MAX: usize = 1 << 20;
 /// Time for which finished messages are collected while many others wait. Each report may cost the worker a read.
 const REPORT_INTERVAL: Duration = Duration::from_millis(20);
 
+/// What a connection takes over from earlier ones.
+pub(super) struct History {
+    pub(super) retries: Retries,
+    pub(super) retained: RetainedExchange,
+}
+
 /// Both directions of one connection.
 pub(super) struct Relay<'a> {
     run: &'a Arc<Run>,
@@ -33,6 +41,11 @@ pub(super) struct Relay<'a> {
     pub(super) outgoing: Outgoing<'a>,
     pub(super) incoming: Incoming<'a>,
     subscriptions: TargetSubscriptions<'a>,
+    statistics: Statistics<'a>,
+    /// Whether messages cross in both directions.
+    pub(super) is_ready: bool,
+    /// Whether `in` matches the state at the target. A SUBSCRIBE must not fetch the will of the last connection then.
+    reads_own_state: bool,
     pub(super) effects: Effects,
     /// Dead letters on their way to the log.
     pub(super) dead_letters: JoinSet<UnsentFlight>,
@@ -73,8 +86,11 @@ impl<'a> Relay<'a> {
         settings: &'a BridgeSettings,
         local: &'a OpenedFeed,
         limits: TargetLimits,
-        retries: &'a mut Retries,
+        bridge_bit: bool,
+        history: &'a mut History,
     ) -> Self {
+        let History { retries, retained } = history;
+        retained.begin(settings, limits.retain_available, run.now());
         if !limits.session_present {
             run.worker().send_one(Event::Feed(FeedRequest::ForgetIncoming(local.connection)));
         }
@@ -82,9 +98,15 @@ impl<'a> Relay<'a> {
             run,
             local,
             decoder: Decoder::new(settings.version, local.limits.packet_bytes_max),
-            outgoing: Outgoing::new(&run.assignment, settings, limits, retries),
+            outgoing: Outgoing::new(&run.assignment, settings, limits, retries, retained),
             incoming: Incoming::new(&run.assignment, settings, local),
-            subscriptions: TargetSubscriptions::new(settings, local, limits.session_present),
+            subscriptions: TargetSubscriptions::new(settings, local, limits.session_present, bridge_bit),
+            statistics: Statistics::new(&run.assignment, settings, limits),
+            is_ready: false,
+            reads_own_state: settings
+                .incoming
+                .iter()
+                .any(|mapping| mapping.matches(&settings.options.notification_topic)),
             effects: Effects::default(),
             dead_letters: JoinSet::new(),
             is_confirmed: false,
@@ -101,7 +123,7 @@ impl<'a> Relay<'a> {
 
     /// Whether the session has room for packets of the target.
     pub(super) fn has_room(&self) -> bool {
-        self.is_confirmed && self.unhandled < UNHANDLED_MAX
+        self.is_confirmed && self.unhandled < UNHANDLED_MAX && !self.outgoing.retained.is_reading()
     }
 
     /// Whether the target reads its acknowledgements. Messages stop earlier, so only these can fill the buffer.
@@ -136,7 +158,7 @@ impl<'a> Relay<'a> {
                 Decoded::Packet(packet) => match &packet {
                     // The CONNECT has allowed no Topic Alias.
                     Packet::Publish(publish) if publish.properties.topic_alias.is_none() => {
-                        self.incoming.publish(publish, effects)
+                        self.incoming.publish(publish, self.outgoing.retained, now, effects)
                     }
                     Packet::PubRel(ack) => effects.ack_to_session(AckKind::PubRel, ack.packet_id),
                     Packet::PubAck(ack) => self.outgoing.acknowledge(Qos::AtLeastOnce, ack, now, effects),
@@ -149,6 +171,7 @@ impl<'a> Relay<'a> {
                         self.subscriptions.answered(ack.packet_id, &ack.reasons, retry_at, effects)
                     }
                     Packet::PingResp => {
+                        self.outgoing.forget_state();
                         let request = self.subscriptions.requested.map(|packet_id| (0, packet_id));
                         self.answers.check(request.or(self.outgoing.oldest_unanswered()), now)?;
                     }
@@ -171,7 +194,16 @@ impl<'a> Relay<'a> {
             FeedEvent::Opened(_) => {}
             FeedEvent::TargetRecorded => self.is_confirmed = true,
             FeedEvent::Handled(bytes) => self.unhandled -= bytes,
+            FeedEvent::CaughtUp => self.outgoing.retained.backlog_ended(),
+            FeedEvent::Statistics(values) => {
+                // A target that does not read gets later values instead.
+                if self.is_ready && !self.incoming.is_draining && effects.to_target.len() < 2 * UNWRITTEN_MAX
+                {
+                    self.statistics.send(&values, effects);
+                }
+            }
             FeedEvent::Messages(messages) => {
+                self.outgoing.retained.backlog_advanced(now);
                 messages.into_iter().for_each(|one| self.outgoing.push(one, now, effects))
             }
             FeedEvent::Packets(bytes) => {
@@ -194,11 +226,21 @@ impl<'a> Relay<'a> {
     /// Sends the requests and messages that are due, and shows in the status why some wait. Returns the time of the next
     /// attempt.
     pub(super) fn send(&mut self, now: Duration) -> Option<Duration> {
+        if let Some(until) = self.outgoing.retained.await_backlog(now) {
+            return Some(until);
+        }
+        if self.reads_own_state {
+            self.outgoing.send_state(&mut self.effects);
+        }
         self.subscriptions.send(now, |id| self.outgoing.uses(id), &mut self.effects);
         // An answer to one of these messages must find the subscriptions in place.
         if !self.subscriptions.is_idle() {
             return None;
         }
+        if let Some(until) = self.outgoing.retained.await_target(now) {
+            return Some(until);
+        }
+        self.is_ready = true;
         self.outgoing.send(now, &mut self.effects);
         match (&self.outgoing.pause, &self.subscriptions.refusal) {
             (Some(Pause::Held(at, failure)), _) => {

@@ -29,6 +29,7 @@ enum Change<'a> {
 #[derive(Debug)]
 pub(super) struct TargetSubscriptions<'a> {
     version: Version,
+    retain_handling: RetainHandling,
     record: TargetSession,
     /// Whether the record has changed since it was taken.
     is_changed: bool,
@@ -42,10 +43,19 @@ pub(super) struct TargetSubscriptions<'a> {
 }
 
 impl<'a> TargetSubscriptions<'a> {
-    pub(super) fn new(settings: &'a BridgeSettings, local: &OpenedFeed, session_present: bool) -> Self {
-        let name = format!("{} {} {}", settings.server, settings.version.level(), settings.client_id);
+    pub(super) fn new(
+        settings: &'a BridgeSettings,
+        local: &OpenedFeed,
+        session_present: bool,
+        bridge_bit: bool,
+    ) -> Self {
+        // The bit changes the options of new subscriptions.
+        let level = format!("{}{}", settings.version.level(), if bridge_bit { "b" } else { "" });
+        let name = format!("{} {level} {}", settings.server, settings.client_id);
         let mut filters = if session_present { local.target.filters.clone() } else { Vec::new() };
-        if local.target.name != name {
+        let resends_retained = settings.options.resends_retained;
+        // MQTT 3.1 has no Session Present.
+        if local.target.name != name || resends_retained || settings.version == Version::V3 {
             filters.iter_mut().for_each(|old| old.qos = None);
         }
         let removed =
@@ -66,6 +76,7 @@ impl<'a> TargetSubscriptions<'a> {
         let record = TargetSession { name, filters, epoch: local.epoch, ..TargetSession::default() };
         Self {
             version: settings.version,
+            retain_handling: if resends_retained { RetainHandling::Send } else { RetainHandling::SendIfNew },
             record,
             is_changed: true,
             changes,
@@ -103,8 +114,8 @@ impl<'a> TargetSubscriptions<'a> {
                 if self.version == Version::V5 {
                     // [MQTT-3.8.3-4]
                     options.no_local = !mapping.is_shared();
-                    (options.retain_as_published, options.retain_handling) =
-                        (true, RetainHandling::SendIfNew);
+                    options.retain_as_published = true;
+                    options.retain_handling = self.retain_handling;
                 }
                 let filter = TopicFilter::parse(&mapping.filter, &Limits::WIDEST).ok_or(&*mapping.filter);
                 Subscribe {

@@ -1,6 +1,7 @@
 //! Search for the oldest message of each partition that a durable session or a shared subscription may still need.
 
 use holdfast_node_base::routing::{Cover, Partition, Routing};
+use holdfast_node_base::topic::bridge_state::reads_statistics;
 
 use super::group::Sessions;
 use super::record::{PendingRetained, Position, SessionRecord, Subscription};
@@ -123,7 +124,8 @@ pub(super) fn unread_positions(
     let watermark = group.followed_by(record);
     // A shared subscription has a window of its own.
     let is_shared = subscription.filter.starts_with("$share/");
-    let covers = if is_shared { Cover::None } else { route.covers(&subscription.filter) };
+    let has_backlog = !is_shared && !reads_statistics(&subscription.filter);
+    let covers = if has_backlog { route.covers(&subscription.filter) } else { Cover::None };
     let is_covered = move |start: &Position| {
         u16::try_from(start.partition).is_ok_and(|number| covers.contains(Partition::new(number)))
     };

@@ -2,6 +2,7 @@
 
 use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::{Cover, Routing};
+use holdfast_node_base::topic::bridge_state::reads_statistics;
 use smallvec::SmallVec;
 
 use super::group::Sessions;
@@ -58,6 +59,7 @@ impl SessionRecord {
         for subscription in self.subscriptions.iter().filter(|one| !one.filter.starts_with("$share/")) {
             let covered = match route.covers(&subscription.filter) {
                 Cover::None => 0..0,
+                _ if reads_statistics(&subscription.filter) => 0..0,
                 // Up to feature level 6 such a filter read no partition. It gets its starts when its client returns.
                 _ if subscription.starts.is_empty() && subscription.filter.starts_with('$') => 0..0,
                 Cover::One(one) => one.get()..one.get() + 1,

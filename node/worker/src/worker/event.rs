@@ -101,6 +101,7 @@ impl Worker {
             }
             Event::RoutersReplaced => self.qos0.barrier_passed(env),
             Event::SysTopics(values) => {
+                self.integrations.send_statistics(&mut self.conns, &values);
                 let (_, conns, mut qos0) = self.publishing();
                 qos0.deliver_sys_topics(conns, &values);
             }

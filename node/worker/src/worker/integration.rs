@@ -1,9 +1,11 @@
 //! Sessions of integrations: durable sessions whose client runs in this node.
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use holdfast_codec::Version;
+use holdfast_node_channel::sys_topics::Value;
 use holdfast_node_channel::{ConnectionKey, FeedEvent, FeedRequest, OpenedFeed};
 use holdfast_node_integration::row::client_id;
 use holdfast_node_session::{Feed, IntegrationClient};
@@ -13,6 +15,8 @@ use holdfast_node_state::session::record::NEVER;
 use super::connection::conn::{PendingConnack, Phase};
 use super::connection::connections::Connections;
 use super::context::awaited::Awaited;
+use super::delivery::Delivery;
+use super::delivery::bridge_retained::resend_after_backlog;
 
 /// Address of a connection without a socket.
 const NO_ADDRESS: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
@@ -85,7 +89,13 @@ impl IntegrationSessions {
             FeedRequest::Open(assignment, _) if is_stopping || assignment.boot != conns.env.context.boot => {}
             FeedRequest::Open(assignment, sender) => {
                 let key = conns.insert(NO_ADDRESS);
-                let feed = Some(Feed { sender, messages: Vec::new(), target: Default::default() });
+                let feed = Some(Feed {
+                    sender,
+                    messages: Vec::new(),
+                    target: Default::default(),
+                    connected_at: Default::default(),
+                    owes_retained: false,
+                });
                 attach(conns, key, IntegrationClient { assignment, feed }, Version::V5);
                 self.connections.push(FeedConnection { key, is_announced: false, must_close: false });
             }
@@ -123,9 +133,27 @@ impl IntegrationSessions {
     }
 
     /// End of turn: sends the messages of this turn. Returns the connections that have ended; the caller removes them.
-    pub(crate) fn end_turn(&mut self, conns: &mut Connections) -> Vec<ConnectionKey> {
+    pub(crate) fn end_turn(
+        &mut self,
+        conns: &mut Connections,
+        delivery: &mut Delivery,
+    ) -> Vec<ConnectionKey> {
         let ended = self.connections.extract_if(.., |one| one.must_close || one.flush(conns).is_none());
-        ended.map(|one| one.key).collect()
+        let ended = ended.map(|one| one.key).collect();
+        for one in &self.connections {
+            resend_after_backlog(conns, delivery, one.key);
+        }
+        ended
+    }
+
+    /// Passes the statistics of `$SYS` to the bridges. They select by their filters and roles.
+    pub(crate) fn send_statistics(&self, conns: &mut Connections, values: &Arc<[Value]>) {
+        for one in self.connections.iter().filter(|one| one.is_announced) {
+            let client = conns.session(one.key).and_then(|session| session.client.integration.as_ref());
+            if client.is_some_and(|client| client.assignment.settings.bridge().is_some()) {
+                notify(conns, one.key, FeedEvent::Statistics(Arc::clone(values)));
+            }
+        }
     }
 }
 

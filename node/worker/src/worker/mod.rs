@@ -228,7 +228,7 @@ impl Worker {
         broadcasts::step(&mut self.conns, &mut self.delivery);
         self.delivery.send_queued(&mut self.conns);
         self.catch_up.end_turn(&mut self.conns, &mut self.delivery);
-        for key in self.integrations.end_turn(&mut self.conns) {
+        for key in self.integrations.end_turn(&mut self.conns, &mut self.delivery) {
             self.close(key, Close::ByClient { discard_will: true, expiry: None });
             self.remove(key);
         }

@@ -36,6 +36,8 @@ const tls = (label = 'Use custom TLS certificates') => [
   { path: 'tls.key_file', label: 'Client key file', half, when: hasTls },
 ];
 
+const isMqtts = (settings) => settings.server?.startsWith('mqtts');
+const notifies = (settings) => ['local', 'both'].includes(settings.notifications);
 const hasSasl = (settings) => settings.sasl?.mechanism;
 const hasBucket = ({ api, bucket }) => (api ? api === 2 : bucket);
 
@@ -110,7 +112,22 @@ export const KINDS = {
       { path: 'client_id', label: 'Client id on the remote broker', required },
       ...login('basic'),
       ...tls(),
+      { path: 'tls_version_min', label: 'Lowest TLS version', half, when: isMqtts, options: [['', '1.2'], '1.3'] },
+      { path: 'alpn', label: 'ALPN protocol', half, when: isMqtts },
       WHEN,
+      { path: 'fallback_servers', label: 'Fallback brokers', as: 'lines', rows: 2, hint: 'Optional. One URL per line.' },
+      { path: 'round_robin', label: 'Stay with a fallback broker until it fails', as: 'flag', when: (settings) => settings.fallback_servers },
+      { path: 'mqtt_version', label: 'MQTT version', as: 'number', half, options: [['', '5.0'], ['4', '3.1.1'], ['3', '3.1']] },
+      { path: 'packet_bytes_max', label: 'Largest outgoing packet', half, placeholder: '128KiB' },
+      { path: 'try_private', label: 'Rely on the bridge bit for topics in both directions', as: 'flag', when: (settings) => settings.mqtt_version < 5 },
+      { path: 'qos0', label: 'Outgoing QoS 0', half, options: [['', 'Queue'], ['connected', 'Only while connected'], ['skip', 'Skip']] },
+      { path: 'retain', label: 'RETAIN flag', half, options: [['', 'Keep'], ['drop_outgoing', 'Clear if outgoing'], ['drop', 'Clear']] },
+      { path: 'resend_retained', label: 'Exchange retained messages at each reconnect', as: 'flag' },
+      { path: 'clean_start', label: 'Start a new remote session at each reconnect', as: 'flag' },
+      { path: 'drop_backlog', label: 'Drop outgoing messages while disconnected', as: 'flag' },
+      { path: 'literal_prefixes', label: 'Allow prefixes without a final slash', as: 'flag' },
+      { path: 'notifications', label: 'Publish the connection state', options: [['', 'No'], ['local', 'Here'], ['both', 'On both brokers']] },
+      { path: 'notification_topic', label: 'State topic', placeholder: '$SYS/broker/connection/ID/state', when: notifies },
     ],
     initial: { out: [{ filter: 'kelp/#', qos_max: 1 }], in: [] },
     example: '"in": [{"filter": "commands/#"}]',

@@ -10,6 +10,7 @@ use holdfast_node_access::{
 };
 use holdfast_node_base::characters;
 use holdfast_node_base::metrics::{Dropped, Limited};
+use holdfast_node_base::topic::is_reserved;
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_state::session::op::AttachQuotas;
 use holdfast_node_state::session::record::{Will, WillClient};
@@ -77,6 +78,12 @@ fn admit_will(
     context: &SecurityContext,
     mut will: Will,
 ) -> Result<Option<Will>, Refused> {
+    // It is the only reserved topic that a will can have here. A bridge works without it, so it is never refused for it.
+    let is_bridge_state = is_reserved(&will.topic);
+    if is_bridge_state && context.mount_point().is_some() {
+        conns.env.counters.dropped(Dropped::ReservedTopic);
+        return Ok(None);
+    }
     will.topic.insert_str(0, context.mount_point().unwrap_or_default());
     if !topic_name_valid(&will.topic, &conns.env.settings.limits) {
         return Err(by_roles(
@@ -89,7 +96,7 @@ fn admit_will(
         || !context.allows_flags(Action::Publish, &will.topic, flags)
     {
         will_refused(conns, key, &client.client_id, client.user.as_deref(), &will.topic);
-        if !context.follows_acl_file() && !context.has_first_match() {
+        if !is_bridge_state && !context.follows_acl_file() && !context.has_first_match() {
             return Err(by_roles(ReasonCode::NotAuthorized, "it may not publish to its will topic"));
         }
         conns.env.counters.dropped(Dropped::NotAuthorized);

@@ -57,6 +57,13 @@ pub(crate) fn check(
     {
         return Err(ReasonCode::MalformedPacket);
     }
+    if will.payload.len() > settings.payload_bytes_max {
+        return Err(if connect.version == Version::V5 {
+            ReasonCode::PacketTooLarge
+        } else {
+            ReasonCode::NotAuthorized
+        });
+    }
     if will.retain && !settings.retained_available && !is_reserved(will.topic) {
         // [MQTT-3.2.2-13]
         return Err(ReasonCode::RetainNotSupported);
@@ -123,7 +130,7 @@ pub(crate) fn attach(
 /// The will to keep. The bridge of mosquitto has one for a reserved topic, and works without it.
 fn will(env: &mut Environment, connect: &Connect<'_>) -> Option<Will> {
     let will = connect.will.as_ref()?;
-    if is_reserved(will.topic) {
+    if is_reserved(will.topic) && !env.is_own_bridge_state(connect.client_id, will.topic) {
         env.counters.dropped(Dropped::ReservedTopic);
         return None;
     }

@@ -11,6 +11,7 @@ use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::Limited;
 use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::Routing;
+use holdfast_node_base::topic::bridge_state;
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::topic_rates::TopicBatch;
 use holdfast_node_channel::{
@@ -103,6 +104,15 @@ pub(crate) struct Environment {
 }
 
 impl Environment {
+    /// Whether a topic is the state of a bridge with this client id, and clients may write their states.
+    pub(crate) fn is_own_bridge_state(&self, client_id: &str, topic: &str) -> bool {
+        self.settings.bridge_states
+            && self.settings.retained_available
+            && self.context.shared.allows_bridge_states.load(std::sync::atomic::Ordering::Acquire)
+            && bridge_state::client_id(topic) == Some(client_id)
+            && !client_id.contains('/')
+    }
+
     pub(crate) fn new(context: WorkerContext, settings: Arc<Settings>, counters: WorkerCounters) -> Self {
         let out = Outgoing::new(context.workers as usize);
         Self {

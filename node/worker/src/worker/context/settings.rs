@@ -51,6 +51,10 @@ pub struct Settings {
     pub retained_available: bool,
     /// Whether Sparkplug births get a retained copy.
     pub sparkplug_aware: bool,
+    /// Whether a client may publish to `$SYS/broker/connection/ID/state` with its own id.
+    pub bridge_states: bool,
+    /// Messages of clients with a larger payload are dropped. Unit: bytes.
+    pub payload_bytes_max: usize,
     /// Whether clients may ask for earlier messages.
     pub replay: bool,
     /// Subscriptions of a session at most.
@@ -98,6 +102,8 @@ impl Default for Settings {
             connections_max: 10,
             retained_available: true,
             sparkplug_aware: true,
+            bridge_states: false,
+            payload_bytes_max: usize::MAX,
             replay: true,
             subscriptions_max: 10,
             subscribe_filters_max: 10,

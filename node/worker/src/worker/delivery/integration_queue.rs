@@ -8,6 +8,7 @@ use holdfast_node_base::logged_message::LoggedMessage;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::Partition;
+use holdfast_node_base::topic::bridge_state::reads_statistics;
 use holdfast_node_channel::FeedMessage;
 use holdfast_node_integration::logged::is_wanted;
 use holdfast_node_integration::status::Gap;
@@ -20,7 +21,8 @@ use crate::worker::connection::connections::Connections;
 #[inline(never)]
 pub(super) fn qos_of(integration: &IntegrationClient, record: &Record<'_>) -> Option<Qos> {
     let settings = &integration.assignment.settings;
-    if !is_wanted(settings, record) {
+    // Statistics have no position that a flight could name.
+    if !is_wanted(settings, record) || reads_statistics(record.topic) {
         return None;
     }
     let bridge = settings.bridge().filter(|_| record.qos == Qos::ExactlyOnce);
@@ -41,12 +43,21 @@ pub(super) fn pass(
     let Some(flight) = session.outbound.by_id(packet_id) else { return };
     let Flight { partition, offset, exactly_once, .. } = *flight;
     let is_retained = flight.retained.is_some();
+    let is_missed = is_repeat || !is_retained && feed.has_missed(partition, offset);
     let mut bytes = Vec::new();
     message.record().encode(&mut bytes);
     session.outbound.set_bytes(packet_id, u32::try_from(bytes.len()).unwrap_or(u32::MAX));
     let expiry = message.expiry();
     let message = LoggedMessage { partition: Partition::new(partition), offset, stamp, record: bytes.into() };
-    feed.messages.push(FeedMessage { packet_id, exactly_once, is_repeat, expiry, message, is_retained });
+    feed.messages.push(FeedMessage {
+        packet_id,
+        exactly_once,
+        is_repeat,
+        expiry,
+        message,
+        is_retained,
+        is_missed,
+    });
 }
 
 /// Counts offsets that retention removed before a session read them, also for its integration if it is one.

@@ -13,6 +13,7 @@ pub(crate) mod broadcasts;
 mod session_reader;
 mod shared_reads;
 mod restore;
+pub(crate) mod bridge_retained;
 mod holds;
 mod output;
 mod direct;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use holdfast_codec::{Qos, SubscribeOptions, TopicFilter};
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::routing::Cover;
+use holdfast_node_base::topic::bridge_state::reads_statistics;
 use holdfast_node_channel::{ConnectionKey, Request};
 use holdfast_node_session::{RestoringSession, Subscription};
 use holdfast_node_state::session::Attached;
@@ -14,6 +15,7 @@ use holdfast_node_state::session::op::{Kind, Subscribe, Unsubscribe};
 use holdfast_node_state::session::record::Positions;
 
 use super::Delivery;
+use super::bridge_retained::mark_backlog;
 use super::holds::replays_changed;
 use super::log_replay::hold_newer_messages;
 use super::resend::request_resends;
@@ -80,8 +82,9 @@ pub(crate) fn finish_restore(
     let Some(session) = conns.session(key) else { return };
     let Some(restoring) = session.requests.restoring.take() else { return };
     let RestoringSession { subscriptions, positions, ahead } = *restoring;
-    let skips_missed_qos0 =
-        session.client.integration.is_none() && !conns.env.settings.queue_qos0_subscriptions;
+    mark_backlog(session, starts);
+    let is_client = session.client.integration.is_none();
+    let skips_missed_qos0 = is_client && !conns.env.settings.queue_qos0_subscriptions;
     let route = conns.env.context.route;
     let mut next: BTreeMap<u16, u64> = BTreeMap::new();
     for mut subscription in subscriptions {
@@ -92,13 +95,15 @@ pub(crate) fn finish_restore(
             continue;
         }
         let covers = route.covers(subscription.plain());
+        let has_no_backlog = is_client && reads_statistics(subscription.plain());
         if covers != Cover::None
+            && !has_no_backlog
             && subscription.filter.starts_with('$')
             && subscription.starts.as_ref().is_some_and(Positions::is_empty)
         {
             start_now(conns, key, &mut subscription, starts.covered(covers));
         }
-        if skips_missed_qos0 && subscription.qos() == Qos::AtMostOnce {
+        if has_no_backlog || skips_missed_qos0 && subscription.qos() == Qos::AtMostOnce {
             // The record keeps the old starts, because each return moves them anew.
             subscription.starts = Some(starts.covered(covers));
         }

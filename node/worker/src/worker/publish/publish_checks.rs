@@ -1,6 +1,7 @@
 //! Publishes that may end their connection.
 
 use holdfast_codec::{Publish, Qos, ReasonCode, Version};
+use holdfast_node_access::Action;
 use holdfast_node_access::logins::ProviderReason;
 use holdfast_node_base::characters::{self, Verdict};
 use holdfast_node_base::metrics::Dropped;
@@ -34,6 +35,22 @@ pub(crate) fn report_forbidden(
         return Err(Close::ByBroker(ReasonCode::NotAuthorized));
     }
     Ok(())
+}
+
+/// Whether a reserved topic is the client's own state as a bridge, and the client has the permission for it.
+#[cold]
+pub(crate) fn may_write_state(
+    conns: &mut Connections,
+    key: ConnectionKey,
+    topic: &str,
+    publish: &Publish<'_>,
+) -> bool {
+    let Some(open) = conns.open_at(key.slot) else { return false };
+    let client = &mut open.session.client;
+    open.env.is_own_bridge_state(&open.session.client_id, topic)
+        && client.mount_point().is_none()
+        && client.may_publish(topic)
+        && client.allows_flags(Action::Publish, topic, publish.qos, publish.retain)
 }
 
 /// Checks a PUBLISH against what the CONNACK has announced.

@@ -22,7 +22,7 @@ use super::client_topics::resolve_topic;
 use super::numbering::Numbering;
 use super::partition_batch::{PartitionBatch, UnsettledRecord, Waiter};
 use super::publish_budget::PublishBudget;
-use super::publish_checks::{check_characters, check_limits, report_forbidden};
+use super::publish_checks::{check_characters, check_limits, may_write_state, report_forbidden};
 use super::qos0::{Qos0Origin, Qos0Path};
 use super::retained_limits;
 use super::retained_qos0::RetainedQos0;
@@ -130,10 +130,14 @@ impl Publisher {
         let topic = resolved.as_deref().unwrap_or(publish.topic);
         let verdict = check_characters(conns, key, topic, publish)?;
         check_limits(conns, key, topic, publish)?;
-        let session = conns.open_session(key);
-        if is_reserved(topic) {
+        if is_reserved(topic) && !may_write_state(conns, key, topic, publish) {
             return self.refuse_publish(conns, key, publish);
         }
+        if publish.payload.len() > conns.env.settings.payload_bytes_max {
+            client_events::message_dropped(conns, key.slot, Dropped::PacketTooLarge, topic);
+            return self.refuse_publish(conns, key, publish);
+        }
+        let session = conns.open_session(key);
         // A QoS 2 message that is repeated may be stored already.
         if let Some(limit) = session.client.refused_by()
             && !publish.packet_id.is_some_and(|id| session.inbound.is_counted(id.get()))
