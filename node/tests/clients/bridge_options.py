@@ -90,8 +90,14 @@ def test_both_sides_keep_the_retained_value_that_has_changed(node, hub, tmp_path
     with StallingProxy(hub) as link:
         save(node, name, document(link, both, both, resend_retained=True, qos0="connected", **version))
         await_agreement(hub)
+        # The ping that confirms the values is answered before the second of these exchanges ends.
+        watchers = [enter(side, "").subscribe(f"{name}/{level}") for side, level in [(hub, "up"), (node, "down")]]
+        for client, level, watcher in zip([here, there] * 2, ["up", "down"] * 2, watchers * 2, strict=True):
+            client.publish(f"{name}/{level}")
+            watcher.message()
     node.status(name, lambda status: status["state"] == "retrying")
-    for client, level, value in [(there, "there", b"a"), (there, "conflict", b"b"), (here, "conflict", b"c"), (here, "here", b"d")]:
+    changes = [(there, "there", b"a"), (there, "conflict", b"b"), (here, "conflict", b"c"), (here, "here", b"d")]
+    for client, level, value in changes:
         client.publish(f"{name}/{level}", value, 2, retain=True)
         expected[f"{name}/{level}"] = value
     with StallingProxy(hub, link.port):
@@ -128,7 +134,8 @@ def test_the_handshake_has_the_alpn_and_the_lowest_version(node, listener, name)
 
 def test_an_imported_bridge_sends_the_statistics_and_the_states(hub, tmp_path):
     site = Site(tmp_path)
-    site.configure(f"listener <a>; sys_interval 1; connection b; clientid b; address 127.0.0.1:{hub.port}; topic # out 0 $SYS/ site/")
+    site.configure(f"""listener <a>; sys_interval 1
+        connection b; clientid b; address 127.0.0.1:{hub.port}; topic # out 0 $SYS/ site/""")
     succeeds(*site.command())
     there = enter(hub, "").subscribe("site/broker/uptime")
     with site.node():
@@ -139,8 +146,34 @@ def test_an_imported_bridge_sends_the_statistics_and_the_states(hub, tmp_path):
 
 @pytest.mark.parametrize("change", [
     {"try_private": True}, {"alpn": "a"}, {"tls_version_min": "1.1", "server": "mqtts://127.0.0.1"}, {"packet_bytes_max": 0},
-    {"fallback_servers": ["mqtts://127.0.0.1"]}, {"notification_topic": "a"}, {"notification_topic": "a/#", "notifications": "both"},
+    {"fallback_servers": ["mqtts://127.0.0.1"]}, {"notification_topic": "a"},
+    {"notification_topic": "a/#", "notifications": "both"},
     {"notification_topic": "$events/a", "notifications": "local"}, {"out": [{"filter": "a", "remote_prefix": "b"}]}], ids=str)
 def test_a_mistake_names_its_setting(node, listener, change):
     status, answer = node.api("PUT", "mistake", document(listener, ["a"]) | change)
     assert status == 400 and f"`{next(iter(change))}`" in answer["detail"]
+
+
+def test_more_retained_values_than_the_window_follow_a_long_backlog(node, hub, name):
+    port, here = free_port(), enter(node, "")
+    out = [{"filter": f"{name}/#", "qos_max": 1}]
+    save(node, name, document(hub, out, out, server=f"mqtt://127.0.0.1:{port}", window=4, resend_retained=True, qos0="connected"))
+    expected = {f"{name}/{number}": b"new" for number in range(30)}
+    for topic in expected:
+        here.publish(topic, b"old", 1, retain=True).publish(topic, b"new", 0, retain=True)
+    until(lambda: values(node, f"{name}/#") == expected)
+    with StallingProxy(hub, port):
+        until(lambda: values(hub, f"{name}/#"), expected.__eq__, 30)
+
+
+def test_a_retained_value_that_a_dead_link_has_swallowed_wins_at_the_reconnect(node, hub, name):
+    both = [{"filter": name, "qos_max": 0}]
+    enter(hub, "").publish(name, b"old", retain=True)
+    with StallingProxy(hub) as link:
+        run(node, name, document(link, both, both, resend_retained=True, qos0="connected"))
+        node.wait_delivered(name, 1)
+        link.allow(0)
+        enter(node, "").publish(name, b"new", retain=True)
+        node.wait_delivered(name, 2)
+    with StallingProxy(hub, link.port):
+        until(lambda: values(hub, name) == values(node, name) == {name: b"new"}, seconds=20)

@@ -5,9 +5,10 @@ import raw as mqtt
 from access_api import add_user, enter, store
 from bridge_options import values
 from broker import call, until
-from cluster import Cluster
 from import_site import Site
 from integration_api import running
+
+from cluster import Cluster
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(120)]
 STATES = "$SYS/broker/connection/+/state"
@@ -45,12 +46,14 @@ def test_a_client_writes_only_its_own_state_with_the_permission_and_without_a_mo
         allowed = add_user(node, "allowed", rules=rules)
         watcher = enter(node, "", allowed).subscribe(STATES, 1).subscribe("#", 1)
         mounted = add_user(node, "mounted", rules=rules, mount_point="site/")
-        for login, own, named in [(allowed, "a", "b"), (allowed, "c/d", "c/d"), (add_user(node, "plain"), "e", "e"), (mounted, "f", "f")]:
+        plain = add_user(node, "plain")
+        for login, own, named in [(allowed, "a", "b"), (allowed, "c/d", "c/d"), (plain, "e", "e"), (mounted, "f", "f")]:
             client = enter(node, own, login, will=will(named))
             assert store(client, state(named), retain=True) == 0x87
             client.close()
         client = enter(node, "g", allowed, will=will("g"))
-        assert [store(client, topic) for topic in ("$SYS/broker/uptime", state("g") + "/x", "$SYS/broker/connection/g")] == [0x87] * 3
+        for topic in ("$SYS/broker/uptime", state("g") + "/x", "$SYS/broker/connection/g"):
+            assert store(client, topic) == 0x87
         client.close()
         assert watcher.message().topic == state("g")
         watcher.nothing()
@@ -77,3 +80,15 @@ def test_all_nodes_have_a_state_and_the_will_of_a_takeover_does_not_replace_the_
         for node in cluster.nodes:
             if node.process:
                 node.kill()
+
+
+def test_only_a_subscription_without_statistics_has_a_backlog(tmp_path):
+    with running(tmp_path, 'mqtt.bridge_states = true\nmqtt.sys_interval = "0s"') as node:
+        for client_id, topic_filter in [("wide", "$SYS/#"), ("narrow", STATES)]:
+            enter(node, client_id, durable=True).subscribe(topic_filter, 1).send(b"\xe0\0").end()
+        edge = enter(node, "edge")
+        until(lambda: store(edge, state("edge"), b"missed") < 0x80)
+        assert call(node, "GET", "clients/wide")[1]["backlog"] == 0
+        clients = [enter(node, "wide", durable=True).subscribe("other"), enter(node, "narrow", durable=True)]
+        edge.publish(state("edge"), b"live")
+        assert [client.message().payload for client in clients] == [b"live", b"missed"]

@@ -101,6 +101,19 @@ def test_raw_line_breaks_of_influx_are_switched_on_and_off(tab, node):
         node.api("DELETE", "lines")
 
 
+def test_the_form_of_a_bridge_sets_its_options_and_keeps_the_others(tab, node):
+    kept = {"kind": "mqtt", "server": f"mqtt://127.0.0.1:{node.port}", "client_id": "form", "out": [{"filter": "form"}],
+            "mqtt_version": 4, "try_private": False, "packet_bytes_max": 2000, "qos0": "forward"}
+    assert node.api("PUT", "bridge", kept)[0] < 300
+    tab.open("integrations/bridge?edit=1", "Advanced settings")
+    tab.field("Exchange retained messages at each reconnect").click()
+    tab.field("Publish the connection state").select_option("local")
+    tab.click("Save")
+    tab.sees("Last errors")
+    assert (kept | {"resend_retained": True, "notifications": "local"}).items() <= node.api("GET", "bridge")[1].items()
+    node.api("DELETE", "bridge")
+
+
 def test_a_link_keeps_range_and_zoom_and_ticks_are_on_their_minutes(tab):
     tab.open("overview").page.get_by_role("link", name="6 h").click()
     tab.sees("Last 6 h")

@@ -22,7 +22,7 @@ BRIDGES = {
     "clean": "topic f/# out 1; topic f2/# in 1; cleansession true",
     "halfclean": "topic g/# out 1; topic g2/# in 1; cleansession true; local_cleansession false",
     "prefixes": 'topic "" out 0 h/x i/x; topic /# in 1 j k; topic t/+ out 1 l- m-; topic # out 1 n/ o/',
-    "overlap": 'topic p/# out 0; topic q/# out 0 p/ r/; topic v out 0; topic v out 1 "" v/',
+    "overlap": 'topic p/# in 0; topic q/# in 0 r/ p/; topic v out 0; topic v out 1 "" v/',
     "unretained": "topic x/# out 1; topic x2/# in 1; bridge_outgoing_retain false",
     "small": "topic y/# out 1; bridge_max_packet_size 200",
 }

@@ -6,8 +6,10 @@ import ssl
 import tomllib
 
 import pytest
+from access_api import attempt, enter, store
 from broker import holdfast
 from import_site import Site, rights, run, succeeds
+from raw import Will
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(120)]
 BRIDGE = "connection b; address 127.0.0.1:1; topic a/# out 1"
@@ -31,17 +33,17 @@ def imported(site, name="holdfast.toml"):
 
 @pytest.mark.parametrize("line", [
     "topic $SYS/# in", "topic $SYS/# out 1", "topic a/b out 0", "notification_topic $SYS/a", "start_type lazy", "start_type once",
-    "bridge_insecure true", "bridge_tls_version tlsv1.1", "bridge_bind_address 127.0.0.1", "bridge_psk 00", "max_queued_messages 10",
+    "bridge_insecure true", "bridge_tls_version tlsv1.1", "bridge_bind_address 127.0.0.1", "bridge_psk 00",
     "max_queued_bytes 1000", "upgrade_outgoing_qos true", "max_qos 1", "max_packet_size 100", "allow_duplicate_messages true",
-    "allow_zero_length_clientid false", "connection empty; address 127.0.0.1:1"])
+    "max_queued_messages 10", "allow_zero_length_clientid false", "connection empty; address 127.0.0.1:1"])
 def test_what_changes_the_messages_needs_consent(site, line):
     site.configure(f"listener <a>; {BRIDGE}; bridge_tls_use_os_certs true; {line}")
     needs_consent(site, line.split()[0])
 
 
 def test_further_servers_and_the_options_of_tls_are_taken(site):
-    site.configure("""listener <a>; connection b; addresses 127.0.0.1:1 127.0.0.2:2; round_robin true; topic a; restart_timeout 2 9
-        bridge_capath /etc/ssl/certs; bridge_alpn kelp; bridge_tls_version tlsv1.3; max_inflight_messages 1""")
+    site.configure("""listener <a>; connection b; addresses 127.0.0.1:1 127.0.0.2:2; round_robin true; topic a
+        restart_timeout 2 9; bridge_capath /etc/ssl/certs; bridge_alpn kelp; bridge_tls_version tlsv1.3; max_inflight_messages 1""")
     expected = {"fallback_servers": ["mqtts://127.0.0.2:2"], "round_robin": True, "alpn": "kelp", "tls_version_min": "1.3",
                 "retry": {"delay": "2s", "delay_max": "9s"}, "inflight_max": 1}
     assert expected.items() <= imported(site, "integrations/b.toml").items()
@@ -74,10 +76,12 @@ def test_a_file_plugin_needs_its_file_and_a_second_file_needs_consent(site):
 def test_a_repeated_rule_is_taken_and_of_two_opposite_ones_the_stricter(site):
     def configure(*rules):
         acls = [{"acltype": "publishClientSend", "topic": topic, "allow": allows} for topic, allows in rules]
-        site.write("rules.json", json.dumps({"defaultACLAccess": {"unsubscribe": True}, "roles": [{"rolename": "r", "acls": acls}],
-                                             "groups": [{"groupname": "g", "roles": [{"rolename": "r"}]}], "anonymousGroup": "g"}))
+        document = {"defaultACLAccess": {"unsubscribe": True}, "roles": [{"rolename": "r", "acls": acls}],
+                    "groups": [{"groupname": "g", "roles": [{"rolename": "r"}]}], "anonymousGroup": "g"}
+        site.write("rules.json", json.dumps(document))
 
-    site.configure("listener <a>; allow_anonymous true; plugin mosquitto_dynamic_security.so; plugin_opt_config_file ~/rules.json")
+    site.configure("""listener <a>; allow_anonymous true
+        plugin mosquitto_dynamic_security.so; plugin_opt_config_file ~/rules.json""")
     configure(("a", True), ("a", True), ("b", False))
     succeeds(*site.command("--dry-run"))
     configure(("a", True), ("a", True), ("b", True), ("b", False))
@@ -98,7 +102,8 @@ def test_links_are_followed_below_the_root(site):
     site.write(f"root{outside}", "topic inside")
     site.write("root/store/main", "include_dir /etc/conf.d")
     site.write("root/store/part", "listener <a>; acl_file /etc/acl")
-    links = {"etc/mosquitto.conf": "/store/main", "etc/conf.d": "../../../parts", "parts/a.conf": "/store/part", "etc/acl": outside}
+    links = {"etc/mosquitto.conf": "/store/main", "etc/conf.d": "../../../parts", "parts/a.conf": "/store/part",
+             "etc/acl": outside}
     for name, target in links.items():
         (root / name).parent.mkdir(exist_ok=True)
         (root / name).symlink_to(target)
@@ -119,10 +124,31 @@ def test_a_listener_for_tls_1_3_refuses_1_2(site):
     def negotiated(version):
         context = ssl.create_default_context(cafile=site.folder / "ca.pem")
         context.maximum_version = version
+        plain = socket.create_connection(("127.0.0.1", site.ports["tls"]))
         try:
-            with context.wrap_socket(socket.create_connection(("127.0.0.1", site.ports["tls"])), server_hostname="localhost") as secured:
+            with context.wrap_socket(plain, server_hostname="localhost") as secured:
                 return secured.version()
         except OSError:
             return None
 
     assert site.compare(lambda: [negotiated(ssl.TLSVersion.TLSv1_2), negotiated(ssl.TLSVersion.TLSv1_3)]) == [None, "TLSv1.3"]
+
+
+def test_a_payload_above_the_limit_is_dropped_and_its_client_stays(site):
+    site.configure("listener <a>; allow_anonymous true; message_size_limit 10")
+
+    def script():
+        reader, writer = enter(site.at("a"), "").subscribe("a"), enter(site.at("a"), "")
+        stored = [store(writer, "a", b"x" * size) < 0x80 for size in (11, 10)]
+        return stored, len(reader.message().payload), attempt(site.at("a"), "", will=Will("a", b"x" * 11))[1]
+
+    assert site.compare(script) == ([False, True], 10, 0x95)
+
+
+def test_only_the_messages_of_clients_in_the_queue_of_a_bridge_need_consent(site):
+    site.configure(f"""listener <a>; allow_anonymous true; persistence true; persistence_location ~/; queue_qos0_messages true
+        sys_interval 1; connection b; address 127.0.0.1:{site.ports["closed"]}; topic $SYS/#; topic a""")
+    with site.mosquitto():
+        client = enter(site.at("a"), "").publish("a").subscribe("$SYS/broker/uptime")
+        assert client.message().payload != client.message().payload
+    needs_consent(site, "1 messages that wait for this bridge")

@@ -79,7 +79,8 @@ class Play:
             if is_linked or not self.is_two_way(mapping):
                 for qos in (1, 0):
                     value = payload + b" %d" % qos + KEPT
-                    publisher.publish(topic_of(source, f"{mapping.direction}-gone{qos}"), b"" if deletes else value, qos, retain=True)
+                    gone = topic_of(source, f"{mapping.direction}-gone{qos}")
+                    publisher.publish(gone, b"" if deletes else value, qos, retain=True)
                     value = b"" if deletes and self.is_two_way(mapping) else value
                     publisher.publish(topic_of(source, f"{mapping.direction}-state"), value, qos, retain=True)
             publisher.publish(f"{SYNC}/stored")

@@ -51,7 +51,7 @@ pub fn read(conf: &Path, roots: &[Root], now: u64) -> NodePlan {
     let report = &mut access.report;
     let (database_place, mut database) =
         persistence::read(&conf, roots, report).unwrap_or((roots.conf.into(), Database::default()));
-    bridges::read(&conf, roots, &mut database.sessions, &mut settings, report);
+    bridges::read(&conf, roots, &mut database, &mut settings, report);
     persistence::clean(&mut database, &database_place, &listeners, now, report);
     let of_files = std::mem::replace(report, conf.report());
     report.append(of_files);

@@ -27,7 +27,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_codec::{Disconnect, Packet};
+use holdfast_codec::Disconnect;
 use holdfast_node_channel::{Event, FeedEvent, FeedRequest, OpenedFeed};
 use holdfast_node_integration::bridge::options::Notifications;
 use holdfast_node_integration::bridge::settings::BridgeSettings;
@@ -315,9 +315,9 @@ impl<'a> Bridge<'a> {
             if now >= silent_at {
                 return Err(Failure::unavailable(format!("timeout: {} does not respond", settings.server)));
             }
-            if now >= ping_at {
+            if now >= ping_at || relay.outgoing.retained.needs_ping() {
                 ping_at = now + keep_alive;
-                Packet::PingReq.encode(settings.version, &mut relay.effects.to_target);
+                relay.ping();
             }
             let wake_at = [retry_at, report_at, drain_until]
                 .into_iter()

@@ -295,6 +295,10 @@ impl<'a> Outgoing<'a> {
         if publish_len(self.version, &head, record.payload.len()) > self.limits.packet_max {
             return self.dead_letter(one, message_refused(ReasonCode::PacketTooLarge), 0, effects);
         }
+        if head.retain && qos == Qos::AtMostOnce {
+            let topic = self.retained.pair(record.topic, head.topic);
+            self.retained.sent_unacknowledged(topic, record.payload.is_empty());
+        }
         encode_publish(&mut effects.to_target, self.version, head, record.payload);
         if qos == Qos::AtMostOnce {
             effects.delivered += 1;

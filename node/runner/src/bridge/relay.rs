@@ -172,6 +172,7 @@ impl<'a> Relay<'a> {
                     }
                     Packet::PingResp => {
                         self.outgoing.forget_state();
+                        self.outgoing.retained.ping_answered();
                         let request = self.subscriptions.requested.map(|packet_id| (0, packet_id));
                         self.answers.check(request.or(self.outgoing.oldest_unanswered()), now)?;
                     }
@@ -253,6 +254,12 @@ impl<'a> Relay<'a> {
             (None, None) => self.run.clear_waiting(),
         }
         None
+    }
+
+    /// Sends a PINGREQ, which has the same bytes in all versions.
+    pub(super) fn ping(&mut self) {
+        Packet::PingReq.encode(Version::V5, &mut self.effects.to_target);
+        self.outgoing.retained.ping_sent();
     }
 
     /// Passes the effects to the worker and to the status. Unless it `is_last`, finished messages may wait until the

@@ -8,8 +8,8 @@
 use std::hash::BuildHasher;
 use std::time::Duration;
 
-use foldhash::HashSet;
 use foldhash::quality::RandomState;
+use foldhash::{HashMap, HashSet};
 use holdfast_node_integration::bridge::settings::BridgeSettings;
 
 /// Time without a message after which the backlog is taken to be larger than the window.
@@ -43,6 +43,11 @@ pub(super) struct RetainedExchange {
     changed: HashSet<TopicPair>,
     /// Topics whose local value the target has replaced during this connection.
     fetched: HashSet<TopicPair>,
+    /// Topics whose value went out at QoS 0, with the number of the ping that proves its arrival. A dead link swallows messages
+    /// until it is noticed, and these changes must win too.
+    unconfirmed: HashMap<TopicPair, u64>,
+    pings_sent: u64,
+    pings_answered: u64,
 }
 
 /// Hash of the local and the remote name of a topic.
@@ -56,6 +61,8 @@ impl RetainedExchange {
         self.phase = if self.is_needed { Phase::Reading } else { Phase::Done };
         self.progress_at = now;
         self.fetched = HashSet::default();
+        self.changed.extend(std::mem::take(&mut self.unconfirmed).into_keys());
+        self.pings_answered = self.pings_sent;
     }
 
     pub(super) fn pair(&self, local: &str, remote: &str) -> TopicPair {
@@ -113,6 +120,29 @@ impl RetainedExchange {
         } else if self.phase != Phase::Done && self.changed.len() < TOPICS_MAX {
             self.changed.insert(topic);
         }
+    }
+
+    /// Notes a retained message that went out at QoS 0.
+    pub(super) fn sent_unacknowledged(&mut self, topic: TopicPair, is_deletion: bool) {
+        if is_deletion {
+            self.unconfirmed.remove(&topic);
+        } else if self.is_needed && self.unconfirmed.len() < TOPICS_MAX {
+            self.unconfirmed.insert(topic, self.pings_sent + 1);
+        }
+    }
+
+    /// Whether such a message waits for a ping, and none is under way.
+    pub(super) fn needs_ping(&self) -> bool {
+        !self.unconfirmed.is_empty() && self.pings_answered == self.pings_sent
+    }
+
+    pub(super) fn ping_sent(&mut self) {
+        self.pings_sent += 1;
+    }
+
+    pub(super) fn ping_answered(&mut self) {
+        self.pings_answered = self.pings_sent.min(self.pings_answered + 1);
+        self.unconfirmed.retain(|_, ping| *ping > self.pings_answered);
     }
 
     /// Notes a retained message of the target. Returns whether it replaces the local value.

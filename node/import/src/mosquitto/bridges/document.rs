@@ -1,5 +1,6 @@
 //! The settings of a bridge while they are put together. A part that a node would refuse is left out, which needs consent.
 
+use holdfast_node_integration::bridge::settings::BridgeSettings;
 use holdfast_node_integration::settings::IntegrationSettings;
 use serde_json::Value;
 
@@ -10,6 +11,12 @@ pub(super) fn check(document: &Value) -> Result<(), String> {
     IntegrationSettings::parse(document.as_object().expect("it was made as one"))
         .map(drop)
         .map_err(|fault| fault.to_string())
+}
+
+/// Whether some topics cross in both directions.
+pub(super) fn is_two_way(document: &Value) -> bool {
+    let settings = document.as_object().and_then(|fields| IntegrationSettings::parse(fields).ok());
+    settings.is_some_and(|settings| settings.bridge().is_some_and(BridgeSettings::is_two_way))
 }
 
 /// Makes the change that a directive asks for, if the settings are valid afterwards.

@@ -10,11 +10,12 @@ mod document;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use holdfast_node_base::topic::bridge_state::SYS_ROOT;
 use holdfast_node_integration::connection::addresses::AddressRules;
 use serde_json::{Value, json};
 
 use super::conf::{Conf, Directive, Section};
-use super::database::Session;
+use super::database::{Database, Queued, Session};
 use super::roots::Roots;
 use super::settings::{Settings, inside, plain_name};
 use crate::report::{Outcome, Report};
@@ -96,6 +97,19 @@ fn document(
     Some(document)
 }
 
+/// Notes the differences that depend on the remote broker, and not on the configuration.
+fn report_differences(connection: &Directive, document: &Value, report: &mut Report) {
+    if document::is_two_way(document) {
+        let text = "after an outage both sides keep the retained value that has changed; mosquitto swapped their values";
+        report.note(&connection.place, text);
+    }
+    if document["tls"].get("ca_file").is_some() {
+        let text =
+            "the certificate of the server needs a subjectAltName; try it with `holdfast integration test`";
+        report.note(&connection.place, text);
+    }
+}
+
 /// The client id at the server, by default `HOST.NAME`. The database knows the host that mosquitto had.
 fn client_id(section: &Section, name: &str, sessions: &BTreeMap<String, Session>) -> String {
     let named = section.get("remote_clientid clientid").map(|id| &*id.taken("client_id").value);
@@ -109,14 +123,19 @@ fn client_id(section: &Section, name: &str, sessions: &BTreeMap<String, Session>
     named.or_else(known).map_or_else(|| format!("{}.{name}", host().trim()), str::to_owned)
 }
 
-/// Adds the bridges to the settings, and takes their own sessions out of `sessions`.
+/// Adds the bridges to the settings, and takes their own sessions out of the database.
 pub(super) fn read(
     conf: &Conf,
     roots: Roots<'_>,
-    sessions: &mut BTreeMap<String, Session>,
+    database: &mut Database,
     settings: &mut Settings,
     report: &mut Report,
 ) {
+    let Database { sessions, messages, .. } = database;
+    // The statistics and states of a mosquitto that has stopped are no loss.
+    let is_of_client = |queued: &&Queued| {
+        messages.get(&queued.message).is_none_or(|message| !message.topic.starts_with(SYS_ROOT))
+    };
     let mut allowed = BTreeSet::new();
     for (section, connection) in
         conf.bridges.iter().filter_map(|section| Some((section, section.get("connection")?)))
@@ -125,7 +144,7 @@ pub(super) fn read(
         let local = sessions
             .remove(&section.get("local_clientid").map_or(format!("local.{id}"), |local| local.value.clone()))
             .unwrap_or_default();
-        if let count @ 1.. = local.outgoing.len() + local.incoming.len() {
+        if let count @ 1.. = local.outgoing.iter().filter(is_of_client).count() + local.incoming.len() {
             report.add(
                 &connection.place,
                 Outcome::NeedsConsent,
@@ -144,6 +163,7 @@ pub(super) fn read(
         );
         settings.set("integrations.dir", inside("integrations"));
         report.note(&connection.place, format!("the settings of this bridge are in {path}"));
+        report_differences(connection, &document, report);
         options::report_queue(&conf.global, connection, &document, report);
         allowed.extend(section.get("address addresses").map(loopback_targets).unwrap_or_default());
     }

@@ -6,6 +6,7 @@ use crate::mosquitto::conf::{Directive, Section};
 use crate::mosquitto::roots::Roots;
 use crate::mosquitto::settings::{Settings, inside, plain_name};
 use crate::mosquitto::tls::{certificates, content, to_pem};
+use crate::report::Outcome;
 
 /// The largest file that `access.secrets_dir` may have.
 const SECRET_BYTES_MAX: usize = 64 << 10;
@@ -47,6 +48,12 @@ pub(super) fn add_secrets(
         .map(|directive| directive.taken("tls"))
         .partition(is_of_system);
     if let Some(first) = own.first() {
+        for unused in &system {
+            unused.mark(
+                Outcome::NeedsConsent,
+                format!("only the CAs of {} are trusted; keep one of the two", first.name),
+            );
+        }
         document["tls"]["ca_file"] = add(
             first,
             "ca.pem",

@@ -85,10 +85,10 @@ fn is_same_subscription(one: &Mapping<'_>, other: &Mapping<'_>) -> bool {
 }
 
 fn report_outgoing(mapping: &Mapping<'_>, earlier: &[Mapping<'_>]) {
-    let competes = |other: &&Mapping<'_>| {
-        other.direction == "out" && other.qos != mapping.qos && overlaps(&other.filter, &mapping.filter)
+    let overlapping = || {
+        earlier.iter().filter(|other| other.direction == "out" && overlaps(&other.filter, &mapping.filter))
     };
-    if let Some(Mapping { filter, qos, .. }) = earlier.iter().find(competes) {
+    if let Some(Mapping { filter, qos, .. }) = overlapping().find(|other| other.qos != mapping.qos) {
         let text = format!(
             "what also matches {filter} goes out once, at QoS {qos} at most; give both lines one QoS"
         );
@@ -99,6 +99,10 @@ fn report_outgoing(mapping: &Mapping<'_>, earlier: &[Mapping<'_>]) {
             .mark(Outcome::NeedsConsent, "statistics cross at QoS 0, and only while connected; write QoS 0");
     } else if reads_statistics(&mapping.filter) {
         mapping.directive.taken("a mapping of the bridge, with the statistics of docs/sys-topics.md");
+    } else if let Some(Mapping { filter, .. }) = overlapping().next() {
+        mapping
+            .directive
+            .taken(format!("a mapping of the bridge; what also matches {filter} goes out only once"));
     }
 }
 

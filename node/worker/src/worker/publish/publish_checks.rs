@@ -37,14 +37,24 @@ pub(crate) fn report_forbidden(
     Ok(())
 }
 
-/// Whether a reserved topic is the client's own state as a bridge, and the client has the permission for it.
-#[cold]
-pub(crate) fn may_write_state(
+/// Whether a PUBLISH is dropped for a reserved topic, or for the size of its payload, which is counted.
+#[inline]
+pub(crate) fn is_unacceptable(
     conns: &mut Connections,
     key: ConnectionKey,
     topic: &str,
     publish: &Publish<'_>,
 ) -> bool {
+    if publish.payload.len() > conns.env.settings.payload_bytes_max {
+        client_events::message_dropped(conns, key.slot, Dropped::PacketTooLarge, topic);
+        return true;
+    }
+    is_reserved(topic) && !may_write_state(conns, key, topic, publish)
+}
+
+/// Whether a reserved topic is the client's own state as a bridge, and the client has the permission for it.
+#[cold]
+fn may_write_state(conns: &mut Connections, key: ConnectionKey, topic: &str, publish: &Publish<'_>) -> bool {
     let Some(open) = conns.open_at(key.slot) else { return false };
     let client = &mut open.session.client;
     open.env.is_own_bridge_state(&open.session.client_id, topic)

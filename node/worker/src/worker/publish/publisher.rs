@@ -10,7 +10,6 @@ use holdfast_node_base::message::{
 use holdfast_node_base::message::{Order, PathMasks};
 use holdfast_node_base::metrics::{Dropped, Limited};
 use holdfast_node_base::routing::Partition;
-use holdfast_node_base::topic::is_reserved;
 use holdfast_node_channel::history::without_position;
 use holdfast_node_channel::{ConnectionKey, PublishBatch, Refused, Request};
 use holdfast_node_session::{Ack, DeferredPublish, ReadyAck};
@@ -22,7 +21,7 @@ use super::client_topics::resolve_topic;
 use super::numbering::Numbering;
 use super::partition_batch::{PartitionBatch, UnsettledRecord, Waiter};
 use super::publish_budget::PublishBudget;
-use super::publish_checks::{check_characters, check_limits, may_write_state, report_forbidden};
+use super::publish_checks::{check_characters, check_limits, is_unacceptable, report_forbidden};
 use super::qos0::{Qos0Origin, Qos0Path};
 use super::retained_limits;
 use super::retained_qos0::RetainedQos0;
@@ -130,11 +129,7 @@ impl Publisher {
         let topic = resolved.as_deref().unwrap_or(publish.topic);
         let verdict = check_characters(conns, key, topic, publish)?;
         check_limits(conns, key, topic, publish)?;
-        if is_reserved(topic) && !may_write_state(conns, key, topic, publish) {
-            return self.refuse_publish(conns, key, publish);
-        }
-        if publish.payload.len() > conns.env.settings.payload_bytes_max {
-            client_events::message_dropped(conns, key.slot, Dropped::PacketTooLarge, topic);
+        if is_unacceptable(conns, key, topic, publish) {
             return self.refuse_publish(conns, key, publish);
         }
         let session = conns.open_session(key);
