@@ -43,7 +43,8 @@ def test_what_changes_the_messages_needs_consent(site, line):
 
 def test_further_servers_and_the_options_of_tls_are_taken(site):
     site.configure("""listener <a>; connection b; addresses 127.0.0.1:1 127.0.0.2:2; round_robin true; topic a
-        restart_timeout 2 9; bridge_capath /etc/ssl/certs; bridge_alpn kelp; bridge_tls_version tlsv1.3; max_inflight_messages 1""")
+        restart_timeout 2 9; bridge_capath /etc/ssl/certs; bridge_alpn kelp; bridge_tls_version tlsv1.3
+        max_inflight_messages 1""")
     expected = {"fallback_servers": ["mqtts://127.0.0.2:2"], "round_robin": True, "alpn": "kelp", "tls_version_min": "1.3",
                 "retry": {"delay": "2s", "delay_max": "9s"}, "inflight_max": 1}
     assert expected.items() <= imported(site, "integrations/b.toml").items()

@@ -4,6 +4,7 @@ import collections
 import contextlib
 import itertools
 import pprint
+import socket
 
 from access_api import enter
 from bridge_target import StallingProxy
@@ -157,6 +158,17 @@ class Play:
         return self.results
 
 
+@contextlib.contextmanager
+def reserved(ports):
+    """Keeps other tests from getting these ports during an outage. Nothing listens, so connections are refused."""
+    with contextlib.ExitStack() as stack:
+        for port in ports:
+            holder = stack.enter_context(socket.socket())
+            holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            holder.bind(("127.0.0.1", port))
+        yield
+
+
 def compare(folder, bridges, settings="", remote_settings="", flags=()):
     """`bridges` has the directives of each connection, without its address. Returns the common results, by step."""
     site, remote = Site(folder / "local"), Site(folder / "remote")
@@ -165,7 +177,8 @@ def compare(folder, bridges, settings="", remote_settings="", flags=()):
     connections = "".join(f"""connection {name}; address 127.0.0.1:{site.ports["link"]}; {text}; restart_timeout 1
         topic {SYNC}/{name}/out out 0; topic {SYNC}/{name}/in in 0;""" for name, text in bridges.items())
     site.configure(f"{common}; persistence true; persistence_location ~/; {settings}; {connections}")
-    with site.mosquitto():
-        enter(site.at("clients"), "").close()
-    succeeds(*site.command(*flags))
-    return Play(site, remote, bridges, Play(site, remote, bridges).run()).run()
+    with reserved([*site.ports.values(), *remote.ports.values()]):
+        with site.mosquitto():
+            enter(site.at("clients"), "").close()
+        succeeds(*site.command(*flags))
+        return Play(site, remote, bridges, Play(site, remote, bridges).run()).run()
