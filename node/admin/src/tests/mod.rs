@@ -571,6 +571,7 @@ partition  leader  term  messages  committed  replicas (lag)
 clients   0 connected, 0 offline sessions
 messages  no rates yet; they are measured every 10 seconds
 disk      node 1: no report
+stored    0 B of history, 0 B owed to sessions
 ";
     assert_eq!(table, expected);
 }
@@ -657,7 +658,9 @@ fn the_openapi_description_matches_the_answers() {
                 ("get", "/ca.pem", 404),
             ];
             let known = known
-                || ["/integrations/", "/views/", "/groups/"].iter().any(|part| path.contains(part))
+                || ["/integrations/", "/views/", "/groups/", "/shared_policies/", "/shared_dead_letters/"]
+                    .iter()
+                    .any(|part| path.contains(part))
                     && matches!(status, 400 | 404)
                 || refusals
                     .iter()

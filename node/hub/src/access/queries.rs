@@ -11,6 +11,7 @@ use holdfast_node_api::answer::Time;
 use holdfast_node_api::page::{Page, PageQuery};
 use holdfast_node_base::routing::META;
 use holdfast_node_channel::query::{AccessDocument, AuditEntry, Query};
+use holdfast_node_integration::bridge;
 use holdfast_node_integration::row::IntegrationRow;
 use holdfast_node_state::access::{AccessChange, AccessKind, AccessOp, AccessRow, AccessTable, AuditRecord};
 use holdfast_node_state::meta::DATABASES_LEVEL;
@@ -131,7 +132,10 @@ fn needs_level_14(change: &AccessChange) -> bool {
         _ => return false,
     };
     let document = change.document.as_ref().and_then(|text| serde_json::from_str::<Value>(text).ok());
-    document.is_some_and(|document| fields.iter().any(|field| document.pointer(field).is_some()))
+    document.is_some_and(|document| {
+        fields.iter().any(|field| document.pointer(field).is_some())
+            || document["settings"].as_object().is_some_and(bridge::level::needs_level_14)
+    })
 }
 
 fn needs_level_13(change: &AccessChange) -> bool {
@@ -461,6 +465,11 @@ mod tests {
             );
         }
         assert_eq!(level(AccessKind::Provider, r#"{"postgres":{}}"#.to_owned()), 10);
+        assert_eq!(level(AccessKind::SharePolicy, "{}".to_owned()), 14);
+        assert_eq!(
+            level(AccessKind::Integration, r#"{"settings":{"kind":"mqtt","qos0":"connected"}}"#.to_owned()),
+            14
+        );
         assert_eq!(level(AccessKind::View, r#"{"backlog_max":"1GiB"}"#.to_owned()), 12);
         assert_eq!(level(AccessKind::View, r#"{"backlog_max":"1GB"}"#.to_owned()), 13);
         let settings =
