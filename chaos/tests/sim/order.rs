@@ -65,3 +65,9 @@ fn bursts_keep_their_order_under_faults_with_further_seeds() {
 fn forgotten_sessions_get_their_messages_from_cleaned_logs_with_further_seeds() {
     keeps_promises(Scenario::Forgotten);
 }
+
+#[test]
+fn resent_qos_2_of_a_member_does_not_pass_earlier_qos_1_of_its_key() {
+    let sim = Sim { scenario: Scenario::OrderReconnects, ..Sim::new(6_611_016, 3) };
+    assert_eq!(sim.run().violations, [""; 0], "{}", sim.rerun_command());
+}

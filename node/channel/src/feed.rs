@@ -43,7 +43,6 @@ pub enum FeedEvent {
     /// The messages of one turn, in the order of each partition.
     Messages(Vec<FeedMessage>),
     /// For a bridge with `resend_retained`: it has got all messages from before its connection. The retained ones follow.
-    #[doc(hidden)]
     CaughtUp,
     /// For a bridge: the statistics of `$SYS`.
     #[doc(hidden)]

@@ -11,6 +11,7 @@ use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::Limited;
 use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::Routing;
+use holdfast_node_base::strategy::SharedStrategy;
 use holdfast_node_base::topic::bridge_state;
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::topic_rates::TopicBatch;
@@ -136,6 +137,12 @@ impl Environment {
     #[inline]
     pub(crate) fn update_demand(&mut self) {
         self.demand.update(self.context.shared.demand(), self.settings.events);
+    }
+
+    /// The strategy of `$share/name/filter`. A policy wins over the settings.
+    pub(crate) fn strategy_of(&self, share: &str) -> SharedStrategy {
+        let of_policy = self.context.shared.share_policies.get().of(share).and_then(|policy| policy.strategy);
+        of_policy.unwrap_or_else(|| self.settings.shared_strategies.of(share))
     }
 
     /// The monotonic clock in whole seconds.

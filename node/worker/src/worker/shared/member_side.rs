@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use holdfast_log::GroupId;
 use holdfast_node_base::routing::dispatcher;
+use holdfast_node_base::strategy::SharedStrategy;
 use holdfast_node_channel::{
     Assign, AssignedMessage, ConnectionKey, Departure, Event, MembersRequest, MessageOutcome, Request,
     ShareHeld, ShareMember, ShareMemberGone, ShareMessageDone, ShareMessageKind,
 };
-use holdfast_node_session::{Flight, Outbound, Session, Subscription};
+use holdfast_node_session::{Flight, Outbound, Session, Step, Subscription};
 use holdfast_node_state::session::op::{Kind, RequestNumber, ShareJoin};
 use holdfast_node_state::session::record::Positions;
 
@@ -232,13 +233,22 @@ impl MemberSide {
     /// Takes the QoS 1 messages of its shared subscriptions out of a resumed session. Their dispatchers have taken them back, and
     /// decide who gets them when. MQTT 5.0, 4.8.2.
     pub(crate) fn withdraw_flights(&mut self, conns: &mut Connections, key: ConnectionKey) {
-        let session = conns.open_session(key);
-        let is_taken_back = |flight: &&Flight| {
-            !flight.exactly_once
-                && flight.share.as_ref().is_some_and(|share| session.place_of(share).is_some())
-        };
-        let ids: Vec<u16> =
-            session.outbound.flights().filter(is_taken_back).map(|flight| flight.packet_id).collect();
+        let Some(OpenConnection { session, env, .. }) = conns.open_at(key.slot) else { return };
+        let mut ids = Vec::new();
+        // QoS 2 is sent again at once. With a key it must not pass earlier messages, so those stay too.
+        let mut followed_by_qos2 = BTreeSet::new();
+        for flight in session.outbound.flights().rev().filter(|flight| flight.step == Step::Published) {
+            let Some(share) = flight.share.as_ref().filter(|share| session.place_of(share).is_some()) else {
+                continue;
+            };
+            if flight.exactly_once {
+                followed_by_qos2.insert(Arc::clone(share));
+            } else if !followed_by_qos2.contains(share)
+                || env.strategy_of(share) == SharedStrategy::RoundRobin
+            {
+                ids.push(flight.packet_id);
+            }
+        }
         if !ids.is_empty() {
             self.withdrawn
                 .insert(key, ids.into_iter().filter_map(|id| session.outbound.withdraw(id)).collect());

@@ -156,9 +156,7 @@ impl SharedSubscription {
     /// Takes the present policy of its Share Name. Returns whether that has changed anything.
     pub(super) fn follow_policy(&mut self, env: &Environment) -> bool {
         let policy = env.context.shared.share_policies.get().of(&self.name).copied();
-        let strategy = policy
-            .and_then(|policy| policy.strategy)
-            .unwrap_or_else(|| env.settings.shared_strategies.of(&self.name));
+        let strategy = env.strategy_of(&self.name);
         if strategy != self.buckets.as_ref().map_or(SharedStrategy::RoundRobin, |buckets| buckets.strategy) {
             self.buckets = Buckets::new(strategy);
             self.cursor.rewind();
