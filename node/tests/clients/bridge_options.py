@@ -55,6 +55,12 @@ def test_a_target_that_closes_at_the_bridge_bit_is_served_without_it(node, liste
     assert (target.has_bridge_bit, Accepted(listener).has_bridge_bit) == (False, bool(settings))
 
 
+def test_one_slow_connack_does_not_cost_the_bridge_bit(node, listener, name):
+    save(node, name, document(listener, [], [name], mqtt_version=4, timeout="2s"))
+    with listener.accept()[0]:
+        assert Accepted(listener).has_bridge_bit
+
+
 def test_the_will_is_lowered_to_what_the_target_supports(node, listener, name):
     save(node, name, document(listener, [name], notifications="both", notification_topic="link"))
     assert [Accepted(listener, reason=code).connect[7] for code in (0x9A, 0x9B)] == [0x2C, 0x0C]

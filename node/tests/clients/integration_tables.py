@@ -12,10 +12,10 @@ pytestmark = [TIME_LIMIT, pytest.mark.usefixtures("holdfast_only")]
 NOON = [
     "2026-03-01T14:00:00+02:00", "2026-03-01T12:00:00", "2026-03-01 12:00", "2026-03-01 08:30:00-0330", "20260301T120000Z",
     "2026/03/01 12:00:00,0 UTC", "Sun, 01 Mar 2026 12:00:00 GMT", "March 1, 2026 12:00 PM", "Sun Mar  1 12:00:00 2026",
-    "1.7723664E9", "1.7723664e+12", 1772366400, '"2026-03-01T12:00:00Z"',
+    "1.7723664E9", "1.7723664e+12", 1772366400, "2026-03-01T14:0:0+2", '"2026-03-01T12:00:00Z"',
 ]
 AMBIGUOUS = ["01/03/2026", "01.03.2026 12:00", "26-03-01", "2026-03-01 12:00 IST", "2026-03-01 12:00 UTC+2", "20260301",
-             202603011200, "yesterday", "2026-02-30", "9999-12-31T23:59:59-23:00", -1, True]
+             202603011200, 260301120000, "yesterday", "2026-02-30", "9999-12-31T23:59:59-23:00", -1, True]
 
 
 @pytest.fixture(scope="module")
@@ -80,6 +80,17 @@ def test_a_table_that_takes_no_row_loses_no_message(node, db, name, table, repai
     assert db.rows("SELECT n FROM t") == [(n,) for n in range(500)]
 
 
+def test_rows_wait_for_a_table_that_only_their_trigger_needs(node, db, name):
+    db.sql("""CREATE TABLE t (n int);
+              CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS
+                  $$ BEGIN IF NEW.n > 5 THEN INSERT INTO notes VALUES (1); END IF; RETURN NEW; END $$;
+              CREATE TRIGGER note BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION note()""")
+    out = backlog(save(node, db, name), [7, 8, 1])
+    assert "42P01" in out.wait_state("misconfigured")["reason"]
+    db.sql("CREATE TABLE notes (n int)")
+    out.wait_counts(delivered=3, dead_letter=0)
+
+
 def test_bad_devices_stop_nobody(node, db, name):
     db.sql("CREATE TABLE t (n int CHECK (n > 0))")
     out = backlog(save(node, db, name, window=8, attempts_max=2), [0, 0])
@@ -99,7 +110,8 @@ def test_times_are_in_utc_and_ambiguous_ones_are_refused(node, db, name):
     send(node, *([time] for time in AMBIGUOUS + NOON), b"[1.7723664E9]")
     out.wait_counts(delivered=len(NOON) + 1, dead_letter=len(AMBIGUOUS))
     save(node, db, name, columns={"zoned": "${payload.0}", "plain": "2026-03-01 13:00+01", "day": "2026-03-02 01:00+02"})
-    backlog(out, [["2026-03-01 13:00 Europe/Berlin"], ["2026-03-01 13:00 CET"]]).wait_counts(delivered=len(NOON) + 3)
+    backlog(out, [["2026-03-01 13:00 Europe/Berlin"], ["2026-03-01 13:00 CET"], ["2026-03-01 04:00 PST"]])
+    out.wait_counts(delivered=len(NOON) + 4)
     assert set(db.rows("TABLE t")) == {("2026-03-01T12:00:00", "2026-03-01T12:00:00+00:00", "2026-03-01")}
 
 

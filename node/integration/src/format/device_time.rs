@@ -14,10 +14,10 @@ pub(crate) const NOT_A_TIME: &str =
 
 const WEEKDAY: &str = r"(?:(?:mon|tue|wed|thu|fri|sat|sun)[a-z]*,? )?";
 const CLOCK: &str =
-    r"(?<hour>\d\d?):(?<minute>\d\d)(?::(?<second>\d\d)(?:[.,](?<fraction>\d+))?)?(?: ?(?<half>[ap])m)?";
+    r"(?<hour>\d\d?):(?<minute>\d\d?)(?::(?<second>\d\d?)(?:[.,](?<fraction>\d+))?)?(?: ?(?<half>[ap])m)?";
 const COMPACT_CLOCK: &str = r"(?<hour>\d\d)(?<minute>\d\d)(?<second>\d\d)(?:[.,](?<fraction>\d+))?";
 /// Abbreviations such as IST name several zones, and `UTC+2` is west of Greenwich in POSIX.
-const ZONE: &str = r"(?: ?(?:z|utc|gmt|(?<sign>[+-])(?<hours>\d\d)(?::?(?<minutes>\d\d))?))?";
+const ZONE: &str = r"(?: ?(?:z|utc|gmt|(?<sign>[+-])(?<hours>\d\d|\d\b)(?::?(?<minutes>\d\d))?))?";
 
 /// In each, the year has four digits. It comes first, or the month has a name.
 static SPELLINGS: LazyLock<[Regex; 5]> = LazyLock::new(|| {
@@ -44,12 +44,14 @@ pub(crate) fn parse_time(text: &str) -> Option<UtcDateTime> {
     UtcDateTime::from_unix_timestamp_nanos(nanos).ok()
 }
 
-/// Whether a number reads as YYYYMMDD or YYYYMMDDHHMM. As a time since 1970 it would lie before 1977.
+/// Whether a number reads as YYYYMMDD, YYYYMMDDHHMM or YYMMDDHHMMSS. As a time since 1970 it would lie before 2002.
 fn may_be_date(number: &str) -> bool {
-    matches!(number.len(), 8 | 12)
-        && number.bytes().all(|byte| byte.is_ascii_digit())
-        && matches!(&number[..2], "19" | "20")
-        && parse_written(&format!("{}T000000", &number[..8])).is_some()
+    if !matches!(number.len(), 8 | 12) || !number.bytes().all(|byte| byte.is_ascii_digit()) {
+        return false;
+    }
+    let has_century =
+        matches!(&number[..2], "19" | "20") && parse_written(&format!("{}T000000", &number[..8])).is_some();
+    has_century || parse_written(&format!("20{}T{}", &number[..6], &number[6..])).is_some()
 }
 
 fn parse_written(text: &str) -> Option<OffsetDateTime> {

@@ -11,9 +11,11 @@ use crate::format::values::Value;
 
 /// PostgreSQL's limit for an array.
 const DIMENSIONS_MAX: usize = 6;
-/// Common abbreviations that name only one offset, unlike IST, CST or BST.
-const ZONE_ABBREVIATIONS: [&str; 11] =
-    ["WET", "WEST", "CET", "CEST", "EET", "EEST", "JST", "EST", "EDT", "MDT", "PDT"];
+/// Common abbreviations with one usual offset, unlike IST, CST or BST.
+const ZONE_ABBREVIATIONS: [&str; 25] = [
+    "WET", "WEST", "CET", "CEST", "EET", "EEST", "JST", "EST", "EDT", "MST", "MDT", "PST", "PDT", "AKST",
+    "AKDT", "MSK", "KST", "HKT", "SAST", "AEST", "AEDT", "ACDT", "AWST", "NZST", "NZDT",
+];
 
 /// The types of columns whose text is not simply that of the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -60,6 +60,8 @@ const LAST_STATE_MAX: Duration = Duration::from_millis(300);
 
 /// Interval at which a bridge that uses a fallback server tries the first one.
 const PRIMARY_INTERVAL: Duration = Duration::from_secs(5);
+/// It doubles up to this time while the first server accepts the socket and then fails, because each return ends a working connection.
+const PRIMARY_INTERVAL_MAX: Duration = Duration::from_secs(300);
 
 /// Runs until the run is stopped or loses its session.
 pub(crate) async fn run(run: &Arc<Run>, settings: &BridgeSettings) {
@@ -85,18 +87,25 @@ async fn keep_connected(run: &Arc<Run>, settings: &BridgeSettings, state: watch:
         History { retries: Retries::new(run.assignment.settings.schedule), retained: Default::default() };
     let count = targets.len();
     let mut next = 0;
+    let mut primary_interval = PRIMARY_INTERVAL;
     loop {
         let (target, offer) = &mut targets[next];
         let primary = (next > 0 && !options.round_robin).then_some(&settings.server);
-        let bridge = Bridge { run, settings: target, connector: &connector, primary, state: &state };
+        let bridge =
+            Bridge { run, settings: target, connector: &connector, primary, primary_interval, state: &state };
+        let began = run.now();
         let failure = match bridge.attempt(offer, &mut history).await {
             Ok(Ended::Run) => return,
             Ok(Ended::Fallback) => {
+                primary_interval = (2 * primary_interval).min(PRIMARY_INTERVAL_MAX);
                 next = 0;
                 continue;
             }
             Err(failure) => failure,
         };
+        if next == 0 && run.now() > began + PRIMARY_INTERVAL_MAX {
+            primary_interval = PRIMARY_INTERVAL;
+        }
         next = (next + 1) % count;
         let now = run.now();
         let at = if next == 0 { history.retries.next_attempt(now) } else { now };
@@ -124,6 +133,7 @@ struct Bridge<'a> {
     connector: &'a Connector,
     /// The server to which it returns as soon as it can.
     primary: Option<&'a Server>,
+    primary_interval: Duration,
     /// Whether messages cross.
     state: &'a watch::Sender<bool>,
 }
@@ -187,6 +197,7 @@ impl<'a> Bridge<'a> {
         let needs_bit = settings.options.try_private == Some(true);
         let mut steps = Steps::default();
         let mut is_guess = false;
+        let mut has_timed_out = false;
         target.offer = *offer;
         let mut limits = loop {
             let late_at = run.now() + settings.timeout;
@@ -197,13 +208,17 @@ impl<'a> Bridge<'a> {
                 Ok(limits) => break limits,
                 Err(failure) => failure,
             };
-            let is_only_slow = needs_bit && run.now() >= late_at;
+            let is_late = run.now() >= late_at;
+            let is_only_slow = needs_bit && is_late;
             let Some(smaller) = target.offer.after(&failure).filter(|_| !is_only_slow) else {
                 return Err(failure);
             };
             is_guess |= failure.status.is_none();
+            // One slow CONNACK must not cost the RETAIN flag, so the same offer is made once more.
+            let is_first_timeout = is_late && !std::mem::replace(&mut has_timed_out, true);
+            let next_offer = if is_first_timeout { target.offer } else { smaller };
             *target = TargetConnection::open(settings, self.connector, &mut steps).await?;
-            target.offer = smaller;
+            target.offer = next_offer;
             if !run.may_send() {
                 return Err(failure);
             }
@@ -226,7 +241,7 @@ impl<'a> Bridge<'a> {
     async fn must_end(&self) -> Ended {
         let primary_returns = async {
             let Some(primary) = self.primary else { return std::future::pending().await };
-            sleep(PRIMARY_INTERVAL).await;
+            sleep(self.primary_interval).await;
             while self.connector.connect(primary, &mut Steps::default()).await.is_err() {
                 sleep(PRIMARY_INTERVAL).await;
             }

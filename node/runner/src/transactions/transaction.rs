@@ -198,7 +198,7 @@ impl<'a> RowWriter<'a> {
                     prepared.refusals.extend(refusals.into_iter().map(|(at, failure)| (part[at], failure)));
                     (savepoints, wanted, before) = (savepoints + 1, rest, "RELEASE part; SAVEPOINT part");
                 }
-                Err(failure) if failure.kind != FailureKind::Unavailable => {
+                Err(failure) if failure.kind != FailureKind::Unavailable && !is_setup_error(&failure) => {
                     claim.connection.execute("ROLLBACK TO part").await?;
                     if failure.kind != FailureKind::Refused {
                         // An unknown error is narrowed down too, unless it comes without any row.
@@ -216,4 +216,11 @@ impl<'a> RowWriter<'a> {
         prepared.count = wanted.first().copied().unwrap_or(batch.len());
         Ok(())
     }
+}
+
+/// Whether a privilege, table, column, function or schema is missing. A trigger may need it for only some rows, which are good all the same.
+fn is_setup_error(failure: &Failure) -> bool {
+    let codes = ["42501", "42P01", "42703", "42883", "3F000"];
+    failure.kind == FailureKind::Misconfigured
+        && codes.iter().any(|code| failure.reason.contains(&format!("(SQLSTATE {code})")))
 }
