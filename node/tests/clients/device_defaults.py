@@ -205,7 +205,7 @@ def test_a_session_outlasts_a_month_but_holds_no_low_disk_after_a_week(tmp_path,
         restart_after(node, 28)
         leave_with_backlog("days")
         restart_after(node, 30, 'storage.bytes_max = "300MiB"\nstorage.low = 1\n')
-        cut = until(first_offset)
+        until(first_offset)
         assert speak(4, "days", node, clean=False).message().payload.strip() == b"days 0"
         assert speak(4, "month", node, clean=False).connack[0] == 1
-        until(lambda: dropped(node, "retention_gap") == cut)
+        until(lambda: dropped(node, "retention_gap") == 40)

@@ -106,7 +106,7 @@ def test_status_shows_usage_and_on_a_terminal_the_partitions_only_on_request(own
     assert all("disk      node 1: " in text and " free of " in text for text in (piped, short, long))
     assert piped.index("knows level") < piped.index("committed") < piped.index("\nclients")
     assert "committed" in long and "committed" not in short
-    assert json.loads(holdfast(*arguments, "--json")).keys() == {"health", "cluster", "rates"}
+    assert json.loads(holdfast(*arguments, "--json")).keys() == {"health", "cluster", "rates", "retention"}
 
 
 def test_an_error_begins_with_its_cause(own):
