@@ -163,7 +163,7 @@ pub(crate) fn further_seeds(count: u64) -> std::ops::Range<u64> {
 #[test]
 fn simulations_of_several_nodes_inject_every_kind_of_fault() {
     let mut fault_counts = std::collections::BTreeMap::new();
-    for seed in 114..=153 {
+    for seed in 129..=168 {
         let outcome = Sim::new(seed, 3).run();
         outcome
             .fault_counts

@@ -649,11 +649,12 @@ fn the_openapi_description_matches_the_answers() {
                 .iter()
                 .any(|part| path.contains(part));
             let known = path == "/metrics" || method == "delete" || status == 200 || status == 202;
-            // These need a body, a handshake or a file.
+            // These need a body, a handshake, a file or a higher feature level.
             let refusals = [
                 ("post", "/subscriptions", 400),
                 ("post", "/disconnect", 400),
                 ("post", "/capture", 400),
+                ("put", "/shared_policies/{name}", 409),
                 ("get", "/mqtt", 426),
                 ("get", "/ca.pem", 404),
             ];
