@@ -282,7 +282,7 @@ def test_clients_that_vanish_with_messages_on_their_way_leave_no_memory(secure):
     publisher = raw.Raw(secure).send(raw.connect("flood"))
     publisher.expect(raw.CONNACK)
     sizes = []
-    for turn in range(16):
+    for turn in range(8):
         deaf = []
         for number in range(20):
             plain = socket.create_connection(("127.0.0.1", secure.addresses["wss"][0]), WAIT_SECONDS)
@@ -301,9 +301,6 @@ def test_clients_that_vanish_with_messages_on_their_way_leave_no_memory(secure):
         for number in range(20):
             wait_until_gone(secure, f"deaf-{turn}-{number}")
         sizes.append(resident_bytes(secure))
-        # The allocator keeps a varying amount. Further turns let that pass, and only add to a leak.
-        if turn >= 7 and sizes[-1] < sizes[1] + 20_000_000:
-            break
     publisher.close()
     # Each turn leaves some 20 MB unsent.
     assert sizes[-1] < sizes[1] + 20_000_000, sizes
