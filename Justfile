@@ -141,6 +141,12 @@ bench-absent *args: build
     @scripts/tools.sh test
     {{env}} sh -c 'HOLDFAST_BIN="$CARGO_TARGET_DIR/release/holdfast" scripts/clients.sh bench absent_devices "$@"' bench {{args}}
 
+# Measure the rules for messages (HOLDFAST_BASE_BIN names an earlier build to compare with)
+bench-rules: build
+    @scripts/tools.sh test
+    {{env}} sh -ec 'export HOLDFAST_BIN="$CARGO_TARGET_DIR/release/holdfast" HOLDFAST_CHAOS="$CARGO_TARGET_DIR/release/holdfast-chaos"; \
+        for file in node/tests/bench/rules_*.py; do scripts/clients.sh bench "$(basename "$file" .py)"; done'
+
 # Measure a million retained topics, and 10 GB of retained payloads (arguments: --only many)
 bench-retained *args: build
     {{env}} sh -c 'scripts/bench-retained.py "$CARGO_TARGET_DIR/release/holdfast" "$@"' bench {{args}}

@@ -19,6 +19,7 @@ pub mod kafka;
 pub mod sys_topics;
 pub mod history;
 pub mod topic_rates;
+pub mod dropped_messages;
 pub mod shared_state;
 pub mod cleaning;
 pub mod byte_count;

@@ -14,6 +14,7 @@ use holdfast_node_base::cluster_time::ClusterTime;
 use holdfast_node_base::limits::SharedLimits;
 use holdfast_node_base::metrics::NodeTotals;
 use holdfast_node_base::routing::{META, Partition, Routing};
+use holdfast_node_integration::topic_rules::TopicRuleCell;
 
 use crate::byte_count::ByteCount;
 use crate::capture::Captures;
@@ -134,6 +135,9 @@ pub struct SharedState {
     /// The policies of shared subscriptions.
     #[doc(hidden)]
     pub share_policies: SharePolicyCell,
+    /// The topic rules in force.
+    #[doc(hidden)]
+    pub topic_rules: TopicRuleCell,
     /// The last messages that subscribers have refused.
     #[doc(hidden)]
     pub refused_deliveries: RefusedDeliveries,
@@ -192,6 +196,7 @@ impl SharedState {
             terms: route.all_session_groups().map(|_| AtomicU64::new(0)).collect(),
             terms_changed: AtomicU64::new(0),
             share_policies: SharePolicyCell::default(),
+            topic_rules: TopicRuleCell::default(),
             refused_deliveries: RefusedDeliveries::default(),
             workers: (0..workers).map(|_| WorkerState::default()).collect(),
             route,

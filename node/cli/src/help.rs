@@ -6,7 +6,7 @@ use clap::Command;
 
 const GROUPS: [(&str, &str); 8] = [
     ("Run and watch", "start check-config status ready events rates"),
-    ("Messages", "publish subscribe messages retained topics trace integration"),
+    ("Messages", "publish subscribe messages retained topics trace topic-rule integration"),
     ("Clients", "clients client subscriptions shared refusals"),
     ("Kafka consumers", "view group"),
     ("Client access", "user role block provider cert-rule limits access passwd cert"),
@@ -93,6 +93,11 @@ const EXAMPLES: &[&str] = &[
     "provider show tokens",
     "provider set tokens tokens.json",
     "provider remove tokens",
+    "topic-rule list",
+    "topic-rule show commands",
+    "topic-rule set commands commands.toml",
+    "topic-rule remove commands",
+    "topic-rule test plant/7/command 120 --user ann",
     "cert-rule list",
     "cert-rule show pumps",
     "cert-rule set pumps pumps.json",

@@ -26,7 +26,7 @@ const WORK_MAX: usize = 30_000_000;
 
 /// Size of a compiled pattern.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
-const TYPES: [&str; 10] =
+pub(crate) const TYPES: [&str; 10] =
     ["bool", "bytes", "double", "int", "list", "map", "null_type", "string", "type", "uint"];
 
 type Getter = fn(&Message<'_>) -> Value;
@@ -97,16 +97,29 @@ impl Condition {
         ["client_id", "user", "cn"].iter().any(|name| self.variables.contains_key(name))
     }
 
+    pub(crate) fn tree(&self) -> &IdedExpr {
+        &self.expression
+    }
+
+    /// The value for a message. Each step of a loop asks `interrupt`.
+    pub(crate) fn resolve(
+        &self,
+        message: &Message<'_>,
+        interrupt: &dyn cel::Interrupt,
+    ) -> Result<Value, ExecutionError> {
+        let mut scope = Context::with_env(Arc::clone(&ENV));
+        scope.set_interrupt(interrupt);
+        self.add_matches(&mut scope);
+        self.variables.iter().for_each(|(name, get)| scope.add_variable_from_value(*name, get(message)));
+        scope.resolve(&self.expression)
+    }
+
     /// A message that lacks a field does not meet the condition. Other errors are failures.
     pub(crate) fn holds(&self, message: &Message<'_>) -> Result<bool, Failure> {
         let (work, bytes) = (AtomicUsize::new(0), message.payload.len() + message.properties.len());
         let is_exhausted = move || work.fetch_add(bytes, Ordering::Relaxed) > WORK_MAX;
-        let mut scope = Context::with_env(Arc::clone(&ENV));
-        scope.set_interrupt(&is_exhausted);
-        self.add_matches(&mut scope);
-        self.variables.iter().for_each(|(name, get)| scope.add_variable_from_value(*name, get(message)));
         // The texts of most errors repeat values.
-        let cause = match scope.resolve(&self.expression) {
+        let cause = match self.resolve(message, &is_exhausted) {
             Ok(Value::Bool(result)) => return Ok(result),
             Err(ExecutionError::NoSuchKey(_) | ExecutionError::IndexOutOfBounds(_)) => return Ok(false),
             Err(ExecutionError::Interrupted) => {
@@ -135,7 +148,7 @@ struct References {
 impl References {
     /// Fails for an unknown name. `bound` are the variables of the loops around the expression.
     fn collect(&mut self, expression: &IdedExpr, bound: &[&str]) -> Result<(), String> {
-        let parts: Vec<&IdedExpr> = match &expression.expr {
+        match &expression.expr {
             Expr::Ident(name) if !bound.iter().chain(&TYPES).any(|known| known == name) => {
                 let unknown = || {
                     format!(
@@ -145,33 +158,18 @@ impl References {
                 };
                 self.variables
                     .extend([VARIABLES.into_iter().find(|(known, _)| known == name).ok_or_else(unknown)?]);
-                Vec::new()
             }
-            Expr::Call(call) => {
-                self.add_call(call)?;
-                call.target.as_deref().into_iter().chain(&call.args).collect()
-            }
+            Expr::Call(call) => self.add_call(call)?,
             Expr::Comprehension(fold) => {
                 let inner = [bound, &[&fold.iter_var, &fold.accu_var]].concat();
                 [&fold.loop_cond, &fold.loop_step, &fold.result]
                     .into_iter()
                     .try_for_each(|part| self.collect(part, &inner))?;
-                vec![&fold.iter_range, &fold.accu_init]
             }
-            Expr::List(list) => list.elements.iter().collect(),
-            Expr::Map(map) => map
-                .entries
-                .iter()
-                .flat_map(|entry| match &entry.expr {
-                    EntryExpr::MapEntry(entry) => vec![&entry.key, &entry.value],
-                    EntryExpr::StructField(field) => vec![&field.value],
-                })
-                .collect(),
-            Expr::Select(select) => vec![&select.operand],
             Expr::Struct(value) => return Err(format!("there is no type `{}`", value.type_name)),
-            Expr::Ident(_) | Expr::Literal(_) | Expr::Unspecified => Vec::new(),
-        };
-        parts.into_iter().try_for_each(|part| self.collect(part, bound))
+            _ => {}
+        }
+        operands(expression).into_iter().try_for_each(|part| self.collect(part, bound))
     }
 
     fn add_call(&mut self, call: &CallExpr) -> Result<(), String> {
@@ -190,6 +188,25 @@ impl References {
             }
             _ => Ok(()),
         }
+    }
+}
+
+/// The direct parts of an expression, except those that see the variables of its loop.
+pub(crate) fn operands(expression: &IdedExpr) -> Vec<&IdedExpr> {
+    match &expression.expr {
+        Expr::Call(call) => call.target.as_deref().into_iter().chain(&call.args).collect(),
+        Expr::Comprehension(fold) => vec![&fold.iter_range, &fold.accu_init],
+        Expr::List(list) => list.elements.iter().collect(),
+        Expr::Map(map) => map
+            .entries
+            .iter()
+            .flat_map(|entry| match &entry.expr {
+                EntryExpr::MapEntry(entry) => vec![&entry.key, &entry.value],
+                EntryExpr::StructField(field) => vec![&field.value],
+            })
+            .collect(),
+        Expr::Select(select) => vec![&select.operand],
+        Expr::Struct(_) | Expr::Ident(_) | Expr::Literal(_) | Expr::Unspecified => Vec::new(),
     }
 }
 

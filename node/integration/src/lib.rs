@@ -1,5 +1,6 @@
 //! Integrations: they send messages from the log to other systems.
 
+pub mod topic_rules;
 pub mod assignment;
 pub mod status;
 pub mod dead_letter;

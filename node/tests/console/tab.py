@@ -25,6 +25,7 @@ PAGES = [
     ("messages", "messages?filter=kelp/%23", "/0417/"),
     ("messages-history", "messages?filter=kelp/north/%23&from=-4m", "celsius"),
     ("topics", "topics/kelp/north/0417/temp-03m", "Stored in"),
+    ("rules", "rules?new=1", "Refuse the deletion"),
     ("integrations", "integrations", "weather"),
     ("integration", "integrations/orders", "line=417"),
     ("integration-settings", "integrations/orders?edit=1", "Advanced settings"),

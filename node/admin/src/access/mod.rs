@@ -10,6 +10,7 @@ mod blocks;
 mod import;
 mod limits;
 mod warnings;
+pub(crate) mod topic_rules;
 mod role_warnings;
 pub(crate) mod unusable_providers;
 pub(crate) mod preview;
@@ -34,4 +35,5 @@ pub(crate) fn add(routes: &mut Routes) {
     test::add(routes);
     users::add(routes);
     warnings::add(routes);
+    topic_rules::add(routes);
 }

@@ -76,6 +76,7 @@ pub(super) fn row_change(PlannedChange { path, body }: &PlannedChange) -> Result
     let change = match parts.iter().map(AsRef::as_ref).collect::<Vec<&str>>()[..] {
         ["providers", name] => AccessChange::new(AccessKind::Provider, name, text),
         ["certificates", name] => AccessChange::new(AccessKind::CertificateRule, name, text),
+        ["topic_rules", name] => AccessChange::new(AccessKind::TopicRule, name, text),
         ["roles", name] => {
             let saved = |text: &str| {
                 serde_json::to_string(&serde_json::from_str::<RoleDocument>(text).ok()?.translated().ok()?)

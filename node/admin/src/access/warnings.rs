@@ -14,7 +14,7 @@ use serde_json::Value;
 use utoipa::ToSchema;
 
 use super::preview::row_change;
-use super::{role_warnings, unusable_providers};
+use super::{role_warnings, topic_rules, unusable_providers};
 use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Shared, checked_body};
@@ -61,6 +61,7 @@ async fn warnings(
             role_warnings::of_saved(&old, &serde_json::from_str(text).unwrap_or_default())
         }
         (AccessKind::Provider, Some(_)) => of_provider(&api, name, &body).await?,
+        (AccessKind::TopicRule, Some(text)) => topic_rules::warnings(&api, text).await?,
         (AccessKind::CertificateRule, Some(text)) => {
             let rule = serde_json::from_str::<CertificateRuleDocument>(text);
             of_named_roles(&api, &rule.map(|rule| rule.roles).unwrap_or_default()).await?

@@ -88,6 +88,7 @@ pub(crate) async fn of_this_node(api: &ApiState, reason: &str) -> Result<Vec<Dro
 pub(super) fn in_words(reason: &str) -> &'static str {
     match reason {
         "not_authorized" => "the client has no permission for the topic",
+        "topic_rule" => "the message does not meet a topic rule",
         "outgoing_full" => "the subscriber reads QoS 0 more slowly than it arrives",
         "expired" => "the Message Expiry Interval had passed",
         "packet_too_large" => {

@@ -9,6 +9,7 @@ use holdfast_node_api::answer::{Client, Time};
 use holdfast_node_api::format::{counted, duration, number, rate};
 use holdfast_node_api::rights::VIEWER;
 use holdfast_node_base::cluster_time::group_time;
+use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::client_log::{ClientLogEvent, ClientLogKind, DroppedMessage};
 use holdfast_node_channel::history::{HistoryRequest, MatchCount, MatchRange};
 use holdfast_node_channel::query::status::SessionCursor;
@@ -188,7 +189,12 @@ impl ApiState {
             .take_while(|event| event.kind() != ClientLogKind::Connected && event.time + 300_000 > now);
         Ok(recent.find_map(|event| {
             Some(
-                DroppedMessage::from_event(&event).filter(|message| message.rule.is_some())?.topic.to_owned(),
+                DroppedMessage::from_event(&event)
+                    .filter(|message| {
+                        message.rule.is_some() && message.cause == Dropped::NotAuthorized.label()
+                    })?
+                    .topic
+                    .to_owned(),
             )
         }))
     }

@@ -4,9 +4,11 @@ use crate::auth::routes::Routes;
 
 mod history;
 mod live;
+mod topic_rule_test;
 mod publish;
 mod topics;
 mod trace;
+mod topic_rules;
 pub(crate) mod dead_letters;
 
 /// Adds the routes of this folder.
@@ -17,4 +19,5 @@ pub(crate) fn add(routes: &mut Routes) {
 
     topics::add(routes);
     trace::add(routes);
+    topic_rule_test::add(routes);
 }

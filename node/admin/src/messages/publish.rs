@@ -35,7 +35,7 @@ pub(super) fn add(routes: &mut Routes) {
         Operation::new(Method::POST, "/api/v1/publish", OPERATOR)
             .named("publish", "Publishes a message. The response is sent when a majority of the replicas has the message on disk.")
             .answers(204, "It is stored.")
-            .fails(400, "The message is invalid.")
+            .fails(400, "The message is invalid, or a topic rule refuses it: then `code` is topic_rule.")
             .fails(
                 503,
                 "This node is not serving, or the broker does not respond: the message may be stored or not.",
@@ -48,7 +48,7 @@ pub(super) fn add(routes: &mut Routes) {
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = NewMessage)]
-struct Message {
+pub(super) struct Message {
     /// Name of the topic.
     topic: String,
     /// The payload as text.
@@ -107,6 +107,7 @@ async fn publish(
         }
     }
     api.topic_access(requester.topic_roles()).await?.check_publish(&message.topic)?;
+    api.apply_topic_rules(&requester, &mut message).await?;
     let mut counted = TopicBatch::default();
     counted.add(&message.topic, &message.payload, cluster_time::group_time(), 1);
     // A token with topic roles acts as a client. Its messages would push the actions of operators out of the audit records.
@@ -152,7 +153,7 @@ fn check_limits(message: &PublishedMessage, Config { mqtt, .. }: &Config) -> Res
 }
 
 /// Checks a message as the broker checks those of clients.
-fn message(message: Message) -> Result<PublishedMessage, &'static str> {
+pub(super) fn message(message: Message) -> Result<PublishedMessage, &'static str> {
     let Message { topic, payload, payload_base64, qos, retain, expiry_seconds, .. } = message;
     let is_name = |topic: &str| {
         (1..=TOPIC_BYTES_MAX).contains(&topic.len()) && !topic.contains('\0') && !is_wildcard(topic)

@@ -73,7 +73,7 @@ pub(crate) struct Trace {
     qos: Option<u8>,
     /// Up to the first one that fails.
     steps: Vec<Step>,
-    /// Which message it is about, and which ones cannot be traced.
+    /// Which message it is about, which ones cannot be traced, and the topic rules for the topic.
     scope: String,
 }
 
@@ -265,7 +265,8 @@ async fn trace(State(api): Shared, id: Id, url: Url<TraceQuery>) -> Result<Json<
     let (found, complete) =
         api.read(|reply| HistoryRequest::Last { topic: topic.clone(), until, reply }).await?;
     let session = api.session(&client_id, Some(&topic)).await?;
-    let mut trace = Trace::default();
+    let rules = api.describe_topic_rules(&topic, until).await?;
+    let mut trace = Trace { scope: rules.trim_start().to_owned(), ..Trace::default() };
     let shared = api.shared().await?;
     let partition = shared.route.partition(&topic).index();
     let has_lost = has_lost_messages(&session.cursor, partition, shared.cleaned[partition].counted_below());
@@ -290,7 +291,7 @@ async fn trace(State(api): Shared, id: Id, url: Url<TraceQuery>) -> Result<Json<
         String::new()
     };
     trace.scope = format!(
-        "This is the last stored message on {topic}{}, published at {time}. QoS 0 is not stored, so it cannot be traced.{away}",
+        "This is the last stored message on {topic}{}, published at {time}. QoS 0 is not stored, so it cannot be traced.{away}{rules}",
         if at.is_some() { " up to that time" } else { "" }
     );
     (trace.position, trace.time) = (Some(found.position().to_string()), Some(time));

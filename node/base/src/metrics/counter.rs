@@ -59,10 +59,12 @@ pub enum Dropped {
     BirthCertificate,
     /// The subscriber answered with a Reason Code of 0x80 or above.
     Refused,
+    /// A topic rule has refused it.
+    TopicRule,
 }
 
 impl Dropped {
-    pub(super) const LABELS: [&str; 16] = [
+    pub(super) const LABELS: [&str; 17] = [
         "outgoing_full",
         "expired",
         "packet_too_large",
@@ -79,6 +81,7 @@ impl Dropped {
         "lifecycle_event",
         "birth_certificate",
         "refused",
+        "topic_rule",
     ];
 
     /// Name in metrics and events.

@@ -20,6 +20,7 @@ mod health;
 mod integration;
 pub mod kafka;
 mod process;
+pub mod topic_rules;
 
 mod table;
 

@@ -97,6 +97,7 @@ pub const METRICS: &[Metric] = &[
     ),
     total("holdfast_messages_total", "Application messages, by QoS and direction (in, out)."),
     total("holdfast_messages_dropped_total", "Messages that were not delivered to a subscriber, by reason."),
+    total("holdfast_topic_rule_refused_total", "Messages that a topic rule refused, by rule."),
     total(
         "holdfast_limited_total",
         "Times that a limit throttled a client or refused a packet or a connection, by limit.",

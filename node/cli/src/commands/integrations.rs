@@ -191,6 +191,15 @@ pub(super) fn read_settings(path: &Path) -> Result<Value, CallError> {
     parsed.map_err(|source| CallError::File { path: path.to_owned(), source })
 }
 
+/// Reads a document to store. The file may be what `show` has printed.
+pub(super) fn read_document(path: &Path) -> Result<Value, CallError> {
+    let mut document = read_settings(path)?;
+    if let Some(fields) = document.as_object_mut() {
+        fields.retain(|field, _| !matches!(field.as_str(), "name" | "version" | "changed"));
+    }
+    Ok(document)
+}
+
 /// A value as text. Control characters are escaped, because they could change the terminal.
 fn cell(value: &Value) -> String {
     match value {

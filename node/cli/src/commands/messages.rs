@@ -280,29 +280,8 @@ impl PublishArgs {
     /// # Errors
     /// As [`MessagesArgs::run`].
     pub fn run(&self, api: &ApiClient) -> Result<String, CallError> {
-        // The input may be that of a loop around the command, so it is not read unasked.
-        if self.file.is_none() && self.payload.is_empty() && is_input_redirected() {
-            eprintln!("holdfast: the payload is empty; standard input is read only with --file -");
-        }
-        let payload = match &self.file {
-            Some(path) => {
-                read_payload(path).map_err(|source| CallError::File { path: path.clone(), source })?
-            }
-            None => self.payload.clone().into_bytes(),
-        };
-        let properties: Vec<_> =
-            self.properties.iter().map(|(name, value)| json!({ "name": name, "value": value })).collect();
-        let message = json!({
-            "topic": self.topic,
-            "payload_base64": STANDARD.encode(&payload),
-            "qos": self.qos,
-            "retain": self.retain,
-            "user_properties": properties,
-            "content_type": self.content_type,
-            "response_topic": self.response_topic,
-            "correlation_data": self.correlation_data.as_ref().map(|data| STANDARD.encode(data)),
-            "expiry_seconds": self.expiry,
-        });
+        let payload = self.read_payload()?;
+        let message = self.body(&payload);
         api.send(Method::POST, "/api/v1/publish", Some(&message))?;
         api.set_result(json!({
             "topic": self.topic,
@@ -312,6 +291,36 @@ impl PublishArgs {
             "message": "",
         }));
         Ok(String::new())
+    }
+
+    pub(super) fn read_payload(&self) -> Result<Vec<u8>, CallError> {
+        // The input may be that of a loop around the command, so it is not read unasked.
+        if self.file.is_none() && self.payload.is_empty() && is_input_redirected() {
+            eprintln!("holdfast: the payload is empty; standard input is read only with --file -");
+        }
+        Ok(match &self.file {
+            Some(path) => {
+                read_payload(path).map_err(|source| CallError::File { path: path.clone(), source })?
+            }
+            None => self.payload.clone().into_bytes(),
+        })
+    }
+
+    /// The message as the API takes it.
+    pub(super) fn body(&self, payload: &[u8]) -> Value {
+        let properties: Vec<_> =
+            self.properties.iter().map(|(name, value)| json!({ "name": name, "value": value })).collect();
+        json!({
+            "topic": self.topic,
+            "payload_base64": STANDARD.encode(payload),
+            "qos": self.qos,
+            "retain": self.retain,
+            "user_properties": properties,
+            "content_type": self.content_type,
+            "response_topic": self.response_topic,
+            "correlation_data": self.correlation_data.as_ref().map(|data| STANDARD.encode(data)),
+            "expiry_seconds": self.expiry,
+        })
     }
 }
 

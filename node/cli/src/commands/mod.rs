@@ -3,6 +3,8 @@
 #[doc(hidden)]
 pub mod resources;
 #[doc(hidden)]
+pub mod topic_rule_test;
+#[doc(hidden)]
 pub mod capture;
 #[doc(hidden)]
 pub mod subscribe;

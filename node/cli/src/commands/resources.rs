@@ -10,10 +10,11 @@ use ureq::http::Method;
 use super::access::{cell, encode, pending, table, with_query};
 use super::capture::CaptureArgs;
 use super::groups::GroupCommand;
-use super::integrations::read_settings;
+use super::integrations::{read_document, read_settings};
 use super::messages::payload;
 use super::shared::SharedCommand;
 use super::status::columns;
+use super::topic_rule_test::TopicRuleTestArgs;
 use crate::client::{ApiArgs, ApiClient, CallError};
 use crate::times::past;
 
@@ -55,6 +56,19 @@ pub enum ResourceCommand {
         /// The command.
         #[command(subcommand)]
         command: DocumentCommand,
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Manages topic rules, which check messages and add an expiry or the sender
+    #[command(
+        mut_subcommand("set", |set| set.about("Creates or replaces a rule; it applies to new messages at once")),
+        mut_subcommand("remove", |remove| remove.about("Removes a rule; stored messages stay as they are"))
+    )]
+    TopicRule {
+        /// The command.
+        #[command(subcommand)]
+        command: TopicRuleCommand,
         /// The node whose API is used
         #[command(flatten)]
         api: ApiArgs,
@@ -234,6 +248,16 @@ pub enum DocumentCommand {
     },
 }
 
+/// Commands for topic rules.
+#[derive(Debug, Subcommand)]
+pub enum TopicRuleCommand {
+    /// The stored rules.
+    #[command(flatten)]
+    Document(DocumentCommand),
+    /// Shows what the rules would do with a message, without publishing it
+    Test(Box<TopicRuleTestArgs>),
+}
+
 /// Commands for limits.
 #[derive(Debug, Subcommand)]
 pub enum LimitsCommand {
@@ -253,6 +277,7 @@ impl ResourceCommand {
             Self::Client { api, .. }
             | Self::Shared { api, .. }
             | Self::View { api, .. }
+            | Self::TopicRule { api, .. }
             | Self::Group { api, .. }
             | Self::Provider { api, .. }
             | Self::CertRule { api, .. }
@@ -290,6 +315,7 @@ impl ResourceCommand {
                 "kafka/views",
                 &["name", "topics", "readers", "qos0", "backlog_max", "backlog_age"],
             )?,
+            Self::TopicRule { command, .. } => command.run(api)?,
             Self::Group { command, .. } => command.run(api)?,
             Self::Provider { command, .. } => command.run(
                 api,
@@ -401,6 +427,16 @@ impl ClientCommand {
     }
 }
 
+impl TopicRuleCommand {
+    fn run(&self, api: &ApiClient) -> Result<String, CallError> {
+        let fields = ["name", "filter", "expiry", "add", "require", "deny_delete"];
+        match self {
+            Self::Document(command) => command.run(api, "access/topic_rules", &fields),
+            Self::Test(args) => args.run(api),
+        }
+    }
+}
+
 impl DocumentCommand {
     fn run(&self, api: &ApiClient, kind: &str, fields: &[&str]) -> Result<String, CallError> {
         let path = |name: &str| format!("/api/v1/{kind}/{}", encode(name));
@@ -420,12 +456,7 @@ impl DocumentCommand {
             }
             Self::Show { name } => format!("{:#}", api.get::<Value>(&path(name))?),
             Self::Set { name, file } => {
-                let mut document = read_settings(file)?;
-                // The file may be what `show` has printed.
-                if let Some(fields) = document.as_object_mut() {
-                    fields.retain(|field, _| !matches!(field.as_str(), "name" | "version" | "changed"));
-                }
-                pending(&api.put(&path(name), &document)?, &format!("{name} is saved"))
+                pending(&api.put(&path(name), &read_document(file)?)?, &format!("{name} is saved"))
             }
             Self::Remove { name } => {
                 pending(&api.send(Method::DELETE, &path(name), None)?, &format!("{name} is removed"))

@@ -18,6 +18,7 @@ use holdfast_node_state::meta::DATABASES_LEVEL;
 use holdfast_node_state::meta::IMPORTS_LEVEL;
 use holdfast_node_state::meta::INTEROPERABILITY_LEVEL;
 use holdfast_node_state::meta::KAFKA_LEVEL;
+use holdfast_node_state::meta::MESSAGE_RULES_LEVEL;
 use holdfast_node_state::meta::{
     ACCESS_LEVEL, CLIENT_ACTIONS_LEVEL, INTEGRATIONS_LEVEL, MOUNTS_LEVEL, QUOTAS_LEVEL,
     RAW_LINE_BREAKS_LEVEL, SHARE_POLICY_LEVEL,
@@ -94,7 +95,9 @@ pub(crate) fn feature_level(op: &AccessOp) -> u32 {
     let roles = op.changes.iter().filter(|change| change.kind() == AccessKind::Role);
     let mut roles =
         roles.filter_map(|change| serde_json::from_str::<RoleDocument>(change.document.as_ref()?).ok());
-    if op.changes.iter().any(|change| change.kind() == AccessKind::SharePolicy) {
+    if op.changes.iter().any(|change| change.kind() == AccessKind::TopicRule) {
+        MESSAGE_RULES_LEVEL
+    } else if op.changes.iter().any(|change| change.kind() == AccessKind::SharePolicy) {
         SHARE_POLICY_LEVEL
     } else if op.changes.iter().any(needs_level_14) {
         INTEROPERABILITY_LEVEL
@@ -466,6 +469,7 @@ mod tests {
         }
         assert_eq!(level(AccessKind::Provider, r#"{"postgres":{}}"#.to_owned()), 10);
         assert_eq!(level(AccessKind::SharePolicy, "{}".to_owned()), 14);
+        assert_eq!(level(AccessKind::TopicRule, "{}".to_owned()), 15);
         assert_eq!(
             level(AccessKind::Integration, r#"{"settings":{"kind":"mqtt","qos0":"connected"}}"#.to_owned()),
             14

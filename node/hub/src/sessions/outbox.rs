@@ -8,6 +8,7 @@ use holdfast_codec::Qos;
 use holdfast_log::GroupId;
 use holdfast_node_access::Subject;
 use holdfast_node_api::answer::Time;
+use holdfast_node_base::cluster_time;
 use holdfast_node_base::events::EventKind;
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::{Awaits, Dependencies, Order, low_epoch};
@@ -15,6 +16,7 @@ use holdfast_node_base::message::{Extension, ExtensionFields, Record, Token};
 use holdfast_node_base::metrics::{Dropped, Limited};
 use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_channel::event_message::EventMessage;
+use holdfast_node_integration::topic_rules::{MESSAGE_WORK_MAX, Sender};
 use holdfast_node_state::meta::ORDER_LEVEL;
 use holdfast_node_state::partition::{CommandKind, Forget};
 use holdfast_node_state::session::event::{Connected, ConnectionEvent, TAKEN_OVER};
@@ -44,6 +46,8 @@ pub(crate) struct OutboxProgress {
     deferred: BTreeMap<GroupId, u64>,
     /// Monotonic time from which they may be started.
     not_before: Duration,
+    /// Work of topic rules for wills in this interval. Above a limit the next wills wait, so that the hub stays responsive.
+    rule_work: usize,
     pub(crate) wills: WillCredentials,
 }
 
@@ -53,6 +57,7 @@ impl OutboxProgress {
             started: vec![0; usize::from(route.session_groups())],
             deferred: BTreeMap::new(),
             not_before: Duration::ZERO,
+            rule_work: 0,
             wills: WillCredentials::default(),
         }
     }
@@ -90,6 +95,7 @@ impl OutboxProgress {
     pub(crate) fn start_events(&mut self, now: Duration, groups: &Groups, proposals: &mut ProposalQueue) {
         if self.events_due_at().is_some_and(|due| due <= now) {
             self.not_before = now + EVENTS_INTERVAL;
+            self.rule_work = 0;
             for group in std::mem::take(&mut self.deferred).into_keys().filter(|group| groups.leads(*group)) {
                 self.start_all(group, groups, proposals);
             }
@@ -103,7 +109,7 @@ impl OutboxProgress {
         let Some(lowest_open) = outbox.lowest_open() else { return };
         let mut forgets: BTreeMap<u32, Vec<(u64, u64)>> = BTreeMap::new();
         for (count, (number, entry)) in outbox.entries_after(self.started[at]).enumerate() {
-            if count == STARTED_MAX {
+            if count == STARTED_MAX || self.rule_work >= MESSAGE_WORK_MAX {
                 self.deferred.insert(group, self.started[at]);
                 break;
             }
@@ -122,25 +128,7 @@ impl OutboxProgress {
                 Some(Task::Will(will)) => {
                     let token =
                         Token { incarnation: u64::from(group.get()) << 48, token: number, lowest_open };
-                    let record =
-                        will_record(will, groups.meta().publisher(&entry.client_id), token, groups.route);
-                    let mut block = Vec::new();
-                    let record = Record {
-                        retain: will.retain && has_room_to_retain(will, groups),
-                        order: will_order(will, groups),
-                        extension: will_names(&entry.client_id, will, groups, &mut block),
-                        ..record
-                    };
-                    let partition = groups.route.partition_of_slot(record.slot);
-                    proposals.push_from_outbox(partition, &record, (group, number));
-                    proposals.add_dependencies(
-                        partition,
-                        Dependencies(will.order.as_ref().map_or(&[], |order| &order.dependencies)),
-                    );
-                    if Fault::WillTwice.is_in(groups.fault) {
-                        let repeated = Record { token: None, ..record };
-                        proposals.push_from_outbox(partition, &repeated, (group, number));
-                    }
+                    self.rule_work += push_will(&entry.client_id, will, token, group, groups, proposals);
                 }
                 Some(Task::Event(event)) => {
                     push_event(&entry.client_id, event, (group, number), groups.route, proposals)
@@ -165,6 +153,49 @@ impl OutboxProgress {
             push_forgets(group, numbered(partition, groups.route), &ended, proposals);
         }
     }
+}
+
+/// Proposes a will from the outbox of `group`, unless a topic rule refuses it. Returns the work of the rules.
+fn push_will(
+    client_id: &str,
+    will: &Will,
+    token: Token,
+    group: GroupId,
+    groups: &Groups,
+    proposals: &mut ProposalQueue,
+) -> usize {
+    let number = token.token;
+    let record = will_record(will, groups.meta().publisher(client_id), token, groups.route);
+    let shared = groups.leaders.shared();
+    let sender = will_sender(client_id, will);
+    let mut rules = shared.topic_rules.applier();
+    // Only rules use the clock of the process, so simulations without rules stay repeatable.
+    let record = match rules.apply(record, sender, cluster_time::date()) {
+        Ok(record) => record,
+        Err(refusal) => {
+            shared.report_rule_refusal(&refusal, sender, None, &will.topic, cluster_time::group_time());
+            proposals.push_op(group, Kind::OutboxDone(OutboxDone { number }), OnApplied::Nothing);
+            return rules.work();
+        }
+    };
+    let mut block = Vec::new();
+    let record = Record {
+        retain: will.retain && has_room_to_retain(will, groups),
+        order: will_order(will, groups),
+        extension: will_names(client_id, will, groups, &mut block),
+        ..record
+    };
+    let partition = groups.route.partition_of_slot(record.slot);
+    proposals.push_from_outbox(partition, &record, (group, number));
+    proposals.add_dependencies(
+        partition,
+        Dependencies(will.order.as_ref().map_or(&[], |order| &order.dependencies)),
+    );
+    if Fault::WillTwice.is_in(groups.fault) {
+        let repeated = Record { token: None, ..record };
+        proposals.push_from_outbox(partition, &repeated, (group, number));
+    }
+    rules.work()
 }
 
 /// Proposes that a partition forgets the tokens of ended sessions, given by outbox number and incarnation.
@@ -241,11 +272,16 @@ fn will_names<'a>(client_id: &str, will: &Will, groups: &Groups, block: &'a mut 
     {
         return Extension::default();
     }
+    let Sender { client_id, user, common_name } = will_sender(client_id, will);
+    ExtensionFields { client_id, user, common_name, copy: false, owner }.encode(block)
+}
+
+fn will_sender<'a>(client_id: &'a str, will: &'a Will) -> Sender<'a> {
     let (user, common_name) = match &will.client {
         Some(client) => (client.user.as_deref(), client.common_name.as_deref()),
         None => (Subject::parse(&will.username).name(), None),
     };
-    ExtensionFields { client_id: Some(client_id), user, common_name, copy: false, owner }.encode(block)
+    Sender { client_id: Some(client_id), user, common_name }
 }
 
 /// Fields that only `connected` or only `disconnected` has.

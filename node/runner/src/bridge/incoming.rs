@@ -122,7 +122,13 @@ impl<'a> Incoming<'a> {
         ack: &Ack<'_>,
         effects: &mut Effects,
     ) -> Result<(), Failure> {
-        if ack.reason.is_error() && ack.reason != ReasonCode::NotAuthorized {
+        if ack.reason == ReasonCode::PayloadFormatInvalid {
+            // The target would send the same message again without end.
+            effects.skipped += 1;
+            effects
+                .failures
+                .push(Failure::refused("dropped a message of the target: a topic rule refuses it"));
+        } else if ack.reason.is_error() && ack.reason != ReasonCode::NotAuthorized {
             return Err(Failure::unavailable(format!(
                 "the log cannot accept messages at the moment: {}",
                 ack.reason

@@ -31,6 +31,8 @@ pub enum AccessKind {
     View = 10,
     /// The policy of the shared subscriptions with one Share Name.
     SharePolicy = 11,
+    /// A rule for the messages of some topics.
+    TopicRule = 12,
 }
 
 impl AccessKind {
@@ -55,6 +57,7 @@ impl AccessKind {
                 | Self::Integration
                 | Self::View
                 | Self::SharePolicy
+                | Self::TopicRule
         )
     }
 
@@ -65,6 +68,7 @@ impl AccessKind {
             Self::Setting => 64,
             Self::Integration | Self::View => 128,
             Self::Role => 4_096,
+            Self::TopicRule => 2_000,
             Self::CertificateRule | Self::Administrator | Self::Token | Self::Login | Self::SharePolicy => {
                 1_000
             }

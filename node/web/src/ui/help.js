@@ -10,6 +10,7 @@ const KEYS = [
   [['g', 'c'], 'Clients'],
   [['g', 'm'], 'Messages'],
   [['g', 't'], 'Topics'],
+  [['g', 'r'], 'Rules'],
   [['g', 'i'], 'Integrations'],
   [['g', 'a'], 'Access'],
   [['g', 'l'], 'Cluster'],

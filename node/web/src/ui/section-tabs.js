@@ -14,6 +14,7 @@ const SECTIONS = {
     'shared/policies': 'Share policies',
     connect: 'Connect a device',
   },
+  Rules: { rules: 'Topic rules' },
   Integrations: { integrations: 'All integrations', kafka: 'Kafka consumers', 'kafka/views': 'Kafka views' },
   Access: {
     access: 'Refusals',

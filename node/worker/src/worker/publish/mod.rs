@@ -1,5 +1,6 @@
 //! Incoming PUBLISH packets, from their checks to their acknowledgements.
 
+mod topic_rules;
 pub(crate) mod ended_publishers;
 pub(crate) mod on_demand;
 pub(crate) mod qos2_inbound;

@@ -86,7 +86,7 @@ impl Publisher {
             return;
         }
         if !topic_name_valid(copy.topic, &conns.env.settings.limits)
-            || retained_limits::count(conns, key, copy.topic, birth).is_some()
+            || retained_limits::count(conns, key, &copy, birth).is_some()
         {
             return conns.env.counters.dropped(Dropped::BirthCertificate);
         }

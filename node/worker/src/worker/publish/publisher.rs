@@ -12,6 +12,7 @@ use holdfast_node_base::metrics::{Dropped, Limited};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::history::without_position;
 use holdfast_node_channel::{ConnectionKey, PublishBatch, Refused, Request};
+use holdfast_node_integration::topic_rules::RuleApplier;
 use holdfast_node_session::{Ack, DeferredPublish, ReadyAck};
 use holdfast_node_session::{Inbound, UsedPath};
 use smallvec::SmallVec;
@@ -50,6 +51,8 @@ pub(crate) struct Publisher {
     /// Buffer for the extension block of a record.
     pub(crate) block: Vec<u8>,
     pub(crate) numbering: Numbering,
+    /// `None` until the first message under a topic rule.
+    pub(super) topic_rules: Option<Box<RuleApplier>>,
 }
 
 /// Acknowledgement that a publish needs.
@@ -97,6 +100,7 @@ impl Publisher {
             unawaited_bytes: 0,
             block: Vec::new(),
             numbering: Numbering::default(),
+            topic_rules: None,
         }
     }
 
@@ -146,8 +150,6 @@ impl Publisher {
             return self.refuse_publish(conns, key, publish);
         }
         let (publisher, epoch) = (session.publisher, low_epoch(session.epoch));
-        let follows_logged = publish.qos == Qos::AtMostOnce
-            && (session.inbound.must_defer() || session.inbound.must_defer_qos0());
         let properties = without_position(&publish.properties.forward);
         let record = Record {
             order: Default::default(),
@@ -163,8 +165,30 @@ impl Publisher {
             properties: &properties,
             payload: publish.payload,
         };
+        if conns.env.context.shared.topic_rules.is_in_use() {
+            return self.publish_under_rules(conns, qos0, key, record, publish, verdict);
+        }
+        self.publish_accepted(conns, qos0, key, record, publish, verdict)
+    }
+
+    /// Stores or routes a message that permissions and topic rules allow.
+    #[inline(always)]
+    pub(super) fn publish_accepted(
+        &mut self,
+        conns: &mut Connections,
+        qos0: &mut Qos0Path<'_>,
+        key: ConnectionKey,
+        record: Record<'_>,
+        publish: &Publish<'_>,
+        verdict: Verdict,
+    ) -> Result<(), Close> {
+        let topic = record.topic;
+        let follows_logged = publish.qos == Qos::AtMostOnce && {
+            let inbound = &conns.open_session(key).inbound;
+            inbound.must_defer() || inbound.must_defer_qos0()
+        };
         if publish.retain {
-            if let Some(limit) = retained_limits::count(conns, key, topic, publish) {
+            if let Some(limit) = retained_limits::count(conns, key, &record, publish) {
                 return self.refuse_retained(conns, key, &record, publish, limit);
             }
             conns.open_session(key).inbound.note_retained();
@@ -234,13 +258,23 @@ impl Publisher {
         key: ConnectionKey,
         publish: &Publish<'_>,
     ) -> Result<(), Close> {
+        self.refuse_with(conns, key, publish, ReasonCode::NotAuthorized)
+    }
+
+    /// Acknowledges a PUBLISH with a reason that a second attempt would not change, and drops the message.
+    pub(super) fn refuse_with(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        publish: &Publish<'_>,
+        reason: ReasonCode,
+    ) -> Result<(), Close> {
         let Some(packet_id) = publish.packet_id else { return Ok(()) };
         let session = conns.open_session(key);
         let ack = if publish.qos == Qos::ExactlyOnce { Ack::PubRec } else { Ack::PubAck };
         // Before 5.0 a client can be refused only by closing its connection. A positive acknowledgement only means that
         // the message was received [MQTT-3.3.5-2].
-        let reason =
-            if session.version == Version::V5 { ReasonCode::NotAuthorized } else { ReasonCode::Success };
+        let reason = if session.version == Version::V5 { reason } else { ReasonCode::Success };
         if ack == Ack::PubRec && !reason.is_error() {
             session.inbound.qos2_arrives(packet_id.get(), 0, false);
         }

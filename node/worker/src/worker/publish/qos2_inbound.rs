@@ -7,7 +7,7 @@
 
 use std::hash::Hasher;
 
-use holdfast_codec::{Ack as AckPacket, AckKind, PacketId, Publish, ReasonCode, Version, encode_ack};
+use holdfast_codec::{Ack as AckPacket, AckKind, PacketId, Publish, Qos, ReasonCode, Version, encode_ack};
 use holdfast_node_base::message::Record;
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_session::{Ack, DeferredPublish, Qos2Arrival, Session};
@@ -31,6 +31,13 @@ fn content_hash(session: &Session, record: &Record<'_>) -> u64 {
     hasher.write_u8(0xff);
     hasher.write(record.payload);
     hasher.finish()
+}
+
+/// Whether a PUBLISH repeats a QoS 2 message that was accepted and is not released yet.
+pub(super) fn is_repeat(session: &Session, record: &Record<'_>, publish: &Publish<'_>) -> bool {
+    let Some(id) = publish.packet_id.filter(|_| publish.qos == Qos::ExactlyOnce) else { return false };
+    session.inbound.is_counted(id.get())
+        && session.inbound.known_hash(id.get()) == Some(content_hash(session, record))
 }
 
 impl Publisher {

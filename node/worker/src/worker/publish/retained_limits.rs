@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{MutexGuard, PoisonError};
 
 use holdfast_codec::{Publish, ReasonCode};
+use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::Limited;
 use holdfast_node_base::topic::sparkplug;
 use holdfast_node_channel::retained_usage::{RetainedUsage, SharedUsage};
@@ -135,13 +136,14 @@ pub(crate) fn finish(conns: &mut Connections, key: ConnectionKey) {
     }
 }
 
-/// Counts a PUBLISH as the retained message of `topic`, after [`must_wait`]. Returns the limit that refuses it.
+/// Counts the record of a PUBLISH as a retained message, after [`must_wait`]. Returns the limit that refuses it.
 pub(crate) fn count(
     conns: &mut Connections,
     key: ConnectionKey,
-    topic: &str,
+    record: &Record<'_>,
     publish: &Publish<'_>,
 ) -> Option<Limited> {
+    let topic = record.topic;
     let (now, is_memory_low) = (conns.env.now.monotonic, conns.env.context.shared.memory.is_low());
     let session = conns.open_session(key);
     let usage = session.client.retained_usage.as_ref();
@@ -161,7 +163,7 @@ pub(crate) fn count(
     {
         return Some(Limited::RetainedIndex);
     }
-    let bytes = (topic.len() + publish.properties.forward.len() + publish.payload.len()) as u64;
+    let bytes = (topic.len() + record.properties.len() + publish.payload.len()) as u64;
     (!lock(usage?).try_put(topic, bytes, &session.client.quotas(), now) && may_refuse())
         .then_some(Limited::Quota)
 }

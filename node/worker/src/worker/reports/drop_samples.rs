@@ -1,8 +1,8 @@
 //! Tells operators whose messages are dropped. A flood costs a worker a bounded number of notes.
 
-use holdfast_node_access::logins::{DROPPED, ProviderReason, RefusedClient};
+use holdfast_node_access::logins::RefusedClient;
 use holdfast_node_base::metrics::Dropped;
-use holdfast_node_channel::client_log::DroppedMessage;
+use holdfast_node_session::Session;
 
 use crate::worker::connection::open::OpenConnection;
 
@@ -10,11 +10,20 @@ use crate::worker::connection::open::OpenConnection;
 const INTERVAL: u32 = 5;
 /// Notes of a worker in that time.
 const NOTES_MAX: usize = 100;
-const TOPIC_BYTES_MAX: usize = 256;
 
 /// Notes a dropped message. A forbidden PUBLISH is also a refusal.
 #[cold]
 pub(crate) fn note(open: &mut OpenConnection<'_>, why: Dropped, topic: &str, is_forbidden: bool) {
+    note_with_rule(open, why, topic, |session| is_forbidden.then(|| session.client.publish_refusal(topic)));
+}
+
+/// The same. `rule` describes what has refused the message, and is called only if there is a note.
+pub(crate) fn note_with_rule(
+    open: &mut OpenConnection<'_>,
+    why: Dropped,
+    topic: &str,
+    rule: impl FnOnce(&Session) -> Option<String>,
+) {
     let interval = open.env.second() / INTERVAL;
     let (noted_in, noted) = &mut open.env.noted_drops;
     if std::mem::replace(noted_in, interval) != interval {
@@ -31,22 +40,7 @@ pub(crate) fn note(open: &mut OpenConnection<'_>, why: Dropped, topic: &str, is_
         user: session.client.user().map(str::to_owned),
         address,
     };
-    let rule = is_forbidden.then(|| session.client.publish_refusal(topic));
-    let (env, topic) = (&open.env, &topic[..topic.floor_char_boundary(TOPIC_BYTES_MAX)]);
-    let (shared, time) = (&env.context.shared, env.now.wall);
-    if let Some(rule) = &rule {
-        let reason = ProviderReason {
-            result: DROPPED,
-            ..ProviderReason::failure("roles", format!("it may not publish to {topic}: {rule}"))
-        };
-        shared.logins.report(
-            env.settings.listeners.get(listener).map_or("", String::as_str),
-            client.clone(),
-            vec![reason],
-            time,
-        );
-    }
-    let event = DroppedMessage { cause: why.label(), topic, rule: rule.as_deref() }.to_event(time);
-    shared.client_log.add(&client.client_id, event);
-    shared.logins.dropped(client, why.label(), topic, time);
+    let env = &open.env;
+    let listener = env.settings.listeners.get(listener).map_or("", String::as_str);
+    env.context.shared.note_drop(listener, client, why, topic, rule(session).as_deref(), env.now.wall);
 }

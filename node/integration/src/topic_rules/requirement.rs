@@ -1,0 +1,151 @@
+//! The setting `require`: a condition that runs on the thread of the publisher, and so has a budget.
+//!
+//! The unit of work is about one comparison. Work is counted and not timed, so all nodes decide alike.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use cel::common::ast::{Expr, operators};
+use cel::{ExecutionError, IdedExpr, Value};
+
+use crate::batch::Message;
+use crate::condition::{Condition, TYPES, operands};
+
+/// Work of all rules for one message, at most.
+pub const MESSAGE_WORK_MAX: usize = 4_000_000;
+/// Budget of an empty message.
+const MESSAGE_WORK_MIN: usize = 50_000;
+/// Budget for each byte of a message. Many small messages in one read must not cost the maximum each.
+const BUDGET_PER_BYTE: usize = 500;
+/// Size of a payload that a condition reads.
+const PAYLOAD_BYTES_MAX: usize = 64 * 1024;
+/// Work to prepare an evaluation.
+const START_WORK: usize = 200;
+/// Work to turn one byte into a value.
+const DECODE_WORK: usize = 10;
+/// Work for one operator or operand.
+const NODE_WORK: usize = 10;
+
+const TOO_MUCH_WORK: &str = "`require` needs too many steps for this message";
+
+/// The work that all rules together do for one message.
+pub(super) struct Budget {
+    /// It is atomic because the interpreter asks for `Sync`.
+    used: AtomicUsize,
+    max: usize,
+}
+
+impl Budget {
+    pub(super) fn new(message: &Message<'_>) -> Self {
+        let bytes = message.topic.len() + message.properties.len() + message.payload.len();
+        let max = MESSAGE_WORK_MIN + bytes * BUDGET_PER_BYTE;
+        Self { used: AtomicUsize::new(0), max: max.min(MESSAGE_WORK_MAX) }
+    }
+
+    pub(super) fn used(&self) -> usize {
+        self.used.load(Ordering::Relaxed).min(self.max)
+    }
+
+    /// Counts work. Returns whether it may be done.
+    fn spend(&self, work: usize) -> bool {
+        self.used.fetch_add(work, Ordering::Relaxed) + work <= self.max
+    }
+}
+
+/// A checked `require`.
+#[derive(Debug)]
+pub(super) struct Requirement {
+    condition: Condition,
+    cost: Cost,
+}
+
+impl Requirement {
+    pub(super) fn parse(source: &str) -> Result<Self, String> {
+        let condition = Condition::parse(source).map_err(|invalid| invalid.reason)?;
+        let mut cost = Cost::default();
+        cost.add(condition.tree(), &[])?;
+        Ok(Self { condition, cost })
+    }
+
+    /// Fails with the cause unless the condition is true. The cause has no part of the payload, because viewers read it.
+    pub(super) fn check(&self, message: &Message<'_>, budget: &Budget) -> Result<(), &'static str> {
+        let cost = &self.cost;
+        let payload_bytes = if cost.reads_payload { message.payload.len() } else { 0 };
+        if payload_bytes > PAYLOAD_BYTES_MAX {
+            return Err("the payload is larger than the 64 KiB that `require` reads");
+        }
+        let bytes = message.topic.len() + message.properties.len() + payload_bytes;
+        if !budget.spend(START_WORK + cost.nodes * NODE_WORK + bytes * (DECODE_WORK + cost.reads)) {
+            return Err(TOO_MUCH_WORK);
+        }
+        let step_work = cost.loop_nodes * NODE_WORK + bytes * cost.loop_reads;
+        let result = self.condition.resolve(message, &|| !budget.spend(step_work));
+        match result {
+            // `||` hides an error of its other side.
+            _ if !budget.spend(0) => Err(TOO_MUCH_WORK),
+            Ok(Value::Bool(true)) => Ok(()),
+            Ok(Value::Bool(false)) => Err("`require` is false"),
+            Ok(_) => Err("`require` is neither true nor false"),
+            Err(ExecutionError::IterationBudgetExceeded { .. }) => Err(TOO_MUCH_WORK),
+            Err(ExecutionError::NoSuchKey(_) | ExecutionError::IndexOutOfBounds(_)) => {
+                Err("the message lacks a field that `require` reads")
+            }
+            Err(_) => {
+                Err("a value has the wrong type or range for `require`; numbers in a payload are doubles")
+            }
+        }
+    }
+}
+
+/// The parts of an expression that cost work.
+#[derive(Debug, Default)]
+struct Cost {
+    /// Operators and operands.
+    nodes: usize,
+    /// Those that are inside of loops.
+    loop_nodes: usize,
+    /// Uses of variables. Each may read the whole message.
+    reads: usize,
+    /// Those that may do so in every step of a loop. The element of the step is no such use.
+    loop_reads: usize,
+    reads_payload: bool,
+}
+
+impl Cost {
+    /// `locals` are the variables of the innermost loop around the expression.
+    fn add(&mut self, expression: &IdedExpr, locals: &[&str]) -> Result<(), &'static str> {
+        let is_in_loop = !locals.is_empty();
+        self.nodes += 1;
+        self.loop_nodes += usize::from(is_in_loop);
+        match &expression.expr {
+            Expr::Ident(name) => {
+                let is_outer = !locals.contains(&name.as_str()) && !TYPES.contains(&name.as_str());
+                self.reads += 1;
+                self.loop_reads += usize::from(is_in_loop && is_outer);
+                self.reads_payload |= matches!(name.as_str(), "payload" | "payload_text");
+            }
+            Expr::Comprehension(fold) => {
+                // Loops over computed values can double a string in each of a few steps.
+                if !is_field_or_constant(&fold.iter_range) {
+                    return Err("a loop must run over a field of the message or over a constant list");
+                }
+                for part in [&fold.loop_cond, &fold.loop_step] {
+                    self.add(part, &[&fold.iter_var, &fold.accu_var])?;
+                }
+            }
+            _ => {}
+        }
+        operands(expression).into_iter().try_for_each(|part| self.add(part, locals))
+    }
+}
+
+fn is_field_or_constant(expression: &IdedExpr) -> bool {
+    match &expression.expr {
+        Expr::Ident(_) => true,
+        Expr::Select(select) => is_field_or_constant(&select.operand),
+        Expr::Call(call) => {
+            call.func_name == operators::INDEX && call.args.first().is_some_and(is_field_or_constant)
+        }
+        Expr::List(list) => list.elements.iter().all(|element| matches!(element.expr, Expr::Literal(_))),
+        _ => false,
+    }
+}

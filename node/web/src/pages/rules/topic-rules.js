@@ -1,0 +1,84 @@
+/** Topic rules: an expiry, the verified sender and a condition for the messages of some topics. */
+import { html } from 'lib/html.js';
+import { DocumentEditor, Documents } from 'ui/documents.js';
+import { Check, Field } from 'ui/forms.js';
+import { State } from 'ui/states.js';
+import { Title } from 'ui/title.js';
+import { MessageTest } from './message-test.js';
+
+/** @typedef {{filter?: string, expiry?: string, add?: string[], require?: string, deny_delete?: boolean}} Rule */
+
+const PROPERTIES = {
+  user: 'Add the authenticated user (holdfast-user)',
+  client_id: 'Add the client id (holdfast-client-id)',
+  time: 'Add the time (holdfast-time)',
+};
+
+/** @param {Rule} rule */
+function effects(rule) {
+  const parts = [
+    rule.expiry && `${rule.expiry} expiry`,
+    rule.require && 'condition',
+    rule.deny_delete && 'no deletion',
+    rule.add && `adds ${rule.add.join(', ')}`,
+  ];
+  return parts.filter(Boolean).join(', ');
+}
+
+/** @type {import('ui/table.js').Column[]} */
+const COLUMNS = [
+  { title: 'Filter', kind: 'mono', cell: (rule) => rule.filter },
+  { title: 'Effect', kind: 'secondary', cell: effects },
+];
+
+export const TopicRules = () => html`
+  <div class="title"><${Title}>Topic rules<//></div>
+  <${Documents}
+    target="access/topic_rules"
+    noun="rule"
+    sentence=${html`All matching rules apply to a new message. See <a href="#/drops/topic_rule">whose messages they refuse</a>.`}
+    columns=${COLUMNS}
+    Editor=${Editor}
+    empty=${html`<${State} title="There are no rules yet" text="A rule checks messages, lets them expire, or names their sender." />`}
+  >
+    <${MessageTest} />
+  <//>
+`;
+
+/** @param {Record<string, string>} values */
+const read = (values) => ({
+  filter: values.filter,
+  expiry: values.expiry.trim() || undefined,
+  add: Object.keys(PROPERTIES).filter((name) => values[name]),
+  require: values.require.trim() || undefined,
+  deny_delete: Boolean(values.deny_delete),
+});
+
+/** @param {{stored: Rule}} props */
+function Editor(props) {
+  const { stored } = props;
+  const properties = Object.entries(PROPERTIES).map(
+    ([name, label]) => html`<${Check} label=${label} name=${name} initial=${stored.add?.includes(name)} />`,
+  );
+  const removal = stored.add
+    ? 'Unless another rule adds properties, publishers can then forge the sender.'
+    : 'Stored messages stay as they are.';
+  return html`<${DocumentEditor} ...${props} read=${read} removal=${removal}>
+    <${Field} label="Topic filter" name="filter" initial=${stored.filter} hint="Such as plant/+/command." required />
+    <${Field}
+      label="Expiry"
+      name="expiry"
+      initial=${stored.expiry}
+      hint="Such as 10m. It applies where the publisher sets none, also to retained messages."
+    />
+    ${properties}
+    <${Field}
+      label="Condition"
+      name="require"
+      rows="3"
+      initial=${stored.require}
+      hint=${'In CEL, such as payload.speed <= 100. A message is refused unless it is true.'}
+    />
+    <${Check} label="Refuse the deletion of retained messages" name="deny_delete" initial=${stored.deny_delete} />
+  <//>`;
+}

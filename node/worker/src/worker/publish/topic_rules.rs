@@ -1,0 +1,79 @@
+//! Topic rules for the messages of clients and bridges.
+
+use holdfast_codec::{Publish, ReasonCode, Version};
+use holdfast_node_access::logins::ProviderReason;
+use holdfast_node_base::characters::Verdict;
+use holdfast_node_base::message::Record;
+use holdfast_node_base::metrics::{Dropped, topic_rules};
+use holdfast_node_channel::ConnectionKey;
+use holdfast_node_integration::topic_rules::{RuleRefusal, Sender};
+use holdfast_node_session::Session;
+
+use super::publisher::Publisher;
+use super::qos0::Qos0Path;
+use super::qos2_inbound::is_repeat;
+use crate::worker::connection::connections::Connections;
+use crate::worker::context::close::Close;
+use crate::worker::reports::{client_events, drop_samples, refusals};
+
+impl Publisher {
+    /// Applies the rules to a PUBLISH that its client has the permission for, and publishes or refuses it.
+    #[inline(never)]
+    pub(super) fn publish_under_rules(
+        &mut self,
+        conns: &mut Connections,
+        qos0: &mut Qos0Path<'_>,
+        key: ConnectionKey,
+        record: Record<'_>,
+        publish: &Publish<'_>,
+        verdict: Verdict,
+    ) -> Result<(), Close> {
+        // The record borrows its new properties from the applier.
+        let mut rules = self.topic_rules.take().unwrap_or_default();
+        rules.follow(&conns.env.context.shared.topic_rules);
+        let date = conns.env.date();
+        let session = &*conns.open_session(key);
+        // The first copy may be stored already, so a newer rule must not refuse the second one.
+        let applied = if is_repeat(session, &record, publish) {
+            Ok(rules.complete(record, sender(session), date))
+        } else {
+            rules.apply(record, sender(session), date)
+        };
+        let result = match applied {
+            Ok(record) => self.publish_accepted(conns, qos0, key, record, publish, verdict),
+            Err(refusal) => report(conns, key, record.topic, &refusal)
+                .and_then(|()| self.refuse_with(conns, key, publish, ReasonCode::PayloadFormatInvalid)),
+        };
+        self.topic_rules = Some(rules);
+        result
+    }
+}
+
+fn sender(session: &Session) -> Sender<'_> {
+    let client = &session.client;
+    // The role of an integration takes its name for `${user}`, but a real user may have that name too.
+    let user = client.user().filter(|_| client.integration.is_none());
+    Sender { client_id: Some(&session.client_id), user, common_name: client.common_name() }
+}
+
+/// Counts and notes a refused message. Fails with the reason to close the connection, if the settings say so.
+#[cold]
+fn report(
+    conns: &mut Connections,
+    key: ConnectionKey,
+    topic: &str,
+    refusal: &RuleRefusal,
+) -> Result<(), Close> {
+    conns.env.counters.dropped(Dropped::TopicRule);
+    topic_rules::count_refusal(&refusal.rule);
+    if let Some(mut open) = conns.open_at(key.slot) {
+        drop_samples::note_with_rule(&mut open, Dropped::TopicRule, topic, |_| Some(refusal.to_string()));
+        client_events::add_drops(&mut open, Dropped::TopicRule, 1);
+    }
+    if conns.open_session(key).version < Version::V5 && conns.env.settings.close_refused_3x {
+        let reason = ProviderReason::failure("topic rules", format!("{refusal} (access.refused_3x)"));
+        refusals::report(conns, key, None, vec![reason]);
+        return Err(Close::ByBroker(ReasonCode::PayloadFormatInvalid));
+    }
+    Ok(())
+}
