@@ -189,6 +189,13 @@ groups:
         annotations:
           summary: "a shared subscription has new dead letters"
           description: "`holdfast status` and the overview of the console name it."
+      - alert: HoldfastDelayedOverdue
+        expr: max by (job) (holdfast_delayed_overdue_seconds) > 60
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "a delayed message is more than a minute late"
+          description: "`holdfast status` shows whether a disk is full or a group has no leader."
       - alert: HoldfastBacklogGrowing
         expr: max by (job) (holdfast_findings{code="backlog_growing"}) > 0
         for: 10m

@@ -178,6 +178,12 @@ impl SecurityContext {
         self.mount_point.as_deref()
     }
 
+    /// The name of the client's listener, if that has rules of its own.
+    #[doc(hidden)]
+    pub fn listener_name(&self) -> Option<&str> {
+        self.policy.listener().map(|listener| listener.name.as_str())
+    }
+
     fn is_outside_mount_point(&self, topic: &str) -> bool {
         self.mount_point().is_some_and(|prefix| {
             topic.strip_prefix(prefix).is_none_or(|rest| rest.is_empty() || is_reserved(rest))

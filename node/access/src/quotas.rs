@@ -25,10 +25,16 @@ pub struct Quotas {
     /// Bytes of the retained messages of a user: topics, properties and payloads.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retained_bytes: Option<u64>,
+    /// Delayed messages of a user that wait, up to 100,000.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub delayed_messages: Option<u64>,
+    /// Bytes of the delayed messages of a user that wait: topics, properties and payloads.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub delayed_bytes: Option<u64>,
 }
 
 impl Quotas {
-    /// Retained messages of a user with any quota for them, at most. A node reads their list at once.
+    /// Retained or delayed messages of a user with any quota for them, at most. A node reads their list at once.
     pub const RETAINED_MESSAGES_MAX: u64 = 100_000;
 
     /// Whether nothing is limited.
@@ -41,6 +47,12 @@ impl Quotas {
         self.retained_messages.or(self.retained_bytes).is_some()
     }
 
+    /// Whether delayed messages are limited.
+    #[doc(hidden)]
+    pub fn limits_delayed(&self) -> bool {
+        self.delayed_messages.or(self.delayed_bytes).is_some()
+    }
+
     /// The lower of each limit.
     pub(crate) fn and(self, other: Self) -> Self {
         let lower = |of: fn(Self) -> Option<u64>| [self, other].into_iter().filter_map(of).min();
@@ -50,6 +62,8 @@ impl Quotas {
             will_bytes: lower(|quotas| quotas.will_bytes),
             retained_messages: lower(|quotas| quotas.retained_messages),
             retained_bytes: lower(|quotas| quotas.retained_bytes),
+            delayed_messages: lower(|quotas| quotas.delayed_messages),
+            delayed_bytes: lower(|quotas| quotas.delayed_bytes),
         }
     }
 }

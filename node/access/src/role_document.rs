@@ -110,7 +110,10 @@ pub enum RoleFault {
     )]
     Placeholder(usize, String),
     /// A quota is too high.
-    #[error("quotas.retained_messages must be at most {}", Quotas::RETAINED_MESSAGES_MAX)]
+    #[error(
+        "quotas.delayed_messages and quotas.retained_messages must be at most {}",
+        Quotas::RETAINED_MESSAGES_MAX
+    )]
     Quota,
     /// The mount point is invalid.
     #[error("mount_point {0}")]

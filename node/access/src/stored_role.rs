@@ -51,7 +51,9 @@ impl StoredRole {
         if document.rules.len() + document.first_match.len() > RULES_MAX {
             return Err(RoleFault::TooMany);
         }
-        if document.quotas.retained_messages > Some(Quotas::RETAINED_MESSAGES_MAX) {
+        if document.quotas.retained_messages.max(document.quotas.delayed_messages)
+            > Some(Quotas::RETAINED_MESSAGES_MAX)
+        {
             return Err(RoleFault::Quota);
         }
         let (mut rules, mut templates) = (Vec::new(), Vec::new());

@@ -6,7 +6,7 @@ use clap::Command;
 
 const GROUPS: [(&str, &str); 8] = [
     ("Run and watch", "start check-config status ready events rates"),
-    ("Messages", "publish subscribe messages retained topics trace topic-rule integration"),
+    ("Messages", "publish subscribe messages retained delayed topics trace topic-rule integration"),
     ("Clients", "clients client subscriptions shared refusals"),
     ("Kafka consumers", "view group"),
     ("Client access", "user role block provider cert-rule limits access passwd cert"),
@@ -45,6 +45,8 @@ const EXAMPLES: &[&str] = &[
     "client subscribe pump-07 'plant/7/#'",
     "client unsubscribe pump-07 'plant/7/#'",
     "subscriptions --topic plant/7/order",
+    "delayed list 'plant/#'",
+    "delayed cancel --filter plant/7/light",
     "shared list",
     "shared set workers --ack-timeout 5m --attempts-max 5 --strategy hash_topic",
     "shared policies",

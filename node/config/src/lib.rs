@@ -400,6 +400,8 @@ pub struct Mqtt {
     pub retained_available: bool,
     /// Whether Sparkplug births are retained below `$sparkplug/certificates/`.
     pub sparkplug_aware: bool,
+    /// Whether `$delayed/SECONDS/TOPIC` delays a message.
+    pub delayed_publish: bool,
     /// Whether a client may publish to `$SYS/broker/connection/ID/state` with its own id.
     pub bridge_states: bool,
     /// Messages of clients with a larger payload are dropped. Unit: bytes.

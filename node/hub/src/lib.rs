@@ -14,6 +14,7 @@ mod clock_jumps;
 mod replication;
 mod query_kinds;
 mod queries;
+mod delayed;
 mod kafka;
 mod storage;
 mod access;
@@ -115,6 +116,7 @@ pub struct Hub {
     /// Reads of the log that pass between the reader threads of two nodes.
     fetches: Fetches,
     retained_reads: RetainedReads,
+    releases: delayed::Releases,
     integrations: Integrations,
     new_sessions: NewSessions,
     lockstep: Lockstep,
@@ -455,6 +457,7 @@ impl Hub {
                         &mut serving.proposals,
                     );
                     serving.proposals.push_delayed();
+                    delayed::release_due(self, now);
                 }
                 (MaintenanceAction::ProposeExpired, None) => {}
                 (MaintenanceAction::WakeHub, _) => self.workers.wake_hub(),

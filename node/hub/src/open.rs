@@ -235,6 +235,7 @@ pub fn open(config: HubConfig) -> Result<OpenedHub, OpenError> {
         kafka: KafkaRelay::default(),
         fetches: Fetches::new(config.seed),
         retained_reads: RetainedReads::default(),
+        releases: Default::default(),
         integrations: Integrations::default(),
         new_sessions: NewSessions::default(),
         lockstep: Lockstep::new(config.commit_interval),

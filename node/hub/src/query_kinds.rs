@@ -6,6 +6,7 @@ use bytes::Bytes;
 use holdfast_cluster::link::Lane;
 use holdfast_log::{GroupId, NodeId};
 use holdfast_node_base::routing::Partition;
+use holdfast_node_channel::delayed::{DelayKeys, ListDelayed};
 use prost::Message;
 
 use crate::Hub;
@@ -44,6 +45,7 @@ const KINDS: &[(u32, Handler)] = &[
     kind::<crate::storage::log_bounds::ReadBounds>(),
     kind::<crate::sessions::session_questions::SessionDocuments>(),
     kind::<crate::integrations::MeasureLog>(),
+    kind::<DelayKeys>(),
     // Access control.
     kind::<crate::credentials::ReadCredential>(),
     kind::<crate::credentials::FollowCredentials>(),
@@ -96,6 +98,7 @@ pub(crate) fn answer_ready(hub: &mut Hub) -> bool {
         let handled = match kind {
             ScanQuery::NUMBER => answer_after_read::<ScanQuery>(hub, body, origin, number),
             ListRetained::NUMBER => answer_after_read::<ListRetained>(hub, body, origin, number),
+            ListDelayed::NUMBER => answer_after_read::<ListDelayed>(hub, body, origin, number),
             _ => KINDS
                 .iter()
                 .find(|(known, _)| *known == kind)
@@ -199,6 +202,11 @@ mod tests {
     #[test]
     fn each_kind_of_query_has_a_number_of_its_own() {
         assert_eq!(KINDS.iter().copied().collect::<BTreeMap<_, _>>().len(), KINDS.len());
-        assert!(KINDS.iter().all(|(kind, _)| ![ScanQuery::NUMBER, ListRetained::NUMBER].contains(kind)));
+        assert!(
+            KINDS
+                .iter()
+                .all(|(kind, _)| ![ScanQuery::NUMBER, ListRetained::NUMBER, ListDelayed::NUMBER]
+                    .contains(kind))
+        );
     }
 }

@@ -207,6 +207,7 @@ impl Hub {
             Query::Kafka(query) => self.workers.send_to_kafka(KafkaEvent::Query(query)),
             Query::Integration(query) => crate::integrations::answer(self, query),
             Query::ResetShare { share, next, reply } => lookups::reset_share(self, share, next, reply),
+            Query::Delayed(query) => crate::delayed::answer(self, query),
             Query::Publishers { hashes, reply } => lookups::publishers(self, hashes, reply),
             Query::Status(query) => lookups::answer_status(self, query),
             Query::Nodes(query) => self.node_questions.handle(query, self.groups.meta(), &mut self.peers),

@@ -9,6 +9,7 @@ use holdfast_node_access::{
 };
 use holdfast_node_base::limits::{ClientLimiter, ClientLimits, Limits};
 use holdfast_node_base::metrics::Limited;
+use holdfast_node_channel::delayed::Permissions;
 use holdfast_node_channel::retained_usage::SharedUsage;
 
 use super::{Feed, IntegrationClient, Subscription};
@@ -33,7 +34,7 @@ pub struct SessionClient {
     /// What the hub says about its next PUBLISH.
     #[doc(hidden)]
     pub retained_check: RetainedCheck,
-    /// The retained messages of its user. `None` until it retains one under a quota.
+    /// The retained and delayed messages of its user. `None` until it publishes one under a quota.
     #[doc(hidden)]
     pub retained_usage: Option<SharedUsage>,
     /// Its Receive Maximum. MQTT 5.0, 3.1.2.11.3.
@@ -123,6 +124,15 @@ impl SessionClient {
         self.access
             .as_ref()
             .is_none_or(|access| access.allows_flags(action, topic, PacketFlags { qos: qos.get(), retain }))
+    }
+
+    /// What a delayed message keeps of its permissions. `None`: it is an integration without a role.
+    #[doc(hidden)]
+    pub fn permissions(&self, client_id: &str) -> Option<Permissions> {
+        match &self.access {
+            Some(access) => Some(Permissions::of(access)),
+            None => self.integration.is_none().then(|| Permissions::anonymous(client_id)),
+        }
     }
 
     /// Its verified user name.
@@ -247,6 +257,13 @@ impl SessionClient {
         let principal = self.access.as_ref().map(|access| access.principal().clone());
         SecurityContext::new(policy, principal.unwrap_or_else(|| Principal::anonymous(Arc::clone(client_id))))
             .is_ok_and(|context| context.mount_point() == self.mount_point())
+    }
+
+    /// Whether its retained messages count for a quota.
+    #[doc(hidden)]
+    #[inline]
+    pub fn counts_retained(&self) -> bool {
+        self.retained_usage.is_some() && self.quotas().limits_retained()
     }
 
     /// The quotas of its roles.

@@ -48,6 +48,7 @@ pub(super) fn settings(config: &Config) -> Settings {
         connections_max: mqtt.connections_max.unwrap_or(usize::MAX),
         retained_available: mqtt.retained_available,
         sparkplug_aware: mqtt.sparkplug_aware,
+        delayed_publish: mqtt.delayed_publish,
         bridge_states: mqtt.bridge_states,
         payload_bytes_max: mqtt.payload_bytes_max,
         replay: mqtt.replay,

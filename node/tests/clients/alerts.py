@@ -39,6 +39,7 @@ CASES = {
     "SharedMemberSlow": ('holdfast_findings{code="shared_member_slow"}', "0+0", "1+0"),
     "SharedMessageFailing": ('holdfast_findings{code="shared_message_failing"}', "0+0", "1+0"),
     "SharedDeadLetters": ("holdfast_shared_dead_letters_total", "5+0", "5+1"),
+    "DelayedOverdue": ("holdfast_delayed_overdue_seconds", "1+0", "90+0"),
     "BacklogGrowing": ('holdfast_findings{code="backlog_growing"}', "0+0", "1+0"),
     "ClientIdConflict": ('holdfast_findings{code="client_id_conflict"}', "0+0", "1+0"),
     "ClientReconnecting": ('holdfast_findings{code="client_reconnecting"}', "0+0", "1+0"),

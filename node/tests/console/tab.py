@@ -27,6 +27,7 @@ PAGES = [
     ("topics", "topics/kelp/north/0417/temp-03m", "Stored in"),
     ("rules", "rules?new=1", "Refuse the deletion"),
     ("integrations", "integrations", "weather"),
+    ("delayed", "delayed", "No message is waiting"),
     ("integration", "integrations/orders", "line=417"),
     ("integration-settings", "integrations/orders?edit=1", "Advanced settings"),
     ("refusals", "access/refusals", "127.20.4.0/24"),

@@ -193,7 +193,11 @@ impl ApiState {
         let token = token.filter(|token| token.is_valid_for(digest));
         Ok(token.map(|token| {
             let rights = Rights { role: token.role, payloads: token.payloads };
-            let roles = TopicRoles { token: token.name.as_str().into(), roles: token.topic_roles.into() };
+            let roles = TopicRoles {
+                token: token.name.as_str().into(),
+                token_id: token_id(digest),
+                roles: token.topic_roles.into(),
+            };
             let proof = if roles.roles.is_empty() { Proof::Token } else { Proof::TopicToken(roles) };
             (format!("token:{}", token.name), rights, proof)
         }))

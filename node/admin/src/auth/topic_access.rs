@@ -14,6 +14,8 @@ use crate::http::problem::Problem;
 pub(crate) struct TopicRoles {
     /// Name of the token. It is the value of the placeholders `${user}` and `${client_id}`.
     pub(crate) token: Arc<str>,
+    /// Name of the row of the token.
+    pub(crate) token_id: String,
     /// A role that does not exist gives no rights.
     pub(crate) roles: Arc<[Box<str>]>,
 }
@@ -28,7 +30,7 @@ impl ApiState {
     /// # Errors
     /// [`Problem`] with status 403 if the roles cannot be used, and with 503 if the broker does not answer.
     pub(crate) async fn topic_access(&self, roles: Option<&TopicRoles>) -> Result<TopicAccess, Problem> {
-        let Some(TopicRoles { token, roles }) = roles.cloned() else { return Ok(TopicAccess(None)) };
+        let Some(TopicRoles { token, roles, .. }) = roles.cloned() else { return Ok(TopicAccess(None)) };
         let policy = self.ask(|reply| Query::Policy { reply }).await?;
         let policy = policy.ok_or_else(|| forbidden("do not exist"))?;
         let (user, rights) = (Some((*token).into()), Rights::Roles(roles));

@@ -8,6 +8,8 @@ mod topic_rule_test;
 mod publish;
 mod topics;
 mod trace;
+mod delayed;
+mod delayed_publish;
 mod topic_rules;
 pub(crate) mod dead_letters;
 
@@ -19,5 +21,6 @@ pub(crate) fn add(routes: &mut Routes) {
 
     topics::add(routes);
     trace::add(routes);
+    delayed::add(routes);
     topic_rule_test::add(routes);
 }

@@ -19,6 +19,7 @@ use holdfast_node_state::access::AuditedAction;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
+use super::delayed_publish::{split_delay, store_delayed};
 use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Shared, checked_body};
@@ -40,6 +41,7 @@ pub(super) fn add(routes: &mut Routes) {
                 503,
                 "This node is not serving, or the broker does not respond: the message may be stored or not.",
             )
+            .fails(409, "A delayed message needs a higher feature level.")
             .fails(507, "The disk of a node is full."),
     );
 }
@@ -49,7 +51,7 @@ pub(super) fn add(routes: &mut Routes) {
 #[serde(deny_unknown_fields)]
 #[schema(as = NewMessage)]
 pub(super) struct Message {
-    /// Name of the topic.
+    /// Name of the topic. With `mqtt.delayed_publish`, `$delayed/SECONDS/TOPIC` delays the message.
     topic: String,
     /// The payload as text.
     payload: Option<String>,
@@ -96,6 +98,7 @@ async fn publish(
         message(checked_body(body)?).map_err(|detail| Problem::bad_request(detail.to_owned()))?;
     let config = &api.node.get()?.config;
     check_limits(&message, config).map_err(Problem::bad_request)?;
+    let delay = split_delay(&api, &mut message)?;
     if !config.mqtt.allow_control_characters {
         let is_deletion = message.retain && message.payload.is_empty();
         match characters::check_message(&message.topic, &message.properties, is_deletion) {
@@ -114,7 +117,12 @@ async fn publish(
     if requester.topic_roles().is_none() {
         api.audit(&requester.author, vec![AuditedAction::new("publish", &message.topic, None)]).await?;
     }
-    match api.ask(|reply| Query::Publish { message: Box::new(message), reply }).await? {
+    let outcome = match delay {
+        Some(seconds) => store_delayed(&api, &requester, &message, seconds).await?,
+        None => api.ask(|reply| Query::Publish { message: Box::new(message), reply }).await?,
+    };
+    match outcome {
+        PublishOutcome::Stored if delay.is_some() => Ok(StatusCode::NO_CONTENT),
         PublishOutcome::Stored => {
             api.count_topics(counted);
             Ok(StatusCode::NO_CONTENT)
@@ -123,7 +131,7 @@ async fn publish(
             let cluster = api.ask(|reply| Query::Cluster { reply }).await?;
             let is_refusing = cluster.partitions.iter().any(|partition| partition.refuses_messages);
             let cause = cluster.nodes.iter().find_map(|node| node.load.storage?.cause(node.id));
-            let unknown = "the disk of a node is full, or its memory too low for a retained message (memory_max, storage.retained_index_bytes)";
+            let unknown = "the disk of a node is full, or its memory too low for a retained or delayed message (memory_max, storage.retained_index_bytes)";
             let detail = cause.filter(|_| is_refusing).unwrap_or_else(|| unknown.to_owned());
             Err(Problem::new(StatusCode::INSUFFICIENT_STORAGE, detail))
         }

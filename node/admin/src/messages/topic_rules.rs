@@ -22,6 +22,12 @@ struct RefusedMessage {
     last: Time,
 }
 
+/// The user name that topic rules see. An administrator is not the MQTT user of the same name.
+pub(super) fn sender_name(requester: &Requester) -> Option<String> {
+    let name = &requester.author.name;
+    (!name.is_empty()).then(|| format!("$api/{name}"))
+}
+
 impl ApiState {
     /// Applies the rules to a message of the API.
     ///
@@ -34,8 +40,7 @@ impl ApiState {
     ) -> Result<(), Problem> {
         let shared = self.shared().await?;
         let author = &requester.author;
-        // An administrator is not the MQTT user of the same name.
-        let user = (!author.name.is_empty()).then(|| format!("$api/{}", author.name));
+        let user = sender_name(requester);
         let sender = Sender { user: user.as_deref(), ..Sender::default() };
         let mut rules = shared.topic_rules.applier();
         let record = rules.apply(message.record(0), sender, cluster_time::date()).map_err(|refusal| {

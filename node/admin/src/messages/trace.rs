@@ -20,6 +20,7 @@ use holdfast_node_channel::query::status::{CursorSubscription, SessionCursor, Se
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
+use super::delayed::next_due;
 use crate::auth::routes::Routes;
 use crate::context::input::{Id, Shared, Url, checked, checked_id};
 use crate::context::nodes::NodeQuestion;
@@ -253,7 +254,29 @@ fn removed_sentence(client_id: &str, has_time: bool, has_lost: bool) -> String {
 
 async fn trace(State(api): Shared, id: Id, url: Url<TraceQuery>) -> Result<Json<Trace>, Problem> {
     let client_id = checked_id(id)?;
-    let TraceQuery { topic, at } = checked(url)?;
+    let query = checked(url)?;
+    let topic = query.at.is_none().then(|| query.topic.clone());
+    let Json(mut trace) = trace_stored(&api, client_id, query).await?;
+    if let Some(topic) = topic
+        && let Some(due) = next_due(&api, &topic).await?
+    {
+        let sentence = format!(" A delayed message to this topic waits, and is due at {due}.");
+        if let (None, Some(step)) = (&trace.position, trace.steps.last_mut()) {
+            step.detail = format!("No published message was found.{sentence}");
+            trace.sentence.clone_from(&step.detail);
+        } else {
+            trace.scope.push_str(&sentence);
+        }
+    }
+    Ok(Json(trace))
+}
+
+/// Traces the last message that was published to the topic.
+async fn trace_stored(
+    api: &ApiState,
+    client_id: String,
+    TraceQuery { topic, at }: TraceQuery,
+) -> Result<Json<Trace>, Problem> {
     let now = cluster_time::group_time();
     let until = at.as_deref().map_or(Some(now), |at| parse_time(at, now));
     let Some(until) = until.filter(|_| !topic.is_empty() && !is_wildcard(&topic)) else {

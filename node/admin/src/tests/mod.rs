@@ -183,6 +183,7 @@ fn answer(query: Query, ready: bool) {
         Query::SharedSubscriptions { reply, .. } => drop(reply.send(shared_subscriptions())),
         Query::ChangeSubscription(request) => request.answer(SubscriptionOutcome::NoSession),
         Query::ResetShare { reply, .. } => drop(reply.send(ResetOutcome::Unknown)),
+        Query::Delayed(_) => unreachable!("the simulated broker lacks the feature level"),
         Query::Watch(watch) => drop(watch.started.map(|reply| reply.send(()))),
         Query::Refusals { reply, .. } => drop(reply.send(Vec::new())),
         Query::Limits { reply } => drop(reply.send(limits().into())),
@@ -653,6 +654,7 @@ fn the_openapi_description_matches_the_answers() {
             let refusals = [
                 ("post", "/subscriptions", 400),
                 ("post", "/disconnect", 400),
+                ("post", "/delayed/cancel", 400),
                 ("post", "/capture", 400),
                 ("put", "/shared_policies/{name}", 409),
                 ("get", "/mqtt", 426),

@@ -17,7 +17,7 @@ pub(super) const DEPENDENCIES: u8 = 2;
 pub struct EntryFlags(u8);
 
 impl EntryFlags {
-    /// A record is retained or has a token, so the records have to be read.
+    /// A record is retained, is delayed or has a token, so the records have to be read.
     pub const STATEFUL: Self = Self(1);
 
     /// The flags as a byte.

@@ -96,6 +96,22 @@ impl<'a> Extension<'a> {
         self.0.first().filter(|flags| *flags & RETRY != 0).and_then(|_| self.user())
     }
 
+    /// The block of a delayed message that waits. It is queued for no recipient, and `header` follows the flags. From feature level 15 on.
+    #[doc(hidden)]
+    pub fn waiting(header: &[u8], buffer: &'a mut Vec<u8>) -> Self {
+        buffer.clear();
+        buffer.push(COPY | QUEUED);
+        buffer.extend_from_slice(header);
+        Self(buffer)
+    }
+
+    /// The header of [`Extension::waiting`].
+    #[doc(hidden)]
+    #[inline]
+    pub fn delay_header(self) -> Option<&'a [u8]> {
+        self.0.strip_prefix(&[COPY | QUEUED]).filter(|header| !header.is_empty())
+    }
+
     /// Client Identifier of the publisher; of a lifecycle event, that of its client.
     pub fn client_id(self) -> Option<&'a str> {
         self.name(0)

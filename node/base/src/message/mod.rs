@@ -134,7 +134,7 @@ impl<'a> Record<'a> {
 
     /// Flags that an entry with this record needs.
     pub fn entry_flags(&self) -> EntryFlags {
-        let stateful = self.retain || self.token.is_some();
+        let stateful = self.retain || self.token.is_some() || self.extension.delay_header().is_some();
         if stateful { EntryFlags::STATEFUL } else { EntryFlags::default() }
     }
 

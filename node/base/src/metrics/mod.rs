@@ -19,6 +19,8 @@ mod counter;
 mod health;
 mod integration;
 pub mod kafka;
+#[doc(hidden)]
+pub mod delayed;
 mod process;
 pub mod topic_rules;
 

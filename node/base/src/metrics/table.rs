@@ -230,6 +230,22 @@ pub const METRICS: &[Metric] = &[
         "holdfast_memory_low",
         "1 while this node is near its memory limit, so that the cluster refuses new durable sessions, subscriptions and retained messages.",
     ),
+    level("holdfast_delayed_messages", "Delayed messages that wait in the partitions that this node leads."),
+    bytes(
+        "holdfast_delayed_bytes",
+        Sort::Gauge,
+        "Topics, properties and payloads of the delayed messages that wait in the partitions that this node leads.",
+    ),
+    metric(
+        "holdfast_delayed_overdue_seconds",
+        Sort::Gauge,
+        Unit::Seconds,
+        "Longest time for which a delayed message in a partition that this node leads has been due.",
+    ),
+    total(
+        "holdfast_delayed_finished_total",
+        "Delayed messages that no longer wait, by outcome: published, forbidden or cancelled.",
+    ),
     bytes(
         "holdfast_retained_index_bytes",
         Sort::Gauge,

@@ -182,6 +182,8 @@ fn set_health() {
     set_stall(Duration::ZERO);
     set_certificate_end("link.pem".to_owned(), 1);
     set_memory_low(false);
+    delayed::set_waiting(0, 0, Duration::ZERO);
+    delayed::count_finished("published", 0);
     set_findings("node_down".to_owned(), 1);
     set_busy_ratio("hub", 0.5);
     count_window_commits(0);

@@ -4,6 +4,8 @@
 //! remove `$share/name/` from a filter first.
 
 pub mod bridge_state;
+#[doc(hidden)]
+pub mod delayed;
 mod trie;
 
 mod edge;

@@ -2,6 +2,8 @@
 
 pub mod access_answer;
 pub mod backup;
+#[doc(hidden)]
+pub mod delayed;
 pub mod integration;
 pub mod publish_outcome;
 pub mod nodes;
@@ -107,6 +109,9 @@ pub enum Query {
     },
     /// A query of a backup.
     Backup(BackupQuery),
+    /// A query about delayed messages.
+    #[doc(hidden)]
+    Delayed(delayed::DelayedQuery),
     /// A query about integrations.
     Integration(IntegrationQuery),
     /// A query about Kafka consumers.

@@ -6,6 +6,7 @@ pub mod resources;
 pub mod topic_rule_test;
 #[doc(hidden)]
 pub mod capture;
+mod delayed;
 #[doc(hidden)]
 pub mod subscribe;
 #[doc(hidden)]

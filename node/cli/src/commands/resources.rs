@@ -9,6 +9,7 @@ use ureq::http::Method;
 
 use super::access::{cell, encode, pending, table, with_query};
 use super::capture::CaptureArgs;
+use super::delayed::DelayedCommand;
 use super::groups::GroupCommand;
 use super::integrations::{read_document, read_settings};
 use super::messages::payload;
@@ -120,6 +121,15 @@ pub enum ResourceCommand {
         /// How many
         #[command(flatten)]
         list: ListArgs,
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Lists and cancels the messages to $delayed/SECONDS/TOPIC that wait
+    Delayed {
+        /// The command.
+        #[command(subcommand)]
+        command: DelayedCommand,
         /// The node whose API is used
         #[command(flatten)]
         api: ApiArgs,
@@ -284,6 +294,7 @@ impl ResourceCommand {
             | Self::Limits { api, .. }
             | Self::Subscriptions { api, .. }
             | Self::Retained { api, .. }
+            | Self::Delayed { api, .. }
             | Self::Refusals { api, .. }
             | Self::Audit { api, .. }
             | Self::Events { api, .. }
@@ -342,6 +353,7 @@ impl ResourceCommand {
                     &["client_id", "filter", "share", "qos"],
                 )
             }
+            Self::Delayed { command, .. } => command.run(api)?,
             Self::Retained { filter, list, .. } => table(
                 &with_column(pages("retained", &[("filter", filter.as_deref())], list)?, "payload", |item| {
                     payload(item, "payload")

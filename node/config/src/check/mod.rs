@@ -205,6 +205,7 @@ fn mqtt(layers: &Layers, memory_max: u64) -> Option<Mqtt> {
         connections_max: Some(wide(layers.number("mqtt.connections_max")?)).filter(|max| *max > 0),
         retained_available: layers.switch("mqtt.retained_available")?,
         sparkplug_aware: layers.switch("mqtt.sparkplug_aware")?,
+        delayed_publish: layers.switch("mqtt.delayed_publish")?,
         bridge_states: layers.switch("mqtt.bridge_states")?,
         payload_bytes_max: layers.number("mqtt.payload_bytes_max").map_or(usize::MAX, wide),
         replay: layers.switch("mqtt.replay")?,

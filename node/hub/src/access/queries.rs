@@ -46,6 +46,14 @@ pub(crate) fn session_group(op: &AccessOp, groups: &Groups) -> Option<GroupId> {
     Some(groups.route.session_group(id.group_name()))
 }
 
+fn has_delayed_quota(change: &AccessChange) -> bool {
+    let text = change.document.as_ref().filter(|text| text.contains("delayed_"));
+    let Some(document) = text.and_then(|text| serde_json::from_str::<Value>(text).ok()) else { return false };
+    // A user may have the rules of a role as its own.
+    let mut quotas = [&document["quotas"], &document["rules"]["quotas"]].into_iter();
+    quotas.any(|quotas| quotas["delayed_messages"].is_number() || quotas["delayed_bytes"].is_number())
+}
+
 fn needs_level_7(change: &AccessChange) -> bool {
     let Some(document) = &change.document else { return false };
     match change.kind() {
@@ -95,7 +103,7 @@ pub(crate) fn feature_level(op: &AccessOp) -> u32 {
     let roles = op.changes.iter().filter(|change| change.kind() == AccessKind::Role);
     let mut roles =
         roles.filter_map(|change| serde_json::from_str::<RoleDocument>(change.document.as_ref()?).ok());
-    if op.changes.iter().any(|change| change.kind() == AccessKind::TopicRule) {
+    if op.changes.iter().any(|change| change.kind() == AccessKind::TopicRule || has_delayed_quota(change)) {
         MESSAGE_RULES_LEVEL
     } else if op.changes.iter().any(|change| change.kind() == AccessKind::SharePolicy) {
         SHARE_POLICY_LEVEL

@@ -12,6 +12,7 @@ mod wills;
 
 use holdfast_log::GroupId;
 use holdfast_node_access::{CredentialId, FoundCredential};
+use holdfast_node_channel::delayed::Credentials;
 use holdfast_node_channel::{Event, ReplyTo};
 use holdfast_node_state::access::AccessTable;
 
@@ -33,6 +34,29 @@ impl Replicas for Groups {
 /// A credential, if it exists and can be read. Only the leader of its group may call this.
 pub(crate) fn find(groups: &Groups, id: &CredentialId) -> Option<FoundCredential> {
     CredentialRow::read(groups.sessions(id.group_name()).access(), &id.row_name()).found()
+}
+
+/// Gives `then` those of the credentials that exist. It is not called if the leader of a group that is not local is silent.
+pub(crate) fn read_all(
+    hub: &mut Hub,
+    ids: impl Iterator<Item = CredentialId>,
+    then: impl FnOnce(&mut Hub, Credentials) + Send + 'static,
+) {
+    let mut found = Vec::new();
+    let mut queries = Vec::new();
+    for id in ids {
+        let (group, query) = ReadCredential::of(&id, hub.groups.route);
+        // A replica may lag behind a new credential, so only the leader can say that there is none.
+        match hub.groups.table(group).and_then(|table| CredentialRow::read(table, &id.row_name()).found()) {
+            Some(credential) => found.push(credential),
+            None => queries.push((group, query)),
+        }
+    }
+    leader_queries::ask_all(hub, queries, QUERY_TIMEOUT, move |hub, rows| {
+        let Some(rows) = rows else { return };
+        found.extend(rows.iter().filter_map(CredentialRow::found));
+        then(hub, found.into_iter().map(|found| (found.id.row_name(), found)).collect());
+    });
 }
 
 /// Finds the credentials of a client that connects. Its worker gets `CredentialsFound`.

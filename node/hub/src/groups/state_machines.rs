@@ -182,7 +182,7 @@ impl StateMachines {
                 self.next_offsets[partition.index()] = 0;
                 let empty = PartitionState::within(Arc::clone(&self.retained_memory), self.partitions.len());
                 let old = std::mem::replace(&mut self.partitions[partition.index()], empty);
-                free(old.retained_len(), old);
+                free(old.retained_len() + old.delayed.count(), old);
                 self.admissions[partition.index()].clear();
             }
             None if group == META => self.meta = Meta::default(),

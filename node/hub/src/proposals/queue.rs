@@ -189,6 +189,21 @@ impl ProposalQueue {
         self.push_record(partition, &record, RecordRun::Published(reply));
     }
 
+    /// Adds records that may fill several entries. The reply follows when the last one is committed.
+    pub(crate) fn push_each<'a>(
+        &mut self,
+        partition: Partition,
+        records: impl Iterator<Item = Record<'a>>,
+        reply: PublishReply,
+    ) {
+        for record in records {
+            self.add_records(partition, [record].into_iter().collect(), None);
+        }
+        if let Some(last) = self.partitions[partition.index()].last_mut() {
+            last.parts.push(RecordRun::Published(reply));
+        }
+    }
+
     fn push_record(&mut self, partition: Partition, record: &Record<'_>, run: RecordRun) {
         self.add_records(partition, [*record].into_iter().collect(), Some(run));
     }

@@ -54,6 +54,7 @@ pub(crate) fn update_gauges(view: &ClusterView<'_>, maintenance: &Maintenance) -
         led().map(RetentionReport::hard_limit_ratio).fold(0.0, f64::max),
     );
     set_cluster_gauges(&gauges(view));
+    crate::delayed::set_gauges(groups, view.now.group);
     view.peers.figures().iter().for_each(set_peer);
     Ok(())
 }

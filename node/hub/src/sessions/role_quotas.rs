@@ -64,7 +64,12 @@ fn count_sessions(subject: &str, group: GroupId, groups: &Groups, new: &NewSessi
 }
 
 fn all_retained(answers: Vec<Usage>) -> OwnedRetained {
-    OwnedRetained { topics: answers.into_iter().flat_map(|usage| usage.retained.topics).collect() }
+    let mut all = OwnedRetained::default();
+    for Usage { retained, .. } in answers {
+        all.topics.extend(retained.topics);
+        all.delayed.extend(retained.delayed);
+    }
+    all
 }
 
 /// Lists the retained messages of a subject in all partitions. All connections that ask meanwhile share the list.

@@ -1,10 +1,12 @@
-//! The state machine of a partition: retained messages by topic, tokens against repeated messages, and fenced
+//! The state machine of a partition: retained messages by topic, delayed messages, tokens against repeated messages, and fenced
 //! producer epochs.
 //!
 //! Pure: an entry changes the state and returns [`Changes`]. The state depends only on the log.
 
 mod admission;
 pub mod bundles;
+#[doc(hidden)]
+pub mod delayed;
 mod owners;
 mod scan;
 mod retained;
@@ -24,6 +26,7 @@ use holdfast_node_base::message::{EntryFlags, Record, records};
 use crate::changes::Changes;
 use crate::producer::{HighestEpochs, ProducerEpoch};
 use bundles::{BUNDLES, BundleIndex, BundleUpdate};
+use delayed::{DELAYED, DelayKey, DelayedIndex};
 use memory::MemoryShare;
 use replacements::Replacements;
 use retained::RETAINED;
@@ -51,6 +54,9 @@ pub struct PartitionState {
     /// The owed records of the cleaned part of the log.
     #[doc(hidden)]
     pub bundles: BundleIndex,
+    /// The delayed messages that wait.
+    #[doc(hidden)]
+    pub delayed: DelayedIndex,
     retained_bytes: u64,
     memory: MemoryShare,
     replacements: Replacements,
@@ -130,8 +136,12 @@ impl PartitionState {
         }
         for (offset, record) in (base..).zip(records(payload)) {
             if let Some(token) = record.token {
-                self.tokens.apply(token, changes);
+                match DelayKey::of_token(token) {
+                    Some(key) => self.delayed.finish(key, &record, changes),
+                    None => self.tokens.apply(token, changes),
+                }
             }
+            self.delayed.store(offset, stamp, &record, changes);
             if record.retain {
                 self.retain(offset, stamp, &record, changes);
                 if record.qos == Qos::AtMostOnce {
@@ -173,6 +183,7 @@ impl PartitionState {
             Some((&TOKENS, incarnation)) => self.tokens.load(incarnation, value).is_some(),
             Some((&BUNDLES, rest)) => self.bundles.load(rest, value).is_some(),
             Some((&FENCE, _)) => self.fenced.load(key, value),
+            Some((&DELAYED, _)) => self.delayed.load(key, value).is_some(),
             _ => false,
         }
     }
@@ -188,7 +199,10 @@ impl PartitionState {
 
     /// Whether a message with this token was applied or settled.
     pub fn is_repeated(&self, token: holdfast_node_base::message::Token) -> bool {
-        self.tokens.repeats(token)
+        match DelayKey::of_token(token) {
+            Some(key) => !self.delayed.contains(key),
+            None => self.tokens.repeats(token),
+        }
     }
 
     /// Whether a retained message has expired at `now`, group time in milliseconds.
@@ -211,10 +225,12 @@ impl PartitionState {
         self.retained.get(topic)
     }
 
-    /// The retained messages that count for the quota of this subject.
+    /// The retained and delayed messages that count for the quotas of this subject.
     #[doc(hidden)]
     pub fn retained_of(&self, owner: &str) -> OwnedRetained {
-        self.owners.get(owner)
+        let mut owned = self.owners.get(owner);
+        self.delayed.add_usage(owner, &mut owned);
+        owned
     }
 
     /// A PUBLISH with RETAIN replaces the topic's retained message; an empty payload removes it [MQTT-3.3.1-6].

@@ -11,6 +11,9 @@ pub struct OwnedRetained {
     /// Bytes of topic, properties and payload, by [`topic_digest`].
     #[prost(btree_map = "fixed64, uint64", tag = "1")]
     pub topics: BTreeMap<u64, u64>,
+    /// The same bytes of its delayed messages, by their quota keys. From feature level 15 on.
+    #[prost(btree_map = "fixed64, uint64", tag = "2")]
+    pub delayed: BTreeMap<u64, u64>,
 }
 
 /// Stands for a topic, the same on all nodes.
@@ -19,7 +22,7 @@ pub fn topic_digest(topic: &str) -> u64 {
 }
 
 /// The bytes with which a retained message counts for a quota.
-fn quota_bytes(record: &Record<'_>) -> u64 {
+pub(super) fn quota_bytes(record: &Record<'_>) -> u64 {
     (record.topic.len() + record.properties.len() + record.payload.len()) as u64
 }
 

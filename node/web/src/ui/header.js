@@ -16,7 +16,7 @@ const ENTRIES = [
   ['Clients', 'g c', ['clients', 'subscriptions', 'shared', 'connect']],
   ['Messages', 'g m', ['messages']],
   ['Topics', 'g t', ['topics']],
-  ['Rules', 'g r', ['rules']],
+  ['Rules', 'g r', ['rules', 'delayed']],
   ['Integrations', 'g i', ['integrations', 'kafka']],
   ['Access', 'g a', ['access']],
   ['Cluster', 'g l', ['cluster', 'events', 'load']],

@@ -14,7 +14,7 @@ const SECTIONS = {
     'shared/policies': 'Share policies',
     connect: 'Connect a device',
   },
-  Rules: { rules: 'Topic rules' },
+  Rules: { rules: 'Topic rules', delayed: 'Delayed messages' },
   Integrations: { integrations: 'All integrations', kafka: 'Kafka consumers', 'kafka/views': 'Kafka views' },
   Access: {
     access: 'Refusals',

@@ -1,6 +1,7 @@
 //! Retained messages, tokens and fences, compared with simple models.
 
 mod admission;
+mod delayed;
 
 use std::collections::BTreeMap;
 

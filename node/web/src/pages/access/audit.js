@@ -22,6 +22,7 @@ const ACTIONS = {
   capture_stop: ({ name }) => `stopped the packet capture of ${name}`,
   forget: ({ name }) => `removed the session of ${name}`,
   publish: ({ name }) => `published to ${name}`,
+  cancel_delayed: ({ name }) => `cancelled delayed messages: ${name}`,
   login: ({ name }) => `single sign-on of ${name}`,
 };
 

@@ -13,7 +13,7 @@ use holdfast_node_access::{Mechanism, Policy};
 use holdfast_node_base::characters::{has_disallowed, has_disallowed_property};
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::metrics::Dropped;
-use holdfast_node_base::topic::is_reserved;
+use holdfast_node_base::topic::{delayed, is_reserved};
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_channel::history::without_position;
 use holdfast_node_integration::bridge::mapping::{CLUSTER_PROPERTY, cluster_property};
@@ -49,7 +49,9 @@ pub(crate) fn check(
         }
     }
     let Some(will) = &connect.will else { return Ok(()) };
-    if !topic_name_valid(will.topic, &settings.limits) {
+    // Nobody could refuse a delayed will for a quota, and as an ordinary topic it would silently miss its target.
+    let is_delayed = settings.delayed_publish && will.topic.starts_with(delayed::PREFIX);
+    if is_delayed || !topic_name_valid(will.topic, &settings.limits) {
         return Err(ReasonCode::TopicNameInvalid);
     }
     if !settings.allow_control_characters

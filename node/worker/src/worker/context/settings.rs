@@ -51,6 +51,8 @@ pub struct Settings {
     pub retained_available: bool,
     /// Whether Sparkplug births get a retained copy.
     pub sparkplug_aware: bool,
+    /// Whether `$delayed/SECONDS/TOPIC` delays a message.
+    pub delayed_publish: bool,
     /// Whether a client may publish to `$SYS/broker/connection/ID/state` with its own id.
     pub bridge_states: bool,
     /// Messages of clients with a larger payload are dropped. Unit: bytes.
@@ -102,6 +104,7 @@ impl Default for Settings {
             connections_max: 10,
             retained_available: true,
             sparkplug_aware: true,
+            delayed_publish: false,
             bridge_states: false,
             payload_bytes_max: usize::MAX,
             replay: true,

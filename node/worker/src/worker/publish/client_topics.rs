@@ -1,36 +1,65 @@
-//! From the topics and filters that a client writes to those of the broker: topic aliases, `$queue/`, and its mount point.
+//! From the topics and filters that a client writes to those of the broker: topic aliases, `$delayed/`, `$queue/`, and its mount point.
 //!
 //! A reserved topic is never mounted, so it is refused as one outside the mount point.
 
 use std::borrow::Cow;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 
 use holdfast_codec::{Limits, Publish, ReasonCode, Subscribe, TopicFilter, Version, topic_name_valid};
 use holdfast_node_base::characters::has_disallowed;
+use holdfast_node_base::topic::delayed::{self, DelayFault};
 use holdfast_node_base::topic::{expand_queue, is_reserved};
 use holdfast_node_channel::ConnectionKey;
+use holdfast_node_channel::delayed::hint_at_setting;
 
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::close::Close;
 use crate::worker::reports::refusals;
 
-/// The topic of a PUBLISH; `None`: the one that it names.
+/// Where and when a PUBLISH is published.
+pub(crate) struct Target {
+    /// `None`: the topic that it names.
+    pub(crate) topic: Option<Rc<str>>,
+    /// Unit: seconds. `None`: it asks for no delay.
+    pub(crate) delay: Option<Result<u32, DelayFault>>,
+}
+
+/// The target of a PUBLISH.
 #[inline]
-pub(crate) fn resolve_topic(
+pub(crate) fn resolve_target(
     conns: &mut Connections,
     key: ConnectionKey,
     publish: &Publish<'_>,
-) -> Result<Option<Rc<str>>, Close> {
-    let aliased = topic_by_alias(conns, key, publish)?;
-    let topic = aliased.as_deref().unwrap_or(publish.topic);
+) -> Result<Target, Close> {
+    let mut target = Target { topic: topic_by_alias(conns, key, publish)?, delay: None };
+    if target.topic.as_deref().unwrap_or(publish.topic).starts_with(delayed::PREFIX) {
+        split_delay(conns, publish, &mut target);
+    }
+    let topic = target.topic.as_deref().unwrap_or(publish.topic);
     let Some(prefix) = conns.open_session(key).client.mount_point().filter(|_| !is_reserved(topic)) else {
-        return Ok(aliased);
+        return Ok(target);
     };
     let mounted = [prefix, topic].concat();
     if !topic_name_valid(&mounted, &conns.env.settings.limits) {
         return Err(Close::ByBroker(ReasonCode::TopicNameInvalid));
     }
-    Ok(Some(mounted.into()))
+    Ok(Target { topic: Some(mounted.into()), ..target })
+}
+
+/// Takes `$delayed/SECONDS/` off the topic, if the settings give it a meaning.
+#[cold]
+fn split_delay(conns: &Connections, publish: &Publish<'_>, target: &mut Target) {
+    if !conns.env.settings.delayed_publish {
+        return hint_at_setting();
+    }
+    match delayed::parse(target.topic.as_deref().unwrap_or(publish.topic)) {
+        _ if !conns.env.context.shared.allows_delays.load(Ordering::Acquire) => {
+            target.delay = Some(Err(DelayFault::FeatureLevel))
+        }
+        Ok((seconds, topic)) => *target = Target { topic: Some(topic.into()), delay: Some(Ok(seconds)) },
+        Err(fault) => target.delay = Some(Err(fault)),
+    }
 }
 
 /// Checks the filters of a SUBSCRIBE or UNSUBSCRIBE, and returns the result of [`resolve_filters`].

@@ -3,6 +3,7 @@
 mod topic_rules;
 pub(crate) mod ended_publishers;
 pub(crate) mod on_demand;
+mod delayed;
 pub(crate) mod qos2_inbound;
 pub(crate) mod publisher;
 pub(crate) mod back_pressure;

@@ -91,7 +91,7 @@ impl Publisher {
             return conns.env.counters.dropped(Dropped::BirthCertificate);
         }
         let (client, mut block) = (&conns.open_session(key).client, Vec::new());
-        let owner = client.retained_usage.as_ref().and_then(|_| client.subject());
+        let owner = client.counts_retained().then(|| client.subject()).flatten();
         let extension = owner
             .map(|owner| ExtensionFields { owner: Some(&owner), ..Default::default() }.encode(&mut block));
         let slot = conns.env.context.route.topic_slot(copy.topic);

@@ -5,12 +5,37 @@ use holdfast_node_access::Action;
 use holdfast_node_access::logins::ProviderReason;
 use holdfast_node_base::characters::{self, Verdict};
 use holdfast_node_base::metrics::Dropped;
+use holdfast_node_base::topic::delayed::DelayFault;
 use holdfast_node_base::topic::is_reserved;
 use holdfast_node_channel::ConnectionKey;
 
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::close::Close;
 use crate::worker::reports::{client_events, drop_samples, refusals};
+
+/// What becomes of a message that passes all checks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Handling {
+    Publish,
+    /// See [`Verdict::DeleteSilently`].
+    DeleteSilently,
+    Delay {
+        seconds: u32,
+    },
+}
+
+impl Handling {
+    /// From the result of [`check_characters`], and the delay that the topic asks for.
+    #[inline]
+    pub(crate) fn of(verdict: Verdict, delay: Option<Result<u32, DelayFault>>) -> Result<Self, DelayFault> {
+        match (delay.transpose()?, verdict) {
+            (None, Verdict::DeleteSilently) => Ok(Self::DeleteSilently),
+            (None, _) => Ok(Self::Publish),
+            (Some(_), Verdict::DeleteSilently) => Err(DelayFault::Characters),
+            (Some(seconds), _) => Ok(Self::Delay { seconds }),
+        }
+    }
+}
 
 /// Counts a PUBLISH to a topic that the client has no right to.
 ///

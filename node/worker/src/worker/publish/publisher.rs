@@ -3,7 +3,6 @@
 
 use holdfast_codec::{AckKind, PacketId, Publish, Qos, ReasonCode, Version, encode_ack};
 use holdfast_node_access::Action;
-use holdfast_node_base::characters::Verdict;
 use holdfast_node_base::message::{
     ENTRY_BYTES_MAX, EntryFlags, Extension, ExtensionFields, PackedRecords, Record, low_epoch,
 };
@@ -18,11 +17,11 @@ use holdfast_node_session::{Inbound, UsedPath};
 use smallvec::SmallVec;
 
 use super::back_pressure::BackPressure;
-use super::client_topics::resolve_topic;
+use super::client_topics::{Target, resolve_target};
 use super::numbering::Numbering;
 use super::partition_batch::{PartitionBatch, UnsettledRecord, Waiter};
 use super::publish_budget::PublishBudget;
-use super::publish_checks::{check_characters, check_limits, is_unacceptable, report_forbidden};
+use super::publish_checks::{Handling, check_characters, check_limits, is_unacceptable, report_forbidden};
 use super::qos0::{Qos0Origin, Qos0Path};
 use super::retained_limits;
 use super::retained_qos0::RetainedQos0;
@@ -48,6 +47,8 @@ pub(crate) struct Publisher {
     pub(crate) back_pressure: BackPressure,
     /// Bytes of copies and events that are not settled.
     pub(crate) unawaited_bytes: usize,
+    /// Number of the delayed messages of this worker so far.
+    pub(super) delayed_count: u64,
     /// Buffer for the extension block of a record.
     pub(crate) block: Vec<u8>,
     pub(crate) numbering: Numbering,
@@ -98,6 +99,7 @@ impl Publisher {
             budget: PublishBudget::new(partitions),
             back_pressure: BackPressure::default(),
             unawaited_bytes: 0,
+            delayed_count: 0,
             block: Vec::new(),
             numbering: Numbering::default(),
             topic_rules: None,
@@ -129,10 +131,14 @@ impl Publisher {
         publish: &Publish<'_>,
     ) -> Result<(), Close> {
         conns.env.counters.message_in(publish.qos);
-        let resolved = resolve_topic(conns, key, publish)?;
+        let Target { topic: resolved, delay } = resolve_target(conns, key, publish)?;
         let topic = resolved.as_deref().unwrap_or(publish.topic);
         let verdict = check_characters(conns, key, topic, publish)?;
         check_limits(conns, key, topic, publish)?;
+        let handling = match Handling::of(verdict, delay) {
+            Ok(handling) => handling,
+            Err(fault) => return self.refuse_delay(conns, key, publish, fault),
+        };
         if is_unacceptable(conns, key, topic, publish) {
             return self.refuse_publish(conns, key, publish);
         }
@@ -166,9 +172,9 @@ impl Publisher {
             payload: publish.payload,
         };
         if conns.env.context.shared.topic_rules.is_in_use() {
-            return self.publish_under_rules(conns, qos0, key, record, publish, verdict);
+            return self.publish_under_rules(conns, qos0, key, record, publish, handling);
         }
-        self.publish_accepted(conns, qos0, key, record, publish, verdict)
+        self.publish_accepted(conns, qos0, key, record, publish, handling)
     }
 
     /// Stores or routes a message that permissions and topic rules allow.
@@ -180,8 +186,11 @@ impl Publisher {
         key: ConnectionKey,
         record: Record<'_>,
         publish: &Publish<'_>,
-        verdict: Verdict,
+        handling: Handling,
     ) -> Result<(), Close> {
+        if let Handling::Delay { seconds } = handling {
+            return self.publish_delayed(conns, key, record, publish, seconds);
+        }
         let topic = record.topic;
         let follows_logged = publish.qos == Qos::AtMostOnce && {
             let inbound = &conns.open_session(key).inbound;
@@ -193,7 +202,7 @@ impl Publisher {
             }
             conns.open_session(key).inbound.note_retained();
         }
-        if verdict == Verdict::DeleteSilently {
+        if handling == Handling::DeleteSilently {
             return self.store(conns, key, Record { extension: Extension::SILENT, ..record }, publish);
         }
         conns.env.topic_counts.count(&record, conns.env.now.wall);
@@ -220,7 +229,7 @@ impl Publisher {
         record: Record<'_>,
         publish: &Publish<'_>,
     ) -> Result<(), Close> {
-        let is_owned = publish.retain && conns.open_session(key).client.retained_usage.is_some();
+        let is_owned = publish.retain && conns.open_session(key).client.counts_retained();
         if !is_owned && !conns.env.demand.of_topic(record.topic).names {
             return self.store(conns, key, record, publish);
         }
@@ -234,7 +243,7 @@ impl Publisher {
 
     /// Sends the record of a PUBLISH on its way to the log.
     #[inline]
-    fn store(
+    pub(super) fn store(
         &mut self,
         conns: &mut Connections,
         key: ConnectionKey,
@@ -252,7 +261,7 @@ impl Publisher {
     }
 
     /// Acknowledges a PUBLISH to a topic that the client may not publish to, and drops the message.
-    fn refuse_publish(
+    pub(super) fn refuse_publish(
         &mut self,
         conns: &mut Connections,
         key: ConnectionKey,
@@ -305,7 +314,7 @@ impl Publisher {
     }
 
     /// Refuses a PUBLISH that is over a rate limit.
-    fn refuse_limited(
+    pub(super) fn refuse_limited(
         &mut self,
         conns: &mut Connections,
         key: ConnectionKey,

@@ -8,22 +8,25 @@ use std::sync::{MutexGuard, PoisonError};
 use holdfast_codec::{Publish, ReasonCode};
 use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::Limited;
-use holdfast_node_base::topic::sparkplug;
+use holdfast_node_base::topic::{delayed, sparkplug};
 use holdfast_node_channel::retained_usage::{RetainedUsage, SharedUsage};
 use holdfast_node_channel::{ConnectionKey, Request};
 use holdfast_node_session::RetainedCheck;
 use holdfast_node_state::partition::OwnedRetained;
 
-use super::client_topics::resolve_topic;
+use super::client_topics::resolve_target;
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::close::Close;
 use crate::worker::context::environment::Environment;
 use crate::worker::reports::refusals;
 
-/// Whether a PUBLISH is retained, or may be a birth.
+/// Whether a PUBLISH is retained, or may be a birth or a delayed message.
 #[inline]
 pub(crate) fn concern(publish: &Publish<'_>) -> bool {
-    publish.retain || publish.topic.is_empty() || sparkplug::is_birth(publish.topic)
+    publish.retain
+        || publish.topic.is_empty()
+        || sparkplug::is_birth(publish.topic)
+        || publish.topic.starts_with(delayed::PREFIX)
 }
 
 /// The topic of the retained copy, if this is the topic of a birth that gets one.
@@ -43,16 +46,19 @@ pub(crate) fn must_wait(conns: &mut Connections, key: ConnectionKey, publish: &P
     if conns.session(key).is_none_or(|session| session.client.retained_check != RetainedCheck::None) {
         return false;
     }
-    let Ok(resolved) = resolve_topic(conns, key, publish) else { return false };
-    let topic = resolved.as_deref().unwrap_or(publish.topic);
-    let certificate = certificate_topic(&conns.env, topic);
-    if !publish.retain && certificate.is_none() {
+    let Ok(resolved) = resolve_target(conns, key, publish) else { return false };
+    let topic = resolved.topic.as_deref().unwrap_or(publish.topic);
+    let is_delayed = resolved.delay.is_some();
+    let certificate = certificate_topic(&conns.env, topic).filter(|_| !is_delayed);
+    let retains = publish.retain || certificate.is_some();
+    if !retains && !is_delayed {
         return false;
     }
     let from = conns.env.reply_to(key, conns.env.now.monotonic);
     let request = if let Some(owner) = owner_without_list(conns, key) {
         Request::OwnedRetained { from, owner }
-    } else if conns.env.context.shared.memory.is_index_full()
+    } else if retains
+        && conns.env.context.shared.memory.is_index_full()
         && !publish.payload.is_empty()
         && conns.open_session(key).client.integration.is_none()
     {
@@ -65,7 +71,7 @@ pub(crate) fn must_wait(conns: &mut Connections, key: ConnectionKey, publish: &P
     };
     conns.env.out.requests.push(request);
     conns.open_session(key).client.retained_check =
-        if publish.retain { RetainedCheck::Asked } else { RetainedCheck::AskedForCopy };
+        if publish.retain || is_delayed { RetainedCheck::Asked } else { RetainedCheck::AskedForCopy };
     if let Some(conn) = conns.get(key) {
         conn.input_waits = true;
     }
@@ -76,7 +82,9 @@ pub(crate) fn must_wait(conns: &mut Connections, key: ConnectionKey, publish: &P
 fn owner_without_list(conns: &mut Connections, key: ConnectionKey) -> Option<String> {
     let client = &mut conns.open_session(key).client;
     let held = client.retained_usage.take();
-    let owner = client.quotas().limits_retained().then(|| client.subject().unwrap_or_default())?;
+    let quotas = client.quotas();
+    let owner = (quotas.limits_retained() || quotas.limits_delayed())
+        .then(|| client.subject().unwrap_or_default())?;
     let usage = held.unwrap_or_else(|| conns.env.context.shared.retained_usages.of(owner.clone()));
     let is_current = lock(&usage).is_current(conns.env.now.monotonic);
     conns.open_session(key).client.retained_usage = Some(usage);
@@ -146,7 +154,7 @@ pub(crate) fn count(
     let topic = record.topic;
     let (now, is_memory_low) = (conns.env.now.monotonic, conns.env.context.shared.memory.is_low());
     let session = conns.open_session(key);
-    let usage = session.client.retained_usage.as_ref();
+    let usage = session.client.retained_usage.as_ref().filter(|_| session.client.counts_retained());
     if publish.payload.is_empty() {
         lock(usage?).remove(topic, now);
         return None;
@@ -168,6 +176,6 @@ pub(crate) fn count(
         .then_some(Limited::Quota)
 }
 
-fn lock(usage: &SharedUsage) -> MutexGuard<'_, RetainedUsage> {
+pub(super) fn lock(usage: &SharedUsage) -> MutexGuard<'_, RetainedUsage> {
     usage.lock().unwrap_or_else(PoisonError::into_inner)
 }

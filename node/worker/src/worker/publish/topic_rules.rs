@@ -2,13 +2,13 @@
 
 use holdfast_codec::{Publish, ReasonCode, Version};
 use holdfast_node_access::logins::ProviderReason;
-use holdfast_node_base::characters::Verdict;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::{Dropped, topic_rules};
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_integration::topic_rules::{RuleRefusal, Sender};
 use holdfast_node_session::Session;
 
+use super::publish_checks::Handling;
 use super::publisher::Publisher;
 use super::qos0::Qos0Path;
 use super::qos2_inbound::is_repeat;
@@ -26,7 +26,7 @@ impl Publisher {
         key: ConnectionKey,
         record: Record<'_>,
         publish: &Publish<'_>,
-        verdict: Verdict,
+        handling: Handling,
     ) -> Result<(), Close> {
         // The record borrows its new properties from the applier.
         let mut rules = self.topic_rules.take().unwrap_or_default();
@@ -40,7 +40,7 @@ impl Publisher {
             rules.apply(record, sender(session), date)
         };
         let result = match applied {
-            Ok(record) => self.publish_accepted(conns, qos0, key, record, publish, verdict),
+            Ok(record) => self.publish_accepted(conns, qos0, key, record, publish, handling),
             Err(refusal) => report(conns, key, record.topic, &refusal)
                 .and_then(|()| self.refuse_with(conns, key, publish, ReasonCode::PayloadFormatInvalid)),
         };
@@ -49,7 +49,7 @@ impl Publisher {
     }
 }
 
-fn sender(session: &Session) -> Sender<'_> {
+pub(super) fn sender(session: &Session) -> Sender<'_> {
     let client = &session.client;
     // The role of an integration takes its name for `${user}`, but a real user may have that name too.
     let user = client.user().filter(|_| client.integration.is_none());

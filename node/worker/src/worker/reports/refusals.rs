@@ -107,6 +107,10 @@ pub(crate) fn connect_by_code(conns: &mut Connections, key: ConnectionKey, code:
             ("limits", "too many clients are waiting for authentication (mqtt.connect_timeout)")
         }
         ReasonCode::RetainNotSupported => ("limits", NO_RETAIN),
+        ReasonCode::TopicNameInvalid if conns.env.settings.delayed_publish => (
+            "limits",
+            "its will topic begins with $delayed/, is invalid, is longer than 4096 bytes, or has too many levels (mqtt.topic_levels_max)",
+        ),
         ReasonCode::TopicNameInvalid => ("limits", BAD_TOPIC),
         ReasonCode::ClientIdentifierNotValid => {
             ("mqtt", "its client id is reserved, or empty where MQTT needs one")

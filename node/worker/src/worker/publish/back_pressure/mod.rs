@@ -15,7 +15,7 @@ use holdfast_node_base::metrics::Limited;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::ConnectionKey;
 
-use super::client_topics::resolve_topic;
+use super::client_topics::resolve_target;
 use super::publish_budget::{BASE_BYTES, PublishBudget, Room};
 use crate::worker::connection::conn::List;
 use crate::worker::connection::connections::Connections;
@@ -108,8 +108,8 @@ impl BackPressure {
         // The size of this message stands for that of the earlier ones, which saves a count in each session.
         let earlier_bytes = inbound.unacknowledged().max(inbound.deferred.len()).saturating_mul(bytes);
         let partition = if is_logged(publish) {
-            let Ok(resolved) = resolve_topic(conns, key, publish) else { return Some(0) };
-            Some(conns.env.context.route.partition(resolved.as_deref().unwrap_or(publish.topic)))
+            let Ok(resolved) = resolve_target(conns, key, publish) else { return Some(0) };
+            Some(conns.env.context.route.partition(resolved.topic.as_deref().unwrap_or(publish.topic)))
         } else if inbound.deferred.len().saturating_mul(bytes) >= BASE_BYTES {
             self.behind_deferred.push(key);
             pause(conns, key);

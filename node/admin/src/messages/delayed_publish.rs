@@ -1,0 +1,65 @@
+//! Messages of the API to `$delayed/SECONDS/TOPIC`.
+
+use std::sync::atomic::Ordering;
+
+use axum::http::StatusCode;
+use holdfast_node_base::message::Record;
+use holdfast_node_base::topic::delayed::{self, DelayFault};
+use holdfast_node_channel::delayed::{DelayedSender, Permissions, hint_at_setting};
+use holdfast_node_channel::query::delayed::DelayedQuery;
+use holdfast_node_channel::query::publish_outcome::PublishOutcome;
+use holdfast_node_channel::query::{PublishedMessage, Query};
+use holdfast_node_state::partition::delayed::DelayHeader;
+
+use super::topic_rules::sender_name;
+use crate::auth::requester::Requester;
+use crate::context::state::ApiState;
+use crate::http::problem::Problem;
+
+/// Replaces the topic of a delayed message by its target, and returns the delay in seconds. `None`: it is not delayed.
+pub(super) fn split_delay(api: &ApiState, message: &mut PublishedMessage) -> Result<Option<u32>, Problem> {
+    if !message.topic.starts_with(delayed::PREFIX) {
+        return Ok(None);
+    }
+    if !api.node.get()?.config.mqtt.delayed_publish {
+        hint_at_setting();
+        return Ok(None);
+    }
+    let (seconds, target) =
+        delayed::parse(&message.topic).map_err(|fault| Problem::bad_request(fault.to_string()))?;
+    message.topic = target.to_owned();
+    Ok(Some(seconds))
+}
+
+/// Stores a message that has passed the checks of its target.
+pub(super) async fn store_delayed(
+    api: &ApiState,
+    requester: &Requester,
+    message: &PublishedMessage,
+    seconds: u32,
+) -> Result<PublishOutcome, Problem> {
+    if message.is_silent {
+        return Err(Problem::bad_request(DelayFault::Characters.to_string()));
+    }
+    let shared = api.shared().await?;
+    if !shared.allows_delays.load(Ordering::Acquire) {
+        return Err(Problem::new(StatusCode::CONFLICT, DelayFault::FeatureLevel.to_string())
+            .with_code("feature_level"));
+    }
+    let roles = requester.topic_roles();
+    let sender = DelayedSender {
+        user: sender_name(requester),
+        permissions: api.topic_access(roles).await?.0.as_deref().map(Permissions::of),
+        token_id: roles.map(|roles| roles.token_id.clone()),
+        ..DelayedSender::default()
+    };
+    let header =
+        DelayHeader { seconds, retain: message.retain, sender: sender.to_bytes(), ..DelayHeader::default() };
+    // No client has an empty client id, so No Local concerns nobody.
+    let publisher = api.ask(|reply| Query::PublisherHash { client_id: String::new(), reply }).await?;
+    let slot = shared.route.topic_slot(&message.topic);
+    let mut record = Vec::new();
+    header.waiting_record(Record { slot, ..message.record(publisher) }, &mut Vec::new()).encode(&mut record);
+    let partition = shared.route.partition_of_slot(slot);
+    api.ask(|reply| Query::Delayed(DelayedQuery::Store(partition, record, reply))).await
+}

@@ -1,0 +1,163 @@
+//! What the leader of a partition does with the messages that are due: each becomes a record that publishes or discards it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use holdfast_node_access::{Action, CredentialId, PacketFlags, SecurityContext};
+use holdfast_node_base::message::{Extension, ExtensionFields, Record};
+use holdfast_node_base::metrics::delayed::{count_finished, set_waiting};
+use holdfast_node_base::metrics::{Dropped, Limited};
+use holdfast_node_base::routing::Partition;
+use holdfast_node_state::access::AccessTable;
+use holdfast_node_state::partition::PartitionState;
+use holdfast_node_state::partition::delayed::{DelayKey, DelayedIndex};
+use prost::Message;
+
+use super::sender::{Credentials, CurrentAccess, DelayedSender};
+use super::stored::{StoredMessage, locate};
+use crate::retained_hit::{IndexHit, RetainedHit};
+use crate::shared_state::SharedState;
+
+/// Messages that a node begins to publish in one tick of its hub. The others wait for a later tick.
+const TICK_MESSAGES_MAX: usize = 4_096;
+/// Their bytes, beside the last message of each partition.
+const TICK_BYTES_MAX: u64 = 4 << 20;
+
+/// The first rows that are due at the group time `now`, in one of `due_partitions` that share the limits of a tick.
+pub fn due_rows(
+    partition: Partition,
+    index: &DelayedIndex,
+    now: u64,
+    due_partitions: usize,
+) -> Vec<IndexHit> {
+    let mut bytes_left = TICK_BYTES_MAX / due_partitions as u64;
+    let mut rows = Vec::new();
+    for (key, waiting) in
+        index.starting_at(DelayKey::default()).take(TICK_MESSAGES_MAX.div_ceil(due_partitions))
+    {
+        if key.due > now || bytes_left == 0 {
+            break;
+        }
+        bytes_left = bytes_left.saturating_sub(waiting.bytes);
+        rows.push(locate(partition, key));
+    }
+    rows
+}
+
+/// Sets the gauges from the partitions that this node leads. `now` is group time in ms.
+pub fn set_gauges(led: &[&DelayedIndex], now: u64) {
+    let messages = led.iter().map(|index| index.count() as u64).sum();
+    let bytes = led.iter().map(|index| index.bytes()).sum();
+    let overdue_ms = led.iter().filter_map(|index| index.overdue_ms(now)).max();
+    set_waiting(messages, bytes, Duration::from_millis(overdue_ms.unwrap_or(0)));
+}
+
+/// Due messages of one partition.
+#[derive(Debug)]
+pub struct DueBatch {
+    rows: Vec<RetainedHit>,
+    /// By their stored form, so that the rules of each are prepared once.
+    senders: BTreeMap<Vec<u8>, DelayedSender>,
+}
+
+impl DueBatch {
+    /// Takes the rows of [`due_rows`] when they are read.
+    pub fn new(rows: Vec<RetainedHit>) -> Self {
+        let mut senders = BTreeMap::new();
+        for StoredMessage { header, .. } in rows.iter().filter_map(StoredMessage::decode) {
+            if !senders.contains_key(&header.sender) {
+                senders.extend(DelayedSender::decode(&*header.sender).map(|sender| (header.sender, sender)));
+            }
+        }
+        Self { rows, senders }
+    }
+
+    /// The credentials that [`DueBatch::records`] needs, by the names of their rows.
+    pub fn credential_ids(&self) -> BTreeMap<String, CredentialId> {
+        self.senders.values().filter_map(DelayedSender::credential).map(|id| (id.row_name(), id)).collect()
+    }
+
+    /// One encoded record for each message. `rows` are those of the meta group, and `now` is group time in ms.
+    pub fn records(
+        &self,
+        shared: &SharedState,
+        partition: &PartitionState,
+        credentials: &Credentials,
+        rows: &AccessTable,
+        now: u64,
+        date: u64,
+    ) -> Vec<u8> {
+        let access = CurrentAccess { policy: shared.policy(), credentials, rows, date };
+        let senders: BTreeMap<_, _> =
+            self.senders.iter().map(|(stored, sender)| (stored, (sender, sender.context(&access)))).collect();
+        let mut records = Vec::new();
+        let mut block = Vec::new();
+        let mut published = 0;
+        let mut rules = shared.topic_rules.applier();
+        for message in self.rows.iter().filter_map(StoredMessage::decode) {
+            if let Some((sender, context)) = senders.get(&message.header.sender) {
+                let cause = match context {
+                    Err(cause) => cause,
+                    Ok(Some(context)) if !message.is_allowed_by(context) => {
+                        "it may no longer publish to the topic"
+                    }
+                    Ok(_) => {
+                        let record = message.publishing_record(sender, shared, partition, &mut block);
+                        // A rule may be newer than the message, and subscribers trust the names in what is published now.
+                        rules.complete(record, sender.names(), date).encode(&mut records);
+                        published += 1;
+                        continue;
+                    }
+                };
+                sender.report_dropped(&shared.logins, message.record.topic, cause, now);
+            }
+            Dropped::NotAuthorized.add(1);
+            count_finished("forbidden", 1);
+            message.key.discarding_record().encode(&mut records);
+        }
+        count_finished("published", published);
+        records
+    }
+}
+
+impl<'a> StoredMessage<'a> {
+    fn is_allowed_by(&self, context: &SecurityContext) -> bool {
+        let flags = PacketFlags { qos: self.record.qos.get(), retain: self.header.retain };
+        context.decide(Action::Publish, self.record.topic)
+            && context.allows_flags(Action::Publish, self.record.topic, flags)
+    }
+
+    fn publishing_record(
+        &self,
+        sender: &DelayedSender,
+        shared: &SharedState,
+        partition: &PartitionState,
+        block: &'a mut Vec<u8>,
+    ) -> Record<'a> {
+        let Self { key, header, record } = self;
+        let adds_topic =
+            header.retain && !record.payload.is_empty() && partition.retained(record.topic).is_none();
+        // Nobody can be told of a refusal, so the message is published without RETAIN, as a will is.
+        let lacks_room = adds_topic && shared.memory.is_index_full();
+        if lacks_room {
+            Limited::RetainedIndex.add();
+        }
+        let names = ExtensionFields {
+            client_id: sender.client_id.as_deref(),
+            user: sender.user.as_deref(),
+            common_name: sender.common_name.as_deref(),
+            copy: false,
+            owner: header.owner.as_deref().filter(|_| header.counts_as_retained),
+        };
+        let needs_names =
+            names.owner.is_some() || shared.demand().index().of_topic(record.topic, &mut Vec::new()).names;
+        Record {
+            retain: header.retain && !lacks_room,
+            // It belongs to no connection any more.
+            epoch: 0,
+            token: Some(key.token()),
+            extension: if needs_names { names.encode(block) } else { Extension::default() },
+            ..*record
+        }
+    }
+}

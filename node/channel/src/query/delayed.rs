@@ -1,0 +1,21 @@
+//! Queries of the admin API about delayed messages.
+
+use holdfast_log::GroupId;
+use holdfast_node_base::routing::Partition;
+use tokio::sync::oneshot;
+
+use super::publish_outcome::PublishReply;
+use crate::delayed::{DelayKeys, DelayedList, ListDelayed};
+
+/// A query about delayed messages. It needs feature level 15.
+#[derive(Debug)]
+pub enum DelayedQuery {
+    /// Appends the encoded record of a waiting message.
+    Store(Partition, Vec<u8>, PublishReply),
+    /// Discards those of the messages that still wait. It also works on a full disk, because it frees space.
+    Cancel(Partition, DelayKeys, PublishReply),
+    /// Asks the leaders which of these messages were discarded lately.
+    Discarded(Vec<(GroupId, DelayKeys)>, oneshot::Sender<Vec<DelayKeys>>),
+    /// Asks the leaders for their parts of a page.
+    List(Vec<(GroupId, ListDelayed)>, oneshot::Sender<Vec<DelayedList>>),
+}
