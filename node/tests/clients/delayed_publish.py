@@ -4,6 +4,7 @@ import base64
 import collections
 import json
 import random
+import signal
 import struct
 import subprocess
 import time
@@ -208,7 +209,23 @@ def test_an_operator_lists_traces_and_cancels_messages(nodes, login, name):
     assert waiting(nodes[1], f"{name}/#") == []
 
 
-def test_each_message_is_published_once_and_never_early_while_nodes_are_killed(nodes, login, name):
+def pause_a_leader(nodes):
+    """Pauses it until it is replaced. When it wakes, it may propose the messages that its successor has published."""
+    by_number = {call(node, "GET", "cluster")[1]["node_id"]: node for node in nodes}
+
+    def leader_seen_by(node):
+        return call(node, "GET", "cluster")[1]["partitions"][0]["leader"]
+
+    paused = by_number.pop(until(lambda: leader_seen_by(nodes[0])))
+    paused.process.send_signal(signal.SIGSTOP)
+    try:
+        until(lambda: all(leader_seen_by(node) in by_number for node in by_number.values()))
+    finally:
+        paused.process.send_signal(signal.SIGCONT)
+    until(lambda: all(metric(node, "holdfast_delayed_overdue_seconds") < 1 for node in nodes))
+
+
+def test_each_message_is_published_once_and_never_early_while_nodes_are_paused_and_killed(nodes, login, name):
     chance = random.Random(70)
     enter(nodes[0], f"{name}-reader", login, durable=True).subscribe(f"{name}/#", 1).close()
     writer = enter(nodes[2], name, login)
@@ -216,11 +233,12 @@ def test_each_message_is_published_once_and_never_early_while_nodes_are_killed(n
     # The writing takes more than a second, so some messages are due at every moment.
     for burst in range(50):
         for number in range(1, 21):
-            topic, seconds = f"{name}/{burst}/{number}", chance.randrange(6)
+            topic, seconds = f"{name}/{burst}/{number}", chance.randrange(7)
             earliest[topic] = time.time() + seconds
             writer.send(mqtt.publish(f"$delayed/{seconds}/{topic}", b"x", 1, number, version=5))
         assert all(len(writer.expect(mqtt.PUBACK)) == 2 for _ in range(20))
         time.sleep(0.02)
+    pause_a_leader(nodes)
     for node in nodes:
         node.restart()
     until(lambda: call(nodes[0], "GET", f"delayed?filter={name}/%23")[1].get("items") == [])
