@@ -69,7 +69,7 @@ def main() -> None:
             for name in sorted(nodes, reverse=number % 2 == 1):
                 rates[name].append(rate(nodes[name], args))
         stored = call(nodes["rules"], "GET", "messages?filter=load/%23&from=first&limit=1")[1]
-        assert "holdfast-user" in str(stored), f"the rule did not apply to the load: {stored}"
+        assert stored["items"][0]["expires"], f"the rule did not apply to the load: {stored}"
     if "before" in rates:
         report("without rules, against the build before", rates["plain"], rates["before"])
     report(f"with {args.rules:,} rules, against none", rates["rules"], rates["plain"])

@@ -90,7 +90,7 @@ def test_the_sender_cannot_be_forged_while_any_rule_adds_it(nodes, rule, speak, 
 
 
 def test_a_message_that_fails_any_condition_is_refused_and_reported(nodes, rule, speak, reader, writer, name):
-    rule("-any", require="true")
+    rule("-any", require=r"topic.matches(r'^\w{1,16}$')")
     rule(require="payload.speed <= 100")
     payloads = [b'{"speed": 101}', b'{"speed": "secret"}', b"{}", b"", b"\xff", b"[" * 9000, b'{"speed": 1}' + b" " * 65536]
     assert {store(writer, name, payload) for payload in payloads} == {REFUSED}
@@ -187,6 +187,7 @@ def test_a_mistake_is_named(nodes):
         ({"expire": "1s"}, "unknown field"),
         ({"add": ["name"]}, "client_id"),
         ({"require": "paylod > 1"}, "no variable"),
+        ({"require": "payload_text.matches('a([ab]{20}){20}c')"}, "size()"),
         ({"require": "[topic + topic].all(a, a != '')"}, "a loop must"),
         ({"require": "levels.map(a, a + a).all(a, a != '')"}, "a loop must"),
     ]:

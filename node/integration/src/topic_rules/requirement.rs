@@ -4,8 +4,9 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use cel::common::ast::{Expr, operators};
+use cel::common::ast::{Expr, LiteralValue, operators};
 use cel::{ExecutionError, IdedExpr, Value};
+use regex_syntax::hir::{Hir, HirKind};
 
 use crate::batch::Message;
 use crate::condition::{Condition, TYPES, operands};
@@ -24,6 +25,10 @@ const START_WORK: usize = 200;
 const DECODE_WORK: usize = 10;
 /// Work for one operator or operand.
 const NODE_WORK: usize = 10;
+/// Positions of all patterns of a condition. At worst, a search tries each position for each byte.
+const POSITIONS_MAX: usize = 200;
+/// Positions that count as one unit of work for each byte. Most searches try very few of them.
+const POSITIONS_PER_WORK: usize = 4;
 
 const TOO_MUCH_WORK: &str = "`require` needs too many steps for this message";
 
@@ -63,6 +68,11 @@ impl Requirement {
         let condition = Condition::parse(source).map_err(|invalid| invalid.reason)?;
         let mut cost = Cost::default();
         cost.add(condition.tree(), &[])?;
+        if cost.positions > POSITIONS_MAX {
+            return Err(format!(
+                "its patterns have more than {POSITIONS_MAX} characters with all repetitions; check a length with size()"
+            ));
+        }
         Ok(Self { condition, cost })
     }
 
@@ -74,10 +84,12 @@ impl Requirement {
             return Err("the payload is larger than the 64 KiB that `require` reads");
         }
         let bytes = message.topic.len() + message.properties.len() + payload_bytes;
-        if !budget.spend(START_WORK + cost.nodes * NODE_WORK + bytes * (DECODE_WORK + cost.reads)) {
+        let search_work = cost.positions / POSITIONS_PER_WORK;
+        let byte_work = DECODE_WORK + cost.reads + search_work;
+        if !budget.spend(START_WORK + cost.nodes * NODE_WORK + bytes * byte_work) {
             return Err(TOO_MUCH_WORK);
         }
-        let step_work = cost.loop_nodes * NODE_WORK + bytes * cost.loop_reads;
+        let step_work = cost.loop_nodes * NODE_WORK + bytes * cost.loop_reads * (1 + search_work);
         let result = self.condition.resolve(message, &|| !budget.spend(step_work));
         match result {
             // `||` hides an error of its other side.
@@ -107,6 +119,8 @@ struct Cost {
     reads: usize,
     /// Those that may do so in every step of a loop. The element of the step is no such use.
     loop_reads: usize,
+    /// Characters and classes of all patterns, with counted repetitions written out.
+    positions: usize,
     reads_payload: bool,
 }
 
@@ -122,6 +136,14 @@ impl Cost {
                 self.reads += 1;
                 self.loop_reads += usize::from(is_in_loop && is_outer);
                 self.reads_payload |= matches!(name.as_str(), "payload" | "payload_text");
+            }
+            Expr::Call(call) if call.func_name == "matches" => {
+                if let Some(Expr::Literal(LiteralValue::String(pattern))) =
+                    call.args.last().map(|last| &last.expr)
+                {
+                    let pattern = regex_syntax::parse(pattern.inner()).map_err(|_| "a pattern is invalid")?;
+                    self.positions += positions(&pattern);
+                }
             }
             Expr::Comprehension(fold) => {
                 // Loops over computed values can double a string in each of a few steps.
@@ -147,5 +169,18 @@ fn is_field_or_constant(expression: &IdedExpr) -> bool {
         }
         Expr::List(list) => list.elements.iter().all(|element| matches!(element.expr, Expr::Literal(_))),
         _ => false,
+    }
+}
+
+/// The pattern has been compiled within a size limit, so the number is small.
+fn positions(pattern: &Hir) -> usize {
+    match pattern.kind() {
+        HirKind::Literal(literal) => literal.0.len(),
+        HirKind::Class(_) => 1,
+        HirKind::Repetition(repetition) => {
+            let copies = repetition.max.unwrap_or(repetition.min).max(1);
+            copies as usize * positions(&repetition.sub)
+        }
+        other => other.subs().iter().map(positions).sum(),
     }
 }
