@@ -38,6 +38,7 @@ ROWS = {
     "access/blocks/user/weed": {"until": "2999-01-01T00:00:00Z", "reason": "grows"},
     "kafka/views/kelp": {"topics": ["kelp/#"], "readers": ["*"]},
     "shared_policies/kelp": {"ack_timeout": "5m", "attempts_max": 5},
+    "access/topic_rules/kelp": {"filter": "kelp/#", "expiry": "1h", "add": ["time"], "require": "qos > 0"},
     "access/providers/kelp": {"basic": {}},
     "access/certificates/kelp": {"common_name": "kelp"},
     "admins/kelp": {"role": "admin", "password": "kelp and seaweed"},

@@ -104,6 +104,7 @@ fn a_scrape_has_every_series_of_the_table_and_no_other() {
         set_kafka();
         count_producer_fences(0);
         count_provider_answer("tokens", "skipped");
+        topic_rules::count_refusal("commands");
         record_authentication(Duration::from_millis(20));
         gauge!("holdfast_build_info", "version" => "0").set(1);
     });
