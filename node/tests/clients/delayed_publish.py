@@ -56,6 +56,13 @@ def sent(nodes, login):
     return payloads
 
 
+@pytest.fixture(scope="module")
+def cut_log(nodes, sent):
+    """Waits until the log has lost the first of them. It precedes the kills, as a new leader postpones its first cut."""
+    _, partition, offset = map(int, waiting(nodes[0], next(iter(sent)))[0]["id"].split("."))
+    until(lambda: call(nodes[0], "GET", "cluster")[1]["partitions"][partition]["first_offset"] > offset)
+
+
 def command(node, *arguments):
     return holdfast(*arguments, "--http", node.http)
 
@@ -225,6 +232,7 @@ def pause_a_leader(nodes):
     until(lambda: all(metric(node, "holdfast_delayed_overdue_seconds") < 1 for node in nodes))
 
 
+@pytest.mark.usefixtures("cut_log")
 def test_each_message_is_published_once_and_never_early_while_nodes_are_paused_and_killed(nodes, login, name):
     chance = random.Random(70)
     enter(nodes[0], f"{name}-reader", login, durable=True).subscribe(f"{name}/#", 1).close()
@@ -253,12 +261,11 @@ def test_each_message_is_published_once_and_never_early_while_nodes_are_paused_a
     reader.nothing()
 
 
+@pytest.mark.usefixtures("cut_log")
 def test_messages_outlast_their_log_a_move_of_the_replicas_and_a_restore(nodes, login, sent, tmp_path):
     name = "large"
     before = waiting(nodes[0], f"{name}/#")
     assert base64.b64decode(before[0]["payload"]) == sent[before[0]["topic"]][:256]
-    _, partition, offset = map(int, before[0]["id"].split("."))
-    until(lambda: call(nodes[0], "GET", "cluster")[1]["partitions"][partition]["first_offset"] > offset)
 
     added = Node(tmp_path / "added", 0, [nodes[0].cluster])
     added.cluster, added.config = free_addresses(1)[0], SETTINGS
