@@ -60,6 +60,8 @@ pub struct SecurityContext {
     last_publish: LastPublish,
     /// It stays the same as long as the connection.
     mount_point: Option<Box<str>>,
+    /// The client id of the CONNECT, if the listener has `session_id`.
+    sent_client_id: Option<Arc<str>>,
 }
 
 /// The rules of one client.
@@ -109,10 +111,24 @@ impl SecurityContext {
             rules: ClientRules::None,
             last_publish: LastPublish::default(),
             mount_point: None,
+            sent_client_id: None,
         };
         context.rules = context.find_rules()?;
         context.mount_point = context.find_mount_point()?;
         Ok(context)
+    }
+
+    /// Keeps the client id of the CONNECT, where the listener has replaced it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_sent_client_id(self, sent_client_id: Option<Arc<str>>) -> Self {
+        Self { sent_client_id, ..self }
+    }
+
+    /// The client id with which the client has authenticated.
+    #[doc(hidden)]
+    pub fn sent_client_id(&self) -> &Arc<str> {
+        self.sent_client_id.as_ref().unwrap_or(&self.principal.client_id)
     }
 
     /// Applies a new policy to all later decisions.
@@ -145,7 +161,7 @@ impl SecurityContext {
         let is_valid = |now: &&FoundCredential| {
             now.created == *created
                 && now.credential.secret_changed == *secret_changed
-                && now.admits(&self.principal.client_id)
+                && now.admits(self.sent_client_id())
         };
         let now = now.filter(is_valid).ok_or(AccessRefusal::Withdrawn)?;
         self.principal.rights = Rights::of(&now.credential);

@@ -9,6 +9,7 @@ use foldhash::fast::RandomState;
 use crate::acl::Acl;
 use crate::mount_point::MountPoint;
 use crate::password::PasswordHash;
+use crate::session_id::SessionIdTemplate;
 
 /// Users and the hashes of their passwords.
 pub type Users = HashMap<Box<str>, Arc<PasswordHash>, RandomState>;
@@ -41,6 +42,8 @@ pub struct ListenerRules {
     pub acl_file: Option<PathBuf>,
     /// Prefix of the topics of its clients.
     pub mount_point: Option<MountPoint>,
+    /// How the sessions of its clients are named; `None`: by their client ids.
+    pub session_id: Option<SessionIdTemplate>,
     /// Whether the Common Name of a client's certificate is its user name, and no password is asked.
     pub user_from_certificate: bool,
 }

@@ -129,6 +129,16 @@ impl Policy {
         self.files.listeners.get(self.listener?)
     }
 
+    /// The value of `${client_id}` in the rules for a stored session. The policy of the node tries each listener.
+    #[doc(hidden)]
+    pub fn client_id_in_rules<'a>(&self, session_id: &'a str, user: Option<&str>) -> &'a str {
+        let listeners = self.listener().map_or(self.listeners(), std::slice::from_ref);
+        let templates = listeners.iter().filter_map(|listener| listener.rules.session_id.as_ref());
+        let readings = templates.filter_map(|template| template.id_in_rules(session_id, user));
+        // `${cn}` fits every id, so the template that explains most of it applies.
+        readings.min_by_key(|id| id.len()).unwrap_or(session_id)
+    }
+
     pub(crate) fn listener_named(&self, name: &str) -> Option<&ListenerAccess> {
         self.files.listeners.iter().find(|listener| listener.name == name)
     }

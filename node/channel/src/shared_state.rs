@@ -153,6 +153,9 @@ pub struct SharedState {
     /// Whether the log may have the states of bridges: feature level 14.
     #[doc(hidden)]
     pub allows_bridge_states: AtomicBool,
+    /// Whether rules for messages may be used: feature level 15.
+    #[doc(hidden)]
+    pub allows_message_rules: AtomicBool,
     /// Whether a Kafka consumer waits for records. The hub clears it when it says that there are some.
     #[doc(hidden)]
     pub kafka_waits: AtomicBool,
@@ -224,6 +227,7 @@ impl SharedState {
             allows_order: AtomicBool::new(false),
             allows_delays: AtomicBool::new(false),
             allows_bridge_states: AtomicBool::new(false),
+            allows_message_rules: AtomicBool::new(false),
             kafka_waits: AtomicBool::new(false),
             queued_qos0: ByteCount::default(),
             large_outputs: ByteCount::default(),

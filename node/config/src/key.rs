@@ -137,6 +137,7 @@ pub const KEYS: &[Key] = &[
     key("listener.*.password_file", Kind::Text, ""),
     key("listener.*.acl_file", Kind::Text, ""),
     key("listener.*.mount_point", Kind::Text, ""),
+    key("listener.*.session_id", Kind::Text, ""),
     key("listener.*.user_from_certificate", Kind::Switch, "false"),
     key("http.hosts", Kind::List, ""),
     key("http.tls", Kind::Switch, "false"),

@@ -140,6 +140,18 @@ impl SessionClient {
         self.access.as_ref()?.principal().user.as_deref()
     }
 
+    /// The client id of its CONNECT; `None`: no access is configured.
+    #[doc(hidden)]
+    pub fn sent_client_id(&self) -> Option<&Arc<str>> {
+        self.access.as_ref().map(|access| access.sent_client_id())
+    }
+
+    /// The value of `${client_id}` in its rules; `None`: no access is configured.
+    #[doc(hidden)]
+    pub fn client_id_in_rules(&self) -> Option<&Arc<str>> {
+        self.access.as_ref().map(|access| &access.principal().client_id)
+    }
+
     /// The Common Name of its certificate.
     pub fn common_name(&self) -> Option<&str> {
         self.access.as_ref()?.principal().common_name.as_deref()

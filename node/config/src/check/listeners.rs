@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use holdfast_node_access::{AnonymousClients, ListenerRules, MountPoint, PASSWORD_FILE};
+use holdfast_node_access::{AnonymousClients, ListenerRules, MountPoint, PASSWORD_FILE, SessionIdTemplate};
 use holdfast_node_base::networks::Networks;
 
 use super::{access, networks, wide};
@@ -207,7 +207,7 @@ impl Table<'_> {
             self.refuse(&OF_WEBSOCKET, "ws and wss");
         }
         let advertise = if kind.is_kafka() {
-            self.refuse(&["socket", "mount_point"], "mqtt, mqtts, ws and wss");
+            self.refuse(&["socket", "mount_point", "session_id"], "mqtt, mqtts, ws and wss");
             advertised(self.layers, &self.key("advertise"), &self.key("address"), address, self.mistakes)
         } else {
             self.refuse(&["advertise"], "kafka and kafkas");
@@ -293,7 +293,29 @@ impl Table<'_> {
         let mount_point = self.text("mount_point").map(MountPoint::parse);
         let mount_point =
             mount_point.and_then(|parsed| parsed.map_err(|fault| self.wrong("mount_point", fault)).ok());
-        ListenerRules { providers, anonymous, password_file, acl_file, mount_point, user_from_certificate }
+        let session_id = self.session_id();
+        ListenerRules {
+            providers,
+            anonymous,
+            password_file,
+            acl_file,
+            mount_point,
+            session_id,
+            user_from_certificate,
+        }
+    }
+
+    fn session_id(&mut self) -> Option<SessionIdTemplate> {
+        let parsed = SessionIdTemplate::parse(self.text("session_id")?);
+        let template = parsed.map_err(|fault| self.wrong("session_id", fault)).ok()?;
+        let has_certificates = self.is_set("client_ca") || self.is_set("user_from_certificate");
+        if template.needs_certificate() && !has_certificates {
+            self.wrong(
+                "session_id",
+                "${cn} needs client certificates: set `client_ca` or `user_from_certificate`",
+            );
+        }
+        Some(template)
     }
 
     /// Checks that somebody verifies the certificates of `user_from_certificate`: this listener, or its load balancers.

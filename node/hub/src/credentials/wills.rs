@@ -64,7 +64,11 @@ impl WillCredentials {
                 .map_or_else(own, CredentialRow::found)
                 .filter(|found| found.created == created)
         });
-        may_publish_will(policy, client_of_will(client_id, will, now), &will.topic)
+        let mut client = client_of_will(client_id, will, now);
+        if will.listener.is_some() {
+            client.client_id = policy.client_id_in_rules(client_id, client.user.as_deref()).into();
+        }
+        may_publish_will(policy, client, &will.topic)
     }
 }
 

@@ -53,7 +53,7 @@ const DIRECTIVES: &[(Scope, &str, Outcome, &str)] = &[
     (Listener, "psk_hint", NeedsConsent, PSK),
     (Listener, "plugin_use", NeedsConsent, PLUGINS),
     (Listener, "bind_interface", NeedsConsent, "name the address of the interface in `listener`"),
-    (Listener, "use_username_as_clientid", NeedsConsent, "clients choose their ids; write %u for %c in the ACL file"),
+    (Listener, "use_username_as_clientid", NeedsConsent, "nothing verifies the user names of this listener, so its clients keep their ids; give it a password_file"),
     (Listener, "use_subject_as_username", NeedsConsent, "use use_identity_as_username, and Common Names in the ACL file"),
     (Listener, "accept_protocol_versions", NeedsConsent, "3.1, 3.1.1 and 5.0 are served; restrict clients by users"),
     (Listener, "enable_proxy_protocol proxy_protocol_v2_require_tls", NeedsConsent, "name the proxies in listener.*.proxy_from"),

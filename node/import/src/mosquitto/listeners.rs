@@ -141,6 +141,13 @@ fn read_one(
         table.insert("connections_max".into(), max.min(100_000_000).into());
     }
     let security = reader.read(conf, section, table.contains_key("client_ca"), is_local);
+    if let Some(directive) = section.get("use_username_as_clientid")
+        && directive.is_on()
+        && security.users != Users::Unverified
+    {
+        directive.taken("session_id");
+        table.insert("session_id".into(), "${user}".into());
+    }
     let place =
         section.get("listener port").map_or(reader.roots.conf.into(), |directive| directive.place.clone());
     let certificate = if table.contains_key("client_ca") { " with client certificates" } else { "" };
@@ -196,11 +203,12 @@ pub(super) fn read(conf: &Conf, reader: &mut SecurityReader<'_>) -> Vec<Listener
 }
 
 fn write(listeners: &[Listener], settings: &mut Settings) {
-    // The rules of the node also count for MQTT on the HTTP port, which has neither certificates nor a mount point.
+    // The rules of the node also count for MQTT on the HTTP port, which has no certificates, mount point or session id.
     let is_plain = |listener: &&Listener| {
         listener.port > 0
             && !listener.table.contains_key("client_ca")
             && !listener.table.contains_key("mount_point")
+            && !listener.table.contains_key("session_id")
     };
     let common = listeners
         .iter()

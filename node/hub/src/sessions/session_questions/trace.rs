@@ -86,8 +86,8 @@ pub(crate) fn is_allowed(
 ) -> Option<bool> {
     let Some(policy) = groups.leaders.shared().policy() else { return Some(true) };
     let subject = Subject::parse(&session.subject);
-    let client =
-        Principal { proof: Proof::Session, ..Principal::anonymous(session.client.client_id.as_str().into()) };
+    let client_id = policy.client_id_in_rules(&session.client.client_id, subject.name());
+    let client = Principal { proof: Proof::Session, ..Principal::anonymous(client_id.into()) };
     let user = subject.name().map(Into::into);
     let client = match subject.user {
         SubjectUser::Credential(_) => Principal { user, rights: Rights::Roles(roles?.into()), ..client },

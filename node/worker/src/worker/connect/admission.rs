@@ -15,6 +15,7 @@ use holdfast_node_channel::ConnectionKey;
 use holdfast_node_state::session::op::AttachQuotas;
 use holdfast_node_state::session::record::{Will, WillClient};
 
+use super::session_id;
 use crate::worker::connection::conn::AcceptedConnect;
 use crate::worker::connection::connections::Connections;
 use crate::worker::reports::client_events::will_refused;
@@ -32,9 +33,10 @@ pub(crate) fn admit(
     key: ConnectionKey,
     policy: &Arc<Policy>,
     connect: &mut AcceptedConnect,
-    principal: Principal,
+    mut principal: Principal,
 ) -> Result<(), Refused> {
     let AcceptedConnect { pending, attach } = connect;
+    let sent_client_id = session_id::apply(conns, key, policy, attach, &mut principal)?;
     let context = SecurityContext::new(policy, principal).map_err(|refusal| match refusal {
         AccessRefusal::UnusableName(_) => by_roles(ReasonCode::ClientIdentifierNotValid, refusal.to_string()),
         AccessRefusal::Denied | AccessRefusal::MountPoint(_) => {
@@ -59,6 +61,13 @@ pub(crate) fn admit(
     attach.username = if allows_level_7 { context.subject() } else { context.principal().subject() };
     // The leader of its session group may have no such listener.
     attach.checks_user = policy.has_listener_rules();
+    // The state of a bridge belongs to the session with that id, which `session_id` may have changed.
+    let is_foreign_state = |will: &mut Will| {
+        is_reserved(&will.topic) && !conns.env.is_own_bridge_state(&attach.client_id, &will.topic)
+    };
+    if attach.will.take_if(is_foreign_state).is_some() {
+        conns.env.counters.dropped(Dropped::ReservedTopic);
+    }
     if let Some(will) = attach.will.take() {
         let listener = policy.listener().map(|listener| listener.name.clone());
         attach.will =
@@ -67,7 +76,7 @@ pub(crate) fn admit(
     let Quotas { sessions, retained_messages, retained_bytes, .. } = context.quotas();
     attach.quotas = (!context.quotas().is_empty())
         .then(|| Box::new(AttachQuotas { sessions, retained_messages, retained_bytes }));
-    pending.access = Some(Box::new(context));
+    pending.access = Some(Box::new(context.with_sent_client_id(sent_client_id)));
     Ok(())
 }
 

@@ -249,6 +249,9 @@ pub(crate) fn send_connack(
     {
         Property::UserProperty(CLUSTER_PROPERTY, id).encode(&mut user_properties);
     }
+    // With this id the client gets the same session again, also on a listener with `session_id`.
+    let id_in_rules = conns.open_session(key).client.client_id_in_rules().cloned();
+    let assigned_id = id_in_rules.as_deref().unwrap_or(&core.client_id);
     let properties = ConnAckProperties {
         user_properties: RawProperties::new(&user_properties),
         session_expiry: pending.server_expiry,
@@ -256,7 +259,7 @@ pub(crate) fn send_connack(
         maximum_qos: Qos::ExactlyOnce,
         retain_available: settings.retained_available,
         maximum_packet_size: NonZero::new(settings.limits.packet_bytes_max),
-        assigned_client_id: pending.assigned.then_some(core.client_id.as_str()),
+        assigned_client_id: pending.assigned.then_some(assigned_id),
         topic_alias_maximum: settings.topic_alias_maximum,
         server_keep_alive: pending.server_keep_alive,
         response_information: pending.response_information.then_some(response.as_str()),

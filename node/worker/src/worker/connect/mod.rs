@@ -2,6 +2,7 @@
 
 pub(crate) mod authentication;
 pub(crate) mod admission;
+mod session_id;
 pub(crate) mod handshake;
 pub(crate) mod renewals;
 pub(crate) mod rate_limit;

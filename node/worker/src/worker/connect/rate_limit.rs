@@ -12,7 +12,12 @@ use crate::worker::context::environment::Environment;
 
 /// Counts the CONNECT of an authenticated client, and returns how long it has to wait, ms. `None`: it is refused.
 pub(crate) fn reserve(env: &mut Environment, pending: &PendingConnack, attach: &Attach) -> Option<u64> {
-    if pending.assigned {
+    // An assigned id is new, unless the listener has replaced it by a name.
+    let is_replaced = pending
+        .access
+        .as_ref()
+        .is_some_and(|access| *access.sent_client_id() != access.principal().client_id);
+    if pending.assigned && !is_replaced {
         return Some(0);
     }
     let limits = env.context.shared.limits();

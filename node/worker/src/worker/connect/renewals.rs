@@ -71,7 +71,8 @@ impl Renewals {
         let refused = Close::ByBroker(ReasonCode::NotAuthorized);
         let policy = conns.policy(key).ok_or(refused)?;
         let scram = Some(ScramExchange::begin(mechanism, first).ok_or(refused)?);
-        let client_id = Arc::clone(&conns.open_session(key).client_id);
+        let session = conns.open_session(key);
+        let client_id = Arc::clone(session.client.sent_client_id().unwrap_or(&session.client_id));
         let login = Login { client_id, user: None, password: None, certificate: None, scram };
         let (attempt, step) = Attempt::begin(&policy, login, conns.env.date());
         self.follow(conns, key, attempt, step)

@@ -1,5 +1,6 @@
 //! Sessions that follow changed users, rules and credentials.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use holdfast_codec::ReasonCode;
@@ -38,8 +39,7 @@ pub(crate) fn follow_policy(
             // The hub starts it anew when its role changes.
             return Ok(());
         }
-        let client = ClientNames { client_id: &session.client_id, user: session.client.user(), address };
-        if let Some(Block { discard_will, .. }) = policy.blocks().find(client, now) {
+        if let Some(Block { discard_will, .. }) = find_block(policy, session, address, now) {
             return Err(Close::Blocked { discard_will: *discard_will });
         }
     }
@@ -116,6 +116,15 @@ fn follow(
     Ok(())
 }
 
+/// A block of a client id applies to the id of the session, and to the one that the client has sent.
+fn find_block<'a>(policy: &'a Policy, session: &Session, address: IpAddr, now: u64) -> Option<&'a Block> {
+    let find = |client_id: &Arc<str>| {
+        policy.blocks().find(ClientNames { client_id, user: session.client.user(), address }, now)
+    };
+    let sent_client_id = session.client.sent_client_id().filter(|sent| **sent != session.client_id);
+    find(&session.client_id).or_else(|| find(sent_client_id?))
+}
+
 fn refused(_refusal: AccessRefusal) -> Close {
     Close::ByBroker(ReasonCode::NotAuthorized)
 }
@@ -131,9 +140,8 @@ fn readable_shares(session: &Session) -> Vec<Arc<str>> {
 pub(crate) fn would_close(conn: &Conn, question: &CountClosed, now: u64) -> bool {
     let Phase::Open(session) = &conn.phase else { return false };
     let Session { client, client_id, .. } = &**session;
-    let names = ClientNames { client_id, user: client.user(), address: conn.peer.address().ip() };
     client.integration.is_none()
-        && (question.policy.blocks().find(names, now).is_some()
+        && (find_block(&question.policy, session, conn.peer.address().ip(), now).is_some()
             || client.credential().is_some_and(|id| question.ended.contains(id))
             || !client.is_admitted_by(question.policy.of_listener(conn.peer.listener()), client_id))
 }
