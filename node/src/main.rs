@@ -77,6 +77,7 @@ fn run(command: Command) -> u8 {
         Command::Clients { args, api } => with_api(&api, |api| args.run(api)),
         Command::Topics { args, api } => with_api(&api, |api| args.run(api)),
         Command::Publish { args, api } => with_api(&api, |api| args.run(api)),
+        Command::Request { args, api } => with_api(&api, |api| args.run(api)),
         Command::Drain { node, undo, wait, api } => with_report(&api, |api| {
             if undo {
                 return admin::undrain(api, node);

@@ -19,12 +19,13 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio_io_timeout::TimeoutStream;
 use tokio_rustls::TlsAcceptor;
 
 use crate::context::state::CurrentTls;
 use crate::http::peer::Peer;
+use crate::http::pinning::Pins;
 use crate::http::problem::Problem;
 
 /// Time limits of a node. `head` is longer than usual scrape intervals.
@@ -51,6 +52,7 @@ pub(crate) struct Server {
     times: Times,
     service: TowerToHyperService<Router>,
     sockets: Arc<Sockets>,
+    pins: Arc<Semaphore>,
     /// Tells the connections to end after their current requests. Each of them holds a receiver.
     stop: watch::Sender<()>,
     /// Returns the TLS configuration for a new connection. `None`: plain HTTP.
@@ -62,6 +64,7 @@ struct Connection {
     times: Times,
     service: TowerToHyperService<Router>,
     peer: Peer,
+    pins: Pins,
     stop: watch::Receiver<()>,
 }
 
@@ -76,8 +79,9 @@ impl Server {
         Self {
             times,
             service: TowerToHyperService::new(router.layer(from_fn(in_time))),
-            // Each connection may be closed for a newer one, because clients can repeat their requests.
+            // A connection that is not pinned may be closed for a newer one, because clients can repeat their requests.
             sockets: Sockets::new(connections_max, connections_max),
+            pins: Pins::of_server(connections_max),
             stop: watch::Sender::new(()),
             tls: None,
         }
@@ -116,10 +120,12 @@ impl Server {
         stream.set_write_timeout(Some(self.times.write));
         let stream = Box::pin(stream);
         let tls = self.tls.as_ref().map(|current| TlsAcceptor::from(current()));
+        let pins = Pins::new(&self.pins);
         let connection = Connection {
             times: self.times,
             service: self.service.clone(),
             peer: Peer { address, is_secure: tls.is_some() },
+            pins: pins.clone(),
             stop: self.stop.subscribe(),
         };
         tokio::spawn(async move {
@@ -133,7 +139,7 @@ impl Server {
             };
             tokio::select! {
                 () = serve => {}
-                () = permit.evicted() => tracing::debug!("an HTTP connection is closed for a newer one"),
+                () = evicted(&mut permit, &pins) => tracing::debug!("an HTTP connection is closed for a newer one"),
             }
         });
     }
@@ -148,9 +154,10 @@ impl Server {
 impl Connection {
     /// Answers the requests of a connection until it ends.
     async fn serve(self, stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) {
-        let Self { times, service, peer, mut stop } = self;
+        let Self { times, service, peer, pins, mut stop } = self;
         let service = service_fn(move |mut request: hyper::Request<Incoming>| {
             request.extensions_mut().insert(peer);
+            request.extensions_mut().insert(pins.clone());
             unmark_dots(request.uri_mut());
             service.call(request)
         });
@@ -170,6 +177,15 @@ impl Connection {
         if let Err(error) = served {
             tracing::debug!(%error, "an HTTP connection has failed");
         }
+    }
+}
+
+/// Waits until a connection has to be closed for a newer one. While it is pinned, the next oldest is closed instead.
+async fn evicted(permit: &mut Permit, pins: &Pins) {
+    permit.evicted().await;
+    while pins.is_pinned() {
+        permit.renew();
+        permit.evicted().await;
     }
 }
 

@@ -13,6 +13,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_codec::{Property, RawProperties};
 use holdfast_log::ReadError;
 use holdfast_node_access::{SecurityContext, authorize};
 use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage, NoPosition};
@@ -211,6 +212,29 @@ pub struct Watch {
     pub skipped: Arc<AtomicU64>,
     /// Is told when the first message can come. It is dropped if this node does not serve.
     pub started: Option<oneshot::Sender<()>>,
+    /// With it the reader gets only the messages of one request, with their whole payloads. The others count as left out.
+    #[doc(hidden)]
+    pub correlation: Option<Correlation>,
+}
+
+/// Tells the messages of one request from others on the same topic. MQTT 5.0, 4.10.
+#[derive(Clone, Debug)]
+pub struct Correlation {
+    /// Correlation Data of the request.
+    pub data: Bytes,
+    /// Whether a message without Correlation Data belongs to it too. MQTT 3 has no properties.
+    pub is_optional: bool,
+}
+
+impl Correlation {
+    /// Whether a message belongs to the request. A retained one is a state, which a bridge may send again at any time.
+    pub fn selects(&self, record: &Record<'_>) -> bool {
+        let is_same = RawProperties::new(record.properties).iter().find_map(|property| match property {
+            Property::CorrelationData(data) => Some(self.data == data),
+            _ => None,
+        });
+        !record.retain && is_same.unwrap_or(self.is_optional)
+    }
 }
 
 /// A message for a [`Watch`].

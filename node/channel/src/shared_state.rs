@@ -147,9 +147,6 @@ pub struct SharedState {
     /// Whether records may have numbers: feature level 11.
     #[doc(hidden)]
     pub allows_order: AtomicBool,
-    /// Whether the log may have delayed messages: feature level 15.
-    #[doc(hidden)]
-    pub allows_delays: AtomicBool,
     /// Whether the log may have the states of bridges: feature level 14.
     #[doc(hidden)]
     pub allows_bridge_states: AtomicBool,
@@ -225,7 +222,6 @@ impl SharedState {
             slow_readers: SlowReaders::default(),
             allows_level_7: AtomicBool::new(false),
             allows_order: AtomicBool::new(false),
-            allows_delays: AtomicBool::new(false),
             allows_bridge_states: AtomicBool::new(false),
             allows_message_rules: AtomicBool::new(false),
             kafka_waits: AtomicBool::new(false),

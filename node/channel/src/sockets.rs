@@ -122,6 +122,20 @@ impl Permit {
         }
     }
 
+    /// Makes the socket the newest evictable one, even if its owner was just asked to close it.
+    #[doc(hidden)]
+    pub fn renew(&mut self) {
+        let (evict, evicted) = oneshot::channel();
+        let mut state = self.sockets.lock();
+        if self.evicted.replace(evicted).is_some() {
+            state.remove_evictable(self.number);
+        }
+        self.number = state.next;
+        state.next += 1;
+        state.evictable.insert(self.number, evict);
+        self.sockets.changed.notify_all();
+    }
+
     /// Ready when the socket has to be closed for a newer one.
     pub fn poll_evicted(&mut self, context: &mut Context<'_>) -> Poll<()> {
         match &mut self.evicted {

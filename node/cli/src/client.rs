@@ -267,6 +267,16 @@ impl ApiClient {
         self.decode_if_any(&self.exchange(self.request(Method::POST, path), text, LARGE_MAX)?)
     }
 
+    /// Posts JSON, with a time limit of its own.
+    pub(crate) fn post_within(
+        &self,
+        path: &str,
+        body: &Value,
+        total_max: Duration,
+    ) -> Result<Value, CallError> {
+        self.decode(&self.exchange(self.request(Method::POST, path), body.to_string(), total_max)?)
+    }
+
     fn decode_if_any(&self, body: &str) -> Result<Value, CallError> {
         if body.is_empty() { Ok(Value::Null) } else { self.decode(body) }
     }

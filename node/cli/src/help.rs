@@ -6,7 +6,7 @@ use clap::Command;
 
 const GROUPS: [(&str, &str); 8] = [
     ("Run and watch", "start check-config status ready events rates"),
-    ("Messages", "publish subscribe messages retained delayed topics trace topic-rule integration"),
+    ("Messages", "publish subscribe request messages retained delayed topics trace topic-rule integration"),
     ("Clients", "clients client subscriptions shared refusals"),
     ("Kafka consumers", "view group"),
     ("Client access", "user role block provider cert-rule limits access passwd cert"),
@@ -32,6 +32,7 @@ const EXAMPLES: &[&str] = &[
     "recover --data-dir data",
     "convert --data-dir data",
     "publish plant/7/order --file order.json --property source=erp",
+    "request plant/7/command status --timeout 10s",
     "subscribe 'plant/#' --count 10",
     "messages 'plant/#' --from 5m",
     "retained 'plant/+/state'",

@@ -12,6 +12,7 @@ use client::ApiArgs;
 use commands::accounts::{AdminCommand, TokenCommand};
 use commands::integrations::IntegrationCommand;
 use commands::messages::{ClientsArgs, MessagesArgs, PublishArgs, TopicsArgs, TraceArgs};
+use commands::request::RequestArgs;
 
 pub use access::{AccessCommand, BlockCommand, RoleCommand, UserCommand};
 pub use cert_texts::{cert_text, client_cert_text, server_cert_text};
@@ -140,6 +141,15 @@ pub enum Command {
         /// The message
         #[command(flatten)]
         args: PublishArgs,
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Publishes a request to a device, and prints its answer
+    Request {
+        /// The request
+        #[command(flatten)]
+        args: RequestArgs,
         /// The node whose API is used
         #[command(flatten)]
         api: ApiArgs,

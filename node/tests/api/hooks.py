@@ -18,6 +18,9 @@ def confined(value):
 
 @schemathesis.hook
 def before_call(context, case, kwargs):
+    if case.path == "/api/v1/request" and isinstance(case.body, dict):
+        # No device answers, so each valid request takes its whole timeout.
+        case.body["timeout_seconds"] = 1
     if "/integrations/" in case.path or "/providers/" in case.path:
         # Broken JSON comes as bytes, in which no server can be replaced.
         case.body = b"{" if isinstance(case.body, bytes) else confined(case.body)

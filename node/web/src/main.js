@@ -16,7 +16,8 @@ import { Title } from 'ui/title.js';
 import Overview from './pages/overview.js';
 
 const NAMES =
-  'clients subscriptions shared connect messages topics rules delayed integrations kafka access cluster settings test account admins tokens drops events load';
+  'clients subscriptions shared connect messages topics rules delayed integrations kafka access cluster settings ' +
+  'test request account admins tokens drops events load';
 const PAGES = new Map(NAMES.split(' ').map((name) => [name, lazy(`pages/${name}`)])).set('overview', Overview);
 const Client = lazy('pages/client');
 const Login = lazy('ui/login');

@@ -28,6 +28,9 @@ pub use refusals::{DROPPED, ProviderReason, Refusal, RefusedClient};
 pub use scram_failures::ScramNames;
 pub use verified::{DIGEST_BYTES, Digest};
 
+/// The cause under which a refused filter is noted among the drops.
+pub const REFUSED_SUBSCRIPTION: &str = "subscription_refused";
+
 /// Bytes of a reason or client id in the log.
 const LOGGED_BYTES_MAX: usize = 512;
 

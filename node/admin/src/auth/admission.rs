@@ -17,6 +17,7 @@ use super::requester::{Requester, Shown};
 use super::scrapers;
 use crate::context::state::ApiState;
 use crate::http::peer::Peer;
+use crate::http::pinning::{Pinned, Pins};
 use crate::http::problem::Problem;
 
 /// The routes that answer tokens and logins also while the node is cut off, so that an operator sees why. The health then only
@@ -24,12 +25,13 @@ use crate::http::problem::Problem;
 const OVERVIEW: [&str; 2] = ["/api/v1/cluster", "/api/v1/health"];
 
 /// Routes whose handlers apply topic roles. A token with topic roles may use no others.
-const WITH_TOPIC_ACCESS: [&str; 5] = [
+const WITH_TOPIC_ACCESS: [&str; 6] = [
     "/api/v1/messages",
     "/api/v1/messages/live",
     "/api/v1/messages/{partition}/{offset}",
     "/api/v1/messages/{partition}/{offset}/payload",
     "/api/v1/publish",
+    "/api/v1/request",
 ];
 /// Time that a scrape of the metrics waits for the hub.
 const SCRAPE_WAIT: Duration = Duration::from_millis(500);
@@ -66,7 +68,8 @@ pub(super) async fn check(State(guard): State<Guard>, mut request: Request, next
     match admitted {
         Ok(requester) => {
             request.extensions_mut().insert(requester.author.clone());
-            let admission = Admission { guard: guard.clone(), shown, peer, rights: requester.rights };
+            let pins = request.extensions().get::<Pins>().cloned();
+            let admission = Admission { guard: guard.clone(), shown, peer, pins, rights: requester.rights };
             request.extensions_mut().insert(requester);
             request.extensions_mut().insert(admission.clone());
             next.run(request)
@@ -111,6 +114,7 @@ pub(crate) struct Admission {
     guard: Guard,
     shown: Option<Shown>,
     peer: Peer,
+    pins: Option<Pins>,
     rights: Rights,
 }
 
@@ -120,12 +124,18 @@ impl Admission {
         self.guard.admit(self.shown, self.peer).await.is_ok_and(|requester| requester.rights == self.rights)
     }
 
+    /// Keeps newer connections from closing that of this request.
+    pub(crate) fn pin_connection(&self) -> Option<Pinned> {
+        self.pins.as_ref()?.pin()
+    }
+
     /// Ends `body` with this admission. A part is checked after it was made, so none is newer than the right to it.
     fn guard(self, body: Body) -> Body {
         let source = body.into_data_stream().ready_chunks(PARTS_MAX);
-        let checked = stream::unfold((self, source), |(admission, mut source)| async move {
+        let pinned = self.pin_connection();
+        let checked = stream::unfold((self, source, pinned), |(admission, mut source, pinned)| async move {
             let parts = timeout(IDLE_CHECK, source.next()).await.unwrap_or(Some(Vec::new()))?;
-            admission.is_valid().await.then_some((stream::iter(parts), (admission, source)))
+            admission.is_valid().await.then_some((stream::iter(parts), (admission, source, pinned)))
         });
         Body::from_stream(checked.flatten())
     }

@@ -6,6 +6,8 @@ pub(crate) mod passwords;
 pub(crate) mod peer;
 pub(crate) mod sse;
 pub(crate) mod readers;
+pub(crate) mod open_requests;
+pub(crate) mod pinning;
 pub(crate) mod typed;
 pub(crate) mod problem;
 pub(crate) mod date;

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::open_requests::OpenRequests;
+
 /// Readers of live messages of a node, at most.
 pub(crate) const READERS_MAX: usize = 20;
 /// Readers of the stream of changes of a node, at most.
@@ -14,12 +16,13 @@ pub(crate) const STREAMS_MAX: usize = 100;
 pub struct LiveReaders {
     messages: Arc<Semaphore>,
     streams: Arc<Semaphore>,
+    pub(crate) requests: Arc<OpenRequests>,
 }
 
 impl Default for LiveReaders {
     fn default() -> Self {
         let limited = |readers| Arc::new(Semaphore::new(readers));
-        Self { messages: limited(READERS_MAX), streams: limited(STREAMS_MAX) }
+        Self { messages: limited(READERS_MAX), streams: limited(STREAMS_MAX), requests: Arc::default() }
     }
 }
 

@@ -295,6 +295,7 @@ async fn sample(
             feed,
             skipped,
             started: None,
+            correlation: None,
         }));
     }
     tokio::time::sleep(SAMPLE_TIME).await;

@@ -154,7 +154,7 @@ async fn read_part(
     let first = page.after.map_or(Ok(HistoryPosition::default()), |id| id.parse());
     let first = first.map_err(|_| Problem::bad_request("`cursor` is not from this list".to_owned()))?;
     let shared = api.shared().await?;
-    if !shared.allows_delays.load(atomic::Ordering::Acquire) {
+    if !shared.allows_message_rules.load(atomic::Ordering::Acquire) {
         return Ok(Page::default());
     }
     let cover = shared.route.covers(filter.unwrap_or("#"));
@@ -218,7 +218,7 @@ async fn cancel(
         wanted.entry(partition).or_default().keys.push(DelayKey { due: id.time, offset: id.offset });
     }
     let mut answer = CancelledMessages::default();
-    if !shared.allows_delays.load(atomic::Ordering::Acquire) {
+    if !shared.allows_message_rules.load(atomic::Ordering::Acquire) {
         return Ok(Json(answer));
     }
     let name = if let [id] = &ids[..] { id.clone() } else { counted(ids.len() as u64, "message") };

@@ -42,7 +42,7 @@ pub(super) async fn store_delayed(
         return Err(Problem::bad_request(DelayFault::Characters.to_string()));
     }
     let shared = api.shared().await?;
-    if !shared.allows_delays.load(Ordering::Acquire) {
+    if !shared.allows_message_rules.load(Ordering::Acquire) {
         return Err(Problem::new(StatusCode::CONFLICT, DelayFault::FeatureLevel.to_string())
             .with_code("feature_level"));
     }

@@ -185,7 +185,7 @@ struct WholeMessage {
 
 /// Properties of a message that are forwarded. MQTT 5.0, 3.3.2.3.
 #[derive(Debug, Default, Serialize, ToSchema)]
-struct Properties {
+pub(super) struct Properties {
     /// Whether the publisher says that the payload is text.
     is_text: bool,
     #[schema(required)]
@@ -467,7 +467,7 @@ impl Message {
 }
 
 impl Properties {
-    fn of(record: &Record<'_>) -> Self {
+    pub(super) fn of(record: &Record<'_>) -> Self {
         let mut properties = Self::default();
         for property in RawProperties::new(record.properties).iter() {
             match property {

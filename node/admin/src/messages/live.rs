@@ -93,7 +93,10 @@ async fn live(
     let (feed, messages) = mpsc::channel(FEED_MAX);
     let skipped = Arc::new(AtomicU64::new(0));
     let counted = Arc::clone(&skipped);
-    api.ask(|reply| Query::Watch(Watch { filter, feed, skipped: counted, started: Some(reply) })).await?;
+    api.ask(|reply| {
+        Query::Watch(Watch { filter, feed, skipped: counted, started: Some(reply), correlation: None })
+    })
+    .await?;
     let (events, response) = Events::new();
     let topic_roles = requester.topic_roles().cloned();
     let reader = Reader { api, events, topic_roles };

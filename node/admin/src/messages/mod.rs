@@ -2,6 +2,8 @@
 
 use crate::auth::routes::Routes;
 
+mod request;
+mod unanswered;
 mod history;
 mod live;
 mod topic_rule_test;
@@ -18,6 +20,7 @@ pub(crate) fn add(routes: &mut Routes) {
     history::add(routes);
     live::add(routes);
     publish::add(routes);
+    request::add(routes);
 
     topics::add(routes);
     trace::add(routes);

@@ -23,6 +23,7 @@ use super::delayed_publish::{split_delay, store_delayed};
 use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Shared, checked_body};
+use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::openapi::Operation;
 
@@ -52,40 +53,40 @@ pub(super) fn add(routes: &mut Routes) {
 #[schema(as = NewMessage)]
 pub(super) struct Message {
     /// Name of the topic. With `mqtt.delayed_publish`, `$delayed/SECONDS/TOPIC` delays the message.
-    topic: String,
+    pub(super) topic: String,
     /// The payload as text.
-    payload: Option<String>,
+    pub(super) payload: Option<String>,
     /// The payload as base64, instead of text.
-    payload_base64: Option<String>,
+    pub(super) payload_base64: Option<String>,
     /// Highest QoS with which subscribers get it.
     #[serde(default = "at_least_once")]
     #[schema(maximum = 2, default = 1)]
-    qos: u8,
+    pub(super) qos: u8,
     /// Store it as the retained message of the topic. An empty payload deletes the retained message.
     #[serde(default)]
-    retain: bool,
+    pub(super) retain: bool,
     /// Seconds until it expires.
-    expiry_seconds: Option<u32>,
-    content_type: Option<String>,
+    pub(super) expiry_seconds: Option<u32>,
+    pub(super) content_type: Option<String>,
     /// Payload Format Indicator.
     #[serde(default)]
-    is_text: bool,
-    response_topic: Option<String>,
+    pub(super) is_text: bool,
+    pub(super) response_topic: Option<String>,
     /// As base64.
-    correlation_data: Option<String>,
+    pub(super) correlation_data: Option<String>,
     #[serde(default)]
-    user_properties: Vec<UserProperty>,
+    pub(super) user_properties: Vec<UserProperty>,
 }
 
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = MessageUserProperty)]
-struct UserProperty {
+pub(super) struct UserProperty {
     name: String,
     value: String,
 }
 
-fn at_least_once() -> u8 {
+pub(super) fn at_least_once() -> u8 {
     1
 }
 
@@ -94,11 +95,19 @@ async fn publish(
     Extension(requester): Extension<Requester>,
     body: Body<Message>,
 ) -> Result<StatusCode, Problem> {
-    let mut message =
-        message(checked_body(body)?).map_err(|detail| Problem::bad_request(detail.to_owned()))?;
+    check_and_store(&api, &requester, checked_body(body)?).await
+}
+
+/// Publishes a message in the name of a requester.
+pub(super) async fn check_and_store(
+    api: &ApiState,
+    requester: &Requester,
+    body: Message,
+) -> Result<StatusCode, Problem> {
+    let mut message = message(body).map_err(|detail| Problem::bad_request(detail.to_owned()))?;
     let config = &api.node.get()?.config;
     check_limits(&message, config).map_err(Problem::bad_request)?;
-    let delay = split_delay(&api, &mut message)?;
+    let delay = split_delay(api, &mut message)?;
     if !config.mqtt.allow_control_characters {
         let is_deletion = message.retain && message.payload.is_empty();
         match characters::check_message(&message.topic, &message.properties, is_deletion) {
@@ -110,7 +119,7 @@ async fn publish(
         }
     }
     api.topic_access(requester.topic_roles()).await?.check_publish(&message.topic)?;
-    api.apply_topic_rules(&requester, &mut message).await?;
+    api.apply_topic_rules(requester, &mut message).await?;
     let mut counted = TopicBatch::default();
     counted.add(&message.topic, &message.payload, cluster_time::group_time(), 1);
     // A token with topic roles acts as a client. Its messages would push the actions of operators out of the audit records.
@@ -118,7 +127,7 @@ async fn publish(
         api.audit(&requester.author, vec![AuditedAction::new("publish", &message.topic, None)]).await?;
     }
     let outcome = match delay {
-        Some(seconds) => store_delayed(&api, &requester, &message, seconds).await?,
+        Some(seconds) => store_delayed(api, requester, &message, seconds).await?,
         None => api.ask(|reply| Query::Publish { message: Box::new(message), reply }).await?,
     };
     match outcome {
@@ -160,12 +169,14 @@ fn check_limits(message: &PublishedMessage, Config { mqtt, .. }: &Config) -> Res
     Ok(())
 }
 
+/// Whether a string is a Topic Name.
+pub(super) fn is_name(topic: &str) -> bool {
+    (1..=TOPIC_BYTES_MAX).contains(&topic.len()) && !topic.contains('\0') && !is_wildcard(topic)
+}
+
 /// Checks a message as the broker checks those of clients.
 pub(super) fn message(message: Message) -> Result<PublishedMessage, &'static str> {
     let Message { topic, payload, payload_base64, qos, retain, expiry_seconds, .. } = message;
-    let is_name = |topic: &str| {
-        (1..=TOPIC_BYTES_MAX).contains(&topic.len()) && !topic.contains('\0') && !is_wildcard(topic)
-    };
     if !is_name(&topic) || !message.response_topic.as_deref().is_none_or(is_name) {
         return Err("`topic` and `response_topic` must have from 1 to 4096 bytes, and no wildcard");
     }

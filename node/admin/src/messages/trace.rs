@@ -326,7 +326,9 @@ async fn trace_stored(
     let (partition, offset) = (found.partition.get(), found.offset);
     trace.add("committed", Some(true), format!("It is stored in partition {partition} at offset {offset}."));
     if let Some(subscription) = trace.add_subscription(&session, &found) {
-        let (passed, detail) = api.delivery(&session, subscription, &found).await?;
+        let has_expired =
+            found.record().expiry.is_some_and(|seconds| found.stamp + u64::from(seconds) * 1_000 <= now);
+        let (passed, detail) = api.delivery(&session, subscription, &found, has_expired).await?;
         let earlier = if has_lost {
             " Earlier messages in its partition were removed by retention before the client read them."
         } else {
@@ -338,19 +340,29 @@ async fn trace_stored(
 }
 
 impl ApiState {
+    /// Result and sentence of the last step that a request has reached. It expires just now, so it was not skipped for that.
+    pub(super) async fn trace_request(
+        &self,
+        session: &SessionStatus,
+        request: &LoggedMessage,
+    ) -> Result<(Option<bool>, String), Problem> {
+        let mut trace = Trace::default();
+        match trace.add_subscription(session, request) {
+            Some(subscription) => self.delivery(session, subscription, request, false).await,
+            None => Ok((Some(false), trace.sentence)),
+        }
+    }
+
     /// Result and sentence of the step `delivered`.
     async fn delivery(
         &self,
         session: &SessionStatus,
         subscription: &CursorSubscription,
         found: &LoggedMessage,
+        has_expired: bool,
     ) -> Result<(Option<bool>, String), Problem> {
         let (client_id, message) = (&session.client.client_id, found.position());
         let away = if session.client.node.is_some() { "" } else { ", which is not connected" };
-        let has_expired = found
-            .record()
-            .expiry
-            .is_some_and(|seconds| found.stamp + u64::from(seconds) * 1_000 <= cluster_time::group_time());
         let question = NodeQuestion::RefusedDelivery {
             client_id: client_id.clone(),
             partition: message.partition,

@@ -12,6 +12,7 @@ use metrics_exporter_prometheus::{BuildError, PrometheusBuilder, PrometheusHandl
 mod authentication;
 mod catch_up;
 mod cluster;
+mod device_requests;
 mod links;
 mod totals;
 mod activity;
@@ -34,6 +35,7 @@ pub use cluster::{
     set_cluster_gauges, set_peer,
 };
 pub use counter::{Closed, Connect, Counters, Dropped, Limited};
+pub use device_requests::{count_device_request, record_device_answer, set_open_device_requests};
 pub use health::{
     count_ack_timeouts, count_cleaning_copies, count_order_timeouts, count_shared_dead_letters,
     count_torn_writes, count_window_commits, set_busy_ratio, set_certificate_end, set_cleaning_round,

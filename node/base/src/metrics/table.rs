@@ -57,6 +57,12 @@ pub const METRICS: &[Metric] = &[
         "Client authentication attempts, by provider and result (success, failure, skipped, unavailable).",
     ),
     seconds("holdfast_auth_seconds", "Time from a CONNECT until its client is authenticated or refused."),
+    total(
+        "holdfast_device_requests_total",
+        "Requests to devices, by result (answered, absent, forbidden, undelivered, unanswered, timeout, busy, failed).",
+    ),
+    seconds("holdfast_device_request_seconds", "Time from a request to a device until its answer."),
+    level("holdfast_device_requests_open", "Requests that wait for the answer of a device."),
     level(
         "holdfast_verified_secrets",
         "Cached secrets that this node or another has verified. Their clients reconnect without another slow hash.",

@@ -59,11 +59,18 @@ fn counters_of_workers_add_up_and_start_again() {
     }
 }
 
+fn record_device_request() {
+    count_device_request("answered");
+    record_device_answer(Duration::from_millis(3));
+    set_open_device_requests(1);
+}
+
 #[test]
 fn a_scrape_has_every_series_of_the_table_and_no_other() {
     let text = scrape(|| {
         Counters::new().publish();
         listener_connections("mqtts").increment(1.0);
+        record_device_request();
         let latencies = Latencies::new();
         for histogram in
             [latencies.append, latencies.commit, latencies.apply, latencies.fsync, latencies.deliver]

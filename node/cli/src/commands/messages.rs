@@ -294,16 +294,7 @@ impl PublishArgs {
     }
 
     pub(super) fn read_payload(&self) -> Result<Vec<u8>, CallError> {
-        // The input may be that of a loop around the command, so it is not read unasked.
-        if self.file.is_none() && self.payload.is_empty() && is_input_redirected() {
-            eprintln!("holdfast: the payload is empty; standard input is read only with --file -");
-        }
-        Ok(match &self.file {
-            Some(path) => {
-                read_payload(path).map_err(|source| CallError::File { path: path.clone(), source })?
-            }
-            None => self.payload.clone().into_bytes(),
-        })
+        payload_of(&self.payload, self.file.as_deref())
     }
 
     /// The message as the API takes it.
@@ -341,8 +332,20 @@ fn shown(char: char) -> String {
     if matches!(char, '"' | '\'') { char.to_string() } else { char.escape_debug().to_string() }
 }
 
-fn property(text: &str) -> Result<(String, String), &'static str> {
+pub(super) fn property(text: &str) -> Result<(String, String), &'static str> {
     text.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned())).ok_or("expected NAME=VALUE")
+}
+
+/// The payload of a message: the content of `file`, or else the argument.
+pub(super) fn payload_of(argument: &str, file: Option<&Path>) -> Result<Vec<u8>, CallError> {
+    if let Some(path) = file {
+        return read_payload(path).map_err(|source| CallError::File { path: path.to_owned(), source });
+    }
+    // The input may be that of a loop around the command, so it is not read unasked.
+    if argument.is_empty() && is_input_redirected() {
+        eprintln!("holdfast: the payload is empty; standard input is read only with --file -");
+    }
+    Ok(argument.into())
 }
 
 fn read_payload(path: &Path) -> io::Result<Vec<u8>> {

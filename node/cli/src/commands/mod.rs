@@ -10,6 +10,8 @@ mod delayed;
 #[doc(hidden)]
 pub mod subscribe;
 #[doc(hidden)]
+pub mod request;
+#[doc(hidden)]
 pub mod groups;
 pub mod shared;
 pub mod status;

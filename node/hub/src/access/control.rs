@@ -21,7 +21,6 @@ use holdfast_node_channel::view::load_views;
 use holdfast_node_channel::{AccessChanged, CountClosed, Event, Tally};
 use holdfast_node_state::access::PASSWORDLESS_IN_USE;
 use holdfast_node_state::access::{AccessChange, AccessKind, AccessOp, AccessTable, CREDENTIALS_IN_USE};
-use holdfast_node_state::meta::MESSAGE_RULES_LEVEL;
 use holdfast_node_state::meta::ORDER_LEVEL;
 use holdfast_node_state::meta::{
     INTEGRATIONS_LEVEL, MESSAGE_RULES_LEVEL, MOUNTS_LEVEL, Meta, SHARE_POLICY_LEVEL,
@@ -207,7 +206,6 @@ impl AccessControl {
     /// Tells the workers what the feature level of the cluster allows.
     pub(crate) fn follow_level(&self, meta: &Meta) {
         self.shared.allows_level_7.store(meta.allows_level(MOUNTS_LEVEL), Ordering::Release);
-        self.shared.allows_delays.store(meta.allows_level(MESSAGE_RULES_LEVEL), Ordering::Release);
         self.shared.allows_bridge_states.store(meta.allows_level(bridge_state::LEVEL), Ordering::Release);
         self.shared.allows_order.store(meta.allows_level(ORDER_LEVEL), Ordering::Release);
         self.shared.allows_message_rules.store(meta.allows_level(MESSAGE_RULES_LEVEL), Ordering::Release);

@@ -21,7 +21,7 @@ const ENTRIES = [
   ['Access', 'g a', ['access']],
   ['Cluster', 'g l', ['cluster', 'events', 'load']],
   ['Settings', 'g s', ['settings']],
-  ['Test client', null, ['test']],
+  ['Test client', null, ['test', 'request']],
 ];
 const STATES = { good: 'Healthy', plain: 'Changing', warn: 'Degraded', bad: 'Failing', off: 'Unknown' };
 

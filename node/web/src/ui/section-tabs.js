@@ -26,6 +26,7 @@ const SECTIONS = {
     'access/audit': 'Audit log',
   },
   Cluster: { cluster: 'Nodes', events: 'Events', load: 'CPU and memory' },
+  'Test client': { test: 'Publish and subscribe', request: 'Ask a device' },
   Account: { account: 'Your account', admins: 'Administrators', tokens: 'API tokens' },
 };
 

@@ -75,9 +75,17 @@ impl Watchers {
             (watcher.second, watcher.messages, watcher.bytes) = (second, 0, 0);
         }
         let record = message.record;
-        let payload = &record.payload[..record.payload.len().min(PAYLOAD_MAX)];
+        let correlation = watcher.watch.correlation.as_ref();
+        let payload_max = if correlation.is_some() { usize::MAX } else { PAYLOAD_MAX };
+        let payload = &record.payload[..record.payload.len().min(payload_max)];
         let bytes = record.topic.len() + record.properties.len() + payload.len();
-        if watcher.messages == MESSAGES_MAX || watcher.bytes + bytes > BYTES_MAX {
+        let feed = &watcher.watch.feed;
+        let is_left_out = match correlation {
+            // A whole payload may be large, so it is copied only for a request that still waits.
+            Some(correlation) => feed.is_closed() || feed.capacity() == 0 || !correlation.selects(record),
+            None => watcher.messages == MESSAGES_MAX || watcher.bytes + bytes > BYTES_MAX,
+        };
+        if is_left_out {
             watcher.watch.skipped.fetch_add(1, Ordering::Relaxed);
             return;
         }
@@ -127,6 +135,7 @@ mod tests {
             feed,
             skipped: Arc::clone(&skipped),
             started: None,
+            correlation: None,
         };
         watchers.add(&mut env, &mut subscriptions, watch);
         let payload = [7; 2 * PAYLOAD_MAX];

@@ -54,7 +54,7 @@ fn split_delay(conns: &Connections, publish: &Publish<'_>, target: &mut Target) 
         return hint_at_setting();
     }
     match delayed::parse(target.topic.as_deref().unwrap_or(publish.topic)) {
-        _ if !conns.env.context.shared.allows_delays.load(Ordering::Acquire) => {
+        _ if !conns.env.context.shared.allows_message_rules.load(Ordering::Acquire) => {
             target.delay = Some(Err(DelayFault::FeatureLevel))
         }
         Ok((seconds, topic)) => *target = Target { topic: Some(topic.into()), delay: Some(Ok(seconds)) },

@@ -1,15 +1,19 @@
 //! Tells operators whose messages are dropped. A flood costs a worker a bounded number of notes.
 
-use holdfast_node_access::logins::RefusedClient;
+use holdfast_codec::{ReasonCode, Subscribe};
+use holdfast_node_access::logins::{REFUSED_SUBSCRIPTION, RefusedClient};
 use holdfast_node_base::metrics::Dropped;
+use holdfast_node_channel::ConnectionKey;
 use holdfast_node_session::Session;
 
+use crate::worker::connection::connections::Connections;
 use crate::worker::connection::open::OpenConnection;
 
 /// A connection gets one note for each cause in this time. Unit: seconds.
 const INTERVAL: u32 = 5;
 /// Notes of a worker in that time.
 const NOTES_MAX: usize = 100;
+const FILTER_BYTES_MAX: usize = 256;
 
 /// Notes a dropped message. A forbidden PUBLISH is also a refusal.
 #[cold]
@@ -24,23 +28,44 @@ pub(crate) fn note_with_rule(
     topic: &str,
     rule: impl FnOnce(&Session) -> Option<String>,
 ) {
+    let Some(client) = sampled_client(open, why as u8) else { return };
+    let listener = open.peer.listener();
+    let session = &open.session;
+    let env = &open.env;
+    let listener = env.settings.listeners.get(listener).map_or("", String::as_str);
+    env.context.shared.note_drop(listener, client, why, topic, rule(session).as_deref(), env.now.wall);
+}
+
+/// Notes the first forbidden filter of a SUBSCRIBE. It explains why a request to that client gets no answer.
+pub(crate) fn note_refused_filter(
+    conns: &mut Connections,
+    key: ConnectionKey,
+    packet: &Subscribe<'_>,
+    codes: &[ReasonCode],
+) {
+    let forbidden = packet.filters.iter().zip(codes).find(|(_, code)| **code == ReasonCode::NotAuthorized);
+    let Some(((Ok(filter), _), _)) = forbidden else { return };
+    let Some(mut open) = conns.open_at(key.slot) else { return };
+    // No cause of a drop has this number.
+    let Some(client) = sampled_client(&mut open, u8::MAX) else { return };
+    let filter = filter.filter();
+    let filter = &filter[..filter.floor_char_boundary(FILTER_BYTES_MAX)];
+    open.env.context.shared.logins.dropped(client, REFUSED_SUBSCRIPTION, filter, open.env.now.wall);
+}
+
+/// The client of a connection, unless this interval has its note for that cause already, or is full.
+fn sampled_client(open: &mut OpenConnection<'_>, cause: u8) -> Option<RefusedClient> {
     let interval = open.env.second() / INTERVAL;
     let (noted_in, noted) = &mut open.env.noted_drops;
     if std::mem::replace(noted_in, interval) != interval {
         noted.clear();
     }
-    if noted.len() >= NOTES_MAX || !noted.insert((open.key, why as u8)) {
-        return;
+    if noted.len() >= NOTES_MAX || !noted.insert((open.key, cause)) {
+        return None;
     }
-    let address = open.peer.address().ip();
-    let listener = open.peer.listener();
-    let session = &open.session;
-    let client = RefusedClient {
-        client_id: session.client_id.to_string(),
-        user: session.client.user().map(str::to_owned),
-        address,
-    };
-    let env = &open.env;
-    let listener = env.settings.listeners.get(listener).map_or("", String::as_str);
-    env.context.shared.note_drop(listener, client, why, topic, rule(session).as_deref(), env.now.wall);
+    Some(RefusedClient {
+        client_id: open.session.client_id.to_string(),
+        user: open.session.client.user().map(str::to_owned),
+        address: open.peer.address().ip(),
+    })
 }

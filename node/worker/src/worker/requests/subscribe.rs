@@ -19,7 +19,7 @@ use super::{Received, Request, RequestKey, RequestedFilter, Requests, Stage};
 use crate::worker::connection::connections::Connections;
 use crate::worker::delivery::{Delivery, hold_newer_messages, positions, replays_changed};
 use crate::worker::reports::client_events::named_filters;
-use crate::worker::reports::client_log;
+use crate::worker::reports::{client_log, drop_samples};
 
 /// Bytes of subscriptions in one commit, about. A SUBSCRIBE may hold more than one entry of the log takes.
 const COMMIT_BYTES: usize = 256 * 1024;
@@ -93,6 +93,7 @@ impl Requests {
         let room = quotas::subscription_room(conns, key, self.unstarted(key).map(|one| &*one.filter));
         add_unstarted(conns, delivery, key, &mut filters, &mut reasons, room);
         client_log::filters_checked(conns, key, packet, &reasons);
+        drop_samples::note_refused_filter(conns, key, packet, &reasons);
         let covers =
             filters.iter().map(|one| conns.env.context.route.covers(one.subscription.plain())).collect();
         let request = RequestKey { connection: key, number: conns.env.next_request() };

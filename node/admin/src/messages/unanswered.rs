@@ -1,0 +1,186 @@
+//! Finds out why a request got no answer.
+//!
+//! A request names a topic, not a device. The clients with the most specific filter count as the device, so that a logger
+//! on `#` does not hide that the device is absent.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use holdfast_node_access::logins::REFUSED_SUBSCRIPTION;
+use holdfast_node_api::answer::{Subscription, Time};
+use holdfast_node_api::page::PageQuery;
+use holdfast_node_base::logged_message::LoggedMessage;
+use holdfast_node_base::metrics::Dropped;
+use holdfast_node_base::routing::Partition;
+use holdfast_node_base::topic::matches_filter;
+use holdfast_node_channel::history::WatchedMessage;
+use holdfast_node_channel::query::subscription::SubscriptionSearch;
+use serde::Deserialize;
+use tokio::time::timeout;
+
+use crate::context::nodes::NodeQuestion;
+use crate::context::state::ApiState;
+use crate::http::problem::Problem;
+
+/// Time by which the search may delay the response.
+const SEARCH_MAX: Duration = Duration::from_secs(3);
+/// Subscriptions among which the most specific are chosen.
+const SUBSCRIPTIONS_MAX: usize = 200;
+/// Clients that are traced.
+const CLIENTS_MAX: usize = 3;
+/// A worker notes one drop of a connection in this time, so the note for an answer may be that much older than its request.
+const DROP_SAMPLE_MS: u64 = 5_000;
+
+/// Why no answer came. Among several clients, the last of these causes applies.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Cause {
+    Unknown,
+    Absent,
+    Forbidden,
+    Undelivered,
+    Unanswered,
+}
+
+impl Cause {
+    /// Its name in the API and in metrics.
+    pub(super) fn code(self) -> &'static str {
+        match self {
+            Self::Unknown => "timeout",
+            Self::Absent => "absent",
+            Self::Forbidden => "forbidden",
+            Self::Undelivered => "undelivered",
+            Self::Unanswered => "unanswered",
+        }
+    }
+
+    fn with(self, detail: String) -> Diagnosis {
+        Diagnosis { cause: self, detail }
+    }
+}
+
+/// A cause, and sentences that name the clients.
+pub(super) struct Diagnosis {
+    pub(super) cause: Cause,
+    pub(super) detail: String,
+}
+
+/// A row of the answer to [`NodeQuestion::Drops`].
+#[derive(Deserialize)]
+struct Denial {
+    client_id: String,
+    /// A topic, or the filter of a subscription.
+    topic: String,
+    last: Time,
+}
+
+/// `request` is the message as this node has seen it in the log.
+pub(super) async fn diagnose(
+    api: &ApiState,
+    request: Option<WatchedMessage>,
+    response_topic: &str,
+) -> Diagnosis {
+    let unknown = |why: &str| Cause::Unknown.with(format!("The cause is not known: {why}."));
+    let Some(WatchedMessage { position: Some(position), record, .. }) = request else {
+        return unknown("this node has not yet read the request from the log");
+    };
+    let partition = Partition::new(position.partition);
+    let request = LoggedMessage { partition, offset: position.offset, stamp: position.time, record };
+    let in_turn = async {
+        let _turn = api.live.requests.diagnoses.acquire().await;
+        search(api, &request, response_topic).await
+    };
+    match timeout(SEARCH_MAX, in_turn).await {
+        Ok(found) => found.unwrap_or_else(|problem| unknown(problem.detail())),
+        Err(_) => unknown("the search took too long; `holdfast trace` follows the request to one client"),
+    }
+}
+
+async fn search(api: &ApiState, request: &LoggedMessage, response_topic: &str) -> Result<Diagnosis, Problem> {
+    // This comes first, because a client of MQTT 3 may have been disconnected for its answer.
+    let is_answer =
+        |denial: &Denial| denial.topic == response_topic && denial.last.0 + DROP_SAMPLE_MS >= request.stamp;
+    if let Some(denial) = denials(api, Dropped::NotAuthorized.label()).await?.into_iter().find(is_answer) {
+        return Ok(
+            Cause::Forbidden.with(format!("{} may not publish to {response_topic}.", denial.client_id))
+        );
+    }
+    if let Some(denial) = denials(api, Dropped::TopicRule.label()).await?.into_iter().find(is_answer) {
+        let detail =
+            format!("A topic rule refused the answer of {}; `holdfast refusals` names it.", denial.client_id);
+        return Ok(Cause::Forbidden.with(detail));
+    }
+    let topic = request.record().topic;
+    let search = SubscriptionSearch { topic: Some(topic.to_owned()), ..SubscriptionSearch::default() };
+    let page = PageQuery { limit: SUBSCRIPTIONS_MAX, after: None };
+    let subscriptions = api.subscriptions(&search, page).await?.unwrap_or_default().items;
+    let best = subscriptions.iter().map(|subscription| specificity(&subscription.filter)).max();
+    if let Some(diagnosis) = refused_subscriber(api, topic, best).await? {
+        return Ok(diagnosis);
+    }
+    let is_best = |subscription: &Subscription| Some(specificity(&subscription.filter)) == best;
+    let filters: BTreeMap<_, _> =
+        subscriptions.into_iter().filter(is_best).map(|found| (found.client_id, found.filter)).collect();
+    let mut sessions = api.recorded_sessions(filters.keys().cloned().collect(), Some(topic)).await?;
+    sessions.sort_by_key(|session| session.client.node.is_none());
+    let mut cause = None;
+    let mut sentences = Vec::new();
+    for client_id in sessions.iter().take(CLIENTS_MAX).map(|session| &session.client.client_id) {
+        let diagnosis = of_subscriber(api, client_id, request).await?;
+        cause = cause.max(Some(diagnosis.cause));
+        sentences.push(diagnosis.detail);
+        let wildcard = filters.get(client_id).filter(|filter| *filter != topic);
+        sentences.extend(wildcard.map(|filter| format!("Its filter is {filter}.")));
+    }
+    Ok(match cause {
+        Some(cause) => cause.with(sentences.join(" ")),
+        None => Cause::Absent.with(format!("No client has a subscription to {topic}.")),
+    })
+}
+
+/// The levels of a filter that are no wildcards.
+fn specificity(filter: &str) -> usize {
+    filter.split('/').filter(|level| !matches!(*level, "+" | "#")).count()
+}
+
+async fn denials(api: &ApiState, cause: &str) -> Result<Vec<Denial>, Problem> {
+    let found = api.ask_nodes::<Vec<Denial>>(&NodeQuestion::Drops(cause.to_owned())).await?;
+    Ok(found.answers.into_iter().flat_map(|(_, rows)| rows).collect())
+}
+
+/// A connected client whose refused filter matches the topic, and is more specific than `best_granted`.
+async fn refused_subscriber(
+    api: &ApiState,
+    topic: &str,
+    best_granted: Option<usize>,
+) -> Result<Option<Diagnosis>, Problem> {
+    let mut refused = denials(api, REFUSED_SUBSCRIPTION).await?;
+    // A client that has tried `#` is not the device of every topic.
+    let least = best_granted.unwrap_or(0);
+    refused.retain(|denial| matches_filter(&denial.topic, topic) && specificity(&denial.topic) > least);
+    let Some(Denial { client_id, topic: filter, last }) =
+        refused.into_iter().max_by_key(|denial| (specificity(&denial.topic), denial.last))
+    else {
+        return Ok(None);
+    };
+    let detail = format!("{client_id} was not allowed to subscribe to {filter} at {last}.");
+    let sessions = api.recorded_sessions(vec![client_id], Some(topic)).await?;
+    let is_connected = sessions.iter().any(|session| session.client.node.is_some());
+    Ok(is_connected.then(|| Cause::Forbidden.with(detail)))
+}
+
+async fn of_subscriber(
+    api: &ApiState,
+    client_id: &str,
+    request: &LoggedMessage,
+) -> Result<Diagnosis, Problem> {
+    let session = api.session(client_id, Some(request.record().topic)).await?;
+    let (is_delivered, sentence) = api.trace_request(&session, request).await?;
+    Ok(match is_delivered {
+        _ if session.cursor.allowed == Some(false) => Cause::Forbidden.with(sentence),
+        Some(true) => Cause::Unanswered.with(sentence),
+        _ if session.client.node.is_none() => Cause::Absent.with(format!("{client_id} is not connected.")),
+        // QoS 0 and shared subscriptions keep no record of a delivery.
+        None => Cause::Unanswered.with(sentence),
+        Some(false) => Cause::Undelivered.with(sentence),
+    })
+}
