@@ -29,7 +29,7 @@ def nodes(tmp_path_factory):
     write_users(folder / "users", "ann", "bob")
     write_users(folder / "others", "ann")
     tables = "".join(f'[listener.{name}]\nkind = "mqtt"\naddress = "127.0.0.1:0"\n{more}\n' for name, more in LISTENERS.items())
-    with running_cluster(folder, lambda _: tables.replace("~", str(folder))) as found:
+    with running_cluster(folder, lambda _: "mqtt.delayed_publish = true\n" + tables.replace("~", str(folder))) as found:
         until(lambda: all(call(node, "GET", "cluster")[1]["feature_level"] >= 15 for node in found.values()))
         yield list(found.values())
 
@@ -105,6 +105,17 @@ def test_a_block_names_one_session_or_the_client_id_of_all_tenants(nodes):
         assert attempt(place, "noisy", user)[1] == 0x8A
 
 
+def test_a_delayed_message_is_checked_again_with_both_ids(nodes):
+    ray = add_user(nodes[0], "ray", rules=[{"allow": "both", "topic": "late/${client_id}"}])
+    assert call(nodes[0], "PATCH", "access/users/ray", {"client_ids": ["timer"]})[0] < 300
+    witness = enter(at(nodes[0], "inside"), "").subscribe("late/+", 1)
+    assert store(enter(at(nodes[1], "names"), "timer", ray), "$delayed/1/late/ray") == 0
+    assert store(enter(at(nodes[1], "stored"), "timer", ray), "$delayed/2/late/timer") == 0
+    put(nodes[0], "blocks/client_id/ray:timer", {})
+    assert witness.message().topic == "late/ray"
+    until(lambda: "it is blocked, so its delayed message to late/timer" in str(call(nodes[0], "GET", "access/refusals")))
+
+
 def test_a_certificate_names_the_session_of_a_user_with_a_password(tmp_path):
     site = Site(tmp_path)
     holdfast("cert", "server", "--out", tmp_path)
@@ -117,7 +128,8 @@ def test_a_certificate_names_the_session_of_a_user_with_a_password(tmp_path):
     settings = tmp_path / "node/holdfast.toml"
     settings.write_text(settings.read_text().replace("${user}", "${cn}"))
     with site.node() as node:
-        for client in [over_tls(site, "tls", "ann", name) for name in ("one", "two")]:
+        clients = [over_tls(site, "tls", "ann", name) for name in ("one", "two")]
+        for client in clients:
             client.nothing()
         assert [row["client_id"] for row in call(node, "GET", "clients")[1]["items"]] == ["one", "two"]
 

@@ -62,6 +62,9 @@ pub struct Permissions {
     /// JSON document of the rules that its provider has given it.
     #[prost(string, optional, tag = "7")]
     rules: Option<String>,
+    /// The client id of its CONNECT, if `session_id` of its listener has replaced that in the rules.
+    #[prost(string, optional, tag = "8")]
+    sent_client_id: Option<String>,
 }
 
 impl Permissions {
@@ -83,6 +86,9 @@ impl Permissions {
         Self {
             subject: context.subject(),
             client_id: principal.client_id.to_string(),
+            sent_client_id: Some(context.sent_client_id())
+                .filter(|sent| **sent != principal.client_id)
+                .map(ToString::to_string),
             user: principal.user.as_deref().map(str::to_owned),
             listener: context.listener_name().map(str::to_owned),
             has_roles: roles.is_some(),
@@ -91,11 +97,16 @@ impl Permissions {
         }
     }
 
+    /// The client id with which it has authenticated.
+    fn connect_id(&self) -> &str {
+        self.sent_client_id.as_deref().unwrap_or(&self.client_id)
+    }
+
     /// The rights as they are now. Unlike a will, a delayed message ends with its user, because it may wait for weeks.
     fn current_rights(&self, policy: &Policy, credentials: &Credentials) -> Option<Rights> {
         if let Some((id, created)) = CredentialId::from_subject(&self.subject) {
             let found = credentials.get(&id.row_name())?;
-            let is_valid = found.created == created && found.admits(&self.client_id);
+            let is_valid = found.created == created && found.admits(self.connect_id());
             return is_valid.then(|| Rights::of(&found.credential));
         }
         if matches!(Subject::parse(&self.subject).user, SubjectUser::File { name, .. } if !policy.is_user(name))
@@ -155,9 +166,13 @@ impl DelayedSender {
         let client_id = permissions.client_id.as_str();
         let user = permissions.user.as_deref();
         let address = self.ip_address();
-        if address.is_some_and(|address| {
-            policy.blocks().find(ClientNames { client_id, user, address }, access.date).is_some()
-        }) {
+        let is_blocked = |client_id: &str| {
+            address.is_some_and(|address| {
+                policy.blocks().find(ClientNames { client_id, user, address }, access.date).is_some()
+            })
+        };
+        // On a listener with `session_id`, a block may name either id.
+        if is_blocked(permissions.connect_id()) || self.client_id.as_deref().is_some_and(is_blocked) {
             return Err("it is blocked");
         }
         let number_of = |name| policy.listeners().iter().position(|listener| listener.name == name);
