@@ -59,7 +59,8 @@ fn counters_of_workers_add_up_and_start_again() {
     }
 }
 
-fn record_device_request() {
+fn record_message_rules() {
+    topic_rules::count_refusal("commands");
     count_device_request("answered");
     record_device_answer(Duration::from_millis(3));
     set_open_device_requests(1);
@@ -70,7 +71,7 @@ fn a_scrape_has_every_series_of_the_table_and_no_other() {
     let text = scrape(|| {
         Counters::new().publish();
         listener_connections("mqtts").increment(1.0);
-        record_device_request();
+        record_message_rules();
         let latencies = Latencies::new();
         for histogram in
             [latencies.append, latencies.commit, latencies.apply, latencies.fsync, latencies.deliver]
@@ -111,7 +112,6 @@ fn a_scrape_has_every_series_of_the_table_and_no_other() {
         set_kafka();
         count_producer_fences(0);
         count_provider_answer("tokens", "skipped");
-        topic_rules::count_refusal("commands");
         record_authentication(Duration::from_millis(20));
         gauge!("holdfast_build_info", "version" => "0").set(1);
     });
