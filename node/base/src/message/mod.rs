@@ -18,6 +18,7 @@
 //! | rest | payload |
 
 mod sample;
+mod generation;
 mod excerpt;
 mod packed;
 mod entry;
@@ -33,6 +34,7 @@ use holdfast_codec::Qos;
 pub use entry::{EntryFlags, Records, append_dependencies, assemble, dependencies, records};
 pub use excerpt::Excerpt;
 pub use extension::{Extension, ExtensionFields};
+pub use generation::Generation;
 pub use order::{Awaits, Dependencies, Dependency, Order, Path, PathMasks, PathPoint, Via};
 pub use packed::{ENTRY_BYTES_MAX, PackedRecords};
 

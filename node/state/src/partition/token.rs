@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use holdfast_node_base::message::Token;
+use holdfast_node_base::message::{Generation, Token};
 
 use crate::changes::Changes;
 
@@ -41,8 +41,17 @@ impl Tokens {
         changes.put_bytes(tokens_key(token.incarnation), row);
     }
 
-    /// Removes the tokens of an ended session, whose owners can propose none of them again.
+    /// Removes the tokens of an ended session or generation, whose owners can propose none of them again.
     pub(super) fn forget(&mut self, incarnation: u64, changes: &mut Changes) {
+        match Generation::of(incarnation) {
+            Some(generation) => {
+                generation.incarnations().for_each(|incarnation| self.remove(incarnation, changes))
+            }
+            None => self.remove(incarnation, changes),
+        }
+    }
+
+    fn remove(&mut self, incarnation: u64, changes: &mut Changes) {
         if self.sets.remove(&incarnation).is_some() {
             changes.delete(tokens_key(incarnation));
         }

@@ -362,6 +362,7 @@ impl Sessions {
         self.users.remove(&record.core);
         self.vectors.release_record(&record, changes);
         self.publishers.remove(id);
+        self.end_generations(&record.core, changes);
         if let Some(will) = record.core.will {
             self.add_task(id, Task::Will(will), changes);
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use holdfast_node_base::topic::is_reserved;
 
+use super::generations::generations;
 use super::group::Sessions;
 use super::key;
 use super::offset_vectors::put_row;
@@ -29,8 +30,14 @@ impl Sessions {
     pub(super) fn record_target(&mut self, op: &RecordTarget, changes: &mut Changes) -> Outcome {
         self.if_owner(&op.client_id, op.target.epoch, changes, |this, changes| {
             let core = &mut this.session(&op.client_id).core;
+            let before = core.clone();
             core.target = Some(Box::new(op.target.clone()));
+            if !generations(core).is_empty() {
+                // Outputs may go to any partition, and the record has a range for each.
+                core.token_partitions = op.target.written.iter().map(|range| range.partition).collect();
+            }
             changes.put(key::core(&op.client_id), core);
+            this.end_generations(&before, changes);
         })
     }
 
@@ -75,6 +82,7 @@ impl Sessions {
         record.subscriptions.iter().for_each(|old| changes.delete(key::subscription(id, &old.filter)));
         record.window.retained_replays.iter().for_each(|old| changes.delete(key::replay(id, old.number)));
         self.vectors.release_record(record, changes);
+        let before = record.core.clone();
         change_record(record, op);
         self.totals.subscriptions += record.subscriptions.len() as u64;
         for new in &mut record.subscriptions {
@@ -84,6 +92,7 @@ impl Sessions {
         changes.put(key::core(id), &record.core);
         let window = std::mem::take(&mut record.window);
         self.set_window(id, window, changes);
+        self.end_generations(&before, changes);
         Outcome::Done
     }
 }

@@ -7,6 +7,7 @@ mod load;
 mod integration;
 mod apply;
 mod sweep;
+mod generations;
 mod group;
 mod table;
 mod boots;

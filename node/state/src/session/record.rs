@@ -369,6 +369,7 @@ pub struct WrittenRange {
     #[prost(uint32, tag = "1")]
     pub partition: u32,
     /// Epoch of the first runner after that seek. Positions of another generation do not count.
+    /// A republish integration keeps the number of its generation here, and no offsets.
     #[prost(uint64, tag = "2")]
     pub generation: u64,
     /// Offset of the first message; `None`: none has come.

@@ -1,5 +1,6 @@
 //! The state machine of sessions: its guarantees as tables, and comparison with a reloaded copy.
 
+mod generations;
 mod law;
 mod offsets;
 mod past;
