@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use holdfast_codec::{Limits, Side, Version, Violation, decode};
 use holdfast_node_base::logged_message::LoggedMessage;
+use holdfast_node_base::message::PackedRecords;
 use holdfast_node_integration::assignment::Assignment;
 use holdfast_node_state::session::record::TargetSession;
 use tokio::sync::mpsc::UnboundedSender;
@@ -27,6 +28,9 @@ pub enum FeedRequest {
     ForgetIncoming(ConnectionKey),
     /// Commit the state at the target. [`FeedEvent::TargetRecorded`] follows.
     RecordTarget(ConnectionKey, Box<TargetSession>),
+    /// Add the stored outputs of a republish integration to the rates of their topics.
+    #[doc(hidden)]
+    CountOutputs(Vec<PackedRecords>),
 }
 
 /// An event of a worker for the integration thread.

@@ -3,7 +3,9 @@
 use holdfast_cluster::founding::{JoinAnswer, JoinOutcome, JoinRequest};
 use holdfast_cluster::link::{Frame, Incoming, Proposed};
 use holdfast_log::{GroupId, Message, NodeId};
+use holdfast_node_base::message::PackedRecords;
 use holdfast_node_base::metrics::Direction;
+use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::kafka::{KafkaEvent, KafkaRequest};
 use holdfast_node_channel::query::backup::BackupQuery;
 use holdfast_node_channel::query::publish_outcome::PublishOutcome;
@@ -158,6 +160,28 @@ impl Hub {
         find_missing(self, must_exist.into_iter().collect(), move |hub, missing| match &mut hub.serving {
             Some(serving) if !full && missing.is_empty() => {
                 serving.proposals.push_published(&message, reply, &hub.groups)
+            }
+            Some(_) => drop(reply.send(PublishOutcome::Full)),
+            None => drop(reply.send(PublishOutcome::NotServing)),
+        });
+    }
+
+    /// Stores the outputs of a republish integration, under the same limits.
+    pub(crate) fn publish_batch(
+        &mut self,
+        partition: Partition,
+        records: PackedRecords,
+        reply: oneshot::Sender<PublishOutcome>,
+    ) {
+        let memory = &self.shared.memory;
+        let retained = || records.records().filter(|record| record.retain && !record.payload.is_empty());
+        let full = self.maintenance.space.refuses(partition.group())
+            || memory.is_low() && retained().next().is_some();
+        let must_exist =
+            memory.is_index_full().then(|| retained().map(|record| record.topic.to_owned()).collect());
+        find_missing(self, must_exist.unwrap_or_default(), move |hub, missing| match &mut hub.serving {
+            Some(serving) if !full && missing.is_empty() => {
+                serving.proposals.push_own_records(partition, records, reply)
             }
             Some(_) => drop(reply.send(PublishOutcome::Full)),
             None => drop(reply.send(PublishOutcome::NotServing)),

@@ -8,7 +8,7 @@ use std::sync::{Arc, LazyLock};
 
 use cel::common::ast::{CallExpr, EntryExpr, Expr, LiteralValue};
 use cel::extractors::This;
-use cel::{Context, Env, ExecutionError, IdedExpr, RuntimeOptions, Value};
+use cel::{Context, Env, ExecutionError, IdedExpr, Interrupt, RuntimeOptions, Value};
 use holdfast_codec::{Property, RawProperties};
 use regex::{Regex, RegexBuilder};
 use serde_json::Value as Json;
@@ -22,7 +22,7 @@ const DEPTH_MAX: u16 = 24;
 const ITERATIONS_MAX: u64 = 10_000;
 
 /// Steps times bytes of the message: each step may read all of it.
-const WORK_MAX: usize = 30_000_000;
+pub(crate) const WORK_MAX: usize = 30_000_000;
 
 /// Size of a compiled pattern.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
@@ -66,7 +66,12 @@ impl std::fmt::Debug for Condition {
 
 impl Condition {
     pub(crate) fn parse(source: &str) -> Result<Self, InvalidSetting> {
-        let invalid = |reason| InvalidSetting::new("when", reason);
+        Self::parse_setting("when", source, &[])
+    }
+
+    /// Parses any expression of the setting `field`. The caller supplies the variables that are `bound`.
+    pub(crate) fn parse_setting(field: &str, source: &str, bound: &[&str]) -> Result<Self, InvalidSetting> {
+        let invalid = |reason| InvalidSetting::new(field, reason);
         if source.len() > SOURCE_BYTES_MAX {
             return Err(invalid(format!("it has more than {SOURCE_BYTES_MAX} bytes")));
         }
@@ -80,7 +85,7 @@ impl Condition {
             )
         })?;
         let mut references = References::default();
-        references.collect(&expression, &[]).map_err(invalid)?;
+        references.collect(&expression, bound).map_err(invalid)?;
         Ok(Self { expression, variables: references.variables, patterns: Arc::new(references.patterns) })
     }
 
@@ -105,36 +110,57 @@ impl Condition {
     pub(crate) fn resolve(
         &self,
         message: &Message<'_>,
-        interrupt: &dyn cel::Interrupt,
+        interrupt: &dyn Interrupt,
     ) -> Result<Value, ExecutionError> {
-        let mut scope = Context::with_env(Arc::clone(&ENV));
-        scope.set_interrupt(interrupt);
-        self.add_matches(&mut scope);
-        self.variables.iter().for_each(|(name, get)| scope.add_variable_from_value(*name, get(message)));
-        scope.resolve(&self.expression)
+        self.scope(message, interrupt).resolve(&self.expression)
     }
 
     /// A message that lacks a field does not meet the condition. Other errors are failures.
     pub(crate) fn holds(&self, message: &Message<'_>) -> Result<bool, Failure> {
         let (work, bytes) = (AtomicUsize::new(0), message.payload.len() + message.properties.len());
         let is_exhausted = move || work.fetch_add(bytes, Ordering::Relaxed) > WORK_MAX;
-        // The texts of most errors repeat values.
         let cause = match self.resolve(message, &is_exhausted) {
             Ok(Value::Bool(result)) => return Ok(result),
             Err(ExecutionError::NoSuchKey(_) | ExecutionError::IndexOutOfBounds(_)) => return Ok(false),
-            Err(ExecutionError::Interrupted) => {
-                "its loops run too long for a message of this size".to_owned()
-            }
             Ok(_) => "its result is neither true nor false".to_owned(),
-            Err(
-                error @ (ExecutionError::NoSuchOverload(_) | ExecutionError::IterationBudgetExceeded { .. }),
-            ) => error.to_string(),
-            Err(_) => {
-                "a value has the wrong type or range for its operation; numbers in a payload are doubles"
-                    .to_owned()
-            }
+            Err(error) => cause_of(&error),
         };
         Err(Failure::refused(format!("skipped a message for which `when` fails: {cause}")))
+    }
+
+    /// The variables and functions for one message. Each step of a loop asks `is_exhausted`.
+    pub(crate) fn scope<'a>(
+        &self,
+        message: &Message<'_>,
+        is_exhausted: &'a dyn Interrupt,
+    ) -> Context<'a, 'a> {
+        let mut scope = Context::with_env(Arc::clone(&ENV));
+        scope.set_interrupt(is_exhausted);
+        if !self.patterns.is_empty() {
+            self.add_matches(&mut scope);
+        }
+        self.variables.iter().for_each(|(name, get)| scope.add_variable_from_value(*name, get(message)));
+        scope
+    }
+
+    /// Whether it reads a part of the message that can be large.
+    pub(crate) fn reads_content(&self) -> bool {
+        ["payload", "payload_text", "property"].iter().any(|name| self.variables.contains_key(name))
+    }
+}
+
+/// The cause of an error for an operator. The texts of most errors repeat values.
+pub(crate) fn cause_of(error: &ExecutionError) -> String {
+    match error {
+        ExecutionError::NoSuchKey(_) | ExecutionError::IndexOutOfBounds(_) => {
+            "the message lacks a field that it reads".to_owned()
+        }
+        ExecutionError::Interrupted => "its loops run too long for a message of this size".to_owned(),
+        ExecutionError::NoSuchOverload(_) | ExecutionError::IterationBudgetExceeded { .. } => {
+            error.to_string()
+        }
+        _ => "a value has the wrong type or range for its operation; numbers in a payload are doubles"
+            .to_owned(),
     }
 }
 
@@ -227,7 +253,7 @@ fn payload(message: &Message<'_>) -> Value {
 }
 
 /// Each number is a double, as the language definition says under "JSON Data Conversion".
-fn from_json(json: Json) -> Value {
+pub(crate) fn from_json(json: Json) -> Value {
     match json {
         Json::Null => Value::Null,
         Json::Bool(value) => Value::Bool(value),

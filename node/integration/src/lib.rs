@@ -8,6 +8,7 @@ pub mod logged;
 pub mod settings;
 pub mod row;
 pub mod bridge;
+pub mod republish;
 pub mod condition;
 pub mod target_settings;
 pub mod http;

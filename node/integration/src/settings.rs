@@ -17,6 +17,7 @@ use crate::bridge::settings::{BridgeDocument, BridgeSettings};
 use crate::condition::Condition;
 use crate::failure::InvalidSetting;
 use crate::http::influx::InfluxDocument;
+use crate::republish::settings::{RepublishDocument, RepublishSettings};
 use crate::target_settings::{TargetDefaults, TargetSettings};
 
 /// Topic Filters of one integration, at most.
@@ -63,6 +64,9 @@ pub enum KindSettings {
     Target(TargetSettings),
     /// A bridge to another MQTT broker.
     Mqtt(Box<BridgeSettings>),
+    /// It publishes derived messages in this cluster.
+    #[doc(hidden)]
+    Republish(Arc<RepublishSettings>),
 }
 
 /// The value whose messages stay in order.
@@ -140,7 +144,11 @@ impl IntegrationSettings {
         let mut fields = Fields { prefix: "", values: common };
         let events = fields.take::<Vec<EventKind>>("events")?.filter(|kinds| !kinds.is_empty());
         let is_bridge = own.get("kind").is_some_and(|kind| kind == "mqtt");
-        let parse = if is_bridge { KindParts::of_bridge } else { KindParts::of_target };
+        let parse = match own.get("kind").and_then(Value::as_str) {
+            Some("mqtt") => KindParts::of_bridge,
+            Some("republish") => KindParts::of_republish,
+            _ => KindParts::of_target,
+        };
         let KindParts { mut kind, filters, schedule } = parse(own, &mut fields, events.is_some())?;
         let qos0 = fields.take("qos0")?;
         if qos0 == Some(Qos0::Connected) {
@@ -191,6 +199,10 @@ impl IntegrationSettings {
                 ));
             }
         }
+        if let KindSettings::Republish(republish) = &self.kind {
+            let filters: Vec<&str> = self.subscriptions().map(|(filter, _)| filter).collect();
+            republish.check_sources(&filters, self.role.is_some())?;
+        }
         Ok(())
     }
 
@@ -206,6 +218,7 @@ impl IntegrationSettings {
             _ if self.when.as_deref().is_some_and(Condition::needs_names) => true,
             KindSettings::Target(target) => target.needs_names(),
             KindSettings::Mqtt(_) => false,
+            KindSettings::Republish(republish) => republish.needs_names(),
         }
     }
 
@@ -213,7 +226,7 @@ impl IntegrationSettings {
     pub fn bridge(&self) -> Option<&BridgeSettings> {
         match &self.kind {
             KindSettings::Mqtt(bridge) => Some(bridge),
-            KindSettings::Target(_) => None,
+            KindSettings::Target(_) | KindSettings::Republish(_) => None,
         }
     }
 }
@@ -252,18 +265,41 @@ impl KindParts {
             _ => {
                 return Err(InvalidSetting::new(
                     "kind",
-                    "expected `http`, `kafka`, `mqtt`, `postgres` or `influx`",
+                    "expected `http`, `kafka`, `mqtt`, `postgres`, `influx` or `republish`",
                 ));
             }
         };
         let schedule = schedule(fields, target.defaults())?;
         target.check(schedule.messages_max)?;
-        let topics: Vec<String> = fields.take("topics")?.unwrap_or_default();
-        if topics.is_empty() && !has_events {
-            return Err(InvalidSetting::new("topics", "name at least one topic filter, or `events`"));
-        }
-        let filters = topics.into_iter().map(|filter| (filter, Qos::AtLeastOnce)).collect();
+        let filters = filters(fields, has_events)?;
         Ok(Self { kind: KindSettings::Target(target), filters, schedule })
+    }
+
+    fn of_republish(
+        mut own: Map<String, Value>,
+        fields: &mut Fields,
+        has_events: bool,
+    ) -> Result<Self, InvalidSetting> {
+        let unused = ["order_by", "concurrency", "batch", "attempts_max"];
+        if let Some(name) = unused.into_iter().find(|name| fields.values.contains_key(*name)) {
+            return Err(InvalidSetting::new(
+                name,
+                "the kind `republish` has no such field: it handles each partition in order",
+            ));
+        }
+        // Retained messages do not come in the order of their offsets, on which the tokens rely.
+        if fields.take("retained")? == Some(true) {
+            return Err(InvalidSetting::new(
+                "retained",
+                "the kind `republish` reads only the log: use `start` for earlier messages",
+            ));
+        }
+        own.remove("kind");
+        Ok(Self {
+            kind: KindSettings::Republish(Arc::new(own_fields::<RepublishDocument>(own)?.check()?)),
+            filters: filters(fields, has_events)?,
+            schedule: schedule(fields, TargetDefaults { messages_max: 1, concurrency: 1 })?,
+        })
     }
 
     fn of_bridge(
@@ -287,6 +323,14 @@ impl KindParts {
         let schedule = schedule(fields, TargetDefaults { messages_max: 1, concurrency: 1 })?;
         Ok(Self { kind: KindSettings::Mqtt(Box::new(bridge)), filters, schedule })
     }
+}
+
+fn filters(fields: &mut Fields, has_events: bool) -> Result<Vec<(String, Qos)>, InvalidSetting> {
+    let topics: Vec<String> = fields.take("topics")?.unwrap_or_default();
+    if topics.is_empty() && !has_events {
+        return Err(InvalidSetting::new("topics", "name at least one topic filter, or `events`"));
+    }
+    Ok(topics.into_iter().map(|filter| (filter, Qos::AtLeastOnce)).collect())
 }
 
 fn own_fields<T: DeserializeOwned>(own: Map<String, Value>) -> Result<T, InvalidSetting> {

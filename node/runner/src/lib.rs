@@ -4,6 +4,7 @@
 
 mod batches;
 mod transactions;
+pub mod republish;
 pub mod bridge;
 mod schedule;
 mod refusal_streak;
@@ -65,5 +66,6 @@ async fn run(run: Arc<Run>) {
         KindSettings::Target(TargetSettings::Postgres(settings)) => transactions::run(&run, settings).await,
         KindSettings::Target(target) => batches::run(&run, target).await,
         KindSettings::Mqtt(settings) => bridge::run(&run, settings).await,
+        KindSettings::Republish(settings) => republish::run(&run, settings).await,
     }
 }

@@ -11,6 +11,7 @@ use holdfast_node_integration::connection::secret::{SecretName, SecretSource, Se
 use holdfast_node_integration::connection::server::Server;
 use holdfast_node_integration::connection::tls::{TlsFiles, TlsProtocol, TlsSettings};
 use holdfast_node_integration::failure::{Failure, Steps};
+use holdfast_node_integration::republish::limits::OutputLimits;
 use holdfast_node_integration::sealing::{SEALED_PREFIX, SealingKey};
 use rustls::ClientConfig;
 
@@ -23,7 +24,8 @@ pub struct Outbound {
     rules: Arc<AddressRules>,
     sealing_key: Option<Arc<SealingKey>>,
     own_addresses: Arc<Mutex<Vec<SocketAddr>>>,
-    shared: Arc<SharedState>,
+    pub(crate) shared: Arc<SharedState>,
+    pub(crate) output_limits: OutputLimits,
     has_secrets_dir: bool,
     proxy: Option<Proxy>,
 }
@@ -36,6 +38,7 @@ impl Outbound {
             sealing_key: None,
             own_addresses: Arc::default(),
             shared,
+            output_limits: OutputLimits::default(),
             has_secrets_dir: true,
             proxy: None,
         }
@@ -50,6 +53,12 @@ impl Outbound {
     #[doc(hidden)]
     pub fn with_secrets_dir(self, has_secrets_dir: bool) -> Self {
         Self { has_secrets_dir, ..self }
+    }
+
+    /// The same with the limits of this node for republished messages.
+    #[doc(hidden)]
+    pub fn with_output_limits(self, output_limits: OutputLimits) -> Self {
+        Self { output_limits, ..self }
     }
 
     /// Whether `access.secrets_dir` is set.

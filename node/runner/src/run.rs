@@ -123,8 +123,16 @@ impl Run {
     }
 
     /// Publishes a dead letter if the settings say so, and counts it. The caller finishes its message afterwards.
-    pub(crate) async fn dead_letter(&self, mut letter: DeadLetter) {
-        let Assignment { name, cluster, settings, status, .. } = &*self.assignment;
+    pub(crate) async fn dead_letter(&self, letter: DeadLetter) {
+        if let Some(record) = self.encode_dead_letter(letter) {
+            self.publish(record).await;
+        }
+        self.assignment.status.count(MessageResult::DeadLetter, 1);
+    }
+
+    /// The record of a dead letter; `None`: it is only counted.
+    pub(crate) fn encode_dead_letter(&self, mut letter: DeadLetter) -> Option<Vec<u8>> {
+        let Assignment { name, cluster, settings, .. } = &*self.assignment;
         let (partition, offset) = (letter.message.partition.get(), letter.message.offset);
         tracing::debug!(integration = name, partition, offset, "dead letter: {}", letter.failure);
         if matches!(&settings.kind, KindSettings::Target(target) if target.is_database()) {
@@ -132,9 +140,7 @@ impl Run {
         }
         // Dead letters of dead letters could multiply.
         let is_first = !letter.message.record().topic.starts_with(TOPIC_PREFIX);
-        if is_first && settings.schedule.dead_letter == DeadLetterAction::Publish {
-            self.publish(letter.encode(name, cluster, Time(group_time()).to_string())).await;
-        }
-        status.count(MessageResult::DeadLetter, 1);
+        let is_published = is_first && settings.schedule.dead_letter == DeadLetterAction::Publish;
+        is_published.then(|| letter.encode(name, cluster, Time(group_time()).to_string()))
     }
 }

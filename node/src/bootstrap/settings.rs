@@ -19,12 +19,7 @@ const OUTSTANDING_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 pub(super) fn settings(config: &Config) -> Settings {
     let mqtt = &config.mqtt;
-    let limits = holdfast_codec::Limits {
-        packet_bytes_max: mqtt.packet_bytes_max,
-        client_id_bytes_max: u16::try_from(mqtt.client_id_bytes_max).unwrap_or(u16::MAX),
-        topic_levels_max: u16::try_from(mqtt.topic_levels_max).unwrap_or(u16::MAX),
-        ..holdfast_codec::Limits::default()
-    };
+    let limits = packet_limits(config);
     let listeners = config.listeners.mqtt.iter().map(|listener| listener.name.clone());
     Settings {
         limits,
@@ -142,6 +137,16 @@ pub(super) fn fsync_name(fsync: Fsync) -> &'static str {
     match fsync {
         Fsync::Always => "always",
         Fsync::UnsafeNone => "unsafe-none",
+    }
+}
+
+/// The limits of one packet of a client.
+pub(super) fn packet_limits(Config { mqtt, .. }: &Config) -> holdfast_codec::Limits {
+    holdfast_codec::Limits {
+        packet_bytes_max: mqtt.packet_bytes_max,
+        client_id_bytes_max: u16::try_from(mqtt.client_id_bytes_max).unwrap_or(u16::MAX),
+        topic_levels_max: u16::try_from(mqtt.topic_levels_max).unwrap_or(u16::MAX),
+        ..holdfast_codec::Limits::default()
     }
 }
 

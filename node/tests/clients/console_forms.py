@@ -101,6 +101,20 @@ def test_raw_line_breaks_of_influx_are_switched_on_and_off(tab, node):
         node.api("DELETE", "lines")
 
 
+def test_a_republish_integration_is_previewed_and_saved(tab, node):
+    assert call(node, "POST", "publish", {"topic": "rooms/attic", "payload": '{"c": "<b>21</b>"}'})[0] == 204
+    tab.open("integrations?edit=1").click("Republish")
+    tab.fill({"Name": "celsius", "Topic filters": "rooms/+", "Publish to": "house/${topic.2}", "Value": "payload.c"})
+    tab.field("Retain the new messages").click()
+    tab.click("Preview")
+    tab.sees("house/attic (QoS 1, retained)")
+    tab.sees("<b>21</b>")
+    tab.click("Save")
+    tab.sees("Last errors")
+    assert node.api("GET", "celsius")[1]["publish"] == {"topic": "house/${topic.2}", "value": "payload.c", "retain": True}
+    node.api("DELETE", "celsius")
+
+
 def test_the_form_of_a_bridge_sets_its_options_and_keeps_the_others(tab, node):
     kept = {"kind": "mqtt", "server": f"mqtt://127.0.0.1:{node.port}", "client_id": "form", "out": [{"filter": "form"}],
             "mqtt_version": 4, "try_private": False, "packet_bytes_max": 2000, "qos0": "forward"}

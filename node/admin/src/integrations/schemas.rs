@@ -13,7 +13,7 @@ use utoipa::ToSchema;
 /// The settings of an integration. A description begins with the kinds that have the field.
 #[derive(ToSchema)]
 pub(super) struct Integration {
-    /// Kind of the target: `http`, `kafka`, `mqtt`, `postgres` or `influx`.
+    /// Kind of the target: `http`, `kafka`, `mqtt`, `postgres`, `influx` or `republish`.
     kind: String,
     /// All but `mqtt`: Topic Filters.
     topics: Option<Vec<String>>,
@@ -38,7 +38,7 @@ pub(super) struct Integration {
     /// `http`, `kafka`, `influx`.
     #[schema(minimum = 1, maximum = 256)]
     concurrency: Option<u64>,
-    /// All but `mqtt`.
+    /// All but `mqtt` and `republish`.
     batch: Option<IntegrationBatch>,
     retry: Option<IntegrationRetry>,
     attempts_max: Option<u64>,
@@ -71,8 +71,11 @@ pub(super) struct Integration {
     table: Option<String>,
     /// `postgres`, required: values with placeholders, by column.
     columns: Option<BTreeMap<String, String>>,
-    /// `postgres`, `influx`: a list in the payload, such as `${payload.readings}`. Each element gives a row or point.
+    /// `postgres`, `influx`, `republish`: a list in the payload, such as `${payload.readings}`. Each element gives a row, point or
+    /// message.
     each: Option<String>,
+    /// `republish`, required: the message that it publishes.
+    publish: Option<IntegrationPublish>,
     /// `postgres` with `key`: the column whose highest value wins.
     newest_by: Option<String>,
     /// `postgres`: `false` needs no table for positions, and may store a row twice.
@@ -189,6 +192,18 @@ struct IntegrationBatch {
 struct IntegrationRetry {
     delay: Option<String>,
     delay_max: Option<String>,
+}
+
+/// The table `publish`.
+#[derive(ToSchema)]
+struct IntegrationPublish {
+    /// Topic Name, with placeholders.
+    topic: String,
+    /// The payload, as an expression in CEL. Default: the payload of the message, or the element of `each`.
+    value: Option<String>,
+    #[schema(maximum = 2, default = 1)]
+    qos: Option<u64>,
+    retain: Option<bool>,
 }
 
 /// The table `reply`.

@@ -8,21 +8,24 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::http::Method;
 use axum::{Extension, Json};
+use holdfast_codec::{Property, RawProperties};
 use holdfast_node_access::Action;
 use holdfast_node_api::rights::ADMIN;
 use holdfast_node_base::cluster_time;
 use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage};
+use holdfast_node_base::message::Record;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::matches_filter;
 use holdfast_node_channel::history::{HistoryCursor, HistoryFilter, HistoryQuery, HistoryRequest, Watch};
 use holdfast_node_channel::query::{PublishedMessage, Query};
 use holdfast_node_integration::assignment::IntegrationRole;
 use holdfast_node_integration::batch::{Message, TargetContext};
-use holdfast_node_integration::failure::{InvalidSetting, Step};
+use holdfast_node_integration::failure::{Failure, InvalidSetting, Step};
 use holdfast_node_integration::logged::{for_target, is_wanted, meets_condition};
 use holdfast_node_integration::outcome::Preview;
 use holdfast_node_integration::settings::{IntegrationSettings, KindSettings};
 use holdfast_node_runner::bridge::probe;
+use holdfast_node_runner::republish::renderer::{Rendered, Renderer};
 use holdfast_node_runner::target::Target;
 use holdfast_node_state::access::Author;
 use serde::{Deserialize, Serialize};
@@ -158,6 +161,10 @@ async fn test(
     let message = Message { client_id: name, user: name, common_name: name, ..for_target(&sample) };
     let steps = match &settings.kind {
         KindSettings::Mqtt(bridge) => probe::test(bridge, outbound(&api)?, send).await,
+        KindSettings::Republish(_) => {
+            let reason = "`republish` has no connection to test; `preview` shows what it would publish";
+            return Err(InvalidSetting::new("kind", reason).into());
+        }
         KindSettings::Target(target) => {
             Target::new(target, context, outbound(&api)?)?.test(send.then_some(message)).await
         }
@@ -194,7 +201,8 @@ async fn preview(
     let (settings, context) = prepare(&api, id, checked_body(body)?.settings).await?;
     let policy = facts(&api).await?.policy;
     let role = IntegrationRole::of(&context.integration, &settings, policy);
-    let rights = role.map_err(|reason| InvalidSetting::new("role", reason))?.map(|role| role.context());
+    let role = role.map_err(|reason| InvalidSetting::new("role", reason))?;
+    let rights = role.as_ref().map(IntegrationRole::context);
     let selects = |message: &LoggedMessage| {
         let record = message.record();
         is_wanted(&settings, &record)
@@ -209,19 +217,47 @@ async fn preview(
         KindSettings::Mqtt(bridge) => newest
             .messages
             .values()
-            .map(|one| probe::preview(bridge, &context.cluster, &one.record()))
+            .map(|one| vec![probe::preview(bridge, &context.cluster, &one.record())])
             .collect(),
         KindSettings::Target(target) => {
             let target = Target::new(target, context, outbound(&api)?)?;
-            messages.iter().map(|message| target.preview(message)).collect()
+            messages.iter().map(|message| vec![target.preview(message)]).collect()
+        }
+        KindSettings::Republish(republish) => {
+            let mut renderer = Renderer::new(republish, role.as_ref(), context, outbound(&api)?);
+            newest.messages.values().map(|message| preview_outputs(renderer.render(message, None))).collect()
         }
     };
-    let requests = messages.iter().zip(rendered).map(|(message, rendered)| {
+    let rendered =
+        messages.iter().zip(rendered).flat_map(|(message, all)| std::iter::repeat(message).zip(all));
+    let requests = rendered.map(|(message, rendered)| {
         let error = rendered.as_ref().err().map(|failure| failure.reason.clone());
         PreviewedMessage { preview: rendered.unwrap_or_default(), topic: message.topic.to_owned(), error }
     });
     let matching = MatchingRates { qos0, qos1, qos2 };
     Ok(Json(IntegrationPreview { requests: requests.collect(), messages: messages.len(), matching }))
+}
+
+/// The first outputs of a republish integration for one message.
+fn preview_outputs(rendered: Rendered<'_>) -> Vec<Result<Preview, Failure>> {
+    let preview = |output: Record<'_>| {
+        let retained = if output.retain { ", retained" } else { "" };
+        let properties = RawProperties::new(output.properties);
+        let headers = properties.iter().filter_map(|property| match property {
+            Property::UserProperty(name, value) => Some((name.to_owned(), value.to_owned())),
+            _ => None,
+        });
+        Ok(Preview {
+            destination: format!("{} (QoS {}{retained})", output.topic, output.qos.get()),
+            headers: headers.collect(),
+            ..Preview::of_body(output.payload)
+        })
+    };
+    match rendered {
+        Rendered::Outputs(outputs) => outputs.take(SHOWN_MAX).map(preview).collect(),
+        Rendered::Failed(failure) => vec![Err(failure)],
+        Rendered::Skipped(_) | Rendered::EndOfRing => Vec::new(),
+    }
 }
 
 /// The newest messages that an integration would get.

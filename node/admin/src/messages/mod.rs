@@ -12,6 +12,7 @@ mod topics;
 mod trace;
 mod delayed;
 mod delayed_publish;
+mod republish_trace;
 mod topic_rules;
 pub(crate) mod dead_letters;
 

@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use super::delayed::next_due;
+use super::republish_trace::republished;
 use crate::auth::routes::Routes;
 use crate::context::input::{Id, Shared, Url, checked, checked_id};
 use crate::context::nodes::NodeQuestion;
@@ -81,7 +82,7 @@ pub(crate) struct Trace {
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = TraceStep)]
 struct Step {
-    #[schema(pattern = "^(published|committed|matches|allowed|delivered)$")]
+    #[schema(pattern = "^(published|committed|matches|allowed|delivered|republished)$")]
     step: &'static str,
     /// `null`: not known.
     #[schema(required)]
@@ -335,6 +336,11 @@ async fn trace_stored(
             ""
         };
         trace.add("delivered", passed, detail + earlier);
+        if passed != Some(false)
+            && let Some((has_outputs, detail)) = republished(&api, &client_id, &found).await?
+        {
+            trace.add("republished", if has_outputs { passed } else { Some(false) }, detail);
+        }
     }
     Ok(Json(trace))
 }

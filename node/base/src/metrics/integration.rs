@@ -71,6 +71,7 @@ impl IntegrationState {
 #[derive(Debug)]
 pub struct IntegrationMetrics {
     messages: [Counter; 5],
+    outputs: Counter,
     requests: [Counter; 5],
     request_seconds: Histogram,
     states: [Gauge; 5],
@@ -88,6 +89,7 @@ impl IntegrationMetrics {
                 .map(|result| counter!("holdfast_integration_messages_total", &with("result", result))),
             requests: RequestOutcome::NAMES
                 .map(|outcome| counter!("holdfast_integration_requests_total", &with("outcome", outcome))),
+            outputs: counter!("holdfast_integration_outputs_total", &own),
             request_seconds: histogram!("holdfast_integration_request_seconds", &own),
             states: IntegrationState::NAMES
                 .map(|state| gauge!("holdfast_integration_state", &with("state", state))),
@@ -99,6 +101,12 @@ impl IntegrationMetrics {
     /// Counts finished messages.
     pub fn messages(&self, result: MessageResult, count: u64) {
         self.messages[result as usize].increment(count);
+    }
+
+    /// Counts messages that a republish integration has published.
+    #[doc(hidden)]
+    pub fn outputs(&self, count: u64) {
+        self.outputs.increment(count);
     }
 
     /// Counts a request and its duration.

@@ -75,6 +75,10 @@ pub const METRICS: &[Metric] = &[
         "holdfast_integration_requests_total",
         "Requests to targets, by integration and outcome (success, unavailable, misconfigured, refused, unclear).",
     ),
+    total(
+        "holdfast_integration_outputs_total",
+        "Messages that republish integrations have published, by integration.",
+    ),
     seconds("holdfast_integration_request_seconds", "Duration of requests to targets, by integration."),
     level(
         "holdfast_integration_state",

@@ -103,7 +103,10 @@ pub(crate) fn feature_level(op: &AccessOp) -> u32 {
     let roles = op.changes.iter().filter(|change| change.kind() == AccessKind::Role);
     let mut roles =
         roles.filter_map(|change| serde_json::from_str::<RoleDocument>(change.document.as_ref()?).ok());
-    if op.changes.iter().any(|change| change.kind() == AccessKind::TopicRule || has_delayed_quota(change)) {
+    let needs_level_15 = |change: &AccessChange| {
+        change.kind() == AccessKind::TopicRule || has_delayed_quota(change) || is_republish(change)
+    };
+    if op.changes.iter().any(needs_level_15) {
         MESSAGE_RULES_LEVEL
     } else if op.changes.iter().any(|change| change.kind() == AccessKind::SharePolicy) {
         SHARE_POLICY_LEVEL
@@ -128,6 +131,12 @@ pub(crate) fn feature_level(op: &AccessOp) -> u32 {
     } else {
         CLIENT_ACTIONS_LEVEL
     }
+}
+
+fn is_republish(change: &AccessChange) -> bool {
+    let document = change.document.as_ref().filter(|_| change.kind() == AccessKind::Integration);
+    let row = document.and_then(|text| serde_json::from_str::<Value>(text).ok());
+    row.is_some_and(|row| row["settings"]["kind"] == "republish")
 }
 
 fn needs_level_14(change: &AccessChange) -> bool {

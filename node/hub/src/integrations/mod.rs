@@ -205,6 +205,9 @@ pub(crate) fn answer(hub: &mut Hub, query: IntegrationQuery) {
             (Some(serving), Some((record, _))) => serving.proposals.push_own_record(&record, reply, groups),
             _ => drop(reply.send(PublishOutcome::NotServing)),
         },
+        IntegrationQuery::PublishBatch { partition, records, reply } => {
+            hub.publish_batch(partition, records, reply)
+        }
         IntegrationQuery::Status { name, reply } => measure_backlogs(hub, move |hub| {
             drop(reply.send(hub.integrations.statuses(name.as_deref(), hub.clock.now(), &hub.groups)));
         }),

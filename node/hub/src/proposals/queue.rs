@@ -204,6 +204,16 @@ impl ProposalQueue {
         }
     }
 
+    /// Adds records that fit one entry. The reply follows when it is committed.
+    pub(crate) fn push_own_records(
+        &mut self,
+        partition: Partition,
+        records: PackedRecords,
+        reply: PublishReply,
+    ) {
+        self.add_records(partition, records, Some(RecordRun::Published(reply)));
+    }
+
     fn push_record(&mut self, partition: Partition, record: &Record<'_>, run: RecordRun) {
         self.add_records(partition, [*record].into_iter().collect(), Some(run));
     }

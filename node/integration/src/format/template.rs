@@ -10,7 +10,7 @@ pub const MASK: &str = "***";
 /// A placeholder in a template.
 #[derive(Debug)]
 pub(crate) struct Variable {
-    name: String,
+    pub(crate) name: String,
     pub(crate) placeholder: Placeholder,
     default: Option<DefaultValue>,
 }
@@ -170,6 +170,22 @@ impl TextTemplate {
     /// The text with `x` for each placeholder, to check the rest.
     pub fn sample(&self) -> String {
         self.0.iter().map(|part| if let Part::Literal(text) = part { text.as_str() } else { "x" }).collect()
+    }
+
+    /// The text with whatever `append` writes for each placeholder, and with masked secrets.
+    pub(crate) fn expand<E>(
+        &self,
+        append: impl Fn(&Variable, &mut String) -> Result<(), E>,
+    ) -> Result<String, E> {
+        let mut out = String::new();
+        for part in &self.0 {
+            match part {
+                Part::Literal(text) => out.push_str(text),
+                Part::Variable(variable) => append(variable, &mut out)?,
+                Part::Secret(_) | Part::RawSecret(_) => out.push_str(MASK),
+            }
+        }
+        Ok(out)
     }
 
     /// The text for a message, with masked secrets.

@@ -221,6 +221,11 @@ impl<'a> Values<'a> {
         Some(Value::Text(text.into()))
     }
 
+    /// Position and JSON of the element of `each`.
+    pub(crate) fn element(&self) -> Option<(u64, &str)> {
+        self.element.map(|element| (element.index, element.json))
+    }
+
     /// The value as a text.
     pub(crate) fn text(&self, placeholder: &Placeholder) -> Option<Cow<'_, str>> {
         self.get(placeholder).map(Value::into_text)

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use holdfast_codec::Version;
+use holdfast_node_base::topic::is_reserved;
 use holdfast_node_channel::sys_topics::Value;
 use holdfast_node_channel::{ConnectionKey, FeedEvent, FeedRequest, OpenedFeed};
 use holdfast_node_integration::row::client_id;
@@ -116,6 +117,13 @@ impl IntegrationSessions {
                 let (client_id, group) = (session.client_id.to_string(), session.group);
                 let op = Kind::RecordTarget(RecordTarget { client_id, target: *target });
                 conns.env.send_session_op(key, Awaited::BridgeTarget, group, op);
+            }
+            FeedRequest::CountOutputs(entries) => {
+                let records = entries.iter().flat_map(|entry| entry.records());
+                // Dead letters share the entries.
+                for output in records.filter(|record| !is_reserved(record.topic)) {
+                    conns.env.topic_counts.count(&output, conns.env.now.wall);
+                }
             }
             FeedRequest::Close(key) => {
                 self.connections

@@ -78,6 +78,6 @@ function Settings({ stored }) {
         hint=${`As JSON, for example ${example}.`}
       />
     <//>
-    <${Trials} read=${read} />
+    <${Trials} kind=${kind} read=${read} />
   </div>`;
 }

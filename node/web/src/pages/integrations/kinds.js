@@ -132,6 +132,20 @@ export const KINDS = {
     initial: { out: [{ filter: 'kelp/#', qos_max: 1 }], in: [] },
     example: '"in": [{"filter": "commands/#"}]',
   },
+  republish: {
+    label: 'Republish',
+    fields: [
+      ...TOPICS,
+      { ...EACH, hint: 'Optional. Each element gives one message. It is ${item} in the topic, and item in the value.' },
+      { path: 'publish.topic', label: 'Publish to', placeholder: 'house/${topic.2}/celsius', required },
+      { path: 'publish.value', label: 'Value', placeholder: 'payload.temperature', hint: 'Optional. The result of this CEL expression is the new payload.' },
+      { path: 'publish.qos', label: 'QoS', as: 'number', half, options: [['', 'Default (1)'], '0', '1', '2'] },
+      { path: 'role', label: 'Role', half, hint: 'Optional. It limits the topics.' },
+      { path: 'publish.retain', label: 'Retain the new messages', as: 'flag' },
+    ],
+    initial: {},
+    example: '"start": "-7d", which applies a new integration to the last seven days',
+  },
 };
 
 const LEVELS = { running: 'good', paused: 'plain', retrying: 'warn' };

@@ -74,7 +74,7 @@ export function Integration({ name }) {
             ? html`<${Table} label="Last errors" kind="wraps" columns=${ERROR_COLUMNS} items=${status.errors} />`
             : html`<p class="soft">None.</p>`}
         </section>
-        <${Trials} read=${() => ({ name })} />
+        <${Trials} kind=${settings.kind} read=${() => ({ name })} />
         <${Allowed} least="payloads">
           <${DeadLetters} filter=${`$dead_letter/${name}`} retryPath=${path`integrations/${name}/dead_letters/retry`} />
         <//>
@@ -133,6 +133,8 @@ function Figures({ settings, status: { node, lag, oldest, messages }, onSkip }) 
     ['Kind', kind.label],
     ['URL', url && html`<${TargetUrl} url=${url} />`],
     ...TARGET_FIELDS.map(setting).filter(([label]) => label),
+    ['Publish to', settings.publish && html`<code>${settings.publish.topic}</code>`],
+    ['Value', settings.publish?.value && html`<code>${settings.publish.value}</code>`],
     ['Events', settings.events?.join(', ')],
     ['Runs on', node && html`<${NodeName} id=${node} />`],
     ['Changed', html`<${Time} at=${settings.changed} />${settings.source === 'file' && ', in its file'}`],

@@ -9,7 +9,8 @@ import { ActionError, useAction } from 'ui/forms.js';
 import { Loading, Notice } from 'ui/states.js';
 
 /** `read` returns the `name` of the integration, and its `settings` if they are not saved. */
-export function Trials({ read }) {
+export function Trials({ kind, read }) {
+  const hasConnection = kind !== 'republish';
   const [result, setResult] = useState(null);
   const { run, error, isBusy } = useAction();
   async function ask(trial, options) {
@@ -20,11 +21,11 @@ export function Trials({ read }) {
   const button = (label, ...trial) =>
     html`<button class="small" ...${needs('admin')} onClick=${() => run(() => ask(...trial))}>${label}</button>`;
   return html`<section>
-    <h2>Test and preview</h2>
+    <h2>${hasConnection ? 'Test and preview' : 'Preview'}</h2>
     <div class="stack">
       <div class="actions">
-        ${button('Test the connection', 'test')}
-        ${button('Send a test message', 'test', { send: true })}
+        ${hasConnection && button('Test the connection', 'test')}
+        ${hasConnection && button('Send a test message', 'test', { send: true })}
         ${button('Preview', 'preview')}
       </div>
       <${ActionError} error=${error} />

@@ -1,0 +1,7 @@
+//! The kind `republish`: it derives messages from those of the log. They are called its outputs.
+
+pub mod settings;
+pub mod chain;
+pub mod limits;
+mod topic;
+mod value;
