@@ -25,6 +25,7 @@ topic readwrite kept/#
 topic readwrite twin/#
 topic readwrite will/#
 topic readwrite $jobs/#
+topic readwrite $republish/#
 topic read $dead_letter_shared/jobs/#
 topic write $link/#
 ";

@@ -3,6 +3,8 @@
 mod run;
 mod disk_logs;
 mod work_queue;
+mod republish;
+mod side_client;
 mod watch;
 mod schedule;
 mod nemesis;

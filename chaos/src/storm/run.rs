@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use super::context::{FaultLog, StormContext};
 use super::nemesis::NEED_ETHERNET_MTU;
+use super::republish::Republish;
 use super::schedule::{Round, Schedule};
 use super::watch::{self, NodeObservation};
 use super::work_queue::WorkQueue;
@@ -41,6 +42,7 @@ struct ProgressCheck {
 struct StormRun<'a> {
     context: &'a StormContext<'a>,
     work_queue: Option<&'a WorkQueue<'a>>,
+    republish: Option<&'a Republish<'a>>,
     /// Number of clients that must be ready before the first fault.
     awaited: u64,
     progress_checks: Vec<ProgressCheck>,
@@ -60,21 +62,18 @@ pub(super) fn run(storm: &Storm, progress: &mut dyn Write) -> io::Result<(Report
     let context = StormContext::new(&storm.cluster, &signals, storm.recovery_timeout);
     let awaited = clients.iter().filter(|client| client.is_awaited()).count() as u64;
     let work_queue = WorkQueue::new(&context, storm.seed)?;
+    let republish = Republish::new(&context)?;
     let mut run = StormRun {
         context: &context,
         work_queue: work_queue.as_ref(),
+        republish: republish.as_ref(),
         awaited,
         progress_checks: Vec::new(),
         rounds: Vec::new(),
         failures: Vec::new(),
         progress,
     };
-    for (name, why) in &storm.not_tried {
-        print(run.progress, &format!("{name} cannot be injected: {why}"))?;
-        if storm.strict {
-            run.failures.push(format!("{name} was requested and cannot be injected: {why}"));
-        }
-    }
+    run.report_not_tried(storm)?;
     let schedule = Schedule::new(storm.nemeses.clone(), seed.branch());
     let mut recorder = Recorder::new(&signals);
     let (events, observed) = thread::scope(|scope| {
@@ -86,6 +85,7 @@ pub(super) fn run(storm: &Storm, progress: &mut dyn Write) -> io::Result<(Report
             .collect();
         let threads = start_clients(scope, &context, clients, &mut run.progress_checks);
         work_queue.iter().for_each(|queue| queue.start(scope));
+        republish.iter().for_each(|republish| republish.start(scope, Seed::new(storm.seed)));
         let ran = run.run_rounds(storm, schedule, &mut recorder);
         signals.stop.store(true, Ordering::SeqCst);
         let events: Vec<Event> = threads.into_iter().flat_map(|thread| joined(thread.join())).collect();
@@ -159,6 +159,16 @@ impl StormRun<'_> {
         print(self.progress, &format!("{now:7.1} s  {words}"))
     }
 
+    fn report_not_tried(&mut self, storm: &Storm) -> io::Result<()> {
+        for (name, why) in &storm.not_tried {
+            print(self.progress, &format!("{name} cannot be injected: {why}"))?;
+            if storm.strict {
+                self.failures.push(format!("{name} was requested and cannot be injected: {why}"));
+            }
+        }
+        Ok(())
+    }
+
     /// Waits for the clients, runs the rounds, and waits for all deliveries.
     fn run_rounds(
         &mut self,
@@ -187,10 +197,12 @@ impl StormRun<'_> {
         self.print("no more faults: waiting for all deliveries")?;
         if !self.context.is_aborted() {
             self.failures.extend(drain(&signals, QUIET));
-            match self.work_queue.map(WorkQueue::settle) {
-                Some(Ok(summary)) => self.print(&summary)?,
-                Some(Err(violation)) => self.failures.push(violation),
-                None => {}
+            let results = [self.work_queue.map(WorkQueue::settle), self.republish.map(Republish::settle)];
+            for result in results.into_iter().flatten() {
+                match result {
+                    Ok(summary) => self.print(&summary)?,
+                    Err(violation) => self.failures.push(violation),
+                }
             }
             for node in self.context.cluster.members() {
                 let address = self.context.node(node).mqtt();

@@ -14,17 +14,16 @@ use holdfast_node::strategy::SharedStrategy;
 use serde_json::json;
 
 use super::context::StormContext;
+use super::side_client::{SILENCE_MAX, is_running, publish_once, stay_connected};
 use crate::client::Client;
 use crate::seed::Seed;
 use crate::wait::wait_until;
-use crate::wire::{self, Ack, Connect, Level, Packet, Publish};
+use crate::wire::{self, Ack, Level, Packet};
 
 const MEMBERS: u64 = 3;
 /// Each has topics of its own, so some keys go on while others wait for a bad job.
 const PRODUCERS: u64 = 2;
 const JOB_INTERVAL: Duration = Duration::from_millis(100);
-/// A client tries another node when its own has been silent for this long.
-const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// Time for the last jobs. A bad one may need two more attempts, each after the longest delay.
 const SETTLE_MAX: Duration = Duration::from_secs(150);
 
@@ -84,14 +83,16 @@ impl<'a> WorkQueue<'a> {
             let name = if is_member { format!("job-member-{number}") } else { "job-dead-letters".to_owned() };
             let mut is_subscribed = false;
             scope.spawn(move || {
-                self.stay_connected(&name, seed, |client| self.consume(client, is_member, &mut is_subscribed))
+                stay_connected(self.context, &name, seed, |client| {
+                    self.consume(client, is_member, &mut is_subscribed)
+                })
             });
         }
         for number in 0..PRODUCERS {
             let seed = seeds.branch();
             let mut job = number;
             scope.spawn(move || {
-                self.stay_connected(&format!("job-producer-{number}"), seed, |client| {
+                stay_connected(self.context, &format!("job-producer-{number}"), seed, |client| {
                     self.produce(client, &mut job)
                 })
             });
@@ -115,69 +116,17 @@ impl<'a> WorkQueue<'a> {
         self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn is_running(&self) -> bool {
-        !self.context.signals.stop.load(Ordering::SeqCst)
-    }
-
-    fn stay_connected(
-        &self,
-        client_id: &str,
-        mut seed: Seed,
-        mut work: impl FnMut(&mut Client) -> io::Result<()>,
-    ) {
-        let connect = Connect {
-            level: Level::V5,
-            client_id,
-            clean: false,
-            keep_alive: 0,
-            expiry: 86_400,
-            receive_maximum: 0,
-        };
-        while self.is_running() {
-            let (_, endpoint) = self.context.addresses.pick(&mut seed);
-            if let Ok((mut client, connack)) = Client::open(&endpoint, &connect, SILENCE_MAX)
-                && connack.code == 0
-            {
-                // Every error is the end of this connection.
-                work(&mut client).ok();
-            }
-            thread::sleep(JOB_INTERVAL);
-        }
-    }
-
     /// Publishes one job at a time. Good ones go on after the storm, because attempts count only while other jobs succeed.
     fn produce(&self, client: &mut Client, job: &mut u64) -> io::Result<()> {
-        while self.is_running() {
+        while is_running(self.context) {
             thread::sleep(JOB_INTERVAL);
             let is_checked = self.context.signals.publish.load(Ordering::SeqCst);
             if self.subscribed.load(Ordering::SeqCst) <= MEMBERS || !is_checked && job.is_multiple_of(2) {
                 continue;
             }
             *job += PRODUCERS;
-            let mut out = Vec::new();
             let topic = format!("$jobs/{}", *job % 14);
-            wire::publish(
-                &mut out,
-                Level::V5,
-                &Publish {
-                    topic: &topic,
-                    payload: &job.to_be_bytes(),
-                    qos: 1,
-                    dup: false,
-                    retain: false,
-                    packet_id: 1,
-                },
-            );
-            client.send(&out)?;
-            let sent_at = Instant::now();
-            let mut answer = None;
-            while answer.is_none() && sent_at.elapsed() < SILENCE_MAX {
-                client.read(|packet| {
-                    answer = if let Packet::Ack { code, .. } = packet { Some(code) } else { None };
-                    answer.is_none()
-                })?;
-            }
-            if answer.ok_or(io::ErrorKind::TimedOut)? < 0x80 && is_checked {
+            if publish_once(client, &topic, &job.to_be_bytes())? && is_checked {
                 self.ledger().acked.insert(*job);
             }
         }
@@ -191,7 +140,7 @@ impl<'a> WorkQueue<'a> {
         wire::subscribe(&mut out, Level::V5, 1, &[(filter, 1)]);
         let mut reaction = Reaction::Finish;
         let mut pinged_at = Instant::now();
-        while self.is_running() && reaction != Reaction::Crash && client.idle_time() < SILENCE_MAX {
+        while is_running(self.context) && reaction != Reaction::Crash && client.idle_time() < SILENCE_MAX {
             if pinged_at.elapsed() > SILENCE_MAX / 5 {
                 pinged_at = Instant::now();
                 wire::ping(&mut out);
