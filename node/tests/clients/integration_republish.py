@@ -145,6 +145,37 @@ def test_a_rule_that_stops_at_an_oversized_output_goes_on_after_a_skip(node):
     assert outputs(node, "double") == {"double": ["aa", "cc"]}
 
 
+def test_topic_rules_check_and_complete_outputs(node):
+    rule = save(node, "speeds", "wishes", "speed", each="${payload}")
+    limit = {"filter": "speed", "require": "payload <= 100", "expiry": "1h", "add": ["client_id"]}
+    assert call(node, "PUT", "topic_rules/limit", limit)[0] == 204
+    send(node, "wishes", [50])
+    send(node, "wishes", [60, 101])
+    handled(rule, delivered=1, dead_letter=1)
+    [output] = details(node, "speed")
+    assert output["expires"]
+    assert user_properties(output, "holdfast-client-id") == ["$integration/speeds"]
+    assert "topic rule limit refuses" in trace(node, "speeds", "wishes")
+    until(lambda: call(node, "GET", "access/refusals?contains=speeds")[1]["items"])
+    assert call(node, "DELETE", "topic_rules/limit")[0] == 204
+
+
+def test_outputs_wait_while_the_disk_is_full(tmp_path):
+    with running(tmp_path) as node:
+        rule = save(node, "copy", "a", "b")
+        rule.post("pause")
+        send(node, "a", "1")
+        node.config = 'storage.reserve_bytes = "1000TiB"\n'
+        node.restart()
+        until(lambda: call(node, "POST", "publish", {"topic": "probe"})[0] == 507)
+        rule.post("resume")
+        assert "disk is full" in rule.wait_state("retrying")["reason"]
+        node.config = ""
+        node.restart()
+        handled(rule, delivered=1)
+        assert outputs(node, "b") == {"b": ["1"]}
+
+
 def assert_a_ring_ends(node):
     there = save(node, "there", "ring/a", "ring/b")
     save(node, "back", "ring/b", "ring/a", {"value": "client_id"})

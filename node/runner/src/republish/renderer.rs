@@ -1,6 +1,7 @@
 //! Turns one message into outputs that may be published. A run, `preview` and `trace` all use it, so they agree.
 
 use holdfast_node_access::{Action, PacketFlags, SecurityContext};
+use holdfast_node_base::cluster_time::{date_of, group_time};
 use holdfast_node_base::logged_message::LoggedMessage;
 use holdfast_node_base::message::{Record, Records};
 use holdfast_node_integration::assignment::IntegrationRole;
@@ -10,8 +11,13 @@ use holdfast_node_integration::format::values::Values;
 use holdfast_node_integration::logged::for_target;
 use holdfast_node_integration::republish::chain::has_passed;
 use holdfast_node_integration::republish::settings::RepublishSettings;
+use holdfast_node_integration::row::client_id;
+use holdfast_node_integration::topic_rules::{MESSAGE_WORK_MAX, RuleApplier, Sender};
 
 use crate::outbound::Outbound;
+
+/// Work of the topic rules for all outputs of one message. Each element of a list has a budget of its own.
+const RULE_WORK_MAX: usize = 8 * MESSAGE_WORK_MAX;
 
 /// What an integration makes of a message.
 pub enum Rendered<'a> {
@@ -31,19 +37,29 @@ pub struct Renderer<'a> {
     context: TargetContext,
     outbound: &'a Outbound,
     pub(super) rights: Option<SecurityContext>,
+    client_id: String,
+    rules: RuleApplier,
     /// The encoded outputs of the last message.
     outputs: Vec<u8>,
 }
 
 impl<'a> Renderer<'a> {
-    /// A renderer under the limits of this node.
+    /// A renderer under the limits of this node. A `context` with epoch 0 is that of a trial, which reports no refusal.
     pub fn new(
         settings: &'a RepublishSettings,
         role: Option<&IntegrationRole>,
         context: TargetContext,
         outbound: &'a Outbound,
     ) -> Self {
-        Self { settings, outbound, rights: role.map(IntegrationRole::context), outputs: Vec::new(), context }
+        Self {
+            settings,
+            outbound,
+            rights: role.map(IntegrationRole::context),
+            client_id: client_id(&context.integration),
+            rules: outbound.shared.topic_rules.applier(),
+            outputs: Vec::new(),
+            context,
+        }
     }
 
     /// All outputs of a message, or none. `expiry` is the rest of its Message Expiry Interval in seconds.
@@ -54,6 +70,11 @@ impl<'a> Renderer<'a> {
         }
         self.outputs.clear();
         let message = for_target(message);
+        let shared = &self.outbound.shared;
+        self.rules.follow(&shared.topic_rules);
+        let work_max = self.rules.work() + RULE_WORK_MAX;
+        let sender = Sender { client_id: Some(&self.client_id), ..Sender::default() };
+        let now = group_time();
         let mut has_output = false;
         let result =
             self.settings.for_each_output(&source, &Values::new(&message, &self.context), |output| {
@@ -62,7 +83,16 @@ impl<'a> Renderer<'a> {
                 if self.rights.as_ref().is_some_and(|rights| !may_publish(rights, &output)) {
                     return Err(Failure::refused("the role may not publish to the topic of an output"));
                 }
-                output.encode(&mut self.outputs);
+                if self.rules.work() > work_max {
+                    return Err(Failure::refused("the topic rules need too many steps for so many outputs"));
+                }
+                let completed = self.rules.apply(output, sender, date_of(now)).map_err(|refusal| {
+                    if self.context.epoch > 0 {
+                        shared.report_rule_refusal(&refusal, sender, None, output.topic, now);
+                    }
+                    Failure::refused(refusal.to_string())
+                })?;
+                completed.encode(&mut self.outputs);
                 Ok(())
             });
         let is_deletion = source.retain && source.payload.is_empty();
