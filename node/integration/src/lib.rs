@@ -3,12 +3,12 @@
 pub mod topic_rules;
 pub mod assignment;
 pub mod status;
-pub mod dead_letter;
 pub mod logged;
 pub mod settings;
+pub mod republish;
+pub mod dead_letter;
 pub mod row;
 pub mod bridge;
-pub mod republish;
 pub mod condition;
 pub mod target_settings;
 pub mod http;
