@@ -148,7 +148,7 @@ def test_a_rule_that_stops_at_an_oversized_output_goes_on_after_a_skip(node):
 def test_topic_rules_check_and_complete_outputs(node):
     rule = save(node, "speeds", "wishes", "speed", each="${payload}")
     limit = {"filter": "speed", "require": "payload <= 100", "expiry": "1h", "add": ["client_id"]}
-    assert call(node, "PUT", "topic_rules/limit", limit)[0] == 204
+    assert call(node, "PUT", "access/topic_rules/limit", limit)[0] == 204
     send(node, "wishes", [50])
     send(node, "wishes", [60, 101])
     handled(rule, delivered=1, dead_letter=1)
@@ -157,7 +157,7 @@ def test_topic_rules_check_and_complete_outputs(node):
     assert user_properties(output, "holdfast-client-id") == ["$integration/speeds"]
     assert "topic rule limit refuses" in trace(node, "speeds", "wishes")
     until(lambda: call(node, "GET", "access/refusals?contains=speeds")[1]["items"])
-    assert call(node, "DELETE", "topic_rules/limit")[0] == 204
+    assert call(node, "DELETE", "access/topic_rules/limit")[0] == 204
 
 
 def test_outputs_wait_while_the_disk_is_full(tmp_path):

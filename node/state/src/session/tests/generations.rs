@@ -42,6 +42,7 @@ fn forgetting_partitions(world: &World, generation: Generation) -> Vec<u32> {
 fn a_generation_ends_with_the_seek_of_its_last_partition_or_with_its_session() {
     let [first, second] = [1 << 20, 2 << 20].map(Generation::from_hash);
     let mut world = World::new();
+    world.apply(1, Kind::Configure(Configure { client_id: ID.into(), version: 1, ..Configure::default() }));
     run(&mut world, [first, first]);
     seek(&mut world, 0);
     run(&mut world, [second, first]);
