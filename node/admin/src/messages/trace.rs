@@ -337,7 +337,7 @@ async fn trace_stored(
         };
         trace.add("delivered", passed, detail + earlier);
         if passed != Some(false)
-            && let Some((has_outputs, detail)) = republished(&api, &client_id, &found).await?
+            && let Some((has_outputs, detail)) = republished(api, &client_id, &found).await?
         {
             trace.add("republished", if has_outputs { passed } else { Some(false) }, detail);
         }
