@@ -67,6 +67,9 @@ pub struct OpenedFeed {
     /// Whether it accepts control characters and noncharacters.
     #[doc(hidden)]
     pub allow_control_characters: bool,
+    /// Whether it delays messages to `$delayed/SECONDS/TOPIC`.
+    #[doc(hidden)]
+    pub delayed_publish: bool,
     /// The state at the target, as far as it is known.
     pub target: TargetSession,
 }

@@ -14,6 +14,7 @@ import pytest
 import raw as mqtt
 from access_api import add_user, attempt, enter, metric, put, refusal, store
 from broker import Broker, call, holdfast, until
+from integration_api import Integration, running, running_cluster
 from joining import free_addresses
 from stalls import Disk
 from tab import Tab, chromium
@@ -216,6 +217,73 @@ def test_an_operator_lists_traces_and_cancels_messages(nodes, login, name):
     assert waiting(nodes[1], f"{name}/#") == []
 
 
+def test_the_role_of_a_bridge_applies_to_the_target(shared, speak, name, tmp_path):
+    with running(tmp_path, SETTINGS) as node:
+        reader = enter(node, "reader", add_user(node, "ann")).subscribe("#")
+        put(node, "roles/site", {"rules": [{"allow": "publish", "topic": "lamp"}]})
+        incoming = [{"filter": f"{name}/#", "remove_prefix": f"{name}/", "local_prefix": "$delayed/"}]
+        bridge = Integration(node)
+        server = f"mqtt://127.0.0.1:{shared.port}"
+        bridge.call("PUT", body={"kind": "mqtt", "server": server, "client_id": f"{name}-site", "role": "site", "in": incoming})
+        until(lambda: call(node, "GET", f"{bridge.path}/status")[1].get("state") == "running")
+        remote = speak()
+        for rest in ["0/door", "soon/lamp", "0/lamp"]:
+            remote.publish(f"{name}/{rest}", rest.encode())
+        message = reader.message()
+        assert (message.topic, message.payload) == ("lamp", b"0/lamp")
+        until(lambda: bridge.call("GET", "/status")["messages"]["skipped"] == 2)
+
+
+def test_delayed_messages_of_qos_0_pause_their_publisher_on_slow_disks(tmp_path):
+    disk = Disk(tmp_path)
+
+    def configure(node):
+        node.environment = disk.environment
+        return "mqtt.delayed_publish = true\n"
+
+    with running_cluster(tmp_path, configure) as by_number:
+        node = by_number[1]
+        writer = enter(node, "writer")
+        until(lambda: store(writer, "$delayed/0/a") == 0)
+        disk.delay(0.2)
+        # This exceeds the budget of a partition, but is far below the bound at which all publishers wait.
+        writer.send(mqtt.publish("$delayed/900/b", bytes(100_000), version=5) * 10)
+        until(lambda: len(waiting(node, "b")) == 10)
+        disk.delay(0)
+        assert metric(node, 'holdfast_limited_total{limit="back_pressure"}') > 0
+
+
+def quarter_of_an_hour_later(directory):
+    """The environment of a node whose clock is that much ahead. It takes the difference for downtime."""
+    disk = Disk(directory)
+    with disk.faults.open("r+b") as file:
+        file.write(struct.pack("q", 900 * 10**9))
+    return disk.environment
+
+
+def test_a_full_node_refuses_delayed_messages_and_publishes_due_ones_only_with_half_of_its_reserve(tmp_path):
+    with running(tmp_path, SETTINGS) as node:
+        enter(node, "reader", durable=True).subscribe("#", 1).close()
+        writer = enter(node, "writer")
+        until(lambda: store(writer, "$delayed/600/cancelled") == 0)
+        assert store(writer, "$delayed/600/due") == 0
+        assert store(writer, "$delayed/9000/large", random.Random(70).randbytes(900_000)) == 0
+
+        node.environment = quarter_of_an_hour_later(tmp_path)
+        node.config = SETTINGS + 'storage.reserve_bytes = "1000TiB"\n'
+        node.restart()
+        until(lambda: metric(node, "holdfast_delayed_overdue_seconds") >= 300)
+        assert "cancelled 1 message" in command(node, "delayed", "cancel", "--filter", "cancelled")
+        assert [item["topic"] for item in waiting(node, "#")] == ["due", "large"]
+
+        node.config = SETTINGS + 'storage = {bytes_max = "512KiB", reserve_bytes = 0}\n'
+        node.restart()
+        reader = enter(node, "reader", durable=True)
+        assert receive(reader).topic == "due"
+        assert store(reader, "$delayed/0/refused") == EXCEEDED
+        assert call(node, "POST", "publish", {"topic": "$delayed/0/refused"})[0] == 507
+
+
 def pause_a_leader(nodes):
     """Pauses it until it is replaced. When it wakes, it may propose the messages that its successor has published."""
     by_number = {call(node, "GET", "cluster")[1]["node_id"]: node for node in nodes}
@@ -282,11 +350,7 @@ def test_messages_outlast_their_log_a_move_of_the_replicas_and_a_restore(nodes, 
     assert waiting(restored, f"{name}/#") == before
 
     restored.kill()
-    # With the clock a quarter of an hour ahead, that much downtime has passed.
-    faults = Disk(tmp_path)
-    with faults.faults.open("r+b") as file:
-        file.write(struct.pack("q", 900 * 10**9))
-    restored.environment = faults.environment
+    restored.environment = quarter_of_an_hour_later(tmp_path)
     restored.start()
     reader = enter(restored, f"{name}-reader", login, durable=True)
     assert {message.topic: message.payload for message in (receive(reader) for _ in sent)} == sent

@@ -8,7 +8,7 @@ use holdfast_codec::{
 };
 use holdfast_node_access::{Action, SecurityContext};
 use holdfast_node_base::characters::{self, Verdict};
-use holdfast_node_base::topic::is_reserved;
+use holdfast_node_base::topic::{delayed, is_reserved};
 use holdfast_node_channel::OpenedFeed;
 use holdfast_node_integration::assignment::Assignment;
 use holdfast_node_integration::bridge::mapping::{Mapper, Unmapped, plain_head};
@@ -62,13 +62,16 @@ impl<'a> Incoming<'a> {
         if self.is_draining && qos > Qos::AtMostOnce {
             return;
         }
-        let reason = match self.mapper.incoming(&publish.head()) {
+        let remote_head = publish.head();
+        let mapped = self.mapper.incoming(&remote_head);
+        let refusal = mapped
+            .as_ref()
+            .ok()
+            .and_then(|head| check_topic(self.local, self.rights.as_ref(), head.topic).err());
+        let reason = match mapped {
             Err(Unmapped::Loop) => None,
             Err(why) => Some(why.to_string()),
-            Ok(head) if is_reserved(head.topic) => Some("its local topic is reserved".to_owned()),
-            Ok(head) if self.rights.as_ref().is_some_and(|own| !own.decide(Action::Publish, head.topic)) => {
-                Some("the role may not publish to its topic".to_owned())
-            }
+            Ok(_) if refusal.is_some() => refusal,
             Ok(head) if refuses_characters(self.local, &head, publish.payload) => {
                 Some(format!("its topic or a property {}", characters::REFUSAL))
             }
@@ -139,6 +142,20 @@ impl<'a> Incoming<'a> {
         effects.ack_to_target(kind, ack.packet_id);
         Ok(())
     }
+}
+
+/// Checks that the bridge may publish to a local topic. The error is the reason that its status shows.
+fn check_topic(local: &OpenedFeed, rights: Option<&SecurityContext>, mut topic: &str) -> Result<(), String> {
+    if local.delayed_publish && topic.starts_with(delayed::PREFIX) {
+        (_, topic) = delayed::parse(topic).map_err(|fault| fault.to_string())?;
+    }
+    if is_reserved(topic) {
+        return Err("its local topic is reserved".to_owned());
+    }
+    if rights.is_some_and(|rights| !rights.decide(Action::Publish, topic)) {
+        return Err("the role may not publish to its topic".to_owned());
+    }
+    Ok(())
 }
 
 /// Whether the session would close its connection for a string of this message.

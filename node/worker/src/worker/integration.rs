@@ -170,14 +170,22 @@ impl FeedConnection {
     fn flush(&mut self, conns: &mut Connections) -> Option<()> {
         let (limits, retain_available) = (conns.env.settings.limits, conns.env.settings.retained_available);
         let allow_control_characters = conns.env.settings.allow_control_characters;
+        let delayed_publish = conns.env.settings.delayed_publish;
         let conn = conns.get(self.key).filter(|conn| !conn.is_closing())?;
         let packets = std::mem::take(&mut conn.output);
         let Some(session) = conn.session() else { return Some(()) };
         let feed = session.client.feed().filter(|feed| !feed.sender.is_closed())?;
         if !std::mem::replace(&mut self.is_announced, true) {
             let (connection, epoch, target) = (self.key, session.epoch, std::mem::take(&mut feed.target));
-            let opened =
-                OpenedFeed { connection, epoch, limits, retain_available, allow_control_characters, target };
+            let opened = OpenedFeed {
+                connection,
+                epoch,
+                limits,
+                retain_available,
+                allow_control_characters,
+                delayed_publish,
+                target,
+            };
             feed.sender.send(FeedEvent::Opened(Box::new(opened))).ok()?;
         }
         if !packets.is_empty() {

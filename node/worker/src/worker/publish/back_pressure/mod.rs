@@ -47,6 +47,12 @@ fn is_logged(publish: &Publish<'_>) -> bool {
     publish.qos > Qos::AtMostOnce || publish.retain
 }
 
+/// Whether a message is delayed. It then goes to the log at QoS 0 too.
+fn is_delayed(conns: &mut Connections, key: ConnectionKey, publish: &Publish<'_>) -> bool {
+    conns.env.settings.delayed_publish
+        && resolve_target(conns, key, publish).is_ok_and(|target| target.delay.is_some())
+}
+
 /// The PUBLISH at the front of a connection's input.
 #[derive(Clone, Copy)]
 pub(crate) struct NextPublish<'a> {
@@ -107,10 +113,11 @@ impl BackPressure {
         let Some(inbound) = conn.session().map(|session| &session.inbound) else { return Some(0) };
         // The size of this message stands for that of the earlier ones, which saves a count in each session.
         let earlier_bytes = inbound.unacknowledged().max(inbound.deferred.len()).saturating_mul(bytes);
-        let partition = if is_logged(publish) {
+        let deferred_bytes = inbound.deferred.len().saturating_mul(bytes);
+        let partition = if is_logged(publish) || is_delayed(conns, key, publish) {
             let Ok(resolved) = resolve_target(conns, key, publish) else { return Some(0) };
             Some(conns.env.context.route.partition(resolved.topic.as_deref().unwrap_or(publish.topic)))
-        } else if inbound.deferred.len().saturating_mul(bytes) >= BASE_BYTES {
+        } else if deferred_bytes >= BASE_BYTES {
             self.behind_deferred.push(key);
             pause(conns, key);
             return None;
