@@ -27,7 +27,7 @@ pub struct SessionClient {
     mechanism: Option<Mechanism>,
     /// Its rate limits. `None`: it has none.
     pub limiter: Option<Box<ClientLimiter>>,
-    /// Whether its next PUBLISH waits for the total of the cluster.
+    /// Whether its next PUBLISH waits for the total of the cluster, or for the next turn after much work of topic rules.
     pub awaits_turn: bool,
     /// Whether messages to it wait for the total of the cluster.
     pub awaits_total: bool,

@@ -171,6 +171,7 @@ impl Worker {
     pub fn has_more(&self) -> bool {
         self.conns.catching_up() > 0
             || self.publisher.back_pressure.resumed.len() >= self.conns.env.step
+            || self.publisher.rule_pauses.has_more()
             || self.dispatcher.has_more()
             || self.delivery.has_ready_queues()
             || !self.delivery.broadcasts.is_empty()
@@ -232,6 +233,7 @@ impl Worker {
             self.close(key, Close::ByClient { discard_will: true, expiry: None });
             self.remove(key);
         }
+        self.publisher.rule_pauses.end_turn(&mut self.conns);
         self.conns.end_turn_of_totals();
         self.cursors.continue_pass(&mut self.conns, &mut self.delivery);
         self.cursors.commit_urgent(&mut self.conns, &mut self.delivery);

@@ -355,7 +355,8 @@ impl Connections {
         }
     }
 
-    fn resume_publisher(&mut self, key: ConnectionKey) {
+    /// Lets a connection publish again that has waited for its turn.
+    pub(crate) fn resume_publisher(&mut self, key: ConnectionKey) {
         if let Some(session) = self.session(key) {
             session.client.awaits_turn = false;
             self.resume_reading(key);

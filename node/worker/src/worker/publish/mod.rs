@@ -1,6 +1,7 @@
 //! Incoming PUBLISH packets, from their checks to their acknowledgements.
 
 mod topic_rules;
+mod rule_pauses;
 pub(crate) mod ended_publishers;
 pub(crate) mod on_demand;
 mod delayed;

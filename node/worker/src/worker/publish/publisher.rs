@@ -25,6 +25,7 @@ use super::publish_checks::{Handling, check_characters, check_limits, is_unaccep
 use super::qos0::{Qos0Origin, Qos0Path};
 use super::retained_limits;
 use super::retained_qos0::RetainedQos0;
+use super::rule_pauses::RulePauses;
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::close::Close;
 use crate::worker::context::environment::Environment;
@@ -54,6 +55,7 @@ pub(crate) struct Publisher {
     pub(crate) numbering: Numbering,
     /// `None` until the first message under a topic rule.
     pub(super) topic_rules: Option<Box<RuleApplier>>,
+    pub(crate) rule_pauses: RulePauses,
 }
 
 /// Acknowledgement that a publish needs.
@@ -103,6 +105,7 @@ impl Publisher {
             block: Vec::new(),
             numbering: Numbering::default(),
             topic_rules: None,
+            rule_pauses: RulePauses::default(),
         }
     }
 

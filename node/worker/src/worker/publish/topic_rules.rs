@@ -31,6 +31,7 @@ impl Publisher {
         // The record borrows its new properties from the applier.
         let mut rules = self.topic_rules.take().unwrap_or_default();
         rules.follow(&conns.env.context.shared.topic_rules);
+        let work_before = rules.work();
         let date = conns.env.date();
         let session = &*conns.open_session(key);
         // The first copy may be stored already, so a newer rule must not refuse the second one.
@@ -44,6 +45,7 @@ impl Publisher {
             Err(refusal) => report(conns, key, record.topic, &refusal)
                 .and_then(|()| self.refuse_with(conns, key, publish, ReasonCode::PayloadFormatInvalid)),
         };
+        self.rule_pauses.count(conns, key, rules.work() - work_before);
         self.topic_rules = Some(rules);
         result
     }
