@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_node_access::{Action, SecurityContext};
+use holdfast_node_base::cluster_time;
 use holdfast_node_base::logged_message::LoggedMessage;
 use holdfast_node_base::message::{Record, low_epoch};
 use holdfast_node_base::metrics::MessageResult;
@@ -17,8 +18,10 @@ use holdfast_node_integration::dead_letter::DeadLetter;
 use holdfast_node_integration::failure::{Failure, FailureKind};
 use holdfast_node_integration::logged::for_target;
 use holdfast_node_integration::outcome::{Outcome, Reply};
+use holdfast_node_integration::row::client_id;
 use holdfast_node_integration::settings::{DeadLetterAction, OrderBy};
 use holdfast_node_integration::target_settings::TargetSettings;
+use holdfast_node_integration::topic_rules::Sender;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -231,8 +234,8 @@ impl BatchSender {
         });
     }
 
-    /// The record of a reply; `None` if the role forbids its topic. The integration is its publisher, so No Local keeps
-    /// it from the integration itself.
+    /// The record of a reply; `None` if the role or a topic rule refuses it. The integration is its publisher, so No Local
+    /// keeps it from the integration itself.
     fn encode_reply(&self, reply: Reply) -> Option<Vec<u8>> {
         let Reply { topic, qos, properties, payload } = reply;
         if !self.allows(Action::Publish, &topic) {
@@ -250,10 +253,27 @@ impl BatchSender {
             properties,
             is_silent: false,
         };
-        let mut bytes = Vec::new();
-        Record { epoch: low_epoch(self.epoch), ..message.record(self.run.assignment.publisher) }
-            .encode(&mut bytes);
-        Some(bytes)
+        let record = Record { epoch: low_epoch(self.epoch), ..message.record(self.run.assignment.publisher) };
+        self.encode_under_rules(record)
+    }
+
+    /// A publisher may choose the topic of a reply, so a reply must not be a way around the topic rules.
+    fn encode_under_rules(&self, reply: Record<'_>) -> Option<Vec<u8>> {
+        let shared = &self.run.context.outbound.shared;
+        let client_id = client_id(&self.run.assignment.name);
+        let sender = Sender { client_id: Some(&client_id), ..Sender::default() };
+        match shared.topic_rules.applier().apply(reply, sender, cluster_time::date()) {
+            Ok(record) => {
+                let mut bytes = Vec::new();
+                record.encode(&mut bytes);
+                Some(bytes)
+            }
+            Err(refusal) => {
+                shared.report_rule_refusal(&refusal, sender, None, reply.topic, cluster_time::group_time());
+                self.run.record_failure(&Failure::refused(format!("dropped a reply: {refusal}")));
+                None
+            }
+        }
     }
 
     fn failed(&mut self, request: Request<Unfinished>, failure: Failure) {

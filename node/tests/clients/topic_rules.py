@@ -12,7 +12,8 @@ from access_api import add_user, administer, metric, put, refusal, store
 from access_warnings import warnings
 from bridge_target import Mosquitto
 from broker import binary, call, holdfast, until
-from integration_api import TIME_LIMIT, running, running_cluster
+from http_target import Answer, HttpTarget
+from integration_api import TIME_LIMIT, Integration, running, running_cluster
 from tab import Tab, chromium
 from target_node import examples
 
@@ -76,7 +77,7 @@ def test_the_shortest_expiry_applies_where_the_publisher_sets_none(nodes, rule, 
 def test_the_sender_cannot_be_forged_while_any_rule_adds_it(nodes, rule, speak, reader, name):
     rule(filter=f"{name}/named", add=["time", "user", "client_id", "client_id"])
     client = speak(client_id="pump", broker=nodes[1], login=("unverified", "x"))
-    props = forged("holdfast-user", "kept", "Holdfast_Client_Id", "holdfast-time")
+    props = forged("holdfast-user", "kept", "Holdfast_Client_Id", "holdfast-time", "holdfast.user", "holdfast-user ")
     for qos in (2, 1, 0):
         client.publish(f"{name}/named", b"x", qos, props=props)
         *others, (key, date) = pairs(reader.message())
@@ -115,6 +116,19 @@ def test_loops_have_a_budget(rule, writer, name):
     assert store(writer, name, numbers.encode()) == 0
     rule(require="payload.all(n, n in payload) || true")
     assert [store(writer, name, payload) for payload in (b"[1, 2]", numbers.encode())] == [0, REFUSED]
+
+
+def test_a_burst_of_costly_messages_lets_other_clients_of_the_worker_pass(tmp_path, speak):
+    with running(tmp_path, "workers = 1") as node:
+        put(node, "topic_rules/costly", {"filter": "costly", "require": "size(payload.map(n, payload)) > 0"})
+        burst, other = speak(client_id="burst", broker=node), speak(client_id="other", broker=node)
+        other.subscribe("mark")
+        first, last = (mqtt.publish("mark", payload, 0, version=5) for payload in (b"first", b"last"))
+        costly = mqtt.publish("costly", b"[" + b"1," * 400 + b"1]", 0, version=5)
+        burst.send(first + costly * 150 + last)
+        assert other.message().payload == b"first"
+        other.publish("mark", b"between", 0)
+        assert [other.message().payload for _ in range(2)] == [b"between", b"last"]
 
 
 def test_a_deletion_passes_unless_the_rule_forbids_it(rule, writer, name):
@@ -174,6 +188,21 @@ def test_a_bridge_drops_a_refused_message_and_continues(nodes, rule, speak, read
         assert [line.split(": ")[-1] for line in text.splitlines()] == [name, "uplink"]
         assert not warnings(nodes[0], "topic-rule", "set", name, document={"filter": "down/#", "expiry": "1m"})
         call(nodes[0], "DELETE", f"integrations/{name}")
+
+
+def test_the_reply_of_an_http_integration_follows_the_rules(nodes, rule, reader, writer, name):
+    rule(require="payload == 'good'", add=["user", "client_id"], expiry="1h")
+    with HttpTarget() as target:
+        target.script = lambda request: Answer(200, request.body)
+        echo = Integration(nodes[0], name).to_http(target, format="raw", reply={"topic": name, "qos": 1})
+        echo.wait_state("running")
+        for payload in (b"bad", b"good"):
+            writer.publish("t/echo", payload, 1)
+        message = reader.message()
+        assert (message.payload, pairs(message)) == (b"good", [("holdfast-client-id", f"$integration/{name}")])
+        assert EXPIRY in dict(message.properties)
+        echo.wait(lambda status: f"dropped a reply: the topic rule {name}" in str(status))
+        echo.call("DELETE")
 
 
 def test_a_mistake_is_named(nodes):

@@ -41,11 +41,12 @@ impl AddedProperty {
     }
 }
 
-/// Receivers turn properties into HTTP headers or variables, where case and the kind of dash are lost.
+/// Receivers turn properties into HTTP headers or variables, where case, outer spaces and the kind of separator are lost.
 fn is_reserved(property: &Property<'_>) -> bool {
     let Property::UserProperty(name, _) = property else { return false };
-    let folded = || name.bytes().map(|byte| if byte == b'_' { b'-' } else { byte.to_ascii_lowercase() });
-    AddedProperty::ALL.iter().any(|added| folded().eq(added.name().bytes()))
+    let name = name.trim();
+    let fold = |byte: u8| if byte.is_ascii_alphanumeric() { byte.to_ascii_lowercase() } else { b'-' };
+    AddedProperty::ALL.iter().any(|added| name.bytes().map(fold).eq(added.name().bytes()))
 }
 
 /// The encoded properties of one message at a time.
