@@ -656,6 +656,7 @@ fn the_openapi_description_matches_the_answers() {
                 ("post", "/disconnect", 400),
                 ("post", "/delayed/cancel", 400),
                 ("post", "/capture", 400),
+                ("post", "/request", 400),
                 ("put", "/shared_policies/{name}", 409),
                 ("get", "/mqtt", 426),
                 ("get", "/ca.pem", 404),
