@@ -10,10 +10,13 @@ use std::ops::Range;
 
 use crate::store::{Batch, Op, Space};
 
-/// Changes from which the buffer is full.
-const CHANGES_MAX: usize = 512;
+/// Changes from which the buffer is full. It spans the entries of a connect and its SUBSCRIBE during a storm of them, and sorted
+/// keys that lie close together share most of their search in the memtable. Writing it takes the hub about 10 ms.
+const CHANGES_MAX: usize = 16_384;
 /// Bytes of keys and values from which the buffer is full.
-const BYTES_MAX: usize = 64 * 1024;
+const BYTES_MAX: usize = 2 << 20;
+/// Bytes from which a batch is not worth a copy.
+const BATCH_BYTES_MAX: usize = 256 * 1024;
 
 /// Puts and deletes that RocksDB does not have yet.
 #[derive(Debug, Default)]
@@ -35,7 +38,7 @@ impl WriteBuffer {
     /// Adds a batch. Returns `false` and adds nothing if the batch is large, deletes a range, or changes another space.
     pub(super) fn try_add(&mut self, batch: &Batch) -> bool {
         if batch.ops().len() >= CHANGES_MAX
-            || batch.bytes() >= BYTES_MAX as u64
+            || batch.bytes() >= BATCH_BYTES_MAX as u64
             || batch.ops().iter().any(|op| op.space() != Space::State || matches!(op, Op::DeleteRange(..)))
         {
             return false;
@@ -110,7 +113,7 @@ mod tests {
         let (mut buffer, mut range, mut large) = (WriteBuffer::default(), Batch::default(), Batch::default());
         range.put(Space::State, b"a", "v");
         range.delete_range(Space::State, b"a", b"z");
-        large.put(Space::State, b"a", vec![0; BYTES_MAX]);
+        large.put(Space::State, b"a", vec![0; BATCH_BYTES_MAX]);
         let mut side = Batch::default();
         side.put(Space::Side, b"a", "v");
         assert!([range, large, side].iter().all(|batch| !buffer.try_add(batch)) && buffer.is_empty());

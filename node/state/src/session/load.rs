@@ -182,7 +182,7 @@ impl Sessions {
         &'a self,
         from: Bound<&str>,
     ) -> impl Iterator<Item = &'a SessionRecord> + use<'a> {
-        self.sessions.slots_from(from).map(|(id, slot)| self.sessions.keep_decoded(id, slot))
+        self.sessions.records_from(from)
     }
 
     /// The same for a list: the records take no more memory afterwards.

@@ -10,6 +10,7 @@ mod sweep;
 mod generations;
 mod group;
 mod table;
+mod id_map;
 mod boots;
 mod kept_outcomes;
 mod outcome;

@@ -1,7 +1,7 @@
 //! The records of a session group by client id. Those that were not used lately are kept encoded, in a quarter of the memory.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::fmt;
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use prost::Message;
 use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
 
+use super::id_map::{Handle, IdMap, Item};
 use super::record::{Positions, SessionRecord};
 
 /// Records of one group that stay decoded. With debug assertions they are few, so that tests and simulations encode.
@@ -20,9 +21,9 @@ const BYTES_MAX: usize = 4_096;
 /// The records of one group.
 #[derive(Default)]
 pub(super) struct SessionTable {
-    slots: BTreeMap<Arc<str>, Slot>,
-    /// Client ids in the order in which their records were decoded.
-    decoded: Mutex<VecDeque<Arc<str>>>,
+    slots: IdMap<Slot>,
+    /// The records in the order in which they were decoded. The handle of a removed one at worst encodes another one early.
+    decoded: Mutex<VecDeque<Handle>>,
 }
 
 /// One record. Invariant: it is decoded, or `bytes` is not empty, or both and they are equal.
@@ -112,30 +113,37 @@ impl SessionTable {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.slots.is_empty()
+        self.len() == 0
     }
 
     /// The table's own copy of a client id, which indexes share.
     pub(super) fn key(&self, id: &str) -> Option<&Arc<str>> {
-        self.slots.get_key_value(id).map(|(key, _)| key)
+        self.slots.get(id).map(|item| &item.id)
     }
 
     pub(super) fn get(&self, id: &str) -> Option<&SessionRecord> {
-        self.slots.get_key_value(id).map(|(id, slot)| self.keep_decoded(id, slot))
+        self.slots.get(id).map(|item| self.keep_decoded(item))
     }
 
-    /// The record of a slot of [`SessionTable::slots_from`].
-    pub(super) fn keep_decoded<'a>(&self, id: &Arc<str>, slot: &'a Slot) -> &'a SessionRecord {
-        slot.record.get_or_init(|| {
-            self.decoded.lock().unwrap_or_else(PoisonError::into_inner).push_back(Arc::clone(id));
-            Box::new(slot.decode(id))
+    /// The records from a client id on, in order. They stay decoded for a while.
+    pub(super) fn records_from<'a>(
+        &'a self,
+        from: Bound<&str>,
+    ) -> impl Iterator<Item = &'a SessionRecord> + use<'a> {
+        self.slots.iter_from(from).map(|item| self.keep_decoded(item))
+    }
+
+    fn keep_decoded<'a>(&self, item: &'a Item<Slot>) -> &'a SessionRecord {
+        item.value.record.get_or_init(|| {
+            self.decoded.lock().unwrap_or_else(PoisonError::into_inner).push_back(item.handle);
+            Box::new(item.value.decode(&item.id))
         })
     }
 
     pub(super) fn get_mut(&mut self, id: &str) -> Option<&mut SessionRecord> {
-        let slot = self.slots.get_mut(id)?;
+        let Item { handle, value: slot, .. } = self.slots.get_mut(id)?;
         if std::mem::take(&mut slot.is_large) || slot.record.get().is_none() {
-            self.decoded.get_mut().unwrap_or_else(PoisonError::into_inner).push_back(id.into());
+            self.decoded.get_mut().unwrap_or_else(PoisonError::into_inner).push_back(*handle);
             slot.record.get_or_init(|| Box::new(slot.decode(id)));
         }
         (slot.bytes, slot.shared) = Default::default();
@@ -145,8 +153,9 @@ impl SessionTable {
     /// Adds the record of a new client id. Returns its key.
     pub(super) fn insert(&mut self, record: SessionRecord) -> Arc<str> {
         let id: Arc<str> = record.core.client_id.as_str().into();
-        self.slots.insert(Arc::clone(&id), Slot { record: Box::new(record).into(), ..Slot::default() });
-        self.decoded.get_mut().unwrap_or_else(PoisonError::into_inner).push_back(Arc::clone(&id));
+        let handle =
+            self.slots.insert(Arc::clone(&id), Slot { record: Box::new(record).into(), ..Slot::default() });
+        self.decoded.get_mut().unwrap_or_else(PoisonError::into_inner).push_back(handle);
         id
     }
 
@@ -160,7 +169,7 @@ impl SessionTable {
         &'a self,
         from: Bound<&str>,
     ) -> impl Iterator<Item = (&'a Arc<str>, &'a Slot)> + use<'a> {
-        self.slots.range::<str, _>((from, Bound::Unbounded))
+        self.slots.iter_from(from).map(|item| (&item.id, &item.value))
     }
 
     /// The same behind a client id; `None`: from the first.
@@ -174,9 +183,9 @@ impl SessionTable {
     /// Encodes the records that were decoded first, until few enough are left.
     pub(super) fn encode_oldest(&mut self) {
         let decoded = self.decoded.get_mut().unwrap_or_else(PoisonError::into_inner);
-        for id in decoded.drain(..decoded.len().saturating_sub(DECODED_MAX)) {
-            if let Some(slot) = self.slots.get_mut(&id) {
-                slot.encode();
+        for handle in decoded.drain(..decoded.len().saturating_sub(DECODED_MAX)) {
+            if let Some(item) = self.slots.at_mut(handle) {
+                item.value.encode();
             }
         }
     }
@@ -185,6 +194,6 @@ impl SessionTable {
 /// Shows the records, whatever their form.
 impl fmt::Debug for SessionTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_map().entries(self.slots.iter().map(|(id, slot)| (id, slot.read(id)))).finish()
+        f.debug_map().entries(self.slots_after(None).map(|(id, slot)| (id, slot.read(id)))).finish()
     }
 }
