@@ -47,6 +47,13 @@ fn seeds_that_once_broke_the_order_keep_it() {
 }
 
 #[test]
+fn qos_0_waits_for_the_backlog_of_a_dispatcher_that_has_just_started() {
+    let sim = Sim { scenario: Scenario::Forgotten, ..Sim::new(6_703_011, 1) };
+    let violations = sim.run().violations;
+    assert!(violations.is_empty(), "{}\n{}", sim.rerun_command(), violations.join("\n"));
+}
+
+#[test]
 fn bursts_keep_their_order_without_a_timeout_with_further_seeds() {
     keeps_promises(Scenario::OrderCalm);
 }

@@ -89,6 +89,16 @@ impl ShareCursor {
         self.awaits_feeds.is_none() && self.lags.iter().all(|lag| lag.partition != partition)
     }
 
+    /// The offsets up to which the dispatcher has to read to have all records that are committed now.
+    pub(super) fn unread_ends(&self, tails: &Tails) -> Vec<LogPosition> {
+        if self.awaits_feeds.is_none() {
+            return tails.ends_of(&self.lags);
+        }
+        // Neither lags nor tails are current yet, so it has to reach the end of each partition.
+        let partitions = self.committed.iter().filter_map(|position| u16::try_from(position.partition).ok());
+        partitions.map(|partition| LogPosition::new(partition, u64::MAX)).collect()
+    }
+
     pub(super) fn backlog(&mut self) -> &mut Backlog {
         self.backlog.get_or_insert_default()
     }

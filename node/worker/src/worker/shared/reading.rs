@@ -70,7 +70,8 @@ impl SharedSubscription {
         stamp: u64,
         routed_term: Option<u64>,
     ) -> bool {
-        let (env, is_behind) = (&mut *context.env, !self.cursor.lags.is_empty());
+        let env = &mut *context.env;
+        let is_behind = !self.cursor.lags.is_empty() || self.cursor.awaits_feeds.is_some();
         if routed_term.is_some_and(|term| term != self.term.term) {
             env.counters.dropped(Dropped::LeaderMoved);
         } else if self.qos0_cutoff.excludes(stamp, env.now) || self.members.is_empty() {
@@ -78,7 +79,7 @@ impl SharedSubscription {
         } else if self.orders_connections()
             && self.cursor.backlog().must_hold(record, is_behind, context.order)
         {
-            let tails = context.tails.ends_of(&self.cursor.lags);
+            let tails = self.cursor.unread_ends(context.tails);
             self.with_backlog(context, |backlog, reader| backlog.hold(reader, record, stamp, tails));
             return true;
         } else {
