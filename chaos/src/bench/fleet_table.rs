@@ -8,6 +8,7 @@ const FLEET: &[Figure] = &[
     higher("messages_per_broker_cpu_second", "messages per broker CPU second"),
     lower("latency_p50_us", "latency p50, us"),
     lower("latency_p99_us", "latency p99, us"),
+    lower("ack_latency_p50_us", "PUBACK p50, us"),
     lower("lost_deliveries", "lost"),
 ];
 const WINDOWS: &[Figure] = &[
@@ -39,6 +40,13 @@ pub(super) const FLEET_TABLE: &[Workload] = &[
         kind: LoadKind::P2p,
         setup: Setup::Default,
         adjust: pairs,
+        figures: FLEET,
+    },
+    Workload {
+        name: "fleet: pairs 2,000 durable",
+        kind: LoadKind::P2p,
+        setup: Setup::Default,
+        adjust: |load, _| devices(load, 2_000),
         figures: FLEET,
     },
     Workload {

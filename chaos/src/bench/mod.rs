@@ -1,6 +1,6 @@
 //! Comparison of brokers on one machine, over the same table of workloads.
 //!
-//! The brokers take turns within each round, so that other load on the machine affects all of them. Each run has a new
+//! The brokers take turns within each round, in an order that alternates, so that other load affects all of them. Each run has a new
 //! process and an empty directory; each figure is the median of its rounds.
 
 use std::fmt::Write;
@@ -149,7 +149,12 @@ impl BenchArgs {
             return results;
         }
         for round in 1..=self.rounds() {
-            for (broker, rounds) in brokers.iter().zip(&mut results) {
+            let mut turns: Vec<_> = brokers.iter().zip(&mut results).collect();
+            // A run inherits the dirty pages and the warm caches of the one before it.
+            if round.is_multiple_of(2) {
+                turns.reverse();
+            }
+            for (broker, rounds) in turns {
                 let is_holdfast =
                     matches!(&broker.deployment, Deployment::Single(broker::Launcher::Holdfast(_)));
                 if workload.setup.is_for_holdfast_alone() && !is_holdfast {

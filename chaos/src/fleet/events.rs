@@ -86,6 +86,8 @@ pub(super) struct Row {
     pub(super) clients: u32,
     pub(super) event: &'static str,
     pub(super) seconds: f64,
+    /// Of all nodes that run at its end, with their clients.
+    pub(super) cpu_seconds: f64,
     pub(super) status: Status,
     /// Of the largest node at its end, bytes.
     pub(super) memory: u64,
@@ -201,8 +203,12 @@ impl<'a> Run<'a> {
         (self.round, self.event, self.closed_max) = (self.round + 1, event, 0);
         self.nodes.send_all(&Command::Begin { round: self.round })?;
         let began = Instant::now();
+        let cpu_before = self.nodes.cpu_seconds();
         let mut note = act(self)?;
         let (seconds, status) = (began.elapsed().as_secs_f64(), self.status()?);
+        let cpu_after = self.nodes.cpu_seconds();
+        let cpu_seconds =
+            cpu_after.iter().map(|(pid, after)| after - cpu_before.get(pid).unwrap_or(&0.0)).sum();
         for node in self.nodes.running() {
             if self.nodes.logged(node, "stops serving")?
                 > self.nodes.logged(node, "stops serving: it was drained")?
@@ -217,6 +223,7 @@ impl<'a> Run<'a> {
             clients: self.load.clients,
             event,
             seconds,
+            cpu_seconds,
             status,
             memory: self.nodes.memory(),
             note,

@@ -112,6 +112,12 @@ impl Nodes {
         Ok(all)
     }
 
+    /// The CPU time of each process so far, by its id.
+    pub(super) fn cpu_seconds(&self) -> BTreeMap<u32, f64> {
+        let pids = self.running.values().map(|process| process.child.id());
+        pids.filter_map(|pid| Some((pid, crate::process::usage(&[pid]).ok()?.cpu_seconds))).collect()
+    }
+
     /// Resident bytes of the largest process.
     pub(super) fn memory(&self) -> u64 {
         let usages =

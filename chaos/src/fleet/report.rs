@@ -2,8 +2,16 @@
 
 use super::events::Row;
 
-pub(super) const COLUMNS: [&str; 7] =
-    ["clients of a node", "event", "seconds", "hub turn, ms", "worker turn, ms", "memory, MiB", "note"];
+pub(super) const COLUMNS: [&str; 8] = [
+    "clients of a node",
+    "event",
+    "seconds",
+    "CPU seconds",
+    "hub turn, ms",
+    "worker turn, ms",
+    "memory, MiB",
+    "note",
+];
 
 /// A line of a plot: its class in the style sheet, and its value.
 type Series = (&'static str, fn(&Row) -> f64);
@@ -12,12 +20,13 @@ const HUB: Series = ("first", |row| row.status.hub_micros as f64 / 1e3);
 const WORKER: Series = ("second", |row| row.status.worker_micros as f64 / 1e3);
 const MEMORY: Series = ("first", |row| (row.memory >> 20) as f64);
 
-pub(super) fn cells(row: &Row) -> [String; 7] {
+pub(super) fn cells(row: &Row) -> [String; 8] {
     let [hub, worker, memory] = [HUB, WORKER, MEMORY].map(|(_, value)| format!("{:.0}", value(row)));
     [
         row.clients.to_string(),
         row.event.to_owned(),
         format!("{:.1}", row.seconds),
+        format!("{:.1}", row.cpu_seconds),
         hub,
         worker,
         memory,

@@ -24,6 +24,13 @@ const PHASE_MICROS: u64 = 3_000_000;
 const PHASE_MICROS_MAX: u64 = 300_000_000;
 /// Steps over which the devices of a phase begin.
 const ARRIVAL_STEPS: usize = 10;
+/// The full load, as in the benchmark `qos1 p2p 50`: its pairs, the messages in flight, and all messages.
+const PAIRS: usize = 50;
+const IN_FLIGHT: usize = 5_000;
+const MESSAGES: usize = 60_000;
+/// Its steps are as short as a fast sync, and bring so many messages at most.
+const LOAD_STEP_MICROS: u64 = 500;
+const LOAD_STEP_MESSAGES: usize = 500;
 
 /// Arguments of `holdfast-chaos costs`.
 #[derive(Args, Clone, Debug)]
@@ -40,6 +47,9 @@ pub struct CostsArgs {
     /// Devices per node; each has its own topic, and all share one wildcard filter
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u16).range(1..))]
     clients: u16,
+    /// Count per 1,000 messages of 50 busy pairs instead
+    #[arg(long, conflicts_with = "clients")]
+    full_load: bool,
 }
 
 /// What each device does in a phase, and how many answers it gets.
@@ -81,6 +91,22 @@ impl CostsArgs {
     /// # Errors
     /// [`io::Error`] if a node fails, or a device misses an answer.
     pub fn run(&self, out: &mut dyn Write) -> io::Result<()> {
+        if self.full_load { self.count_full_load(out) } else { self.count_phases(out) }
+    }
+
+    fn count_full_load(&self, out: &mut dyn Write) -> io::Result<()> {
+        writeln!(out, "| nodes | frames | entries | syncs |\n|{}", " --- |".repeat(4))?;
+        for &nodes in &self.nodes {
+            let counts = Cluster::found(self, nodes.into(), false)
+                .and_then(Cluster::run_full_load)
+                .map_err(io::Error::other)?;
+            let [frames, entries, syncs] = counts.map(|count| count as f64 * 1e3 / MESSAGES as f64);
+            writeln!(out, "| {nodes} | {frames:.0} | {entries:.0} | {syncs:.1} |")?;
+        }
+        Ok(())
+    }
+
+    fn count_phases(&self, out: &mut dyn Write) -> io::Result<()> {
         writeln!(
             out,
             "| nodes | phase | seconds | frames | entries | queries | reads |\n|{}",
@@ -150,7 +176,7 @@ impl Cluster {
             network,
             nodes,
             sockets: Sockets::new(),
-            devices: count * usize::from(args.clients),
+            devices: if args.full_load { PAIRS } else { count * usize::from(args.clients) },
             answers: 0,
         };
         // Two looks in a row, because moves are planned a moment after the founding.
@@ -206,9 +232,43 @@ impl Cluster {
     }
 
     fn publish_to(&mut self, device: usize) {
-        let (topic, packet_id) = (&format!("down/{device}"), (device / self.nodes.len()) as u16 + 1);
+        self.publish(device, device, (device / self.nodes.len()) as u16 + 1);
+    }
+
+    fn publish(&mut self, node: usize, device: usize, packet_id: u16) {
+        let topic = &format!("down/{device}");
         let publish = Publish { topic, payload: b"on", qos: 1, dup: false, retain: false, packet_id };
-        wire::publish(self.output(self.devices + device % self.nodes.len()), Level::V5, &publish);
+        wire::publish(self.output(self.devices + node % self.nodes.len()), Level::V5, &publish);
+    }
+
+    /// Returns the frames, applied entries and syncs of all nodes.
+    fn run_full_load(mut self) -> Result<[u64; 3], String> {
+        let [connect, subscribe, ..] = PHASES;
+        for (_, act, answers) in [connect, subscribe] {
+            self.run_phase(act, answers)?;
+        }
+        let counts = |cluster: &Self| {
+            let [frames, entries, ..] = cluster.counts();
+            [frames, entries, cluster.nodes.iter().map(Node::syncs).sum()]
+        };
+        let before = counts(&self);
+        let deadline = self.time.micros() + PHASE_MICROS_MAX;
+        let mut unsent = 0..MESSAGES;
+        self.answers = 0;
+        // A message has two answers: its PUBACK and its delivery.
+        while self.answers < 2 * MESSAGES {
+            if self.time.micros() > deadline {
+                return Err(format!("{} answers are missing", 2 * MESSAGES - self.answers));
+            }
+            let room = IN_FLIGHT + self.answers / 2 - unsent.start;
+            for message in unsent.by_ref().take(room.min(LOAD_STEP_MESSAGES)) {
+                let device = message % PAIRS;
+                self.publish(device + 1, device, message as u16 + 1);
+            }
+            self.step(LOAD_STEP_MICROS)?;
+        }
+        let after = counts(&self);
+        Ok(std::array::from_fn(|at| after[at] - before[at]))
     }
 
     fn run_phase(&mut self, act: fn(&mut Self, usize), answers: usize) -> Result<(), String> {
@@ -270,7 +330,8 @@ mod tests {
 
     #[test]
     fn the_nodes_of_a_fleet_sync_about_once_in_a_commit_interval() {
-        let args = CostsArgs { nodes: Vec::new(), partitions: 16, session_groups: 1, clients: 0 };
+        let args =
+            CostsArgs { nodes: Vec::new(), partitions: 16, session_groups: 1, clients: 0, full_load: false };
         let mut cluster = Cluster::found(&args, 3, true).unwrap();
         let syncs = |cluster: &Cluster| cluster.nodes.iter().map(Node::syncs).sum::<u64>() / 3;
         let (before, answered) = (syncs(&cluster), cluster.answers);
