@@ -163,6 +163,10 @@ impl Node {
         });
         let (threads, writes) = (threads.collect(), opened.hub.detach_writes());
         config.step.into_iter().for_each(|step| opened.hub.set_sweep_step(step as u32));
+        // A quarter of the starts. Fleets count their syncs by a fixed interval.
+        if !config.is_fleet && seed.is_multiple_of(4) {
+            opened.hub.adapt_commit_interval();
+        }
         Ok(Node {
             kafka: config.has_kafka.then(|| environment.kafka(&mut opened, config, seed)),
             writer: SimWriter::new(writes, Arc::clone(&environment.disk), seed),
@@ -217,7 +221,6 @@ impl Node {
     }
 
     /// Synced writes of the log writer.
-    #[cfg(test)]
     pub(super) fn syncs(&self) -> u64 {
         self.writer.syncs
     }

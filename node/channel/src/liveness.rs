@@ -1,7 +1,7 @@
 //! The end of the lease and the progress of the hub. Other threads compare them with their own clock, because a hub that waits
 //! for the disk tells them nothing.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// Only the hub writes these values. They have a cache line of their own, because it does so in each turn.
 #[derive(Debug, Default)]
@@ -12,6 +12,7 @@ pub struct Liveness {
     /// End of its lease by the monotonic clock. Unit: ms.
     lease_end: AtomicU64,
     commits: AtomicU64,
+    is_hub_asleep: AtomicBool,
 }
 
 impl Liveness {
@@ -39,7 +40,17 @@ impl Liveness {
         self.commits.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The number of commits. It stands still only while the hub or its disk is stalled.
+    /// Says whether the hub of an idle node sleeps through its ticks.
+    pub fn set_hub_asleep(&self, is_asleep: bool) {
+        self.is_hub_asleep.store(is_asleep, Ordering::Relaxed);
+    }
+
+    /// Whether the hub sleeps. It then has no write in flight, so it is not stalled.
+    pub fn is_hub_asleep(&self) -> bool {
+        self.is_hub_asleep.load(Ordering::Relaxed)
+    }
+
+    /// The number of commits. It stands still only while the hub sleeps, or it or its disk is stalled.
     pub fn commits(&self) -> u64 {
         self.commits.load(Ordering::Relaxed)
     }

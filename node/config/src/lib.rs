@@ -447,6 +447,9 @@ pub struct Storage {
     pub tail_cache_age: Duration,
     /// Time for which publishes wait for others to share their sync; zero: they do not.
     pub commit_interval: Duration,
+    /// Whether `storage.commit_interval` is given. If not, the interval follows the load, up to that time.
+    #[doc(hidden)]
+    pub is_commit_interval_set: bool,
     /// Bytes that a flush of the log gives the disk at once.
     pub flush_step_bytes: u64,
     /// Time without progress of the hub after which the process ends.

@@ -494,6 +494,7 @@ fn the_commit_interval_is_longer_in_a_cluster_unless_it_is_set() {
         let environment = variables.iter().map(|&(name, text)| (name.into(), text.into())).collect();
         let config = Config::load(&Sources { flags: Vec::new(), environment, file: None }).unwrap();
         assert_eq!(config.storage.commit_interval.as_millis(), ms);
+        assert_eq!(config.storage.is_commit_interval_set, variables.contains(&set));
     }
 }
 

@@ -10,6 +10,7 @@ mod layered;
 mod reasons;
 mod revocation;
 mod tcp_probes;
+mod ticks;
 mod task;
 
 pub use holdfast_node_transport as transport;
@@ -41,10 +42,9 @@ use input_budget::InputBudget;
 use layered::{Encoder, Handshakes, Layered};
 use revocation::RevocationCheck;
 use task::Name;
+use ticks::{IDLE_CONNECTIONS_MAX, IdleTicks, TICK};
 use transport::{TransportConfig, TransportLayers};
 
-/// Interval between two ticks, in which a worker checks its timers.
-const TICK: Duration = Duration::from_millis(50);
 /// Bytes read from a socket at a time.
 pub(crate) const READ_BYTES: usize = 64 * 1024;
 
@@ -137,6 +137,7 @@ pub(crate) struct Driver {
     socket_of_slot: RefCell<Vec<Option<usize>>>,
     end_turn: Notify,
     turn_ending: Cell<bool>,
+    idle_ticks: IdleTicks,
     channels: Channels,
     deliver: metrics::Histogram,
     /// Open connections of each listener, by its number.
@@ -196,6 +197,7 @@ pub fn run(worker: Worker, channels: Channels) -> std::io::Result<()> {
             socket_of_slot: RefCell::new(Vec::new()),
             end_turn: Notify::new(),
             turn_ending: Cell::new(false),
+            idle_ticks: IdleTicks::default(),
             channels,
             deliver: Latencies::new().deliver,
             turn_began: Cell::new(None),
@@ -229,17 +231,22 @@ async fn events(driver: Rc<Driver>) {
 }
 
 async fn tick(driver: Rc<Driver>) {
-    let mut interval = tokio::time::interval(TICK);
-    interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
-        interval.tick().await;
         driver.set_now();
         driver.worker.borrow_mut().tick(|key| driver.has_unread(key));
         driver.close_revoked();
         driver.close_stalled_senders();
-        driver.end_turn_soon();
+        driver.request_end_of_turn();
         if driver.worker.borrow().has_ended() {
             driver.channels.wakeup.notify_one();
+        }
+        let is_idle = driver.idle_ticks.count()
+            && driver.sockets.borrow().len() <= IDLE_CONNECTIONS_MAX
+            && !driver.worker.borrow().needs_each_tick();
+        if is_idle {
+            driver.idle_ticks.sleep().await;
+        } else {
+            tokio::time::sleep(TICK).await;
         }
     }
 }
@@ -275,6 +282,11 @@ impl Driver {
 
     /// Ends the turn after all events that are ready now were handled.
     pub(crate) fn end_turn_soon(&self) {
+        self.idle_ticks.reset();
+        self.request_end_of_turn();
+    }
+
+    fn request_end_of_turn(&self) {
         if !self.turn_ending.replace(true) {
             self.end_turn.notify_one();
         }

@@ -8,6 +8,7 @@ use holdfast_log::{GroupId, NodeId};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{PublishBatch, Request};
 
+use crate::adaptive_interval::{AdaptiveInterval, CommitWork};
 use crate::lockstep::Lockstep;
 
 /// Bytes of records that fill a write well enough.
@@ -16,8 +17,10 @@ const HELD_BYTES_MAX: usize = 256 * 1024;
 /// The publishes that wait. Times are monotonic.
 #[derive(Debug, Default)]
 pub(crate) struct CommitInterval {
-    /// `storage.commit_interval`.
     length: Duration,
+    /// `None`: `storage.commit_interval` is set, and is the length.
+    adaptive: Option<AdaptiveInterval>,
+    pub(crate) work: CommitWork,
     ends_at: Duration,
     held: Vec<PublishBatch>,
     held_bytes: usize,
@@ -31,7 +34,31 @@ impl CommitInterval {
         Self { length, ..Self::default() }
     }
 
+    /// Lets the length follow the load, from zero up to the present one.
+    pub(crate) fn make_adaptive(&mut self, lockstep: &mut Lockstep) {
+        self.adaptive = Some(AdaptiveInterval::new(std::mem::take(&mut self.length)));
+        lockstep.set_interval(self.length);
+    }
+
+    /// Sets the length of the next intervals. `link` returns the busy time of that thread.
+    pub(crate) fn follow_load(
+        &mut self,
+        lockstep: &mut Lockstep,
+        now: Duration,
+        link: impl FnOnce() -> Duration,
+    ) {
+        if let Some(adaptive) = self.adaptive.as_mut().filter(|adaptive| adaptive.is_period_over(now)) {
+            self.length = adaptive.end_period(now, &std::mem::take(&mut self.work), link());
+            lockstep.set_interval(self.length);
+        }
+    }
+
+    pub(crate) fn length(&self) -> Duration {
+        self.length
+    }
+
     pub(crate) fn hold(&mut self, batch: PublishBatch) {
+        self.work.published += u64::from(batch.records.count());
         self.held_bytes += batch.records.bytes();
         self.has_urgent |= batch.is_urgent;
         self.held.push(batch);
@@ -116,6 +143,7 @@ impl CommitInterval {
         } else {
             lockstep.begin(now);
         }
+        self.work.releases += u64::from(!self.is_empty());
         (self.ends_at, self.held_bytes, self.has_urgent) = (now + self.length, 0, false);
         std::mem::take(&mut self.held)
     }

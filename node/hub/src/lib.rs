@@ -8,6 +8,7 @@
 //! reports only after a majority has synced it.
 
 mod open;
+mod idle;
 mod requests;
 mod committed;
 mod clock_jumps;
@@ -30,6 +31,7 @@ mod peers;
 mod groups;
 mod worker_queues;
 mod commit_interval;
+mod adaptive_interval;
 mod lockstep;
 mod stop_phase;
 
@@ -39,7 +41,7 @@ use std::time::Duration;
 
 use holdfast_log::{GroupId, LogWrite, Refusal};
 use holdfast_node_base::message::PathMasks;
-use holdfast_node_base::metrics::set_retained_index_bytes;
+use holdfast_node_base::metrics::{set_commit_interval, set_retained_index_bytes};
 use holdfast_node_base::routing::META;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::shared_state::SharedState;
@@ -56,6 +58,7 @@ use delivery::sys_topics::SysTopicsPublisher;
 use delivery::{barriers, fetches};
 use groups::group_time::HubClock;
 use groups::table::Groups;
+use idle::IdleTimer;
 use integrations::Integrations;
 use kafka::KafkaRelay;
 use lockstep::Lockstep;
@@ -204,8 +207,9 @@ impl Hub {
         if self.maintenance.flush_on_thread {
             log_writer::spawn(self.detach_writes(), self.workers.inbox())?;
         }
+        let mut idle = IdleTimer::default();
         while self.stop != StopPhase::Stopping {
-            self.workers.wait(self.clock.monotonic(), self.timeout(), &mut requests);
+            idle.wait(&mut self, &mut requests);
             self.turn(&mut requests)?;
             turned();
         }
@@ -219,6 +223,13 @@ impl Hub {
         let (writer, writes) = mpsc::channel();
         self.groups.writer = Some(writer);
         writes
+    }
+
+    /// Lets the commit interval follow the load, up to [`HubConfig::commit_interval`].
+    #[doc(hidden)]
+    pub fn adapt_commit_interval(&mut self) {
+        self.workers.interval.make_adaptive(&mut self.lockstep);
+        set_commit_interval(self.workers.interval.length());
     }
 
     /// Lets a sweep change so few sessions that a simulation needs several.
@@ -314,12 +325,21 @@ impl Hub {
         session_limit::advance(self);
         query_kinds::send_queries(&self.groups, &mut self.peers, &self.clock);
         self.peers.net().flush();
-        self.maintenance.busy.hub += self.clock.monotonic() - start;
+        self.count_turn(start);
         // An answer may have made proposals.
         if answered || self.peers.has_local_input() || retention::has_work(self) {
             self.workers.wake_hub();
         }
         self.nodes.check_local_node(self.groups.meta(), self.serving.is_some())
+    }
+
+    /// Counts the time of the turn that began at `start`.
+    fn count_turn(&mut self, start: Duration) {
+        let now = self.clock.monotonic();
+        self.maintenance.busy.hub += now - start;
+        self.workers.interval.work.busy += now - start;
+        let link = || self.peers.net().busy_time().unwrap_or_default();
+        self.workers.interval.follow_load(&mut self.lockstep, now, link);
     }
 
     /// Proposes and applies until all that is left waits for the disk or for another node.
@@ -468,6 +488,7 @@ impl Hub {
                 (MaintenanceAction::UpdateGauges, serving) => {
                     let resent = serving.as_mut().map_or(0, |serving| serving.proposals.take_resent());
                     self.peers.traffic.resent(resent);
+                    set_commit_interval(self.workers.interval.length());
                     set_retained_index_bytes(self.groups.machines.retained_memory.index_bytes());
                     self.maintenance.busy.publish(now.monotonic, self.peers.net().busy_time());
                     self.maintenance.meters.sample(

@@ -14,7 +14,7 @@ const URGENT_STREAK: u32 = 2;
 /// The waits of one node. Times are monotonic.
 #[derive(Debug, Default)]
 pub(crate) struct Lockstep {
-    /// `storage.commit_interval`.
+    /// Length of the commit interval.
     interval: Duration,
     /// The end of the last interval, while anything is held.
     began_at: Option<Duration>,
@@ -38,6 +38,10 @@ struct Arrivals {
 impl Lockstep {
     pub(crate) fn new(interval: Duration) -> Self {
         Self { interval, ..Self::default() }
+    }
+
+    pub(crate) fn set_interval(&mut self, interval: Duration) {
+        self.interval = interval;
     }
 
     /// An interval has ended.

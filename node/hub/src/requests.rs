@@ -116,6 +116,8 @@ impl Hub {
             Request::Written(write, time) => {
                 self.groups.engine.written(*write)?;
                 self.maintenance.log_written(time, &self.groups);
+                self.workers.interval.work.busy += time;
+                self.workers.interval.work.writes += 1;
             }
             Request::Flushed(flushed) => {
                 self.groups.engine.flush_end(flushed.0?);

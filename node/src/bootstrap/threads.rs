@@ -137,7 +137,7 @@ impl NodeChannels {
         let source = BackupSource::new(&store, Arc::clone(&self.inbox), identity.clone());
         backup.get_or_init(|| Box::new(move |request, send| source.read(request, send)));
         let store: Arc<dyn Store> = store;
-        let opened = hub::open(HubConfig {
+        let mut opened = hub::open(HubConfig {
             identity,
             store,
             log: log_config(config),
@@ -164,6 +164,9 @@ impl NodeChannels {
             access: Arc::new(access),
             sys_interval: config.mqtt.sys_interval,
         })?;
+        if !config.storage.is_commit_interval_set {
+            opened.hub.adapt_commit_interval();
+        }
         if let Some(link) = held_link {
             link.release(config, opened.registered_address())?;
         }

@@ -20,6 +20,8 @@ use super::threads::{Failed, NodeChannels, named};
 use crate::service_manager::KeepAlive;
 
 const TICK: Duration = Duration::from_millis(100);
+/// The pause while the hub sleeps. A stall that begins in it counts from its last tick.
+const IDLE_PAUSE: Duration = Duration::from_millis(500);
 
 /// What the thread watches, and whom it tells.
 pub(super) struct Watchdog {
@@ -60,8 +62,9 @@ impl Watchdog {
         named("watchdog", move || {
             let (mut commits, mut stalled, mut keep_alive) = (0, Duration::ZERO, KeepAlive::new());
             self.show(stalled);
-            while stopped.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
-                if std::mem::replace(&mut commits, self.shared.liveness.commits()) == commits {
+            while stopped.recv_timeout(self.pause()) == Err(RecvTimeoutError::Timeout) {
+                let stands_still = std::mem::replace(&mut commits, self.shared.liveness.commits()) == commits;
+                if stands_still && !self.shared.liveness.is_hub_asleep() {
                     stalled += TICK;
                 } else {
                     stalled = Duration::ZERO;
@@ -77,6 +80,10 @@ impl Watchdog {
             }
         })?;
         Ok(running)
+    }
+
+    fn pause(&self) -> Duration {
+        if self.shared.liveness.is_hub_asleep() { IDLE_PAUSE } else { TICK }
     }
 
     fn measure_memory(&self) {

@@ -45,6 +45,11 @@ pub fn set_busy_ratio(thread: &'static str, ratio: f64) {
     gauge!("holdfast_thread_busy_ratio", "thread" => thread).set(ratio);
 }
 
+/// Sets the present length of the commit interval.
+pub fn set_commit_interval(length: Duration) {
+    gauge!("holdfast_commit_interval_seconds").set(length.as_secs_f64());
+}
+
 /// Counts commits of the windows of durable sessions.
 pub fn count_window_commits(commits: u64) {
     counter!("holdfast_window_commits_total").increment(commits);

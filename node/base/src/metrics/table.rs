@@ -211,6 +211,12 @@ pub const METRICS: &[Metric] = &[
         "Unfinished writes that this node discarded at startup. None was acknowledged.",
     ),
     metric(
+        "holdfast_commit_interval_seconds",
+        Sort::Gauge,
+        Unit::Seconds,
+        "How long a message may now wait to share a sync with others. It follows the load unless storage.commit_interval is set.",
+    ),
+    metric(
         "holdfast_thread_busy_ratio",
         Sort::Gauge,
         Unit::Count,

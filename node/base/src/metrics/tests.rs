@@ -194,6 +194,7 @@ fn set_health() {
     delayed::count_finished("published", 0);
     set_findings("node_down".to_owned(), 1);
     set_busy_ratio("hub", 0.5);
+    set_commit_interval(Default::default());
     count_window_commits(0);
     count_order_timeouts(0);
     set_retained_index_bytes(0);

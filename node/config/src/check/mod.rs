@@ -255,6 +255,7 @@ fn storage(layers: &Layers, workers: usize, memory_max: u64) -> Option<Storage> 
         tail_cache_age: layers.time("storage.tail_cache_age")?,
         flush_step_bytes: layers.number("storage.flush_step_bytes")?,
         commit_interval: layers.time("storage.commit_interval")?,
+        is_commit_interval_set: layers.origin("storage.commit_interval") != Origin::Default,
         stall_timeout: layers.time("storage.stall_timeout")?,
         fsync: if always { Fsync::Always } else { Fsync::UnsafeNone },
     })

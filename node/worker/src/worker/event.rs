@@ -432,6 +432,16 @@ impl Worker {
         env.counters.publish(env.context.shared.totals());
     }
 
+    /// Whether a timer runs that has to be exact, however long the worker has had no input.
+    #[doc(hidden)]
+    pub fn needs_each_tick(&self) -> bool {
+        self.conns.has_rate_timers()
+            || !self.delayed_connects.is_empty()
+            || self.authentication.has_delayed_refusals()
+            || self.conns.members().next().is_some()
+            || self.dispatcher.has_shares()
+    }
+
     /// A message cannot be sent again on a live connection [MQTT-4.4.0-1], so a member that misses its deadline is closed.
     fn close_overdue_members(&mut self) {
         for (key, share) in self.ack_deadlines.overdue(&self.conns) {

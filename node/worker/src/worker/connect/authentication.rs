@@ -294,6 +294,10 @@ impl Authentication {
         refusals::connect(conns, key, code, client.user.as_deref(), &reasons);
     }
 
+    pub(crate) fn has_delayed_refusals(&self) -> bool {
+        !self.refusals.is_empty()
+    }
+
     /// Removes and returns the refusals that are due.
     pub(crate) fn take_due(&mut self, conns: &mut Connections) -> Vec<Refusal> {
         let now = conns.env.now.monotonic;

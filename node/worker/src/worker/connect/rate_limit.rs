@@ -55,6 +55,10 @@ struct DelayedConnect {
 }
 
 impl DelayedConnects {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Gives the hub the request that commits a CONNECT, at once or after a wait.
     pub(crate) fn send_after(
         &mut self,

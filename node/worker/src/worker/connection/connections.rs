@@ -403,6 +403,11 @@ impl Connections {
         }
     }
 
+    /// Whether a connection may be waiting for a rate limit.
+    pub(crate) fn has_rate_timers(&self) -> bool {
+        !self.lists.limited.is_empty() || self.totals.is_some()
+    }
+
     /// Continues the connections whose rate limits allow it by now.
     pub(crate) fn resume_limited(&mut self) {
         let now = self.env.now.monotonic;

@@ -78,6 +78,10 @@ impl Dispatcher {
         }
     }
 
+    pub(crate) fn has_shares(&self) -> bool {
+        self.shares.iter().any(Option::is_some)
+    }
+
     /// Whether there are messages to read or to assign without waiting for anything.
     pub(crate) fn has_more(&self) -> bool {
         !self.to_read.is_empty()
