@@ -8,7 +8,7 @@ use holdfast_codec::{Property, Qos, RawProperties};
 use holdfast_node_base::characters::is_disallowed;
 use holdfast_node_base::cluster_time::{date_of, stamp_of};
 use holdfast_node_base::logged_message::LoggedMessage;
-use holdfast_node_base::message::{Extension, ExtensionFields, Record};
+use holdfast_node_base::message::{Extension, ExtensionFields, Generation, Record};
 use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_base::topic::SHARED_DEAD_LETTERS;
 
@@ -25,6 +25,8 @@ const PROPERTIES: [&str; 9] =
 const SHARE_PROPERTIES: [&str; 3] = ["subscription", "member", "reason"];
 /// Characters of the property `error`, at most.
 const ERROR_MAX: usize = 500;
+/// The User Property that each republish integration appends, with its name. A dead letter keeps the true ones.
+pub(crate) const PASSED: &str = "holdfast-republished-by";
 
 /// A message that is given up.
 #[derive(Clone, Debug)]
@@ -52,7 +54,7 @@ impl DeadLetter {
     /// The encoded record for the topic of the integration `name`. `time` is the present time as in RFC 3339.
     pub fn encode(&self, name: &str, cluster: &str, time: String) -> Vec<u8> {
         let record = self.message.record();
-        let mut properties = record.properties.to_vec();
+        let mut properties = without_forged_names(&record);
         self.describe(cluster, time, &mut properties);
         encode_for(
             &format!("{TOPIC_PREFIX}{name}"),
@@ -64,7 +66,7 @@ impl DeadLetter {
     #[doc(hidden)]
     pub fn encode_shared(&self, failure: ShareFailure<'_>, cluster: &str, time: String) -> Vec<u8> {
         let record = self.message.record();
-        let mut properties = record.properties.to_vec();
+        let mut properties = without_forged_names(&record);
         let member = failure.member.replace(is_disallowed, "");
         for (name, value) in SHARE_PROPERTIES.iter().zip([failure.subscription, &member, failure.reason]) {
             Property::UserProperty(name, value).encode(&mut properties);
@@ -199,6 +201,24 @@ fn unescape_topic(escaped: &str) -> Option<String> {
         topic.push_str(parts.next()?);
     }
     Some(topic)
+}
+
+/// Whether the names in [`PASSED`] count. A client must not get past an integration by writing its name.
+pub(crate) fn has_trusted_names(record: &Record<'_>) -> bool {
+    let is_output = record.token.is_some_and(|token| Generation::of(token.incarnation).is_some());
+    // A ring may lead through the dead letters of another integration.
+    is_output || record.topic.starts_with(TOPIC_PREFIX.trim_end_matches('/'))
+}
+
+/// The properties that the dead letter of a message takes over.
+fn without_forged_names(record: &Record<'_>) -> Vec<u8> {
+    let mut kept = Vec::new();
+    for property in RawProperties::new(record.properties).iter() {
+        if has_trusted_names(record) || !matches!(property, Property::UserProperty(PASSED, _)) {
+            property.encode(&mut kept);
+        }
+    }
+    kept
 }
 
 #[cfg(test)]

@@ -129,6 +129,17 @@ def test_a_timeout_says_why(nodes):
     assert returned.message().payload == b"later"
 
 
+def test_an_observer_does_not_hide_that_the_device_is_absent(nodes):
+    observer = enter(nodes[1], "observer").subscribe("#").subscribe("hall/+/command")
+    enter(nodes[2], "press", durable=True).subscribe("hall/7/#", 1).send(b"\xe0\0").end()
+    expected = {"unheard": "observer reads it through #", "hall/7/command": "press is not connected"}
+    asked = {topic: ask(nodes[0], topic, timeout_seconds=2) for topic in expected}
+    for topic, text in expected.items():
+        problem = asked[topic].result()[1]
+        assert (problem["code"], text in problem["detail"]) == ("absent", True), problem
+    observer.close()
+
+
 def test_topic_rules_apply_to_requests_and_answers(nodes):
     for name, topic in [("asked", "ruled"), ("answered", "response/ruled")]:
         put(nodes[0], f"topic_rules/{name}", {"filter": topic, "require": "payload.speed <= 100"})

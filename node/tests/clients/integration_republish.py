@@ -194,6 +194,13 @@ def test_a_ring_ends_and_a_publisher_cannot_claim_to_have_passed_a_rule(node):
     assert_a_ring_ends(node)
 
 
+def test_a_dead_letter_does_not_vouch_for_a_name_that_its_publisher_wrote(node):
+    save(node, "strict", "strict/in", "strict/out", {"value": "payload.missing"})
+    save(node, "rescue", "$dead_letter/strict", "strict/rescued")
+    send(node, "strict/in", "{}", user_properties=[{"name": PASSED, "value": "rescue"}])
+    until(lambda: outputs(node, "strict/rescued") == {"strict/rescued": ["{}"]})
+
+
 def test_a_chain_ends_after_eight_rules(node):
     rules = [save(node, f"chain-{n}", f"chain/{n}", f"chain/{n + 1}") for n in range(9)]
     send(node, "chain/0", "x")

@@ -117,6 +117,13 @@ async fn search(api: &ApiState, request: &LoggedMessage, response_topic: &str) -
     if let Some(diagnosis) = refused_subscriber(api, topic, best).await? {
         return Ok(diagnosis);
     }
+    if let Some(Subscription { client_id, filter, .. }) =
+        subscriptions.first().filter(|_| best == Some(Specificity::default()))
+    {
+        let detail =
+            format!("No subscription names a level of {topic}. {client_id} reads it through {filter}.");
+        return Ok(Cause::Absent.with(detail));
+    }
     let is_best = |subscription: &Subscription| Some(specificity(&subscription.filter)) == best;
     let filters: BTreeMap<_, _> =
         subscriptions.into_iter().filter(is_best).map(|found| (found.client_id, found.filter)).collect();
@@ -137,9 +144,21 @@ async fn search(api: &ApiState, request: &LoggedMessage, response_topic: &str) -
     })
 }
 
-/// The levels of a filter that are no wildcards.
-fn specificity(filter: &str) -> usize {
-    filter.split('/').filter(|level| !matches!(*level, "+" | "#")).count()
+/// How closely a filter names a topic. The default is that of a filter with nothing but wildcards.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Specificity {
+    /// Levels that are no wildcards.
+    names: usize,
+    /// Those before the first wildcard, so `plant/7/#` of a device comes before `plant/+/command` of an observer.
+    leading_names: usize,
+}
+
+fn specificity(filter: &str) -> Specificity {
+    let is_name = |level: &&str| !matches!(*level, "+" | "#");
+    Specificity {
+        names: filter.split('/').filter(is_name).count(),
+        leading_names: filter.split('/').take_while(is_name).count(),
+    }
 }
 
 async fn denials(api: &ApiState, cause: &str) -> Result<Vec<Denial>, Problem> {
@@ -151,11 +170,11 @@ async fn denials(api: &ApiState, cause: &str) -> Result<Vec<Denial>, Problem> {
 async fn refused_subscriber(
     api: &ApiState,
     topic: &str,
-    best_granted: Option<usize>,
+    best_granted: Option<Specificity>,
 ) -> Result<Option<Diagnosis>, Problem> {
     let mut refused = denials(api, REFUSED_SUBSCRIPTION).await?;
     // A client that has tried `#` is not the device of every topic.
-    let least = best_granted.unwrap_or(0);
+    let least = best_granted.unwrap_or_default();
     refused.retain(|denial| matches_filter(&denial.topic, topic) && specificity(&denial.topic) > least);
     let Some(Denial { client_id, topic: filter, last }) =
         refused.into_iter().max_by_key(|denial| (specificity(&denial.topic), denial.last))

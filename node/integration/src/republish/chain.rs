@@ -1,22 +1,13 @@
 //! Chains of republish integrations. An output names those that it has passed, and none takes it twice, so a ring ends.
 
 use holdfast_codec::{Property, RawProperties};
-use holdfast_node_base::message::{Generation, Record};
+use holdfast_node_base::message::Record;
 
-use crate::dead_letter::TOPIC_PREFIX;
+use crate::dead_letter::{PASSED, has_trusted_names};
 use crate::failure::Failure;
 
-/// The User Property that each integration appends, with its name.
-const PASSED: &str = "holdfast-republished-by";
 /// Integrations that one message may pass.
 const CHAIN_MAX: usize = 8;
-
-/// Whether the names in a record count. A client must not get past a rule by writing its name.
-fn has_trusted_names(record: &Record<'_>) -> bool {
-    let is_output = record.token.is_some_and(|token| Generation::of(token.incarnation).is_some());
-    // A ring may lead through the dead letters of another integration.
-    is_output || record.topic.starts_with(TOPIC_PREFIX.trim_end_matches('/'))
-}
 
 /// Whether a message derives from an output of this integration.
 pub fn has_passed(record: &Record<'_>, integration: &str) -> bool {
