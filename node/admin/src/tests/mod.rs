@@ -555,8 +555,8 @@ fn status_says_what_is_wrong_and_shows_a_table() {
     server.close().expect("closes");
     let expected = "\
 Partition 1 has no leader: its messages wait.
-  A majority of the nodes with a replica must run and reach each other.
 This is a single node: its disk has the only copy of the data.
+  A majority of the nodes with a replica must run and reach each other.
 Messages are acknowledged before they are on disk (storage.fsync).
   A loss of power may lose acknowledged messages.
 

@@ -112,29 +112,27 @@ fn founding(state: &str) -> Health {
     Health { level, sentence, detail, findings: vec![finding], last_finding: None }
 }
 
-/// The most important fact with its advice, what may still fail, and what else needs attention.
+/// The most important fact, what may still fail, and what else needs attention.
 fn words(health: &Health) -> String {
-    let mut headline = format!("{}\n", health.sentence);
-    let mut rest = format!("{}\n", health.detail);
+    let mut text = format!("{}\n{}\n", health.sentence, health.detail);
     let (mut effects, causes): (Vec<_>, Vec<_>) =
         health.findings.iter().partition(|finding| finding.cause.is_some());
     for cause in causes {
-        let is_headline = cause.detail == health.sentence;
-        // Without a majority, the detail of the health is the advice for its headline.
-        let has_own_advice = cause.advice != health.detail;
-        let text = if is_headline && has_own_advice { &mut headline } else { &mut rest };
-        if !is_headline {
+        if cause.detail != health.sentence {
             let _ = writeln!(text, "{}", printable(&cause.detail));
         }
-        let advice = Some(&cause.advice).filter(|advice| has_own_advice && !advice.is_empty());
-        let own_effects = effects
+        let own = effects
             .extract_if(.., |effect| effect.cause.as_ref() == Some(&cause.code))
             .map(|effect| &effect.detail);
-        for line in advice.into_iter().chain(own_effects) {
+        for line in [&cause.advice]
+            .into_iter()
+            .filter(|advice| !advice.is_empty() && **advice != health.detail)
+            .chain(own)
+        {
             let _ = writeln!(text, "  {}", printable(line));
         }
     }
-    headline + &rest
+    text
 }
 
 /// Whether `node` serves MQTT.
