@@ -6,11 +6,11 @@ pub(super) const COLUMNS: [&str; 8] = [
     "clients of a node",
     "event",
     "seconds",
-    "CPU seconds",
     "hub turn, ms",
     "worker turn, ms",
     "memory, MiB",
     "note",
+    "CPU seconds",
 ];
 
 /// A line of a plot: its class in the style sheet, and its value.
@@ -26,11 +26,11 @@ pub(super) fn cells(row: &Row) -> [String; 8] {
         row.clients.to_string(),
         row.event.to_owned(),
         format!("{:.1}", row.seconds),
-        format!("{:.1}", row.cpu_seconds),
         hub,
         worker,
         memory,
         row.note.clone(),
+        format!("{:.1}", row.cpu_seconds),
     ]
 }
 

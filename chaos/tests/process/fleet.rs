@@ -31,6 +31,7 @@ fn row<'a>(rows: &'a [Vec<String>], name: &str) -> &'a [String] {
 fn a_node_takes_more_clients_than_one_step_through_all_events() {
     let (rows, directory) = table("fleet --clients 9000 --rate 500 --duration 1s --dir .");
     assert_eq!(row(&rows, "slow broadcast")[6], "9000 deliveries");
+    assert!(row(&rows, "connect")[7].parse::<f64>().unwrap() > 0.0, "no CPU time: {rows:?}");
     assert!(row(&rows, "resume")[6].starts_with("9000 clients, 50 deliveries"), "{rows:?}");
     let report = std::fs::read_to_string(directory.path().join("fleet.html")).unwrap();
     assert_eq!(report.matches("<svg").count(), 3 * rows.len());
@@ -50,6 +51,13 @@ fn devices_that_subscribe_or_resume_together_share_their_queries_and_reads() {
         let [queries, reads] = [5, 6].map(|column| row(&rows, phase)[column].parse::<u32>().unwrap());
         assert!((1..4 * 300).contains(&queries) && reads < 4 * 300, "a node lacks 16 partitions: {rows:?}");
     }
+}
+
+#[test]
+fn the_messages_of_a_full_load_share_their_entries_and_syncs() {
+    let (rows, _) = table("costs --full-load --nodes 3 --partitions 4 --session-groups 1");
+    let [entries, syncs] = [2, 3].map(|column| rows[0][column].parse::<f64>().unwrap());
+    assert!(0.0 < syncs && syncs < entries && entries < 1_000.0, "{rows:?}");
 }
 
 #[test]
