@@ -130,7 +130,7 @@ def test_a_timeout_says_why(nodes):
 
 
 def test_an_observer_does_not_hide_that_the_device_is_absent(nodes):
-    observer = enter(nodes[1], "observer").subscribe("#").subscribe("hall/+/command")
+    observer = enter(nodes[1], "observer").subscribe("hall/+/command").subscribe("#")
     enter(nodes[2], "press", durable=True).subscribe("hall/7/#", 1).send(b"\xe0\0").end()
     expected = {"unheard": "observer reads it through #", "hall/7/command": "press is not connected"}
     asked = {topic: ask(nodes[0], topic, timeout_seconds=2) for topic in expected}

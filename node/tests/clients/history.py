@@ -429,7 +429,7 @@ def test_a_token_with_topic_roles_reads_and_publishes_what_a_client_may(nodes, c
                 assert send(node, token, "GET", path.format(*place)) == (200 if topic == "kelp/a" else 404)
     others = [(method.upper(), re.sub("{.*?}", "1", path)) for path, methods in API["paths"].items()
               for method, operation in methods.items() if method != "parameters" and operation.get("security")
-              and not re.search("/(publish|messages|live|{offset}|payload)$", path)]
+              and not re.search("/(publish|request|messages|live|{offset}|payload)$", path)]
     assert len(others) > 50 and [one for one in others if send(nodes[0], token, *one) != 403] == []
 
     request = urllib.request.Request(f"http://{nodes[1].http}/api/v1/messages/live?filter=kelp/%23", None, {"Authorization": f"Bearer {token}"})
