@@ -34,9 +34,9 @@ def started(program: str) -> Iterator[Broker]:
             node.kill()
 
 
-def add_rules(node: Broker, count: int) -> None:
+def add_rules(node: Broker, count: int, added: list[str]) -> None:
     """A node takes 20 changes a second. The other filters share levels with the load, so that matching has work to do."""
-    put(node, "topic_rules/load", {"filter": "load/#", "expiry": "10m", "add": ["user", "client_id", "time"]})
+    put(node, "topic_rules/load", {"filter": "load/#", "expiry": "10m", "add": added})
     for number in range(1, count):
         put(node, f"topic_rules/other-{number}", {"filter": f"load/+/{number}/command", "require": "payload.speed <= 100"})
 
@@ -56,14 +56,15 @@ def report(label: str, rates: list[float], references: list[float]) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rules", type=int, default=1000)
-    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--add", default="user,client_id,time", help="the properties that the rule adds")
+    parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=int, default=2)
     parser.add_argument("--mqtt", type=int, default=5, help="protocol level; only subscribers of 5 get the added properties")
     args = parser.parse_args()
     programs = {"before": os.environ.get("HOLDFAST_BASE_BIN"), "plain": binary(), "rules": binary()}
     with contextlib.ExitStack() as stack:
         nodes = {name: stack.enter_context(started(program)) for name, program in programs.items() if program}
-        add_rules(nodes["rules"], args.rules)
+        add_rules(nodes["rules"], args.rules, args.add.split(","))
         rates: dict[str, list[float]] = {name: [] for name in nodes}
         for number in range(args.rounds):
             for name in sorted(nodes, reverse=number % 2 == 1):
