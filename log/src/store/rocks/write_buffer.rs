@@ -11,7 +11,7 @@ use std::ops::Range;
 use crate::store::{Batch, Op, Space};
 
 /// Changes from which the buffer is full. It spans the entries of a connect and its SUBSCRIBE during a storm of them, and sorted
-/// keys that lie close together share most of their search in the memtable. Writing it takes the hub about 10 ms.
+/// keys that lie close together share most of their search in the memtable. The hub writes it in one turn, which limits its size.
 const CHANGES_MAX: usize = 16_384;
 /// Bytes of keys and values from which the buffer is full.
 const BYTES_MAX: usize = 2 << 20;
