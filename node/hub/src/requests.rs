@@ -27,6 +27,7 @@ use crate::peers::peer_message::{
 };
 use crate::proposals::confirmations::{ChangeAnswer, Confirmed};
 use crate::proposals::on_commit::{OnApplied, OnCommit};
+use crate::proposals::queue::pack_own_record;
 use crate::proposals::{publishes, results};
 use crate::queries::list::find_missing;
 use crate::queries::{lookups, subscription_changes};
@@ -150,25 +151,14 @@ impl Hub {
         }
     }
 
-    fn publish_for_operator(
-        &mut self,
-        message: Box<PublishedMessage>,
-        reply: oneshot::Sender<PublishOutcome>,
-    ) {
-        let (memory, retains) = (&self.shared.memory, message.retain && !message.payload.is_empty());
-        let full = self.maintenance.space.refuses(self.groups.route.partition(&message.topic).group())
-            || retains && memory.is_low();
-        let must_exist = (retains && memory.is_index_full()).then(|| message.topic.clone());
-        find_missing(self, must_exist.into_iter().collect(), move |hub, missing| match &mut hub.serving {
-            Some(serving) if !full && missing.is_empty() => {
-                serving.proposals.push_published(&message, reply, &hub.groups)
-            }
-            Some(_) => drop(reply.send(PublishOutcome::Full)),
-            None => drop(reply.send(PublishOutcome::NotServing)),
-        });
+    fn publish_for_operator(&mut self, message: &PublishedMessage, reply: oneshot::Sender<PublishOutcome>) {
+        // No client has an empty client id, so No Local concerns nobody.
+        let record = message.record(self.groups.meta().publisher(""));
+        let (partition, records) = pack_own_record(&record, &self.groups);
+        self.publish_batch(partition, records, reply);
     }
 
-    /// Stores the outputs of a republish integration, under the same limits.
+    /// Stores messages of the admin API or of a republish integration, unless the disk or the memory is full.
     pub(crate) fn publish_batch(
         &mut self,
         partition: Partition,
@@ -229,7 +219,7 @@ impl Hub {
                 takeover::disconnect(self, client_id, forget, reply)
             }
             Query::ChangeSubscription(request) => subscription_changes::begin(self, request),
-            Query::Publish { message, reply } => self.publish_for_operator(message, reply),
+            Query::Publish { message, reply } => self.publish_for_operator(&message, reply),
             Query::Kafka(query) => self.workers.send_to_kafka(KafkaEvent::Query(query)),
             Query::Integration(query) => crate::integrations::answer(self, query),
             Query::ResetShare { share, next, reply } => lookups::reset_share(self, share, next, reply),

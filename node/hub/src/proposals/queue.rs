@@ -8,7 +8,6 @@ use holdfast_log::{Body, BootEpoch, CommittedEntry, GroupId, NodeId, Refusal, Se
 use holdfast_node_base::message::{Dependencies, Dependency, Order, PathMasks, Via, append_dependencies};
 use holdfast_node_base::message::{ENTRY_BYTES_MAX, PackedRecords, Record};
 use holdfast_node_base::routing::{META, Partition, Routing};
-use holdfast_node_channel::query::PublishedMessage;
 use holdfast_node_channel::query::publish_outcome::{PublishOutcome, PublishReply};
 use holdfast_node_channel::{Event, PublishBatch, Refused};
 use holdfast_node_state::meta::{MetaKind, MetaOp, PROBES_LEVEL};
@@ -170,23 +169,10 @@ impl ProposalQueue {
         }
     }
 
-    /// Adds a message of an operator to the next entry of its partition.
-    pub(crate) fn push_published(
-        &mut self,
-        message: &PublishedMessage,
-        reply: PublishReply,
-        groups: &Groups,
-    ) {
-        // No client has an empty client id, so No Local concerns nobody.
-        self.push_own_record(&message.record(groups.meta().publisher("")), reply, groups);
-    }
-
     /// Adds a record that no client has sent. The reply follows when it is committed.
     pub(crate) fn push_own_record(&mut self, record: &Record<'_>, reply: PublishReply, groups: &Groups) {
-        let record =
-            Record { slot: groups.route.topic_slot(record.topic), order: Order::default(), ..*record };
-        let partition = groups.route.partition_of_slot(record.slot);
-        self.push_record(partition, &record, RecordRun::Published(reply));
+        let (partition, records) = pack_own_record(record, groups);
+        self.push_own_records(partition, records, reply);
     }
 
     /// Adds records that may fill several entries. The reply follows when the last one is committed.
@@ -493,6 +479,12 @@ fn chunks(ops: Vec<Op>) -> Vec<Ops> {
         weight += if is_light { 1 } else { LIGHT_OPS };
     }
     chunks
+}
+
+/// A record that no client has sent, in its form for the log, and its partition.
+pub(crate) fn pack_own_record(record: &Record<'_>, groups: &Groups) -> (Partition, PackedRecords) {
+    let record = Record { slot: groups.route.topic_slot(record.topic), order: Order::default(), ..*record };
+    (groups.route.partition_of_slot(record.slot), [record].into_iter().collect())
 }
 
 #[cfg(test)]
