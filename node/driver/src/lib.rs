@@ -5,6 +5,7 @@
 
 mod connection;
 mod drain;
+mod events;
 mod input_budget;
 mod layered;
 mod reasons;
@@ -204,30 +205,9 @@ pub fn run(worker: Worker, channels: Channels) -> std::io::Result<()> {
         });
         task::spawn_local(Name::EndTurn, end_turns(Rc::clone(&driver)));
         task::spawn_local(Name::Tick, tick(Rc::clone(&driver)));
-        events(driver).await;
+        events::run(driver).await;
     });
     Ok(())
-}
-
-async fn events(driver: Rc<Driver>) {
-    let mut events = Vec::new();
-    loop {
-        driver.channels.wakeup.notified().await;
-        driver.channels.inbox.take(&mut events);
-        driver.set_now();
-        driver.turn_began.set(driver.turn_began.get().or_else(|| Some(driver.channels.clock.monotonic())));
-        for event in events.drain(..) {
-            match event {
-                Event::Accepted(accepted) => driver.accept(accepted),
-                Event::DrainInput { connection, by } => driver.drain_input(connection, by),
-                event => driver.worker.borrow_mut().event(event),
-            }
-        }
-        driver.end_turn_soon();
-        if driver.worker.borrow().has_ended() {
-            return;
-        }
-    }
 }
 
 async fn tick(driver: Rc<Driver>) {

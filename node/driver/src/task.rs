@@ -2,6 +2,8 @@
 
 use std::future::Future;
 
+use tokio::task::JoinHandle;
+
 /// Purpose of a task.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Name {
@@ -15,10 +17,12 @@ pub(crate) enum Name {
     DrainInput,
     /// Checks the timers of a worker.
     Tick,
+    /// Ends when the tasks that are ready have run.
+    Yield,
 }
 
 /// Starts a task on this thread's runtime.
-pub(crate) fn spawn_local(name: Name, future: impl Future<Output = ()> + 'static) {
+pub(crate) fn spawn_local(name: Name, future: impl Future<Output = ()> + 'static) -> JoinHandle<()> {
     tracing::trace!(?name, "task");
-    tokio::task::spawn_local(future);
+    tokio::task::spawn_local(future)
 }

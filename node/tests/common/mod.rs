@@ -12,6 +12,7 @@ use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 
@@ -307,6 +308,15 @@ fn proc_number(path: &str, key: &str) -> u64 {
     let text = std::fs::read_to_string(path).expect("a running process");
     let line = text.lines().find_map(|line| line.strip_prefix(key)).expect("the format of the kernel");
     line.split_whitespace().next().and_then(|word| word.parse().ok()).expect("a number")
+}
+
+/// Tells the threads of a scope to end. A scope waits for them even after a panic, so a failed test would otherwise hang.
+pub(crate) struct StopOnDrop<'a>(pub(crate) &'a AtomicBool);
+
+impl Drop for StopOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::SeqCst);
+    }
 }
 
 /// Waits until `done` returns true.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::common::client::{Client, Received};
 use crate::common::cluster::Cluster;
 use crate::common::wire::Message;
-use crate::common::{Node, eventually, holdfast, request};
+use crate::common::{Node, StopOnDrop, eventually, holdfast, request};
 
 /// Enough to lie in every partition.
 const TOPICS: usize = 32;
@@ -17,15 +17,6 @@ const BURST_INTERVAL: Duration = Duration::from_millis(5);
 const SHARES: usize = 8;
 const PROBE: &[u8] = b"probe";
 const END: &[u8] = b"end";
-
-/// Ends the publisher, also when the test fails.
-struct StopOnDrop<'a>(&'a AtomicBool);
-
-impl Drop for StopOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
 
 /// A dispatcher may report its filter to the routers after the SUBACK of its first member.
 fn wait_for_dispatchers(publisher: &mut Client, member: &mut Client) {

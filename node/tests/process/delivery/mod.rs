@@ -3,6 +3,7 @@
 mod backlog;
 mod cluster_live;
 mod feeds;
+mod floods;
 mod history;
 mod leader_moves;
 mod order;

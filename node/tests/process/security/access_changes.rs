@@ -9,7 +9,7 @@ use wire::{Connect, Message};
 
 use crate::common::client::Client;
 use crate::common::cluster::Cluster;
-use crate::common::{Home, Node, eventually, request, request_with, wire};
+use crate::common::{Home, Node, StopOnDrop, eventually, request, request_with, wire};
 
 const BANNED: u8 = 0x8a;
 const NOT_AUTHORIZED: u8 = 0x87;
@@ -126,6 +126,7 @@ fn replace_under_load(cluster: &mut Cluster, clients: [(&str, &str); 2], (name, 
         .collect();
     let is_answered = &AtomicBool::new(false);
     std::thread::scope(|scope| {
+        let unanswered = StopOnDrop(is_answered);
         let floods: Vec<_> = publishers
             .into_iter()
             .map(|mut client| {
@@ -145,8 +146,7 @@ fn replace_under_load(cluster: &mut Cluster, clients: [(&str, &str); 2], (name, 
         (0..20_000).for_each(|_| assert_eq!(subscriber.expect_message().payload, b"soon"));
         let (status, answer) =
             request(cluster.node(0), "PUT", &format!("/api/v1/access/roles/{name}"), closed);
-        // The floods have to end also if the test fails.
-        is_answered.store(true, Ordering::SeqCst);
+        drop(unanswered);
         assert!(matches!(status, 200 | 204), "{status} {answer}");
         scope.spawn(move || {
             floods.into_iter().for_each(|flood| flood.join().expect("it ends"));

@@ -1,0 +1,64 @@
+//! Passes the events of the mailbox to the worker.
+//!
+//! Invariant: a mailbox that never runs empty does not keep the thread from its sockets and timers.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use holdfast_node_channel::Event;
+
+use crate::Driver;
+use crate::task::{self, Name};
+
+/// Time for which events are handled before the other tasks run. Tokio does not interrupt a task whose `Notify` is always ready.
+const TIME_SLICE: Duration = Duration::from_millis(50);
+
+/// Returns when the worker has ended.
+pub(crate) async fn run(driver: Rc<Driver>) {
+    let channels = &driver.channels;
+    let mut batch = Vec::new();
+    let mut slice_end = Duration::ZERO;
+    loop {
+        let has_caught_up = channels.inbox.is_empty();
+        channels.wakeup.notified().await;
+        if has_caught_up {
+            slice_end = channels.clock.monotonic() + TIME_SLICE;
+        }
+        yield_if_due(&driver, &mut slice_end).await;
+        channels.inbox.take(&mut batch);
+        begin_turn(&driver);
+        for event in batch.drain(..) {
+            // The mailbox bounds the bytes of QoS 0, but not its work, which grows with the receivers.
+            if matches!(event, Event::Qos0(_)) {
+                yield_if_due(&driver, &mut slice_end).await;
+            }
+            match event {
+                Event::Accepted(accepted) => driver.accept(accepted),
+                Event::DrainInput { connection, by } => driver.drain_input(connection, by),
+                event => driver.worker.borrow_mut().event(event),
+            }
+        }
+        driver.end_turn_soon();
+        if driver.worker.borrow().has_ended() {
+            return;
+        }
+    }
+}
+
+/// After the end of a time slice, lets all tasks run that are ready, and begins the next slice.
+async fn yield_if_due(driver: &Driver, slice_end: &mut Duration) {
+    let clock = &driver.channels.clock;
+    if clock.monotonic() < *slice_end {
+        return;
+    }
+    driver.end_turn_soon();
+    // The main future is polled after every few tasks, so its own yield would let only some connections run.
+    task::spawn_local(Name::Yield, tokio::task::yield_now()).await.expect("it cannot panic");
+    *slice_end = clock.monotonic() + TIME_SLICE;
+    begin_turn(driver);
+}
+
+fn begin_turn(driver: &Driver) {
+    driver.set_now();
+    driver.turn_began.set(driver.turn_began.get().or_else(|| Some(driver.channels.clock.monotonic())));
+}
