@@ -19,6 +19,7 @@ use super::delivery::arrivals;
 use super::delivery::broadcasts;
 use super::delivery::check_holds;
 use super::publish::ended_publishers::intents_stale;
+use super::publish::paused_results::PublishResult;
 use super::publish::publisher::SettleAction;
 use super::publish::{qos2_inbound, retained_limits};
 use super::reports::{client_events, client_log, refusals};
@@ -66,7 +67,9 @@ impl Worker {
             Event::Entry(partition, entry) => self.receive_entry(partition, entry),
             Event::Selected(records) => self.receive_selected(&records),
             Event::FeedStarted(next) => delivery.tails.start(&next),
-            Event::Settled { partition, count, refused } => self.publishes_settled(partition, count, refused),
+            Event::Settled { partition, count, refused } => {
+                self.publishes_settled(PublishResult { partition, count, refused })
+            }
             Event::Attached(key, attached) => self.connect_committed(key, &attached),
             Event::ConnectRefused(key, reason) => self.refuse_connecting(key, reason),
             event @ (Event::SecretChecked { .. }
@@ -95,7 +98,10 @@ impl Worker {
                 qos0.receive(conns, &batch);
             }
             Event::Qos0Routed(bytes) => self.qos0.routed(bytes),
-            Event::Qos0Pause(pause) => self.publisher.deferring.extend(self.qos0.set_pause(pause)),
+            Event::Qos0Pause(pause) => {
+                self.publisher.deferring.extend(self.qos0.set_pause(pause));
+                self.publisher.paused_results.take().for_each(|result| self.publishes_settled(result));
+            }
             Event::PathsReached(points) => {
                 points.iter().for_each(|(path, point)| delivery.order.reached(*path, *point))
             }
@@ -198,11 +204,17 @@ impl Worker {
     }
 
     /// The oldest `count` publishes for a partition are settled.
-    fn publishes_settled(&mut self, partition: Partition, count: u32, refused: Option<Refused>) {
+    fn publishes_settled(&mut self, result: PublishResult) {
         // The lease has ended here before the hub knew it, and the publishes are forgotten.
         if self.conns.env.context.boot == 0 {
             return;
         }
+        let route = self.conns.env.context.route;
+        if self.publisher.paused_results.keep(result, self.qos0.pause(), &self.publisher.retained_qos0, route)
+        {
+            return;
+        }
+        let PublishResult { partition, count, refused } = result;
         let waited_ms = self.conns.env.settle_times.settled(
             partition,
             count,

@@ -15,4 +15,5 @@ pub(crate) mod client_topics;
 pub(crate) mod qos0;
 pub(crate) mod numbering;
 pub(crate) mod partition_batch;
+pub(crate) mod paused_results;
 mod retained_qos0;

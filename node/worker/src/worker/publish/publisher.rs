@@ -20,6 +20,7 @@ use super::back_pressure::BackPressure;
 use super::client_topics::{Target, resolve_target};
 use super::numbering::Numbering;
 use super::partition_batch::{PartitionBatch, UnsettledRecord, Waiter};
+use super::paused_results::PausedResults;
 use super::publish_budget::PublishBudget;
 use super::publish_checks::{Handling, check_characters, check_limits, is_unacceptable, report_forbidden};
 use super::qos0::{Qos0Origin, Qos0Path};
@@ -43,7 +44,8 @@ pub(crate) struct Publisher {
     pub(crate) deferring: Vec<ConnectionKey>,
     /// Ended connections whose last deferred publish was settled in this turn.
     pub(crate) released: Vec<ConnectionKey>,
-    retained_qos0: RetainedQos0,
+    pub(crate) retained_qos0: RetainedQos0,
+    pub(crate) paused_results: PausedResults,
     pub(crate) budget: PublishBudget,
     pub(crate) back_pressure: BackPressure,
     /// Bytes of copies and events that are not settled.
@@ -98,6 +100,7 @@ impl Publisher {
             deferring: Vec::new(),
             released: Vec::new(),
             retained_qos0: RetainedQos0::default(),
+            paused_results: PausedResults::default(),
             budget: PublishBudget::new(partitions),
             back_pressure: BackPressure::default(),
             unawaited_bytes: 0,
@@ -120,6 +123,7 @@ impl Publisher {
         self.filled.clear();
         self.unawaited_bytes = 0;
         self.retained_qos0 = RetainedQos0::default();
+        self.paused_results = PausedResults::default();
     }
 
     /// Handles a PUBLISH.

@@ -240,6 +240,11 @@ impl Qos0Router {
         std::mem::take(&mut self.paused_connections)
     }
 
+    /// The last notice.
+    pub(crate) fn pause(&self) -> &Qos0Pause {
+        &self.pause
+    }
+
     /// Confirms the last notice. It has to be the last request of a turn.
     pub(crate) fn confirm_pause(&mut self, env: &mut Environment) {
         if std::mem::take(&mut self.is_pause_unconfirmed) {

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_node_base::message::{Extension, Order, Record};
+use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_channel::ConnectionKey;
 
 /// Bytes of refused messages that wait for earlier ones, whose partition may have no leader. Further ones are not delivered.
@@ -36,6 +37,19 @@ impl RetainedQos0 {
             self.pending.insert((key, number), PendingMessage { record: bytes, is_refused: false });
         }
         is_kept
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    /// The partition of each refused message that waits for an earlier one.
+    pub(crate) fn waiting_partitions(&self, route: Routing) -> impl Iterator<Item = Partition> {
+        // Many messages may be pending while none is refused.
+        let candidates = if self.waiting_bytes > 0 { self.pending.values() } else { Default::default() };
+        let refused = candidates.filter(|message| message.is_refused);
+        refused
+            .filter_map(move |message| Some(route.partition_of_slot(Record::decode(&message.record)?.0.slot)))
     }
 
     /// The log has stored or refused a kept record. Returns false if it is lost, because too many wait.
