@@ -49,6 +49,14 @@ def call(node, method, path, body=None, headers=None):
     return status, None if answer == "" else answer
 
 
+def reserve_port(port=0):
+    """A socket that keeps other tests from getting a port. It does not listen, so a broker can bind the port too."""
+    reservation = socket.socket()
+    reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    reservation.bind(("127.0.0.1", port))
+    return reservation
+
+
 class Broker:
     """A process and its data directory. Ports are chosen at the first start and kept afterwards."""
 
@@ -65,17 +73,26 @@ class Broker:
         self.lines = []
         # The SSLContext of a client, if the HTTP port has TLS.
         self.tls = None
+        self._reservations = []
 
     def start(self):
         self._ready = threading.Event()
+        self._has_ended = False
+        self.port = self.port or self._reserve_port()
+        if self.http == "127.0.0.1:0":
+            self.http = f"127.0.0.1:{self._reserve_port()}"
         command = self._mosquitto() if self.is_mosquitto else self._holdfast()
         self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
                                         stderr=subprocess.PIPE, text=True, env=os.environ | self.environment)
         self._reader = threading.Thread(target=self._read, args=(self.process.stderr,), daemon=True)
         self._reader.start()
-        if not self._ready.wait(READY_SECONDS) or self.process.poll() is not None:
+        if not self._ready.wait(READY_SECONDS) or self._has_ended:
             self.process.kill()
             raise RuntimeError("the broker did not get ready:\n" + "".join(self.lines[-40:]))
+
+    def _reserve_port(self):
+        self._reservations.append(reserve_port())
+        return self._reservations[-1].getsockname()[1]
 
     def stop(self):
         """Asks it to stop, as an operator does; returns its exit code."""
@@ -111,10 +128,6 @@ class Broker:
         return command + list(self.arguments)
 
     def _mosquitto(self):
-        if not self.port:
-            with socket.socket() as free:
-                free.bind((self.host, 0))
-                self.port = free.getsockname()[1]
         config = self.directory / "mosquitto.conf"
         config.write_text(f"listener {self.port} {self.host}\nallow_anonymous true\nuser root\n"
                           f"persistence true\npersistence_location {self.directory}/\nlog_dest stderr\n")
@@ -130,6 +143,7 @@ class Broker:
                 self._addresses(line)
                 self._ready.set()
         stream.close()
+        self._has_ended = True
         self._ready.set()
 
     def _addresses(self, line):

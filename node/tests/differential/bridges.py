@@ -4,11 +4,10 @@ import collections
 import contextlib
 import itertools
 import pprint
-import socket
 
 from access_api import enter
 from bridge_target import StallingProxy
-from broker import until
+from broker import reserve_port, until
 from import_site import Site, succeeds
 from paho.mqtt.client import topic_matches_sub
 
@@ -163,9 +162,7 @@ def reserved(ports):
     """Keeps other tests from getting these ports during an outage. Nothing listens, so connections are refused."""
     with contextlib.ExitStack() as stack:
         for port in ports:
-            holder = stack.enter_context(socket.socket())
-            holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            holder.bind(("127.0.0.1", port))
+            stack.enter_context(reserve_port(port))
         yield
 
 
