@@ -7,7 +7,7 @@ use holdfast_log::{Entry, GroupId};
 use holdfast_node_base::metrics::{Connect, count_ack_timeouts};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{
-    ConnectionKey, Departure, Event, FeedEvent, ReadAnswer, Refused, ReplayPage, SelectedRecords,
+    ConnectionKey, Departure, Event, FeedEvent, Qos0Pause, ReadAnswer, Refused, ReplayPage, SelectedRecords,
 };
 use holdfast_node_state::partition::OwnedRetained;
 use holdfast_node_state::session::op::{Detach, Kind};
@@ -98,10 +98,7 @@ impl Worker {
                 qos0.receive(conns, &batch);
             }
             Event::Qos0Routed(bytes) => self.qos0.routed(bytes),
-            Event::Qos0Pause(pause) => {
-                self.publisher.deferring.extend(self.qos0.set_pause(pause));
-                self.publisher.paused_results.take().for_each(|result| self.publishes_settled(result));
-            }
+            Event::Qos0Pause(pause) => self.follow_pause(pause),
             Event::PathsReached(points) => {
                 points.iter().for_each(|(path, point)| delivery.order.reached(*path, *point))
             }
@@ -128,6 +125,12 @@ impl Worker {
             Event::Stop => walks::stop(self),
             event => self.share_event(event),
         }
+    }
+
+    /// Lets publishes and their results continue, unless the new notice still pauses them.
+    fn follow_pause(&mut self, pause: Arc<Qos0Pause>) {
+        self.publisher.deferring.extend(self.qos0.set_pause(pause));
+        self.publisher.paused_results.take().for_each(|result| self.publishes_settled(result));
     }
 
     fn retained_listed(&mut self, key: ConnectionKey, asked_at: u64, found: Option<Arc<OwnedRetained>>) {
