@@ -1,5 +1,6 @@
 """The speed of the Kafka listener on one node, with payloads of 100 bytes. Each figure is the median of five rounds."""
 
+import contextlib
 import multiprocessing
 import pathlib
 import selectors
@@ -16,11 +17,13 @@ MESSAGES, PARTITIONS, ROUNDS = 500_000, range(16), range(5)
 
 
 def cpu_seconds(node, prefix=""):
-    threads = pathlib.Path(f"/proc/{node.process.pid}/task").iterdir()
-    return (
-        sum(int((one / "schedstat").read_text().split()[0]) for one in threads if (one / "comm").read_text().startswith(prefix))
-        / 1e9
-    )
+    nanoseconds = 0
+    for thread in pathlib.Path(f"/proc/{node.process.pid}/task").iterdir():
+        # The threads of the start end while the node serves already.
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            if (thread / "comm").read_text().startswith(prefix):
+                nanoseconds += int((thread / "schedstat").read_text().split()[0])
+    return nanoseconds / 1e9
 
 
 def read_all(node, view):

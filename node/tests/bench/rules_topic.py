@@ -64,7 +64,7 @@ def main() -> None:
     programs = {"before": os.environ.get("HOLDFAST_BASE_BIN"), "plain": binary(), "rules": binary()}
     with contextlib.ExitStack() as stack:
         nodes = {name: stack.enter_context(started(program)) for name, program in programs.items() if program}
-        add_rules(nodes["rules"], args.rules, args.add.split(","))
+        add_rules(nodes["rules"], args.rules, args.add.split(",") if args.add else [])
         rates: dict[str, list[float]] = {name: [] for name in nodes}
         for number in range(args.rounds):
             for name in sorted(nodes, reverse=number % 2 == 1):
