@@ -37,7 +37,7 @@ impl PausedResults {
         let is_paused = |partition| pause.partitions.contains(&partition);
         let is_kept = self.0.contains_key(&result.partition)
             || result.refused.is_some() && is_paused(result.partition) && !retained.is_empty()
-            // Any result may be the one that they wait for.
+            // A refused message waits for earlier ones of its connection, so the result of any partition may route it.
             || retained.waiting_partitions(route).any(is_paused);
         if is_kept {
             self.0.entry(result.partition).or_default().push(result);
