@@ -152,6 +152,11 @@ impl Hub {
     }
 
     fn publish_for_operator(&mut self, message: &PublishedMessage, reply: oneshot::Sender<PublishOutcome>) {
+        // The record needs the key of the cluster, which such a node may not have yet.
+        if self.serving.is_none() {
+            let _ = reply.send(PublishOutcome::NotServing);
+            return;
+        }
         // No client has an empty client id, so No Local concerns nobody.
         let record = message.record(self.groups.meta().publisher(""));
         let (partition, records) = pack_own_record(&record, &self.groups);
