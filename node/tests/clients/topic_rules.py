@@ -110,6 +110,18 @@ def test_a_message_that_fails_any_condition_is_refused_and_reported(nodes, rule,
     assert f"{name}-any" in scope and "A rule refused a message" in scope
 
 
+def test_a_payload_that_subscribers_could_read_differently_is_refused(nodes, rule, writer, name):
+    def cause(payload):
+        return call(nodes[1], "POST", "publish", {"topic": name, "payload": payload})[1]["detail"]
+
+    ambiguous = '{"speed": 500, "speed": 50}'
+    rule(require="payload.speed <= 100")
+    assert store(writer, name, ambiguous.encode()) == REFUSED
+    assert "duplicate key" in cause(ambiguous) and "not JSON" in cause("fast")
+    rule(require="size(payload_text) < 100")
+    assert store(writer, name, ambiguous.encode()) == 0
+
+
 def test_loops_have_a_budget(rule, writer, name):
     numbers = json.dumps(list(range(5000)))
     rule(require="payload.all(n, type(n) == double && n >= 0)")
@@ -211,6 +223,9 @@ def test_a_mistake_is_named(nodes):
         ({"filter": "a/#/b"}, "topic filter"),
         ({"filter": ""}, "topic filter"),
         ({"filter": "$share/g/a"}, "belongs to the broker"),
+        ({"filter": "plant/${user}/#", "require": "false"}, "placeholders"),
+        ({"filter": "plant/%c", "require": "false"}, "placeholders"),
+        ({"filter": "$delayed/#", "require": "false"}, "target of a delayed message"),
         ({"expiry": "0s"}, "expiry"),
         ({"expiry": "1500ms"}, "whole seconds"),
         ({"expire": "1s"}, "unknown field"),
@@ -222,6 +237,8 @@ def test_a_mistake_is_named(nodes):
     ]:
         status, problem = call(nodes[0], "PUT", "access/topic_rules/wrong", {"filter": "a", **fields})
         assert status == 400 and word in problem["detail"], fields
+    problem = call(nodes[0], "PUT", "access/topic_rules/wrong", {"filter": "a", "expiry": 600})[1]
+    assert problem["detail"] == "expiry: invalid type: integer `600`, expected a string"
 
 
 def test_the_commands_of_the_manual(nodes, tmp_path):

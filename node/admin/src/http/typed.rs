@@ -2,10 +2,12 @@
 
 use std::borrow::Cow;
 use std::convert::Infallible;
+use std::error::Error;
 use std::marker::PhantomData;
 
 use axum::Json;
 use axum::body::Bytes;
+use axum::extract::rejection::JsonRejection;
 use axum::extract::{FromRequest, FromRequestParts, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
@@ -62,8 +64,17 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
         );
         *request.headers_mut() = headers;
         let json = Json::from_request(request, state).await;
-        json.map(|Json(body)| Self(body)).map_err(|rejection| Problem::bad_request(rejection.body_text()))
+        json.map(|Json(body)| Self(body)).map_err(|rejection| Problem::bad_request(cause_of(&rejection)))
     }
+}
+
+/// A wrong field is named by its path alone. Its line would mislead, because commands turn a TOML file into one line of JSON.
+fn cause_of(rejection: &JsonRejection) -> String {
+    let (JsonRejection::JsonDataError(_), Some(cause)) = (rejection, rejection.source()) else {
+        return rejection.body_text();
+    };
+    let cause = cause.to_string();
+    cause.rsplit_once(" at line ").map_or(&*cause, |(field, _)| field).to_owned()
 }
 
 /// JSON that has the schema of `T` and stays as it was written: no default is added to it.

@@ -7,6 +7,7 @@ mod applier;
 mod rule_set;
 mod rule;
 mod requirement;
+mod json_syntax;
 mod properties;
 
 #[cfg(test)]

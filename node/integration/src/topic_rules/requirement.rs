@@ -8,6 +8,7 @@ use cel::common::ast::{Expr, LiteralValue, operators};
 use cel::{ExecutionError, IdedExpr, Value};
 use regex_syntax::hir::{Hir, HirKind};
 
+use super::json_syntax::JsonSyntax;
 use crate::batch::Message;
 use crate::condition::{Condition, TYPES, operands};
 
@@ -91,9 +92,14 @@ impl Requirement {
         }
         let step_work = cost.loop_nodes * NODE_WORK + bytes * cost.loop_reads * (1 + search_work);
         let result = self.condition.resolve(message, &|| !budget.spend(step_work));
+        let has_syntax = |syntax| cost.reads_json && JsonSyntax::of(message.payload) == syntax;
         match result {
             // `||` hides an error of its other side.
             _ if !budget.spend(0) => Err(TOO_MUCH_WORK),
+            // The condition has read the last value of the key, and a subscriber may read the first.
+            Ok(Value::Bool(true)) if has_syntax(JsonSyntax::DuplicateKey) => {
+                Err("an object in the payload has a duplicate key")
+            }
             Ok(Value::Bool(true)) => Ok(()),
             Ok(Value::Bool(false)) => Err("`require` is false"),
             Ok(_) => Err("`require` is neither true nor false"),
@@ -101,6 +107,7 @@ impl Requirement {
             Err(ExecutionError::NoSuchKey(_) | ExecutionError::IndexOutOfBounds(_)) => {
                 Err("the message lacks a field that `require` reads")
             }
+            Err(_) if has_syntax(JsonSyntax::Invalid) => Err("`require` fails on a payload that is not JSON"),
             Err(_) => {
                 Err("a value has the wrong type or range for `require`; numbers in a payload are doubles")
             }
@@ -122,6 +129,8 @@ struct Cost {
     /// Characters and classes of all patterns, with counted repetitions written out.
     positions: usize,
     reads_payload: bool,
+    /// Whether it reads the payload as JSON.
+    reads_json: bool,
 }
 
 impl Cost {
@@ -136,6 +145,7 @@ impl Cost {
                 self.reads += 1;
                 self.loop_reads += usize::from(is_in_loop && is_outer);
                 self.reads_payload |= matches!(name.as_str(), "payload" | "payload_text");
+                self.reads_json |= name == "payload";
             }
             Expr::Call(call) if call.func_name == "matches" => {
                 if let Some(Expr::Literal(LiteralValue::String(pattern))) =

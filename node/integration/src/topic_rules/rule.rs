@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 
 use holdfast_node_access::StoredDocument;
 use holdfast_node_base::characters::has_disallowed;
-use holdfast_node_base::topic::{is_filter, is_reserved};
+use holdfast_node_base::topic::{delayed, is_filter, is_reserved};
 use holdfast_node_base::units::duration;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -54,6 +54,19 @@ impl TopicRuleDocument {
         if !is_filter(&self.filter) || has_disallowed(&self.filter) {
             return invalid("filter", "expected a topic filter, such as plant/+/command");
         }
+        // With these filters, the rule would seem to be in force and match nothing.
+        if has_placeholder(&self.filter) {
+            return invalid(
+                "filter",
+                "it cannot have placeholders; use `+`, and compare `levels` in `require`",
+            );
+        }
+        if self.filter.starts_with(delayed::PREFIX) {
+            return invalid(
+                "filter",
+                "rules apply to the target of a delayed message; leave out $delayed/SECONDS/",
+            );
+        }
         if self.expiry.is_some() && self.expiry_seconds().is_none() {
             return invalid("expiry", "expected whole seconds from 1s to 49710d, such as 10m");
         }
@@ -69,6 +82,11 @@ impl TopicRuleDocument {
         let time = duration(self.expiry.as_deref()?).filter(|time| time.subsec_nanos() == 0)?;
         u32::try_from(time.as_secs()).ok().filter(|seconds| *seconds > 0)
     }
+}
+
+/// Whether a filter has a placeholder of roles or mount points.
+fn has_placeholder(filter: &str) -> bool {
+    filter.contains("${") || filter.split('/').any(|level| matches!(level, "%u" | "%c" | "%C"))
 }
 
 /// A rule in force.
