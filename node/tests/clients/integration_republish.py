@@ -90,6 +90,16 @@ def test_a_new_rule_applies_to_the_past_and_only_a_seek_repeats_it(node):
     until(lambda: '"house"' in json.dumps(call(node, "GET", "topics")[1]))
 
 
+def test_a_deletion_is_copied_but_gives_no_computed_value(node):
+    copy = save(node, "lamp-copy", "lamp", "lamps/copy", {"retain": True})
+    wrap = save(node, "lamp-wrap", "lamp", "lamps/wrap", {"retain": True, "value": "{'raw': payload}"})
+    for payload in ("21", ""):
+        send(node, "lamp", payload, retain=True)
+    handled(copy, delivered=2)
+    handled(wrap, delivered=1, skipped=1)
+    assert outputs(node, "lamps/+") == {"lamps/copy": ["21", ""], "lamps/wrap": ['{"raw":21}']}
+
+
 def test_a_list_gives_all_its_outputs_or_one_dead_letter(node):
     value = "{'site': payload.site, 'at': index, 'half': 1.0 / item.n}"
     rule = save(node, "lists", "lists", "items/${item.id}", {"value": value}, each="${payload.all}")

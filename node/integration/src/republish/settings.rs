@@ -79,6 +79,11 @@ impl RepublishSettings {
         self.topic.needs_names() || self.value.as_ref().is_some_and(ValueExpression::needs_names)
     }
 
+    /// Whether an output has the payload of its source.
+    pub fn keeps_payload(&self) -> bool {
+        self.value.is_none() && self.elements == Elements::Message
+    }
+
     /// Calls `take` with each output of `source`, whose values are given. Slot and publisher are left to the caller.
     ///
     /// # Errors
@@ -89,7 +94,7 @@ impl RepublishSettings {
         values: &Values<'_>,
         mut take: impl FnMut(Record<'_>) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let keeps_payload = self.value.is_none() && self.elements == Elements::Message;
+        let keeps_payload = self.keeps_payload();
         let properties = output_properties(source, &values.context.integration, keeps_payload)?;
         let mut bytes = 0;
         let mut render = |payloads: Option<Payloads<'_>>| {

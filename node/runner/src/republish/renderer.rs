@@ -18,6 +18,7 @@ use crate::outbound::Outbound;
 
 /// Work of the topic rules for all outputs of one message. Each element of a list has a budget of its own.
 const RULE_WORK_MAX: usize = 8 * MESSAGE_WORK_MAX;
+const ONLY_DELETES: &str = "it only deletes a retained message";
 
 /// What an integration makes of a message.
 pub enum Rendered<'a> {
@@ -68,6 +69,11 @@ impl<'a> Renderer<'a> {
         if has_passed(&source, &self.context.integration) {
             return Rendered::EndOfRing;
         }
+        let is_deletion = source.retain && source.payload.is_empty();
+        // A deletion has passed no `require`, and a value that is computed from it would look like a reading.
+        if is_deletion && !self.settings.keeps_payload() {
+            return Rendered::Skipped(ONLY_DELETES);
+        }
         self.outputs.clear();
         let message = for_target(message);
         let shared = &self.outbound.shared;
@@ -95,11 +101,10 @@ impl<'a> Renderer<'a> {
                 completed.encode(&mut self.outputs);
                 Ok(())
             });
-        let is_deletion = source.retain && source.payload.is_empty();
         match result {
             Ok(()) if has_output => Rendered::Outputs(Records::bare(&self.outputs)),
             Ok(()) => Rendered::Skipped("its list for `each` is empty"),
-            Err(_) if is_deletion && !has_output => Rendered::Skipped("it only deletes a retained message"),
+            Err(_) if is_deletion && !has_output => Rendered::Skipped(ONLY_DELETES),
             Err(failure) => Rendered::Failed(failure),
         }
     }
