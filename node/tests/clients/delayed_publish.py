@@ -96,6 +96,24 @@ def test_without_the_setting_it_is_an_ordinary_topic_and_the_log_hints_once(shar
     assert until(lambda: sum("set mqtt.delayed_publish = true" in line for line in shared.lines)) == 1
 
 
+def test_the_api_deletes_a_retained_message_from_before_the_setting_and_not_that_of_its_target(tmp_path):
+    def retain(topic, payload):
+        assert call(node, "POST", "publish", {"topic": topic, "payload": payload, "retain": True})[0] == 204
+
+    old = ["$delayed/900/lamp", "$delayed/soon"]
+    with running(tmp_path) as node:
+        for topic in old:
+            retain(topic, "off")
+        node.config = "mqtt.delayed_publish = true\n"
+        node.restart()
+        for topic in old:
+            retain(topic, "")
+        assert not all_items(node, "retained?filter=%24delayed/%23")
+        assert not waiting(node, "lamp")
+        retain(old[0], "")
+        assert len(waiting(node, "lamp")) == 1
+
+
 def test_delays_and_their_quotas_wait_for_the_feature_level(tmp_path, request):
     node = Broker(tmp_path, config=SETTINGS)
     node.environment = {"HOLDFAST_FAULT": "feature-level=14"}
@@ -160,6 +178,7 @@ def test_mount_point_and_topic_rules_apply_to_the_target(nodes, login, name):
     rule = {"filter": f"{name}/motor", "add": ["user"], "require": "payload.speed <= 100"}
     put(nodes[0], f"topic_rules/{name}", rule)
     assert store(tenant, "$delayed/0/motor", b'{"speed": 101}') == INVALID
+    assert "refused" in command(nodes[0], "topic-rule", "test", f"$delayed/0/{name}/motor", '{"speed": 101}')
     message = reader.message()
     assert (message.topic, message.properties) == (f"{name}/motor", [(0x26, (b"holdfast-user", name.encode()))])
 

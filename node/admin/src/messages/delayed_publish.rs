@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use axum::http::StatusCode;
+use holdfast_node_api::page::PageQuery;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::topic::delayed::{self, DelayFault};
 use holdfast_node_channel::delayed::{DelayedSender, Permissions, hint_at_setting};
@@ -17,7 +18,10 @@ use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 
 /// Replaces the topic of a delayed message by its target, and returns the delay in seconds. `None`: it is not delayed.
-pub(super) fn split_delay(api: &ApiState, message: &mut PublishedMessage) -> Result<Option<u32>, Problem> {
+pub(super) async fn split_delay(
+    api: &ApiState,
+    message: &mut PublishedMessage,
+) -> Result<Option<u32>, Problem> {
     if !message.topic.starts_with(delayed::PREFIX) {
         return Ok(None);
     }
@@ -25,10 +29,21 @@ pub(super) fn split_delay(api: &ApiState, message: &mut PublishedMessage) -> Res
         hint_at_setting();
         return Ok(None);
     }
+    // Such a message is from before the setting. Its deletion must not remove the retained message of the target.
+    let is_deletion = message.retain && message.payload.is_empty();
+    if is_deletion && has_retained(api, &message.topic).await? {
+        return Ok(None);
+    }
     let (seconds, target) =
         delayed::parse(&message.topic).map_err(|fault| Problem::bad_request(fault.to_string()))?;
     message.topic = target.to_owned();
     Ok(Some(seconds))
+}
+
+async fn has_retained(api: &ApiState, topic: &str) -> Result<bool, Problem> {
+    let query = |page, reply| Query::Retained { filter: Some(topic.to_owned()), page, reply };
+    let found = api.page(PageQuery { limit: 1, after: None }, query).await?;
+    Ok(found.is_some_and(|page| !page.items.is_empty()))
 }
 
 /// Stores a message that has passed the checks of its target.

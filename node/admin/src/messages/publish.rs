@@ -107,7 +107,7 @@ pub(super) async fn check_and_store(
     let mut message = message(body).map_err(|detail| Problem::bad_request(detail.to_owned()))?;
     let config = &api.node.get()?.config;
     check_limits(&message, config).map_err(Problem::bad_request)?;
-    let delay = split_delay(api, &mut message)?;
+    let delay = split_delay(api, &mut message).await?;
     if !config.mqtt.allow_control_characters {
         let is_deletion = message.retain && message.payload.is_empty();
         match characters::check_message(&message.topic, &message.properties, is_deletion) {

@@ -12,6 +12,7 @@ use holdfast_node_integration::topic_rules::{RuleApplier, Sender, TopicRuleDocum
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::delayed_publish::split_delay;
 use super::publish::{Message, message};
 use crate::access::topic_rules::checked_document;
 use crate::auth::routes::Routes;
@@ -66,7 +67,9 @@ struct ResultingProperty {
 
 async fn test(State(api): Shared, body: Body<TopicRuleTest>) -> Result<Json<TopicRuleResult>, Problem> {
     let test = checked_body(body)?;
-    let message = message(test.message).map_err(|detail| Problem::bad_request(detail.to_owned()))?;
+    let mut message = message(test.message).map_err(|detail| Problem::bad_request(detail.to_owned()))?;
+    // The rules of a delayed message are those of its target.
+    split_delay(&api, &mut message).await?;
     let rules = match &test.rule {
         Some(draft) => Arc::new(TopicRules::of_draft("draft", &checked_document(draft)?)),
         None => api.shared().await?.topic_rules.get(),
