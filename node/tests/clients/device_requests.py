@@ -148,6 +148,8 @@ def test_topic_rules_apply_to_requests_and_answers(nodes):
     asked = ask(nodes[2], "ruled", payload='{"speed": 7}', timeout_seconds=2)
     answer(device, take(device), b'{"speed": 101}', qos=0)
     assert "A topic rule refused the answer of ruled" in asked.result()[1]["detail"]
+    device.send(b"\xe0\0").end()
+    assert ask(nodes[2], "ruled", payload='{"speed": 7}', timeout_seconds=1).result()[1]["code"] == "absent"
 
 
 def test_a_bad_request_names_its_cause(nodes):

@@ -30,6 +30,8 @@ const SUBSCRIPTIONS_MAX: usize = 200;
 const CLIENTS_MAX: usize = 3;
 /// A worker notes one drop of a connection in this time, so the note for an answer may be that much older than its request.
 const DROP_SAMPLE_MS: u64 = 5_000;
+/// The request and the note have the group times of two nodes, which may differ by this much.
+const CLOCK_SKEW_MS: u64 = 500;
 
 /// Why no answer came. Among several clients, the last of these causes applies.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -97,16 +99,11 @@ pub(super) async fn diagnose(
 
 async fn search(api: &ApiState, request: &LoggedMessage, response_topic: &str) -> Result<Diagnosis, Problem> {
     // This comes first, because a client of MQTT 3 may have been disconnected for its answer.
-    let is_answer =
-        |denial: &Denial| denial.topic == response_topic && denial.last.0 + DROP_SAMPLE_MS >= request.stamp;
-    if let Some(denial) = denials(api, Dropped::NotAuthorized.label()).await?.into_iter().find(is_answer) {
-        return Ok(
-            Cause::Forbidden.with(format!("{} may not publish to {response_topic}.", denial.client_id))
-        );
+    if let Some(client_id) = refused_responder(api, Dropped::NotAuthorized, request, response_topic).await? {
+        return Ok(Cause::Forbidden.with(format!("{client_id} may not publish to {response_topic}.")));
     }
-    if let Some(denial) = denials(api, Dropped::TopicRule.label()).await?.into_iter().find(is_answer) {
-        let detail =
-            format!("A topic rule refused the answer of {}; `holdfast refusals` names it.", denial.client_id);
+    if let Some(client_id) = refused_responder(api, Dropped::TopicRule, request, response_topic).await? {
+        let detail = format!("A topic rule refused the answer of {client_id}; `holdfast refusals` names it.");
         return Ok(Cause::Forbidden.with(detail));
     }
     let topic = request.record().topic;
@@ -166,6 +163,29 @@ async fn denials(api: &ApiState, cause: &str) -> Result<Vec<Denial>, Problem> {
     Ok(found.answers.into_iter().flat_map(|(_, rows)| rows).collect())
 }
 
+/// A client whose answer to the request was dropped for this cause.
+async fn refused_responder(
+    api: &ApiState,
+    cause: Dropped,
+    request: &LoggedMessage,
+    response_topic: &str,
+) -> Result<Option<String>, Problem> {
+    let mut refused = denials(api, cause.label()).await?;
+    refused
+        .retain(|denial| denial.topic == response_topic && denial.last.0 + DROP_SAMPLE_MS >= request.stamp);
+    let Some(Denial { client_id, last, .. }) = refused.into_iter().max_by_key(|denial| denial.last) else {
+        return Ok(None);
+    };
+    // An older note is about an earlier answer. It stands for this one only while its client is connected.
+    let follows_request = last.0 + CLOCK_SKEW_MS >= request.stamp;
+    Ok((follows_request || is_connected(api, &client_id, request.record().topic).await?).then_some(client_id))
+}
+
+async fn is_connected(api: &ApiState, client_id: &str, topic: &str) -> Result<bool, Problem> {
+    let sessions = api.recorded_sessions(vec![client_id.to_owned()], Some(topic)).await?;
+    Ok(sessions.iter().any(|session| session.client.node.is_some()))
+}
+
 /// A connected client whose refused filter matches the topic, and is more specific than `best_granted`.
 async fn refused_subscriber(
     api: &ApiState,
@@ -182,9 +202,7 @@ async fn refused_subscriber(
         return Ok(None);
     };
     let detail = format!("{client_id} was not allowed to subscribe to {filter} at {last}.");
-    let sessions = api.recorded_sessions(vec![client_id], Some(topic)).await?;
-    let is_connected = sessions.iter().any(|session| session.client.node.is_some());
-    Ok(is_connected.then(|| Cause::Forbidden.with(detail)))
+    Ok(is_connected(api, &client_id, topic).await?.then(|| Cause::Forbidden.with(detail)))
 }
 
 async fn of_subscriber(
@@ -200,6 +218,6 @@ async fn of_subscriber(
         _ if session.client.node.is_none() => Cause::Absent.with(format!("{client_id} is not connected.")),
         // QoS 0 and shared subscriptions keep no record of a delivery.
         None => Cause::Unanswered.with(sentence),
-        Some(false) => Cause::Undelivered.with(sentence),
+        Some(false) => Cause::Undelivered.with(format!("{sentence} It may still get the request later.")),
     })
 }
