@@ -55,6 +55,7 @@ pub use mount_point::{MountFault, MountPoint};
 pub use ordered::PacketFlags;
 pub use password::{PasswordHash, generate_password};
 pub use patterns::{PatternFault, Patterns};
+pub use placeholders::has_placeholder;
 pub use policy::{Admission, Behavior, FileAccess, Policy};
 pub use principal::{CredentialProof, Principal, Proof, Rights};
 pub use provider::{

@@ -53,6 +53,11 @@ pub(crate) fn other_reading(filter: &str) -> Option<String> {
     Some(levels.join("/")).filter(|other| other != filter || has_escapes(other))
 }
 
+/// Whether a filter has a placeholder in any spelling, an unknown one, or an escape.
+pub fn has_placeholder(filter: &str) -> bool {
+    translate(filter).map_or(true, |stored| stored.contains("${"))
+}
+
 pub(crate) fn has_escapes(filter: &str) -> bool {
     ESCAPES.iter().any(|(escape, _)| filter.contains(escape))
 }
@@ -99,6 +104,12 @@ mod tests {
             assert_eq!(saved.clone().translated().unwrap(), saved);
         }
         assert_eq!(["v/${zone}/x", "v/${user"].map(translate), [Err("${zone}"), Err("${user")]);
+    }
+
+    #[test]
+    fn a_placeholder_is_found_inside_a_level_and_an_encoded_byte_is_none() {
+        assert_eq!(["v/pump-%u/cmd", "v/${user}", "v/${zone}"].map(has_placeholder), [true; 3]);
+        assert_eq!(["v/%c3%a4", "$v/100%"].map(has_placeholder), [false; 2]);
     }
 
     #[test]

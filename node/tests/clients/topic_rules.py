@@ -225,6 +225,7 @@ def test_a_mistake_is_named(nodes):
         ({"filter": "$share/g/a"}, "belongs to the broker"),
         ({"filter": "plant/${user}/#", "require": "false"}, "placeholders"),
         ({"filter": "plant/%c", "require": "false"}, "placeholders"),
+        ({"filter": "plant/pump-%u/#", "require": "false"}, "placeholders"),
         ({"filter": "$delayed/#", "require": "false"}, "target of a delayed message"),
         ({"expiry": "0s"}, "expiry"),
         ({"expiry": "1500ms"}, "whole seconds"),

@@ -6,7 +6,7 @@ use holdfast_node_base::message::Record;
 use holdfast_node_base::topic::is_same;
 
 use super::properties::{AddedProperty, PropertyBuffer, Sender};
-use super::requirement::Budget;
+use super::requirement::Evaluation;
 use super::rule_set::TopicRules;
 use crate::batch::{Message, MessageId};
 
@@ -124,12 +124,12 @@ impl RuleApplier {
             user: sender.user,
             common_name: sender.common_name,
         };
-        let budget = Budget::new(&message);
+        let evaluation = Evaluation::new(message);
         let result = self.matched.checks.iter().try_for_each(|index| {
             let rule = &self.rules.rules[*index];
-            rule.check(&message, &budget).map_err(|cause| RuleRefusal { rule: rule.name.clone(), cause })
+            rule.check(&evaluation).map_err(|cause| RuleRefusal { rule: rule.name.clone(), cause })
         });
-        self.work += budget.used();
+        self.work += evaluation.work();
         result
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! The unit of work is about one comparison. Work is counted and not timed, so all nodes decide alike.
 
+use std::cell::OnceCell;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use cel::common::ast::{Expr, LiteralValue, operators};
@@ -33,21 +34,49 @@ const POSITIONS_PER_WORK: usize = 4;
 
 const TOO_MUCH_WORK: &str = "`require` needs too many steps for this message";
 
+/// A message, and what all its rules share while they check it.
+pub(super) struct Evaluation<'a> {
+    pub(super) message: Message<'a>,
+    budget: Budget,
+    syntax: OnceCell<JsonSyntax>,
+}
+
+impl<'a> Evaluation<'a> {
+    pub(super) fn new(message: Message<'a>) -> Self {
+        Self { budget: Budget::new(&message), message, syntax: OnceCell::new() }
+    }
+
+    /// The work of all rules so far.
+    pub(super) fn work(&self) -> usize {
+        self.budget.used()
+    }
+
+    /// What the payload is as JSON. Only the first rule that asks pays for the parse.
+    fn json_syntax(&self) -> Result<JsonSyntax, &'static str> {
+        let payload = self.message.payload;
+        let is_parsed = self.syntax.get().is_some();
+        if !is_parsed && !self.budget.spend(payload.len() * DECODE_WORK) {
+            return Err(TOO_MUCH_WORK);
+        }
+        Ok(*self.syntax.get_or_init(|| JsonSyntax::of(payload)))
+    }
+}
+
 /// The work that all rules together do for one message.
-pub(super) struct Budget {
+struct Budget {
     /// It is atomic because the interpreter asks for `Sync`.
     used: AtomicUsize,
     max: usize,
 }
 
 impl Budget {
-    pub(super) fn new(message: &Message<'_>) -> Self {
+    fn new(message: &Message<'_>) -> Self {
         let bytes = message.topic.len() + message.properties.len() + message.payload.len();
         let max = MESSAGE_WORK_MIN + bytes * BUDGET_PER_BYTE;
         Self { used: AtomicUsize::new(0), max: max.min(MESSAGE_WORK_MAX) }
     }
 
-    pub(super) fn used(&self) -> usize {
+    fn used(&self) -> usize {
         self.used.load(Ordering::Relaxed).min(self.max)
     }
 
@@ -78,7 +107,8 @@ impl Requirement {
     }
 
     /// Fails with the cause unless the condition is true. The cause has no part of the payload, because viewers read it.
-    pub(super) fn check(&self, message: &Message<'_>, budget: &Budget) -> Result<(), &'static str> {
+    pub(super) fn check(&self, evaluation: &Evaluation<'_>) -> Result<(), &'static str> {
+        let Evaluation { message, budget, .. } = evaluation;
         let cost = &self.cost;
         let payload_bytes = if cost.reads_payload { message.payload.len() } else { 0 };
         if payload_bytes > PAYLOAD_BYTES_MAX {
@@ -92,12 +122,13 @@ impl Requirement {
         }
         let step_work = cost.loop_nodes * NODE_WORK + bytes * cost.loop_reads * (1 + search_work);
         let result = self.condition.resolve(message, &|| !budget.spend(step_work));
-        let has_syntax = |syntax| cost.reads_json && JsonSyntax::of(message.payload) == syntax;
         match result {
             // `||` hides an error of its other side.
             _ if !budget.spend(0) => Err(TOO_MUCH_WORK),
             // The condition has read the last value of the key, and a subscriber may read the first.
-            Ok(Value::Bool(true)) if has_syntax(JsonSyntax::DuplicateKey) => {
+            Ok(Value::Bool(true))
+                if cost.reads_json && evaluation.json_syntax()? == JsonSyntax::DuplicateKey =>
+            {
                 Err("an object in the payload has a duplicate key")
             }
             Ok(Value::Bool(true)) => Ok(()),
@@ -107,7 +138,9 @@ impl Requirement {
             Err(ExecutionError::NoSuchKey(_) | ExecutionError::IndexOutOfBounds(_)) => {
                 Err("the message lacks a field that `require` reads")
             }
-            Err(_) if has_syntax(JsonSyntax::Invalid) => Err("`require` fails on a payload that is not JSON"),
+            Err(_) if cost.reads_json && evaluation.json_syntax()? == JsonSyntax::Invalid => {
+                Err("`require` fails on a payload that is not JSON")
+            }
             Err(_) => {
                 Err("a value has the wrong type or range for `require`; numbers in a payload are doubles")
             }

@@ -2,7 +2,7 @@
 
 use std::sync::OnceLock;
 
-use holdfast_node_access::StoredDocument;
+use holdfast_node_access::{StoredDocument, has_placeholder};
 use holdfast_node_base::characters::has_disallowed;
 use holdfast_node_base::topic::{delayed, is_filter, is_reserved};
 use holdfast_node_base::units::duration;
@@ -11,8 +11,7 @@ use serde_json::Value;
 use utoipa::ToSchema;
 
 use super::properties::AddedProperty;
-use super::requirement::{Budget, Requirement};
-use crate::batch::Message;
+use super::requirement::{Evaluation, Requirement};
 use crate::failure::InvalidSetting;
 
 const UNREADABLE: &str = "this node cannot read the rule; set it again, or remove it";
@@ -84,11 +83,6 @@ impl TopicRuleDocument {
     }
 }
 
-/// Whether a filter has a placeholder of roles or mount points.
-fn has_placeholder(filter: &str) -> bool {
-    filter.contains("${") || filter.split('/').any(|level| matches!(level, "%u" | "%c" | "%C"))
-}
-
 /// A rule in force.
 #[derive(Debug)]
 pub(super) struct Rule {
@@ -128,7 +122,8 @@ impl Rule {
     }
 
     /// Fails with the cause if the rule refuses a message.
-    pub(super) fn check(&self, message: &Message<'_>, budget: &Budget) -> Result<(), &'static str> {
+    pub(super) fn check(&self, evaluation: &Evaluation<'_>) -> Result<(), &'static str> {
+        let message = &evaluation.message;
         let is_deletion = message.retain && message.payload.is_empty();
         if !self.is_readable {
             return Err(UNREADABLE);
@@ -138,6 +133,6 @@ impl Rule {
         }
         let Some(source) = self.document.require.as_ref().filter(|_| !is_deletion) else { return Ok(()) };
         let requirement = self.requirement.get_or_init(|| Requirement::parse(source).ok());
-        requirement.as_ref().ok_or(UNREADABLE)?.check(message, budget)
+        requirement.as_ref().ok_or(UNREADABLE)?.check(evaluation)
     }
 }

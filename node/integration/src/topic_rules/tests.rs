@@ -31,3 +31,19 @@ fn a_name_that_would_disconnect_subscribers_is_left_out() {
         assert_eq!(!record.properties.is_empty(), is_named);
     }
 }
+
+#[test]
+fn the_check_for_duplicate_keys_counts_once_for_all_rules() {
+    let payload = br#"{"speed":50}"#;
+    let work = |names: &[&'static str]| {
+        let document = r#"{"filter":"a","require":"payload.speed <= 100"}"#;
+        let cell = TopicRuleCell::default();
+        cell.load(names.iter().map(|name| StoredDocument { name, version: 1, document }));
+        let mut rules = cell.applier();
+        rules.apply(Record::sample("a", payload), Sender::default(), 0).expect("it meets the condition");
+        rules.work()
+    };
+    let first = work(&["first"]);
+    let second = work(&["first", "second"]) - first;
+    assert_eq!(first - second, 10 * payload.len());
+}
