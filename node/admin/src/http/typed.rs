@@ -64,12 +64,13 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
         );
         *request.headers_mut() = headers;
         let json = Json::from_request(request, state).await;
-        json.map(|Json(body)| Self(body)).map_err(|rejection| Problem::bad_request(cause_of(&rejection)))
+        json.map(|Json(body)| Self(body))
+            .map_err(|rejection| Problem::bad_request(rejection_detail(&rejection)))
     }
 }
 
 /// A wrong field is named by its path alone. Its line would mislead, because commands turn a TOML file into one line of JSON.
-fn cause_of(rejection: &JsonRejection) -> String {
+fn rejection_detail(rejection: &JsonRejection) -> String {
     let (JsonRejection::JsonDataError(_), Some(cause)) = (rejection, rejection.source()) else {
         return rejection.body_text();
     };
