@@ -1,5 +1,6 @@
 //! Hubs and workers inside the test, which decides the order of their turns.
 
+mod bootstrapping;
 mod many_sessions;
 mod owner;
 mod scram;

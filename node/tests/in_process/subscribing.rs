@@ -159,7 +159,12 @@ fn commits_subscribe(request: &Request) -> bool {
     matches!(**op, Kind::Subscribe(_))
 }
 
-fn plan(store: &Arc<MemoryStore>, clock: &Arc<TestClock>, events: &Arc<Mailbox<Event>>) -> HubConfig {
+/// The settings of a single node.
+pub(crate) fn plan(
+    store: &Arc<MemoryStore>,
+    clock: &Arc<TestClock>,
+    events: &Arc<Mailbox<Event>>,
+) -> HubConfig {
     let uuid = |number: u32| format!("00000000-0000-4000-8000-{number:012}");
     HubConfig {
         founding_key: ClusterKey::new([7; 32]),
