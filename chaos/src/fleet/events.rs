@@ -9,6 +9,7 @@ use holdfast_node::admin::ApiClient;
 use serde_json::{Value, json};
 
 use super::command::{Command, Kind, Pattern, Status};
+use super::lease_check::lost_lease;
 use super::nodes::Nodes;
 
 /// Time without progress after which an event has failed.
@@ -184,7 +185,7 @@ impl<'a> Run<'a> {
             }
             Event::Snapshot => self.measure("snapshot", |run| {
                 run.start(last + 1)?;
-                Ok(format!("{} snapshots", run.nodes.logged(last + 1, "installed a snapshot")?))
+                Ok(format!("{} snapshots", run.nodes.log(last + 1)?.matches("installed a snapshot").count()))
             }),
             Event::Drain => self.measure("drain and resume", Self::drain),
             Event::Leaders => self.measure("leaders", |run| {
@@ -210,10 +211,8 @@ impl<'a> Run<'a> {
         let cpu_seconds =
             cpu_after.iter().map(|(pid, after)| after - cpu_before.get(pid).unwrap_or(&0.0)).sum();
         for node in self.nodes.running() {
-            if self.nodes.logged(node, "stops serving")?
-                > self.nodes.logged(node, "stops serving: it was drained")?
-            {
-                return Err(io::Error::other(format!("node {} has lost its lease", node + 1)));
+            if let Some(line) = lost_lease(&self.nodes.log(node)?) {
+                return Err(io::Error::other(format!("node {} has lost its lease ({line})", node + 1)));
             }
         }
         if status.retries > 0 {
@@ -381,7 +380,13 @@ impl<'a> Run<'a> {
         self.closed_max = devices + u64::from(MEMBERS);
         self.nodes.request(0, "POST /api/v1/cluster/nodes/2/drain")?;
         self.await_count("disconnects", devices, |status| status.closed)?;
-        self.resume(1, &self.nodes.running()[2..])
+        let note = self.resume(1, &self.nodes.running()[2..])?;
+        // The log of the node names the drain only once the node has applied it.
+        self.await_zero("node 2 to apply its drain", |run, _| {
+            let cluster = run.nodes.request(1, "GET /api/v1/cluster").ok()?;
+            (cluster["nodes"][1]["state"] == "draining").then_some(0)
+        })?;
+        Ok(note)
     }
 
     fn change_password(&mut self) -> Note {

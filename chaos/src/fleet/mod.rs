@@ -2,6 +2,7 @@
 
 mod report;
 mod events;
+mod lease_check;
 mod nodes;
 mod node_process;
 mod worker_thread;

@@ -141,8 +141,8 @@ impl Nodes {
         }
     }
 
-    /// How often a node has logged a text.
-    pub(super) fn logged(&self, node: usize, text: &str) -> io::Result<usize> {
-        Ok(fs::read_to_string(self.path(node, "log"))?.matches(text).count())
+    /// All that a node has logged.
+    pub(super) fn log(&self, node: usize) -> io::Result<String> {
+        fs::read_to_string(self.path(node, "log"))
     }
 }

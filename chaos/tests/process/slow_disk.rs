@@ -89,3 +89,44 @@ fn a_node_with_a_slow_disk_gives_its_leaders_away() {
         std::thread::sleep(Duration::from_millis(50));
     }
 }
+
+#[test]
+fn a_node_that_is_refused_before_it_has_stored_its_drain_names_the_drain() {
+    let environment = vec![("HOLDFAST_WORKERS".to_owned(), "1".to_owned())];
+    let config = ClusterConfig { environment, ..ClusterConfig::new(binary::holdfast(), 3) };
+    let cluster = Cluster::local(&config, &mut Seed::new(3)).expect("the nodes can be prepared");
+    cluster.start_all(TIMEOUT).expect("the nodes serve");
+    // The leader of the meta group applies a drain first, so the slow node is another one.
+    let (_, view) = cluster.nodes()[0].request("GET /api/v1/cluster", TIMEOUT).expect("it answers");
+    let view: serde_json::Value = serde_json::from_str(&view).expect("it is JSON");
+    let good = &cluster.nodes()[0];
+    let slow = &cluster.nodes()[if view["meta_group"]["leader"] == 3 { 1 } else { 2 }];
+    let id = slow.id().expect("it serves");
+    let mut publisher = Client::open(slow.mqtt(), &clean_connect("publisher"), TIMEOUT).expect("it serves").0;
+    slow.faults()
+        .expect("it is a local process")
+        .set_sync_micros(1_300_000)
+        .expect("the file can be written");
+    let (status, body) =
+        good.request(&format!("POST /api/v1/cluster/nodes/{id}/drain"), TIMEOUT).expect("it answers");
+    assert!((200..300).contains(&status), "{body}");
+
+    // While the slow node still syncs its drain, the others refuse these messages and the renewal of its lease.
+    let mut packets = Vec::new();
+    for packet_id in 1..=20 {
+        let topic = format!("kelp/{packet_id}");
+        let message = Publish { topic: &topic, payload: b"", qos: 1, dup: false, retain: false, packet_id };
+        wire::publish(&mut packets, Level::V4, &message);
+    }
+    // On a busy machine the node may have closed the connection already.
+    drop(publisher.send(&packets));
+
+    let began = Instant::now();
+    while !slow.why_not_serving().contains("drained") {
+        assert!(began.elapsed() < TIMEOUT, "{}", slow.why_not_serving());
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    let path = cluster.directory().expect("it is local").join(format!("node-{id}/node.log"));
+    let log = std::fs::read_to_string(path).expect("the node has a log");
+    assert!(log.contains("it was drained") && !log.contains("expired"), "{log}");
+}

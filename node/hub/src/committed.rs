@@ -264,12 +264,18 @@ impl Hub {
         let Some(row) = self.groups.meta().node(number) else { return };
         let (state, boot, closed) = (row.member_state(), row.boot, row.closed);
         tracing::info!(node = number, ?state, "a node of the cluster has changed its state");
+        let had_lease = self.lease.cluster.is_alive(number);
         if closed == boot {
             self.lease.cluster.remove(number, boot);
             self.close_boots_in_led_groups();
         }
         if number == self.node() && state != MemberState::Full {
-            self.stop_serving("it was drained or removed");
+            if self.serving.is_some() {
+                self.stop_serving("it was drained or removed");
+            } else if had_lease {
+                // A leader's refusal may have stopped this node first, without naming the cause.
+                tracing::warn!(boot, "the lease of this node was revoked because it was drained or removed");
+            }
             // Its shared subscriptions have no dispatcher until their groups have moved.
             self.groups.leaders.balance_soon();
         }

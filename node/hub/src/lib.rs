@@ -348,7 +348,7 @@ impl Hub {
         for round in 0..ROUNDS_MAX {
             let new = match self.propose() {
                 Err(Refusal::Closed) => {
-                    self.stop_serving("the cluster has revoked its lease");
+                    self.stop_serving(membership::lease::LEASE_REVOKED);
                     false
                 }
                 other => other.map_err(HubError::Refused)?,

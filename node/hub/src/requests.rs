@@ -20,7 +20,7 @@ use crate::delivery::barriers::{self, Waiter};
 use crate::delivery::feeds::{self, path_progress};
 use crate::groups::error::HubError;
 use crate::membership::leadership;
-use crate::membership::lease::LEASE_ENDED;
+use crate::membership::lease::{LEASE_ENDED, LEASE_REVOKED};
 use crate::membership::members::{node_operation, placement_operation};
 use crate::peers::peer_message::{
     self, AppFrame, ChangeConfirmed, ConfirmChange, NodeStatus, PeerMessageKind,
@@ -384,7 +384,7 @@ impl Hub {
             && serving.proposals.belong_to(node, boot)
             && serving.proposals.refused(group, seq, refusal, now)
         {
-            self.stop_serving("the cluster has revoked its lease");
+            self.stop_serving(LEASE_REVOKED);
         }
     }
 

@@ -31,6 +31,9 @@ use crate::proposals::queue::meta_command;
 
 /// The reason that the log names when the lease has ended by the clock.
 pub(crate) const LEASE_ENDED: &str = "its lease has expired";
+/// The reason that the log names when a leader refuses this boot. The refusal does not say whether the lease has expired or
+/// the node was drained, and it can arrive before the entry of the meta group that does.
+pub(crate) const LEASE_REVOKED: &str = "the cluster has revoked its lease";
 /// Time that the first request for a boot epoch waits for its answer. Each further one waits twice as long.
 const REQUEST_RETRY: Duration = Duration::from_millis(500);
 const REQUEST_RETRY_MAX: Duration = Duration::from_secs(4);

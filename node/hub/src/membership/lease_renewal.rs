@@ -9,7 +9,7 @@ use holdfast_node_base::fault::Fault;
 use holdfast_node_base::routing::META;
 use holdfast_node_state::meta::MetaKind;
 
-use super::lease::{LeaseAction, LeaseView};
+use super::lease::{LEASE_REVOKED, LeaseAction, LeaseView};
 use crate::Hub;
 use crate::peers::leader_queries::{self, LeaderQuery, QueryOrigin};
 use crate::proposals::on_commit::OnCommit;
@@ -86,7 +86,7 @@ fn request_renewal(hub: &mut Hub) {
         let Some(answer) = answer.filter(|_| hub.boot() == Some(boot)) else { return };
         match answer.index {
             Some(index) => hub.lease.renewed(sent, Index::new(index)),
-            None => hub.stop_serving("the other nodes consider its lease expired"),
+            None => hub.stop_serving(LEASE_REVOKED),
         }
     });
 }
