@@ -10,9 +10,9 @@ use std::ops::Range;
 
 use crate::store::{Batch, Op, Space};
 
-/// Changes from which the buffer is full. It spans the entries of a connect and its SUBSCRIBE during a storm of them, and sorted
-/// keys that lie close together share most of their search in the memtable. The hub writes it in one turn, which limits its size.
-const CHANGES_MAX: usize = 16_384;
+/// Changes from which the buffer is full. Sorted keys that lie close together share most of their search in the memtable.
+/// The hub writes the buffer in one turn: four times as many changes save no CPU time, and more than double its longest turn.
+const CHANGES_MAX: usize = 4_096;
 /// Bytes of keys and values from which the buffer is full.
 const BYTES_MAX: usize = 2 << 20;
 /// Bytes from which a batch is not worth a copy.
