@@ -26,6 +26,7 @@ pub use view::{Member, Moves, Partition, Replica, View};
 
 use self::hook::HookedNode;
 use self::node::REQUEST_TIMEOUT;
+pub(crate) use self::process::STOPS_SERVING;
 use self::process::{Ports, Process};
 use self::security::Security;
 use self::shim::Shim;

@@ -22,7 +22,7 @@ const LOG_TAIL_LINES: usize = 20;
 const PORT_IN_USE: &str = "Address already in use (os error 98)";
 
 /// Words of the line that a node logs when its lease ends, or when it is fenced.
-const STOPS_SERVING: &str = "this node stops serving";
+pub(crate) const STOPS_SERVING: &str = "this node stops serving";
 
 /// Name of the copy of a data directory, beside it.
 const COPY: &str = "copy";

@@ -1,17 +1,18 @@
 //! Finds in the log of a node whether it has stopped serving for any cause but a drain.
 
-const STOPS: &str = "this node stops serving: ";
+use crate::cluster::STOPS_SERVING;
+
 const DRAINED: &str = "it was drained";
-/// The cause that a node names if a leader refuses it before it has applied its drain, or the expiry of its lease.
+/// What a node logs when a leader refuses it. It does not know yet whether it was drained or its lease has expired.
 const REVOKED: &str = "the cluster has revoked its lease";
 /// The line that follows if the cause was a drain.
 const REVOKED_BY_DRAIN: &str = "was revoked because it was drained";
 
-/// The first line of such a stop.
+/// The first line in which the node stops serving without a drain.
 pub(super) fn lost_lease(log: &str) -> Option<&str> {
     let drained_boots: Vec<_> =
         log.lines().filter(|line| line.contains(REVOKED_BY_DRAIN)).filter_map(boot).collect();
-    log.lines().filter(|line| line.contains(STOPS)).find(|line| {
+    log.lines().filter(|line| line.contains(STOPS_SERVING)).find(|line| {
         let is_revoked_by_drain =
             line.contains(REVOKED) && boot(line).is_some_and(|boot| drained_boots.contains(&boot));
         !line.contains(DRAINED) && !is_revoked_by_drain

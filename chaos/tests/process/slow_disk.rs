@@ -15,12 +15,18 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const SYNC_MICROS: u32 = 6_000_000;
 const PINGREQ: [u8; 2] = [0xc0, 0];
 
+/// A cluster that serves, with one worker on each node.
+fn started_cluster(nodes: usize, mut seed: Seed) -> Cluster {
+    let environment = vec![("HOLDFAST_WORKERS".to_owned(), "1".to_owned())];
+    let config = ClusterConfig { environment, ..ClusterConfig::new(binary::holdfast(), nodes) };
+    let cluster = Cluster::local(&config, &mut seed).expect("the nodes can be prepared");
+    cluster.start_all(TIMEOUT).expect("the nodes serve");
+    cluster
+}
+
 #[test]
 fn keep_alive_does_not_expire_while_the_node_does_not_read() {
-    let environment = vec![("HOLDFAST_WORKERS".to_owned(), "1".to_owned())];
-    let config = ClusterConfig { environment, ..ClusterConfig::new(binary::holdfast(), 1) };
-    let cluster = Cluster::local(&config, &mut Seed::new(1)).expect("a node can be prepared");
-    cluster.start_all(TIMEOUT).expect("the node serves");
+    let cluster = started_cluster(1, Seed::new(1));
     let node = &cluster.nodes()[0];
     let open = |connect| Client::open(node.mqtt(), &connect, TIMEOUT).expect("the node accepts clients").0;
     let mut pinging = open(Connect { keep_alive: 1, ..clean_connect("pinging") });
@@ -55,10 +61,7 @@ fn keep_alive_does_not_expire_while_the_node_does_not_read() {
 
 #[test]
 fn a_node_with_a_slow_disk_gives_its_leaders_away() {
-    let environment = vec![("HOLDFAST_WORKERS".to_owned(), "1".to_owned())];
-    let config = ClusterConfig { environment, ..ClusterConfig::new(binary::holdfast(), 5) };
-    let cluster = Cluster::local(&config, &mut Seed::new(2)).expect("the nodes can be prepared");
-    cluster.start_all(TIMEOUT).expect("the nodes serve");
+    let cluster = started_cluster(5, Seed::new(2));
     let [good, .., slow] = cluster.nodes() else { unreachable!("there are five") };
     let id = slow.id().expect("it serves");
     slow.faults().expect("it is a local process").set_sync_micros(500_000).expect("the file can be written");
@@ -92,10 +95,7 @@ fn a_node_with_a_slow_disk_gives_its_leaders_away() {
 
 #[test]
 fn a_node_that_is_refused_before_it_has_stored_its_drain_names_the_drain() {
-    let environment = vec![("HOLDFAST_WORKERS".to_owned(), "1".to_owned())];
-    let config = ClusterConfig { environment, ..ClusterConfig::new(binary::holdfast(), 3) };
-    let cluster = Cluster::local(&config, &mut Seed::new(3)).expect("the nodes can be prepared");
-    cluster.start_all(TIMEOUT).expect("the nodes serve");
+    let cluster = started_cluster(3, Seed::new(3));
     // The leader of the meta group applies a drain first, so the slow node is another one.
     let (_, view) = cluster.nodes()[0].request("GET /api/v1/cluster", TIMEOUT).expect("it answers");
     let view: serde_json::Value = serde_json::from_str(&view).expect("it is JSON");
@@ -103,6 +103,7 @@ fn a_node_that_is_refused_before_it_has_stored_its_drain_names_the_drain() {
     let slow = &cluster.nodes()[if view["meta_group"]["leader"] == 3 { 1 } else { 2 }];
     let id = slow.id().expect("it serves");
     let mut publisher = Client::open(slow.mqtt(), &clean_connect("publisher"), TIMEOUT).expect("it serves").0;
+    // A sync outlasts the interval between two renewals.
     slow.faults()
         .expect("it is a local process")
         .set_sync_micros(1_300_000)
