@@ -135,12 +135,15 @@ def test_a_burst_of_costly_messages_lets_other_clients_of_the_worker_pass(tmp_pa
         put(node, "topic_rules/costly", {"filter": "costly", "require": "size(payload.map(n, payload)) > 0"})
         burst, other = speak(client_id="burst", broker=node), speak(client_id="other", broker=node)
         other.subscribe("mark")
-        first, last = (mqtt.publish("mark", payload, 0, version=5) for payload in (b"first", b"last"))
         costly = mqtt.publish("costly", b"[" + b"1," * 400 + b"1]", 0, version=5)
-        burst.send(first + costly * 150 + last)
-        assert other.message().payload == b"first"
+        # The burst takes seconds of CPU time. With a mark after each message, a read waits for one turn only.
+        marks = [b"%d" % number for number in range(151)]
+        burst.send(costly.join(mqtt.publish("mark", mark, 0, version=5) for mark in marks))
+        assert other.message().payload == marks[0]
         other.publish("mark", b"between", 0)
-        assert [other.message().payload for _ in range(2)] == [b"between", b"last"]
+        received = [other.message().payload for _ in marks]
+        assert received.index(b"between") < received.index(marks[-1])
+        assert [payload for payload in received if payload != b"between"] == marks[1:]
 
 
 def test_a_deletion_passes_unless_the_rule_forbids_it(rule, writer, name):
