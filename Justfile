@@ -107,7 +107,7 @@ release-test *args:
     @scripts/tools.sh containers
     {{source_env}} scripts/release-test.sh {{args}}
 
-# Upgrade three and five nodes of earlier commits or tags to this one under load (default: 80d465c and ca304a1e)
+# Upgrade three and five nodes of earlier commits or tags to this one under load (default: 80d465c, ca304a1e and 62c16269)
 upgrade-test *commit: rocksdb
     @scripts/tools.sh test
     {{env}} scripts/upgrade-test.sh {{commit}}

@@ -18,6 +18,7 @@ import time
 import pytest
 import raw as mqtt
 import released_levels
+import released_levels_15
 from access_api import EVERYTHING, add_user, enter, findings, store
 from broker import Broker, binary, call, until
 from stalls import Disk
@@ -30,6 +31,8 @@ CONFIG = "partitions = 4\nsession_groups = 2\nallow_anonymous = true\n" + releas
 FOR_EVER, NO_LOCAL, CONTENT_TYPE = b"\x11\xff\xff\xff\xff", 4, b"\x03\0\x04kelp"
 # The first part is in the flushed state, and the second only in the log of a node that was killed.
 PARTS = ("flushed", "logged")
+# The stored forms that each release has added.
+LEVELS = {"ca304a1e": released_levels, "62c16269": released_levels_15}
 
 
 def session(node, client_id, present=False, **options):
@@ -109,8 +112,8 @@ def unpack(monkeypatch, tmp_path):
 
     def run(commit, directory):
         subprocess.run(["tar", "-xzf", ARCHIVES / f"{commit}.tar.gz", "-C", directory], check=True)
-        if commit in ("4ffbf04", "80d465c"):
-            # Their sessions expire after seven days, so the clocks of the nodes show an hour after the archive was written.
+        if commit != "ca304a1e":
+            # Sessions expire and delayed messages become due, so the clocks of the nodes show an hour after the archive was written.
             written = (directory / "single/data/IDENTITY").stat().st_mtime
             with disk.faults.open("r+b") as file:
                 file.write(struct.pack("q", int((written + 3600 - time.time()) * 1e9)))
@@ -134,19 +137,20 @@ def check_single_node(directory):
             node.kill()
 
 
-@pytest.mark.parametrize("commit", ["4ffbf04", "80d465c", "ca304a1e"])
+@pytest.mark.parametrize("commit", ["4ffbf04", "80d465c", "ca304a1e", "62c16269"])
 def test_the_directory_of_a_release_opens_whole(tmp_path, unpack, commit):
     unpack(commit, tmp_path)
     check_single_node(tmp_path / "single")
 
 
-def test_the_stored_forms_of_the_feature_levels_6_to_12_keep_their_meaning(tmp_path, unpack):
-    unpack("ca304a1e", tmp_path)
-    node = released_levels.node_in(tmp_path / "levels")
+@pytest.mark.parametrize("commit", LEVELS)
+def test_the_stored_forms_of_the_feature_levels_of_a_release_keep_their_meaning(tmp_path, unpack, commit):
+    unpack(commit, tmp_path)
+    node = LEVELS[commit].node_in(tmp_path / "levels")
     for part in PARTS:
         node.start()
         try:
-            released_levels.check(node, part)
+            LEVELS[commit].check(node, part)
         finally:
             node.kill()
 
@@ -228,12 +232,12 @@ def write_archive(commit, directory):
         held += fill(cluster.nodes, PARTS[1])
         for node in cluster.nodes:
             node.kill()
-    if commit not in ("4ffbf04", "80d465c"):
-        node = released_levels.node_in(directory / "levels")
+    if commit in LEVELS:
+        node = LEVELS[commit].node_in(directory / "levels")
         for part, end in zip(PARTS, (node.stop, node.kill), strict=True):
             node.start()
             try:
-                held += released_levels.fill(node, part)
+                held += LEVELS[commit].fill(node, part)
             finally:
                 end()
     with tarfile.open(ARCHIVES / f"{commit}.tar.gz", "w:gz") as archive:
