@@ -21,6 +21,7 @@ pub mod broker;
 pub mod client;
 pub mod endpoint;
 mod http;
+mod http_sink;
 pub mod transport;
 pub mod process;
 #[doc(hidden)]

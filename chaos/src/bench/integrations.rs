@@ -8,11 +8,11 @@ use std::{fs, io, thread};
 use holdfast_node::admin::{ApiClient, IntegrationCommand};
 use serde_json::{Value, json};
 
-use super::http_sink::HttpSink;
 use super::table::{IntegrationSetup, Workload};
 use super::{BenchArgs, TIMEOUT};
 use crate::broker::{Broker, Instance, Launcher};
 use crate::http;
+use crate::http_sink::HttpSink;
 use crate::load::{self, Figures, LoadArgs};
 use crate::wait::wait_until;
 

@@ -32,7 +32,6 @@ mod machine;
 mod disk;
 mod access;
 mod integrations;
-mod http_sink;
 mod cluster;
 mod metrics;
 

@@ -101,6 +101,11 @@ impl Node {
         }
     }
 
+    /// Lets the stopped node start from a backup.
+    pub(crate) fn restore(&self, backup: &Path) -> io::Result<()> {
+        self.process()?.restore(backup)
+    }
+
     /// Copies the data directory of the stopped node.
     pub(crate) fn copy_data(&self) -> io::Result<()> {
         self.process()?.copy_data()

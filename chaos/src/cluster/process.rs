@@ -250,6 +250,12 @@ impl Process {
         Ok(())
     }
 
+    /// Makes a copy of a backup the data directory. The node has the number that the backup names.
+    pub(super) fn restore(&self, backup: &Path) -> io::Result<()> {
+        self.reset()?;
+        check_status(Command::new("cp").arg("-a").arg(backup).arg(&self.data).status()?)
+    }
+
     /// Copies the data directory of the stopped process, for [`Process::run_on_copy`].
     pub(super) fn copy_data(&self) -> io::Result<()> {
         check_status(Command::new("cp").arg("-a").arg(&self.data).arg(self.home.join(COPY)).status()?)

@@ -5,10 +5,10 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use holdfast_node::admin::ApiArgs;
 
-use super::{Outcome, Storm};
+use super::{Outcome, Storm, crossings, nemesis};
 use crate::broker::find_holdfast;
 use crate::cluster::{Cluster, ClusterConfig, Hooks};
 use crate::endpoint::{ClientArgs, Endpoint};
@@ -16,6 +16,15 @@ use crate::seed::Seed;
 
 /// Settings of the nodes: logs are compacted early, so that a node that was away for long needs a snapshot.
 const SETTINGS: [(&str, &str); 2] = [("HOLDFAST_RETENTION_AGE", "1m"), ("HOLDFAST_RETENTION_BYTES", "1MiB")];
+
+/// The clients and faults of a storm.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Scenario {
+    /// Publishers, subscribers, wills and shared subscriptions
+    Standard,
+    /// Also integrations, delayed messages, tenants and topic rules, an operator who changes them, and a restore
+    Crossings,
+}
 
 /// Arguments of `holdfast-chaos storm`.
 #[derive(Args, Debug)]
@@ -27,6 +36,9 @@ pub struct StormArgs {
     /// Nodes to start; each group has three replicas, and a dead node is replaced after five seconds
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=7))]
     nodes: u16,
+    /// What the clients and the operator do; `crossings` needs nodes of its own, without --secured
+    #[arg(long, value_enum, default_value = "standard")]
+    scenario: Scenario,
     /// MQTT addresses of the nodes of a running cluster
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     targets: Vec<String>,
@@ -101,9 +113,24 @@ impl StormArgs {
     fn storm(&self) -> io::Result<Storm> {
         let names: &[String] =
             if self.nemesis.iter().any(|name| name == "all") { &[] } else { &self.nemesis };
-        let mut storm = Storm::new(self.cluster()?, self.seed, names)?;
+        let mut storm = match self.scenario {
+            Scenario::Standard => Storm::new(self.cluster()?, self.seed, names)?,
+            Scenario::Crossings => self.crossings(names)?,
+        };
         (storm.duration, storm.rate, storm.recovery_timeout) = (self.duration, self.rate, self.patience);
         storm.command = self.rerun_command();
+        Ok(storm)
+    }
+
+    fn crossings(&self, names: &[String]) -> io::Result<Storm> {
+        if self.secured || !self.targets.is_empty() {
+            return Err(io::Error::other(
+                "--scenario crossings works neither with --targets nor with --secured",
+            ));
+        }
+        let mut storm = Storm::with_faults(self.cluster()?, self.seed, names, &nemesis::of_crossings())?;
+        let directory = storm.cluster.directory().map(PathBuf::from);
+        storm.restored_node = Some(ClusterConfig { nodes: 1, spares: 0, directory, ..self.config()? });
         Ok(storm)
     }
 
@@ -128,10 +155,15 @@ impl StormArgs {
                 "--transport, --ca, --user and --password-file need --targets; --secured starts nodes with TLS and a user",
             ));
         }
+        Cluster::local(&self.config()?, &mut Seed::new(!self.seed))
+    }
+
+    fn config(&self) -> io::Result<ClusterConfig> {
+        let of_scenario = crossings::SETTINGS.into_iter().filter(|_| self.scenario == Scenario::Crossings);
         let mode = self.ignore_local_replicas.then_some(("HOLDFAST_IGNORE_LOCAL_REPLICAS", "1"));
         let replacement = (self.nodes > 3).then_some(("HOLDFAST_CLUSTER_REPLACE_AFTER", "5s"));
-        let environment = SETTINGS.into_iter().chain(mode).chain(replacement);
-        let config = ClusterConfig {
+        let environment = SETTINGS.into_iter().chain(of_scenario).chain(mode).chain(replacement);
+        Ok(ClusterConfig {
             binary: find_holdfast(self.holdfast.as_deref())?,
             nodes: usize::from(self.nodes),
             spares: usize::from(self.nodes > 1),
@@ -139,8 +171,7 @@ impl StormArgs {
             environment: environment.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
             proxied: true,
             secured: self.secured,
-        };
-        Cluster::local(&config, &mut Seed::new(!self.seed))
+        })
     }
 
     fn endpoints(&self) -> io::Result<Vec<Endpoint>> {
@@ -166,6 +197,8 @@ impl StormArgs {
             None if self.targets.is_empty() => format!("--nodes {}", self.nodes),
             None => self.target_arguments(),
         };
+        let nodes =
+            if self.scenario == Scenario::Crossings { nodes + " --scenario crossings" } else { nodes };
         let nodes = if self.secured { nodes + " --secured" } else { nodes };
         let nodes = if self.ignore_local_replicas { nodes + " --ignore-local-replicas" } else { nodes };
         format!(

@@ -2,12 +2,14 @@
 
 mod run;
 mod disk_logs;
+mod crossings;
 mod work_queue;
 mod republish;
-mod side_client;
 mod watch;
 mod schedule;
 mod nemesis;
+mod side_client;
+mod api;
 mod context;
 mod args;
 
@@ -19,7 +21,7 @@ use std::time::Duration;
 pub use args::StormArgs;
 
 use self::nemesis::Nemesis;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, ClusterConfig};
 use crate::report::Report;
 use holdfast_chaos_checkers::check;
 
@@ -43,6 +45,8 @@ pub struct Storm {
     strict: bool,
     /// Command that starts the same storm again.
     command: String,
+    /// In the scenario `crossings`: the settings of the node that is restored at its end.
+    restored_node: Option<ClusterConfig>,
 }
 
 impl Storm {
@@ -51,9 +55,14 @@ impl Storm {
     /// # Errors
     /// [`io::Error`] that lists the known faults, if a name is unknown. The caller prints it and exits with 1.
     pub fn new(cluster: Cluster, seed: u64, names: &[String]) -> io::Result<Storm> {
+        Self::with_faults(cluster, seed, names, &nemesis::ALL)
+    }
+
+    /// As [`Storm::new`], with other faults to choose from.
+    fn with_faults(cluster: Cluster, seed: u64, names: &[String], known: &[Nemesis]) -> io::Result<Storm> {
         let wanted = match names {
-            [] => nemesis::ALL.to_vec(),
-            names => names.iter().map(|name| find_nemesis(name)).collect::<io::Result<Vec<_>>>()?,
+            [] => known.to_vec(),
+            names => names.iter().map(|name| find_nemesis(name, known)).collect::<io::Result<Vec<_>>>()?,
         };
         let mut nemeses = Vec::new();
         let mut not_tried = Vec::new();
@@ -73,6 +82,7 @@ impl Storm {
             not_tried,
             strict: !names.is_empty(),
             command: String::new(),
+            restored_node: None,
         })
     }
 
@@ -131,10 +141,10 @@ impl Outcome {
     }
 }
 
-fn find_nemesis(name: &str) -> io::Result<Nemesis> {
-    nemesis::named(name).ok_or_else(|| {
+fn find_nemesis(name: &str, known: &[Nemesis]) -> io::Result<Nemesis> {
+    known.iter().copied().find(|nemesis| nemesis.name == name).ok_or_else(|| {
         let line = |nemesis: &Nemesis| format!("\n  {:<16} {}", nemesis.name, nemesis.description);
-        let lines: String = nemesis::ALL.iter().map(line).collect();
+        let lines: String = known.iter().map(line).collect();
         io::Error::other(format!("unknown fault `{name}`; known are{lines}"))
     })
 }

@@ -7,6 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::context::{FaultLog, StormContext};
+use super::crossings::Crossings;
 use super::nemesis::NEED_ETHERNET_MTU;
 use super::republish::Republish;
 use super::schedule::{Round, Schedule};
@@ -43,6 +44,7 @@ struct StormRun<'a> {
     context: &'a StormContext<'a>,
     work_queue: Option<&'a WorkQueue<'a>>,
     republish: Option<&'a Republish<'a>>,
+    crossings: Option<&'a Crossings>,
     /// Number of clients that must be ready before the first fault.
     awaited: u64,
     progress_checks: Vec<ProgressCheck>,
@@ -63,10 +65,13 @@ pub(super) fn run(storm: &Storm, progress: &mut dyn Write) -> io::Result<(Report
     let awaited = clients.iter().filter(|client| client.is_awaited()).count() as u64;
     let work_queue = WorkQueue::new(&context, storm.seed)?;
     let republish = Republish::new(&context)?;
+    let crossings =
+        storm.restored_node.as_ref().map(|_| Crossings::new(&context, Seed::new(storm.seed))).transpose()?;
     let mut run = StormRun {
         context: &context,
         work_queue: work_queue.as_ref(),
         republish: republish.as_ref(),
+        crossings: crossings.as_ref(),
         awaited,
         progress_checks: Vec::new(),
         rounds: Vec::new(),
@@ -86,6 +91,7 @@ pub(super) fn run(storm: &Storm, progress: &mut dyn Write) -> io::Result<(Report
         let threads = start_clients(scope, &context, clients, &mut run.progress_checks);
         work_queue.iter().for_each(|queue| queue.start(scope));
         republish.iter().for_each(|republish| republish.start(scope, Seed::new(storm.seed)));
+        crossings.iter().for_each(|crossings| crossings.start(scope, &context, storm.duration));
         let ran = run.run_rounds(storm, schedule, &mut recorder);
         signals.stop.store(true, Ordering::SeqCst);
         let events: Vec<Event> = threads.into_iter().flat_map(|thread| joined(thread.join())).collect();
@@ -94,17 +100,11 @@ pub(super) fn run(storm: &Storm, progress: &mut dyn Write) -> io::Result<(Report
         ran.map(|()| (events, observed))
     })?;
     let seconds = context.now().as_secs_f64();
-    let (mut failures, rounds) = (run.failures, run.rounds);
-    history.incomplete = context.is_aborted();
     history.events = events;
     history.events.extend(recorder.events);
-    failures.extend(view_failures(&observed));
     let rss_bytes_max = observed.iter().map(|observed| observed.rss_bytes_max).collect();
-    history.events.extend(observed.into_iter().flat_map(|observed| observed.events));
-    if storm.cluster.directory().is_some() {
-        print(progress, "stopping the nodes and reading their logs")?;
-    }
-    collect_logs(&storm.cluster, context.now(), &mut history, &mut failures);
+    run.finish(storm, observed, &mut history)?;
+    let (mut failures, rounds) = (run.failures, run.rounds);
     let FaultLog { events, spans } = context.into_log();
     history.events.extend(events);
     history.events.sort_by_key(|event| event.at);
@@ -169,6 +169,40 @@ impl StormRun<'_> {
         Ok(())
     }
 
+    /// Prints the summaries, and notes the violations.
+    fn note(&mut self, results: impl IntoIterator<Item = Result<String, String>>) -> io::Result<()> {
+        for result in results {
+            match result {
+                Ok(summary) => self.print(&summary)?,
+                Err(violation) => self.failures.push(violation),
+            }
+        }
+        Ok(())
+    }
+
+    /// Stops the nodes, adds what they know to the history, and tries the backup if there is one.
+    fn finish(
+        &mut self,
+        storm: &Storm,
+        observed: Vec<NodeObservation>,
+        history: &mut History,
+    ) -> io::Result<()> {
+        history.incomplete = self.context.is_aborted();
+        self.failures.extend(view_failures(&observed));
+        history.events.extend(observed.into_iter().flat_map(|observed| observed.events));
+        if storm.cluster.directory().is_some() {
+            print(self.progress, "stopping the nodes and reading their logs")?;
+        }
+        collect_logs(&storm.cluster, self.context.now(), history, &mut self.failures);
+        if let Some((crossings, config)) = self.crossings.zip(storm.restored_node.as_ref())
+            && !self.context.is_aborted()
+        {
+            self.print("restoring the backup")?;
+            self.note(crossings.restore(config, storm.recovery_timeout)?)?;
+        }
+        Ok(())
+    }
+
     /// Waits for the clients, runs the rounds, and waits for all deliveries.
     fn run_rounds(
         &mut self,
@@ -185,6 +219,7 @@ impl StormRun<'_> {
             self.context.abort();
             return Ok(());
         }
+        self.note(self.crossings.map(|crossings| Ok(crossings.description())))?;
         signals.publish.store(true, Ordering::SeqCst);
         signals.may_leave.store(true, Ordering::SeqCst);
         let end = Instant::now() + storm.duration;
@@ -196,14 +231,11 @@ impl StormRun<'_> {
         }
         self.print("no more faults: waiting for all deliveries")?;
         if !self.context.is_aborted() {
+            self.note(self.crossings.map(Crossings::finish_actions))?;
             self.failures.extend(drain(&signals, QUIET));
-            let results = [self.work_queue.map(WorkQueue::settle), self.republish.map(Republish::settle)];
-            for result in results.into_iter().flatten() {
-                match result {
-                    Ok(summary) => self.print(&summary)?,
-                    Err(violation) => self.failures.push(violation),
-                }
-            }
+            self.note(self.work_queue.map(WorkQueue::settle))?;
+            self.note(self.republish.map(Republish::settle))?;
+            self.note(self.crossings.map(|crossings| crossings.settle(self.context)).unwrap_or_default())?;
             for node in self.context.cluster.members() {
                 let address = self.context.node(node).mqtt();
                 self.failures.extend(read_retained(address, recorder).err());

@@ -8,6 +8,9 @@ use holdfast_chaos::storm::{Outcome, Storm};
 
 use crate::binary;
 
+/// A seed of the scenario `crossings` that turns on all its parts.
+const SEED_OF_ALL_PARTS: u64 = 60;
+
 fn config(nodes: usize) -> ClusterConfig {
     let environment = Vec::new();
     ClusterConfig {
@@ -99,4 +102,23 @@ fn number(variable: &str, default: u64) -> u64 {
         Ok(text) => text.parse().expect("the variable holds a number"),
         Err(_) => default,
     }
+}
+
+/// Only the command offers this scenario.
+#[test]
+fn the_books_of_features_that_cross_balance_also_after_a_restore() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let output = std::process::Command::new(env!("CARGO_BIN_EXE_holdfast-chaos"))
+        .args(["storm", "--scenario", "crossings", "--nodes", "1", "--nemesis", "kill,rolling-restart"])
+        .args(["--rate", "5", "--patience", "60s"])
+        .args(["--seed", &number("STORM_SEED", SEED_OF_ALL_PARTS).to_string()])
+        .args(["--duration", &number("STORM_SECONDS", 10).to_string()])
+        .arg("--holdfast")
+        .arg(binary::holdfast())
+        .current_dir(directory.path())
+        .output()
+        .expect("the command runs");
+    let progress = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{progress}{}", String::from_utf8_lossy(&output.stdout));
+    assert!(progress.contains("after the restore: "), "{progress}");
 }

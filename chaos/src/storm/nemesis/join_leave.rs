@@ -32,19 +32,31 @@ pub(super) fn unavailable(cluster: &Cluster) -> Option<String> {
 }
 
 pub(super) fn inject(context: &StormContext<'_>, seed: &mut Seed, duration: Duration) -> io::Result<()> {
-    let indexes = 0..context.cluster.nodes().len();
-    let Some(index) = indexes.into_iter().find(|index| !context.node(*index).is_member()) else {
-        return Err(io::Error::other("all nodes are members already"));
-    };
-    join(context, index, duration)?;
+    join(context, duration)?;
     context.sleep(duration / 2);
     let leaver = context.random_node(seed);
     leave(context, leaver, duration)
 }
 
-/// Starts the node and waits until it serves. Other faults may last as long as `duration`, so the recovery time is
+/// As [`inject`], but the node that leaves is killed and not drained.
+pub(super) fn replace(context: &StormContext<'_>, seed: &mut Seed, duration: Duration) -> io::Result<()> {
+    join(context, duration)?;
+    let index = context.random_node(seed);
+    let span = context.begin_fault("replace", (&[index], &[]), format!("node {} is lost", index + 1));
+    wait(context, duration, || context.node(index).id().is_some())?;
+    context.kill(index)?;
+    let removed = remove(context, index, duration);
+    context.end_fault(span);
+    removed.map_err(|error| io::Error::other(format!("node {} is replaced: {error}", index + 1)))
+}
+
+/// Starts a node in the free slot and waits until it serves. Other faults may last as long as `duration`, so the recovery time is
 /// added to it.
-fn join(context: &StormContext<'_>, index: usize, duration: Duration) -> io::Result<()> {
+fn join(context: &StormContext<'_>, duration: Duration) -> io::Result<()> {
+    let indexes = 0..context.cluster.nodes().len();
+    let Some(index) = indexes.into_iter().find(|index| !context.node(*index).is_member()) else {
+        return Err(io::Error::other("all nodes are members already"));
+    };
     let node = context.node(index);
     let span = context.begin_fault("join-leave", (&[index], &[]), format!("node {} joins", index + 1));
     node.prepare_join()?;
@@ -69,16 +81,23 @@ fn leave(context: &StormContext<'_>, index: usize, duration: Duration) -> io::Re
         request(context, (index, duration), &format!("POST /api/v1/cluster/nodes/{id}/drain"))?;
         wait(context, duration, || context.view_of_other(index).is_some_and(|view| is_drained(&view, id)))
             .map_err(|error| io::Error::other(format!("drain: {error}")))?;
-        context.addresses.remove(index as u16);
-        // From now on the node may end by itself, and is not started again.
-        node.begin_leave();
-        request(context, (index, duration), &format!("DELETE /api/v1/cluster/nodes/{id}"))?;
-        wait(context, duration, || context.view_of_other(index).is_some_and(|view| !is_listed(&view, id)))
-            .map_err(|error| io::Error::other(format!("remove: {error}")))?;
+        remove(context, index, duration)?;
         node.stop(STOP_TIMEOUT)
     });
     context.end_fault(span);
     left.map_err(|error| io::Error::other(format!("node {} leaves: {error}", index + 1)))
+}
+
+/// Removes a node from the cluster, and waits until the others no longer list it.
+fn remove(context: &StormContext<'_>, index: usize, duration: Duration) -> io::Result<()> {
+    let node = context.node(index);
+    let id = node.id().ok_or(io::ErrorKind::NotFound)?;
+    context.addresses.remove(index as u16);
+    // From now on the node may end by itself, and is not started again.
+    node.begin_leave();
+    request(context, (index, duration), &format!("DELETE /api/v1/cluster/nodes/{id}"))?;
+    wait(context, duration, || context.view_of_other(index).is_some_and(|view| !is_listed(&view, id)))
+        .map_err(|error| io::Error::other(format!("remove: {error}")))
 }
 
 /// Sends a request to the other nodes until one of them accepts it.

@@ -4,6 +4,7 @@ mod clock;
 mod disk_full;
 mod disk_slow;
 mod disk_stall;
+mod fill_disk;
 mod join_leave;
 mod kill;
 mod leader_hunt;
@@ -168,16 +169,33 @@ pub(super) const ALL: [Nemesis; 20] = [
     },
 ];
 
+/// What an operator does to the nodes in the scenario `crossings`.
+const OF_OPERATOR: [Nemesis; 2] = [
+    Nemesis {
+        name: "fill-disk",
+        description: "paused integrations hold the log until the disks are full",
+        unavailable: |_| None,
+        inject: fill_disk::inject,
+    },
+    Nemesis {
+        name: "replace",
+        description: "a node joins, and a node is killed and removed",
+        unavailable: join_leave::unavailable,
+        inject: join_leave::replace,
+    },
+];
+
+/// The faults of the scenario `crossings`. The flood of `thin-link` would fill its small disks.
+pub(super) fn of_crossings() -> Vec<Nemesis> {
+    ALL.into_iter().filter(|nemesis| nemesis.name != "thin-link").chain(OF_OPERATOR).collect()
+}
+
 /// Faults that need packets of a real size. A storm with one of them has the MTU of Ethernet from its start.
 pub(super) const NEED_ETHERNET_MTU: [&str; 2] = ["thin-link", "lossy-link"];
 
 /// Faults that are never paired. Another fault could start their nodes halfway, or hide a node's later state from all others.
-pub(super) const UNPAIRED: [&str; 2] = ["old-copy", "new-address"];
-
-/// The fault with this name.
-pub(super) fn named(name: &str) -> Option<Nemesis> {
-    ALL.into_iter().find(|nemesis| nemesis.name == name)
-}
+/// `replace` needs the one free slot, and `fill-disk` waits for all nodes, which are started only at the end of a round.
+pub(super) const UNPAIRED: [&str; 4] = ["old-copy", "new-address", "replace", "fill-disk"];
 
 fn needs_restart(cluster: &Cluster) -> Option<String> {
     let can_all = cluster.nodes().iter().all(|node| node.can_restart());

@@ -1,0 +1,61 @@
+//! A backup under traffic, with the books of a cluster that is restored from it.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use super::super::context::StormContext;
+use super::world::{Books, World};
+use crate::wait::wait_until;
+
+/// A backup from a frozen node may never end.
+const BACKUP_MAX: Duration = Duration::from_secs(90);
+
+pub(super) struct Backup {
+    pub(super) directory: PathBuf,
+    pub(super) books: Books,
+}
+
+/// Runs `holdfast backup` on all members.
+///
+/// # Errors
+/// [`io::Error`] with the output of the command. Faults may be the cause, so the caller may try again.
+pub(super) fn take(world: &World, context: &StormContext<'_>) -> io::Result<Backup> {
+    let home = context.cluster.directory().ok_or(io::ErrorKind::Unsupported)?;
+    let directory = home.join("backup");
+    if directory.exists() {
+        fs::remove_dir_all(&directory)?;
+    }
+    let members = context.cluster.members();
+    let addresses: Vec<&str> =
+        members.iter().filter_map(|node| context.node(*node).api()).map(|api| api.http.as_str()).collect();
+    let mut command = Command::new(context.node(0).binary().ok_or(io::ErrorKind::Unsupported)?);
+    command.arg("backup").arg("--out").arg(&directory).args(["--http", addresses[0]]);
+    if addresses.len() > 1 {
+        command.args(["--other-http", &addresses[1..].join(",")]);
+    }
+    let log_path = home.join("backup.log");
+    let log = File::create(&log_path)?;
+    command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+
+    let acknowledged: Vec<_> =
+        world.books().accounts.values().map(|account| account.acknowledged()).collect();
+    let mut child = crate::children::spawn(&mut command)?;
+    world.is_backing_up.store(true, Ordering::SeqCst);
+    let has_ended = wait_until(BACKUP_MAX, || !matches!(child.try_wait(), Ok(None)));
+    world.is_backing_up.store(false, Ordering::SeqCst);
+    if !has_ended {
+        child.kill()?;
+    }
+    if !child.wait()?.success() {
+        return Err(io::Error::other(format!("the backup failed: {}", fs::read_to_string(log_path)?.trim())));
+    }
+    let mut books = world.books().clone();
+    for (account, acknowledged) in books.accounts.values_mut().zip(&acknowledged) {
+        *account = account.after_restore(acknowledged);
+    }
+    Ok(Backup { directory, books })
+}

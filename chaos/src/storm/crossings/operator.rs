@@ -1,0 +1,164 @@
+//! An operator who changes roles, integrations, policies and rules under traffic and faults. Each action undoes itself.
+
+use std::io;
+use std::time::Duration;
+
+use holdfast_node::strategy::SharedStrategy;
+use serde_json::{Value, json};
+
+use super::super::api;
+use super::super::context::{StormContext, random_duration};
+use super::parts::{self, GUARDED, HOOK, Part, QUEUE, RULED, SHARE};
+use super::world::World;
+use crate::seed::Seed;
+use crate::wait::wait_until;
+
+/// An action that ends an entitlement is left out if the earlier messages have not settled within this time.
+const SETTLE_MAX: Duration = Duration::from_secs(2);
+/// The reason with which a shared subscription may drop a message of a member that has lost its permission.
+const DROPS: &str = "holdfast_messages_dropped_total{reason=\"not_authorized\"}";
+/// Time until a drop shows in the metrics.
+const COUNT_DELAY: Duration = Duration::from_millis(1_500);
+const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) struct Operator<'a> {
+    pub(super) world: &'a World,
+    pub(super) context: &'a StormContext<'a>,
+    pub(super) seed: Seed,
+}
+
+/// The counter of drops of one process.
+struct DropCount {
+    pid: u32,
+    drops: usize,
+}
+
+impl Operator<'_> {
+    /// Carries out a random action on a random part. Returns whether that part has any.
+    pub(super) fn act(&mut self) -> io::Result<bool> {
+        let Some(part) = self.pick(&self.world.parts).copied() else { return Ok(false) };
+        match (part.name, self.seed.below(4)) {
+            (GUARDED, _) => self.ending_entitlement(part, |operator| operator.withdraw_role(part))?,
+            (QUEUE, 0) => self.set_policy(QUEUE)?,
+            (QUEUE, 1) => self.retry(&format!("POST shared_dead_letters/{QUEUE}/retry")),
+            (QUEUE, _) => self.withdraw_role(part)?,
+            (SHARE, 0) if self.seed.below(2) == 0 => self.set_policy(SHARE)?,
+            (SHARE, 0) => self.change(&format!("DELETE shared_policies/{SHARE}"), Value::Null)?,
+            (SHARE, _) => self.withdraw_role_and_count_drops(part)?,
+            (RULED, 0) => self.change("DELETE access/topic_rules/ruled", Value::Null)?,
+            (RULED, divisor) => {
+                let require = format!("int(payload) % {} != 0", divisor + 4);
+                let rule = json!({ "filter": "$cross/ruled/#", "require": require, "add": ["client_id"] });
+                self.change("PUT access/topic_rules/ruled", rule)?;
+            }
+            (HOOK, 0) => self.retry(&format!("POST integrations/{HOOK}/dead_letters/retry")),
+            _ => {
+                let Some(name) = self.pick(part.integrations) else { return Ok(false) };
+                self.change_integration(part, name)?;
+            }
+        }
+        Ok(true)
+    }
+
+    fn pick<'t, T>(&mut self, items: &'t [T]) -> Option<&'t T> {
+        items.get(self.seed.below(items.len() as u64) as usize)
+    }
+
+    fn change(&self, request: &str, body: Value) -> io::Result<()> {
+        api::change(self.context, request, &body).map(drop)
+    }
+
+    fn wait_a_while(&mut self) {
+        self.context.sleep(random_duration(&mut self.seed, 50, 1_500));
+    }
+
+    fn change_integration(&mut self, part: &Part, name: &str) -> io::Result<()> {
+        match self.seed.below(3) {
+            0 => self.world.save_integration(self.context, name, self.seed.bits()),
+            1 => {
+                self.change(&format!("POST integrations/{name}/pause"), Value::Null)?;
+                self.wait_a_while();
+                self.change(&format!("POST integrations/{name}/resume"), Value::Null)
+            }
+            _ => self.ending_entitlement(part, |operator| {
+                operator.change(&format!("DELETE integrations/{name}"), Value::Null)?;
+                operator.wait_a_while();
+                operator.world.save_integration(operator.context, name, 0)
+            }),
+        }
+    }
+
+    fn set_policy(&mut self, name: &str) -> io::Result<()> {
+        let strategy = self.pick(&SharedStrategy::NAMES).copied();
+        let policy = json!({ "attempts_max": 2 + self.seed.below(3), "strategy": strategy });
+        self.change(&format!("PUT shared_policies/{name}"), policy)
+    }
+
+    /// Nothing is owed for a retry, so one that fails is not repeated.
+    fn retry(&mut self, request: &str) {
+        let node = self.context.random_node(&mut self.seed);
+        api::send(self.context, node, request, &json!({ "from": "-20s" })).ok();
+    }
+
+    /// Takes the role from one consumer of a part, and returns it.
+    fn withdraw_role(&mut self, part: &Part) -> io::Result<()> {
+        let users: Vec<&str> = part.consumers.iter().filter_map(|consumer| consumer.user).collect();
+        let user = *self.pick(&users).expect("the part has users");
+        let request = format!("PATCH access/users/{user}");
+        self.change(&request, json!({ "roles": [] }))?;
+        self.wait_a_while();
+        self.change(&request, json!({ "roles": [parts::role_of(user)] }))
+    }
+
+    fn withdraw_role_and_count_drops(&mut self, part: &Part) -> io::Result<()> {
+        let Some(before) = self.drop_counts().filter(|_| self.wait_until_settled(part)) else {
+            return Ok(());
+        };
+        self.withdraw_role(part)?;
+        self.context.sleep(COUNT_DELAY);
+        let pids = |counts: &[DropCount]| counts.iter().map(|count| count.pid).collect::<Vec<_>>();
+        let sum = |counts: &[DropCount]| counts.iter().map(|count| count.drops).sum::<usize>();
+        let after = self.drop_counts().filter(|after| pids(after) == pids(&before));
+        for account in self.world.books().accounts_of(part) {
+            match &after {
+                Some(after) => account.count_drops(sum(after) - sum(&before)),
+                // A process has taken its counter with it.
+                None => account.excuse_all(),
+            }
+        }
+        Ok(())
+    }
+
+    /// `None`: a member does not answer.
+    fn drop_counts(&self) -> Option<Vec<DropCount>> {
+        let count = |index| {
+            let node = self.context.node(index);
+            let pid = node.pid()?;
+            let (_, text) = node.request("GET /metrics", METRICS_TIMEOUT).ok()?;
+            let drops = text.lines().find_map(|line| line.strip_prefix(DROPS))?.trim().parse().ok()?;
+            (node.pid() == Some(pid)).then_some(DropCount { pid, drops })
+        };
+        self.context.cluster.members().into_iter().map(count).collect()
+    }
+
+    /// Carries out an action after which the messages of its time are no longer owed.
+    fn ending_entitlement(
+        &mut self,
+        part: &Part,
+        action: impl FnOnce(&mut Self) -> io::Result<()>,
+    ) -> io::Result<()> {
+        if self.wait_until_settled(part) {
+            action(self)?;
+            self.world.books().accounts_of(part).for_each(|account| account.excuse_all());
+        }
+        Ok(())
+    }
+
+    /// Waits for the messages that were published so far, so that no later excuse covers their loss.
+    fn wait_until_settled(&self, part: &Part) -> bool {
+        let end = self.world.next_message();
+        wait_until(SETTLE_MAX, || {
+            self.world.books().accounts_of(part).all(|account| account.is_settled_below(end))
+        })
+    }
+}
