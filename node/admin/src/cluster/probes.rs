@@ -81,10 +81,14 @@ async fn readyz(State(api): Shared) -> Ready {
             catching_up: None,
         };
     }
-    let reasons = match api.ask(|reply| Query::Ready { reply }).await {
+    let mut reasons = match api.ask(|reply| Query::Ready { reply }).await {
         Ok(reasons) => reasons,
         Err(_) => vec![Reason { code: "no_answer".into(), detail: "the broker does not respond".into() }],
     };
+    // The hub serves a moment before the listeners are opened.
+    if reasons.is_empty() && api.node.get().is_err() {
+        reasons.push(Reason { code: "starting".into(), detail: "the node is opening its listeners".into() });
+    }
     // Anybody may ask, so the figures come from the last sample, which costs the hub nothing.
     let sample = Arc::clone(&api.monitor.state().sample);
     let local_node = sample.cluster.nodes.iter().find(|node| node.id == sample.cluster.node_id);

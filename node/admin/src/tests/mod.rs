@@ -434,6 +434,15 @@ fn health_and_readiness_differ() {
 }
 
 #[test]
+fn a_node_is_not_ready_before_its_listeners_are_open() {
+    let state = ApiState { node: LocalNodeCell::default(), ..setup(Box::new(|query| answer(query, true))) };
+    let server = open(TcpListener::bind("127.0.0.1:0").expect("a port"), state).expect("a server");
+    let reply = get(&server, "/readyz");
+    assert_eq!((reply.status, &reply.json()["reasons"][0]["code"]), (503, &json!("starting")));
+    server.close().expect("closes");
+}
+
+#[test]
 fn clients_come_in_pages_without_gap_or_double() {
     let server = ready_server();
     let (mut seen, mut path) = (Vec::new(), String::from("/api/v1/clients?limit=1"));
