@@ -53,6 +53,7 @@ const KINDS: &[(u32, Handler)] = &[
     kind::<crate::access::queries::ListAudit>(),
     kind::<crate::sessions::session_limit::CountSessions>(),
     kind::<crate::sessions::role_quotas::ReadUsage>(),
+    kind::<crate::sessions::succession::JudgeSuccession>(),
 ];
 
 const fn kind<Q: LeaderQuery>() -> (u32, Handler) {

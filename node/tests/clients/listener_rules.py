@@ -8,7 +8,7 @@ import subprocess
 import pytest
 import raw as mqtt
 from access_api import EVERYTHING, add_user, attempt, enter, listener, put, refusal, store, subscribed
-from broker import Broker, call, until
+from broker import Broker, binary, call, until
 from device_access import write_users
 from integration_api import running, running_cluster
 
@@ -158,3 +158,25 @@ def test_a_provider_that_does_not_exist_is_named(tmp_path):
     with running(tmp_path, 'listener.out = {kind = "mqtt", address = "127.0.0.1:0", providers = ["typo"]}') as node:
         assert attempt(listener(node, "mqtt", 1), "", ANN)[1] == 0x87
         refusal(node, "no provider `typo` is enabled")
+
+
+def test_a_session_is_deleted_for_another_user_only_when_no_node_has_its_owner(tmp_path):
+    def config(node):
+        write_users(node.directory / "users", "bob", *["ann"] * (node.directory.name == "node-0"))
+        return f'access.password_file = "{node.directory}/users"'
+
+    with running_cluster(tmp_path, config) as found:
+        home, *others = sorted(found.values(), key=lambda node: node.directory)
+        until(lambda: all(call(node, "GET", "cluster")[1]["feature_level"] >= 16 for node in found.values()))
+        # Some of their session groups are led by a node without ann.
+        pumps = [f"pump-{number}" for number in range(8)]
+        assert [resumes(home, pump, ANN) for pump in pumps] == [False] * 8
+        assert [resumes(others[0], pump, BOB) for pump in pumps] == [0x87] * 8
+        home.stop()
+        assert until(lambda: resumes(others[0], pumps[0], BOB), lambda code: code != 0x88) == 0x87
+        home.start()
+        assert [resumes(home, pump, ANN) for pump in pumps] == [True] * 8
+        subprocess.run([binary(), "passwd", home.directory / "users", "ann", "--remove"], check=True)
+        home.process.send_signal(signal.SIGHUP)
+        for pump in pumps:
+            assert until(lambda pump=pump: resumes(others[1], pump, BOB), lambda code: code != 0x87) is False

@@ -2,12 +2,14 @@
 //!
 //! A query is sent again until a leader answers or its time ends, so it has to be idempotent. The leader answers after
 //! ReadIndex (Raft thesis, section 6.4): the answer contains everything that was committed before the query was made.
+//! A query about the settings of a node goes to that node instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_log::{GroupId, Index, NodeId, ReadReady};
+use holdfast_node_base::routing::META;
 use holdfast_node_channel::ReplyTo;
 use prost::Message;
 
@@ -82,6 +84,19 @@ pub(crate) fn ask_all<Q: QueryKind>(
     ask_all_until(&mut hub.peers.queries.sent, queries, hub.clock.monotonic() + timeout, then);
 }
 
+/// As [`ask_all`], but each of `nodes` answers at once, whatever it leads. From feature level 16 on.
+pub(crate) fn ask_nodes<Q: QueryKind>(
+    hub: &mut Hub,
+    nodes: &[NodeId],
+    query: &Q,
+    timeout: Duration,
+    then: impl FnOnce(&mut Hub, Option<Vec<Q::Reply>>) + Send + 'static,
+) {
+    let part = |node: &NodeId| QueryPart { node: Some(node.get()), ..QueryPart::new(META, query) };
+    let deadline = hub.clock.monotonic() + timeout;
+    hub.peers.queries.sent.start(nodes.iter().map(part).collect(), deadline, decoding::<Q>(then));
+}
+
 /// As [`ask_all`], with a deadline by the monotonic clock.
 pub(crate) fn ask_all_until<Q: QueryKind>(
     sent: &mut SentQueries<Continuation>,
@@ -90,11 +105,16 @@ pub(crate) fn ask_all_until<Q: QueryKind>(
     then: impl FnOnce(&mut Hub, Option<Vec<Q::Reply>>) + Send + 'static,
 ) {
     let parts = queries.iter().map(|(group, query)| QueryPart::new(*group, query)).collect();
-    let then: Continuation = Box::new(|hub, answers| {
+    sent.start(parts, deadline, decoding::<Q>(then));
+}
+
+fn decoding<Q: QueryKind>(
+    then: impl FnOnce(&mut Hub, Option<Vec<Q::Reply>>) + Send + 'static,
+) -> Continuation {
+    Box::new(|hub, answers| {
         let decode = |answer: Bytes| Q::Reply::decode(answer).ok();
         then(hub, answers.and_then(|answers| answers.into_iter().map(decode).collect()));
-    });
-    sent.start(parts, deadline, then);
+    })
 }
 
 /// Work of the hub that waits for answers.
@@ -125,12 +145,21 @@ pub(crate) struct QueryPart {
     /// The encoded query or answer.
     #[prost(bytes = "bytes", tag = "5")]
     pub(crate) body: Bytes,
+    /// The node that is asked. `None`: the leader of the group.
+    #[prost(uint64, optional, tag = "6")]
+    pub(crate) node: Option<u64>,
 }
 
 impl QueryPart {
     fn new<Q: QueryKind>(group: GroupId, query: &Q) -> Self {
         let body = query.encode_to_vec().into();
-        Self { number: 0, group: group.get(), kind: Q::NUMBER, linearizable: Q::NEEDS_READ_INDEX, body }
+        Self {
+            group: group.get(),
+            kind: Q::NUMBER,
+            linearizable: Q::NEEDS_READ_INDEX,
+            body,
+            ..Self::default()
+        }
     }
 }
 
@@ -247,7 +276,8 @@ impl<T> SentQueries<T> {
             let Some(query) = self.open.get_mut(&number) else { continue };
             query.retry_at = now + query.pause;
             query.pause = (query.pause * 2).min(RETRY_MAX);
-            if let Some(node) = leader(GroupId::new(query.part.group)) {
+            let named_node = query.part.node.map(NodeId::new);
+            if let Some(node) = named_node.or_else(|| leader(GroupId::new(query.part.group))) {
                 due.entry(node).or_default().push(query.part.clone());
             }
         }
@@ -281,6 +311,8 @@ enum ReadStage {
     Confirming(u64),
     /// The group has to be applied up to this index.
     Applying(Index),
+    /// The queries are about this node, and not about the group.
+    Unneeded,
 }
 
 impl ReceivedQueries {
@@ -290,8 +322,11 @@ impl ReceivedQueries {
             return;
         }
         let group = GroupId::new(part.group);
-        let stage =
-            if part.linearizable { ReadStage::Collecting } else { ReadStage::Applying(Index::new(0)) };
+        let stage = match part.node {
+            Some(_) => ReadStage::Unneeded,
+            None if part.linearizable => ReadStage::Collecting,
+            None => ReadStage::Applying(Index::new(0)),
+        };
         match self.rounds.iter_mut().rfind(|round| round.group == group && round.stage == stage) {
             Some(round) => round.queries.push((from, part)),
             None => {
@@ -335,6 +370,7 @@ impl ReceivedQueries {
         let ready = |round: &mut QueryRound| match round.stage {
             ReadStage::Applying(index) => applied(round.group) >= Some(index),
             ReadStage::Collecting | ReadStage::Confirming(_) => false,
+            ReadStage::Unneeded => true,
         };
         self.rounds.extract_if(.., ready).flat_map(|round| round.queries).collect()
     }

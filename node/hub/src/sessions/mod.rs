@@ -4,6 +4,7 @@ pub(crate) mod takeover_driver;
 pub(crate) mod watermarks;
 pub(crate) mod session_questions;
 mod connect_checks;
+pub(crate) mod succession;
 pub(crate) mod role_quotas;
 pub(crate) mod session_limit;
 pub(crate) mod outbox;
