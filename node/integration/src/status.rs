@@ -184,7 +184,7 @@ impl StatusRecorder {
 
     /// Counts messages that retention has removed. A gap right behind another one extends it.
     pub fn gap(&self, gap: Gap) {
-        self.count(MessageResult::Lost, messages_between(gap.from, gap.to));
+        self.count(MessageResult::Lost, messages_between(gap.partition, gap.from, gap.to));
         let gaps = &mut self.lock().gaps;
         let touches = |old: &&mut Gap| old.partition == gap.partition && old.to == gap.from;
         if let Some(old) = gaps.iter_mut().find(touches) {

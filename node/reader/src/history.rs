@@ -142,12 +142,13 @@ impl HistoryReader {
         let first = (oldest / step).clamp(last.saturating_sub(STEPS_MAX), last);
         // The last step has all the rest: another node may be a little ahead.
         let times: Vec<u64> = (first..=last).map(|at| stamp_of(at * step)).chain([u64::MAX]).collect();
-        let mut bounds = vec![0; times.len()];
+        let mut counts = vec![0; times.len() - 1];
         let budget = DENSITY_BYTES / logs.iter().filter(|log| log.time.is_some()).count().max(1) as u64;
-        for offsets in self.ask_all(&OffsetsAt { times, step, budget }).await? {
-            bounds.iter_mut().zip(offsets).for_each(|(sum, offset)| *sum += offset);
+        for (partition, offsets) in (0_u32..).zip(self.ask_all(&OffsetsAt { times, step, budget }).await?) {
+            for (count, pair) in counts.iter_mut().zip(offsets.windows(2)) {
+                *count += messages_between(partition, pair[0], pair[1]);
+            }
         }
-        let counts = bounds.windows(2).map(|pair| messages_between(pair[0], pair[1])).collect();
         Ok(HistoryDensity { first: first * step, step, counts, complete_since })
     }
 

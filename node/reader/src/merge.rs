@@ -110,7 +110,9 @@ impl Merge {
         let order = partitions.iter().enumerate();
         let order = order.filter_map(|(at, head)| Some(Reverse((head.position()?, at)))).collect();
         let asked = partitions.iter().zip(&query.from.next);
-        let removed = asked.map(|(head, asked)| messages_between(*asked, head.next.min(head.below))).sum();
+        let removed = asked
+            .map(|(head, asked)| messages_between(head.partition.get(), *asked, head.next.min(head.below)))
+            .sum();
         let page = HistoryPage { complete_since, removed, ..HistoryPage::default() };
         Ok(Self { partitions, order, draft: PageDraft { page, began: now, ..PageDraft::default() }, query })
     }

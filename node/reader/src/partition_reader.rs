@@ -220,12 +220,14 @@ impl PartitionReader {
                 Ok(!entries.is_empty())
             }
             Err(ReadError::Truncated { first }) => {
-                answer.removed += messages_between(answer.next, first.get().min(question.below));
+                answer.removed +=
+                    messages_between(question.partition.get(), answer.next, first.get().min(question.below));
                 answer.next = first.get();
                 Ok(true)
             }
             Err(ReadError::Lost { next }) => {
-                answer.lost += messages_between(answer.next, next.get().min(question.below));
+                answer.lost +=
+                    messages_between(question.partition.get(), answer.next, next.get().min(question.below));
                 answer.next = next.get();
                 Ok(true)
             }
@@ -383,7 +385,8 @@ impl PartitionReader {
             return to;
         }
         let passed = u128::from(time.saturating_sub(began));
-        let share = u128::from(messages_between(from, to)) * passed / u128::from((ended - began).max(1));
+        let share = u128::from(messages_between(partition.get(), from, to)) * passed
+            / u128::from((ended - began).max(1));
         from + u64::try_from(share).unwrap_or(0)
     }
 

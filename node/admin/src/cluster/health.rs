@@ -331,6 +331,7 @@ mod tests {
                 replicas: (1..=3).map(replica).collect(),
                 first_offset: 0,
                 next_offset: 0,
+                messages: Some(0),
                 committed: 0,
                 committed_term: 0,
                 lost_entries: 0,

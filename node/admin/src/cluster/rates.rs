@@ -293,6 +293,7 @@ fn without_figures(mut cluster: Cluster) -> Cluster {
         .for_each(|node| node.load = NodeLoad { since: node.load.since, ..NodeLoad::default() });
     for partition in &mut cluster.partitions {
         (partition.committed, partition.first_offset, partition.next_offset) = (0, 0, 0);
+        partition.messages = None;
     }
     let groups =
         cluster.session_groups.iter_mut().chain(&mut cluster.meta_group).map(|group| &mut group.replicas);

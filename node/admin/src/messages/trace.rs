@@ -474,7 +474,7 @@ impl ApiState {
             let receiver = Receiver {
                 client_id: client.client_id,
                 state,
-                before: messages_between(next, message.offset),
+                before: messages_between(message.partition, next, message.offset),
             };
             (how <= Match::Replayed && cursor.allowed != Some(false)).then_some(receiver)
         });

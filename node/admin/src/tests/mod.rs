@@ -82,6 +82,7 @@ fn cluster() -> Cluster {
         replicas: vec![replica],
         first_offset: 10,
         next_offset: 35,
+        messages: Some(25),
         committed: 42,
         committed_term: 3,
         lost_entries: 0,

@@ -208,6 +208,10 @@ pub struct Partition {
     pub first_offset: u64,
     /// Offset of the next message.
     pub next_offset: u64,
+    /// Messages between the two offsets, without those that a recovery has skipped. Releases before 0.5.0 omit it.
+    #[serde(default)]
+    #[schema(required)]
+    pub messages: Option<u64>,
     /// Committed index of the log.
     pub committed: u64,
     /// Term in which `committed` was learned. It is higher than `term` until this node hears from the current leader.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use holdfast_node_api::answer::{Cluster, NodeState, Partition, Reason, Replica, ReplicaState};
 use holdfast_node_api::findings::{Finding, Health, Level};
 use holdfast_node_api::format::{counted, printable};
-use holdfast_node_base::offsets::messages_between;
+use holdfast_node_base::offsets::estimate_between;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -210,13 +210,16 @@ fn node_table(cluster: &Cluster, commits: &Value, layout: StatusLayout) -> Strin
 
 fn partition_summary(cluster: &Cluster) -> String {
     let partitions = &cluster.partitions;
-    let stored =
-        partitions.iter().map(|partition| messages_between(partition.first_offset, partition.next_offset));
+    let stored = partitions.iter().map(stored_messages);
     format!(
         "{} stored in {}; `holdfast status --partitions` lists the partitions\n",
         counted(stored.sum(), "message"),
         counted(partitions.len() as u64, "partition")
     )
+}
+
+fn stored_messages(partition: &Partition) -> u64 {
+    partition.messages.unwrap_or_else(|| estimate_between(partition.first_offset, partition.next_offset))
 }
 
 fn partition_table(cluster: &Cluster) -> String {
@@ -238,7 +241,7 @@ fn partition_row(partition: &Partition) -> Vec<String> {
         partition.id.to_string(),
         partition.leader.map_or("none".into(), |node| node.to_string()),
         partition.term.to_string(),
-        messages_between(partition.first_offset, partition.next_offset).to_string(),
+        stored_messages(partition).to_string(),
         partition.committed.to_string(),
         replicas.collect::<Vec<_>>().join(", "),
     ]

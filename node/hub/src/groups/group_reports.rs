@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use holdfast_cluster::placement::GroupMember;
 use holdfast_log::{GroupId, GroupStatus, Index, NodeId, Reader, ReplicaId, Standing};
+use holdfast_node_base::offsets::OffsetGaps;
 use holdfast_node_channel::cleaning::RetentionReport;
 use holdfast_node_channel::sys_topics::Stored;
 
@@ -42,6 +43,9 @@ pub(crate) struct GroupReport {
     /// Of a partition. `None`: the leader's version does not report it.
     #[prost(message, optional, tag = "12")]
     pub(crate) retention: Option<RetentionReport>,
+    /// Of a partition that keeps a list of them.
+    #[prost(message, optional, tag = "13")]
+    pub(crate) gaps: Option<OffsetGaps>,
 }
 
 /// One replica of a group.
@@ -91,6 +95,7 @@ impl GroupReport {
             log_bytes: status.log_bytes,
             replica_term: None,
             retention: None,
+            gaps: None,
         }
     }
 

@@ -11,10 +11,11 @@ use holdfast_log::{
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::records;
 use holdfast_node_base::metrics::count_producer_fences;
+use holdfast_node_base::offsets::OffsetGaps;
 use holdfast_node_base::routing::{META, Partition, Routing};
 use holdfast_node_state::access::OperationTime;
 use holdfast_node_state::changes::Changes;
-use holdfast_node_state::meta::{Meta, MetaKind, MetaOp, MetaOutcome};
+use holdfast_node_state::meta::{Meta, MetaKind, MetaOp, MetaOutcome, OFFSET_GAPS_LEVEL};
 use holdfast_node_state::partition::bundles::BundleUpdate;
 use holdfast_node_state::partition::{Admission, Command, CommandKind, PartitionState, RetainedMemory};
 use holdfast_node_state::producer::ProducerEpoch;
@@ -247,7 +248,7 @@ impl StateMachines {
         }
     }
 
-    /// Applies one committed entry. The result depends only on the log.
+    /// Applies one committed entry. The result depends only on the log, apart from where a partition begins its list of gaps.
     ///
     /// # Errors
     /// [`StateMachineError::Unknown`] if the entry is damaged or of a later version. The caller ends the process.
@@ -288,6 +289,9 @@ impl StateMachines {
                 if let Some(bundle) = BundleUpdate::of_entry(entry) {
                     machine.bundles.apply(bundle, entry, changes);
                 }
+                if OffsetGaps::is_needed_at(entry.base.get()) && self.meta.allows_level(OFFSET_GAPS_LEVEL) {
+                    machine.begin_gaps(entry.base.get(), changes);
+                }
                 self.admissions[partition.index()].applied(&entry.payload);
                 Ok(Applied::Records(partition))
             }
@@ -306,7 +310,14 @@ impl StateMachines {
                 machine.bundles.log_cut(offset.get(), changes);
                 Ok(Applied::LogCut(partition, offset.get()))
             }
-            Kind::Recovered { .. } => Ok(Applied::Nothing),
+            Kind::Recovered { gap } => {
+                let start = entry.base.get().saturating_sub(gap);
+                if self.meta.allows_level(OFFSET_GAPS_LEVEL) {
+                    machine.begin_gaps(start, changes);
+                }
+                machine.add_gap(start, entry.base.get(), changes);
+                Ok(Applied::Nothing)
+            }
         }
     }
 

@@ -13,6 +13,7 @@ use holdfast_node_base::metrics::{
     GroupKind, Latencies, count_lost_entries, count_order_timeouts, count_producer_fences,
     count_window_commits,
 };
+use holdfast_node_base::offsets;
 use holdfast_node_base::routing::{META, Partition, Routing};
 use holdfast_node_channel::cleaning::RetentionReport;
 use holdfast_node_channel::sys_topics::Stored;
@@ -356,10 +357,13 @@ impl Groups {
     /// The reports of the groups that this node leads, for the other nodes.
     pub(crate) fn make_reports(&mut self) -> Vec<GroupReport> {
         let figures = self.led().filter_map(|(group, _)| self.figures(group));
-        let completed = figures.map(|report| GroupReport {
-            retention: Partition::of_group(GroupId::new(report.group))
-                .map(|partition| self.retention[partition.index()].clone()),
-            ..report.with_missing_bytes(&self.reader)
+        let completed = figures.map(|report| {
+            let index = Partition::of_group(GroupId::new(report.group)).map(Partition::index);
+            GroupReport {
+                retention: index.map(|index| self.retention[index].clone()),
+                gaps: index.and_then(|index| self.machines.partitions[index].gaps().cloned()),
+                ..report.with_missing_bytes(&self.reader)
+            }
         });
         let reports: Vec<_> = completed.collect();
         self.receive_reports(reports.clone());
@@ -379,6 +383,9 @@ impl Groups {
             {
                 self.leaders.shared().cleaned[partition.index()].loss_counted(retention.counted_below);
                 self.retention[partition.index()] = retention;
+            }
+            if let Some((gaps, partition)) = report.gaps.take().zip(Partition::of_group(group)) {
+                offsets::set_gaps(partition.get().into(), gaps, report.next_offset);
             }
             self.reports.insert(report);
         }

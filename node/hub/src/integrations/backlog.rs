@@ -229,7 +229,9 @@ fn bytes_from(groups: &Groups, group: GroupId, offset: u64) -> Option<u64> {
         |bytes| groups.engine.log_start_for(group, Stamp::new(0), bytes).is_none_or(|at| at.get() <= offset);
     if keeps(0) {
         let (first, next) = (status.first_offset.get(), status.next_offset.get());
-        return Some(high / messages_between(first, next).max(1) * messages_between(offset.max(first), next));
+        let partition = Partition::of_group(group)?.get();
+        let messages_from = |from| messages_between(partition, from, next);
+        return Some(high / messages_from(first).max(1) * messages_from(offset.max(first)));
     }
     while low < high {
         let middle = low.midpoint(high);

@@ -7,6 +7,7 @@ use holdfast_node_api::answer::{
     Partition as PartitionView, Reason, Replica, ReplicaState, SessionCounts, Time,
 };
 use holdfast_node_base::metrics::CatchUpReport;
+use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::{META, Partition};
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::status::{LeaderChange, NodeSample};
@@ -303,6 +304,7 @@ impl ClusterView<'_> {
             replicas,
             first_offset: figures.first_offset,
             next_offset: figures.next_offset,
+            messages: Some(messages_between(partition.get(), figures.first_offset, figures.next_offset)),
             committed: figures.committed,
             committed_term: figures.replica_term.unwrap_or(figures.term),
             lost_entries: figures.lost_entries.max(self.groups.lost_entries(group)),

@@ -48,7 +48,7 @@ impl Offsets {
     pub(super) fn commit(&mut self, partition: usize, commit: CommittedOffset, start: u64, now: u64) {
         let (goes_back, offset) = (self.goes_back(partition, commit.offset), commit.offset.unwrap_or(0));
         let Some(position) = self.row.partitions.get_mut(partition) else { return };
-        let lost = messages_between(position.needed, start.min(offset));
+        let lost = messages_between(partition as u32, position.needed, start.min(offset));
         position.needed = offset.max(if goes_back { start } else { position.needed });
         (position.committed, position.metadata, self.row.committed_at) =
             (commit.offset, commit.metadata, now);
@@ -63,7 +63,7 @@ impl Offsets {
 
     /// A search from `from` has found a page, behind which the log has `bytes`. It moves nothing that a commit has moved meanwhile.
     pub(super) fn searched(&mut self, partition: usize, from: u64, (page, bytes): (Page, u64), now: u64) {
-        let behind = messages_between(page.next, page.end);
+        let behind = messages_between(partition as u32, page.next, page.end);
         self.backlogs[partition] = Backlog { end: page.end, behind, bytes, oldest_stamp: page.unread_stamp };
         if self.row.partitions[partition].needed == from {
             self.row.partitions[partition].needed = page.next;

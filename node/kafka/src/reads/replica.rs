@@ -129,7 +129,7 @@ impl ReplicaReader {
                 Err(ReadError::Truncated { first: after } | ReadError::Lost { next: after })
                     if is_complete(reader, partition) =>
                 {
-                    scan.page.skipped += messages_between(next, after.get());
+                    scan.page.skipped += messages_between(partition.get(), next, after.get());
                     scan.page.next = after.get();
                     continue;
                 }

@@ -22,6 +22,8 @@ use std::sync::Arc;
 
 use holdfast_codec::Qos;
 use holdfast_node_base::message::{EntryFlags, Record, records};
+use holdfast_node_base::offsets::OffsetGaps;
+use prost::Message;
 
 use crate::changes::Changes;
 use crate::producer::{HighestEpochs, ProducerEpoch};
@@ -41,6 +43,7 @@ pub use token::Tokens;
 
 const TOKENS: u8 = b'k';
 const FENCE: u8 = b'f';
+const GAPS: u8 = b'g';
 
 /// State of one partition.
 #[derive(Debug, Default)]
@@ -62,6 +65,8 @@ pub struct PartitionState {
     replacements: Replacements,
     /// Not stored: see [`PartitionState::retained_qos0_end`].
     retained_qos0_end: Option<u64>,
+    /// `None` until the first gap, or until the offsets are so high that a count could hide one.
+    gaps: Option<OffsetGaps>,
 }
 
 /// Commands of a partition's log, besides records.
@@ -156,6 +161,29 @@ impl PartitionState {
         self.retained_qos0_end
     }
 
+    /// The offsets that recoveries have skipped, if the partition keeps a list of them.
+    #[doc(hidden)]
+    pub fn gaps(&self) -> Option<&OffsetGaps> {
+        self.gaps.as_ref()
+    }
+
+    /// Begins the list of gaps at the offset `next`, unless there is one. From feature level 16 on.
+    #[doc(hidden)]
+    pub fn begin_gaps(&mut self, next: u64, changes: &mut Changes) {
+        if self.gaps.is_none() {
+            changes.put(vec![GAPS], self.gaps.insert(OffsetGaps::new(next)));
+        }
+    }
+
+    /// Adds the offsets that a recovery has skipped to the list, if there is one.
+    #[doc(hidden)]
+    pub fn add_gap(&mut self, start: u64, end: u64, changes: &mut Changes) {
+        if let Some(gaps) = &mut self.gaps {
+            gaps.push(start, end);
+            changes.put(vec![GAPS], gaps);
+        }
+    }
+
     /// Applies a command.
     pub fn command(&mut self, stamp: u64, command: CommandKind, changes: &mut Changes) {
         match command {
@@ -183,6 +211,7 @@ impl PartitionState {
             Some((&TOKENS, incarnation)) => self.tokens.load(incarnation, value).is_some(),
             Some((&BUNDLES, rest)) => self.bundles.load(rest, value).is_some(),
             Some((&FENCE, _)) => self.fenced.load(key, value),
+            Some((&GAPS, [])) => OffsetGaps::decode(value).map(|gaps| self.gaps = Some(gaps)).is_ok(),
             Some((&DELAYED, _)) => self.delayed.load(key, value).is_some(),
             _ => false,
         }

@@ -38,7 +38,7 @@ pub struct LogStart {
 fn stored_from(partition: u32, next: u64, starts: &[LogStart], ends: &[u64]) -> Option<u64> {
     let start = starts.get(partition as usize).copied().unwrap_or_default();
     let kept = start.offset.saturating_sub(next).min(start.kept_messages);
-    Some(kept + messages_between(next.max(start.offset), *ends.get(partition as usize)?))
+    Some(kept + messages_between(partition, next.max(start.offset), *ends.get(partition as usize)?))
 }
 
 impl SessionRecord {

@@ -294,6 +294,19 @@ impl Remaining {
     }
 }
 
+/// The divers have read messages that the recovery has lost. Their backlog counts all messages, also those that do not match.
+fn expect_backlog_of_new_messages(node: &Node) {
+    const NEW_MESSAGES: u16 = 40;
+    let (mut boat, _) = node.durable(5, "ferry");
+    (1..=NEW_MESSAGES).for_each(|number| boat.store_once(&format!("sand/{number}"), number, b"new"));
+    let backlog =
+        |diver| request(node, "GET", &format!("/api/v1/clients/diver-{diver}"), "").1["backlog"].as_u64();
+    eventually("each backlog has all new messages", || {
+        (0..CLIENTS).any(|diver| backlog(diver) == Some(NEW_MESSAGES.into()))
+            && (0..CLIENTS).all(|diver| backlog(diver) >= Some(NEW_MESSAGES.into()))
+    });
+}
+
 #[test]
 fn only_groups_without_a_majority_are_recovered_and_no_session_skips_new_messages() {
     let (mut cluster, holders) = cluster_with_outdated_replica(true);
@@ -302,6 +315,7 @@ fn only_groups_without_a_majority_are_recovered_and_no_session_skips_new_message
     assert!(code == 0 && text.contains("Nothing was changed") && !text.contains("meta"), "{text}");
     let recovered = remaining.recover_and_start(&mut cluster);
     let node = cluster.node(remaining.nodes[0]);
+    expect_backlog_of_new_messages(node);
     assert_eq!(exchange(node, 3), CLIENTS);
     assert_eq!(metric(node, "holdfast_messages_dropped_total{reason=\"retention_gap\"}"), 0);
     let (_, view) = request(node, "GET", "/api/v1/cluster", "");

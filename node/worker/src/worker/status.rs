@@ -94,7 +94,9 @@ fn behind(session: &Session, tails: &Tails) -> u64 {
         .outbound
         .lags
         .iter()
-        .map(|lag| messages_between(lag.next, tails.next(lag.partition)) + u64::from(lag.loaded))
+        .map(|lag| {
+            messages_between(lag.partition, lag.next, tails.next(lag.partition)) + u64::from(lag.loaded)
+        })
         .sum()
 }
 

@@ -283,7 +283,7 @@ fn propose_log_starts(hub: &mut Hub, is_chosen: impl Fn(Partition) -> bool) {
                 .bundles(partition)
                 .ranges_from(0)
                 .filter(|range| range.bundle.is_some_and(|offset| uncleaned.contains(&offset)));
-            let messages = messages_between(uncleaned.start, uncleaned.end)
+            let messages = messages_between(partition.get(), uncleaned.start, uncleaned.end)
                 + bundles.map(|range| range.messages).sum::<u64>();
             losses.announce(
                 partition,

@@ -8,9 +8,6 @@ import { nodeColor } from 'ui/marks.js';
 import { Loaded } from 'ui/states.js';
 import { Timeline, axis, spanStyle } from 'ui/timeline.js';
 
-/** A recovery skips a multiple of this many offsets. */
-const RECOVERY_GAP = 2 ** 32;
-
 /** The terms of office in a partition, as `{node, from, to}`. `events` are the newest first. */
 function terms(partition, events) {
   const found = [];
@@ -40,7 +37,7 @@ export function Leaders({ view }) {
       <div class="plot" role="img" aria-label="Led by ${all.map(({ node }) => `node ${node}`).join(', before by ') || 'nobody'}">
         ${all.map(bar)}
       </div>
-      <div class="right">${number((partition.next_offset - partition.first_offset) % RECOVERY_GAP)}</div>
+      <div class="right">${number(partition.messages)}</div>
     </div>`;
   }
   return html`<section>

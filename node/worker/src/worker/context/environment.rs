@@ -184,7 +184,11 @@ impl Environment {
     /// Counts offsets that a durable session or a shared subscription has missed, unless they were counted at their cut.
     pub(crate) fn count_claimed_gap(&mut self, partition: u16, offsets: Range<u64>) {
         let counted_below = self.context.shared.cleaned[usize::from(partition)].counted_below();
-        self.counters.lost_to_retention(messages_between(offsets.start.max(counted_below), offsets.end));
+        self.counters.lost_to_retention(messages_between(
+            partition,
+            offsets.start.max(counted_below),
+            offsets.end,
+        ));
     }
 
     /// Seconds that are left of the message's expiry, if it has one; `None`: it has expired [MQTT-3.3.2-5].

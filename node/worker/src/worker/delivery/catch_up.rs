@@ -99,7 +99,7 @@ fn log_read(
         });
     let answer = with_gap.as_ref().unwrap_or(answer);
     let lost = delivery.backlogs.add_page(key.slot, &mut session.outbound.lags, &delivery.tails, answer);
-    let missed = messages_between(lost.start, lost.end);
+    let missed = messages_between(partition, lost.start, lost.end);
     if missed > 0 {
         count_lost(conns, key.slot, partition, lost);
         if let Some(mut open) = conns.open_at(key.slot) {

@@ -65,7 +65,7 @@ pub(super) fn count_lost(conns: &mut Connections, slot: u32, partition: u16, off
     if conns.session_at(slot).is_some_and(|session| session.has_claim(partition)) {
         return conns.env.count_claimed_gap(partition, offsets);
     }
-    conns.env.counters.lost_to_retention(messages_between(offsets.start, offsets.end));
+    conns.env.counters.lost_to_retention(messages_between(partition, offsets.start, offsets.end));
     let gap = Gap { partition, from: offsets.start, to: offsets.end, time: conns.env.now.wall };
     if let Some(own) = conns.session_at(slot).and_then(|session| session.client.integration.as_ref()) {
         own.assignment.status.gap(gap);
