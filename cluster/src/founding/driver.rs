@@ -100,6 +100,8 @@ impl Driver {
         let mut incoming = Vec::new();
         link.take(&mut incoming);
         self.handle(now, Input::Tick);
+        // A tick repeats the questions. News, such as a proposal or a conflict, follows from the inputs below and does not wait.
+        self.effects.retain(|effect| !matches!(effect, Effect::Ask { seed, .. } if link.is_asking(seed)));
         let mut outcome = self.perform(Some(link), notices)?;
         for one in incoming {
             match one {

@@ -222,7 +222,11 @@ impl JoinClient {
         if now_ms >= self.next_ask_ms {
             self.next_ask_ms = now_ms + ASK_INTERVAL_MS;
             let seed = self.next_seed().to_owned();
-            self.on_asked(link.ask(seed, Frame::App(self.request.encode())));
+            if link.is_asking(&seed) {
+                self.skip_seed();
+            } else {
+                self.on_asked(link.ask(seed, Frame::App(self.request.encode())));
+            }
         }
         let next_report_ms = *self.next_report_ms.get_or_insert(now_ms + REPORT_INTERVAL_MS);
         if now_ms >= next_report_ms {
@@ -239,6 +243,12 @@ impl JoinClient {
             self.next += 1;
         }
         &self.seeds[self.next % self.seeds.len()]
+    }
+
+    /// Moves on from a seed that has not answered its last question yet.
+    fn skip_seed(&mut self) {
+        self.next += 1;
+        self.last_token = None;
     }
 
     fn on_asked(&mut self, token: u64) {

@@ -8,7 +8,7 @@ use super::{
 };
 use super::{DirectoryState, Setup};
 
-/// Interval between two questions to each seed, in milliseconds.
+/// Shortest interval between two repetitions of a question to a seed, in milliseconds.
 pub const ASK_INTERVAL_MS: u64 = 500;
 /// Interval between two messages for the operator, in milliseconds.
 pub const REPORT_INTERVAL_MS: u64 = 5_000;

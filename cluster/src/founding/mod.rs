@@ -34,6 +34,8 @@ mod config;
 #[cfg(test)]
 mod model;
 #[cfg(test)]
+mod slow_seeds;
+#[cfg(test)]
 mod tests;
 
 pub use config::{Difference, FoundingConfig, SEEDS_MAX, compare_addresses};

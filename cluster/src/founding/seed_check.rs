@@ -69,7 +69,7 @@ impl SeedCheck {
         if now.ms >= self.next_ask_ms {
             self.next_ask_ms = now.ms + ASK_INTERVAL_MS;
             let question = Bytes::from(Question { status: self.driver.status(now) }.encode());
-            for seed in &self.seeds {
+            for seed in self.seeds.iter().filter(|seed| !link.is_asking(seed)) {
                 self.pending.insert(link.ask(seed.clone(), Frame::App(question.clone())), seed.clone());
             }
         }

@@ -109,6 +109,7 @@ pub(super) async fn ask(shared: Arc<Shared>, address: String, question: Frame, t
         Err(failure) => dial_failed(&shared, &address, failure),
     }
     let answer = asked.map_err(|failure| failure.to_string());
+    shared.open_questions().remove(&token);
     shared.inbox.push(Incoming::Answer { token, answer }, 64);
 }
 

@@ -248,8 +248,18 @@ impl Link {
     /// [`Incoming::Answer`] with that token follows within seconds, also after a failure.
     pub fn ask(&self, address: String, frame: Frame) -> u64 {
         let token = self.asked.fetch_add(1, Ordering::Relaxed);
+        self.shared.open_questions().insert(token, address.clone());
         self.runtime.spawn(dialer::ask(self.shared.clone(), address, frame, token));
         token
+    }
+
+    /// Whether a question to `address` has neither an answer nor a failure yet.
+    ///
+    /// A caller that repeats a question waits for that. Each question costs both nodes a TLS handshake. If they came faster
+    /// than a slow node answers, they would use up its handshakes and its CPU, and none would end in time.
+    #[doc(hidden)]
+    pub fn is_asking(&self, address: &str) -> bool {
+        self.shared.open_questions().values().any(|asked| asked == address)
     }
 
     /// Addresses where this node and the dialed one last refused each other, with the reason.

@@ -35,6 +35,8 @@ pub(super) struct Shared {
     peers: Mutex<HashMap<NodeId, PeerTask>>,
     /// The peers of which a frame of the bulk lane has arrived in part.
     bulk_senders: Mutex<Vec<NodeId>>,
+    /// The address of each own question that has neither an answer nor a failure yet, by its token.
+    open_questions: Mutex<HashMap<u64, String>>,
     warned: Mutex<HashSet<(String, String)>>,
     /// Addresses where this node and the dialed one last refused each other, with the reason.
     refusals: Mutex<HashMap<String, CloseCode>>,
@@ -67,6 +69,7 @@ impl Shared {
             client: Mutex::new(client),
             peers: Mutex::default(),
             bulk_senders: Mutex::default(),
+            open_questions: Mutex::default(),
             warned: Mutex::default(),
             refusals: Mutex::default(),
             #[cfg(test)]
@@ -103,6 +106,10 @@ impl Shared {
 
     pub(super) fn bulk_senders(&self) -> MutexGuard<'_, Vec<NodeId>> {
         lock(&self.bulk_senders)
+    }
+
+    pub(super) fn open_questions(&self) -> MutexGuard<'_, HashMap<u64, String>> {
+        lock(&self.open_questions)
     }
 
     pub(super) fn peer(&self, node: NodeId) -> Option<Arc<PeerState>> {

@@ -68,7 +68,7 @@ impl ForeignClusterCheck {
         let Some((through, code)) = foreign.filter(|_| isolated) else {
             self.since = None;
             if isolated && self.has_other_members {
-                for seed in &self.seeds {
+                for seed in self.seeds.iter().filter(|seed| !link.is_asking(seed)) {
                     // Only the cluster of the answering node matters, not its answer.
                     link.ask(seed.clone(), Frame::App(Bytes::new()));
                 }
