@@ -579,5 +579,6 @@ def test_a_node_is_drained_from_its_row(tab):
     row.get_by_role("button", name="Drain").click()
     tab.click("Drain node 3")
     tab.sees("Drained. The node has 0 clients, leads 0 groups")
+    tab.sees("and its vote in the meta group until another node joins.")
     tab.click("Undrain", "Undrain node 3")
     tab.sees("Every partition has a leader and 3 replicas")

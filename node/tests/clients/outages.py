@@ -105,6 +105,19 @@ def test_a_pause_of_all_nodes_closes_clients_only_if_it_outlasts_the_lease(tmp_p
             assert watcher.message().topic == "after"
 
 
+def test_a_drain_with_one_replica_ends_and_names_the_vote_that_stays(tmp_path):
+    with settled(tmp_path, replicas=1) as nodes:
+        shell = NodeShell(nodes[1])
+        said = shell.text("drain 3 --wait 40s")
+        assert "its vote in the meta group stays" in said and "It may be stopped for a while" in said
+        assert view(nodes[1])["drains"] == {"3": {"complete": True, "kept_replicas": 0, "keeps_meta_vote": True}}
+        assert "Node 3 is drained, but keeps its vote in the meta group." in shell.text("status")
+        assert "still votes in 1 group:" in shell.text("remove 3", 1)
+        assert "node 3 is removed" in shell.text("remove 3 --force")
+        # Of two voters neither may stop.
+        assert "Do not stop it: without it the meta group would stop" in shell.text("drain 2 --wait 40s")
+
+
 def test_a_node_is_not_removed_right_after_the_undo_of_its_drain_and_two_nodes_are_a_finding(tmp_path):
     with settled(tmp_path) as nodes:
         shell = NodeShell(nodes[1])

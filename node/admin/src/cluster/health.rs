@@ -6,7 +6,7 @@ use axum::extract::State;
 use axum::http::Method;
 use axum::{Extension, Json};
 use holdfast_node_api::answer::{
-    Cluster, Node, NodeState, Partition, Reason, Replica, ReplicaState, StorageLimit, Time,
+    Cluster, Drain, Node, NodeState, Partition, Reason, Replica, ReplicaState, StorageLimit, Time,
 };
 use holdfast_node_api::findings::{Finding, Health, Level};
 use holdfast_node_api::format::{listed, size};
@@ -112,7 +112,7 @@ fn assess(cluster: &Cluster, reasons: &[Reason], attention: Vec<Finding>) -> Hea
             }
             NodeState::Dead => ("node_down", Level::Warn, format!("Node {} is down.{others}", node.id)),
             NodeState::Joining => ("node_joining", Level::Plain, format!("Node {} is joining.", node.id)),
-            NodeState::Draining => ("node_draining", Level::Plain, format!("Node {} is drained.", node.id)),
+            NodeState::Draining => ("node_draining", Level::Plain, drain_sentence(cluster, node)),
             NodeState::Alive | NodeState::Removed => continue,
         };
         add(code, level, node.id.to_string(), detail);
@@ -129,6 +129,14 @@ fn assess(cluster: &Cluster, reasons: &[Reason], attention: Vec<Finding>) -> Hea
     }
     findings.extend(attention);
     summarize(cluster, findings)
+}
+
+/// Says that a node is drained, and what it keeps.
+fn drain_sentence(cluster: &Cluster, node: &Node) -> String {
+    match Drain::of(node, cluster).and_then(|drain| drain.kept()) {
+        Some(kept) => format!("Node {} is drained, but keeps {kept}.", node.id),
+        None => format!("Node {} is drained.", node.id),
+    }
 }
 
 /// Puts causes before their effects. The worst finding is the headline.

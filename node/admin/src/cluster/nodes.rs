@@ -6,7 +6,7 @@ use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use axum::http::{Method, StatusCode};
-use holdfast_node_api::answer::Cluster;
+use holdfast_node_api::answer::{Cluster, Drain};
 use holdfast_node_api::rights::{OPERATOR, VIEWER};
 use holdfast_node_channel::query::{NodeAction, NodeRefusal, Query};
 use serde::{Deserialize, Serialize};
@@ -107,7 +107,7 @@ struct ClusterQuery {
     partitions: Option<bool>,
 }
 
-/// The cluster, and the commits of its nodes.
+/// The cluster, and the commits and drains of its nodes.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Cluster)]
 pub(super) struct ClusterResponse {
@@ -117,11 +117,15 @@ pub(super) struct ClusterResponse {
     /// The commit from which each node was built, by the number of the node. A node is missing if its commit is unknown: it
     /// runs a release before 0.4.0, it was built without git, or it has started in the last seconds.
     commits: BTreeMap<String, String>,
+    /// The drain of each node in the state `draining`, by the number of the node.
+    drains: BTreeMap<String, Drain>,
 }
 
 impl ClusterResponse {
     pub(super) fn new(api: &ApiState, cluster: Cluster) -> Self {
-        Self { commits: api.monitor.commits.of_nodes(&cluster), cluster }
+        let drain_of = |node| Drain::of(node, &cluster);
+        let drains = cluster.nodes.iter().filter_map(|node| Some((node.id.to_string(), drain_of(node)?)));
+        Self { commits: api.monitor.commits.of_nodes(&cluster), drains: drains.collect(), cluster }
     }
 }
 

@@ -6,11 +6,13 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize, Serializer};
 use utoipa::ToSchema;
 
+mod drain;
 mod placement;
 mod replication;
 mod storage;
 mod time;
 
+pub use drain::Drain;
 pub use placement::{Moves, NodePlacement};
 pub use replication::{CatchUp, LinkProblem};
 pub use storage::{NodeStorage, StorageLimit};

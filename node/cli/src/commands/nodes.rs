@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use holdfast_node_api::answer::{Cluster, Node, NodeState, ReplicaState};
+use holdfast_node_api::answer::{Cluster, Drain, Node, NodeState, ReplicaState};
 use holdfast_node_api::format::counted;
 use ureq::http::Method;
 
@@ -63,24 +63,41 @@ pub fn drain(
     report: &mut dyn FnMut(&str),
 ) -> Result<String, NodeActionError> {
     api.call(Method::POST, &format!("/api/v1/cluster/nodes/{node}/drain"))?;
-    watch(api, node, wait, report, |node, others, cluster| {
-        let node = node?;
-        let replicas = cluster.replicas as usize;
-        // The other nodes are too few to take its votes.
-        let kept = node.votes > 0 && others < replicas;
-        (node.state == NodeState::Draining && node.leads == 0 && (node.votes == 0 || kept)).then(|| {
-            if kept {
-                format!(
-                    "node {} is drained: it leads nothing and serves nobody; its {} votes stay, as {others} other \
-                     nodes cannot hold {replicas} replicas. It may be stopped for a while; before it is removed \
-                     another node should join",
-                    node.id, node.votes
-                )
-            } else {
-                format!("node {} is drained: it may be stopped, and removed", node.id)
-            }
-        })
-    })
+    watch(api, node, wait, report, |node, cluster| drain_result(node?, cluster))
+}
+
+/// Says what a drained node keeps, and whether it may be stopped. `None` until its drain is complete.
+fn drain_result(node: &Node, cluster: &Cluster) -> Option<String> {
+    let drain = Drain::of(node, cluster).filter(|drain| drain.complete)?;
+    let Node { id, votes, .. } = *node;
+    if votes == 0 {
+        return Some(format!("node {id} is drained: it may be stopped, and removed"));
+    }
+    let kept = if drain.kept_replicas > 0 {
+        format!("its {votes} votes stay, as the other nodes are too few for {} replicas", cluster.replicas)
+    } else {
+        "its vote in the meta group stays, as the other nodes are too few to take it".to_owned()
+    };
+    let stop = match stop_check::outage_without(cluster, id) {
+        Some(outage) => format!("Do not stop it: without it {outage}"),
+        None => "It may be stopped for a while".to_owned(),
+    };
+    Some(format!(
+        "node {id} is drained: it leads nothing and serves nobody; {kept}. {stop}; before it is removed another \
+         node should join"
+    ))
+}
+
+/// Names a cause that keeps the votes of a draining node from moving, and that only an operator can end.
+fn drain_obstacle(cluster: &Cluster) -> Option<String> {
+    let dead = cluster.nodes.iter().find(|node| node.state == NodeState::Dead && !node.placement.replaced);
+    if cluster.moves.paused {
+        Some("moves are paused".to_owned())
+    } else if cluster.moves.unplaceable > 0 {
+        Some(format!("no other node can take {}", counted(cluster.moves.unplaceable as u64, "replica")))
+    } else {
+        dead.map(|node| format!("node {} is down", node.id))
+    }
 }
 
 /// Checks that all groups keep a majority without the node of `api`. Then lets it give up its leaders, and waits until that is
@@ -136,7 +153,7 @@ fn give_up_leaders(
     report: &mut dyn FnMut(&str),
 ) -> Result<Option<String>, NodeActionError> {
     api.call(Method::POST, "/api/v1/cluster/hand-over")?;
-    watch(api, node, wait, report, |_, _, cluster| {
+    watch(api, node, wait, report, |_, cluster| {
         (!stop_check::has_leaders_to_give(cluster)).then(|| stop_check::outage(cluster))
     })
 }
@@ -201,7 +218,7 @@ pub fn remove(
 ) -> Result<String, NodeActionError> {
     api.call(Method::DELETE, &format!("/api/v1/cluster/nodes/{node}?force={force}"))?;
     let began = Instant::now();
-    let removed = watch(api, node, wait, report, |seen, _, _| {
+    let removed = watch(api, node, wait, report, |seen, _| {
         let gone = || format!("node {node} is removed; its number and its directory are never used again");
         seen.is_none().then(gone)
     })?;
@@ -242,33 +259,33 @@ fn groups_lacking_votes(cluster: &Cluster) -> usize {
         .count()
 }
 
-/// Waits until `done` returns a result. It gets the node, the number of other full members, and the cluster.
+/// Waits until `done` returns a result. It gets the node and the cluster.
 fn watch<T>(
     api: &ApiClient,
     number: u64,
     wait: Duration,
     report: &mut dyn FnMut(&str),
-    done: impl Fn(Option<&Node>, usize, &Cluster) -> Option<T>,
+    done: impl Fn(Option<&Node>, &Cluster) -> Option<T>,
 ) -> Result<T, NodeActionError> {
     let end = Instant::now() + wait;
     let mut state = String::new();
     loop {
         let seen: Cluster = api.get("/api/v1/cluster")?;
-        let full =
-            |node: &&Node| matches!(node.state, NodeState::Alive | NodeState::Dead | NodeState::Joining);
-        let others = seen.nodes.iter().filter(full).filter(|node| node.id != number).count();
         let node = seen.nodes.iter().find(|node| node.id == number);
-        if let Some(result) = done(node, others, &seen) {
+        if let Some(result) = done(node, &seen) {
             return Ok(result);
         }
         if let Some(node) = node {
-            let now = format!(
+            let mut now = format!(
                 "node {number} is {}: leads {}, votes in {}, keeps {} replicas",
                 super::status::name(node.state),
                 node.leads,
                 node.votes,
                 node.replicas
             );
+            if let Some(obstacle) = drain_obstacle(&seen).filter(|_| node.state == NodeState::Draining) {
+                now = format!("{now}; {obstacle}");
+            }
             if now != state {
                 report(&now);
                 state = now;

@@ -14,13 +14,18 @@ pub(super) fn is_exempt(cluster: &Cluster) -> bool {
 
 /// Says which groups have no majority without the node that has answered, and why. `None`: all keep one.
 pub(super) fn outage(cluster: &Cluster) -> Option<String> {
-    let available: BTreeSet<u64> = available_others(cluster).map(|node| node.id).collect();
+    outage_without(cluster, cluster.node_id)
+}
+
+/// As [`outage`], for the node `stopped_node`.
+pub(super) fn outage_without(cluster: &Cluster, stopped_node: u64) -> Option<String> {
+    let available: BTreeSet<u64> = available_others(cluster, stopped_node).map(|node| node.id).collect();
     let mut missing = BTreeSet::new();
     let mut stops = |replicas: &[Replica]| {
         let voters = voters(replicas);
         let remaining = voters.intersection(&available).count();
         // No leader has reported the voters of a group without any.
-        let may_vote = voters.is_empty() || voters.contains(&cluster.node_id);
+        let may_vote = voters.is_empty() || voters.contains(&stopped_node);
         let loses_majority = may_vote && remaining <= voters.len() / 2;
         if loses_majority {
             missing.extend(voters.difference(&available).copied());
@@ -35,7 +40,7 @@ pub(super) fn outage(cluster: &Cluster) -> Option<String> {
     stopped.extend((partitions > 0).then(|| counted(partitions as u64, "partition")));
     stopped.extend((session_groups > 0).then(|| counted(session_groups as u64, "session group")));
     stopped.extend(meta_stops.then(|| "the meta group".to_owned()));
-    let causes: Vec<String> = others(cluster)
+    let causes: Vec<String> = others(cluster, stopped_node)
         .filter(|node| missing.contains(&node.id))
         .filter_map(|node| Some(format!("node {} {}", node.id, why_unavailable(node)?)))
         .collect();
@@ -45,7 +50,7 @@ pub(super) fn outage(cluster: &Cluster) -> Option<String> {
 
 /// Whether the node that has answered leads a group that another node could lead.
 pub(super) fn has_leaders_to_give(cluster: &Cluster) -> bool {
-    let successors = available_others(cluster).filter(|node| node.state == NodeState::Alive);
+    let successors = available_others(cluster, cluster.node_id).filter(|node| node.state == NodeState::Alive);
     let successors: BTreeSet<u64> = successors.map(|node| node.id).collect();
     let groups = cluster.session_groups.iter().chain(&cluster.meta_group);
     groups
@@ -60,12 +65,12 @@ fn voters(replicas: &[Replica]) -> BTreeSet<u64> {
     voting.map(|replica| replica.node).collect()
 }
 
-fn others(cluster: &Cluster) -> impl Iterator<Item = &Node> {
-    cluster.nodes.iter().filter(|node| node.id != cluster.node_id)
+fn others(cluster: &Cluster, except: u64) -> impl Iterator<Item = &Node> {
+    cluster.nodes.iter().filter(move |node| node.id != except)
 }
 
-fn available_others(cluster: &Cluster) -> impl Iterator<Item = &Node> {
-    others(cluster).filter(|node| why_unavailable(node).is_none())
+fn available_others(cluster: &Cluster, except: u64) -> impl Iterator<Item = &Node> {
+    others(cluster, except).filter(|node| why_unavailable(node).is_none())
 }
 
 /// Why a majority cannot count on this node. A drained node that runs still votes.

@@ -11,6 +11,7 @@ use holdfast_cluster::placement::{
 };
 use holdfast_cluster::{Identity, Member};
 use holdfast_log::{Change, GroupId, GroupStatus, NodeId, Standing};
+use holdfast_node_api::format::counted;
 use holdfast_node_base::metrics::forget_peer;
 use holdfast_node_base::routing::{META, Routing};
 use holdfast_node_channel::query::{NodeAction, NodeRefusal};
@@ -365,8 +366,9 @@ pub(crate) fn node_operation(
                 return refuse(format!("node {number} is alive: drain it first, or force it"));
             }
             if state == MemberState::Draining && usage.up && votes > 0 && !force {
+                let groups = counted(votes as u64, "group");
                 return refuse(format!(
-                    "node {number} still votes in {votes} groups: wait for it to be drained, let another node join \
+                    "node {number} still votes in {groups}: wait for it to be drained, let another node join \
                      that can take its votes, or force it"
                 ));
             }

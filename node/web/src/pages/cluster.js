@@ -117,7 +117,7 @@ function Nodes({ view }) {
     { width: view.nodes.some((node) => actionsOf(node).length > 1) ? 150 : 80, kind: 'right', cell: buttons },
   ];
   function detail(node) {
-    if (asked?.id !== node.id) return progress(node);
+    if (asked?.id !== node.id) return progress(node, view.drains?.[node.id]);
     const [method, suffix, effect] = ACTIONS[asked.action];
     return html`<${Confirm}
       key=${asked.action}
@@ -138,8 +138,14 @@ function Nodes({ view }) {
   />`;
 }
 
+/** What a drained node keeps because the other nodes are too few. */
+function kept(drain) {
+  const parts = [drain?.kept_replicas && count(drain.kept_replicas, 'replica'), drain?.keeps_meta_vote && 'its vote in the meta group'];
+  return parts.some(Boolean) ? `It keeps ${parts.filter(Boolean).join(' and ')} until another node joins.` : '';
+}
+
 /** What a node that does not serve is doing, or what to do about it. */
-function progress({ state, since, clients, leads, votes, replicas, catching_up: catchUp }) {
+function progress({ state, since, clients, leads, votes, replicas, catching_up: catchUp }, drain) {
   if (catchUp) {
     return html`<div class="catch-up">
       <${Notice} level="warn" title="Catching up: ${remainder(catchUp)}.">
@@ -155,7 +161,7 @@ function progress({ state, since, clients, leads, votes, replicas, catching_up: 
         Restart the node with its data directory, and it catches up. If its disk is lost, add a new node and remove this one.
       <//>`;
     case 'draining':
-      return html`<${Notice} level="plain" title=${clients || leads ? 'Draining.' : 'Drained.'}>${left}<//>`;
+      return html`<${Notice} level="plain" title=${clients || !drain?.complete ? 'Draining.' : 'Drained.'}>${left} ${kept(drain)}<//>`;
     case 'joining':
       return html`<${Notice} level="plain" title="Joining.">The node has ${count(replicas, 'replica')} so far.<//>`;
     case 'removed':
