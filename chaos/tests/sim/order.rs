@@ -54,6 +54,12 @@ fn qos_0_waits_for_the_backlog_of_a_dispatcher_that_has_just_started() {
 }
 
 #[test]
+fn a_node_that_was_cut_off_during_a_restart_of_the_others_makes_no_group_time_jump() {
+    let sim = Sim { scenario: Scenario::Forgotten, ..Sim::new(7_610_800, 3) };
+    assert_eq!(sim.run().violations, [""; 0], "{}", sim.rerun_command());
+}
+
+#[test]
 fn bursts_keep_their_order_without_a_timeout_with_further_seeds() {
     keeps_promises(Scenario::OrderCalm);
 }

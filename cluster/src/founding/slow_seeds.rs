@@ -23,8 +23,12 @@ struct Asker {
 impl Asker {
     fn new() -> Self {
         let socket = || UdpSocket::bind("127.0.0.1:0").expect("a port");
-        let local_node =
-            LocalNode { identity: None, node_uuid: "kelp".to_owned(), start_number: 1, address: String::new() };
+        let local_node = LocalNode {
+            identity: None,
+            node_uuid: "kelp".to_owned(),
+            start_number: 1,
+            address: String::new(),
+        };
         let config = LinkConfig {
             socket: socket(),
             certificates: Certificates::Development,

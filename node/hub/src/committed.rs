@@ -31,7 +31,7 @@ impl Hub {
         let (applied, changes) = self.groups.machines.apply(committed)?;
         self.groups.engine.persist(group, index, changes)?;
         if group == META {
-            clock_jumps::follow_meta(&mut self.clock, &self.groups, entry.term);
+            self.clock.load_offsets(self.groups.meta().date_offsets());
         }
         let now = self.clock.now();
         self.peers.results.applied(group, entry.proposer);
@@ -102,7 +102,7 @@ impl Hub {
             self.groups.load_snapshot(group)?;
             self.feeds.group_changed(group);
             if group == META {
-                self.clock.load_offsets(self.groups.meta().date_offsets(), false);
+                self.clock.load_offsets(self.groups.meta().date_offsets());
                 self.lease.cluster.load(self.groups.meta(), self.clock.monotonic());
                 self.access.load(self.groups.meta(), &mut self.integrations, &mut self.workers);
                 self.update_peers();
@@ -216,6 +216,10 @@ impl Hub {
                 if node == own && self.lease.granted(&nonce) {
                     self.serving =
                         Some(Serving::new(boot, self.lease.length(), &self.groups, &self.nodes.watermarks));
+                    self.clock.boot_granted(self.lease.requested_at());
+                    self.clock.settle(self.groups.meta().count());
+                    // Nodes that wait for their group time settle by this status.
+                    self.peers.send_status_soon();
                 }
             }
             MetaOutcome::OtherDirectory { node, nonce, uuid } => {
@@ -343,7 +347,7 @@ impl Hub {
             tracing::debug!(%group, term = %role.term, "this node leads a group");
             self.peers.traffic.election_won(group_kind(group));
             if group == META {
-                self.clock.load_offsets(self.groups.meta().date_offsets(), false);
+                self.clock.load_offsets(self.groups.meta().date_offsets());
                 self.lease.cluster.restart(now);
             }
             self.start_leader_duties(group);

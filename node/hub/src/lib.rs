@@ -165,6 +165,7 @@ impl Hub {
             stopping: self.stop.is_leaving(),
             maintenance: &self.maintenance,
             now: self.clock.now(),
+            is_time_settled: self.clock.is_settled(),
             wide_filters: self.feeds.local.wide_len(),
         }
     }
@@ -371,7 +372,10 @@ impl Hub {
     fn propose(&mut self) -> Result<bool, Refusal> {
         takeover_driver::flush(self);
         watermarks::copy_before_takeovers(self);
-        let Some(serving) = &mut self.serving else { return Ok(false) };
+        // The first entries of a boot close the earlier ones, and their stamps start the expiry of sessions.
+        let Some(serving) = self.serving.as_mut().filter(|_| self.clock.is_settled()) else {
+            return Ok(false);
+        };
         serving.proposals.send(self.clock.now(), serving.takeovers.gate(), &mut self.groups, &mut self.peers)
     }
 
@@ -430,6 +434,7 @@ impl Hub {
     fn start_serving(&mut self) {
         let Some(serving) = &mut self.serving else { return };
         tracing::debug!(boot = serving.boot, "this node serves");
+        self.clock.start_serving();
         for group in self.groups.route.all_groups() {
             self.start_leader_duties(group);
         }
@@ -468,7 +473,7 @@ impl Hub {
         self.maintenance.run(now, &self.groups, &self.peers, &mut actions)?;
         for action in actions {
             match (action, &mut self.serving) {
-                (MaintenanceAction::ProposeExpired, Some(serving)) => {
+                (MaintenanceAction::ProposeExpired, Some(serving)) if self.clock.is_settled() => {
                     self.groups.machines.sessions.iter_mut().for_each(|group| group.free_memory());
                     propose_expired(
                         now.group,
@@ -479,7 +484,7 @@ impl Hub {
                     serving.proposals.push_delayed();
                     delayed::release_due(self, now);
                 }
-                (MaintenanceAction::ProposeExpired, None) => {}
+                (MaintenanceAction::ProposeExpired, _) => {}
                 (MaintenanceAction::WakeHub, _) => self.workers.wake_hub(),
                 (MaintenanceAction::CleanUp, _) => {
                     orphans::check(self);

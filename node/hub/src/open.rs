@@ -198,7 +198,8 @@ pub fn open(config: HubConfig) -> Result<OpenedHub, OpenError> {
     // Group time continues from the last stamp in the log, whatever the clock says now.
     let last = groups.statuses().map(|status| status.stamp.get()).max().unwrap_or(0);
     let now = config.clock.monotonic();
-    let clock = HubClock::new(config.clock, Arc::clone(&shared.time), last, groups.meta().date_offsets());
+    let offsets = groups.meta().date_offsets();
+    let clock = HubClock::new(node, config.clock, Arc::clone(&shared.time), last, offsets, config.lease);
     let mut lease = BootLease::new(config.lease, single_node, config.seed);
     lease.cluster.load(groups.meta(), now);
     let subscribe_time_max = subscribe_time_max(single_node, config.lease);

@@ -19,6 +19,7 @@ use crate::access::quotas::QuotaView;
 use crate::delivery::barriers::{self, Waiter};
 use crate::delivery::feeds::{self, path_progress};
 use crate::groups::error::HubError;
+use crate::groups::group_time::ClockReport;
 use crate::membership::leadership;
 use crate::membership::lease::{LEASE_ENDED, LEASE_REVOKED};
 use crate::membership::members::{node_operation, placement_operation};
@@ -436,7 +437,8 @@ impl Hub {
     fn receive_status(&mut self, from: NodeId, mut status: NodeStatus) {
         leadership::receive_announcement(self, from, &std::mem::take(&mut status.leads));
         let now = self.clock.now();
-        self.clock.receive_clock(from, status.wall, status.group_time);
+        let NodeStatus { system_time, group_time, serving: has_boot, .. } = status;
+        self.clock.receive_report(from, ClockReport { system_time, group_time, has_boot });
         self.groups.receive_reports(std::mem::take(&mut status.groups));
         if let Some(report) = status.report.take() {
             self.sys_topics.receive(from, report, now);
@@ -454,8 +456,8 @@ impl Hub {
     pub(crate) fn send_status(&mut self) {
         let (now, boot) = (self.clock.now(), self.boot());
         let status = NodeStatus {
-            wall: self.clock.wall(),
-            group_time: self.clock.settled_time(),
+            system_time: self.clock.system_time(),
+            group_time: self.clock.reported_time(),
             leads: self.groups.leaders.announcement(),
             full: self.maintenance.space.is_full(),
             slow: self.maintenance.syncs.is_slow(),

@@ -79,7 +79,12 @@ mod tests {
         let voter = |node| Replica { node, state: ReplicaState::Follower, r#match: None, behind: 0 };
         let voters = (1..=nodes.min(3)).map(voter).collect();
         let meta = Group { id: 0, leader: None, preferred_leader: None, term: 1, replicas: voters };
-        Cluster { replicas, nodes: (1..=nodes).map(node).collect(), meta_group: Some(meta), ..Cluster::default() }
+        Cluster {
+            replicas,
+            nodes: (1..=nodes).map(node).collect(),
+            meta_group: Some(meta),
+            ..Cluster::default()
+        }
     }
 
     fn drain(cluster: &Cluster) -> Drain {

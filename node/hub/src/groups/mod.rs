@@ -5,5 +5,6 @@ pub(crate) mod table;
 pub(crate) mod group_reports;
 pub(crate) mod leaders;
 pub(crate) mod state_machines;
-pub(crate) mod group_time;
 pub(crate) mod error;
+
+pub(crate) use holdfast_node_time as group_time;

@@ -24,7 +24,7 @@ use holdfast_node_state::meta::ExpireBoot;
 
 use super::cluster_leases::ClusterLeases;
 use super::members::ClusterNodes;
-use crate::groups::group_time::{Now, millis};
+use crate::groups::group_time::millis;
 use crate::groups::table::Groups;
 use crate::peers::link::Peers;
 use crate::proposals::queue::meta_command;
@@ -77,7 +77,7 @@ enum BootState {
 pub(crate) struct LeaseView {
     /// This node has the meta group, and is a full member or has to undo its drain.
     pub(crate) may_request: bool,
-    /// The earlier boots of this node are closed in all groups, and its group time includes the downtime.
+    /// The earlier boots of this node are closed in all groups. It has proposed that with a settled group time.
     pub(crate) may_serve: bool,
     /// This node leads the meta group.
     pub(crate) leads_meta: bool,
@@ -160,6 +160,11 @@ impl BootLease {
         (!self.single_node).then_some(left)
     }
 
+    /// Monotonic time of the last request for a boot epoch.
+    pub(crate) fn requested_at(&self) -> Duration {
+        self.request.sent_at
+    }
+
     /// Time since the last request for a boot epoch, milliseconds. `None` if this node has one.
     pub(crate) fn requested_ago(&self, now: Duration) -> Option<u64> {
         self.is_requesting().then(|| millis(now.saturating_sub(self.request.sent_at)))
@@ -201,12 +206,12 @@ impl BootLease {
     /// expected sequence.
     pub(crate) fn request_boot(
         &mut self,
-        now: Now,
+        now: Duration,
         nodes: &ClusterNodes,
         groups: &mut Groups,
         peers: &mut Peers,
     ) {
-        self.request.repeat_if_due(now.monotonic);
+        self.request.repeat_if_due(now);
         for _ in 0..ATTEMPTS_MAX {
             if self.request.is_sent {
                 return;
@@ -217,7 +222,8 @@ impl BootLease {
                 boot: BootEpoch::new(0),
                 seq: self.request.sequence,
                 body: meta_command(nodes.boot_request(groups.meta(), self.request.nonce())),
-                stamp: Stamp::new(now.group),
+                // Without a boot epoch the group time of this node is not settled.
+                stamp: Stamp::default(),
             };
             match peers.route(groups, proposal) {
                 Ok(()) => {

@@ -45,6 +45,12 @@ impl LeaderQuery for RenewLease {
 /// Requests, renews and checks leases.
 pub(crate) fn advance_lease(hub: &mut Hub) {
     hub.check_lease();
+    hub.clock.settle(hub.groups.meta().count());
+    if hub.clock.is_behind() {
+        hub.stop_serving(
+            "its group time is far behind that of the other nodes, as after a sleep of its machine",
+        );
+    }
     if hub.lease.is_undraining() {
         hub.lease.answer_undrain(hub.groups.meta().member_state(hub.node()));
     }
@@ -58,13 +64,13 @@ pub(crate) fn advance_lease(hub: &mut Hub) {
                 || hub.nodes.is_recovering(hub.groups.meta()))
             && hub.nodes.watermarks.is_loaded()
             && hub.groups.has_meta(),
-        may_serve: earlier_closed && hub.clock.settle_downtime(),
+        may_serve: earlier_closed,
         leads_meta: hub.groups.leads(META),
     };
     for action in hub.lease.advance(hub.clock.monotonic(), &view) {
         match action {
             LeaseAction::Request => {
-                hub.lease.request_boot(hub.clock.now(), &hub.nodes, &mut hub.groups, &mut hub.peers);
+                hub.lease.request_boot(hub.clock.monotonic(), &hub.nodes, &mut hub.groups, &mut hub.peers);
             }
             LeaseAction::StartServing => hub.start_serving(),
             LeaseAction::StopServing(reason) => hub.stop_serving(reason),

@@ -114,10 +114,10 @@ pub(crate) struct NumberedDocument {
 /// Status of a node.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct NodeStatus {
-    /// Its wall clock, milliseconds since 1970.
+    /// The clock of its machine, milliseconds since 1970.
     #[prost(uint64, tag = "1")]
-    pub(crate) wall: u64,
-    /// Its group time. `None`: it is not sure of it yet, or its version does not report it.
+    pub(crate) system_time: u64,
+    /// Its group time, which is settled if it is `serving`. `None`: it is not sure of it yet, or its version does not report it.
     #[prost(uint64, optional, tag = "130")]
     pub(crate) group_time: Option<u64>,
     /// The groups that it leads.
@@ -442,10 +442,10 @@ mod tests {
 
     #[test]
     fn a_message_of_a_later_version_is_ignored_and_half_a_message_is_refused() {
-        let status = NodeStatus { wall: 300, full: true, serving: true, ..NodeStatus::default() };
+        let status = NodeStatus { system_time: 300, full: true, serving: true, ..NodeStatus::default() };
         let status = PeerMessageKind::NodeStatus(Box::new(status)).into_bytes();
         assert!(
-            matches!(decode(status.clone()), Ok(AppFrame::Message(PeerMessageKind::NodeStatus(status))) if status.wall == 300)
+            matches!(decode(status.clone()), Ok(AppFrame::Message(PeerMessageKind::NodeStatus(status))) if status.system_time == 300)
         );
         assert!(matches!(decode(status.slice(..status.len() - 1)), Err(AppFrameError::Message)));
         // Field 2047 of a message, and an unknown kind of frame.

@@ -17,13 +17,11 @@ use crate::peers::peer_message::PeerMessageKind;
 use crate::peers::result_queue::{GroupResult, ProposalResults};
 use holdfast_node_takeover::producer_gate::producer_of;
 
-/// Appends a proposal of another node. It gets the group time of this node.
+/// Appends a proposal of another node. It gets the group time of this node, if that is settled.
 pub(crate) fn receive_proposal(hub: &mut Hub, from: NodeId, mut proposal: Proposal, wants_result: bool) {
     hub.workers.interval.proposal_arrived(&mut hub.lockstep, from, proposal.group, hub.peers.received_at);
-    if matches!(proposal.body, Body::Records { .. }) {
-        hub.clock.records_proposed(proposal.stamp.get());
-    }
-    proposal.stamp = Stamp::new(hub.clock.now().group);
+    let has_boot = producer_of(&proposal).boot > 0;
+    proposal.stamp = Stamp::new(hub.clock.stamp_for(proposal.stamp.get(), has_boot));
     let Proposal { group, node, seq, .. } = proposal;
     let boot = BootEpoch::new(producer_of(&proposal).boot);
     if let Err(refusal) = hub.peers.admit(&mut hub.groups, proposal, wants_result) {

@@ -45,6 +45,7 @@ pub(crate) struct ClusterView<'a> {
     pub(crate) maintenance: &'a Maintenance,
     pub(crate) stopping: bool,
     pub(crate) now: Now,
+    pub(crate) is_time_settled: bool,
     /// Filters of this node that cover all partitions.
     pub(crate) wide_filters: usize,
 }
@@ -158,6 +159,9 @@ impl ClusterView<'_> {
         }
         if let Some(progress) = self.catch_up().filter(|progress| progress.delays_serving) {
             return Some(format!("it is catching up ({})", CatchUp::from(progress).remainder()));
+        }
+        if self.serving.is_some() && !self.is_time_settled {
+            return Some("it is comparing its clock with those of the other nodes".to_owned());
         }
         let Some(requested_ago) = self.lease.requested_ago(self.now.monotonic) else {
             return Some("the cluster is closing the leases of earlier runs of this node".to_owned());

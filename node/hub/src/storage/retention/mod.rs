@@ -174,7 +174,8 @@ impl Retention {
 
 /// Continues searches and the round, once in each turn of the hub.
 pub(crate) fn advance(hub: &mut Hub, now: Duration) {
-    if std::mem::take(&mut hub.maintenance.retention.is_cut_due) {
+    // A group time that is not settled may be ahead.
+    if hub.clock.is_settled() && std::mem::take(&mut hub.maintenance.retention.is_cut_due) {
         let in_use = hub.maintenance.retention.cleaning.current();
         propose_log_starts(hub, |partition| Some(partition) != in_use);
         if hub.groups.meta().level() >= CLEANING_LEVEL {

@@ -14,7 +14,7 @@ const SKEW_TIME_MS_MIN: u64 = 2_000;
 
 /// The last reading of the clock of each node, this one included.
 #[derive(Debug, Default)]
-pub(super) struct WallClocks {
+pub(crate) struct WallClocks {
     readings: BTreeMap<NodeId, Reading>,
     /// Monotonic time in ms since which the clock of a node is off.
     skewed_since: BTreeMap<NodeId, u64>,
@@ -31,14 +31,14 @@ struct Reading {
 
 /// The bases of the two clocks in the middle. Of an odd number of clocks they are the same.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Median {
-    pub(super) low: u64,
-    pub(super) high: u64,
+pub(crate) struct Median {
+    pub(crate) low: u64,
+    pub(crate) high: u64,
 }
 
 impl WallClocks {
     /// Notes the clock of a node; `None`: it is unset.
-    pub(super) fn insert(&mut self, node: NodeId, wall: Option<u64>, monotonic_ms: u64) {
+    pub(crate) fn insert(&mut self, node: NodeId, wall: Option<u64>, monotonic_ms: u64) {
         let base = wall.map(|wall| wall.saturating_sub(monotonic_ms));
         let before = self.readings.insert(node, Reading { base, monotonic_ms });
         if base.is_none() && before.is_none_or(|before| before.base.is_some()) {
@@ -50,13 +50,18 @@ impl WallClocks {
         self.readings.retain(|_, reading| monotonic_ms < reading.monotonic_ms + CLOCK_AGE_MS_MAX);
     }
 
+    /// Number of clocks that are known, set or not.
+    pub(crate) fn len(&self) -> usize {
+        self.readings.len()
+    }
+
     /// Whether the clocks of most of `nodes` nodes are known, set or not.
-    pub(super) fn has_majority(&self, nodes: usize) -> bool {
+    pub(crate) fn has_majority(&self, nodes: usize) -> bool {
         self.readings.len() > nodes / 2
     }
 
     /// The median of the clocks that are set. A clock that is far from it is logged once.
-    pub(super) fn median(&mut self, monotonic_ms: u64) -> Option<Median> {
+    pub(crate) fn median(&mut self, monotonic_ms: u64) -> Option<Median> {
         let mut clocks: SmallVec<[(u64, NodeId); 8]> =
             self.readings.iter().filter_map(|(node, reading)| Some((reading.base?, *node))).collect();
         clocks.sort_unstable();
