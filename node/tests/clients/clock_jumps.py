@@ -3,10 +3,12 @@
     HOLDFAST_BIN=$(scripts/env.sh scripts/build-commit.sh ca304a1e) PYTHONPATH=.tools/python:node/tests/interop python3 FILE
 """
 
+import concurrent.futures
 import contextlib
 import datetime
 import pathlib
 import re
+import signal
 import socket
 import ssl
 import struct
@@ -230,6 +232,34 @@ def test_a_clock_that_is_first_set_while_the_node_is_stopped_expires_nothing(sit
     logged(node, "the clock jumped")
     assert_date(node)
     assert_session_is_kept(node)
+
+
+@pytest.mark.parametrize("site", [3], indirect=True)
+def test_a_node_that_missed_the_restart_of_the_others_takes_their_shorter_downtime(site):
+    def stamp(node, topic):
+        enter(node, "writer").publish(topic)
+        [message] = until(lambda: call(node, "GET", f"messages?filter={topic}")[1]["items"])
+        return int(re.match(r"\d+", message["position"])[0]) / 1000
+
+    site.cluster.start()
+    *restarted, absent = site.nodes
+    absent.process.send_signal(signal.SIGSTOP)
+    try:
+        for node in restarted:
+            node.kill()
+        # The downtime that the slow clock hides.
+        time.sleep(4)
+        site.set_clocks(-DAY, count=1)
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            list(pool.map(lambda node: node.start(), restarted))
+        began, before = time.monotonic(), stamp(restarted[0], "before")
+    finally:
+        absent.process.send_signal(signal.SIGCONT)
+    logged(absent, "stops serving")
+    until(lambda: call(absent, "GET", "/readyz")[0] == 200)
+    assert stamp(absent, "after") - before < time.monotonic() - began + 2
+    logged(absent, "this node takes their time")
+    assert not any("stops serving" in line for node in restarted for line in node.lines)
 
 
 @pytest.mark.parametrize("site", [3], indirect=True)
