@@ -2,7 +2,7 @@
 //!
 //! Acknowledgements leave in the order in which the publishes came [MQTT-4.6.0-2], although partitions commit them in
 //! any order. A QoS 2 message of a durable session waits until its intent is committed, and later publishes of the
-//! client wait behind it.
+//! client wait behind it. Each repeat of a PUBLISH or PUBREL gets an acknowledgement of its own.
 //!
 //! ```text
 //! QoS 2:   PUBLISH -> Intending -> Stored -> (PUBREC) -> PUBREL -> (PUBCOMP), forgotten
@@ -19,6 +19,9 @@ use super::paths::ConnectionPaths;
 
 /// Ten commit intervals of the default length: a client that is slower loses a tenth of its rate at most.
 const URGENT_GAP_MS: u16 = 40;
+
+/// Repeats of one connection that may wait for their acknowledgements. Its next PUBLISH or PUBREL is not read until fewer do.
+const REPEATS_MAX: usize = 1_024;
 
 /// Publishes that are not acknowledged.
 #[derive(Debug, Default)]
@@ -55,6 +58,18 @@ struct Qos2Messages {
     open: HashMap<u16, InboundQos2, foldhash::fast::RandomState>,
     /// Refused on an earlier connection of the session: Packet Identifier and hash.
     refused: Vec<(u16, u64)>,
+    /// The PUBRECs of repeats, and the PUBCOMPs that must not pass them.
+    extra_acks: VecDeque<ExtraAck>,
+    /// The Packet Identifier of each PUBREL that came while an earlier one was being committed.
+    repeated_releases: Vec<u16>,
+}
+
+/// An acknowledgement that belongs to no publish of the queue.
+#[derive(Debug)]
+struct ExtraAck {
+    /// It follows the acknowledgements of the publishes below this number.
+    follows: u64,
+    ready: ReadyAck,
 }
 
 #[derive(Debug)]
@@ -92,6 +107,9 @@ pub enum Ack {
     PubAck,
     /// PUBREC.
     PubRec,
+    /// PUBCOMP.
+    #[doc(hidden)]
+    PubComp,
 }
 
 /// A publish that waits behind an intent.
@@ -127,9 +145,9 @@ impl DeferredPublish {
 pub enum Qos2Arrival {
     /// New, or to be proposed again, with this token.
     Propose(u64),
-    /// A repeat of one that is stored: PUBREC at once.
+    /// A repeat of one that is stored.
     Stored,
-    /// A repeat of one that is under way: its PUBREC follows.
+    /// A repeat of one that is under way. It has the same result.
     UnderWay,
     /// A repeat of one that was refused while the client was not told. It is refused again: later publishes of the
     /// client may be stored already, and it must not come after them.
@@ -337,6 +355,34 @@ impl Inbound {
         self.base + self.queue.len() as u64 - 1
     }
 
+    /// Adds the PUBREC of a repeat to the order of acknowledgements [MQTT-4.3.3-10]. The message itself is earlier in that order,
+    /// so its result is known when the PUBREC leaves.
+    #[doc(hidden)]
+    pub fn push_repeat(&mut self, packet_id: u16) {
+        let follows = self.base + self.queue.len() as u64;
+        let ready = ReadyAck { ack: Ack::PubRec, packet_id, reason: ReasonCode::Success };
+        self.qos2().extra_acks.push_back(ExtraAck { follows, ready });
+    }
+
+    /// Keeps a PUBCOMP behind the PUBRECs of repeats, if any wait. Returns whether it has.
+    ///
+    /// After a PUBCOMP the client may use the identifier again, and would take a late PUBREC for that of its new message.
+    #[doc(hidden)]
+    pub fn hold_pubcomp(&mut self, packet_id: u16, reason: ReasonCode) -> bool {
+        let extra_acks = &mut self.qos2().extra_acks;
+        let Some(follows) = extra_acks.back().map(|last| last.follows) else { return false };
+        extra_acks.push_back(ExtraAck { follows, ready: ReadyAck { ack: Ack::PubComp, packet_id, reason } });
+        true
+    }
+
+    /// Whether so many repeats wait for their acknowledgements that no further one may be read.
+    #[inline]
+    #[doc(hidden)]
+    pub fn has_too_many_repeats(&self) -> bool {
+        let waiting = |qos2: &Qos2Messages| qos2.extra_acks.len() + qos2.repeated_releases.len();
+        self.qos2.as_deref().is_some_and(|qos2| waiting(qos2) >= REPEATS_MAX)
+    }
+
     /// A publish is settled. Returns the Packet Identifier of a refused QoS 2 message, whose intent is to be deleted.
     pub fn settle(&mut self, number: u64, reason: ReasonCode) -> Option<u16> {
         let at = usize::try_from(number - self.base).expect("a queue fits memory");
@@ -345,12 +391,35 @@ impl Inbound {
         match queued.ack {
             Ack::PubRec => {
                 let packet_id = queued.packet_id;
+                if reason.is_error() {
+                    self.refuse_repeats(number, packet_id, reason);
+                }
                 return self.settle_qos2(packet_id, reason);
             }
             Ack::None => self.logged_qos0 -= 1,
-            Ack::PubAck => {}
+            Ack::PubAck | Ack::PubComp => {}
         }
         None
+    }
+
+    /// Gives the repeats of a refused message its reason, so that none of them says that it is stored.
+    fn refuse_repeats(&mut self, number: u64, packet_id: u16, reason: ReasonCode) {
+        let Some(qos2) = &mut self.qos2 else { return };
+        let is_later_repeat = |extra: &ExtraAck| {
+            extra.follows > number && extra.ready.ack == Ack::PubRec && extra.ready.packet_id == packet_id
+        };
+        if !qos2.extra_acks.iter().any(is_later_repeat) {
+            return;
+        }
+        // The repeats behind the next message with this identifier belong to that message.
+        let next_message = (self.base..).zip(&self.queue).find(|(other, queued)| {
+            *other > number && queued.ack == Ack::PubRec && queued.packet_id == packet_id
+        });
+        let end = next_message.map_or(u64::MAX, |(other, _)| other);
+        for extra in qos2.extra_acks.iter_mut().filter(|extra| is_later_repeat(extra) && extra.follows <= end)
+        {
+            extra.ready.reason = reason;
+        }
     }
 
     fn settle_qos2(&mut self, packet_id: u16, reason: ReasonCode) -> Option<u16> {
@@ -370,6 +439,11 @@ impl Inbound {
     /// The next acknowledgement that may leave.
     pub fn next_ack(&mut self) -> Option<ReadyAck> {
         loop {
+            if let Some(qos2) = &mut self.qos2
+                && let Some(extra) = qos2.extra_acks.pop_front_if(|extra| extra.follows <= self.base)
+            {
+                return Some(extra.ready);
+            }
             let reason = self.queue.front()?.done?;
             let queued = self.queue.pop_front().expect("just seen");
             self.base += 1;
@@ -403,6 +477,18 @@ impl Inbound {
     /// Whether a PUBREL of this identifier is being committed.
     pub fn is_releasing(&self, packet_id: u16) -> bool {
         self.open(packet_id).is_some_and(|once| once.releasing)
+    }
+
+    /// Notes a PUBREL that has come while an earlier one with its identifier is being committed.
+    #[doc(hidden)]
+    pub fn repeat_release(&mut self, packet_id: u16) {
+        self.qos2().repeated_releases.push(packet_id);
+    }
+
+    /// Forgets the repeats of a PUBREL, and returns their number.
+    #[doc(hidden)]
+    pub fn take_repeated_releases(&mut self, packet_id: u16) -> usize {
+        self.qos2().repeated_releases.extract_if(.., |repeated| *repeated == packet_id).count()
     }
 
     /// The PUBREL is committed, or needs no commit: the identifier is forgotten.

@@ -207,10 +207,15 @@ impl Session {
     }
 
     /// Whether the packet that begins with this byte must wait, because an earlier packet of the client has not taken
-    /// effect, or for a rate limit. Acknowledgements never wait.
+    /// effect, or for a rate limit. Acknowledgements of the broker's messages never wait.
     #[inline]
     pub fn defers(&self, first: u8) -> bool {
         if self.client.defers(first) {
+            return true;
+        }
+        if self.inbound.has_too_many_repeats()
+            && matches!(PacketKind::from_first_byte(first), Some(PacketKind::Publish | PacketKind::PubRel))
+        {
             return true;
         }
         let requests = &self.requests;

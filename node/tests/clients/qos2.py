@@ -27,6 +27,48 @@ def test_a_repeated_publish_is_delivered_once(connect, raw, name):
     subscriber.nothing_before(f"{name}/a", connect().publish)
 
 
+@pytest.mark.parametrize("clean", [True, False])
+@pytest.mark.parametrize("version", [4, 5])
+def test_mqtt311_4_3_3_2_each_repeat_in_one_write_gets_its_own_answer(speak, name, version, clean):
+    subscriber = speak(version).subscribe(f"{name}/#", 0)
+    sender = speak(version, clean=clean)
+    sent = [(7, 2, False), (7, 2, True), (8, 1, False), (9, 2, False), (7, 2, True), (9, 2, True)]
+    sender.send(b"".join(mqtt.publish(f"{name}/{one}", b"x", qos, one, dup, version) for one, qos, dup in sent))
+    for packet_id, qos, _ in sent:
+        assert sender.expect(mqtt.PUBREC if qos == 2 else mqtt.PUBACK, packet_id)[2:3] in (b"", b"\0")
+    released = [7, 7, 7, 9, 9]
+    sender.send(b"".join(mqtt.acknowledge(mqtt.PUBREL, packet_id) for packet_id in released))
+    for packet_id in released:
+        sender.expect(mqtt.PUBCOMP, packet_id)
+    sender.publish(f"{name}/end").nothing()
+    assert [subscriber.message().topic for _ in range(4)] == [f"{name}/{last}" for last in (7, 8, 9, "end")]
+
+
+@pytest.mark.usefixtures("holdfast_only")
+@pytest.mark.parametrize("clean", [True, False])
+def test_more_repeats_than_may_wait_are_all_answered(speak, name, clean):
+    count = 3000
+    sender = speak(4, clean=clean)
+    sender.send(mqtt.publish(name, b"x", 2, 7) + mqtt.publish(name, b"x", 2, 7, True) * (count - 1))
+    for _ in range(count):
+        sender.expect(mqtt.PUBREC, 7)
+    sender.send(mqtt.acknowledge(mqtt.PUBREL, 7) * count)
+    for _ in range(count):
+        sender.expect(mqtt.PUBCOMP, 7)
+    sender.nothing()
+
+
+@pytest.mark.usefixtures("holdfast_only")
+def test_no_repeat_of_a_refused_message_is_acknowledged(speak, own, name):
+    own.config = 'storage.reserve_bytes = "1000TiB"\n'
+    own.restart()
+    for clean in (True, False):
+        repeats = [b"".join(mqtt.publish(name, b"x", 2, 7, dup, one) for dup in (False, True, True)) for one in (4, 5)]
+        assert speak(4, broker=own, clean=clean).send(repeats[0]).end() is None
+        sender = speak(5, broker=own, clean=clean).send(repeats[1])
+        assert [sender.expect(mqtt.PUBREC, 7)[2] for _ in range(3)] == [0x97] * 3
+
+
 def test_a_publish_repeated_after_a_reconnect_is_delivered_once(connect, raw, name):
     subscriber = connect()
     subscriber.subscribe(f"{name}/#", 2)

@@ -96,6 +96,64 @@ fn mqtt_4_3_3_10_a_repeat_of_a_qos_2_message_is_no_new_one_until_it_is_released(
     );
 }
 
+fn results(inbound: &mut Inbound) -> Vec<(u16, bool)> {
+    std::iter::from_fn(|| inbound.next_ack())
+        .map(|ready| (ready.packet_id, !ready.reason.is_error()))
+        .collect()
+}
+
+#[test]
+fn each_repeat_has_its_place_among_the_acknowledgements_and_the_result_of_its_message() {
+    for is_first_stored in [false, true] {
+        let mut inbound = resumed(&[], 1);
+        let first = proposed(&mut inbound, 7, 70, 1);
+        inbound.push_repeat(7);
+        let between = inbound.push(8, Ack::PubAck);
+        inbound.push_repeat(7);
+        let other_content = proposed(&mut inbound, 7, 71, 2);
+        inbound.push_repeat(7);
+        assert_eq!(results(&mut inbound), []);
+        let reason = |is_stored| if is_stored { ReasonCode::Success } else { ReasonCode::QuotaExceeded };
+        inbound.settle(first, reason(is_first_stored));
+        inbound.settle(other_content, reason(!is_first_stored));
+        assert_eq!(results(&mut inbound), [(7, is_first_stored); 2]);
+        inbound.settle(between, ReasonCode::Success);
+        let last = (7, !is_first_stored);
+        assert_eq!(results(&mut inbound), [(8, true), (7, is_first_stored), last, last]);
+    }
+}
+
+#[test]
+fn a_pubcomp_waits_for_the_pubrecs_of_repeats_and_for_no_later_publish() {
+    let mut inbound = resumed(&[], 1);
+    let message = proposed(&mut inbound, 7, 70, 1);
+    let slow = inbound.push(8, Ack::PubAck);
+    assert!(!inbound.hold_pubcomp(6, ReasonCode::Success));
+    inbound.push_repeat(7);
+    inbound.push(9, Ack::PubAck);
+    inbound.settle(message, ReasonCode::Success);
+    assert_eq!(acks(&mut inbound), [(Ack::PubRec, 7)]);
+    assert!(inbound.hold_pubcomp(7, ReasonCode::Success));
+    inbound.settle(slow, ReasonCode::Success);
+    assert_eq!(acks(&mut inbound), [(Ack::PubAck, 8), (Ack::PubRec, 7), (Ack::PubComp, 7)]);
+}
+
+#[test]
+fn waiting_repeats_of_publish_and_pubrel_have_one_limit() {
+    let mut inbound = resumed(&[], 1);
+    let message = proposed(&mut inbound, 7, 70, 1);
+    for _ in 0..512 {
+        assert!(!inbound.has_too_many_repeats());
+        inbound.push_repeat(7);
+        inbound.repeat_release(6);
+    }
+    assert!(inbound.has_too_many_repeats());
+    inbound.settle(message, ReasonCode::Success);
+    assert_eq!(acks(&mut inbound).len(), 513);
+    assert!(!inbound.has_too_many_repeats());
+    assert_eq!([7, 6, 6].map(|packet_id| inbound.take_repeated_releases(packet_id)), [0, 512, 0]);
+}
+
 #[test]
 fn a_refused_qos_2_message_frees_its_identifier() {
     let mut inbound = resumed(&[], 1);

@@ -558,11 +558,12 @@ impl Publisher {
     }
 
     /// Sends the acknowledgements that wait for no earlier one.
-    fn acknowledge(&mut self, conns: &mut Connections, key: ConnectionKey) -> Result<(), Close> {
+    pub(super) fn acknowledge(&mut self, conns: &mut Connections, key: ConnectionKey) -> Result<(), Close> {
         let second = conns.env.second();
         let Some(session) = conns.session(key) else { return Ok(()) };
         session.inbound.paths.settled(second);
         let version = session.version;
+        let was_paused = session.inbound.has_too_many_repeats();
         let mut refused_before_v5 = false;
         let mut acks: SmallVec<[ReadyAck; 32]> = SmallVec::new();
         while let Some(ready) = session.inbound.next_ack() {
@@ -573,9 +574,16 @@ impl Publisher {
             self.deferring.push(key);
         }
         for ready in acks.iter().filter(|ready| !ready.reason.is_error() || version == Version::V5) {
-            let kind = if ready.ack == Ack::PubRec { AckKind::PubRec } else { AckKind::PubAck };
+            let kind = match ready.ack {
+                Ack::PubRec => AckKind::PubRec,
+                Ack::PubComp => AckKind::PubComp,
+                Ack::PubAck | Ack::None => AckKind::PubAck,
+            };
             let packet_id = PacketId::new(ready.packet_id).expect("QoS 1 and 2 have one");
             conns.write(key, |out| encode_ack(out, version, kind, packet_id, ready.reason));
+        }
+        if was_paused {
+            conns.resume_reading(key);
         }
         if refused_before_v5 {
             refusals::refused_before_v5(conns, key);

@@ -61,14 +61,12 @@ impl Publisher {
         let hash = known.unwrap_or_else(|| content_hash(session, &record));
         let form = AckForm { ack: Ack::PubRec, packet_id: packet_id.get() };
         match session.inbound.qos2_arrives(form.packet_id, hash, publish.dup) {
-            Qos2Arrival::UnderWay => {}
+            Qos2Arrival::UnderWay | Qos2Arrival::Stored => {
+                session.inbound.push_repeat(form.packet_id);
+                return self.acknowledge(conns, key);
+            }
             Qos2Arrival::Refused => {
                 return self.settle_at_once(conns, key, form, ReasonCode::QuotaExceeded);
-            }
-            Qos2Arrival::Stored => {
-                let version = session.version;
-                let reason = ReasonCode::Success;
-                conns.write(key, |out| encode_ack(out, version, AckKind::PubRec, packet_id, reason));
             }
             Qos2Arrival::Propose(_) if !session.durable() => self.publish_logged(conns, key, record, form),
             Qos2Arrival::Propose(token) => {
@@ -232,14 +230,12 @@ fn commit_intents(conns: &mut Connections, key: ConnectionKey, ready: usize, int
 /// Handles a PUBREL for a message that the client sent. A durable session commits it before the PUBCOMP.
 pub(crate) fn pubrel(conns: &mut Connections, key: ConnectionKey, ack: &AckPacket<'_>) {
     let session = conns.open_session(key);
-    let (id, version) = (ack.packet_id.get(), session.version);
+    let id = ack.packet_id.get();
     if session.inbound.is_releasing(id) {
-        return;
+        return session.inbound.repeat_release(id);
     }
     if !session.inbound.release(id) {
-        let is_v5 = version == Version::V5;
-        let reason = if is_v5 { ReasonCode::PacketIdentifierNotFound } else { ReasonCode::Success };
-        return conns.write(key, |out| encode_ack(out, version, AckKind::PubComp, ack.packet_id, reason));
+        return send_pubcomp(conns, key, id, ReasonCode::PacketIdentifierNotFound);
     }
     if !session.durable() {
         return pubrel_committed(conns, key, id);
@@ -252,8 +248,26 @@ pub(crate) fn pubrel(conns: &mut Connections, key: ConnectionKey, ack: &AckPacke
 /// A PUBREL is committed, or needs no commit: the identifier is forgotten, and PUBCOMP follows.
 pub(crate) fn pubrel_committed(conns: &mut Connections, key: ConnectionKey, packet_id: u16) {
     let Some(session) = conns.session(key) else { return };
+    let was_paused = session.inbound.has_too_many_repeats();
+    let repeats = session.inbound.take_repeated_releases(packet_id);
     session.inbound.released(packet_id);
+    send_pubcomp(conns, key, packet_id, ReasonCode::Success);
+    // Each PUBREL gets a PUBCOMP [MQTT-4.3.3-11], as if it had come after the commit.
+    for _ in 0..repeats {
+        send_pubcomp(conns, key, packet_id, ReasonCode::PacketIdentifierNotFound);
+    }
+    if was_paused {
+        conns.resume_reading(key);
+    }
+}
+
+/// Sends a PUBCOMP, behind the PUBRECs of repeats. Only a client of 5.0 is told the reason.
+fn send_pubcomp(conns: &mut Connections, key: ConnectionKey, packet_id: u16, reason: ReasonCode) {
+    let session = conns.open_session(key);
     let version = session.version;
-    let packet_id = PacketId::new(packet_id).expect("it came in a packet");
-    conns.write(key, |out| encode_ack(out, version, AckKind::PubComp, packet_id, ReasonCode::Success));
+    let reason = if version == Version::V5 { reason } else { ReasonCode::Success };
+    if !session.inbound.hold_pubcomp(packet_id, reason) {
+        let packet_id = PacketId::new(packet_id).expect("it came in a packet");
+        conns.write(key, |out| encode_ack(out, version, AckKind::PubComp, packet_id, reason));
+    }
 }
