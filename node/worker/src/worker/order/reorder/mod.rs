@@ -5,13 +5,15 @@
 //! 2. no earlier record of its publisher waits;
 //! 3. if it is stored, no stored record of its topic waits that came before it.
 //!
-//! Where 2 and 3 form a cycle, 3 gives way. Between retained records, and between those of one publisher, 2 does.
+//! Where 2 and 3 form a cycle, 3 gives way. Between retained records, and between those of one publisher, 2 does: first between
+//! the connections of a publisher, and only then within one.
 
 #[cfg(test)]
 mod tests;
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::BuildHasher;
+use std::iter::successors;
 
 use foldhash::fast::{FixedState, RandomState};
 use holdfast_node_base::message::{Order, Record};
@@ -371,33 +373,51 @@ impl<T> Reorder<T> {
     /// of the last queue.
     #[cold]
     fn break_cycle(&self, start: usize, last: Ticket) -> Ticket {
-        let earlier = |ticket: Ticket| {
-            std::iter::successors(Some(ticket), |later| self.waiting_from(self.known(*later).previous))
-                .skip(1)
-        };
-        let may_pass = |ticket: &Ticket| {
-            let Place { key, queue, .. } = self.known(*ticket);
-            earlier(*ticket)
-                .map(|other| self.known(other))
-                .all(|other| other.queue != *queue && !(key.is_retained && other.key.is_retained))
-        };
-        let cycle = self
-            .chain
-            .iter()
-            .rev()
-            .map(|(queue, _)| *queue)
-            .take_while(|queue| *queue != start)
-            .chain([start]);
-        cycle.filter_map(|queue| self.queues[queue].first()).find(may_pass).unwrap_or_else(|| {
-            // The oldest record of the topic passes its publisher's others, but not its QoS 0 to the same topic.
-            let oldest = earlier(last).last().unwrap_or(last);
-            let Place { key, queue, .. } = self.known(oldest);
-            let is_before =
-                |other: &Key| !other.is_stored && other.topic == key.topic && other.rank < key.rank;
-            let before =
-                self.queues[*queue].records.iter().filter(|(_, other)| is_before(&self.known(*other).key));
-            before.min().map_or(oldest, |(_, ticket)| *ticket)
-        })
+        let queues = self.chain.iter().rev().map(|(queue, _)| *queue);
+        let cycle = queues.take_while(|queue| *queue != start).chain([start]);
+        let mut firsts = cycle.filter_map(|queue| self.queues[queue].first());
+        if let Some(free) = firsts.find(|first| self.oldest_binding(*first).is_none()) {
+            return free;
+        }
+        // Only the promised orders count from here on. They may have no cycle, if a client has reconnected.
+        let mut visited = Vec::new();
+        let mut first = last;
+        while let Some(binding) = self.oldest_binding(first) {
+            if visited.contains(&first) {
+                return self.passing_its_connection(binding);
+            }
+            visited.push(first);
+            first = self.first_of_connection(binding);
+        }
+        first
+    }
+
+    /// The oldest record of its topic that a record may never pass: one of its publisher, or a retained one if it is retained too.
+    fn oldest_binding(&self, ticket: Ticket) -> Option<Ticket> {
+        let Place { key, queue, previous, .. } = self.known(ticket);
+        let earlier =
+            successors(self.waiting_from(*previous), |later| self.waiting_from(self.known(*later).previous));
+        let binds = |other: &Place<T>| other.queue == *queue || key.is_retained && other.key.is_retained;
+        earlier.filter(|other| binds(self.known(*other))).last()
+    }
+
+    /// The first waiting record of the connection that has sent this one.
+    fn first_of_connection(&self, ticket: Ticket) -> Ticket {
+        let records = &self.queues[self.known(ticket).queue].records;
+        let epoch = records.iter().find(|(_, other)| *other == ticket).map(|(rank, _)| rank.epoch);
+        let of_connection = records.iter().filter(|(rank, _)| Some(rank.epoch) == epoch);
+        of_connection.min().map_or(ticket, |(_, first)| *first)
+    }
+
+    /// What leaves first if a record has to pass the others of its connection. It passes nothing of its own topic.
+    fn passing_its_connection(&self, ticket: Ticket) -> Ticket {
+        let oldest = successors(Some(ticket), |later| self.oldest_binding(*later)).last().unwrap_or(ticket);
+        let Place { key, queue, .. } = self.known(oldest);
+        let is_earlier_qos0 =
+            |other: &Key| !other.is_stored && other.topic == key.topic && other.rank < key.rank;
+        let records = self.queues[*queue].records.iter();
+        let earlier_qos0 = records.filter(|(_, other)| is_earlier_qos0(&self.known(*other).key));
+        earlier_qos0.min().map_or(oldest, |(_, ticket)| *ticket)
     }
 
     /// Lets the record leave that [`Reorder::next`] has named.

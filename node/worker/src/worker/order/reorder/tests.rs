@@ -47,6 +47,28 @@ fn in_a_cycle_the_order_of_a_topic_gives_way_unless_it_is_retained() {
 }
 
 #[test]
+fn in_a_cycle_a_later_connection_passes_an_earlier_one_so_that_each_keeps_its_order() {
+    // The cycle may be found from either publisher.
+    for arrival in ["A2X B1X B3Y B2z A1Y", "B3Y A1Y A2X B1X B2z"] {
+        let mut reorder = Reorder::default();
+        for name in arrival.split(' ') {
+            let epoch = if ["B2z", "B3Y"].contains(&name) { 2 } else { 1 };
+            reorder.push(Key { rank: Rank { epoch, ..key(name).rank }, ..key(name) }, name);
+        }
+        assert_eq!(leaving(&mut reorder, ""), "B2z B3Y A1Y A2X B1X");
+    }
+}
+
+#[test]
+fn a_cycle_of_two_publishers_does_not_invert_a_third_one() {
+    let mut reorder = holding("C2X A2X B1X B2Y A1Y C1z");
+    let early = leaving(&mut reorder, "C1z");
+    assert!(!early.contains('C'), "{early}");
+    assert!(leaving(&mut reorder, "").starts_with("C1z C2X"));
+    assert!(reorder.is_empty());
+}
+
+#[test]
 fn the_log_decides_between_records_of_one_publisher_and_topic() {
     assert_eq!(leaving(&mut holding("A2x A1x"), ""), "A2x A1x");
 }
