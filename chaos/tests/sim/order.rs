@@ -11,7 +11,7 @@ const NODES: [u8; 5] = [1, 3, 3, 1, 5];
 /// Nodes and seeds that once broke the order under faults: retained QoS 0 passed a flight that waited for its commit; QoS 0 passed
 /// a backlog without a count; QoS 2 of a returning member passed an earlier message of its key, and came while another
 /// member had that key.
-const REGRESSIONS: [(u8, u64); 7] = [
+const REGRESSIONS: [(u8, u64); 8] = [
     (1, 34),
     (3, 72),
     (5, 2),
@@ -22,6 +22,8 @@ const REGRESSIONS: [(u8, u64); 7] = [
     (5, 5_830_048),
     // Stored QoS 0 was dropped for room, and came late after a crash.
     (1, 6_434_080),
+    // Retained QoS 0 that a full disk had refused was routed without a number, because its connection had ended.
+    (1, 6_701_014),
 ];
 
 fn keeps_promises(scenario: Scenario) {
@@ -82,5 +84,11 @@ fn forgotten_sessions_get_their_messages_from_cleaned_logs_with_further_seeds() 
 #[test]
 fn resent_qos_2_of_a_member_does_not_pass_earlier_qos_1_of_its_key() {
     let sim = Sim { scenario: Scenario::OrderReconnects, ..Sim::new(6_611_016, 3) };
+    assert_eq!(sim.run().violations, [""; 0], "{}", sim.rerun_command());
+}
+
+#[test]
+fn a_cycle_of_retained_messages_through_a_reconnect_inverts_no_connection() {
+    let sim = Sim { scenario: Scenario::OrderReconnects, ..Sim::new(6_706_025, 3) };
     assert_eq!(sim.run().violations, [""; 0], "{}", sim.rerun_command());
 }

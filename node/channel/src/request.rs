@@ -257,8 +257,8 @@ pub struct PublishBatch {
     pub boot: u64,
     /// The partition.
     pub partition: Partition,
-    /// Number of refusals that the worker had received for the partition. A batch that was sent before the worker knew of the latest
-    /// refusal is refused too: clients send the refused messages again, and later ones must not overtake them.
+    /// Number of its records that the hub has to refuse for lack of disk space: all or none. The worker decides that when it
+    /// sends them, because later messages of their clients must not overtake the refused ones.
     pub refusals: u64,
     /// Whether a client may be waiting for it before it sends more. Then it does not wait for the commit interval.
     pub is_urgent: bool,

@@ -126,6 +126,8 @@ pub struct SharedState {
     #[doc(hidden)]
     pub memory: MemoryPressure,
     storage_refusal: RwLock<Option<String>>,
+    /// By partition: whether full disks leave it no majority with room.
+    full: Box<[AtomicBool]>,
     /// Retained messages of the users with a quota.
     #[doc(hidden)]
     pub retained_usages: RetainedUsages,
@@ -218,6 +220,7 @@ impl SharedState {
             time: Arc::default(),
             memory: MemoryPressure::default(),
             storage_refusal: RwLock::default(),
+            full: route.all_partitions().map(|_| AtomicBool::new(false)).collect(),
             retained_usages: RetainedUsages::default(),
             slow_readers: SlowReaders::default(),
             allows_level_7: AtomicBool::new(false),
@@ -242,6 +245,19 @@ impl SharedState {
     #[doc(hidden)]
     pub fn set_storage_refusal(&self, cause: Option<String>) {
         *self.storage_refusal.write().unwrap_or_else(PoisonError::into_inner) = cause;
+    }
+
+    /// Whether a partition has no room for the messages of clients.
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_full(&self, partition: Partition) -> bool {
+        self.full[partition.index()].load(Ordering::Acquire)
+    }
+
+    /// Sets [`SharedState::is_full`]. Called by the hub.
+    #[doc(hidden)]
+    pub fn set_full(&self, partition: Partition, is_full: bool) {
+        self.full[partition.index()].store(is_full, Ordering::Release);
     }
 
     /// Sets the test mode in which the node serves as if it had a replica of the meta group only.

@@ -1,6 +1,5 @@
 //! Queues between the hub and the workers: the requests of the workers, and the events of the current turn for them.
 
-use std::collections::BTreeMap;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,19 +41,11 @@ struct WorkerQueue {
     settled: Vec<Event>,
     /// Whether the worker gets the feeds of the partitions.
     receives_entries: bool,
-    /// Number of refused batches that the worker was informed of, by partition.
-    refusals: BTreeMap<Partition, u64>,
 }
 
 impl WorkerQueue {
     fn new(mailbox: Arc<Mailbox<Event>>) -> Self {
-        Self {
-            mailbox,
-            events: Vec::new(),
-            settled: Vec::new(),
-            receives_entries: false,
-            refusals: BTreeMap::new(),
-        }
+        Self { mailbox, events: Vec::new(), settled: Vec::new(), receives_entries: false }
     }
 }
 
@@ -217,23 +208,12 @@ impl WorkerQueues {
         self.queues[worker as usize].mailbox.send_one(event);
     }
 
-    /// Number of refused batches of a partition that the worker was informed of.
-    pub(crate) fn refusals(&self, worker: u32, partition: Partition) -> u64 {
-        self.queues[worker as usize].refusals.get(&partition).copied().unwrap_or(0)
-    }
-
-    /// Counts a refused batch.
-    pub(crate) fn add_refusal(&mut self, worker: u32, partition: Partition) {
-        *self.queues[worker as usize].refusals.entry(partition).or_default() += 1;
-    }
-
     /// Informs the workers of the boot epoch that they serve under. `None`: the node does not serve, and they close
     /// their connections.
     pub(crate) fn boot_changed(&mut self, boot: Option<u64>) {
         self.send_to_kafka(Event::Boot(boot.unwrap_or(0)));
         for queue in &mut self.queues {
             queue.settled.retain(|event| matches!(event, Event::Qos0Routed(_)));
-            queue.refusals.clear();
             // Its next connection begins at the next offsets of that time.
             queue.receives_entries = false;
             queue.events.push(Event::Boot(boot.unwrap_or(0)));
@@ -280,11 +260,10 @@ mod tests {
         let mailbox = Arc::new(Mailbox::blocking());
         let mut workers = WorkerQueues::new(Arc::new(Mailbox::blocking()), vec![Arc::clone(&mailbox)]);
         workers.settle(0, Partition::new(0), 1, None);
-        workers.add_refusal(0, Partition::new(0));
         workers.boot_changed(None);
         workers.flush();
         let mut events = Vec::new();
         mailbox.take(&mut events);
-        assert!(matches!(events[..], [Event::Boot(0)]) && workers.refusals(0, Partition::new(0)) == 0);
+        assert!(matches!(events[..], [Event::Boot(0)]));
     }
 }

@@ -75,6 +75,21 @@ def test_a_mark_follows_the_messages_behind_a_subscribe_of_the_same_write(nodes,
         client.close()
 
 
+@pytest.mark.parametrize("qos", [1, 2])
+def test_qos_0_follows_retained_qos_0_of_its_topic_for_a_new_and_slow_subscriber(nodes, name, qos):
+    publisher = prompt(enter(nodes[-1], ""))
+    publisher.publish(f"{name}/kept/a", b"x", retain=True).publish(f"{name}/kept/b", b"x", retain=True)
+    client = prompt(mqtt.Raw(nodes[0], 5)).send(mqtt.connect(name, 5, props=RECEIVE_MAXIMUM_1))
+    client.expect(mqtt.CONNACK)
+    client.subscribe(f"{name}/#", qos)
+    # The subscriber acknowledges nothing yet, so its retained messages and then the stored ones wait.
+    payloads = [b"%d" % number for number in range(9)]
+    for number, payload in enumerate(payloads):
+        publisher.publish(f"{name}/t", payload, 1 if number % 4 == 0 else 0, retain=number % 2 == 1)
+    assert [take(client).payload for _ in range(11)] == [b"x", b"x", *payloads]
+    client.close()
+
+
 def test_the_state_follows_retained_config_when_disconnect_is_in_the_same_write(nodes, name, subscriber):
     for turn in range(REPEATS):
         config, state = [f"{name}/{turn}/config/{part}" for part in range(4)], [f"{name}/{turn}/state"]

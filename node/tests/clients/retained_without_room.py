@@ -75,6 +75,28 @@ def test_a_full_cluster_delivers_it_on_every_node(tmp_path, full_nodes):
         cluster.stop()
 
 
+def test_messages_for_partitions_with_room_do_not_overtake_it(tmp_path):
+    cluster = Cluster(tmp_path)
+    try:
+        for node in cluster.nodes:
+            node.config = "partitions = 6\nsession_groups = 1\nreplicas = 1\n"
+        cluster.start()
+        cluster.wait_for_preferred_leaders()
+        views = {one: call(one, "GET", "cluster")[1] for one in cluster.nodes}
+        node = next(one for one, view in views.items() if view["node_id"] == view["session_groups"][0]["leader"])
+        full = next(one for one in cluster.nodes if one is not node)
+        full.config += FULL
+        full.restart()
+        topics = [f"t/{number}" for number in range(30)]
+        publisher = enter(node, "")
+        until(lambda: {store(publisher, topic) for topic in topics} == {0, 0x97}, seconds=30)
+        reader = enter(node, "").subscribe("t/#")
+        publisher.send(b"".join(mqtt.publish(topic, b"x", version=5, retain=True) for topic in topics))
+        assert [reader.message().topic for _ in topics] == topics
+    finally:
+        cluster.stop()
+
+
 def test_a_node_with_a_full_index_delivers_it(tmp_path):
     with running(tmp_path, "storage.retained_index_bytes = 1\n") as node:
         publisher, reader = enter(node, ""), enter(node, "").subscribe("new")

@@ -83,17 +83,15 @@ impl LeaderQuery for FindStored {
 
 /// Proposes or refuses the publishes of a worker.
 ///
-/// Batches that a worker sent before it knew of the last refusal in their partition are refused too: its clients will send the refused
-/// messages again, and later ones must not be stored before them.
+/// The worker has decided which, from what the hub had told it about the disks. It has ordered later messages by that decision, so
+/// the decision holds even if a disk has become full or got room since.
 pub(crate) fn accept(hub: &mut Hub, batch: PublishBatch) {
     let Some(serving) = hub.serving.as_mut().filter(|serving| serving.boot == batch.boot) else { return };
     let (proposals, fault) = (&mut serving.proposals, hub.groups.fault);
     if let Some(deferred) = proposals.deferred.get_mut(&batch.partition) {
         return deferred.push(batch);
     }
-    if hub.maintenance.space.refuses(batch.partition.group())
-        || batch.refusals < hub.workers.refusals(batch.worker, batch.partition)
-    {
+    if batch.refusals > 0 {
         return refuse(hub, batch);
     }
     let early = Fault::AckBeforeSync.is_in(fault)

@@ -265,9 +265,6 @@ impl ProposalQueue {
         };
         for (count, stored) in runs {
             let refused = (!stored).then_some(Refused::Full);
-            if refused.is_some() {
-                workers.add_refusal(worker, partition);
-            }
             self.settle_without_entry(partition, RecordRun::WithoutEntry { worker, count, refused }, workers);
         }
     }

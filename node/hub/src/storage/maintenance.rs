@@ -211,6 +211,9 @@ impl Maintenance {
         let refusing =
             checked.filter(|group| all_refuse || lacks_room(&groups.members(*group), is_full)).collect();
         self.space.set_refusing(refusing);
+        for partition in groups.route.all_partitions() {
+            groups.leaders.shared().set_full(partition, self.space.refuses(partition.group()));
+        }
     }
 
     /// The limit because of which messages are refused: that of this node, or else that of another one.

@@ -226,16 +226,19 @@ impl Worker {
         );
         let unsettled_bytes = self.publisher.budget.unsettled_bytes_of(partition);
         let mut run = self.publisher.begin_settle(partition, count, refused);
-        while let Some(action) = self.publisher.settle(&mut self.conns, &mut run) {
+        loop {
+            let (publisher, conns, mut qos0) = self.publishing();
+            let action = publisher.settle(conns, &mut run);
+            // Before a connection is closed, because its session has the paths that these messages depend on.
+            publisher.route_unretained(conns, &mut qos0);
             match action {
-                SettleAction::Close(key, close) => self.close(key, close),
-                SettleAction::SettledAfterClose(key) => {
+                Some(SettleAction::Close(key, close)) => self.close(key, close),
+                Some(SettleAction::SettledAfterClose(key)) => {
                     self.closing.publish_settled(&mut self.conns.env, key);
                 }
+                None => break,
             }
         }
-        let (publisher, conns, mut qos0) = self.publishing();
-        publisher.route_unretained(conns, &mut qos0);
         if refused.is_none() {
             let budget = &mut self.publisher.budget;
             budget.committed(partition, unsettled_bytes - budget.unsettled_bytes_of(partition), waited_ms);

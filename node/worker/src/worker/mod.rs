@@ -414,8 +414,9 @@ impl Worker {
         let paths = if discard_will { PathMasks::default() } else { self.paths_of_will(key) };
         let session = self.conns.open_session(key);
         let (client_id, epoch) = (session.client_id.to_string(), session.epoch);
-        // With deferred ones, the publisher keeps the session and reports all its publishes as one.
-        let unsettled = if session.inbound.deferred.is_empty() { session.inbound.unsettled() } else { 1 };
+        // With unsent ones, the publisher keeps the session and reports all its publishes as one.
+        let unsettled =
+            if self.publisher.has_unsent(key, &session.inbound) { 1 } else { session.inbound.unsettled() };
         let unanswered = session.requests.unanswered > 0;
         self.conns.env.update_demand();
         let event = client_events::of_detach(&mut self.conns, key, &client_id, close);
@@ -437,10 +438,10 @@ impl Worker {
             return PathMasks::default();
         }
         let (second, inbound) = (self.conns.env.second(), &self.conns.open_session(key).inbound);
-        let paths = if inbound.deferred.is_empty() {
-            inbound.paths.of_will(inbound.has_unacknowledged(), second)
-        } else {
+        let paths = if self.publisher.has_unsent(key, inbound) {
             PathMasks { logs: u64::MAX, routes: u64::MAX }
+        } else {
+            inbound.paths.of_will(inbound.has_unacknowledged(), second)
         };
         if paths.routes != 0 {
             self.send_messages();

@@ -8,14 +8,14 @@ use holdfast_node_session::{Outbound, Session};
 use super::publisher::Publisher;
 use crate::worker::connection::connections::Connections;
 
-/// Keeps the session of a connection that has ended, if it has deferred publishes.
+/// Keeps the session of a connection that has ended, if it has publishes that still need their place in its order.
 pub(crate) fn keep_ended(
     publisher: &mut Publisher,
     conns: &mut Connections,
     key: ConnectionKey,
     mut session: Box<Session>,
 ) {
-    if session.inbound.deferred.is_empty() {
+    if !publisher.has_unsent(key, &session.inbound) {
         return;
     }
     if !session.inbound.refusals.is_empty() {

@@ -10,7 +10,7 @@ use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_session::UsedPath;
 
-use super::partition_batch::Waiter;
+use super::partition_batch::{Admission, Waiter};
 use super::publisher::Publisher;
 use super::qos0::Qos0Origin;
 use super::qos0::Qos0Path;
@@ -109,8 +109,8 @@ impl Publisher {
     /// Adds a record that nobody waits for. It is counted as `dropped` if it is not stored.
     fn add_unawaited(&mut self, env: &mut Environment, record: &Record<'_>, dropped: Dropped) {
         let partition = env.context.route.partition_of_slot(record.slot);
-        if self.unawaited_bytes >= UNAWAITED_BYTES_MAX || env.context.boot == 0 || self.is_refusing(partition)
-        {
+        let must_wait = self.admit(env, partition) == Admission::Wait;
+        if self.unawaited_bytes >= UNAWAITED_BYTES_MAX || env.context.boot == 0 || must_wait {
             return env.counters.dropped(dropped);
         }
         self.add_record(partition, record.entry_flags(), Waiter::Nobody(dropped), |batch| {

@@ -28,23 +28,44 @@ pub(crate) struct UnsettledRecord {
     pub(crate) bytes: u32,
 }
 
+/// What becomes of the next records of a partition.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Admission {
+    /// They are stored.
+    #[default]
+    Store,
+    /// The hub refuses them. That lasts while any record is unsettled, even if the disk has got room: clients send the refused
+    /// messages again, and later ones must not be stored before them.
+    Refuse,
+    /// They wait until all records are settled, because a refusal has come. Under steady load the refusals would never end otherwise.
+    Wait,
+}
+
 /// Records of this turn for one partition, and earlier ones that are not settled.
 #[derive(Debug, Default)]
 pub(crate) struct PartitionBatch {
     pub(crate) entries: Vec<PackedRecords>,
     /// The paths that they depend on.
     pub(crate) paths: PathMasks,
-    /// Number of refusals that the hub has reported.
-    pub(crate) refusals: u64,
-    /// That number when the first record of `entries` was added. The hub refuses them if it has risen since.
-    pub(crate) refusals_at_first: u64,
-    /// Whether records from before a refusal are not settled. No record is added then: the hub would refuse it too, and
-    /// under steady load the refusals would never end.
-    pub(crate) is_refusing: bool,
-    /// Connections whose deferred publishes wait for the end of `is_refusing`.
+    /// It also holds for `entries`: they are refused unless it is [`Admission::Store`].
+    pub(crate) admission: Admission,
+    /// Connections whose deferred publishes wait for the end of [`Admission::Wait`].
     pub(crate) waiting: Vec<ConnectionKey>,
     /// Bytes of the first entry of the last turn. The next one gets that much memory, so it is seldom moved.
     pub(crate) last_bytes: usize,
     /// One for each record that is not settled, in order.
     pub(crate) unsettled: VecDeque<UnsettledRecord>,
+}
+
+impl PartitionBatch {
+    /// Decides what becomes of the next record. `is_full` says whether the partition lacks room now.
+    #[inline]
+    pub(crate) fn admit(&mut self, is_full: impl Fn() -> bool) -> Admission {
+        self.admission = match self.admission {
+            Admission::Store if self.entries.is_empty() && is_full() => Admission::Refuse,
+            Admission::Refuse if self.unsettled.is_empty() && !is_full() => Admission::Store,
+            unchanged => unchanged,
+        };
+        self.admission
+    }
 }

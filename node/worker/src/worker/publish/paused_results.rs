@@ -66,11 +66,12 @@ mod tests {
     use crate::worker::publish::publisher::AckForm;
     use crate::worker::{Outgoing, Worker, WorkerContext, WorkerCounters};
 
-    /// A worker of a cluster, whose client has sent a retained QoS 0 message to each topic. Returns their partitions too.
+    /// A worker of a cluster, whose client has sent a retained QoS 0 message to each topic on full disks. Returns their partitions too.
     fn publish<const N: usize>(topics: [&str; N], is_closed: bool) -> (Worker, [Partition; N]) {
         let route = WorkerContext::sample().route;
         let shared = Arc::new(SharedState::new(route, 1, false));
         route.all_partitions().for_each(|partition| shared.set_lead(partition, LeaderView::remote(5)));
+        route.all_partitions().for_each(|partition| shared.set_full(partition, true));
         let context = WorkerContext { shared, ..WorkerContext::sample() };
         let mut worker = Worker::new(context, Arc::default(), WorkerCounters::new(Counters::new()));
         let key = worker.conns.add_client("lamp", Version::V5, 0);

@@ -19,11 +19,11 @@ use smallvec::SmallVec;
 use super::back_pressure::BackPressure;
 use super::client_topics::{Target, resolve_target};
 use super::numbering::Numbering;
-use super::partition_batch::{PartitionBatch, UnsettledRecord, Waiter};
+use super::partition_batch::{Admission, PartitionBatch, UnsettledRecord, Waiter};
 use super::paused_results::PausedResults;
 use super::publish_budget::PublishBudget;
 use super::publish_checks::{Handling, check_characters, check_limits, is_unacceptable, report_forbidden};
-use super::qos0::{Qos0Origin, Qos0Path};
+use super::qos0::Qos0Path;
 use super::retained_limits;
 use super::retained_qos0::RetainedQos0;
 use super::rule_pauses::RulePauses;
@@ -363,9 +363,10 @@ impl Publisher {
         let AckForm { ack, packet_id } = form;
         record.slot = conns.env.context.route.topic_slot(record.topic);
         let partition = conns.env.context.route.partition_of_slot(record.slot);
+        let follows_refusals = self.follows_refusals(&conns.env, key, partition);
         let (now, session) = (conns.env.now.monotonic, conns.open_session(key));
         let flags = record.entry_flags();
-        if session.inbound.must_defer() || self.is_refusing(partition) {
+        if follows_refusals || session.inbound.must_defer() {
             let deferred = DeferredPublish {
                 partition: Some(partition),
                 ack,
@@ -378,8 +379,7 @@ impl Publisher {
         self.is_urgent |= session.inbound.note_publish(now);
         record.order = self.number_logged(&mut session.inbound, partition);
         let number = session.inbound.push(packet_id, ack);
-        let waiter =
-            Waiter::Client { key, number, is_retained_qos0: self.retained_qos0.keep(key, number, &record) };
+        let waiter = self.client_waiter(key, number, partition, &record);
         self.add_record(partition, flags, waiter, |batch| record.encode(batch));
     }
 
@@ -395,11 +395,24 @@ impl Publisher {
         let (record, _) = Record::decode(&deferred.record).expect("it was encoded here");
         let record = Record { order: self.number_logged(inbound, partition), ..record };
         let number = deferred.number.unwrap_or_else(|| inbound.push(deferred.packet_id, deferred.ack));
-        let waiter =
-            Waiter::Client { key, number, is_retained_qos0: self.retained_qos0.keep(key, number, &record) };
+        let waiter = self.client_waiter(key, number, partition, &record);
         self.is_urgent = true;
 
         self.add_record(partition, deferred.flags, waiter, |batch| record.encode(batch));
+    }
+
+    /// The waiter for the record of a client. A retained QoS 0 message that will be refused is kept for its delivery.
+    #[inline]
+    fn client_waiter(
+        &mut self,
+        key: ConnectionKey,
+        number: u64,
+        partition: Partition,
+        record: &Record<'_>,
+    ) -> Waiter {
+        let is_refused = self.batches[partition.index()].admission != Admission::Store;
+        let is_retained_qos0 = is_refused && self.retained_qos0.keep(key, number, record);
+        Waiter::Client { key, number, is_retained_qos0 }
     }
 
     #[inline]
@@ -415,17 +428,42 @@ impl Publisher {
         self.batches[partition.index()].paths.include(paths);
     }
 
-    /// Whether no record may be added to a partition, because records from before a refusal are not settled.
-    pub(crate) fn is_refusing(&self, partition: Partition) -> bool {
-        self.batches[partition.index()].is_refusing
+    /// Decides what becomes of the next record of a partition.
+    #[inline]
+    pub(super) fn admit(&mut self, env: &Environment, partition: Partition) -> Admission {
+        self.batches[partition.index()].admit(|| env.context.shared.is_full(partition))
     }
 
-    /// Whether the first deferred publish of a connection goes to such a partition. It continues when that ends.
-    pub(crate) fn waits_for_refusals(&mut self, key: ConnectionKey, first: Option<&DeferredPublish>) -> bool {
-        let partition = first.and_then(|first| first.partition).filter(|one| self.is_refusing(*one));
-        partition.inspect(|partition| self.batches[partition.index()].waiting.push(key)).is_some()
+    /// Whether the next record of a connection has to wait until refused records are settled.
+    #[inline]
+    fn follows_refusals(&mut self, env: &Environment, key: ConnectionKey, partition: Partition) -> bool {
+        match self.admit(env, partition) {
+            // A refused QoS 0 message with RETAIN is routed only when it is settled, so a stored one would overtake it.
+            Admission::Store => self.retained_qos0.has(key),
+            Admission::Refuse => false,
+            Admission::Wait => true,
+        }
     }
 
+    /// Whether the first deferred publish of a connection has to wait for that. It continues when they are settled.
+    pub(crate) fn waits_for_refusals(&mut self, conns: &mut Connections, key: ConnectionKey) -> bool {
+        let first = conns.known_publisher(key).inbound.deferred.front();
+        let Some(partition) = first.and_then(|first| first.partition) else { return false };
+        let must_wait = self.follows_refusals(&conns.env, key, partition);
+        let batch = &mut self.batches[partition.index()];
+        // The results of its own records wake a connection anyway.
+        if batch.admission == Admission::Wait {
+            batch.waiting.push(key);
+        }
+        must_wait
+    }
+
+    /// Whether a connection has publishes that are still to be routed or sent to their partitions.
+    pub(crate) fn has_unsent(&self, key: ConnectionKey, inbound: &Inbound) -> bool {
+        !inbound.deferred.is_empty() || self.retained_qos0.has(key)
+    }
+
+    /// Adds a record to the batch of its partition, after [`Publisher::admit`].
     pub(crate) fn add_record(
         &mut self,
         partition: Partition,
@@ -436,7 +474,6 @@ impl Publisher {
         let batch = &mut self.batches[partition.index()];
         if batch.entries.is_empty() {
             self.filled.push(partition);
-            batch.refusals_at_first = batch.refusals;
             batch.entries.push(PackedRecords::with_capacity(batch.last_bytes + batch.last_bytes / 4));
         }
         let entry = batch.entries.last_mut().expect("pushed when empty");
@@ -461,13 +498,14 @@ impl Publisher {
             let batch = &mut self.batches[partition.index()];
             batch.last_bytes = batch.entries[0].bytes().min(ENTRY_BYTES_MAX);
             let paths = std::mem::take(&mut batch.paths);
+            let is_refused = batch.admission != Admission::Store;
             for records in batch.entries.drain(..) {
                 env.settle_times.sent(partition, records.count(), env.now.monotonic);
                 env.out.requests.push(Request::Publish(PublishBatch {
                     worker,
                     boot,
                     partition,
-                    refusals: batch.refusals_at_first,
+                    refusals: if is_refused { records.count().into() } else { 0 },
                     is_urgent,
                     records,
                     paths,
@@ -484,8 +522,7 @@ impl Publisher {
         refused: Option<Refused>,
     ) -> SettledRun {
         if refused == Some(Refused::Full) {
-            let batch = &mut self.batches[partition.index()];
-            (batch.refusals, batch.is_refusing) = (batch.refusals + 1, true);
+            self.batches[partition.index()].admission = Admission::Wait;
         }
         SettledRun { partition, count, refused, unacknowledged: None }
     }
@@ -497,12 +534,12 @@ impl Publisher {
             run.count = left;
             let batch = &mut self.batches[run.partition.index()];
             let record = batch.unsettled.pop_front().expect("as many are unsettled as were sent");
-            let (key, number) = match record.waiter {
+            let (key, number, is_retained_qos0) = match record.waiter {
                 Waiter::Client { key, number, is_retained_qos0 } => {
                     if is_retained_qos0 && !self.retained_qos0.settle(key, number, run.refused.is_some()) {
                         conns.env.counters.dropped(Dropped::QueueFull);
                     }
-                    (key, number)
+                    (key, number, is_retained_qos0)
                 }
                 Waiter::Nobody(dropped) => {
                     self.unawaited_bytes -= record.bytes as usize;
@@ -512,7 +549,9 @@ impl Publisher {
             };
             self.budget.remove(Some(run.partition), record.bytes as usize);
             let Some(session) = conns.session(key) else {
-                if self.settle_ended(conns, key, number, run.refused.is_some()) {
+                // A retained QoS 0 message is delivered all the same, so nothing that follows it can overtake a resend.
+                let is_lost = run.refused.is_some() && !is_retained_qos0;
+                if self.settle_ended(conns, key, number, is_lost) {
                     continue;
                 }
                 return Some(SettleAction::SettledAfterClose(key));
@@ -533,27 +572,21 @@ impl Publisher {
             }
         }
         let batch = &mut self.batches[run.partition.index()];
-        if batch.is_refusing && batch.unsettled.is_empty() {
-            batch.is_refusing = false;
+        if batch.admission == Admission::Wait && batch.unsettled.is_empty() {
+            batch.admission = Admission::Store;
             self.deferring.append(&mut batch.waiting);
         }
         let last = run.unacknowledged.take()?;
         self.acknowledge(conns, last).err().map(|close| SettleAction::Close(last, close))
     }
 
-    /// Routes the QoS 0 messages with RETAIN that [`Publisher::settle`] has found refused. Later QoS 0 messages of their
-    /// connections are still deferred, so they keep their order.
+    /// Routes the QoS 0 messages with RETAIN that [`Publisher::settle`] has found refused. Later messages of their
+    /// connections are still deferred or are refused too, so they keep their order.
     pub(crate) fn route_unretained(&mut self, conns: &mut Connections, qos0: &mut Qos0Path<'_>) {
         for (key, bytes) in std::mem::take(&mut self.retained_qos0.ready) {
             let (record, _) = Record::decode(&bytes).expect("it was encoded here");
             conns.env.counters.limited(Limited::RetainedDisk);
-            if conns.publisher(key).is_some() {
-                self.publish_qos0(conns, qos0, key, &record);
-            } else {
-                // The connection has ended, and with it the paths that its messages depend on.
-                let partition = conns.env.context.route.partition_of_slot(record.slot);
-                qos0.route(conns, &record, Qos0Origin { key, partition, paths: PathMasks::default() });
-            }
+            self.publish_qos0(conns, qos0, key, &record);
         }
     }
 
@@ -637,7 +670,10 @@ mod tests {
     fn a_publish_does_not_pass_a_refusal_of_its_turn_and_later_ones_wait_until_the_refusals_end() {
         let (mut publisher, mut conns) = (Publisher::new(4), Connections::sample());
         let key = conns.add_client("diver", Version::V5, 0);
-        let partition = publish(&mut publisher, &mut conns, &[key]);
+        let partition = conns.env.context.route.partition("a");
+        conns.env.context.shared.set_full(partition, true);
+        publish(&mut publisher, &mut conns, &[key]);
+        conns.env.context.shared.set_full(partition, false);
         let add = |publisher: &mut Publisher, conns: &mut Connections, packet_id| {
             publisher.publish_logged(
                 conns,
@@ -655,20 +691,20 @@ mod tests {
         add(&mut publisher, &mut conns, 3);
         publisher.send_batches(&mut conns.env);
         let [Request::Publish(batch)] = &conns.env.out.requests[..] else { panic!("one batch") };
-        assert_eq!((batch.refusals, batch.records.count()), (0, 1), "the hub refuses 2, and 3 is deferred");
+        assert_eq!((batch.refusals, batch.records.count()), (1, 1), "the hub refuses 2, and 3 is deferred");
 
         publisher.deferring.clear();
-        assert!(publisher.waits_for_refusals(key, conns.open_session(key).inbound.deferred.front()));
+        assert!(publisher.waits_for_refusals(&mut conns, key));
         assert_eq!(conns.open_session(key).inbound.unsettled(), 1);
         let forbidden = AckForm { ack: Ack::PubAck, packet_id: 4 };
         publisher.settle_at_once(&mut conns, key, forbidden, ReasonCode::NotAuthorized).expect("it stays");
         refuse(&mut publisher, &mut conns);
-        assert!(!publisher.is_refusing(partition) && publisher.deferring.contains(&key));
+        assert!(!publisher.waits_for_refusals(&mut conns, key) && publisher.deferring.contains(&key));
         let deferred = conns.open_session(key).inbound.deferred.pop_front().expect("message 3");
         publisher.send_deferred_record(&mut conns, key, partition, &deferred);
         publisher.send_batches(&mut conns.env);
         let [_, Request::Publish(batch)] = &conns.env.out.requests[..] else { panic!("two batches") };
-        assert_eq!(batch.refusals, 2);
+        assert_eq!(batch.refusals, 0);
         assert_eq!(output(&mut conns, key), [0x40, 3, 0, 1, 0x97, 0x40, 3, 0, 2, 0x97]);
         let mut run = publisher.begin_settle(partition, 1, None);
         assert_eq!(publisher.settle(&mut conns, &mut run), None);

@@ -129,13 +129,13 @@ impl Publisher {
         let route = conns.env.context.route;
         while let Some(key) = self.deferring.pop() {
             let Some(session) = conns.publisher(key) else { continue };
-            let inbound = &mut session.inbound;
-            if inbound.committing.is_some() {
+            if session.inbound.committing.is_some() {
                 continue;
             }
-            if inbound.refusals.is_empty() && self.waits_for_refusals(key, inbound.deferred.front()) {
+            if session.inbound.refusals.is_empty() && self.waits_for_refusals(conns, key) {
                 continue;
             }
+            let inbound = &conns.known_publisher(key).inbound;
             if inbound.refusals.is_empty()
                 && qos0.router.waits_for_pause(route, key, inbound.deferred.front())
             {
@@ -181,10 +181,11 @@ impl Publisher {
     ) {
         let route = conns.env.context.route;
         for _ in 0..count {
+            if self.waits_for_refusals(conns, key) {
+                return;
+            }
             let queue = &mut conns.known_publisher(key).inbound.deferred;
-            if self.waits_for_refusals(key, queue.front())
-                || qos0.router.waits_for_pause(route, key, queue.front())
-            {
+            if qos0.router.waits_for_pause(route, key, queue.front()) {
                 return;
             }
             let Some(deferred) = queue.pop_front() else { break };

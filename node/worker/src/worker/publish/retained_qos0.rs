@@ -1,5 +1,7 @@
-//! QoS 0 messages with RETAIN until the log has stored or refused them. Refused ones are delivered all the same, in the order of
-//! their connection, although their partitions answer in any order.
+//! QoS 0 messages with RETAIN for a full partition, until the hub has refused them and deleted the older values. They are delivered
+//! all the same, in the order of their connection, although their partitions answer in any order.
+//!
+//! Invariant: no later message of their connection is sent to be stored before they are routed.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +29,7 @@ struct PendingMessage {
 }
 
 impl RetainedQos0 {
-    /// Keeps a record that is proposed, if it is such a message. Returns whether it is.
+    /// Keeps a record that is sent to be refused, if it is such a message. Returns whether it is.
     #[inline]
     pub(crate) fn keep(&mut self, key: ConnectionKey, number: u64, record: &Record<'_>) -> bool {
         let is_kept = record.is_retained_qos0() && !record.is_copy();
@@ -41,6 +43,12 @@ impl RetainedQos0 {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.pending.is_empty()
+    }
+
+    /// Whether a message of this connection is kept.
+    #[inline]
+    pub(crate) fn has(&self, key: ConnectionKey) -> bool {
+        !self.is_empty() && self.pending.range((key, 0)..=(key, u64::MAX)).next().is_some()
     }
 
     /// The partition of each refused message that waits for an earlier one.
@@ -74,9 +82,125 @@ impl RetainedQos0 {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_codec::Qos;
+    use std::sync::Arc;
+    use std::sync::atomic::Ordering;
+
+    use holdfast_codec::{Qos, Version};
+    use holdfast_node_base::metrics::Counters;
+    use holdfast_node_channel::shared_state::{LeaderView, SharedState};
+    use holdfast_node_channel::{Event, Refused, Request};
+    use holdfast_node_session::Ack;
 
     use super::*;
+    use crate::worker::publish::publisher::AckForm;
+    use crate::worker::{Outgoing, Worker, WorkerContext, WorkerCounters};
+
+    /// A worker of a cluster with one client.
+    struct Fixture {
+        worker: Worker,
+        key: ConnectionKey,
+        shared: Arc<SharedState>,
+        /// The highest number of a record that was stored or routed.
+        last_order: Order,
+    }
+
+    impl Fixture {
+        fn new() -> Self {
+            let route = WorkerContext::sample().route;
+            let shared = Arc::new(SharedState::new(route, 1, false));
+            route.all_partitions().for_each(|partition| shared.set_lead(partition, LeaderView::remote(5)));
+            shared.allows_order.store(true, Ordering::Release);
+            let context = WorkerContext { shared: Arc::clone(&shared), ..WorkerContext::sample() };
+            let mut worker = Worker::new(context, Arc::default(), WorkerCounters::new(Counters::new()));
+            let key = worker.conns.add_client("lamp", Version::V5, 0);
+            Self { worker, key, shared, last_order: Order::default() }
+        }
+
+        fn set_full(&self, topic: &str, is_full: bool) {
+            self.shared.set_full(self.shared.route.partition(topic), is_full);
+        }
+
+        fn publish(&mut self, topic: &str, qos: Qos) {
+            let record = Record { qos, retain: true, ..Record::sample(topic, b"x") };
+            let ack = if qos == Qos::AtMostOnce { Ack::None } else { Ack::PubAck };
+            let form = AckForm { ack, packet_id: qos as u16 };
+            self.worker.publisher.publish_logged(&mut self.worker.conns, self.key, record, form);
+        }
+
+        fn refuse(&mut self, topic: &str) {
+            let partition = self.shared.route.partition(topic);
+            self.worker.event(Event::Settled { partition, count: 1, refused: Some(Refused::Full) });
+        }
+
+        /// Ends the turn. Returns what becomes of its records; those that subscribers get in the order of their numbers.
+        fn end_turn(&mut self) -> Vec<String> {
+            let mut outgoing = Outgoing::new(1);
+            self.worker.end_turn(&mut outgoing);
+            let mut sent = Vec::new();
+            for request in &outgoing.requests {
+                let (fate, record) = match request {
+                    Request::Publish(batch) if batch.refusals > 0 => {
+                        ("refuse", batch.records.records().next())
+                    }
+                    Request::Publish(batch) => ("store", batch.records.records().next()),
+                    Request::Qos0(batch) => ("route", Record::decode(&batch.bytes).map(|(record, _)| record)),
+                    _ => continue,
+                };
+                let record = record.unwrap();
+                if fate == "route" {
+                    assert!(record.order > self.last_order, "it follows all earlier records");
+                }
+                sent.push((record.order, format!("{fate} {}", record.topic)));
+            }
+            sent.sort_by_key(|(order, _)| *order);
+            self.last_order = sent.last().map_or(self.last_order, |(order, _)| *order);
+            sent.into_iter().map(|(_, fate)| fate).collect()
+        }
+    }
+
+    #[test]
+    fn a_stored_message_waits_until_an_earlier_refused_one_is_routed() {
+        for qos in [Qos::AtMostOnce, Qos::AtLeastOnce] {
+            for is_closed in [false, true] {
+                let mut fixture = Fixture::new();
+                fixture.set_full("lamp", true);
+                fixture.set_full("a", true);
+                fixture.publish("lamp", Qos::AtMostOnce);
+                assert_eq!(fixture.end_turn(), ["refuse lamp"]);
+                fixture.set_full("lamp", false);
+                fixture.set_full("a", false);
+                fixture.publish("a", qos);
+                if is_closed {
+                    fixture.worker.remove(fixture.key);
+                }
+                assert_eq!(fixture.end_turn(), [""; 0]);
+                fixture.refuse("lamp");
+                assert_eq!(fixture.end_turn(), ["route lamp", "store a"]);
+            }
+        }
+    }
+
+    #[test]
+    fn messages_for_full_partitions_do_not_wait_for_each_other() {
+        let mut fixture = Fixture::new();
+        for topic in ["lamp", "a"] {
+            fixture.set_full(topic, true);
+            fixture.publish(topic, Qos::AtMostOnce);
+        }
+        assert_eq!(fixture.end_turn(), ["refuse lamp", "refuse a"]);
+    }
+
+    #[test]
+    fn a_refused_message_follows_the_stored_ones_of_a_connection_that_has_ended() {
+        let mut fixture = Fixture::new();
+        fixture.set_full("lamp", true);
+        fixture.publish("a", Qos::AtLeastOnce);
+        fixture.publish("lamp", Qos::AtMostOnce);
+        fixture.worker.remove(fixture.key);
+        assert_eq!(fixture.end_turn(), ["store a", "refuse lamp"]);
+        fixture.refuse("lamp");
+        assert_eq!(fixture.end_turn(), ["route lamp"]);
+    }
 
     #[test]
     fn refused_messages_wait_only_for_earlier_ones_of_their_connection() {
