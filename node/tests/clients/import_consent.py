@@ -8,6 +8,7 @@ import tomllib
 import pytest
 from access_api import attempt, enter, store
 from broker import holdfast
+from import_configuration import TLS, over_tls
 from import_site import Site, rights, run, succeeds
 from raw import Will
 
@@ -133,6 +134,27 @@ def test_a_listener_for_tls_1_3_refuses_1_2(site):
             return None
 
     assert site.compare(lambda: [negotiated(ssl.TLSVersion.TLSv1_2), negotiated(ssl.TLSVersion.TLSv1_3)]) == [None, "TLSv1.3"]
+
+
+@pytest.mark.parametrize("directive", ["use_identity_as_username", "use_subject_as_username"])
+def test_a_name_from_a_certificate_that_is_not_required_needs_consent_only_with_tls(site, directive):
+    holdfast("cert", "server", "--out", site.folder)
+    holdfast("cert", "client", "--out", site.folder, "--name", "ann")
+    site.configure(f"allow_anonymous true; listener <a>; {directive} true; listener <tls>; {TLS}; {directive} true")
+    with site.mosquitto():
+        assert [over_tls(site, "tls"), over_tls(site, "tls", certificate="ann")] == [None, None]
+        assert rights(site.at("a"), None, ["a"]) == ["a"]
+    needs_consent(site, f"{directive}: without `require_certificate true` mosquitto admits nobody")
+    site.configure(f"allow_anonymous true; listener <a>; use_identity_as_username true; listener <tls>; {TLS}; {directive} false")
+    succeeds(*site.command("--dry-run"))
+    site.configure(f"allow_anonymous true; listener <a>; require_certificate true; {directive} true")
+    assert "TLS needs both" in run(*site.command("--dry-run", "--allow-unsupported"))[1]
+
+
+def test_the_report_says_that_a_bridge_of_5_0_does_not_fall_back(site):
+    for version, is_noted in {"mqttv50": True, "mqttv311": False}.items():
+        site.configure(f"listener <a>; {BRIDGE}; bridge_protocol_version {version}")
+        assert ("does not fall back to MQTT 3.1.1" in succeeds(*site.command("--dry-run"))) == is_noted
 
 
 def test_a_payload_above_the_limit_is_dropped_and_its_client_stays(site):

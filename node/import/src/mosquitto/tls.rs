@@ -109,6 +109,18 @@ pub(super) fn of_listener(section: &Section, roots: Roots<'_>, settings: &mut Se
         if let Some(crl) = section.get("crlfile") {
             table.insert("client_crl".into(), copy(&[crl], "client.crl", content(crl, roots)?).into());
         }
+    } else {
+        mark_missing_identity(section);
     }
     Some(table)
+}
+
+/// Without `require_certificate` mosquitto asks for no certificate, and then refuses each client for the lack of a name in it.
+fn mark_missing_identity(section: &Section) {
+    let text = "without `require_certificate true` mosquitto admits nobody on this listener, and Holdfast admits clients \
+        without a certificate; add that line, or remove the listener";
+    let directives = ["use_identity_as_username", "use_subject_as_username"].map(|name| section.get(name));
+    for directive in directives.into_iter().flatten().filter(|directive| directive.is_on()) {
+        directive.mark(Outcome::NeedsConsent, text);
+    }
 }

@@ -103,6 +103,11 @@ fn report_differences(connection: &Directive, document: &Value, report: &mut Rep
         let text = "after an outage both sides keep the retained value that has changed; mosquitto swapped their values";
         report.note(&connection.place, text);
     }
+    if document["mqtt_version"] == 5 {
+        let text = "this bridge does not fall back to MQTT 3.1.1, as mosquitto did; if the server lacks MQTT 5.0, it never \
+            connects, so import it with `bridge_protocol_version mqttv311`";
+        report.note(&connection.place, text);
+    }
     if document["tls"].get("ca_file").is_some() {
         let text =
             "the certificate of the server needs a subjectAltName; try it with `holdfast integration test`";

@@ -16,12 +16,15 @@ fn number(section: &Section, name: &'static str, taken_as: &str) -> Option<i64> 
 /// Adds what the CONNECT has.
 pub(super) fn add_protocol(section: &Section, document: &mut Value) {
     let version = section.get("bridge_protocol_version").and_then(|directive| {
-        directive.taken("mqtt_version").ok(match directive.word() {
-            "mqttv31" => Ok(3),
-            "mqttv311" => Ok(4),
-            "mqttv50" => Ok(5),
-            _ => Err("expected mqttv31, mqttv311 or mqttv50"),
-        })
+        let is_5 = directive.word() == "mqttv50";
+        directive.taken(if is_5 { "mqtt_version, without a fallback to 3.1.1" } else { "mqtt_version" }).ok(
+            match directive.word() {
+                "mqttv31" => Ok(3),
+                "mqttv311" => Ok(4),
+                "mqttv50" => Ok(5),
+                _ => Err("expected mqttv31, mqttv311 or mqttv50"),
+            },
+        )
     });
     document["mqtt_version"] = version.unwrap_or(4).into();
     if version == Some(5) {
