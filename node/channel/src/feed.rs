@@ -72,6 +72,9 @@ pub struct OpenedFeed {
     pub delayed_publish: bool,
     /// The state at the target, as far as it is known.
     pub target: TargetSession,
+    /// Packet Identifiers of the QoS 2 flights that earlier owners have left.
+    #[doc(hidden)]
+    pub resumed_qos2: Vec<u16>,
 }
 
 impl OpenedFeed {

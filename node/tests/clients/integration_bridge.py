@@ -10,7 +10,7 @@ import tomllib
 import pytest
 import raw as wire
 from bridge_target import PINGREQ, WAIT_SECONDS, Accepted, CuttingProxy, Mosquitto, StallingProxy
-from broker import holdfast, until
+from broker import call, holdfast, until
 from cluster import Cluster
 from paho.mqtt.subscribeoptions import SubscribeOptions
 from raw import DISCONNECT, PUBACK, PUBCOMP, PUBREC, PUBREL, SUBSCRIBE, UNSUBSCRIBE, publish, string
@@ -317,6 +317,49 @@ def test_qos_2_goes_on_after_a_crash_and_begins_anew_in_a_new_session(node, list
     # The target keeps the identifier of a message until its PUBREL, also if the operator passes over that message.
     assert node.api("POST", f"{name}/seek", {"to": "now"})[0] < 300
     Accepted(listener, present=True).expect(PUBREL, b.packet_id)
+
+
+@pytest.mark.parametrize(("version", "reason"), [(4, b""), (5, b"\x92")])
+def test_a_pubrec_of_an_unknown_identifier_gets_a_pubrel_and_that_of_a_resumed_message_no_early_one(
+        node, listener, connect, name, version, reason):
+    save(node, name, document(listener, [name], mqtt_version=version))
+    target = Accepted(listener)
+    assert target.acknowledge(PUBREC, 999).expect(PUBREL, 999)[2:] == reason
+    target.acknowledge(PUBCOMP, 999)
+    connect(f"{name}-publisher", node).publish(name, "once", 2)
+    first = target.message()
+    target.close()
+    # As mosquitto does, the target repeats its PUBREC at once. A PUBLISH after the PUBREL would be a second message.
+    target = Accepted(listener, present=True).acknowledge(PUBREC, first.packet_id)
+    assert target.message() == first._replace(dup=True)
+    assert target.acknowledge(PUBREC, first.packet_id).expect(PUBREL, first.packet_id)[2:] == b""
+    target.acknowledge(PUBCOMP, first.packet_id)
+    node.wait_delivered(name, 1)
+
+
+def test_a_backlog_leaves_a_full_disk_although_the_messages_of_the_target_are_refused(tmp_path, listener):
+    with TargetNode(tmp_path) as node:
+        save(node, "site", document(listener, ["up"], ["down"], inflight_max=1))
+        Accepted(listener).answer(SUBSCRIBE)
+        assert node.api("POST", "site/pause", {})[0] < 300
+        node.publish_all(("up", b"%d" % number) for number in range(20))
+        node.config += 'storage.reserve_bytes = "1000TiB"\n'
+        node.restart()
+        until(lambda: call(node, "POST", "publish", {"topic": "probe"})[0] == 507)
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            save(node, "site", document(listener, ["up"], ["down"], inflight_max=1))
+            assert node.api("POST", "site/resume", {})[0] < 300
+            target = Accepted(listener)
+            target.answer(SUBSCRIBE)
+            target.send(publish("down", b"refused", 1, 1, version=5))
+            node.status("site", lambda status: "cannot accept" in str(status))
+            for number in range(20):
+                message = target.message()
+                assert message.payload == b"%d" % number
+                target.acknowledge(PUBACK, message.packet_id)
+            # There is no PUBACK, so the target sends its message again over the next connection.
+            target.expect(DISCONNECT)
+            Accepted(listener, present=True)
 
 
 def test_a_silent_target_is_pinged_and_then_left(node, listener, name):

@@ -31,6 +31,9 @@ pub(super) struct Incoming<'a> {
     unacknowledged: usize,
     /// The run ends: the target sends further messages of QoS 1 and 2 again to the next one.
     pub(super) is_draining: bool,
+    /// Why the log has refused a message. From then on the target gets no acknowledgement, so it sends that message and all later
+    /// ones again over the next connection.
+    pub(super) refusal: Option<Failure>,
 }
 
 impl<'a> Incoming<'a> {
@@ -42,6 +45,7 @@ impl<'a> Incoming<'a> {
             local,
             unacknowledged: 0,
             is_draining: false,
+            refusal: None,
         }
     }
 
@@ -78,6 +82,9 @@ impl<'a> Incoming<'a> {
             Ok(mut head) => {
                 head.retain &= self.local.retain_available;
                 head.retain = head.retain && retained.accept(retained.pair(head.topic, publish.topic), now);
+                if self.refusal.is_some() && qos > Qos::AtMostOnce {
+                    return;
+                }
                 let start = effects.to_session.len();
                 encode_publish(&mut effects.to_session, Version::V5, head, publish.payload);
                 // A packet beyond the limits of this node would close the session, again after each reconnect.
@@ -101,7 +108,7 @@ impl<'a> Incoming<'a> {
         reason: Option<String>,
         effects: &mut Effects,
     ) {
-        if self.is_draining {
+        if self.is_draining || self.refusal.is_some() && packet_id.is_some() {
             return;
         }
         effects.skipped += 1;
@@ -115,16 +122,12 @@ impl<'a> Incoming<'a> {
         }
     }
 
-    /// Passes a PUBACK or PUBREC of the session to the target.
-    ///
-    /// # Errors
-    /// A [`Failure`] if the log has not taken the message. The caller closes the connection, so the target keeps it.
-    pub(super) fn acknowledge(
-        &mut self,
-        kind: AckKind,
-        ack: &Ack<'_>,
-        effects: &mut Effects,
-    ) -> Result<(), Failure> {
+    /// Passes a PUBACK or PUBREC of the session to the target, unless the log has refused this message or an earlier one.
+    pub(super) fn acknowledge(&mut self, kind: AckKind, ack: &Ack<'_>, effects: &mut Effects) {
+        self.unacknowledged = self.unacknowledged.saturating_sub(1);
+        if self.refusal.is_some() {
+            return;
+        }
         if ack.reason == ReasonCode::PayloadFormatInvalid {
             // The target would send the same message again without end.
             effects.skipped += 1;
@@ -132,15 +135,12 @@ impl<'a> Incoming<'a> {
                 .failures
                 .push(Failure::refused("dropped a message of the target: a topic rule refuses it"));
         } else if ack.reason.is_error() && ack.reason != ReasonCode::NotAuthorized {
-            return Err(Failure::unavailable(format!(
-                "the log cannot accept messages at the moment: {}",
-                ack.reason
-            )));
+            let reason = format!("the log cannot accept messages at the moment: {}", ack.reason);
+            self.refusal = Some(Failure::unavailable(reason));
+            return;
         }
-        self.unacknowledged = self.unacknowledged.saturating_sub(1);
         effects.delivered += u64::from(!ack.reason.is_error());
         effects.ack_to_target(kind, ack.packet_id);
-        Ok(())
     }
 }
 

@@ -316,7 +316,8 @@ impl<'a> Bridge<'a> {
             } else if let Err(failure) = relay.receive_from_target(input, now) {
                 break failure;
             }
-            if relay.incoming.is_draining || !run.may_send() {
+            let reconnect_at = relay.reconnect_at(now).filter(|_| drain_until.is_none());
+            if relay.incoming.is_draining || !run.may_send() || reconnect_at.is_some_and(|at| at <= now) {
                 relay.incoming.is_draining = true;
                 drain_until.get_or_insert(now + DRAIN_MAX);
             }
@@ -324,7 +325,7 @@ impl<'a> Bridge<'a> {
             self.set_connected(relay.is_ready);
             let report_at = relay.report(now, false);
             if drain_until.is_some_and(|until| until <= now || relay.is_idle()) {
-                return Ok(ended);
+                return relay.incoming.refusal.take().filter(|_| run.may_send()).map_or(Ok(ended), Err);
             }
             let silent_at = read_at + keep_alive + settings.timeout;
             if now >= silent_at {
@@ -334,16 +335,14 @@ impl<'a> Bridge<'a> {
                 ping_at = now + keep_alive;
                 relay.ping();
             }
-            let wake_at = [retry_at, report_at, drain_until]
-                .into_iter()
-                .flatten()
-                .fold(silent_at.min(ping_at), Duration::min);
+            let deadlines = [retry_at, report_at, drain_until, reconnect_at].into_iter().flatten();
+            let wake_at = deadlines.fold(silent_at.min(ping_at), Duration::min);
             let may_read = relay.has_room() && relay.target_reads();
             let may_write = relay.is_confirmed() && !(is_flushed && relay.effects.to_target.is_empty());
             input.reserve(READ_BYTES);
             tokio::select! {
                 event = sides.feed.recv() => match event {
-                    Some(event) => relay.receive_from_session(event, run.now())?,
+                    Some(event) => relay.receive_from_session(event, run.now()),
                     None => return Ok(Ended::Run),
                 },
                 read = reader.read_buf(input), if may_read => match check_read(settings, read) {

@@ -1,17 +1,17 @@
 //! Messages to the target of a bridge, over one connection. Each is a flight of the local session and keeps its Packet
 //! Identifier. The session commits a QoS 2 flight before it comes here, and its release before the PUBREL does.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::time::Duration;
 
 use foldhash::fast::RandomState;
 use holdfast_codec::{
-    Ack, AckKind, PacketId, PublishHead, Qos, ReasonCode, Version, encode_publish, publish_len,
+    Ack, AckKind, PacketId, PublishHead, Qos, ReasonCode, Version, encode_ack, encode_publish, publish_len,
 };
 use holdfast_node_access::{Action, SecurityContext};
 use holdfast_node_base::logged_message::LoggedMessage;
 use holdfast_node_base::message::Record;
-use holdfast_node_channel::FeedMessage;
+use holdfast_node_channel::{FeedMessage, OpenedFeed};
 use holdfast_node_integration::assignment::Assignment;
 use holdfast_node_integration::bridge::mapping::{Mapper, Unmapped, plain_head};
 use holdfast_node_integration::bridge::options::{BridgeOptions, Notifications};
@@ -87,6 +87,8 @@ pub(super) struct Outgoing<'a> {
     /// In the order of their ranks and numbers.
     queue: VecDeque<Unacknowledged>,
     sent: HashMap<PacketId, Sent, RandomState>,
+    /// Identifiers of QoS 2 that an earlier connection may have sent, and this one has not taken up yet.
+    resumed: HashSet<u16, RandomState>,
     received: u64,
     /// Whether the queue is in its order.
     is_sorted: bool,
@@ -99,6 +101,7 @@ impl<'a> Outgoing<'a> {
     pub(super) fn new(
         assignment: &'a Assignment,
         settings: &'a BridgeSettings,
+        local: &OpenedFeed,
         limits: TargetLimits,
         retries: &'a mut Retries,
         retained: &'a mut RetainedExchange,
@@ -115,6 +118,7 @@ impl<'a> Outgoing<'a> {
             retries,
             queue: VecDeque::new(),
             sent: HashMap::default(),
+            resumed: local.resumed_qos2.iter().copied().collect(),
             received: 0,
             is_sorted: true,
             is_probing: false,
@@ -300,6 +304,7 @@ impl<'a> Outgoing<'a> {
             self.retained.sent_unacknowledged(topic, record.payload.is_empty());
         }
         encode_publish(&mut effects.to_target, self.version, head, record.payload);
+        self.resumed.remove(&one.packet_id.get());
         if qos == Qos::AtMostOnce {
             effects.delivered += 1;
             effects.finished.push(one.packet_id.get());
@@ -313,12 +318,13 @@ impl<'a> Outgoing<'a> {
         UnsentFlight { packet_id: one.packet_id, needs_release: is_qos2 && one.is_repeat }
     }
 
-    /// Handles a PUBACK (`qos` 1) or a PUBREC (`qos` 2). A target may repeat one of an earlier connection: that is ignored.
+    /// Handles a PUBACK (`qos` 1) or a PUBREC (`qos` 2). A target may repeat one of an earlier connection.
     pub(super) fn acknowledge(&mut self, qos: Qos, ack: &Ack<'_>, now: Duration, effects: &mut Effects) {
         let one = match self.sent.remove(&ack.packet_id) {
             Some(Sent::Published(one)) if one.qos == qos => one,
             // A bridge works without the permission for its state, as that of mosquitto does.
             Some(Sent::State) => return,
+            None if qos == Qos::ExactlyOnce => return self.release_unknown(ack, effects),
             other => return self.sent.extend(other.map(|other| (ack.packet_id, other))),
         };
         if ack.reason.is_error() {
@@ -341,8 +347,19 @@ impl<'a> Outgoing<'a> {
         }
     }
 
+    /// Answers the PUBREC of a message that this connection has not sent. The target keeps its identifier until the PUBREL
+    /// [MQTT-4.3.3-4], and would take the next message with it for a duplicate.
+    fn release_unknown(&self, ack: &Ack<'_>, effects: &mut Effects) {
+        // A resumed message is still to be sent again. After a PUBREL the target would deliver it twice.
+        if !ack.reason.is_error() && !self.resumed.contains(&ack.packet_id.get()) {
+            let reason = ReasonCode::PacketIdentifierNotFound;
+            encode_ack(&mut effects.to_target, self.version, AckKind::PubRel, ack.packet_id, reason);
+        }
+    }
+
     /// The session has committed the release of a QoS 2 message.
     pub(super) fn release(&mut self, packet_id: PacketId, effects: &mut Effects) {
+        self.resumed.remove(&packet_id.get());
         if !self.limits.session_present && !self.uses(packet_id) {
             // The session at the target is new, and has never had this identifier.
             return effects.finished.push(packet_id.get());

@@ -27,6 +27,11 @@ const UNHANDLED_MAX: usize = 1 << 20;
 /// Time for which finished messages are collected while many others wait. Each report may cost the worker a read.
 const REPORT_INTERVAL: Duration = Duration::from_millis(20);
 
+/// Time for which `out` goes on after the log has refused a message of the target. Its backlog may be what fills the disk.
+const REFUSED_TIME_MAX: Duration = Duration::from_secs(10);
+/// It ends earlier when `out` has had no message for so long.
+const REFUSED_IDLE_MAX: Duration = Duration::from_secs(2);
+
 /// What a connection takes over from earlier ones.
 pub(super) struct History {
     pub(super) retries: Retries,
@@ -55,6 +60,10 @@ pub(super) struct Relay<'a> {
     unhandled: usize,
     reported_at: Duration,
     answers: AnswerTimeout,
+    /// Time at which the log has refused a message of the target.
+    refused_at: Option<Duration>,
+    /// The last time at which `out` had a message; `None`: the bridge has no such direction.
+    busy_at: Option<Duration>,
 }
 
 /// Notices a target that answers pings and leaves another packet unanswered.
@@ -98,7 +107,7 @@ impl<'a> Relay<'a> {
             run,
             local,
             decoder: Decoder::new(settings.version, local.limits.packet_bytes_max),
-            outgoing: Outgoing::new(&run.assignment, settings, limits, retries, retained),
+            outgoing: Outgoing::new(&run.assignment, settings, local, limits, retries, retained),
             incoming: Incoming::new(&run.assignment, settings, local),
             subscriptions: TargetSubscriptions::new(settings, local, limits.session_present, bridge_bit),
             statistics: Statistics::new(&run.assignment, settings, limits),
@@ -113,6 +122,8 @@ impl<'a> Relay<'a> {
             unhandled: 0,
             reported_at: Duration::ZERO,
             answers: AnswerTimeout { timeout: settings.timeout, oldest: None, since: Duration::ZERO },
+            refused_at: None,
+            busy_at: (!settings.outgoing.is_empty()).then(|| run.now()),
         }
     }
 
@@ -139,6 +150,18 @@ impl<'a> Relay<'a> {
             && self.dead_letters.is_empty()
             && self.unhandled == 0
             && self.effects.to_target.is_empty()
+    }
+
+    /// The time at which the connection has to end, so that the target sends a refused message again.
+    pub(super) fn reconnect_at(&mut self, now: Duration) -> Option<Duration> {
+        let is_busy = self.outgoing.queued() > 0 || !self.outgoing.is_idle() || !self.dead_letters.is_empty();
+        if let Some(busy_at) = self.busy_at.as_mut().filter(|_| is_busy) {
+            *busy_at = now;
+        }
+        self.incoming.refusal.as_ref()?;
+        let refused_at = *self.refused_at.get_or_insert(now);
+        let idle_at = self.busy_at.map_or(refused_at, |busy_at| busy_at + REFUSED_IDLE_MAX);
+        Some(idle_at.min(refused_at + REFUSED_TIME_MAX))
     }
 
     /// Handles the complete packets of the target, and removes them from `input`.
@@ -186,10 +209,7 @@ impl<'a> Relay<'a> {
     }
 
     /// Handles an event of the worker.
-    ///
-    /// # Errors
-    /// A [`Failure`] if the log has not taken a message of the target.
-    pub(super) fn receive_from_session(&mut self, event: FeedEvent, now: Duration) -> Result<(), Failure> {
+    pub(super) fn receive_from_session(&mut self, event: FeedEvent, now: Duration) {
         let effects = &mut self.effects;
         match event {
             FeedEvent::Opened(_) => {}
@@ -205,6 +225,8 @@ impl<'a> Relay<'a> {
             }
             FeedEvent::Messages(messages) => {
                 self.outgoing.retained.backlog_advanced(now);
+                // Messages that are skipped, or sent at QoS 0, never wait.
+                self.busy_at = self.busy_at.map(|_| now);
                 messages.into_iter().for_each(|one| self.outgoing.push(one, now, effects))
             }
             FeedEvent::Packets(bytes) => {
@@ -212,8 +234,8 @@ impl<'a> Relay<'a> {
                 while let Ok(Some((packet, len))) = decode(rest, Version::V5, Side::Client, &Limits::WIDEST) {
                     rest = &rest[len..];
                     match packet {
-                        Packet::PubAck(ack) => self.incoming.acknowledge(AckKind::PubAck, &ack, effects)?,
-                        Packet::PubRec(ack) => self.incoming.acknowledge(AckKind::PubRec, &ack, effects)?,
+                        Packet::PubAck(ack) => self.incoming.acknowledge(AckKind::PubAck, &ack, effects),
+                        Packet::PubRec(ack) => self.incoming.acknowledge(AckKind::PubRec, &ack, effects),
                         Packet::PubComp(ack) => effects.ack_to_target(AckKind::PubComp, ack.packet_id),
                         Packet::PubRel(ack) => self.outgoing.release(ack.packet_id, effects),
                         _ => {}
@@ -221,7 +243,6 @@ impl<'a> Relay<'a> {
                 }
             }
         }
-        Ok(())
     }
 
     /// Sends the requests and messages that are due, and shows in the status why some wait. Returns the time of the next
@@ -251,7 +272,10 @@ impl<'a> Relay<'a> {
                 self.run.set_waiting(failure, Some(*at));
                 return Some(*at);
             }
-            (None, None) => self.run.clear_waiting(),
+            (None, None) => match &self.incoming.refusal {
+                Some(failure) => self.run.set_waiting(failure, None),
+                None => self.run.clear_waiting(),
+            },
         }
         None
     }

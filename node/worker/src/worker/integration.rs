@@ -177,6 +177,7 @@ impl FeedConnection {
         let feed = session.client.feed().filter(|feed| !feed.sender.is_closed())?;
         if !std::mem::replace(&mut self.is_announced, true) {
             let (connection, epoch, target) = (self.key, session.epoch, std::mem::take(&mut feed.target));
+            let flights = session.outbound.flights().filter(|flight| flight.exactly_once);
             let opened = OpenedFeed {
                 connection,
                 epoch,
@@ -185,6 +186,7 @@ impl FeedConnection {
                 allow_control_characters,
                 delayed_publish,
                 target,
+                resumed_qos2: flights.map(|flight| flight.packet_id).collect(),
             };
             feed.sender.send(FeedEvent::Opened(Box::new(opened))).ok()?;
         }
