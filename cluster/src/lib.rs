@@ -23,4 +23,6 @@ pub use placement::Placement;
 #[doc(hidden)]
 pub use propose::is_probe;
 pub use propose::{PendingProposal, Proposals};
+#[doc(hidden)]
+pub use start_counter::has_start_number;
 pub use start_counter::next_start_number;

@@ -20,6 +20,11 @@ struct StartCounter {
     number: u64,
 }
 
+/// Whether a process has opened its link with `dir`. A backup has no counter until then.
+pub fn has_start_number(dir: &Path) -> bool {
+    dir.join(FILE).exists()
+}
+
 /// Start number of this process: above all earlier ones in `dir`, and at least `wall_ms`, so that it also rises
 /// after the counter was lost. Written and synced.
 ///

@@ -114,6 +114,8 @@ struct LogEnd {
     has_mark: bool,
     /// The first index of the log, if an unfinished copy of the history lies before it.
     incomplete_below: Option<Index>,
+    /// Whether the last entry is the change of members of an earlier recovery.
+    ends_with_new_voter: bool,
 }
 
 impl Recovery {
@@ -166,6 +168,13 @@ impl Recovery {
     /// The data of each group that has a replica in the directory.
     pub fn reports(&self) -> &[GroupReport] {
         &self.reports
+    }
+
+    /// Whether the log of a group ends with the entry by which [`Recovery::keep`] made this replica its only voter. So no gap
+    /// was asked for, and the group has had no leader since.
+    #[doc(hidden)]
+    pub fn ends_with_new_voter(&self, group: GroupId) -> bool {
+        self.ends.get(&group).is_some_and(|end| end.ends_with_new_voter)
     }
 
     /// Passes the flushed state of a group to `visit_row`, and then all later entries to `visit_entry`, also those that are not
@@ -231,7 +240,16 @@ impl Recovery {
         load::put_new_group(&spec, &mut self.batch);
         self.created.push(group);
         let (last, term, (next_offset, stamp)) = (load::FIRST_ORIGIN, load::FIRST_TERM, Default::default());
-        let end = LogEnd { spec, last, term, next_offset, stamp, has_mark: false, incomplete_below: None };
+        let end = LogEnd {
+            spec,
+            last,
+            term,
+            next_offset,
+            stamp,
+            has_mark: false,
+            incomplete_below: None,
+            ends_with_new_voter: false,
+        };
         self.append(end, continuation);
     }
 
@@ -354,8 +372,17 @@ fn examine(journal: &Journal, start: ReplicaStart) -> Result<(GroupReport, LogEn
         lost_below: history.map(|history| history.from),
     };
     let (term, incomplete_below) = (term.max(hard_state.term), history.map(|_| first));
-    let end = LogEnd { spec, last, term, next_offset, stamp, has_mark, incomplete_below };
+    let ends_with_new_voter = last >= first && is_new_voter(journal, group, last);
+    let end =
+        LogEnd { spec, last, term, next_offset, stamp, has_mark, incomplete_below, ends_with_new_voter };
     Ok((GroupReport { group, replica, outcome: RecoveryOutcome::Kept(kept), configurations }, end))
+}
+
+/// Whether an entry is the change of members of a recovery. One that cannot be read is covered by the flushed state, so it is none.
+fn is_new_voter(journal: &Journal, group: GroupId, index: Index) -> bool {
+    let items = journal.entries(group, (index, index.next()), READ_BYTES).unwrap_or_default();
+    let Some(LogItem::Raft(entry)) = items.first() else { return false };
+    matches!(ChangeStep::decode(entry.bytes.clone()), Some(ChangeStep::Recover { .. }))
 }
 
 /// Raft's number of this type of entry.

@@ -62,7 +62,8 @@ pub(crate) fn run(config: &Config) -> u8 {
                     | NodeError::Access(_)
                     | NodeError::Form(_)
                     | NodeError::Link(_)
-            ) || matches!(&error, NodeError::Convert(error) if error.is_misuse());
+            ) || matches!(&error, NodeError::Convert(error) if error.is_misuse())
+                || matches!(&error, NodeError::Restore(error) if error.is_misuse());
             print_misuse(&chain(&error));
             exit_now(if wrong { MISUSED } else { FAILED });
         }

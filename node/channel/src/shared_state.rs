@@ -155,6 +155,9 @@ pub struct SharedState {
     /// Whether rules for messages may be used: feature level 15.
     #[doc(hidden)]
     pub allows_message_rules: AtomicBool,
+    /// Group time at which the cluster has continued after a restore or a recovery, ms; 0: this process has seen none.
+    #[doc(hidden)]
+    pub recovered_at: AtomicU64,
     /// Whether a Kafka consumer waits for records. The hub clears it when it says that there are some.
     #[doc(hidden)]
     pub kafka_waits: AtomicBool,
@@ -227,6 +230,7 @@ impl SharedState {
             allows_order: AtomicBool::new(false),
             allows_bridge_states: AtomicBool::new(false),
             allows_message_rules: AtomicBool::new(false),
+            recovered_at: AtomicU64::new(0),
             kafka_waits: AtomicBool::new(false),
             queued_qos0: ByteCount::default(),
             large_outputs: ByteCount::default(),

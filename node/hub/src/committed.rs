@@ -1,6 +1,7 @@
 //! Output of the log engine: committed entries and changed leaders, and what follows from them.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 
 use holdfast_cluster::placement::MemberState;
 use holdfast_log::{Body, BootEpoch, CommittedEntry, Effects, GroupId, NodeId, Role, Term};
@@ -80,7 +81,7 @@ impl Hub {
                 // A block that seemed to be over may apply again, also to clients that have connected meanwhile.
                 self.access.load(self.groups.meta(), &mut self.integrations, &mut self.workers);
             }
-            Applied::Meta(outcome) => self.meta_applied(outcome, tag),
+            Applied::Meta(outcome) => self.meta_applied(outcome, entry.stamp.get(), tag),
             Applied::BootClosed(node, boot) => {
                 self.boot_closed(group, node, boot);
                 self.start_outbox(group);
@@ -193,8 +194,8 @@ impl Hub {
         }
     }
 
-    /// Handles an operation of the meta group. All nodes get all of them.
-    fn meta_applied(&mut self, outcome: MetaOutcome, tag: Option<OnCommit>) {
+    /// Handles an operation of the meta group. All nodes get all of them. `stamp` is the group time of its entry, ms.
+    fn meta_applied(&mut self, outcome: MetaOutcome, stamp: u64, tag: Option<OnCommit>) {
         let (now, own) = (self.clock.monotonic(), self.node());
         self.access.follow_level(self.groups.meta());
         let mut answer = Ok(());
@@ -249,6 +250,7 @@ impl Hub {
             }
             MetaOutcome::Recovered => {
                 tracing::warn!("the cluster continues after a recovery: the lost nodes are removed");
+                self.shared.recovered_at.store(stamp, Ordering::Release);
                 self.lease.request_again();
                 self.lease.cluster.load(self.groups.meta(), now);
                 self.update_peers();

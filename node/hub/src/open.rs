@@ -194,6 +194,8 @@ pub fn open(config: HubConfig) -> Result<OpenedHub, OpenError> {
     let (single_node, worker_count) = (config.members.is_empty(), config.workers.len());
     let shared = SharedState::new(route, config.workers.len(), single_node);
     let shared = Arc::new(shared.ignoring_local_replicas(config.ignore_local_replicas));
+    // After a restore or a recovery the meta group still has the former id.
+    shared.demand().cluster_id.get_or_init(|| config.identity.cluster_id.clone());
     let groups = open_groups(&config, Leaders::new(node, Arc::clone(&shared)), route)?;
     // Group time continues from the last stamp in the log, whatever the clock says now.
     let last = groups.statuses().map(|status| status.stamp.get()).max().unwrap_or(0);

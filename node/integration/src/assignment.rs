@@ -39,6 +39,12 @@ pub struct Assignment {
     /// Number of partitions of the log.
     #[doc(hidden)]
     pub partitions: u16,
+    /// Version of its row or of its role, whichever has changed last.
+    #[doc(hidden)]
+    pub version: u64,
+    /// Whether this process has found its session at an earlier version of its row.
+    #[doc(hidden)]
+    pub was_reconfigured: bool,
 }
 
 /// Starts a run.

@@ -127,6 +127,7 @@ impl FormationContext<'_> {
         let address =
             socket.local_addr().map_or_else(|_| config.listeners.cluster.to_string(), |at| at.to_string());
         crate::layout_1::convert_at_start(&config.data_dir, config.replicas)?;
+        crate::recover::restore_if_backup(&config.data_dir)?;
         let start = DirectoryState::read(&config.data_dir)?;
         let of_many = match &start {
             DirectoryState::Founded(record) => {

@@ -231,6 +231,9 @@ pub enum NodeError {
     /// The data directory has layout 1, and cannot be converted.
     #[error("cannot convert the data directory")]
     Convert(#[from] crate::layout_1::ConvertError),
+    /// The data directory is a backup or was recovered, and cannot be prepared for its first start.
+    #[error("cannot prepare the data directory for its first start")]
+    Restore(#[from] crate::recover::RecoverError),
     /// The hub, or a disk call of the start, has made no progress for this long.
     #[error("the node has been stalled for {} s (storage.stall_timeout); check the disk of its data directory", .0.as_secs())]
     Stalled(Duration),

@@ -6,6 +6,7 @@
 //! old cluster cannot connect to it.
 
 mod damaged_wal;
+mod restore;
 mod in_place;
 mod plan;
 mod list;
@@ -31,6 +32,7 @@ use dates::Dates;
 
 pub use in_place::{recover_in_place, report_in_place, write_list};
 pub use list::ListError;
+pub(crate) use restore::restore_if_backup;
 
 /// Report for the operator.
 #[derive(Debug)]
@@ -217,7 +219,7 @@ pub fn merge(dirs: &[PathBuf], out: Option<&Path>) -> Result<RecoveryReport, Rec
     }
     writer.finish()?;
     // The meta group is the first, and it knows the node of its directory.
-    separate_copy(out, sources[0].1.record.identity.clone(), Source::RemainingNodes)
+    separate_copy(out, sources[0].1.record.identity.clone(), Source::Merge)
 }
 
 /// Origin of the groups of a directory that continues alone.
@@ -225,7 +227,9 @@ pub fn merge(dirs: &[PathBuf], out: Option<&Path>) -> Result<RecoveryReport, Rec
 pub(crate) enum Source {
     /// Any group may lack entries to which another one refers.
     RemainingNodes,
-    /// Session groups were copied first, so only they may lack such entries.
+    /// The same, also for a group with one replica: the directories may be snapshots of different moments.
+    Merge,
+    /// Session groups were copied first, and the meta group last. The partitions get their gap from [`restore_if_backup`].
     Backup,
     /// All groups may lack their last entries.
     DamagedWal,
@@ -270,7 +274,7 @@ fn make_single_node(
         let may_lack_entries = match source {
             Source::RemainingNodes => kept(&report).is_some_and(|kept| !kept.alone),
             Source::Backup => is_session_group,
-            Source::DamagedWal => true,
+            Source::Merge | Source::DamagedWal => true,
         };
         recovery.keep(
             report.group,

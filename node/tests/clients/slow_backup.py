@@ -19,11 +19,11 @@ MESSAGES = 40
 
 
 @contextlib.contextmanager
-def delaying_proxy(node):
-    """A proxy of the node's API, whose `reached` is set at the request for sessions. That request waits for `released`."""
+def delaying_proxy(node, part="sessions"):
+    """A proxy of the node's API, whose `reached` is set at the request for this part. That request waits for `released`."""
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
-            if "backup/sessions" in self.path:
+            if f"backup/{part}" in self.path:
                 server.reached.set()
                 server.released.wait()
             with contextlib.closing(http.client.HTTPConnection(node.http)) as connection:

@@ -101,9 +101,6 @@ impl AccessControl {
         ));
         integrations.views = views;
         integrations.load(table, &self.shared);
-        if let Some(founding) = meta.founding() {
-            self.shared.demand().cluster_id.get_or_init(|| founding.cluster_id.clone());
-        }
         self.shared.topic_rules.load(documents(table, AccessKind::TopicRule));
         let limits_changed = self.load_limits(table);
         let shares_changed = self.shared.share_policies.set(SharePolicies::load(table));

@@ -82,6 +82,8 @@ pub(super) struct Supervisor {
     pub(super) configuration: Option<Configuration>,
     role_version: Option<u64>,
     phase: Phase,
+    /// Whether this node has proposed a version of the row to the session.
+    was_reconfigured: bool,
     pub(super) status: Arc<StatusRecorder>,
     /// Delivered messages at the last sample, and their rate a second before it.
     delivered: u64,
@@ -99,6 +101,7 @@ impl Supervisor {
             configuration: None,
             role_version: None,
             phase: Phase::Idle(Duration::ZERO),
+            was_reconfigured: false,
             status: Arc::new(StatusRecorder::new(name)),
             delivered: 0,
             rate: 0,
@@ -167,7 +170,9 @@ impl Supervisor {
             && let Some(next) = self.prepare(context)
         {
             self.phase = next;
-            return matches!(self.phase, Phase::Configuring { .. });
+            let has_proposed = matches!(self.phase, Phase::Configuring { .. });
+            self.was_reconfigured |= has_proposed;
+            return has_proposed;
         }
         false
     }
@@ -223,6 +228,8 @@ impl Supervisor {
             lease_end: Arc::clone(context.lease_end),
             created_at: own.row.created_at.clone(),
             partitions: groups.route.partitions(),
+            version: own.version.max(self.role_version.unwrap_or(0)),
+            was_reconfigured: self.was_reconfigured,
         });
         let (sender, stop) = watch::channel(false);
         if context.thread.is_none_or(|thread| thread.send(StartRun { assignment, stop }).is_err()) {

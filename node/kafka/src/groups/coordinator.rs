@@ -5,6 +5,7 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 
 use holdfast_log::GroupId;
 use holdfast_node_channel::kafka::KafkaRequest;
@@ -63,12 +64,13 @@ impl Coordinator {
         let token = context.new_token();
         let op = ConsumerGroupsOp { coordinator: token, takes_over: true, changes: Vec::new() };
         let stored = context.ask_hub(|reply| KafkaRequest::Write(session_group, op, reply)).await?;
-        let table = GroupTable::load(stored, context.timers.now()).into();
+        let mut table = GroupTable::load(stored, context.timers.now());
+        table.remove_members_before(context.config.log.shared.recovered_at.load(Ordering::Acquire));
         Some(Self {
             context,
             session_group,
             token,
-            table,
+            table: table.into(),
             writes: Rounds::default(),
             searches: Rounds::default(),
             ended: Notify::new(),

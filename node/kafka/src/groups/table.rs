@@ -142,6 +142,18 @@ impl GroupTable {
         Self { groups: groups.collect(), removed: Vec::new() }
     }
 
+    /// Removes the members from before a restore or a recovery at this group time, ms. They join again, and read from the stored
+    /// offsets. Their own positions may be of another history of the log.
+    pub(super) fn remove_members_before(&mut self, recovered_at: u64) {
+        let is_outdated =
+            |group: &&mut Group| group.row.active_at < recovered_at && group.members.count() > 0;
+        for group in self.groups.values_mut().filter(is_outdated) {
+            let generation = group.members.generation(false);
+            group.members = Membership::load(generation.clone(), 0);
+            group.members.unstored = Some(generation);
+        }
+    }
+
     pub(super) fn readable(&self, id: &str, caller: &Caller) -> Result<&Group, ErrorCode> {
         let group = self.groups.get(id).ok_or(ErrorCode::GroupIdNotFound)?;
         if group.is_readable_by(caller) { Ok(group) } else { Err(ErrorCode::GroupAuthorizationFailed) }

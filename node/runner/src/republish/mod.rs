@@ -37,7 +37,7 @@ struct Arrival {
 pub(crate) async fn run(run: &Run, settings: &RepublishSettings) {
     let Some((mut feed, opened)) = feed::open(run).await else { return };
     let generations = generations::resume(&opened, &run.assignment);
-    let record = Box::new(generations::to_record(&generations, opened.epoch));
+    let record = Box::new(generations::to_record(&generations, opened.epoch, &run.assignment));
     run.worker().send_one(Event::Feed(FeedRequest::RecordTarget(opened.connection, record)));
     // The window of the session bounds the queue.
     let (queue, arrivals) = unbounded_channel();

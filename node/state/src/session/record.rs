@@ -344,6 +344,7 @@ pub struct Core {
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct TargetSession {
     /// Server, protocol level and Client Identifier; for a database the cluster and the table of positions.
+    /// A republish integration keeps the cluster and the version of its settings here.
     #[prost(string, tag = "1")]
     pub name: String,
     /// All subscriptions that it may have.

@@ -537,6 +537,8 @@ fn a_bridge_is_slowed_like_a_client_and_hears_of_each_handled_byte() {
         lease_end: Arc::default(),
         created_at: Vec::new(),
         partitions: 4,
+        version: 1,
+        was_reconfigured: false,
     };
     let (sender, mut events) = tokio::sync::mpsc::unbounded_channel();
     node.workers[0].event(Event::Feed(FeedRequest::Open(Arc::new(assignment), sender)));

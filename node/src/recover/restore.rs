@@ -1,0 +1,48 @@
+//! The first start of a backup makes it a cluster of its own, which uses no id and no offset a second time.
+//!
+//! The old cluster has gone on after the backup, and so may an earlier restore of it. Their offsets live on in the tokens of
+//! partitions that were copied later, in the rows of integrations, in databases and in consumers. The command `backup` cannot
+//! do this instead: a backup may be restored twice, or come from an earlier release.
+
+use std::path::Path;
+
+use holdfast_cluster::{ClusterRecord, Identity, has_start_number};
+use holdfast_log::Continuation;
+use holdfast_node_base::offsets::RECOVERY_GAP;
+use holdfast_node_base::routing::{META, Partition, Routing};
+
+use super::{Directory, RecoverError, open, read_record};
+
+/// Gives a backup that no node has run yet a new cluster id, and lets its partitions skip offsets. Does nothing with any other
+/// directory. After a crash it can be called again.
+///
+/// # Errors
+/// [`RecoverError`] if the backup cannot be read or written. The caller must not start the node.
+pub(crate) fn restore_if_backup(dir: &Path) -> Result<(), RecoverError> {
+    if !may_be_backup(dir) {
+        return Ok(());
+    }
+    let Directory { record, mut recovery, .. } = open(dir)?;
+    // In a recovered directory a gap follows.
+    if !recovery.ends_with_new_voter(META) {
+        return Ok(());
+    }
+    let Identity { partitions, session_groups, cluster_id, .. } =
+        record.recover_as_single_node(dir)?.identity;
+    for group in Routing::new(partitions, session_groups).all_partitions().map(Partition::group) {
+        recovery.keep(group, Continuation { gap: Some(RECOVERY_GAP), ..Continuation::default() });
+    }
+    recovery.accept_data_loss()?;
+    tracing::info!(
+        cluster_id,
+        "restored a backup as a new cluster; its partitions continue 2^32 offsets later"
+    );
+    Ok(())
+}
+
+/// Spares other starts a second opening of the store. The start itself reports a directory that cannot be read.
+fn may_be_backup(dir: &Path) -> bool {
+    let is_separated =
+        |record: ClusterRecord| !record.identity.former_cluster_ids.is_empty() && !record.is_open_to_others();
+    !has_start_number(dir) && read_record(dir).is_ok_and(is_separated)
+}
