@@ -99,6 +99,8 @@ pub struct GarbageCollection {
     pub growth_bytes_max: u64,
     /// Whether space is short, so that even little garbage is worth a compaction of the log.
     pub is_urgent: bool,
+    /// Whether the node is full. It cannot wait for later cuts, which may need the space themselves.
+    pub is_full: bool,
 }
 
 /// Disk figures of one node. Unit: bytes.

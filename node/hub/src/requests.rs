@@ -161,10 +161,14 @@ impl Hub {
         // No client has an empty client id, so No Local concerns nobody.
         let record = message.record(self.groups.meta().publisher(""));
         let (partition, records) = pack_own_record(&record, &self.groups);
+        if self.maintenance.space.refuses(partition.group()) {
+            let _ = reply.send(PublishOutcome::Full);
+            return;
+        }
         self.publish_batch(partition, records, reply);
     }
 
-    /// Stores messages of the admin API or of a republish integration, unless the disk or the memory is full.
+    /// Stores messages of the admin API or of a republish integration, unless the memory is full. The caller checks the disks.
     pub(crate) fn publish_batch(
         &mut self,
         partition: Partition,
@@ -173,8 +177,7 @@ impl Hub {
     ) {
         let memory = &self.shared.memory;
         let retained = || records.records().filter(|record| record.retain && !record.payload.is_empty());
-        let full = self.maintenance.space.refuses(partition.group())
-            || memory.is_low() && retained().next().is_some();
+        let full = memory.is_low() && retained().next().is_some();
         let must_exist =
             memory.is_index_full().then(|| retained().map(|record| record.topic.to_owned()).collect());
         find_missing(self, must_exist.unwrap_or_default(), move |hub, missing| match &mut hub.serving {

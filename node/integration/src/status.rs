@@ -32,6 +32,10 @@ pub struct Status {
     pub gaps: Vec<Gap>,
     /// `None`: this node does not lead the session group.
     pub progress: Option<Progress>,
+    /// Time at which the log last had no room for an output, a reply or a dead letter.
+    #[serde(default)]
+    #[doc(hidden)]
+    pub no_room_at: Option<u64>,
     /// Dead letters since the last delivery.
     #[serde(default)]
     dead_letters_in_a_row: u64,

@@ -25,7 +25,7 @@ use crate::outbound::Outbound;
 /// Time that requests under way have when a run ends.
 pub(crate) const DRAIN_MAX: Duration = Duration::from_millis(500);
 /// Interval between two attempts to publish while the log takes no messages.
-const PUBLISH_RETRY: Duration = Duration::from_secs(1);
+pub(crate) const PUBLISH_RETRY: Duration = Duration::from_secs(1);
 
 /// The parts of a node that runs use.
 pub struct RunnerContext {
@@ -94,6 +94,11 @@ impl Run {
         });
     }
 
+    /// Tells the health that the log has no room for a record of this integration.
+    pub(crate) fn record_no_room(&self) {
+        self.assignment.status.lock().no_room_at = Some(group_time());
+    }
+
     /// Shows in the status that no message waits.
     pub(crate) fn clear_waiting(&self) {
         self.assignment.status.lock().waiting = None;
@@ -112,8 +117,10 @@ impl Run {
             let (reply, outcome) = oneshot::channel();
             let query = IntegrationQuery::Publish { record: record.clone(), reply };
             self.context.hub.send_one(Request::Query(Query::Integration(query)));
-            if outcome.await == Ok(PublishOutcome::Stored) {
-                return;
+            match outcome.await {
+                Ok(PublishOutcome::Stored) => return,
+                Ok(PublishOutcome::Full) => self.record_no_room(),
+                Ok(PublishOutcome::NotServing) | Err(_) => {}
             }
             self.record_failure(&Failure::unavailable(
                 "the log cannot accept a dead letter or reply at the moment",

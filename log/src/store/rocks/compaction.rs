@@ -89,8 +89,9 @@ impl RocksStore {
             return Ok(true);
         }
         let files = self.list_blob_files()?;
-        let garbage_bytes_min =
-            (request.live_bytes / TOLERATED_GARBAGE_DIVISOR).max(table_bytes / REWRITE_FACTOR);
+        let tolerated_bytes =
+            if request.is_full { 0 } else { request.live_bytes / TOLERATED_GARBAGE_DIVISOR };
+        let garbage_bytes_min = tolerated_bytes.max(table_bytes / REWRITE_FACTOR);
         let wanted = blob_files::worth_rewriting(&files, garbage_bytes_min);
         let step = blob_files::fitting(wanted, STEP_BYTES_MAX);
         let has_progress =

@@ -104,7 +104,7 @@ fn files(store: &RocksStore, half: &str, extensions: &[&str]) -> std::collection
 }
 
 fn collection(live_bytes: u64) -> GarbageCollection {
-    GarbageCollection { live_bytes, growth_bytes_max: u64::MAX, is_urgent: false }
+    GarbageCollection { live_bytes, growth_bytes_max: u64::MAX, is_urgent: false, is_full: false }
 }
 
 #[test]
@@ -134,6 +134,25 @@ fn a_garbage_collection_frees_deleted_entries_and_the_next_one_rewrites_nothing(
         assert_eq!(collect(), left);
         assert!((90..150).all(|index| store.get(Space::Entry, &[index]).unwrap().is_some()));
     }
+}
+
+#[test]
+fn only_a_full_node_rewrites_a_file_for_garbage_that_is_a_small_part_of_its_log() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = RocksStore::open(dir.path(), &RocksConfig::default()).unwrap();
+    let (db, cf) = store.db(Space::Entry);
+    (0..50).for_each(|index| db.put_cf(cf, [index], [7; 10_000]).unwrap());
+    db.flush_cf(cf).unwrap();
+    db.delete_range_cf(cf, [0], [15]).unwrap();
+    let before = files(&store, "log", &["blob"]);
+    let is_rewritten = |is_full| {
+        let deleted = [Range { space: Space::Entry, from: &[0], to: &[15] }];
+        let request = GarbageCollection { is_urgent: true, is_full, ..collection(1 << 30) };
+        store.collect_garbage(&deleted, request).unwrap();
+        db.wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
+        files(&store, "log", &["blob"]) != before
+    };
+    assert_eq!([false, true].map(is_rewritten), [false, true]);
 }
 
 #[test]

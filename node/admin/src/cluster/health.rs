@@ -14,6 +14,7 @@ use holdfast_node_api::rights::VIEWER;
 use holdfast_node_channel::query::Query;
 
 use super::attention::{ambiguous_roles, needs_attention};
+use super::integration_backlogs::{self, IntegrationBacklog};
 use super::replication_findings::{CATCHING_UP, lasting_catch_up};
 use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
@@ -55,13 +56,15 @@ impl ApiState {
         let cluster = self.ask(|reply| Query::Cluster { reply }).await?;
         let reasons = self.ask(|reply| Query::Ready { reply }).await?;
         let policy = self.ask(|reply| Query::Policy { reply }).await?;
+        let is_any_full = cluster.nodes.iter().any(|node| node.disk_full);
+        let backlogs = if is_any_full { integration_backlogs::read(self).await } else { Vec::new() };
         let state = self.monitor.state();
         let mut attention = needs_attention(&cluster, &state);
         attention.extend_from_slice(&self.monitor.consumer_groups.borrow());
         attention.extend_from_slice(&self.monitor.unusable_providers.borrow());
         attention.extend(policy.iter().flat_map(|policy| ambiguous_roles(policy)));
 
-        let mut health = assess(&cluster, &reasons, attention);
+        let mut health = assess(&cluster, &reasons, &backlogs, attention);
         if let Some(owed) = super::retention::owed_sentence(&state.sample.retention) {
             for finding in health.findings.iter_mut().filter(|finding| finding.code == "disk_full") {
                 finding.advice = format!("{owed} {}", finding.advice);
@@ -78,13 +81,18 @@ impl ApiState {
     async fn health_of_nodes(&self) -> Result<Health, Problem> {
         let cluster = self.ask(|reply| Query::Cluster { reply }).await?;
         let reasons = self.ask(|reply| Query::Ready { reply }).await?;
-        Ok(assess(&cluster, &reasons, needs_attention(&cluster, &MonitorState::default())))
+        Ok(assess(&cluster, &reasons, &[], needs_attention(&cluster, &MonitorState::default())))
     }
 }
 
 /// Health of a cluster. `reasons`: why the node that answers is not ready. `attention`: findings that do not concern the
 /// service as a whole.
-fn assess(cluster: &Cluster, reasons: &[Reason], attention: Vec<Finding>) -> Health {
+fn assess(
+    cluster: &Cluster,
+    reasons: &[Reason],
+    backlogs: &[IntegrationBacklog],
+    attention: Vec<Finding>,
+) -> Health {
     let mut findings = Vec::new();
     let own = cluster.node_id;
     for reason in reasons.iter().filter(|reason| reason.code != "no_leader") {
@@ -96,7 +104,8 @@ fn assess(cluster: &Cluster, reasons: &[Reason], attention: Vec<Finding>) -> Hea
     for (subject, detail) in leaderless {
         findings.push(finding("no_leader", Level::Bad, subject, detail));
     }
-    findings.extend(cluster.nodes.iter().filter(|node| node.disk_full).map(|node| full_disk(cluster, node)));
+    let full_nodes = cluster.nodes.iter().filter(|node| node.disk_full);
+    findings.extend(full_nodes.map(|node| full_disk(cluster, node, backlogs)));
     let mut add = |code, level, subject, detail| findings.push(finding(code, level, subject, detail));
     for node in cluster.nodes.iter().filter(|node| node.placement.memory_low) {
         let detail = format!("New state is refused: node {} is near its memory limit.", node.id);
@@ -206,7 +215,7 @@ fn leaderless_groups(cluster: &Cluster) -> Vec<(String, String)> {
 }
 
 /// The limit that a full node has reached, its effect, and what the node holds.
-fn full_disk(cluster: &Cluster, node: &Node) -> Finding {
+fn full_disk(cluster: &Cluster, node: &Node, backlogs: &[IntegrationBacklog]) -> Finding {
     let id = node.id;
     let refuses =
         |one: &Partition| one.refuses_messages && one.replicas.iter().any(|replica| replica.node == id);
@@ -228,12 +237,13 @@ fn full_disk(cluster: &Cluster, node: &Node) -> Finding {
             format!("Free space on its disk beyond storage.reserve_bytes ({})", size(storage.reserve_bytes))
         }
     };
-    let less_data = if storage.state_bytes > storage.message_bytes {
-        "delete retained messages or sessions"
+    let ways_out = if storage.state_bytes > storage.message_bytes {
+        format!("{more_space}, or delete retained messages or sessions.")
     } else {
-        "remove absent sessions that hold messages back"
+        integration_backlogs::advice(backlogs, storage.message_bytes, &more_space)
+            .unwrap_or_else(|| format!("{more_space}, or remove absent sessions that hold messages back."))
     };
-    Finding { advice: format!("It holds {}. {more_space}, or {less_data}.", storage.contents()), ..general }
+    Finding { advice: format!("It holds {}. {ways_out}", storage.contents()), ..general }
 }
 
 fn finding(code: &str, level: Level, subject: String, detail: String) -> Finding {
@@ -350,7 +360,7 @@ mod tests {
 
     #[test]
     fn the_worst_comes_first_and_the_detail_says_what_may_still_fail() {
-        let health = |cluster: &Cluster| assess(cluster, &[], Vec::new());
+        let health = |cluster: &Cluster| assess(cluster, &[], &[], Vec::new());
         let well = health(&cluster(&[]));
         assert_eq!(
             (well.level, &*well.sentence, &*well.detail),
@@ -379,7 +389,7 @@ mod tests {
     #[test]
     fn groups_without_a_leader_are_named_whatever_their_kind() {
         let details = |cluster: &Cluster| -> Vec<String> {
-            assess(cluster, &[], Vec::new()).findings.into_iter().map(|finding| finding.detail).collect()
+            assess(cluster, &[], &[], Vec::new()).findings.into_iter().map(|finding| finding.detail).collect()
         };
         let mut down = cluster(&[(2, NodeState::Dead)]);
         let group = |id| Group { id, leader: None, preferred_leader: None, term: 1, replicas: Vec::new() };
@@ -395,7 +405,7 @@ mod tests {
 
     /// The health with the findings that need no monitor.
     fn whole_health(cluster: &Cluster) -> Health {
-        assess(cluster, &[], needs_attention(cluster, &MonitorState::default()))
+        assess(cluster, &[], &[], needs_attention(cluster, &MonitorState::default()))
     }
 
     #[test]
@@ -466,11 +476,11 @@ mod tests {
             detail: String::new(),
             advice: String::new(),
         };
-        let health = assess(&cluster(&[]), &[], vec![slow.clone()]);
+        let health = assess(&cluster(&[]), &[], &[], vec![slow.clone()]);
         assert_eq!((health.level, health.findings.len()), (Level::Warn, 1));
         assert_ne!(health.sentence, "All is well.");
         let reason = Reason { code: "no_lease".into(), detail: "this node is drained".into() };
-        let health = assess(&cluster(&[]), &[reason], vec![slow]);
+        let health = assess(&cluster(&[]), &[reason], &[], vec![slow]);
         assert_eq!(health.sentence, "Node 1 does not serve clients: this node is drained.");
     }
 

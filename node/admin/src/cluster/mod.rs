@@ -8,6 +8,7 @@ mod settings;
 mod rates;
 mod health;
 mod attention;
+mod integration_backlogs;
 mod retention;
 mod placement_findings;
 mod replication_findings;

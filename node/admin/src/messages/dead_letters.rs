@@ -96,7 +96,7 @@ async fn publish(api: &ApiState, records: Vec<Vec<u8>>) -> bool {
     let mut outcomes = Vec::new();
     for record in records {
         let (reply, outcome) = oneshot::channel();
-        (api.broker.send)(Query::Integration(IntegrationQuery::Publish { record, reply }));
+        (api.broker.send)(Query::Integration(IntegrationQuery::PublishRetry { record, reply }));
         outcomes.push(outcome);
     }
     for outcome in outcomes {

@@ -28,6 +28,14 @@ pub enum IntegrationQuery {
         /// Channel for the reply.
         reply: PublishReply,
     },
+    /// Store the retry of a dead letter.
+    #[doc(hidden)]
+    PublishRetry {
+        /// The encoded record.
+        record: Vec<u8>,
+        /// Channel for the reply.
+        reply: PublishReply,
+    },
     /// Store all of these records in one entry, or none.
     #[doc(hidden)]
     PublishBatch {

@@ -14,7 +14,7 @@ use holdfast_node_base::message::Record;
 use holdfast_node_base::routing::META;
 use holdfast_node_channel::demand::IntegrationDemand;
 use holdfast_node_channel::query::integration::{IntegrationFacts, IntegrationQuery};
-use holdfast_node_channel::query::publish_outcome::PublishOutcome;
+use holdfast_node_channel::query::publish_outcome::{PublishOutcome, PublishReply};
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::view::{ViewQos0, Views};
 use holdfast_node_integration::assignment::StartRun;
@@ -36,7 +36,7 @@ use supervisor::{Supervisor, SupervisorContext, knows_version};
 
 pub(crate) use backlog::{LimitedFloor, MeasureLog};
 
-/// Bytes of dead letters and replies that are stored although a disk is full. The backlog that fills it waits for them.
+/// Bytes of dead letters and replies that are stored on full disks even without headroom.
 const RESERVE_BYTES: usize = 16 << 20;
 /// Interval between two updates of rates and gauges.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -97,9 +97,9 @@ impl Integrations {
         floors
     }
 
-    /// Whether a record of this length may be stored.
-    fn admit(&mut self, bytes: usize, is_disk_full: bool) -> bool {
-        self.reserve_used = if is_disk_full { self.reserve_used.saturating_add(bytes) } else { 0 };
+    /// Whether a record of this length fits the rest of [`RESERVE_BYTES`].
+    fn use_reserve(&mut self, bytes: usize) -> bool {
+        self.reserve_used = self.reserve_used.saturating_add(bytes);
         self.reserve_used <= RESERVE_BYTES
     }
 
@@ -122,8 +122,11 @@ impl Integrations {
 
 /// Starts and stops runs, once in each turn of the hub.
 pub(crate) fn advance(hub: &mut Hub) {
-    let Hub { integrations, groups, peers, serving, lease, clock, workers, .. } = hub;
+    let Hub { integrations, groups, peers, serving, lease, clock, workers, maintenance, .. } = hub;
     let now = clock.now();
+    if maintenance.space.refusing().is_empty() {
+        integrations.reserve_used = 0;
+    }
     let lease_end = lease.remaining(now.monotonic).map_or(u64::MAX, |left| millis(now.monotonic + left));
     integrations.lease_end.store(lease_end, Ordering::Release);
     let mut serving = serving.as_mut().filter(|_| lease.serving());
@@ -186,27 +189,46 @@ fn forget_deleted(groups: &Groups, proposals: &mut ProposalQueue) {
     }
 }
 
+/// Who has made a record.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Writer {
+    /// An integration or a shared subscription, which releases a message when the record is stored.
+    Reader,
+    /// An operator. His records free nothing, so they get no headroom.
+    Operator,
+}
+
+/// Stores a dead letter, its retry or a reply. The receiver of the outcome may have given up.
+fn publish(hub: &mut Hub, encoded: &[u8], writer: Writer, reply: PublishReply) {
+    let Hub { serving, groups, maintenance, integrations, .. } = hub;
+    let (Some(serving), Some((record, _))) = (serving, Record::decode(encoded)) else {
+        let _ = reply.send(PublishOutcome::NotServing);
+        return;
+    };
+    let partition = groups.route.partition(record.topic);
+    let has_room = !maintenance.space.refuses(partition.group())
+        || integrations.use_reserve(encoded.len())
+        || writer == Writer::Reader && maintenance.admit_for_reader(partition, encoded.len(), groups);
+    if has_room {
+        serving.proposals.push_own_record(&record, reply, groups);
+    } else {
+        let _ = reply.send(PublishOutcome::Full);
+    }
+}
+
 /// Answers a query. The receiver of a reply may have given up.
 pub(crate) fn answer(hub: &mut Hub, query: IntegrationQuery) {
     let (own, groups) = (&mut hub.integrations, &hub.groups);
     match query {
         IntegrationQuery::ThreadStarted(thread) => own.thread = Some(thread),
-        IntegrationQuery::Publish { record, reply } => match (&mut hub.serving, Record::decode(&record)) {
-            (_, decoded)
-                if !own.admit(
-                    record.len(),
-                    decoded.is_some_and(|(record, _)| {
-                        hub.maintenance.space.refuses(groups.route.partition(record.topic).group())
-                    }),
-                ) =>
-            {
+        IntegrationQuery::Publish { record, reply } => publish(hub, &record, Writer::Reader, reply),
+        IntegrationQuery::PublishRetry { record, reply } => publish(hub, &record, Writer::Operator, reply),
+        IntegrationQuery::PublishBatch { partition, records, reply } => {
+            if hub.maintenance.admit_for_reader(partition, records.bytes(), groups) {
+                hub.publish_batch(partition, records, reply);
+            } else {
                 let _ = reply.send(PublishOutcome::Full);
             }
-            (Some(serving), Some((record, _))) => serving.proposals.push_own_record(&record, reply, groups),
-            _ => drop(reply.send(PublishOutcome::NotServing)),
-        },
-        IntegrationQuery::PublishBatch { partition, records, reply } => {
-            hub.publish_batch(partition, records, reply)
         }
         IntegrationQuery::Status { name, reply } => measure_backlogs(hub, move |hub| {
             drop(reply.send(hub.integrations.statuses(name.as_deref(), hub.clock.now(), &hub.groups)));

@@ -87,7 +87,12 @@ impl GarbageSchedule {
         // The collection must not make the node refuse messages.
         let growth_bytes_max =
             if sample.is_full { u64::MAX } else { sample.available.saturating_sub(sample.used) };
-        Some(GarbageCollection { live_bytes: sample.live, growth_bytes_max, is_urgent })
+        Some(GarbageCollection {
+            live_bytes: sample.live,
+            growth_bytes_max,
+            is_urgent,
+            is_full: sample.is_full,
+        })
     }
 }
 

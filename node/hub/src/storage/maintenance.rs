@@ -19,6 +19,7 @@ use super::backup::Backups;
 use super::busy_times::BusyTimes;
 use super::disk_space::{DiskSpace, DiskUsage, StorageLimits, lacks_room};
 use super::garbage_schedule::{GarbageSchedule, StoreSample};
+use super::headroom::{Headroom, NodeSpace};
 use super::replication_meters::ReplicationMeters;
 use super::retention::Retention;
 use super::sync_times::{FirstSlow, OtherDisks, SyncTimes};
@@ -52,6 +53,7 @@ const GARBAGE_CHECK_DELAY: Duration = Duration::from_millis(1_500);
 pub(crate) struct Maintenance {
     pub(crate) limits: StorageLimits,
     pub(crate) space: DiskSpace,
+    headroom: Headroom,
     pub(crate) syncs: SyncTimes,
     pub(crate) busy: BusyTimes,
     pub(crate) meters: ReplicationMeters,
@@ -94,6 +96,7 @@ impl Maintenance {
         Self {
             limits,
             space: DiskSpace::default(),
+            headroom: Headroom::default(),
             syncs: SyncTimes::default(),
             meters: ReplicationMeters::default(),
             busy: BusyTimes::default(),
@@ -181,6 +184,7 @@ impl Maintenance {
                 self.retention.check_soon();
             }
             self.find_refusing(groups, peers);
+            self.update_headroom(now.monotonic, groups, peers);
             groups.leaders.shared().set_storage_refusal(self.refusal_cause(groups, peers));
             let first_slow = match peers.first_slow() {
                 None => FirstSlow::None,
@@ -214,6 +218,24 @@ impl Maintenance {
         for partition in groups.route.all_partitions() {
             groups.leaders.shared().set_full(partition, self.space.refuses(partition.group()));
         }
+    }
+
+    fn update_headroom(&mut self, now: Duration, groups: &Groups, peers: &Peers) {
+        let DiskUsage { used, free, .. } = self.space.usage();
+        let own =
+            NodeSpace { node: groups.node, stored: used, free, storage: self.space.report(&self.limits) };
+        let others = peers.connected_nodes().filter_map(|node| {
+            let figures = peers.node_figures(node)?;
+            let storage = figures.storage?.into();
+            Some(NodeSpace { node, stored: figures.stored_bytes, free: figures.disk_free_bytes, storage })
+        });
+        self.headroom.update(now, others.chain([own]));
+    }
+
+    /// Whether an entry may be stored that a reader has to write before it releases the log.
+    pub(crate) fn admit_for_reader(&mut self, partition: Partition, bytes: usize, groups: &Groups) -> bool {
+        let group = partition.group();
+        !self.space.refuses(group) || self.headroom.admit(&groups.members(group), bytes)
     }
 
     /// The limit because of which messages are refused: that of this node, or else that of another one.

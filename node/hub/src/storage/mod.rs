@@ -3,6 +3,7 @@
 pub(crate) mod log_bounds;
 pub(crate) mod maintenance;
 mod garbage_schedule;
+mod headroom;
 mod backup;
 pub(crate) mod retention;
 pub(crate) mod disk_space;

@@ -16,7 +16,7 @@ use holdfast_node_integration::failure::Failure;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use crate::run::Run;
+use crate::run::{PUBLISH_RETRY, Run};
 
 /// Time without a commit after which the status says so.
 const SLOW_COMMIT: Duration = Duration::from_secs(5);
@@ -63,7 +63,9 @@ async fn store_entry(run: &Run, partition: Partition, records: &PackedRecords) {
         let failure = propose(run, partition, records.clone()).await.err();
         run.assignment.status.request(failure.as_ref().map(|failure| failure.kind), run.now() - began);
         let Some(failure) = failure else { return };
-        let delay = run.assignment.settings.schedule.retry_delay(failures, failures.into());
+        // Full disks grant their headroom second by second, and publishers wait until this backlog is gone.
+        let delay =
+            run.assignment.settings.schedule.retry_delay(failures, failures.into()).min(PUBLISH_RETRY);
         run.record_failure(&failure);
         run.set_waiting(&failure, Some(run.now() + delay));
         sleep(delay).await;
@@ -84,9 +86,12 @@ async fn propose(run: &Run, partition: Partition, records: PackedRecords) -> Res
     };
     match outcome {
         Ok(PublishOutcome::Stored) => Ok(()),
-        Ok(PublishOutcome::Full) => Err(Failure::unavailable(
-            "a disk is full, or there is no room for a retained output (memory_max, storage.retained_index_bytes)",
-        )),
+        Ok(PublishOutcome::Full) => {
+            run.record_no_room();
+            Err(Failure::unavailable(
+                "a disk is full, or there is no room for a retained output (memory_max, storage.retained_index_bytes)",
+            ))
+        }
         Ok(PublishOutcome::NotServing) | Err(_) => Err(Failure::unavailable("this node is not serving")),
     }
 }
