@@ -105,11 +105,15 @@ pub enum Fault {
     CleaningIgnoresAbsent,
     /// Log cleaning keeps no record for an unacknowledged flight.
     CleaningIgnoresFlights,
+    /// A member that has lost the permission discards the messages of its flights.
+    DiscardDenied,
+    /// A connected member that gets the permission back does not return to its shared subscription.
+    MemberStaysOut,
 }
 
 impl Fault {
     /// All faults with their names.
-    pub const ALL: [(&str, Fault); 50] = [
+    pub const ALL: [(&str, Fault); 52] = [
         ("ack-before-sync", Fault::AckBeforeSync),
         ("never-sync", Fault::NeverSync),
         ("forget-cursor", Fault::ForgetCursor),
@@ -160,6 +164,8 @@ impl Fault {
         ("floor-ignores-group", Fault::FloorIgnoresGroup),
         ("cleaning-ignores-absent", Fault::CleaningIgnoresAbsent),
         ("cleaning-ignores-flights", Fault::CleaningIgnoresFlights),
+        ("discard-denied", Fault::DiscardDenied),
+        ("member-stays-out", Fault::MemberStaysOut),
     ];
 
     /// The fault with this name.

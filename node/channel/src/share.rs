@@ -152,6 +152,10 @@ pub struct ShareHeld {
     #[prost(uint32, tag = "5")]
     #[doc(hidden)]
     pub outcome: u32,
+    /// Whether it was to be sent at QoS 0, so that its dispatcher has forgotten it.
+    #[prost(bool, tag = "6")]
+    #[doc(hidden)]
+    pub is_at_most_once: bool,
 }
 
 /// A member's connection accepts no more messages.
@@ -180,6 +184,14 @@ pub struct ShareMemberGone {
     #[prost(enumeration = "Departure", tag = "7")]
     #[doc(hidden)]
     pub departure: i32,
+    /// Whether its client has lost the permission. Then only messages that it may have got stay bound to its session.
+    #[prost(bool, tag = "8")]
+    #[doc(hidden)]
+    pub is_denied: bool,
+    /// With `is_denied`, at the end of the connection: all messages that its session keeps.
+    #[prost(message, repeated, tag = "9")]
+    #[doc(hidden)]
+    pub kept: Vec<ShareHeld>,
 }
 
 /// Why a member takes no more messages.
@@ -205,6 +217,12 @@ pub enum MessageOutcome {
     Discarded,
     /// The client has answered with this Reason Code, of 0x80 or above.
     Refused(u8),
+}
+
+impl MessageOutcome {
+    /// The client may not receive it, and no other member may get it. No PUBACK or PUBREC can have the code Administrative
+    /// action, and earlier releases make a dead letter of it as of any refusal.
+    pub const DENIED: Self = Self::Refused(0x98);
 }
 
 impl From<MessageOutcome> for u32 {

@@ -30,6 +30,12 @@ pub enum Step {
     /// The same after a PUBREC that refuses the message with this Reason Code.
     #[doc(hidden)]
     RecordingRefusal(u8),
+    /// The same for a PUBLISH that the client may have got, and may not get again. PUBREL follows the record.
+    #[doc(hidden)]
+    RecordingDenial,
+    /// PUBLISH is never sent. The message returns to its shared subscription after this commit, which lacks the flight.
+    #[doc(hidden)]
+    Returning(u64),
 }
 
 /// A message of QoS 1 or 2 that is not finished.
@@ -110,6 +116,7 @@ impl Flight {
         match self.step {
             Step::RecordingDone => Some(MessageOutcome::Acknowledged),
             Step::RecordingRefusal(code) => Some(MessageOutcome::Refused(code)),
+            Step::RecordingDenial => Some(MessageOutcome::DENIED),
             _ => None,
         }
     }
@@ -125,14 +132,16 @@ impl Flight {
         if self.exactly_once { Qos::ExactlyOnce } else { Qos::AtLeastOnce }
     }
 
-    pub(super) fn record(&self) -> record::Flight {
+    /// `None`: the next owner of the session must not send it.
+    pub(super) fn record(&self) -> Option<record::Flight> {
         let stage = match self.step {
-            Step::Committing(_) | Step::Published => Stage::Published,
+            Step::Returning(_) => return None,
+            Step::Committing(_) | Step::Published | Step::RecordingDenial => Stage::Published,
             Step::Releasing { .. } | Step::Released | Step::RecordingDone | Step::RecordingRefusal(_) => {
                 Stage::Released
             }
         };
-        record::Flight {
+        Some(record::Flight {
             packet_id: u32::from(self.packet_id),
             partition: u32::from(self.partition),
             offset: self.offset,
@@ -142,6 +151,6 @@ impl Flight {
             share: self.share.as_deref().map(str::to_owned),
             replayed: self.replayed,
             is_unsent: self.is_unsent,
-        }
+        })
     }
 }

@@ -206,6 +206,12 @@ impl Session {
         self.lifetime.is_durable()
     }
 
+    /// Whether it has this shared subscription, and the permission for all its messages.
+    #[doc(hidden)]
+    pub fn may_read_share(&self, share: &str) -> bool {
+        self.subscription(share).is_some_and(|subscription| self.client.may_subscribe(subscription))
+    }
+
     /// Whether the packet that begins with this byte must wait, because an earlier packet of the client has not taken
     /// effect, or for a rate limit. Acknowledgements of the broker's messages never wait.
     #[inline]

@@ -473,7 +473,7 @@ impl Outbound {
             ahead: Vec::new(),
             follows_tail: !own && self.is_caught_up(),
             next: next.collect(),
-            flights: self.flights().map(Flight::record).collect(),
+            flights: self.flights().filter_map(Flight::record).collect(),
             // Only the first one has begun. The others are stored as they were when their SUBSCRIBE was committed.
             retained_replays: self.retained_replays.front().map(RetainedReplay::record).into_iter().collect(),
             reserved,

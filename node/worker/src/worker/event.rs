@@ -304,6 +304,10 @@ impl Worker {
         if let Awaited::Window { .. } = awaited {
             self.cursors.commit_answered(self.now.monotonic);
         }
+        if awaited == Awaited::LastWindow {
+            let is_committed = outcome.is_ok_and(|outcome| !matches!(outcome, Outcome::Stale));
+            return self.delivery.members.finish_departure(&mut self.conns.env, key, is_committed);
+        }
         if matches!(outcome, Ok(Outcome::Stale)) {
             // The session has a newer owner, so this connection may do nothing more.
             self.close(key, Close::ByBroker(ReasonCode::SessionTakenOver));
@@ -441,6 +445,7 @@ impl Worker {
         // An assigned message may wait for the entry of a partition that is no longer local.
         self.catch_up.entries_arrived(&mut self.conns);
         self.delivery.members.check_local_partitions(&mut self.conns);
+        self.delivery.members.finish_overdue_departures(&mut self.conns.env);
         self.cursors.commit_due(&mut self.conns, &mut self.delivery);
         self.delivery.remove_watchers(&self.conns.env, false);
         let env = &mut self.conns.env;

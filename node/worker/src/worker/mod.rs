@@ -409,7 +409,13 @@ impl Worker {
             Close::Blocked { discard_will } => (discard_will, None),
             Close::Lost | Close::ByBroker(_) => (false, None),
         };
+        if close.is_denial() {
+            shared::return_unwritten(self.conns.open_session(key));
+        }
         let window = cursors::last_window(&mut self.conns, &self.delivery, key);
+        if let Some(window) = window.as_ref().filter(|_| close.is_denial()) {
+            shared::commit_last_window(&mut self.conns, key, window);
+        }
         self.delivery.forget_output(&mut self.conns, key.slot);
         let paths = if discard_will { PathMasks::default() } else { self.paths_of_will(key) };
         let session = self.conns.open_session(key);
@@ -425,7 +431,7 @@ impl Worker {
         if unanswered {
             self.requests.remove_connection(key);
         }
-        self.delivery.members.connection_closed(&mut self.conns, key, close.departure());
+        self.delivery.members.connection_closed(&mut self.conns, key, close);
         self.delivery.forget_subscriptions(&mut self.conns, key);
     }
 

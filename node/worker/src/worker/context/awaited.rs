@@ -40,6 +40,8 @@ pub(crate) enum Awaited {
     ShareFree { share: u64 },
     /// The page of a backlog that a session will need next.
     ReadAhead { number: u64 },
+    /// The commit of the last window of a member that was closed for its permissions.
+    LastWindow,
 }
 
 impl Awaited {
@@ -62,6 +64,7 @@ impl Awaited {
             Self::ShareBacklog { share } => (14, share),
             Self::ShareFree { share } => (15, share),
             Self::ReadAhead { number } => (16, number),
+            Self::LastWindow => (17, 0),
         };
         kind << VALUE_BITS | value
     }
@@ -87,6 +90,7 @@ impl Awaited {
             14 => Self::ShareBacklog { share: value },
             15 => Self::ShareFree { share: value },
             16 => Self::ReadAhead { number: value },
+            17 => Self::LastWindow,
             _ => return None,
         })
     }
@@ -100,7 +104,7 @@ mod tests {
     fn each_purpose_comes_back_from_its_tag() {
         let all: Vec<_> =
             (0..256).filter_map(|kind| Awaited::from_tag(kind << VALUE_BITS | 65_535)).collect();
-        assert_eq!(all.len(), 17);
+        assert_eq!(all.len(), 18);
         for awaited in all {
             assert_eq!(Awaited::from_tag(awaited.tag()), Some(awaited));
         }

@@ -37,6 +37,14 @@ impl Close {
         }
     }
 
+    /// Whether the client has lost the permission to be connected, so that it may never return.
+    pub(crate) fn is_denial(self) -> bool {
+        matches!(
+            self,
+            Self::Blocked { .. } | Self::ByBroker(ReasonCode::NotAuthorized | ReasonCode::MaximumConnectTime)
+        )
+    }
+
     /// The Reason Code of the DISCONNECT that the broker sends; `None`: it sends none.
     pub(crate) fn reason(self) -> Option<ReasonCode> {
         match self {

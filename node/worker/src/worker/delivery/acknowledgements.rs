@@ -69,6 +69,8 @@ impl Delivery {
                 Step::Releasing { .. }
                 | Step::RecordingDone
                 | Step::RecordingRefusal(_)
+                | Step::RecordingDenial
+                | Step::Returning(_)
                 | Step::Committing(_) => {}
             },
             None if !ack.reason.is_error() => sender.send_pubrel(id, ReasonCode::PacketIdentifierNotFound),
@@ -102,7 +104,15 @@ impl Delivery {
                 && LogPosition::new(flight.partition, flight.offset) == position
         };
         let recorded = session.outbound.flights().find(is).map(|flight| flight.packet_id);
-        if let Some(packet_id) = recorded {
+        let Some(flight) = recorded.and_then(|packet_id| session.outbound.by_id(packet_id)) else { return };
+        let packet_id = flight.packet_id;
+        if flight.step == Step::RecordingDenial {
+            // The rest of the exchange only frees the identifier at the client.
+            flight.share = None;
+            if let Some(mut sender) = self.sender_of(conns, key) {
+                sender.release_flight(packet_id);
+            }
+        } else {
             session.outbound.finish(packet_id, now);
             conns.window_changed(key.slot);
             conns.schedule_catch_up(key.slot);
@@ -118,23 +128,29 @@ impl Delivery {
         }
         // PUBLISHes leave in the order of the messages, PUBRELs in the order of the PUBRECs [MQTT-4.6.0-4].
         let place = |flight: &Flight| match flight.step {
-            Step::Committing(commit) if commit <= number => Some((0, 0)),
+            Step::Committing(commit) | Step::Returning(commit) if commit <= number => Some((0, 0)),
             Step::Releasing { commit, order } if commit <= number => Some((commit, order)),
             _ => None,
         };
         let mut ready: Vec<_> =
             outbound.flights().filter_map(|flight| Some((place(flight)?, flight.packet_id))).collect();
         ready.sort_by_key(|(place, _)| *place);
+        let mut returned = Vec::new();
         for (_, packet_id) in ready {
             let Some(flight) = sender.open.session.outbound.by_id(packet_id) else { continue };
             if matches!(flight.step, Step::Committing(_)) {
                 sender.transmit(packet_id, SendClass::Lossless);
+            } else if matches!(flight.step, Step::Returning(_)) {
+                returned.push(packet_id);
             } else {
                 flight.step = Step::Released;
                 sender.send_pubrel(packet_id, ReasonCode::Success);
             }
         }
         sender.open.schedule_catch_up();
+        for packet_id in returned {
+            self.members.return_committed(conns, key, packet_id);
+        }
     }
 }
 

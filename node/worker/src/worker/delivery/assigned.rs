@@ -9,7 +9,9 @@ use holdfast_log::Entry;
 use holdfast_node_base::message::{Record, Records, records};
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::routing::Partition;
-use holdfast_node_channel::{Assign, AssignedMessage, ConnectionKey, Departure, ReadAnswer, ReadRequest};
+use holdfast_node_channel::{
+    Assign, AssignedMessage, ConnectionKey, MessageOutcome, ReadAnswer, ReadRequest,
+};
 use holdfast_node_session::{Flight, Session, Source};
 
 use super::catch_up::CatchUp;
@@ -228,7 +230,7 @@ fn send_assignment(conns: &mut Connections, delivery: &mut Delivery, slot: u32, 
     let Some(record) = found.next() else { return Offer::Done };
     let Some(mut sender) = delivery.sender(conns, slot) else { return Offer::Done };
     let session = &*sender.open.session;
-    if let Some(authorized) = session.client.authorize(record.topic) {
+    let outcome = if let Some(authorized) = session.client.authorize(record.topic) {
         let receiver = Receiver {
             slot,
             qos: options.qos,
@@ -250,17 +252,19 @@ fn send_assignment(conns: &mut Connections, delivery: &mut Delivery, slot: u32, 
             }
             return delivery.offer(conns, &receiver, &mut message, origin);
         }
-    } else if session.subscription(&assign.share).is_some_and(|share| session.client.may_subscribe(share)) {
+        MessageOutcome::Discarded
+    } else if session.may_read_share(&assign.share) {
         // `a/#` also matches `a`, which a mount point or a pattern may exclude.
         count_drop(&mut sender.open, Dropped::NotAuthorized, record.topic);
+        MessageOutcome::DENIED
     } else {
-        // A client that loses the permission leaves the shared subscription, and its dispatcher assigns the message again.
-        delivery.members.leave(conns, assign.connection, &assign.share, Departure::Released);
+        sender.members.give_back_assignment(&mut sender.open, assign);
         return Offer::Done;
-    }
+    };
     // Unfinished, a dropped message would fill the window of the member.
     if let Some(position) = origin.position() {
-        sender.members.finished(&mut sender.open, Finished::discarded(&assign.share, position));
+        let finished = Finished { outcome, ..Finished::discarded(&assign.share, position) };
+        sender.members.finished(&mut sender.open, finished);
     }
     Offer::Done
 }

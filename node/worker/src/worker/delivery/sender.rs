@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use holdfast_codec::{AckKind, PacketId, Qos, ReasonCode, SubscribeOptions, encode_ack};
 use holdfast_node_access::AuthorizedDelivery;
+use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::{Dropped, MessageResult};
 use holdfast_node_channel::MessageOutcome;
@@ -243,10 +244,12 @@ impl SessionSender<'_> {
         let position = (!precedes_starts).then_some(LogPosition::new(flight.partition, flight.offset));
         let Some(authorized) = session.client.authorize(record.topic) else {
             // The client has lost the permission since the flight began.
-            return if dup {
-                self.complete_without_message(packet_id)
-            } else {
-                self.discard_flight(packet_id)
+            return match share {
+                Some(share) if !Fault::DiscardDenied.is_in(self.open.env.settings.fault) => {
+                    self.end_denied_flight(packet_id, share, record.topic, dup)
+                }
+                _ if dup => self.complete_without_message(packet_id),
+                _ => self.discard_flight(packet_id),
             };
         };
         let slot = self.open.key.slot;
@@ -321,6 +324,33 @@ impl SessionSender<'_> {
         count_drop(&mut self.open, Dropped::PacketTooLarge, topic);
         if let Some(packet_id) = packet_id {
             self.finish_flight(packet_id.get(), MessageOutcome::Refused(ReasonCode::PacketTooLarge.get()));
+        }
+    }
+
+    /// Ends a flight of a shared subscription whose message the client may not receive. The subscription still owes it to
+    /// somebody. `was_sent`: an earlier connection may have delivered it.
+    #[cold]
+    fn end_denied_flight(&mut self, packet_id: u16, share: Arc<str>, topic: &str, was_sent: bool) {
+        let is_member = self.open.session.may_read_share(&share);
+        let commit = self.open.session.outbound.commit.next();
+        let Some(flight) = self.open.session.outbound.by_id(packet_id) else { return };
+        if flight.exactly_once && was_sent {
+            // No other member may get it [MQTT-4.8.2-5].
+            flight.step = Step::RecordingDenial;
+            let position = LogPosition::new(flight.partition, flight.offset);
+            count_drop(&mut self.open, Dropped::NotAuthorized, topic);
+            let finished = Finished { share, position, exactly_once: true, outcome: MessageOutcome::DENIED };
+            self.members.finished(&mut self.open, finished);
+        } else if flight.exactly_once {
+            flight.step = Step::Returning(commit);
+            self.open.session.outbound.commit.urgent = true;
+            self.open.window_changed();
+        } else if is_member {
+            // Only this topic is excluded, so the message would come back again and again.
+            count_drop(&mut self.open, Dropped::NotAuthorized, topic);
+            self.finish_flight(packet_id, MessageOutcome::DENIED);
+        } else {
+            self.members.give_back_flight(&mut self.open, packet_id);
         }
     }
 

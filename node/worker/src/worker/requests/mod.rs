@@ -31,7 +31,7 @@ use holdfast_codec::{PacketId, ReasonCode, SubAck, UnsubAck, Version};
 use holdfast_node_base::events::EventKind;
 use holdfast_node_channel::query::subscription::SubscriptionReply;
 use holdfast_node_channel::{ConnectionKey, Departure, Refused};
-use holdfast_node_session::{Session, Subscription};
+use holdfast_node_session::Subscription;
 use holdfast_node_state::session::op::{Kind, Unsubscribe};
 use holdfast_node_state::session::record::Positions;
 
@@ -253,10 +253,7 @@ impl Requests {
         mut shares: Vec<Arc<str>>,
     ) -> Vec<Arc<str>> {
         let session = conns.session(key.connection);
-        let is_member = |session: &Session, share: &str| {
-            session.subscription(share).is_some_and(|one| session.client.may_subscribe(one))
-        };
-        shares.retain(|share| session.as_ref().is_some_and(|session| is_member(session, share)));
+        shares.retain(|share| session.as_ref().is_some_and(|session| session.may_read_share(share)));
         if let Some(request) = self.open.get_mut(&key) {
             request.stage = Stage::Dispatchers { shares: shares.clone() };
         }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use holdfast_codec::ReasonCode;
 use holdfast_log::GroupId;
 use holdfast_node_access::{AccessRefusal, Block, ClientNames, CredentialId, FoundCredential, Policy};
+use holdfast_node_base::fault::Fault;
 use holdfast_node_base::routing::Routing;
-use holdfast_node_channel::Departure;
 use holdfast_node_channel::{ConnectionKey, CountClosed};
 use holdfast_node_session::Session;
 
@@ -107,10 +107,11 @@ fn follow(
     change(session).map_err(refused)?;
     let after = readable_shares(session);
     for share in before.iter().filter(|share| !after.contains(share)) {
-        delivery.members.leave(conns, key, share, Departure::Released);
+        delivery.members.deny(conns, key, share);
         requests.member_known(conns, delivery, key, share);
     }
-    for share in after.iter().filter(|share| !before.contains(share)) {
+    let stays_out = Fault::MemberStaysOut.is_in(conns.env.settings.fault);
+    for share in after.iter().filter(|share| !before.contains(share) && !stays_out) {
         delivery.members.register(conns, key, share);
     }
     Ok(())

@@ -8,10 +8,10 @@ use holdfast_node_base::logged_message::LoggedMessage;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::SHARED_DEAD_LETTERS;
-use holdfast_node_channel::Request;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::integration::IntegrationQuery;
 use holdfast_node_channel::query::publish_outcome::PublishOutcome;
+use holdfast_node_channel::{MessageOutcome, Request};
 use holdfast_node_integration::dead_letter::{DeadLetter, ShareFailure};
 use holdfast_node_integration::failure::{Failure, FailureKind};
 use holdfast_node_state::session::op::{FailedDelivery, FailureCause};
@@ -68,6 +68,7 @@ impl DeadLetters {
             stamp: from.entry.stamp.get(),
             record: bytes.into(),
         };
+        let is_denied = MessageOutcome::from(failed.reason_code) == MessageOutcome::DENIED;
         let (reason, sentence) = match failed.cause() {
             FailureCause::Disconnected => {
                 ("disconnected", "the member disconnected before it acknowledged the message".to_owned())
@@ -78,6 +79,9 @@ impl DeadLetters {
             FailureCause::Refused if failed.reason_code == u32::from(ReasonCode::PacketTooLarge.get()) => {
                 ("too_large", "the message is larger than the member accepts".to_owned())
             }
+            FailureCause::Refused if is_denied => {
+                ("not_authorized", "the member has no permission to receive the message".to_owned())
+            }
             FailureCause::Refused => {
                 ("refused", format!("the member refused the message with 0x{:02X}", failed.reason_code))
             }
@@ -85,7 +89,8 @@ impl DeadLetters {
                 ("session_ended", "the session of the member ended during a QoS 2 delivery".to_owned())
             }
         };
-        let status = u16::try_from(failed.reason_code).ok().filter(|code| *code > 0);
+        let reason_code = if is_denied { ReasonCode::NotAuthorized.get().into() } else { failed.reason_code };
+        let status = u16::try_from(reason_code).ok().filter(|code| *code > 0);
         let failure = Failure { status, ..Failure::new(FailureKind::Refused, sentence) };
         let cluster = env.context.shared.demand().cluster_id.get().map_or("", String::as_str);
         let origin = ShareFailure { subscription: share, member: &failed.member, reason };

@@ -8,7 +8,7 @@ use holdfast_log::GroupId;
 use holdfast_node_base::metrics::{count_ack_timeouts, count_shared_dead_letters};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{
-    FeedReader, ReadAnswer, Request, ShareFlush, ShareMember, ShareMemberGone, ShareReset,
+    AssignedMessage, FeedReader, ReadAnswer, Request, ShareFlush, ShareMember, ShareMemberGone, ShareReset,
 };
 use holdfast_node_state::session::op::ShareWindow;
 use holdfast_node_state::session::record::Owner;
@@ -23,7 +23,7 @@ use crate::worker::matching::subscription_index::Subscriber;
 use crate::worker::matching::subscriptions::LocalSubscriptions;
 use crate::worker::order::{LiveOrder, Stop};
 use crate::worker::tail::Tails;
-use crate::worker::tail::origin::{Message, Origin};
+use crate::worker::tail::origin::{LogPosition, Message, Origin};
 
 /// Milliseconds between commits of a window that no member waits for.
 const COMMIT_INTERVAL: u64 = 100;
@@ -242,6 +242,25 @@ impl Dispatcher {
         let Some((at, share)) = self.find(&gone.share) else { return };
         if share.member_gone(env, gone) {
             self.schedule_read(at);
+        }
+        if gone.is_denied {
+            self.cancel_assignments(at, gone.owner);
+        }
+    }
+
+    /// Removes the assignments to a member that wait for a commit, although their messages are free again. After a broken link a
+    /// message is assigned twice, and the permission may be back when the second assignment arrives.
+    fn cancel_assignments(&mut self, at: usize, owner: Owner) {
+        let Some(share) = &mut self.shares[at] else { return };
+        let is_cancelled = |to: &Owner, event: &MemberEvent| {
+            let MemberEvent::Assign(assign, _) = event else { return false };
+            let AssignedMessage::Log { partition, offset, .. } = assign.body else { return false };
+            let position = LogPosition::new(partition.get(), offset);
+            *to == owner && assign.share == share.name && share.free.contains(position)
+        };
+        let committing = self.after_commit.values_mut().map(|(_, events)| events);
+        for events in committing.chain([&mut share.after_commit]) {
+            events.retain(|(to, event)| !is_cancelled(to, event));
         }
     }
 

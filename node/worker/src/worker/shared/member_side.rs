@@ -3,7 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use holdfast_codec::{Qos, SubscribeOptions};
 use holdfast_log::GroupId;
+use holdfast_node_base::message::records;
+use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::routing::dispatcher;
 use holdfast_node_base::strategy::SharedStrategy;
 use holdfast_node_channel::{
@@ -19,6 +22,7 @@ use crate::worker::connection::conn::Phase;
 use crate::worker::connection::connections::Connections;
 use crate::worker::connection::open::OpenConnection;
 use crate::worker::context::awaited::Awaited;
+use crate::worker::context::close::Close;
 use crate::worker::context::environment::Environment;
 use crate::worker::tail::origin::LogPosition;
 
@@ -33,6 +37,17 @@ pub(crate) struct MemberSide {
     lacked_partition: bool,
     /// The QoS 1 flights that resumed sessions have given back to their dispatchers.
     withdrawn: BTreeMap<ConnectionKey, Vec<Flight>>,
+    /// Members that were closed for their permissions, until their last windows are committed.
+    pub(super) closed: BTreeMap<ConnectionKey, ClosedMember>,
+}
+
+/// The end of a connection as its dispatchers will be told of it.
+#[derive(Debug)]
+pub(super) struct ClosedMember {
+    /// For each shared subscription. `unsent` has the messages that the last window lacks.
+    pub(super) departures: Vec<ShareMemberGone>,
+    /// Monotonic time at which it stops waiting for the commit, ms.
+    pub(super) until: u64,
 }
 
 /// The node that dispatches the shared subscriptions of a session group.
@@ -68,11 +83,23 @@ impl MemberSide {
             registering: BTreeSet::new(),
             lacked_partition: false,
             withdrawn: BTreeMap::new(),
+            closed: BTreeMap::new(),
         }
     }
 
     fn dispatcher_of(&self, env: &Environment, share: &str) -> Option<KnownDispatcher> {
         self.dispatchers[row(env.context.route.session_group(share))]
+    }
+
+    /// Whether a message was assigned by the dispatcher that is known now.
+    pub(super) fn is_of_known_dispatcher(&self, assign: &Assign) -> bool {
+        self.dispatchers[row(assign.group)].is_some_and(|known| assign.term == known.term)
+    }
+
+    /// Sends a departure to its dispatcher. If none is known, the next one asks for the members.
+    pub(super) fn send_gone(&self, env: &mut Environment, gone: ShareMemberGone) {
+        let Some(KnownDispatcher { node, term }) = self.dispatcher_of(env, &gone.share) else { return };
+        send(env, node, ShareMessageKind::Gone(ShareMemberGone { term, ..gone }));
     }
 
     /// Whether an assigned message comes from the current dispatcher. An earlier one assigned it without the knowledge
@@ -87,9 +114,11 @@ impl MemberSide {
         let (owner, share_window) = (conns.env.owner(key), conns.env.settings.share_window);
         let needs_records = lacks_partition(&conns.env);
         let Some(session) = conns.session(key) else { return };
-        // A client that may not read all messages is no member: the others would miss those that are assigned to it.
-        let readable = session.subscription(share).filter(|one| session.client.may_subscribe(one));
-        let Some(subscription) = readable else { return };
+        let Some(subscription) = session.subscription(share) else { return };
+        // A client that may not read all messages takes none. It is reported all the same, and leaves at once: only so its
+        // dispatcher learns which of the messages that are bound to its session it has never got.
+        let is_denied = !session.client.may_subscribe(subscription);
+        let window = share_window.min(u32::from(session.outbound.window.unshrunk_size()));
         let member = ShareMember {
             share: share.to_string(),
             client_id: session.client_id.to_string(),
@@ -97,7 +126,7 @@ impl MemberSide {
             owner,
             options: u32::from(subscription.options.to_u8()),
             id: subscription.id.unwrap_or(0),
-            capacity: share_window.min(u32::from(session.outbound.window.unshrunk_size())),
+            capacity: if is_denied { 0 } else { window },
             held: held_messages(&session.outbound, share),
             term,
             epoch: session.epoch,
@@ -106,6 +135,9 @@ impl MemberSide {
         };
         self.registering.insert((key, Arc::clone(share)));
         send(&mut conns.env, node, ShareMessageKind::Member(member));
+        if is_denied {
+            self.deny(conns, key, share);
+        }
     }
 
     /// Reports all members again when this node begins to lack a partition: they need their records from then on.
@@ -176,31 +208,30 @@ impl MemberSide {
         let owner = conns.env.owner(key);
         let Some(session) = conns.session(key) else { return };
         let assigned = session.outbound.assigned.iter().filter(|assign| assign.share == *share);
+        let at_most_once = assigned.clone().filter(|assign| is_at_most_once(assign)).count();
         let unsent = assigned.filter_map(|assign| unsent(&assign.body)).collect();
         session.outbound.assigned.retain(|assign| assign.share != *share);
         let flights = session.outbound.flights().filter(|flight| flight.share.as_ref() == Some(share));
         let sent = flights.filter(|flight| flight.awaits_client()).map(held).collect();
         let client_id = session.client_id.to_string();
-        let Some(KnownDispatcher { node, term }) = self.dispatcher_of(&conns.env, share) else { return };
+        conns
+            .env
+            .counters
+            .dropped_some(Dropped::Disconnected, u32::try_from(at_most_once).unwrap_or(u32::MAX));
         let gone = ShareMemberGone {
             share: share.to_string(),
             client_id,
             owner,
             unsent,
-            term,
             sent,
             departure: departure.into(),
+            ..ShareMemberGone::default()
         };
-        send(&mut conns.env, node, ShareMessageKind::Gone(gone));
+        self.send_gone(&mut conns.env, gone);
     }
 
     /// A connection ends. It leaves its shared subscriptions, and those whose messages it has kept after an UNSUBSCRIBE.
-    pub(crate) fn connection_closed(
-        &mut self,
-        conns: &mut Connections,
-        key: ConnectionKey,
-        departure: Departure,
-    ) {
+    pub(crate) fn connection_closed(&mut self, conns: &mut Connections, key: ConnectionKey, close: Close) {
         if !conns.index.members.contains(&key.slot) {
             return;
         }
@@ -211,22 +242,28 @@ impl MemberSide {
         let shares: BTreeSet<Arc<str>> =
             shares_of(session).chain(of_flights).chain(of_assigned).cloned().collect();
         for share in &shares {
-            self.leave(conns, key, share, departure);
+            if close.is_denial() {
+                self.registering.remove(&(key, Arc::clone(share)));
+                self.leave_denied(conns, key, share);
+            } else {
+                self.leave(conns, key, share, close.departure());
+            }
         }
     }
 
     /// A message has come for a connection that has ended. If that had unsubscribed, its dispatcher may not know of the end.
     pub(crate) fn reject(&self, env: &mut Environment, assign: &Assign) {
-        if let Some(KnownDispatcher { node, term }) = self.dispatcher_of(env, &assign.share)
-            && unsent(&assign.body).is_some()
-        {
+        if is_at_most_once(assign) {
+            env.counters.dropped(Dropped::Disconnected);
+        }
+        // A departure that waits for its commit says more, and only the first one counts.
+        if unsent(&assign.body).is_some() && !self.closed.contains_key(&assign.connection) {
             let gone = ShareMemberGone {
                 share: assign.share.to_string(),
                 owner: env.owner(assign.connection),
-                term,
                 ..ShareMemberGone::default()
             };
-            send(env, node, ShareMessageKind::Gone(gone));
+            self.send_gone(env, gone);
         }
     }
 
@@ -364,7 +401,7 @@ fn held_messages(outbound: &Outbound, share: &str) -> Vec<ShareHeld> {
     flights.map(held).chain(assigned.filter_map(|assign| unsent(&assign.body))).collect()
 }
 
-fn held(flight: &Flight) -> ShareHeld {
+pub(super) fn held(flight: &Flight) -> ShareHeld {
     let outcome = flight.unrecorded_outcome();
     ShareHeld {
         partition: u32::from(flight.partition),
@@ -372,14 +409,27 @@ fn held(flight: &Flight) -> ShareHeld {
         exactly_once: flight.exactly_once,
         recording: outcome.is_some(),
         outcome: outcome.map_or(0, u32::from),
+        is_at_most_once: false,
     }
 }
 
 /// An assigned message of the log that waits for room.
-fn unsent(body: &AssignedMessage) -> Option<ShareHeld> {
+pub(super) fn unsent(body: &AssignedMessage) -> Option<ShareHeld> {
     let AssignedMessage::Log { partition, offset, .. } = body else { return None };
     let partition = u32::from(partition.get());
     Some(ShareHeld { partition, offset: *offset, ..ShareHeld::default() })
+}
+
+/// Whether an assigned message is sent at QoS 0, so that its dispatcher does not keep it.
+pub(super) fn is_at_most_once(assign: &Assign) -> bool {
+    let AssignedMessage::Log { offset, entry, .. } = &assign.body else { return true };
+    let options = u8::try_from(assign.options).ok().and_then(|bits| SubscribeOptions::from_u8(bits).ok());
+    let is_published_at_qos0 = entry.as_ref().is_some_and(|entry| {
+        let mut walk = records(&entry.payload);
+        walk.skip_records(offset - entry.base.get());
+        walk.next().is_some_and(|record| record.qos == Qos::AtMostOnce)
+    });
+    is_published_at_qos0 || options.is_some_and(|options| options.qos == Qos::AtMostOnce)
 }
 
 #[cfg(test)]

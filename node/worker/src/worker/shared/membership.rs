@@ -115,9 +115,10 @@ impl SharedSubscription {
         self.free.remove(position).map(|free| free.message)
     }
 
-    /// A connection takes no more messages. Returns false if it was no member.
+    /// A connection takes no more messages. Returns false if that changes nothing.
     pub(super) fn member_gone(&mut self, env: &mut Environment, gone: &ShareMemberGone) -> bool {
-        let Some(at) = self.members.position(|member| member.owner == gone.owner) else { return false };
+        let has_returns = self.take_back_at_most_once(env, gone);
+        let Some(at) = self.members.position(|member| member.owner == gone.owner) else { return has_returns };
         let is_its = |by: &HeldBy| *by.session.client_id == *gone.client_id;
         for position in gone.unsent.iter().map(position_of) {
             for (position, by) in self.held.extract_if(position..=position, |_, by| is_its(by)) {
@@ -125,10 +126,15 @@ impl SharedSubscription {
                 self.members.get_mut(at).release(env.now.monotonic);
             }
         }
+        if gone.is_denied {
+            self.unbind_unsent(gone);
+        }
         self.dirty = true;
         match gone.departure() {
             Departure::Unsubscribed if self.members.get(at).holds > 0 => {
-                self.members.set_state(at, MemberState::Unsubscribed);
+                if self.members.get(at).is_subscribed() {
+                    self.members.set_state(at, MemberState::Unsubscribed);
+                }
                 return true;
             }
             Departure::Unsubscribed | Departure::Released => {}
@@ -143,6 +149,40 @@ impl SharedSubscription {
         let member = self.members.remove(at);
         self.release_messages(env, &member);
         true
+    }
+
+    /// Frees the messages that a member was to send at QoS 0, and gives back. Returns whether there are any.
+    fn take_back_at_most_once(&mut self, env: &mut Environment, gone: &ShareMemberGone) -> bool {
+        let before = self.free.len();
+        for position in gone.unsent.iter().filter(|unsent| unsent.is_at_most_once).map(position_of) {
+            // Such a member has no window, so it may give back a whole backlog.
+            if self.free.is_full() {
+                env.counters.dropped(Dropped::NotAuthorized);
+            } else if !self.held.contains_key(&position) && !self.free.contains(position) {
+                let message = self.next_message(env.now.wall);
+                self.free.insert(position, None, message);
+                self.dirty = true;
+            }
+        }
+        self.free.len() > before
+    }
+
+    /// A client has lost the permission, so any member may get the messages that are bound to its session and have not reached it.
+    fn unbind_unsent(&mut self, gone: &ShareMemberGone) {
+        let is_its = |session: &BoundSession| *session.client_id == *gone.client_id;
+        for free in self.free.iter_mut() {
+            free.to.take_if(|session| is_its(session));
+        }
+        self.free.checked_for = None;
+        // While it is connected, it gives back those that are under way when they arrive.
+        if gone.departure() != Departure::Unsubscribed {
+            let kept: BTreeSet<LogPosition> = gone.kept.iter().map(position_of).collect();
+            let unsent =
+                self.held.extract_if(.., |position, by| is_its(&by.session) && !kept.contains(position));
+            for (position, by) in unsent {
+                self.free.insert(position, None, by.message);
+            }
+        }
     }
 
     /// Notes the failure of the messages that a member had got.
@@ -314,6 +354,64 @@ mod tests {
         assert!(share.member_gone(env, &gone) && !share.member_gone(env, &gone));
         assert_eq!(share.free.get_mut(LogPosition::new(0, 1)).unwrap().to, None);
         assert!(share.held.get(&LogPosition::new(0, 2)).is_some_and(|by| by.bound));
+    }
+
+    /// A shared subscription with these messages bound to one member, and the departure of that without the permission.
+    fn denied(offsets: &[u64], departure: Departure) -> (SharedSubscription, ShareMemberGone) {
+        let (mut share, tails) = share();
+        let bound = offsets.iter().map(|offset| held(*offset, true)).collect();
+        share.member_joined(&mut Environment::sample(), &joined(5, bound), &tails);
+        let gone = ShareMemberGone {
+            client_id: "diver".into(),
+            owner: Owner { connection: 5, ..OWNER },
+            departure: departure.into(),
+            is_denied: true,
+            ..ShareMemberGone::default()
+        };
+        (share, gone)
+    }
+
+    fn unbound(share: &SharedSubscription) -> Vec<u64> {
+        share.free.iter().filter(|free| free.to.is_none()).map(|free| free.position.offset).collect()
+    }
+
+    #[test]
+    fn a_connected_member_without_the_permission_gives_back_each_message_that_reaches_it_later() {
+        let (mut share, gone) = denied(&[1, 2], Departure::Unsubscribed);
+        let env = &mut Environment::sample();
+        share.member_gone(env, &gone);
+        assert!(share.members.is_empty() && share.free.is_empty());
+        share.member_gone(env, &ShareMemberGone { unsent: vec![held(2, false)], ..gone });
+        assert_eq!((unbound(&share), share.held.len()), (vec![2], 1));
+    }
+
+    #[test]
+    fn a_member_that_is_closed_for_its_permissions_keeps_only_what_it_names() {
+        let (mut share, gone) = denied(&[1, 2], Departure::Released);
+        share.member_gone(&mut Environment::sample(), &ShareMemberGone { kept: vec![held(1, true)], ..gone });
+        assert_eq!((unbound(&share), share.held.len()), (vec![2], 1));
+    }
+
+    #[test]
+    fn a_member_that_returns_without_the_permission_frees_what_it_has_never_got() {
+        let (mut share, gone) = denied(&[1, 2], Departure::Unsubscribed);
+        let env = &mut Environment::sample();
+        let owner = Owner { connection: 6, ..OWNER };
+        let returned = ShareMember { owner, epoch: 6, ..joined(5, vec![held(1, true)]) };
+        share.member_joined(env, &returned, &Tails::new(4, u64::MAX));
+        assert!(unbound(&share).is_empty());
+        share.member_gone(env, &ShareMemberGone { owner, ..gone });
+        assert_eq!((unbound(&share), share.held.len()), (vec![2], 1));
+    }
+
+    #[test]
+    fn a_message_for_qos_0_is_taken_back_also_from_a_member_that_is_gone() {
+        let (mut share, gone) = denied(&[], Departure::Unsubscribed);
+        let env = &mut Environment::sample();
+        share.member_gone(env, &gone);
+        let unsent = vec![ShareHeld { is_at_most_once: true, ..held(3, false) }, held(4, false)];
+        assert!(share.member_gone(env, &ShareMemberGone { unsent, ..gone }));
+        assert_eq!(unbound(&share), [3]);
     }
 
     #[test]

@@ -23,6 +23,7 @@ mod timers;
 mod reading;
 mod dispatcher;
 mod member_side;
+mod denials;
 mod deadlines;
 
 #[cfg(test)]
@@ -43,6 +44,7 @@ use super::context::environment::Environment;
 use super::tail::origin::LogPosition;
 
 pub(crate) use deadlines::AckDeadlines;
+pub(crate) use denials::{commit_last_window, return_unwritten};
 pub(crate) use dispatcher::Dispatcher;
 pub(crate) use member_side::{Finished, MemberSide, join, rejoin};
 pub(crate) use membership::MemberFinished;

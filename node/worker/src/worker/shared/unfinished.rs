@@ -98,6 +98,10 @@ impl FreeMessages {
         self.queue.insert(free.message.number, free);
     }
 
+    pub(super) fn contains(&self, position: LogPosition) -> bool {
+        self.numbers.contains_key(&position)
+    }
+
     pub(super) fn get_mut(&mut self, position: LogPosition) -> Option<&mut FreeMessage> {
         self.queue.get_mut(self.numbers.get(&position)?)
     }
