@@ -29,6 +29,9 @@ try "sim-$seed-without-replicas" "$chaos" sim --seed "$seed" --seeds "${CHAOS_SI
 for nodes in 4 5 6 7; do
     try "sim-$nodes-$seed" "$chaos" sim --nodes "$nodes" --seed "$seed" --seeds "${CHAOS_SIM_SEEDS:-2500}"
 done
+for nodes in 1 3 5; do
+    try "sim-crossings-$nodes-$seed" "$chaos" sim --scenario crossings --nodes "$nodes" --seed "$seed" --seeds "${CHAOS_SIM_SEEDS:-1000}"
+done
 for nodes in 3 5 1 3 7 3 5 7; do
     [ $((seed % 2)) = 0 ] && mode=--ignore-local-replicas || mode=
     try "storm-$nodes-$seed" "$chaos" storm --nodes "$nodes" $mode --seed "$seed" \

@@ -157,6 +157,9 @@ pub mod integration {
     /// Dead letters: messages that a target never takes, as records of `$dead_letter/NAME`.
     pub mod dead_letter {
         pub use holdfast_node_integration::dead_letter::{DeadLetter, TOPIC_PREFIX, encode_retry, original};
+        // For simulations.
+        #[doc(hidden)]
+        pub use holdfast_node_integration::dead_letter::encode_shared_retry;
     }
 
     /// Messages of the log as integrations see them.
@@ -303,6 +306,9 @@ pub mod state {
             AUDIT, AccessChange, AccessKind, AccessOp, AccessOutcome, AccessRow, AccessTable, AuditRecord,
             AuditedAction, AuditedChange, Author, CREDENTIALS_IN_USE, OperationTime, ROW,
         };
+        // For simulations.
+        #[doc(hidden)]
+        pub use holdfast_node_state::access::PASSWORDLESS_IN_USE;
     }
 
     /// Producer epochs: a node proposes records under one, and a fence makes partitions refuse it.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::consumer::Consumer;
 use super::publisher::Publisher;
 use super::recorder::Recorder;
 use super::subscriber::Subscriber;
@@ -20,6 +21,7 @@ const READER_FILTER: &str = "kept/#";
 pub(super) enum Role {
     Publisher(Publisher),
     Subscriber(Subscriber),
+    Consumer(Consumer),
     /// Reads retained messages. `asked` is the time of its SUBSCRIBE; `last` is true after the storm.
     Reader {
         asked: Duration,
@@ -138,8 +140,10 @@ impl Client {
     /// Ends the connection on the side of the client.
     pub(super) fn disconnected(&mut self, recorder: &mut Recorder) {
         let Some(connection) = self.connection.take() else { return };
-        if let Role::Subscriber(role) = &mut self.role {
-            role.drop_delayed_acks();
+        match &mut self.role {
+            Role::Subscriber(role) => role.drop_delayed_acks(),
+            Role::Consumer(role) => role.hangs = false,
+            _ => {}
         }
         if let Some(will_message) = &self.will_message
             && connection.online
@@ -204,6 +208,7 @@ impl Client {
                 match &mut self.role {
                     Role::Publisher(role) => role.on_connected(session_present, out, recorder),
                     Role::Subscriber(role) => role.on_connected(session_present, out, recorder),
+                    Role::Consumer(role) => role.subscriber.on_connected(session_present, out, recorder),
                     Role::Reader { asked, .. } => {
                         wire::subscribe(out, self.level, 1, &[(READER_FILTER, 1)]);
                         *asked = recorder.record(EventKind::Weather("a reader asks"));
@@ -215,6 +220,7 @@ impl Client {
             _ => match &mut self.role {
                 Role::Publisher(role) => role.on_packet(packet, out, recorder),
                 Role::Subscriber(role) => role.on_packet(packet, out, recorder),
+                Role::Consumer(role) => return role.on_packet(packet, out, recorder),
                 Role::Reader { asked, last } => record_retained(packet, (*asked, *last), out, recorder),
                 Role::WillOnly => {}
             },
@@ -260,6 +266,7 @@ impl Client {
             || match &self.role {
                 Role::Publisher(role) => self.is_online() && role.is_idle(),
                 Role::Subscriber(role) => self.is_online() && role.is_idle(),
+                Role::Consumer(role) => self.is_online() && role.subscriber.is_idle(),
                 Role::Reader { .. } | Role::WillOnly => self.is_online(),
             }
     }

@@ -329,7 +329,7 @@ impl World {
     }
 
     /// Fills the disk of a node, or frees it.
-    fn set_full(&mut self, node: usize, full: bool) {
+    pub(super) fn set_full(&mut self, node: usize, full: bool) {
         let before = self.hosts.iter().any(|host| host.full);
         self.hosts[node].full = full;
         self.hosts[node].environment.disk.set_full(full);

@@ -56,7 +56,7 @@ fn set_forgotten(world: &mut World, name: &str, is_forgotten: bool) {
 }
 
 /// Publishes a little and injects no fault, until a log has a new bundle.
-fn wait_for_bundle(world: &mut World, sim: &Sim) {
+pub(super) fn wait_for_bundle(world: &mut World, sim: &Sim) {
     let began = world.now();
     let mut publish_at = began;
     let mut ends = Vec::new();

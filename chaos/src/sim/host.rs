@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use holdfast_node::config::Fault;
 use holdfast_node::log::{Offset, ReadError};
+use holdfast_node::shared_state::SharedState;
 
 use super::clock::{SimClock, Time};
 use super::disk::SimDisk;
@@ -27,6 +28,10 @@ pub(super) struct Host {
     pub(super) frozen_until: u64,
     /// Offset up to which the log was read, by partition.
     read_up_to: Vec<u64>,
+    /// Whether the process is stopping, and accepts no clients.
+    pub(super) is_stopping: bool,
+    /// With [`NodeConfig::keeps_counts`]: the state of each process so far, which has its counts.
+    pub(super) processes: Vec<Arc<SharedState>>,
 }
 
 /// Whether the process of a machine is started.
@@ -64,6 +69,8 @@ impl Host {
             full: false,
             frozen_until: 0,
             read_up_to,
+            is_stopping: false,
+            processes: Vec::new(),
         }
     }
 
@@ -73,14 +80,24 @@ impl Host {
             self.environment.clock.start_process();
             network.started(*node, self.environment.time.micros());
         }
-        self.node = Some(Node::open(&self.config, &self.environment, seed)?);
+        let node = self.node.insert(Node::open(&self.config, &self.environment, seed)?);
+        self.processes.extend(self.config.keeps_counts.then(|| Arc::clone(&node.shared)));
         self.read_up_to.fill(0);
         Ok(())
     }
 
+    /// Lets the workers publish their counts now. A process that ends would lose those since its last tick.
+    pub(super) fn publish_counts(&mut self) {
+        if let Some(node) = self.node.as_mut().filter(|_| self.config.keeps_counts) {
+            node.tick_workers();
+        }
+    }
+
     /// Ends the process.
     pub(super) fn close(&mut self, graceful: bool) {
+        self.publish_counts();
         self.node = None;
+        self.is_stopping = false;
         self.frozen_until = 0;
         self.environment.disk.take_sync_wait();
         if let Some((network, node)) = &self.environment.network {
@@ -108,7 +125,7 @@ impl Host {
 
     /// Whether clients can connect.
     pub(super) fn accepts_clients(&self) -> bool {
-        self.node.as_ref().is_some_and(|node| node.open)
+        self.node.as_ref().is_some_and(|node| node.open) && !self.is_stopping
     }
 
     /// Reads new entries of the log; after a start, all of them.

@@ -17,6 +17,7 @@ use holdfast_chaos_checkers::check;
 use holdfast_chaos_checkers::history::{EventKind, History};
 
 mod costs;
+mod crossings;
 mod kafka;
 mod forgotten;
 mod thin_link;
@@ -30,6 +31,7 @@ mod rot;
 mod world;
 mod order_observer;
 mod devices;
+mod features;
 mod isolation;
 mod minority;
 mod host;
@@ -43,10 +45,12 @@ mod raft;
 mod node_config;
 mod scenario;
 mod client;
+mod consumer;
 mod subscriber;
 mod publisher;
 mod bursts;
 mod recorder;
+mod ledger;
 mod socket;
 mod trace;
 mod durability;
@@ -156,13 +160,16 @@ impl Sim {
     /// Connects the clients and runs the steps.
     fn run_steps(&self) -> world::World {
         let mut world = world::World::new(self);
-        match self.nodes {
-            1 => one_node::connect_clients(&mut world, self),
+        match (self.scenario, self.nodes) {
+            // Its clients need their credentials first.
+            (Scenario::Crossings, _) => {}
+            (_, 1) => one_node::connect_clients(&mut world, self),
             _ => several_nodes::connect_clients(&mut world, self),
         }
         match (self.scenario, self.nodes) {
             (Scenario::OrderCalm | Scenario::OrderReconnects, _) => healthy_nodes::run(&mut world, self),
             (Scenario::Forgotten, _) => forgotten::run(&mut world, self),
+            (Scenario::Crossings, _) => crossings::run(&mut world, self),
             (Scenario::Kafka, _) => kafka::run(&mut world, self),
             (Scenario::ThinLink, _) => thin_link::run(&mut world, self),
             (_, 1) => one_node::run_storm(&mut world, self),
@@ -173,8 +180,11 @@ impl Sim {
 
     /// Ends all faults, and waits for all deliveries.
     fn drain(&self, world: &mut world::World) {
-        match self.nodes {
-            1 => one_node::drain(world),
+        match (self.scenario, self.nodes) {
+            // It has healed by itself.
+            (Scenario::Crossings, 1) => world.read_log(0),
+            (Scenario::Crossings, _) => several_nodes::read_logs(world),
+            (_, 1) => one_node::drain(world),
             _ => several_nodes::drain(world, self),
         }
         let timeouts = world.order.timeouts;
@@ -217,20 +227,29 @@ impl Sim {
         let excused = |promise: &str| {
             self.nodes == 1 && world.conditions.may_be_full && reordered.contains(&promise)
                 || incomplete && LIVENESS.contains(&promise)
+                || self.scenario == Scenario::Crossings && crossings::NOT_JUDGED.contains(&promise)
         };
         let mut violations = world.failures;
         let found = check::all(&history).into_iter().chain(check::progress(&history));
-        let found: Vec<_> = found.filter(|found| !excused(found.promise)).collect();
+        let mut found: Vec<_> = found.filter(|found| !excused(found.promise)).collect();
+        if self.scenario == Scenario::Crossings && !incomplete {
+            found.extend(crossings::check(&history, &world.recorder.ledger));
+        }
         let broken = found.iter().map(|found| found.promise).collect();
         violations.extend(found.iter().take(WITNESSES_MAX).map(|violation| {
             let excerpt = check::excerpt(&history, &violation.witness, EXCERPT_MAX);
             format!("{violation}\n    {}", excerpt.join("\n    "))
         }));
+        let summary = self.summary(&history, &world.counts);
+        Outcome { summary, violations, broken, fault_counts, history }
+    }
+
+    /// Totals and the digest of the history, in one line.
+    fn summary(&self, history: &History, counts: &world::Counts) -> String {
         let count = |wanted: fn(&EventKind) -> bool| {
             history.events.iter().filter(|event| wanted(&event.kind)).count()
         };
-        let counts = world.counts;
-        let summary = format!(
+        format!(
             "seed {} nodes {} steps {}: {} sent, {} acknowledged, {} delivered, {} connections, {} takeovers, {} crashes \
              ({} while starting), {} stops, {} clock jumps, {} entries read, {} events, digest {:016x}",
             self.seed,
@@ -247,9 +266,8 @@ impl Sim {
             counts.jumps,
             counts.entries,
             history.events.len(),
-            digest(&history),
-        );
-        Outcome { summary, violations, broken, fault_counts, history }
+            digest(history),
+        )
     }
 }
 

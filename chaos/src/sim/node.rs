@@ -15,6 +15,7 @@ use holdfast_node::kafka::{Service, ServiceConfig};
 use holdfast_node::log::{Reader, Store};
 use holdfast_node::log_reader::LogReader;
 use holdfast_node::routing::Routing;
+use holdfast_node::shared_state::SharedState;
 use holdfast_node::state::meta::LEVEL;
 use holdfast_node::worker::{Now, Outgoing, WorkerContext};
 
@@ -100,6 +101,7 @@ pub(super) struct Node {
     pub(super) open: bool,
     pub(super) reader: Reader,
     pub(super) route: Routing,
+    pub(super) shared: Arc<SharedState>,
     pub(super) kafka: Option<Service>,
 }
 
@@ -183,6 +185,7 @@ impl Node {
             open,
             reader,
             route,
+            shared: opened.shared,
         })
     }
 
@@ -457,6 +460,16 @@ impl Node {
         // Ended connections first: a worker releases a session before another one takes it over.
         changed.sort_by_key(|(_, epoch)| epoch.is_some());
         changed
+    }
+
+    /// Runs the timers of all workers.
+    pub(super) fn tick_workers(&mut self) {
+        self.threads.iter_mut().for_each(|thread| thread.worker.tick(|_| true));
+    }
+
+    /// Tells the workers to close their connections, because the node stops.
+    pub(super) fn stop_workers(&self) {
+        self.threads.iter().for_each(|thread| thread.inbox.mailbox.send_one(Event::Stop));
     }
 
     /// Stops the node as SIGTERM does: clients are disconnected, and everything is synced.

@@ -45,6 +45,8 @@ pub(super) struct NodeConfig {
     pub(super) has_kafka: bool,
     /// Whether the few publishers stand for many that seldom send: none is urgent, and all nodes have the same commit interval.
     pub(super) is_fleet: bool,
+    /// Whether a checker needs the counts of all processes of the node.
+    pub(super) keeps_counts: bool,
 }
 
 fn draw_worker_settings(seed: &mut Seed, fault: Option<Fault>) -> Settings {
@@ -143,6 +145,7 @@ impl NodeConfig {
             joins: false,
             has_kafka: false,
             is_fleet: false,
+            keeps_counts: false,
             step: [None, None, Some(1), Some(2)][key_seed.below(4) as usize],
             placement: PlacementSettings {
                 zone: None,

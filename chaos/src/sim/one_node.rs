@@ -16,7 +16,7 @@ const TRIES_MAX: u32 = 8;
 const JUMP_MS: u64 = 600_000;
 
 /// Probability of each fault in one step, per 10,000. Drawn from the seed: some storms have faults of one kind only.
-struct FaultRates {
+pub(super) struct FaultRates {
     crash: u64,
     cut_writes: u64,
     fail_sync: u64,
@@ -29,7 +29,7 @@ struct FaultRates {
 }
 
 impl FaultRates {
-    fn draw(world: &mut World) -> FaultRates {
+    pub(super) fn draw(world: &mut World) -> FaultRates {
         let full = world.conditions.may_be_full;
         let mut of = |most: u64| if world.seed.below(2) == 0 { 0 } else { world.seed.below(most + 1) };
         FaultRates {
@@ -73,7 +73,7 @@ pub(super) fn run_storm(world: &mut World, sim: &Sim) {
     }
 }
 
-fn inject(world: &mut World, rates: &FaultRates) {
+pub(super) fn inject(world: &mut World, rates: &FaultRates) {
     let mut roll = |rates: u64| world.seed.below(10_000) < rates;
     let (crash, cut, sync, stop) =
         (roll(rates.crash), roll(rates.cut_writes), roll(rates.fail_sync), roll(rates.stop));

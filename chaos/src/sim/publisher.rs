@@ -63,6 +63,9 @@ pub(super) struct Publisher {
     sent: u64,
     next_packet_id: u16,
     flights: VecDeque<Flight>,
+    /// The start of its topics that it leaves out, and what it writes before them.
+    pub(super) mount_point: &'static str,
+    pub(super) delay: &'static str,
 }
 
 impl Publisher {
@@ -86,7 +89,18 @@ impl Publisher {
 
     fn of_source(source: Source, level: Level, topics: Vec<(u16, String)>) -> Self {
         let (impatient, flights) = (false, VecDeque::new());
-        Publisher { source, impatient, floods: false, level, topics, sent: 0, next_packet_id: 1, flights }
+        Publisher {
+            source,
+            impatient,
+            floods: false,
+            level,
+            topics,
+            sent: 0,
+            next_packet_id: 1,
+            flights,
+            mount_point: "",
+            delay: "",
+        }
     }
 
     /// Makes the publisher impatient.
@@ -207,7 +221,8 @@ impl Publisher {
         let extra_bytes = if self.floods { FLOOD_PADDING_BYTES } else { 0 };
         let payload = payload::encode_padded(flight.message, name, extra_bytes);
         let Flight { qos, retain, packet_id, .. } = *flight;
-        let publish = Publish { topic: name, payload: &payload, qos, dup, retain, packet_id };
+        let written = [self.delay, name.strip_prefix(self.mount_point).unwrap_or(name)].concat();
+        let publish = Publish { topic: &written, payload: &payload, qos, dup, retain, packet_id };
         wire::publish(out, self.level, &publish);
     }
 }

@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::clock::Time;
+use super::ledger::Ledger;
 use holdfast_chaos_checkers::history::{Event, EventKind, History, Message, OrderEvent};
 
 pub(super) struct Recorder {
     time: Arc<Time>,
     pub(super) history: History,
+    pub(super) ledger: Ledger,
     pub(super) delivered: u64,
     /// Connection whose bytes are handled at the moment.
     pub(super) current: ConnectionRef,
@@ -25,7 +27,7 @@ pub(super) struct ConnectionRef {
 
 impl Recorder {
     pub(super) fn new(time: Arc<Time>, history: History) -> Recorder {
-        Recorder { time, history, delivered: 0, current: ConnectionRef::default() }
+        Recorder { time, history, ledger: Ledger::default(), delivered: 0, current: ConnectionRef::default() }
     }
 
     /// Microseconds since the start.

@@ -26,6 +26,8 @@ pub enum Scenario {
     ThinLink,
     /// The devices under all faults, with tight retention, and subscribers that stay away while the logs are cleaned
     Forgotten,
+    /// A random part of the features under all faults, and an operator who acts under traffic
+    Crossings,
 }
 
 /// Publishers that are made impatient in some simulations. Each scenario has one of them.

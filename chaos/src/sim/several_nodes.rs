@@ -267,12 +267,17 @@ pub(super) fn drain(world: &mut World, sim: &Sim) {
         world.add_client(reader);
     }
     wait_until_quiet(world, "while the last readers read retained messages");
+    read_logs(world);
+}
+
+/// Records the logs of all nodes, as their readers and their disks have them.
+pub(super) fn read_logs(world: &mut World) {
     (0..world.hosts.len()).for_each(|host| world.read_log(host));
     world.read_disks();
 }
 
 /// Waits until all nodes that are left serve, and no replica is missing or surplus.
-fn wait_for_placement(world: &mut World, mut operator: Operator) {
+pub(super) fn wait_for_placement(world: &mut World, mut operator: Operator) {
     operator.end_storm();
     let (until, mut look_at, mut misplaced_at) = (world.now() + WAIT_MICROS_MAX, 0, world.now());
     while world.failures.is_empty() {
@@ -297,7 +302,7 @@ fn wait_for_placement(world: &mut World, mut operator: Operator) {
 }
 
 /// Waits until nothing is in flight and nothing has arrived for a while.
-fn wait_until_quiet(world: &mut World, phase: &str) {
+pub(super) fn wait_until_quiet(world: &mut World, phase: &str) {
     let until = world.now() + WAIT_MICROS_MAX;
     let mut seen = (world.recorder.delivered, world.now());
     let mut readers_at = 0;

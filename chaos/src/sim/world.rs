@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::client::{Client, Role};
 use super::clock::Time;
+use super::features::Features;
 use super::host::{Host, Presence};
 use super::isolation::Isolations;
 use super::net::{NetworkSettings, SimNetwork};
@@ -56,7 +57,10 @@ pub(super) struct Conditions {
 impl Conditions {
     /// Whether the publishers are devices with bursts.
     pub(super) fn has_devices(&self) -> bool {
-        !matches!(self.scenario, Scenario::Standard | Scenario::Kafka | Scenario::ThinLink)
+        !matches!(
+            self.scenario,
+            Scenario::Standard | Scenario::Kafka | Scenario::ThinLink | Scenario::Crossings
+        )
     }
 }
 
@@ -97,20 +101,27 @@ impl World {
         }
         let time = Arc::new(Time::default());
         let is_narrow = sim.ignore_local_replicas && seed.below(2) == 0;
-        let may_be_full =
-            seed.below(2) == 0 && matches!(sim.scenario, Scenario::Standard | Scenario::OrderFaults);
-        let (mut history, clients) =
-            if matches!(sim.scenario, Scenario::Standard | Scenario::Kafka | Scenario::ThinLink) {
+        let may_be_full = seed.below(2) == 0
+            && matches!(sim.scenario, Scenario::Standard | Scenario::OrderFaults | Scenario::Crossings);
+        let (mut history, clients) = match sim.scenario {
+            Scenario::Standard | Scenario::Kafka | Scenario::ThinLink => {
                 let mut history = scenario::facts(nodes);
                 if is_narrow {
                     scenario::narrow_filters(&mut history);
                 }
                 let clients = scenario::clients(&history, may_be_full, &mut seed);
                 (history, clients)
-            } else {
+            }
+            Scenario::Crossings => {
+                let features = Features::draw(sim);
+                features.configure(&mut config);
+                features.populate(nodes, &mut seed)
+            }
+            _ => {
                 devices::configure(&mut config, sim.scenario, &mut seed);
                 devices::populate(sim.scenario, may_be_full, &mut seed)
-            };
+            }
+        };
         history.nodes = nodes as u16;
         history.clients = clients.iter().map(|client| client.name.clone()).collect();
         let (network, hosts) = if nodes > 1 {
@@ -193,6 +204,7 @@ impl World {
 
     /// Stops the only node of the cluster gracefully. It starts again later.
     pub(super) fn stop(&mut self) {
+        self.hosts[0].publish_counts();
         let Some(node) = self.hosts[0].node.take() else { return };
         self.counts.stops += 1;
         self.recorder.record(EventKind::Weather("the node is asked to stop"));
@@ -326,6 +338,8 @@ impl World {
 
     fn panicked(&mut self, host: usize, panic: &(dyn Any + Send)) -> bool {
         self.failures.push(format!("node {} panicked: {}", host + 1, panic_message(panic)));
+        // Its workers must not run again.
+        self.hosts[host].config.keeps_counts = false;
         self.crash(host);
         true
     }

@@ -70,6 +70,8 @@ const FOUND_AT_ONCE: &[(Fault, &str, u8, u64)] = &[
     (Fault::CommitOfOldGeneration, "a commit of an old generation counts", 3, 1),
     (Fault::NeededPassesRecord, "a fetch differs from the log", 3, 1),
     (Fault::FloorIgnoresGroup, "a fetch differs from the log", 3, 1),
+    (Fault::DiscardDenied, "books_balance", 1, 10),
+    (Fault::MemberStaysOut, "heals", 1, 10),
 ];
 /// Faults in code that runs only without a local replica.
 const WITHOUT_REPLICAS: &[Fault] = &[Fault::AcceptFormerFeed];
@@ -91,6 +93,7 @@ fn scenario_of(fault: Fault) -> Scenario {
         | Fault::CommitOfOldGeneration
         | Fault::NeededPassesRecord
         | Fault::FloorIgnoresGroup => Scenario::Kafka,
+        Fault::DiscardDenied | Fault::MemberStaysOut => Scenario::Crossings,
         _ => Scenario::Standard,
     }
 }

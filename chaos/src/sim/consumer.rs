@@ -1,0 +1,110 @@
+//! A subscriber of the scenario `crossings`. It may have a mount point, collect dead letters, or fail as a member.
+
+use super::ledger::Retry;
+use super::recorder::Recorder;
+use super::subscriber::Subscriber;
+use crate::wire::{self, Ack, Level, Packet};
+use crate::workload::payload;
+use holdfast_chaos_checkers::history::Message;
+
+/// Start of the topics of dead letters.
+const DEAD_LETTERS: &str = "$dead_letter_shared/";
+/// Attempts of one message that end in a crash, at most. Their delays double.
+const CRASHES_MAX: u32 = 3;
+/// Reason Code Unspecified error.
+const REFUSED: u8 = 0x80;
+
+pub(super) struct Consumer {
+    pub(super) subscriber: Subscriber,
+    pub(super) level: Level,
+    /// Empty if it has none.
+    pub(super) mount_point: &'static str,
+    /// The share name of a member, as the broker knows it.
+    pub(super) share: Option<String>,
+    /// Whether it refuses some messages, crashes on some and hangs on others.
+    pub(super) fails: bool,
+    /// Whether this connection has a message that it will never answer.
+    pub(super) hangs: bool,
+}
+
+/// What a member does with a message that it does not process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Failure {
+    Refuse,
+    Crash,
+    /// It never answers, and goes on with the next message.
+    Hang,
+}
+
+impl Consumer {
+    /// Handles a packet other than CONNACK and DISCONNECT. Returns false if the consumer crashes.
+    pub(super) fn on_packet(
+        &mut self,
+        packet: &Packet<'_>,
+        out: &mut Vec<u8>,
+        recorder: &mut Recorder,
+    ) -> bool {
+        let Packet::Publish { dup, qos, retain, topic, packet_id, payload } = *packet else {
+            self.subscriber.on_packet(packet, out, recorder);
+            return true;
+        };
+        let topic = [self.mount_point.as_bytes(), topic].concat();
+        let name = String::from_utf8_lossy(&topic);
+        if let Some((share, message)) = parse_dead_letter(&name, payload) {
+            tracing::debug!(share, ?message, "a dead letter arrives");
+            recorder.ledger.job_mut(share, message).dead_letters += 1;
+            accept(out, qos, packet_id, recorder);
+            return true;
+        }
+        if let (Some(share), Ok(message)) = (&self.share, payload::decode(payload, &topic)) {
+            let may_fail = self.fails && qos > 0 && !recorder.ledger.is_calm;
+            let job = recorder.ledger.job_mut(share, message);
+            job.attempts += 1;
+            if job.retry != Retry::None {
+                // The history must not have it, because its first delivery may have arrived too.
+                job.retry = Retry::Delivered;
+                accept(out, qos, packet_id, recorder);
+                return true;
+            }
+            if let Some(failure) = self.failure(message, job.attempts).filter(|_| may_fail) {
+                tracing::debug!(share, ?message, ?failure, "a member fails");
+                if failure == Failure::Refuse {
+                    job.is_refused = true;
+                    refuse(out, qos, packet_id);
+                }
+                self.hangs |= failure == Failure::Hang;
+                return failure != Failure::Crash;
+            }
+        }
+        let mounted = Packet::Publish { dup, qos, retain, topic: &topic, packet_id, payload };
+        self.subscriber.on_packet(&mounted, out, recorder);
+        true
+    }
+
+    /// Only first attempts fail, so a message that was processed is never refused later.
+    fn failure(&self, message: Message, attempt: u32) -> Option<Failure> {
+        match (message.seq + 7 * u64::from(message.topic) + 3 * u64::from(message.publisher)) % 41 {
+            5 | 25 if attempt == 1 && self.level == Level::V5 => Some(Failure::Refuse),
+            15 if attempt <= CRASHES_MAX => Some(Failure::Crash),
+            35 if attempt == 1 => Some(Failure::Hang),
+            _ => None,
+        }
+    }
+}
+
+/// The share name and the message of a dead letter.
+pub(super) fn parse_dead_letter<'a>(topic: &'a str, payload: &[u8]) -> Option<(&'a str, Message)> {
+    let (share, original) = topic.strip_prefix(DEAD_LETTERS)?.split_once('/')?;
+    Some((share, payload::decode(payload, original.as_bytes()).ok()?))
+}
+
+/// Acknowledges a message that only the ledger has.
+fn accept(out: &mut Vec<u8>, qos: u8, packet_id: u16, recorder: &mut Recorder) {
+    recorder.delivered += 1;
+    wire::ack(out, if qos == 2 { Ack::Pubrec } else { Ack::Puback }, packet_id);
+}
+
+fn refuse(out: &mut Vec<u8>, qos: u8, packet_id: u16) {
+    let [high, low] = packet_id.to_be_bytes();
+    out.extend_from_slice(&[if qos == 2 { 0x50 } else { 0x40 }, 3, high, low, REFUSED]);
+}

@@ -1,0 +1,47 @@
+//! When faults and actions have ended and the consumers read, every node accepts messages, those reach every consumer, and no
+//! shared subscription has a message left.
+
+use std::collections::HashSet;
+
+use super::books_balance::{owed, recipients};
+use crate::sim::features::PROBE_TOPICS;
+use crate::sim::ledger::Ledger;
+use holdfast_chaos_checkers::history::{EventKind, History};
+
+pub(super) fn check(history: &History, ledger: &Ledger) -> Vec<String> {
+    let mut broken = refusing_nodes(history, ledger);
+    let mut probes = owed(history, ledger);
+    probes.retain(|owed| ledger.probes.contains(&owed.message.publisher));
+    for recipient in recipients(history) {
+        let mut wanted =
+            probes.iter().map(|probe| probe.message).filter(|probe| recipient.reads(history, *probe));
+        if let Some(missed) = wanted.find(|probe| !recipient.delivered.contains(probe)) {
+            broken.push(format!(
+                "after the faults, {} did not reach {}",
+                history.describe(missed),
+                recipient.name
+            ));
+        }
+    }
+    for (share, status) in ledger.shares.iter().filter(|(_, status)| status.unfinished > 0) {
+        broken.push(format!("{share} still has {} unfinished messages", status.unfinished));
+    }
+    broken
+}
+
+/// Describes each probe for which a topic has taken no message.
+pub(super) fn refusing_nodes(history: &History, ledger: &Ledger) -> Vec<String> {
+    let acknowledged = history.events.iter().filter_map(|event| match event.kind {
+        EventKind::Acked(message) => Some((message.publisher, &*history.topics[usize::from(message.topic)])),
+        _ => None,
+    });
+    let acknowledged: HashSet<(u16, &str)> = acknowledged.collect();
+    let refused = ledger.probes.iter().filter_map(|probe| {
+        let topic = PROBE_TOPICS.into_iter().find(|topic| !acknowledged.contains(&(*probe, *topic)))?;
+        Some(format!(
+            "the node of {} accepts no message to {topic}",
+            history.publishers[usize::from(*probe)].name
+        ))
+    });
+    refused.collect()
+}

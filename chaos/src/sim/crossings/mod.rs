@@ -1,0 +1,241 @@
+//! Course of a simulation in which features meet each other, and an operator acts under traffic.
+//!
+//! ```text
+//! set up access -> connect -> storm -> (calm, until a log is cleaned) -> storm -> heal -> probe each node
+//! ```
+//! Two checkers judge it: [`books_balance`] and [`heals`].
+
+mod heals;
+mod books_balance;
+mod actions;
+mod retries;
+mod stops;
+mod changes;
+#[cfg(test)]
+mod tests;
+
+use holdfast_node::admin::{Page, PageQuery, Query, SharedSubscription};
+use tokio::sync::oneshot;
+
+use super::client::{Client, Role};
+use super::faults::FaultRates;
+use super::features::{Feature, Features, PROBE, PROBE_TOPICS};
+use super::host::Presence;
+use super::ledger::{Ledger, ShareStatus};
+use super::operator::Operator;
+use super::rot::Rot;
+use super::several_nodes::{self, wait_until_quiet};
+use super::targeted_faults::TargetedFaults;
+use super::world::World;
+use super::{Sim, forgotten, one_node};
+use actions::Actions;
+use holdfast_chaos_checkers::check::Violation;
+use holdfast_chaos_checkers::history::{EventKind, History};
+
+/// Promises whose checkers know no withdrawn permissions, dead letters or delays. [`books_balance`] replaces the first three.
+pub(super) const NOT_JUDGED: [&str; 6] = [
+    "acked_is_delivered",
+    "shared_loses_none",
+    "will_once",
+    "order_per_publisher",
+    "order_per_connection",
+    "shared_key_order",
+];
+/// A single node gets this many steps for each of `--steps`, and faults in one of them. Its steps do less than in other scenarios.
+const STEPS_OF_ONE_NODE: u32 = 5;
+/// Longest wait for changes and answers without faults, in microseconds.
+const WAIT_MICROS_MAX: u64 = 60_000_000;
+/// Longest step without faults, in microseconds.
+const QUIET_STEP_MICROS_MAX: u64 = 100;
+/// Times that a node is tried. It may need some seconds to see that its disk has room again.
+const PROBES_MAX: usize = 5;
+
+/// The violations of the two promises of this scenario.
+pub(super) fn check(history: &History, ledger: &Ledger) -> Vec<Violation> {
+    let named = |promise| move |witness| Violation { promise, witness };
+    let unbalanced = books_balance::check(history, ledger).into_iter().map(named("books_balance"));
+    heals::check(history, ledger).into_iter().map(named("heals")).chain(unbalanced).collect()
+}
+
+pub(super) fn run(world: &mut World, sim: &Sim) {
+    let features = Features::draw(sim);
+    features.names().for_each(|name| world.counts.add(name));
+    let mut actions = Actions::set_up(world, sim, &features);
+    wait(world, "the first changes of the operator", |world| actions.finish(world));
+    world.clients.iter_mut().for_each(|client| client.retired = is_probe(client));
+    several_nodes::connect_clients(world, sim);
+    world.recorder.ledger.began = world.recorder.at();
+    let mut storm = Storm::draw(world, sim);
+    storm.run_half(world, &mut actions);
+    if features.has(Feature::TightRetention) {
+        actions.stops.finish(world);
+        forgotten::wait_for_bundle(world, sim);
+    }
+    storm.run_half(world, &mut actions);
+    if world.failures.is_empty() {
+        heal(world, sim, &mut actions);
+        probe_nodes(world);
+        read_counts(world);
+    }
+}
+
+/// The faults and the traffic of the other scenarios.
+struct Storm {
+    steps: u32,
+    faults: Faults,
+    /// One step in this many publishes messages.
+    publish_every: u64,
+    step_micros_max: u64,
+}
+
+enum Faults {
+    OfOneNode(one_node::FaultRates),
+    OfCluster { rates: FaultRates, rot: Rot, targeted: TargetedFaults, operator: Operator },
+}
+
+impl Storm {
+    fn draw(world: &mut World, sim: &Sim) -> Self {
+        let (steps, faults) = if sim.nodes == 1 {
+            (STEPS_OF_ONE_NODE * sim.steps, Faults::OfOneNode(one_node::FaultRates::draw(world)))
+        } else {
+            let faults = Faults::OfCluster {
+                rates: FaultRates::draw(world, sim.steps),
+                rot: Rot::draw(sim),
+                targeted: TargetedFaults::draw(sim),
+                operator: Operator::draw(sim),
+            };
+            (sim.steps, faults)
+        };
+        let publish_every = [10, 25, 60][world.seed.below(3) as usize];
+        let step_micros_max = [300, 1_000, 3_000][world.seed.below(3) as usize];
+        Self { steps, faults, publish_every, step_micros_max }
+    }
+
+    fn run_half(&mut self, world: &mut World, actions: &mut Actions) {
+        let publishers =
+            world.clients.iter().take_while(|client| matches!(client.role, Role::Publisher(_))).count();
+        for step in 0..self.steps / 2 {
+            if !world.failures.is_empty() {
+                return;
+            }
+            match &mut self.faults {
+                Faults::OfOneNode(rates) if step.is_multiple_of(STEPS_OF_ONE_NODE) => {
+                    one_node::inject(world, rates)
+                }
+                Faults::OfOneNode(_) => {}
+                Faults::OfCluster { rates, rot, targeted, operator } => {
+                    rates.inject(world);
+                    rot.inject(world, self.steps);
+                    targeted.inject(world, self.steps.into());
+                    operator.inject(world, self.steps.into());
+                }
+            }
+            actions.inject(world, self.steps.into());
+            if world.seed.below(self.publish_every) == 0 {
+                let publisher = world.seed.below(publishers as u64) as usize;
+                for _ in 0..=world.seed.below(3) {
+                    world.publish(publisher);
+                }
+            }
+            several_nodes::step(world, self.step_micros_max, false);
+        }
+    }
+}
+
+/// Ends all faults and actions, and lets all consumers read.
+fn heal(world: &mut World, sim: &Sim, actions: &mut Actions) {
+    world.recorder.record(EventKind::Weather("calm"));
+    actions.stops.finish(world);
+    world.heal();
+    world.recorder.ledger.is_calm = true;
+    if sim.nodes > 1 {
+        world.read_disks();
+        several_nodes::wait_for_placement(world, Operator::draw(sim));
+    }
+    wait(world, "the last change of the storm", |world| actions.finish(world));
+    actions.undo_all(world);
+    wait(world, "the return of all permissions", |world| actions.finish(world));
+    for client in 0..world.clients.len() {
+        let Role::Consumer(consumer) = &world.clients[client].role else { continue };
+        // A member that hangs is restarted. The others have to go on as they are.
+        if consumer.hangs {
+            world.disconnect(client, true, true);
+        }
+        world.clients[client].retired = false;
+    }
+    wait_until_quiet(world, "after the faults");
+    world.end_delayed_wills();
+}
+
+/// Publishes through each node that is left, until all have accepted their messages.
+fn probe_nodes(world: &mut World) {
+    let mut probes = Vec::new();
+    for (at, client) in world.clients.iter_mut().enumerate().filter(|(_, client)| is_probe(client)) {
+        if client.only_node.is_some_and(|host| world.hosts[host].presence != Presence::Lost) {
+            client.retired = false;
+            probes.push(at);
+            let index = world.recorder.history.publishers.iter().position(|facts| facts.name == client.name);
+            world.recorder.ledger.probes.extend(index.map(|index| index as u16));
+        }
+    }
+    wait(world, "a connection to each node", |world| probes.iter().all(|at| world.clients[*at].is_online()));
+    for _ in 0..PROBES_MAX {
+        for _ in PROBE_TOPICS {
+            for probe in &probes {
+                world.publish(*probe);
+            }
+        }
+        wait_until_quiet(world, "after the probes");
+        if heals::refusing_nodes(&world.recorder.history, &world.recorder.ledger).is_empty() {
+            return;
+        }
+    }
+}
+
+/// Notes what the nodes have counted as dropped, and what they say of the shared subscriptions.
+fn read_counts(world: &mut World) {
+    let mut answer = oneshot::channel::<Page<SharedSubscription>>().1;
+    wait(world, "the list of shared subscriptions", |world| {
+        match answer.try_recv() {
+            Ok(page) => {
+                for share in page.items {
+                    let unfinished = share.unacknowledged + share.waiting;
+                    let status = ShareStatus { unfinished, dead_letters: share.dead_letters };
+                    world.recorder.ledger.shares.insert(share.share, status);
+                }
+                return true;
+            }
+            Err(oneshot::error::TryRecvError::Empty) => {}
+            Err(oneshot::error::TryRecvError::Closed) => {
+                let (reply, receiver) = oneshot::channel();
+                answer = receiver;
+                changes::ask(
+                    world,
+                    Query::SharedSubscriptions { page: PageQuery { limit: 100, after: None }, reply },
+                );
+            }
+        }
+        false
+    });
+    for host in &mut world.hosts {
+        host.publish_counts();
+        for (reason, count) in host.processes.iter().flat_map(|shared| shared.totals().activity().dropped) {
+            *world.recorder.ledger.dropped.entry(reason).or_default() += count;
+        }
+    }
+}
+
+/// Runs steps without faults until something has happened.
+fn wait(world: &mut World, what: &str, mut has_happened: impl FnMut(&mut World) -> bool) {
+    let until = world.now() + WAIT_MICROS_MAX;
+    while world.failures.is_empty() && !has_happened(world) {
+        several_nodes::step(world, QUIET_STEP_MICROS_MAX, true);
+        if world.now() > until {
+            world.failures.push(format!("heals: waited in vain for {what}"));
+        }
+    }
+}
+
+fn is_probe(client: &Client) -> bool {
+    client.name.starts_with(PROBE)
+}

@@ -1,0 +1,105 @@
+//! The facts of the scenario `crossings` that a history lacks: what the operator has changed, what members have refused, and
+//! what the nodes have counted.
+
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
+use std::time::Duration;
+
+use holdfast_chaos_checkers::history::Message;
+
+/// Something that the operator makes true for a while.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Condition {
+    /// The role of this client allows nothing.
+    Withdrawn(String),
+    /// This share name has no policy.
+    NoPolicy(String),
+    /// A topic rule gives messages an expiry.
+    Expiring,
+    /// A topic rule refuses messages.
+    Refusing,
+}
+
+/// One message in one shared subscription.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Job {
+    /// PUBLISH packets that members have got.
+    pub(super) attempts: u32,
+    pub(super) is_refused: bool,
+    /// Dead letters that have reached their collector.
+    pub(super) dead_letters: u64,
+    pub(super) retry: Retry,
+}
+
+/// The retry of a dead letter.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Retry {
+    #[default]
+    None,
+    /// It may have been stored.
+    Requested,
+    /// It was stored after this time.
+    Stored(Duration),
+    Delivered,
+}
+
+/// A shared subscription as the admin API shows it at the end.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ShareStatus {
+    pub(super) unfinished: u64,
+    pub(super) dead_letters: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Ledger {
+    /// The time at which all consumers had subscribed.
+    pub(super) began: Duration,
+    /// Times in which a condition may have held on some node. One that has not ended ends at `Duration::MAX`.
+    periods: BTreeMap<Condition, Vec<Range<Duration>>>,
+    /// By share name.
+    jobs: BTreeMap<String, HashMap<Message, Job>>,
+    /// Whether the faults have ended, so that members fail no more.
+    pub(super) is_calm: bool,
+    /// The publishers that each try one node after the faults, by their indexes in the history.
+    pub(super) probes: Vec<u16>,
+    /// Dropped messages that all processes of all nodes have counted, by reason.
+    pub(super) dropped: BTreeMap<String, u64>,
+    /// By share name.
+    pub(super) shares: BTreeMap<String, ShareStatus>,
+}
+
+impl Ledger {
+    /// A change that brings a condition about is requested.
+    pub(super) fn begin(&mut self, condition: Condition, at: Duration) {
+        let periods = self.periods.entry(condition).or_default();
+        if periods.last().is_none_or(|last| last.end != Duration::MAX) {
+            periods.push(at..Duration::MAX);
+        }
+    }
+
+    /// All nodes have confirmed a change that ends a condition.
+    pub(super) fn end(&mut self, condition: &Condition, at: Duration) {
+        if let Some(last) = self.periods.get_mut(condition).and_then(|periods| periods.last_mut()) {
+            last.end = last.end.min(at);
+        }
+    }
+
+    /// Whether a condition may have held at some of these times.
+    pub(super) fn may_hold(&self, condition: &Condition, times: Range<Duration>) -> bool {
+        let mut periods = self.periods.get(condition).into_iter().flatten();
+        periods.any(|period| period.start <= times.end && times.start <= period.end)
+    }
+
+    pub(super) fn job(&self, share: &str, message: Message) -> Option<&Job> {
+        self.jobs.get(share)?.get(&message)
+    }
+
+    pub(super) fn job_mut(&mut self, share: &str, message: Message) -> &mut Job {
+        self.jobs.entry(share.to_owned()).or_default().entry(message).or_default()
+    }
+
+    /// The dead letters of a share name that have reached their collector.
+    pub(super) fn dead_letters(&self, share: &str) -> u64 {
+        self.jobs.get(share).into_iter().flat_map(HashMap::values).map(|job| job.dead_letters).sum()
+    }
+}
