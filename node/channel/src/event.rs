@@ -109,6 +109,18 @@ pub enum Event {
         /// Start by partition. The offsets of partitions that the barrier does not cover have no meaning.
         starts: Arc<[u64]>,
     },
+    /// A barrier takes long, and has passed in all but some partitions. One of its two answers follows.
+    #[doc(hidden)]
+    BarrierDelayed {
+        /// The connection.
+        connection: ConnectionKey,
+        /// Number of the request.
+        tag: u64,
+        /// As in [`Event::BarrierPassed`]. The offsets of the open partitions have no meaning.
+        starts: Arc<[u64]>,
+        /// The partitions that it still waits for, also for other requests.
+        open: Arc<[Partition]>,
+    },
     /// Answer to a barrier: a partition has no leader.
     BarrierFailed {
         /// The connection.
@@ -171,6 +183,12 @@ pub enum Event {
     ShareStarted(Box<ShareWindow>),
     /// From here on the feeds have all records for the shared subscription with this number.
     ShareFed(u64),
+    /// The same for all but these partitions, which take long.
+    #[doc(hidden)]
+    ShareFedExcept(u64, Arc<[Partition]>),
+    /// The routers of QoS 0 have the filter of the shared subscription with this number, or are no longer waited for.
+    #[doc(hidden)]
+    ShareRouted(u64),
     /// A member of a shared subscription that this worker dispatches.
     ShareMember(Box<ShareMember>),
     /// A member's connection has left a shared subscription: its unfinished QoS 1 messages can be assigned again.

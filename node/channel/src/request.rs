@@ -101,6 +101,14 @@ pub enum Request {
     Retained(Box<RetainedScan>),
     /// The previous owner of a session has released it, or a CONNECT was not answered in time.
     Released(Box<Released>),
+    /// A resumed session has got its CONNACK, or never will. Its `connected` event has waited for that.
+    #[doc(hidden)]
+    SessionResumed {
+        /// Client Identifier.
+        client_id: String,
+        /// Owner epoch of the connection.
+        epoch: u64,
+    },
     /// The remaining input of a connection was read. If the client had closed it, this is recorded.
     InputDrained {
         /// Identifies the request.
@@ -200,6 +208,7 @@ impl Request {
             | Self::AwaitFeeds { .. }
             | Self::Retained(_)
             | Self::Released(_)
+            | Self::SessionResumed { .. }
             | Self::InputDrained { .. }
             | Self::Delivery(_)
             | Self::ShareWindow(_) => true,
@@ -226,6 +235,9 @@ pub enum DeliveryProgress {
 pub enum FeedReader {
     /// The shared subscription with this number at its dispatcher. Answered by `ShareFed`.
     Share(u64),
+    /// The same, which waits for the routers of QoS 0 instead. Answered by `ShareRouted`.
+    #[doc(hidden)]
+    ShareQos0(u64),
     /// A reader of live messages in the admin API.
     Watcher(tokio::sync::oneshot::Sender<()>),
 }

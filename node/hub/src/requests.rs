@@ -10,7 +10,9 @@ use holdfast_node_channel::kafka::{KafkaEvent, KafkaRequest};
 use holdfast_node_channel::query::backup::BackupQuery;
 use holdfast_node_channel::query::publish_outcome::PublishOutcome;
 use holdfast_node_channel::query::{NodeAction, NodeRefusal, NodeReply, PublishedMessage, Query};
-use holdfast_node_channel::{Event, Refused, ReplyTo, Request, RetainedScan, ShareMessageKind};
+use holdfast_node_channel::{
+    Event, MembersRequest, Refused, ReplyTo, Request, RetainedScan, ShareMessageKind,
+};
 use holdfast_node_state::meta::{MetaKind, PlacementOp};
 use holdfast_node_state::session::op::Kind;
 use tokio::sync::oneshot;
@@ -79,11 +81,7 @@ impl Hub {
             Request::Reconnect(attach) => takeover::connect(self, attach, true),
             Request::UnansweredSessionOp { group, op } => self.push_op(group, *op, OnApplied::Nothing),
             Request::ShareMessage { to, message } => self.send_share_message(NodeId::new(to), *message),
-            Request::MembersReported(report) => {
-                if let Some(node) = self.shares.worker_reported(&report) {
-                    self.send_share_message(node, ShareMessageKind::MembersReported(report));
-                }
-            }
+            Request::MembersReported(report) => self.members_reported(report),
             Request::Delivery(progress) => crate::sessions::watermarks::worker_progressed(self, progress),
             Request::Fetch(request) => crate::delivery::fetches::handle(self, *request),
             Request::ShareWindow(flush) => {
@@ -104,6 +102,7 @@ impl Hub {
                 role_quotas::list_retained(&mut self.peers.queries, self.groups.route, now, owner, from);
             }
             Request::Released(released) => takeover::released(self, *released),
+            Request::SessionResumed { client_id, epoch } => takeover::resumed(self, client_id, epoch),
             Request::InputDrained { by, open } => takeover::input_drained(self, by, open),
             Request::Query(query) => self.answer_query(query)?,
             Request::Kafka(request) => self.relay_kafka(*request),
@@ -131,6 +130,13 @@ impl Hub {
             Request::Stop => self.stop = StopPhase::Stopping,
         }
         Ok(())
+    }
+
+    /// A worker has reported its members of shared subscriptions. After the last one, their dispatcher is told.
+    fn members_reported(&mut self, report: MembersRequest) {
+        if let Some(node) = self.shares.worker_reported(&report) {
+            self.send_share_message(node, ShareMessageKind::MembersReported(report));
+        }
     }
 
     fn relay_kafka(&mut self, request: KafkaRequest) {

@@ -74,6 +74,12 @@ impl Lag {
         }
     }
 
+    /// A lag in a partition that cannot be read yet. The other partitions treat it like one whose read gets no answer.
+    #[doc(hidden)]
+    pub fn stalled(partition: u16, next: u64) -> Self {
+        Self { reading: true, ..Self::new(partition, next) }
+    }
+
     /// Whether its next entry is known, and may be read.
     #[doc(hidden)]
     pub fn is_readable(&self) -> bool {

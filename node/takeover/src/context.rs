@@ -12,7 +12,7 @@ use holdfast_node_state::session::record::{Owner, Window};
 use holdfast_node_state::session::{Attached, Outcome, Sessions};
 use prost::Message as _;
 
-use crate::message::{Batch, ConnectRefusal, Message, MessageKind};
+use crate::message::{Batch, ConnectRefusal, Message, MessageKind, Resumed};
 
 /// Interval at which a question without an answer is repeated.
 pub(super) const REPEAT_INTERVAL: Duration = Duration::from_millis(100);
@@ -49,6 +49,8 @@ pub enum Event<'a> {
     },
     /// Result of [`Action::Admit`].
     Admitted(u64, Result<Box<Attach>, ConnectRefusal>),
+    /// A resumed session here has got its CONNACK.
+    Resumed(Resumed),
     /// A connection here has read its input and is still open.
     InputDrained(DrainId),
     /// A connection here has ended with this window, and its publishes are settled.
@@ -86,6 +88,8 @@ pub enum Action {
     Accept(Owner, Box<Attached>),
     /// Refuse a CONNECT here.
     Refuse(Owner, ConnectRefusal),
+    /// Publish the `connected` event of a resumed session, if this node leads its group.
+    PublishConnected(Resumed),
     /// Read the input of a connection here.
     DrainInput(Owner, DrainId),
     /// Close a connection here. Answered by [`Event::Released`].

@@ -97,6 +97,12 @@ impl Takeovers {
         match event {
             Event::Connect { attach, only_replaces } => self.connects.add(*attach, only_replaces, cx),
             Event::Admitted(request, result) => self.leader.admitted(request, result, cx),
+            Event::Resumed(resumed) => {
+                // It is not repeated: without it the event only comes later.
+                if let Some((leader, _)) = cx.view.leader(self.route.session_group(&resumed.client_id)) {
+                    cx.send(Route::direct(leader), MessageKind::Resumed(resumed));
+                }
+            }
             Event::InputDrained(id) => cx.send(Route::direct(id.node), MessageKind::InputDrained(id.number)),
             Event::Released(owner, window) => {
                 self.connects.connection_ended(owner);
@@ -160,6 +166,7 @@ impl Takeovers {
             MessageKind::DrainInput(_) | MessageKind::SessionLost(_) => {}
             MessageKind::InputDrained(request) => self.leader.input_drained(request, cx),
             MessageKind::Released(detach) => leader::propose_detach(*detach, cx),
+            MessageKind::Resumed(resumed) => cx.actions.push(Action::PublishConnected(resumed)),
             MessageKind::Probe(()) => cx.send(back, MessageKind::Alive(())),
             MessageKind::Alive(()) => self.leader.probes.answered(back),
             MessageKind::FenceProducer(producer) => self.leader.fences.coordinate(producer, back.to, cx),

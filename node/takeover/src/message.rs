@@ -29,7 +29,7 @@ pub struct Batch {
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Message {
     /// `None` is a kind of a later version, which is ignored.
-    #[prost(oneof = "MessageKind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15")]
+    #[prost(oneof = "MessageKind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16")]
     pub kind: Option<MessageKind>,
 }
 
@@ -81,6 +81,20 @@ pub enum MessageKind {
     /// The state of the receiver in a session group.
     #[prost(message, tag = "9")]
     GroupReport(GroupReport),
+    /// To the leader: a resumed session has got its CONNACK.
+    #[prost(message, tag = "16")]
+    Resumed(Resumed),
+}
+
+/// A connection that has resumed a session, and gets QoS 0 from now on.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Resumed {
+    /// Client id of the session.
+    #[prost(string, tag = "1")]
+    pub client_id: String,
+    /// Owner epoch of the connection.
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
 }
 
 /// A CONNECT. Repeating it changes nothing, because the connection identifies it.

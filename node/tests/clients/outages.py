@@ -32,7 +32,7 @@ def voters(group):
 
 
 @contextlib.contextmanager
-def settled(directory, count=3, config="", replicas=3):
+def settled(directory, count=3, config="", replicas=3, session_groups=None):
     """Nodes by their numbers, when replicas and leaders are in their places."""
     def is_placed(seen):
         groups = seen["partitions"] + seen["session_groups"]
@@ -41,8 +41,9 @@ def settled(directory, count=3, config="", replicas=3):
                 and (replicas < 3 or len(voters(seen["meta_group"])) >= count - 1 + count % 2))
 
     cluster = Cluster(directory, count)
+    session_groups = session_groups or count
     for node in cluster.nodes:
-        node.config = f"partitions = {count}\nsession_groups = {count}\nworkers = 1\nreplicas = {replicas}\n{config}"
+        node.config = f"partitions = {count}\nsession_groups = {session_groups}\nworkers = 1\nreplicas = {replicas}\n{config}"
     try:
         cluster.start()
         until(lambda: all(is_placed(view(node)) for node in cluster.nodes))

@@ -168,11 +168,6 @@ ACCEPTED = {
         "The backlog belongs to the shared subscription (guarantee 7). So stored messages wait while all members are absent or "
         "at their Receive Maximum (4.9), even if a member then gets them at QoS 0.",
         [DURABLE, Subscribe("a", [Filter("$share/~/~/a")]), Drop("a"), PUBLISH, DURABLE]),
-    "returning-member": Accepted(
-        Reason.SPECIFICATION,
-        "A member that returns reaches its dispatcher shortly after its CONNACK. Until then, it can miss the QoS 0 messages of "
-        "other clients, which are delivered at most once (4.3.1).",
-        [Connect("b"), DURABLE, JOIN, *[Drop("a"), DURABLE, Publish("b", "~/a")] * 5]),
     "returned-to-share": Accepted(
         Reason.SPECIFICATION,
         "The unacknowledged QoS 1 messages of a member that disconnects go back to the shared subscription (4.8.2), which tries "
@@ -194,11 +189,6 @@ ACCEPTED = {
         "An absent session gets stored messages even if it receives them at QoS 0, which is optional (4.1). The test sets "
         "`mqtt.queue_qos0_subscriptions = false`.",
         [DURABLE, Subscribe("a", [Filter("~/a")]), Drop("a"), PUBLISH, DURABLE]),
-    "qos0-after-connack": Accepted(
-        Reason.RELEASED,
-        "A weakness of Holdfast that QoS 0 permits (4.3.1): CONNACK does not wait until the subscriptions of a resumed session "
-        "are in place. Until then, it misses the QoS 0 messages of other clients. The test waits for an UNSUBACK first.",
-        [Connect("b", node=1), DURABLE, SUBSCRIBE, *[Drop("a"), DURABLE, Publish("b", "~/a")] * 10]),
     "qos0-behind-backlog": Accepted(
         Reason.GUARANTEE,
         "A QoS 0 message waits for the messages before it (guarantees 3 and 10). In mosquitto it overtakes those that wait for "

@@ -61,8 +61,6 @@ class Session:
         # A will that has a Will Delay Interval, and that is not cancelled.
         self.delayed_will: Will | None = None
         self.subscriptions: dict[str, Subscription] = {}
-        # Those that are older than the present connection.
-        self.resumed_filters: set[str] = set()
         # By mosquitto's Packet Identifier, which it does not use twice within a script.
         self.known: dict[int, Delivery] = {}
         # The copies that a message stands for when it is sent again. Those at QoS 0 are not repeated.
@@ -84,7 +82,6 @@ class Session:
         self.options = options
         self.is_durable = options.is_durable
         self.delayed_will = options.will if options.delays_will else None
-        self.resumed_filters = set(self.subscriptions)
         # Mosquitto sends them again.
         self.waiting.clear()
 
@@ -209,9 +206,6 @@ class Session:
         cannot_receive = self.is_full(client) if client.connection.is_open else self.is_durable
         if cannot_receive and is_stored and any(min(share.qos, message.qos) == 0 for share in shares):
             self.allowances.skip_step("backlog-of-share")
-        is_rejoining = client.connection.is_open and any(share.text in self.resumed_filters for share in shares)
-        if is_rejoining and not is_stored and message.client != self.options.client:
-            self.allowances.skip_step("returning-member")
 
     def end_step(self) -> list[list[Packet]]:
         """The sequences of messages whose order is promised."""

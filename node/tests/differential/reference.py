@@ -28,7 +28,6 @@ from .steps import (
     Send,
     Step,
     Subscribe,
-    Unsubscribe,
 )
 
 # The observer sees every message. So a step has a visible end even if no client of the script gets its message.
@@ -93,10 +92,6 @@ class Player:
         if not self.is_possible(first_step(step)):
             return
         yield self.turn(step)
-        session = self.mosquitto.sessions.get(step.client)
-        resumes_subscriptions = isinstance(step, Connect) and session and session.subscriptions
-        if resumes_subscriptions and self.mosquitto.allowances.use("qos0-after-connack"):
-            yield self.turn(Unsubscribe(step.client, ["~/none"]))
 
     def is_possible(self, step: Step) -> bool:
         if isinstance(step, Open):

@@ -6,6 +6,8 @@
 //! 2. The leader has this node's filters, for QoS 0 and for the feed. The start is the higher of the end and the offset
 //!    from which the feed is matched with these filters, however long the other partitions take.
 //! 3. The workers have got the feed up to the start.
+//!
+//! A round that takes long tells its waiters which partitions are open, so that they can go on in the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,11 +25,16 @@ use crate::Hub;
 use crate::groups::reads::{READ_RETRY, READ_TIMEOUT};
 use crate::groups::table::Groups;
 use crate::peers::leader_queries::{self, LeaderQuery, QueryOrigin};
+use crate::worker_queues::WorkerQueues;
 
 /// Time that a round over all partitions counts for each leader that it asks: 50 ms for 128 of them.
 const QUERY_INTERVAL: Duration = Duration::from_micros(390);
 /// Sum of these times up to which such rounds start at once. Beyond it requests wait, and more of them share a round.
 const BURST: Duration = Duration::from_millis(100);
+/// Time after which a round reports its open partitions, and between two reports. A CONNACK waits nearly twice as long.
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
+/// Time after which a dispatcher no longer waits for a router. It has failed then, and its successor forwards everything at first.
+const ROUTERS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Current and requested rounds.
 #[derive(Debug, Default)]
@@ -50,11 +57,40 @@ pub(crate) enum Waiter {
     Session(ReplyTo),
     /// An operator adds a subscription for a client that is not connected here.
     Operator(Box<SubscriptionRequest>),
-    /// A reader of a worker that needs no start, only feeds with its filter. It waits without a time limit.
+    /// A reader of a worker that needs no start, only feeds or routers with its filter.
     Reader { worker: u32, reader: FeedReader },
 }
 
+/// What a round waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Goal {
+    /// The feeds are matched with the filters.
+    Feeds,
+    /// The routers of QoS 0 have the filters.
+    Routers,
+    /// Both, and the ends of the partitions are known.
+    Starts,
+}
+
+impl Goal {
+    fn timeout(self) -> Option<Duration> {
+        match self {
+            Self::Feeds => None,
+            Self::Routers => Some(ROUTERS_TIMEOUT),
+            Self::Starts => Some(READ_TIMEOUT),
+        }
+    }
+}
+
 impl Waiter {
+    fn goal(&self) -> Goal {
+        match self {
+            Self::Session(_) | Self::Operator(_) => Goal::Starts,
+            Self::Reader { reader: FeedReader::ShareQos0(_), .. } => Goal::Routers,
+            Self::Reader { .. } => Goal::Feeds,
+        }
+    }
+
     fn has_gone(&self) -> bool {
         matches!(self, Self::Reader { reader: FeedReader::Watcher(started), .. } if started.is_closed())
     }
@@ -64,10 +100,12 @@ impl Waiter {
 struct BarrierRound {
     /// Token of the reads; unique in this process.
     token: u64,
-    /// Time at which the round fails; `None` for a round of readers.
-    deadline: Option<Duration>,
+    goal: Goal,
     started_at: Duration,
     asked_at: Duration,
+    reported_at: Duration,
+    /// Number of open partitions that all waiters know; `None`: some were not told.
+    reported_open: Option<usize>,
     open: BTreeMap<Partition, OpenPartition>,
     /// By partition. Only those of covered partitions are starts.
     starts: Vec<u64>,
@@ -148,7 +186,7 @@ impl Barriers {
     /// The newest round stays: its filters include those of the earlier ones.
     fn merge_overdue(&mut self, now: Duration) {
         let is_overdue =
-            |round: &mut BarrierRound| round.deadline.is_none() && now > round.started_at + READ_TIMEOUT;
+            |round: &mut BarrierRound| round.goal == Goal::Feeds && now > round.started_at + READ_TIMEOUT;
         let mut overdue: Vec<BarrierRound> = self.rounds.extract_if(.., is_overdue).collect();
         overdue.sort_by_key(|round| round.token);
         let mut merged: BTreeMap<Vec<Partition>, BarrierRound> = BTreeMap::new();
@@ -158,6 +196,7 @@ impl Barriers {
             if let Some(mut earlier) = merged.remove(&partitions) {
                 earlier.waiters.append(&mut round.waiters);
                 round.waiters = earlier.waiters;
+                round.reported_open = round.reported_open.filter(|open| earlier.reported_open == Some(*open));
             }
             merged.insert(partitions, round);
         }
@@ -178,6 +217,10 @@ impl BarrierRound {
         }
         self.open.retain(|&partition, open| {
             let (group, sink) = (partition.group(), &feeds.sinks[partition.index()]);
+            let is_routed = || feeds.local.is_known(partition, open.version);
+            if self.goal == Goal::Routers {
+                return !is_routed();
+            }
             match open.end {
                 End::ReadIndex if repeat => groups.engine.read_index(group, self.token),
                 // A row without a leader may still have the term of a former one.
@@ -201,9 +244,32 @@ impl BarrierRound {
             let (End::Offset(end), Some(complete_from)) = (open.end, open.complete_from) else { return true };
             let start = end.max(complete_from);
             self.starts[partition.index()] = start;
-            !sink.has_reached(start)
-                || self.deadline.is_some() && !feeds.local.is_known(partition, open.version)
+            !sink.has_reached(start) || self.goal == Goal::Starts && !is_routed()
         });
+    }
+
+    /// Tells the sessions and dispatchers that have waited long which partitions are open, if that is news.
+    fn report_delay(&mut self, now: Duration, workers: &mut WorkerQueues) {
+        if now < self.reported_at + REPORT_INTERVAL || self.reported_open == Some(self.open.len()) {
+            return;
+        }
+        self.reported_at = now;
+        self.reported_open = Some(self.open.len());
+        let open: Arc<[Partition]> = self.open.keys().copied().collect();
+        let starts: Arc<[u64]> = self.starts.as_slice().into();
+        for waiter in &self.waiters {
+            let open = Arc::clone(&open);
+            match *waiter {
+                Waiter::Session(ReplyTo { worker, connection, tag }) => {
+                    let starts = Arc::clone(&starts);
+                    workers.send(worker, Event::BarrierDelayed { connection, tag, starts, open });
+                }
+                Waiter::Reader { worker, reader: FeedReader::Share(number) } => {
+                    workers.send(worker, Event::ShareFedExcept(number, open));
+                }
+                Waiter::Operator(_) | Waiter::Reader { .. } => {}
+            }
+        }
     }
 }
 
@@ -228,16 +294,16 @@ pub(crate) fn start_requested(hub: &mut Hub) {
         let asked = groups.route.all_partitions().filter(|partition| !groups.is_local(partition.group()));
         barriers.paced_until = barriers.paced_until.max(now) + QUERY_INTERVAL * asked.count() as u32;
     }
-    let requests = barriers.requests.drain(..);
-    let (readers, subscriptions) = requests.partition(|(waiter, _)| matches!(waiter, Waiter::Reader { .. }));
-    start_round(hub, readers, None);
-    start_round(hub, subscriptions, Some(READ_TIMEOUT));
+    let mut by_goal: BTreeMap<Goal, Vec<_>> = BTreeMap::new();
+    for (waiter, covers) in barriers.requests.drain(..) {
+        by_goal.entry(waiter.goal()).or_default().push((waiter, covers));
+    }
+    for (goal, requests) in by_goal {
+        start_round(hub, goal, requests);
+    }
 }
 
-fn start_round(hub: &mut Hub, requests: Vec<(Waiter, Vec<Cover>)>, timeout: Option<Duration>) {
-    if requests.is_empty() {
-        return;
-    }
+fn start_round(hub: &mut Hub, goal: Goal, requests: Vec<(Waiter, Vec<Cover>)>) {
     let mut covered = BTreeSet::new();
     for cover in requests.iter().flat_map(|(_, covers)| covers) {
         match cover {
@@ -251,7 +317,7 @@ fn start_round(hub: &mut Hub, requests: Vec<(Waiter, Vec<Cover>)>, timeout: Opti
     }
     let (token, now) = (hub.groups.read_index(&[]), hub.clock.monotonic());
     let (mut open, starts) = (BTreeMap::new(), hub.feeds.next_offsets().collect::<Vec<_>>());
-    let needs_ends = timeout.is_some() && !Fault::SkipReadIndex.is_in(hub.groups.fault);
+    let needs_ends = goal == Goal::Starts && !Fault::SkipReadIndex.is_in(hub.groups.fault);
     for partition in covered {
         let end = if needs_ends {
             ask_for_end(hub, partition, token)
@@ -262,14 +328,15 @@ fn start_round(hub: &mut Hub, requests: Vec<(Waiter, Vec<Cover>)>, timeout: Opti
         open.insert(partition, OpenPartition { end, version, complete_from: None });
     }
     let waiters = requests.into_iter().map(|(waiter, _)| waiter).collect();
-    let deadline = timeout.map(|timeout| now + timeout);
     if let Some(serving) = &mut hub.serving {
         serving.barriers.merge_overdue(now);
         serving.barriers.rounds.push(BarrierRound {
             token,
-            deadline,
+            goal,
             started_at: now,
             asked_at: now,
+            reported_at: now,
+            reported_open: None,
             open,
             starts,
             waiters,
@@ -315,11 +382,11 @@ pub(crate) fn finish(hub: &mut Hub) -> Vec<(SubscriptionRequest, Arc<[u64]>)> {
     let has_ended = |round: &mut BarrierRound| {
         let now = clock.monotonic();
         round.advance(now, groups, feeds);
-        round.open.is_empty() || round.deadline.is_some_and(|deadline| now > deadline)
+        round.open.is_empty() || round.goal.timeout().is_some_and(|timeout| now > round.started_at + timeout)
     };
     let mut of_operators = Vec::new();
     for round in rounds.extract_if(.., has_ended) {
-        if **last_starts != *round.starts {
+        if round.goal == Goal::Starts && **last_starts != *round.starts {
             *last_starts = round.starts.into();
         }
         for waiter in round.waiters {
@@ -335,12 +402,18 @@ pub(crate) fn finish(hub: &mut Hub) -> Vec<(SubscriptionRequest, Arc<[u64]>)> {
                 (Waiter::Reader { reader: FeedReader::Share(number), worker }, _) => {
                     workers.send(worker, Event::ShareFed(number));
                 }
+                (Waiter::Reader { reader: FeedReader::ShareQos0(number), worker }, _) => {
+                    workers.send(worker, Event::ShareRouted(number));
+                }
                 // The reader may have gone.
                 (Waiter::Reader { reader: FeedReader::Watcher(started), .. }, _) => {
                     started.send(()).unwrap_or(())
                 }
             }
         }
+    }
+    for round in rounds {
+        round.report_delay(clock.monotonic(), workers);
     }
     of_operators
 }
@@ -363,9 +436,11 @@ mod tests {
             let open = OpenPartition { end: End::Offset(0), version: token, complete_from: None };
             barriers.rounds.push(BarrierRound {
                 token,
-                deadline: None,
+                goal: Goal::Feeds,
                 started_at: Duration::ZERO,
                 asked_at: Duration::ZERO,
+                reported_at: Duration::ZERO,
+                reported_open: None,
                 open: BTreeMap::from([(Partition::new(partition), open)]),
                 starts: Vec::new(),
                 waiters: vec![Waiter::Reader { worker: 0, reader }],

@@ -8,3 +8,4 @@ pub(crate) mod succession;
 pub(crate) mod role_quotas;
 pub(crate) mod session_limit;
 pub(crate) mod outbox;
+mod held_events;

@@ -17,13 +17,14 @@ use holdfast_node_base::metrics::{Dropped, Limited};
 use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_channel::event_message::EventMessage;
 use holdfast_node_integration::topic_rules::{MESSAGE_WORK_MAX, Sender};
-use holdfast_node_state::meta::ORDER_LEVEL;
+use holdfast_node_state::meta::{ORDER_LEVEL, RESUME_REPORTS_LEVEL};
 use holdfast_node_state::partition::{CommandKind, Forget};
 use holdfast_node_state::session::event::{Connected, ConnectionEvent, TAKEN_OVER};
 use holdfast_node_state::session::op::{Kind, OutboxDone, ShareLeave};
 use holdfast_node_state::session::outbox::Task;
 use holdfast_node_state::session::record::Will;
 
+use super::held_events::HeldEvents;
 use crate::credentials::WillCredentials;
 use crate::groups::state_machines::StateMachines;
 use crate::groups::table::Groups;
@@ -46,6 +47,10 @@ pub(crate) struct OutboxProgress {
     deferred: BTreeMap<GroupId, u64>,
     /// Monotonic time from which they may be started.
     not_before: Duration,
+    /// The events that `started` has passed, and that wait for a CONNACK.
+    held: BTreeMap<GroupId, HeldEvents>,
+    /// Monotonic time at which this turn began.
+    now: Duration,
     /// Work of topic rules for wills in this interval. Above a limit the next wills wait, so that the hub stays responsive.
     rule_work: usize,
     pub(crate) wills: WillCredentials,
@@ -57,6 +62,8 @@ impl OutboxProgress {
             started: vec![0; usize::from(route.session_groups())],
             deferred: BTreeMap::new(),
             not_before: Duration::ZERO,
+            held: BTreeMap::new(),
+            now: Duration::ZERO,
             rule_work: 0,
             wills: WillCredentials::default(),
         }
@@ -66,6 +73,15 @@ impl OutboxProgress {
     pub(crate) fn restart(&mut self, group: GroupId) {
         self.started[StateMachines::session_index(group)] = 0;
         self.deferred.remove(&group);
+        self.held.remove(&group);
+    }
+
+    /// A resumed session has got its CONNACK, so its `connected` event may be started.
+    pub(crate) fn session_resumed(&mut self, client_id: &str, epoch: u64, groups: &Groups) {
+        let group = groups.route.session_group(client_id);
+        if groups.leads(group) {
+            self.held.entry(group).or_default().report(client_id, epoch);
+        }
     }
 
     /// Starts the new entries in the outbox of `group`, if it is a session group that this node leads. Lifecycle events alone
@@ -88,14 +104,23 @@ impl OutboxProgress {
 
     /// Monotonic time at which [`OutboxProgress::start_events`] is due; `None`: no event waits.
     pub(crate) fn events_due_at(&self) -> Option<Duration> {
-        (!self.deferred.is_empty()).then_some(self.not_before)
+        let deferred = (!self.deferred.is_empty()).then_some(Duration::ZERO);
+        let first = self.held.values().filter_map(HeldEvents::due_at).chain(deferred).min()?;
+        Some(first.max(self.not_before))
     }
 
     /// Starts the lifecycle events that wait, if they are due.
     pub(crate) fn start_events(&mut self, now: Duration, groups: &Groups, proposals: &mut ProposalQueue) {
+        self.now = now;
         if self.events_due_at().is_some_and(|due| due <= now) {
             self.not_before = now + EVENTS_INTERVAL;
             self.rule_work = 0;
+            self.held.retain(|group, _| groups.leads(*group));
+            for (group, held) in &mut self.held {
+                while let Some(number) = held.take_due(now) {
+                    push_event((*group, number), held, groups, proposals);
+                }
+            }
             for group in std::mem::take(&mut self.deferred).into_keys().filter(|group| groups.leads(*group)) {
                 self.start_all(group, groups, proposals);
             }
@@ -117,6 +142,10 @@ impl OutboxProgress {
                 break;
             }
             self.started[at] = number;
+            let held = self.held.entry(group).or_default();
+            if let Some(earlier) = held.take_of(&entry.client_id) {
+                push_event((group, earlier), held, groups, proposals);
+            }
             match &entry.task {
                 Some(Task::Will(_)) if Fault::DropWill.is_in(groups.fault) && number % 3 == 0 => {
                     proposals.push_op(group, Kind::OutboxDone(OutboxDone { number }), OnApplied::Nothing);
@@ -131,7 +160,11 @@ impl OutboxProgress {
                     self.rule_work += push_will(&entry.client_id, will, token, group, groups, proposals);
                 }
                 Some(Task::Event(event)) => {
-                    push_event(&entry.client_id, event, (group, number), groups.route, proposals)
+                    let is_held = awaits_connack(&entry.client_id, event, groups)
+                        && held.hold(number, &entry.client_id, event.epoch, self.now);
+                    if !is_held {
+                        push_event((group, number), held, groups, proposals);
+                    }
                 }
                 Some(Task::LeaveShare(leave)) => {
                     let to = groups.route.session_group(&leave.share);
@@ -207,20 +240,28 @@ fn push_forgets(group: GroupId, partition: Partition, ended: &[(u64, u64)], prop
     }
 }
 
+/// Whether an event says that a session is resumed by a connection that still owns it, and whose node will report its CONNACK.
+fn awaits_connack(client_id: &str, event: &ConnectionEvent, groups: &Groups) -> bool {
+    let sessions = groups.sessions(client_id);
+    event.connected.is_some_and(|connected| connected.session_present)
+        && groups.meta().allows_level(RESUME_REPORTS_LEVEL)
+        && sessions.get(client_id).is_some_and(|record| {
+            record.core.epoch == event.epoch && sessions.live_owner(&record.core).is_some()
+        })
+}
+
 /// Proposes a lifecycle event. `origin` is its session group and its number there.
-fn push_event(
-    client_id: &str,
-    event: &ConnectionEvent,
-    origin: (GroupId, u64),
-    route: Routing,
-    proposals: &mut ProposalQueue,
-) {
+fn push_event(origin: (GroupId, u64), held: &HeldEvents, groups: &Groups, proposals: &mut ProposalQueue) {
     let (group, number) = origin;
-    event_message(client_id, event).write(|record| {
-        // Every leader proposes the open entries in order, so the partition has all lower ones before this one.
-        let token = Token { incarnation: u64::from(group.get()) << 48, token: number, lowest_open: number };
+    // A former leader may have completed an event while it was held.
+    let Some(entry) = groups.machines.sessions_of(group).outbox().get(number) else { return };
+    let Some(Task::Event(event)) = &entry.task else { return };
+    // Every leader proposes the open entries in order, so the partition has all lower ones before this one, except those held.
+    let lowest_open = held.lowest().map_or(number, |lowest| lowest.min(number));
+    event_message(&entry.client_id, event).write(|record| {
+        let token = Token { incarnation: u64::from(group.get()) << 48, token: number, lowest_open };
         proposals.push_from_outbox(
-            route.partition_of_slot(record.slot),
+            groups.route.partition_of_slot(record.slot),
             &Record { token: Some(token), ..record },
             origin,
         );

@@ -6,6 +6,7 @@ use holdfast_codec::ReasonCode;
 use holdfast_log::{GroupId, NodeId};
 use holdfast_node_base::fault::Fault;
 use holdfast_node_channel::{self as channel, ConnectionKey, DrainId, Released};
+use holdfast_node_state::meta::RESUME_REPORTS_LEVEL;
 use holdfast_node_state::partition::CommandKind;
 use holdfast_node_state::producer::ProducerEpoch;
 use holdfast_node_state::session::op::{Attach, Forget, Kind};
@@ -21,7 +22,7 @@ use crate::peers::link::Peers;
 use crate::peers::peer_message::PeerMessageKind;
 use crate::proposals::on_commit::{OnApplied, OnCommit};
 use crate::worker_queues::WorkerQueues;
-use holdfast_node_takeover::message::{Batch, ConnectRefusal};
+use holdfast_node_takeover::message::{Batch, ConnectRefusal, Resumed};
 use holdfast_node_takeover::{Action, Event, View};
 
 /// Time for which an operator's request waits for a leader.
@@ -67,6 +68,13 @@ impl View for HubView<'_> {
 /// A client has connected. `only_replaces`: it may only take the place of its own connection to this node.
 pub(crate) fn connect(hub: &mut Hub, attach: Box<Attach>, only_replaces: bool) {
     handle(hub, Event::Connect { attach, only_replaces });
+}
+
+/// A resumed session has got its CONNACK, which its `connected` event waits for.
+pub(crate) fn resumed(hub: &mut Hub, client_id: String, epoch: u64) {
+    if hub.groups.meta().allows_level(RESUME_REPORTS_LEVEL) {
+        handle(hub, Event::Resumed(Resumed { client_id, epoch }));
+    }
 }
 
 /// A connection has read its input. If it is not `open`, the leader waits for its `Detach`.
@@ -157,6 +165,11 @@ fn carry_out(hub: &mut Hub, action: Action) {
             send_to_worker(&mut hub.workers, owner, |connection| {
                 channel::Event::ConnectRefused(connection, reason)
             });
+        }
+        Action::PublishConnected(Resumed { client_id, epoch }) => {
+            if let Some(serving) = &mut hub.serving {
+                serving.outbox.session_resumed(&client_id, epoch, &hub.groups);
+            }
         }
         Action::DrainInput(owner, by) => {
             send_to_worker(&mut hub.workers, owner, |connection| channel::Event::DrainInput {

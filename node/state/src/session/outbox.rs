@@ -100,6 +100,12 @@ impl Outbox {
         })
     }
 
+    /// The entry with this number, if it is pending.
+    #[doc(hidden)]
+    pub fn get(&self, number: u64) -> Option<&Entry> {
+        self.entries.get(&number)
+    }
+
     /// Entries with numbers above `after`, in order.
     pub fn entries_after(&self, after: u64) -> impl Iterator<Item = (u64, &Entry)> {
         self.entries.range(after + 1..).map(|(number, entry)| (*number, entry))

@@ -314,6 +314,7 @@ impl Cluster {
             Action::GroupStale(_) => {
                 self.closed.extend(self.accepted.keys().filter(|owner| owner.node == node))
             }
+            Action::PublishConnected(_) => unreachable!("these tests report no resumed session"),
             Action::StopServing => drop(self.stopped.insert(node)),
         }
     }

@@ -1,10 +1,9 @@
 //! QoS 0 messages while leaders move as planned.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::common::client::{Client, Received};
+use crate::common::client::Client;
 use crate::common::cluster::Cluster;
 use crate::common::wire::Message;
 use crate::common::{Node, StopOnDrop, eventually, holdfast, request};
@@ -15,20 +14,7 @@ const TOPICS: usize = 32;
 const BURST_INTERVAL: Duration = Duration::from_millis(5);
 /// Enough to lie in session groups of every leader.
 const SHARES: usize = 8;
-const PROBE: &[u8] = b"probe";
 const END: &[u8] = b"end";
-
-/// A dispatcher may report its filter to the routers after the SUBACK of its first member.
-fn wait_for_dispatchers(publisher: &mut Client, member: &mut Client) {
-    let mut topics = BTreeSet::new();
-    eventually("each shared subscription gets QoS 0", || {
-        (0..SHARES).for_each(|topic| publisher.publish(&Message::new(&format!("plant/{topic}"), 0, PROBE)));
-        while let Received::Packet(packet) = member.receive(Duration::from_millis(50)) {
-            topics.insert(packet.message(5).topic);
-        }
-        topics.len() == SHARES
-    });
-}
 
 /// Publishes the numbers from 0 on, to one topic after the other. Returns their count.
 fn publish_numbers(publisher: &mut Client, stop: &AtomicBool) -> usize {
@@ -51,7 +37,7 @@ fn receive_numbers(mut subscriber: Client, mut topics: usize) -> Vec<usize> {
         let payload = subscriber.expect_message().payload;
         if payload == END {
             topics -= 1;
-        } else if payload != PROBE {
+        } else {
             numbers.push(String::from_utf8_lossy(&payload).parse().expect("a number"));
         }
     }
@@ -89,7 +75,6 @@ fn publish_during(move_leaders: impl FnOnce(&mut Cluster)) -> SharedNumbers {
     let mut member = cluster.node(1).clean(5, "member");
     (0..SHARES).for_each(|topic| member.subscribe(&format!("$share/crew/plant/{topic}"), 0));
     let mut publisher = cluster.node(0).clean(5, "speaks");
-    wait_for_dispatchers(&mut publisher, &mut member);
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let stop_on_drop = StopOnDrop(&stop);

@@ -7,13 +7,14 @@ use holdfast_log::{Entry, GroupId};
 use holdfast_node_base::metrics::{Connect, count_ack_timeouts};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{
-    ConnectionKey, Departure, Event, FeedEvent, Qos0Pause, ReadAnswer, Refused, ReplayPage, SelectedRecords,
+    ConnectionKey, Departure, Event, FeedEvent, Qos0Pause, ReadAnswer, Refused, ReplayPage, Request,
+    SelectedRecords,
 };
 use holdfast_node_state::partition::OwnedRetained;
 use holdfast_node_state::session::op::{Detach, Kind};
 use holdfast_node_state::session::{Attached, Outcome};
 
-use super::connect::handshake;
+use super::connect::{handshake, held_connacks};
 use super::context::awaited::Awaited;
 use super::delivery::arrivals;
 use super::delivery::broadcasts;
@@ -36,7 +37,7 @@ impl Worker {
             return change.deferred.push(event);
         }
         match event {
-            Event::BarrierPassed { .. } | Event::BarrierFailed { .. } => {
+            Event::BarrierPassed { .. } | Event::BarrierDelayed { .. } | Event::BarrierFailed { .. } => {
                 self.delivery.order.push_barrier(event)
             }
             event => self.dispatch(event),
@@ -80,11 +81,9 @@ impl Worker {
                 walks::change_access(self, change.into());
             }
             Event::OpCommitted { connection, tag, outcome } => self.op_committed(connection, tag, outcome),
-            Event::BarrierPassed { connection, tag, starts } => {
-                self.qos0.barrier_passed(&self.conns.env);
-                self.barrier_answered(connection, tag, Some(&starts));
-            }
-            Event::BarrierFailed { connection, tag } => self.barrier_answered(connection, tag, None),
+            event @ (Event::BarrierPassed { .. }
+            | Event::BarrierDelayed { .. }
+            | Event::BarrierFailed { .. }) => self.barrier_event(event),
             Event::ReportDelivery { boot } => self.cursors.report_requested(conns, delivery, boot),
             Event::Boot(boot) => self.boot_changed(boot),
             Event::GroupStale(group) => self.group_stale(group),
@@ -148,7 +147,9 @@ impl Worker {
             Event::ShareGroupReady(group, term) => dispatcher.group_ready(group, term),
             Event::MembersRequested(requests) => delivery.members.members_requested(conns, &requests),
             Event::ShareStarted(window) => dispatcher.start(env, tails, subscriptions, &window),
-            Event::ShareFed(number) => dispatcher.feeds_complete(env, tails, number),
+            Event::ShareFed(number) => dispatcher.feeds_complete(env, tails, number, &[]),
+            Event::ShareFedExcept(number, open) => dispatcher.feeds_complete(env, tails, number, &open),
+            Event::ShareRouted(number) => dispatcher.routers_informed(env, number),
             Event::ShareMember(member) => dispatcher.member_joined(env, tails, &member),
             Event::ShareMemberGone(gone) => dispatcher.member_gone(env, &gone),
             Event::ShareMemberLeft { share, client_id } => dispatcher.member_left(env, &share, &client_id),
@@ -168,6 +169,7 @@ impl Worker {
             Event::ShareJoined { connection, share } => {
                 delivery.members.registered(connection, &share);
                 self.requests.member_known(conns, delivery, connection, &share);
+                held_connacks::release_if_ready(conns, delivery, connection);
             }
             Event::ShareDoneRecorded { connection, done, share_hash } => {
                 delivery.share_done_recorded(conns, connection, done.into(), share_hash);
@@ -266,6 +268,7 @@ impl Worker {
         self.set_timer(key);
         self.conns.env.counters.connect(Connect::Accepted);
         client_log::connected(&mut self.conns, key, attached.session_present);
+        self.held_connacks.hold(&mut self.conns, key, attached);
         if !handshake::send_connack(&mut self.conns, key, &pending, attached) {
             // There is no DISCONNECT without a CONNACK before it [MQTT-3.14.0-1].
             return self.close(key, Close::Lost);
@@ -278,6 +281,7 @@ impl Worker {
             walks::follow_policy(self, key, &policy);
         }
         self.conns.follow_limits(key);
+        held_connacks::release_if_ready(&mut self.conns, &self.delivery, key);
     }
 
     /// The hub refuses a client whose CONNECT is being committed.
@@ -297,6 +301,11 @@ impl Worker {
             Detach { client_id: core.client_id.clone(), epoch: core.epoch, event, ..Detach::default() };
         let env = &mut self.conns.env;
         env.send_unanswered_op(env.context.route.session_group(&core.client_id), Kind::Detach(detach));
+        if held_connacks::has_waiting_event(attached) {
+            env.out
+                .requests
+                .push(Request::SessionResumed { client_id: core.client_id.clone(), epoch: core.epoch });
+        }
     }
 
     fn op_committed(&mut self, key: ConnectionKey, tag: u64, outcome: Result<Outcome, Refused>) {
@@ -342,25 +351,71 @@ impl Worker {
         }
     }
 
+    /// Handles an event about a barrier.
+    fn barrier_event(&mut self, event: Event) {
+        match event {
+            Event::BarrierPassed { connection, tag, starts } => {
+                self.barrier_answered(connection, tag, Some(&starts))
+            }
+            Event::BarrierDelayed { connection, tag, starts, open } => {
+                self.barrier_delayed(connection, tag, &starts, &open)
+            }
+            Event::BarrierFailed { connection, tag } => self.barrier_answered(connection, tag, None),
+            event => unreachable!("{event:?} concerns no barrier"),
+        }
+    }
+
     /// The hub has answered with the next offset of each partition; `None`: some partition has no leader.
     fn barrier_answered(&mut self, key: ConnectionKey, tag: u64, starts: Option<&Arc<[u64]>>) {
-        let (conns, delivery) = (&mut self.conns, &mut self.delivery);
-        // Loaded records may be newer than the retained messages that follow.
-        delivery.backlogs.rewind(conns, key);
-        conns.schedule_catch_up(key.slot);
-        let starts = starts.map(|starts| delivery.start_positions(starts));
-        match (Awaited::from_tag(tag), starts.as_ref()) {
-            (Some(Awaited::Restore), Some(starts)) => {
-                delivery::finish_restore(conns, delivery, key, starts);
-                self.requests.joining.insert_resumed(conns, key);
+        match (Awaited::from_tag(tag), starts) {
+            (Some(Awaited::Restore), Some(starts)) => self.continue_restore(key, starts, &[]),
+            (Some(Awaited::Restore), None) if self.is_restoring(key) => {
+                self.close(key, Close::ByBroker(ReasonCode::ServerBusy))
             }
-            (Some(Awaited::Restore), None) => self.close(key, Close::ByBroker(ReasonCode::ServerBusy)),
+            (Some(Awaited::Restore), None) => self.delivery.unconfirmed.ask_again(&mut self.conns, key),
             (Some(Awaited::Request { number }), starts) => {
+                let (conns, delivery) = (&mut self.conns, &mut self.delivery);
+                if starts.is_some() {
+                    self.qos0.barrier_passed(&conns.env);
+                }
+                // Loaded records may be newer than the retained messages that follow.
+                delivery.backlogs.rewind(conns, key);
+                conns.schedule_catch_up(key.slot);
+                let starts = starts.map(|starts| delivery.start_positions(starts));
                 let request = RequestKey { connection: key, number };
-                self.requests.starts_known(conns, delivery, request, starts);
+                self.requests.starts_known(conns, delivery, request, starts.as_ref());
             }
             (awaited, _) => unreachable!("{awaited:?} has no barrier"),
         }
+    }
+
+    /// A barrier still waits for the `open` partitions. A SUBSCRIBE needs all, but a resumed session goes on in the others.
+    fn barrier_delayed(&mut self, key: ConnectionKey, tag: u64, starts: &Arc<[u64]>, open: &[Partition]) {
+        if Awaited::from_tag(tag) == Some(Awaited::Restore)
+            && (!self.is_restoring(key) || delivery::can_restore_without(&mut self.conns, key, open))
+        {
+            self.continue_restore(key, starts, open);
+        }
+    }
+
+    /// Whether a connection has a resumed session whose subscriptions are not in place.
+    fn is_restoring(&mut self, key: ConnectionKey) -> bool {
+        self.conns.session(key).is_some_and(|session| session.requests.restoring.is_some())
+    }
+
+    /// The barrier of a resumed session has passed in all but the `open` partitions.
+    fn continue_restore(&mut self, key: ConnectionKey, starts: &Arc<[u64]>, open: &[Partition]) {
+        let is_restoring = self.is_restoring(key);
+        let (conns, delivery) = (&mut self.conns, &mut self.delivery);
+        self.qos0.barrier_passed(&conns.env);
+        if is_restoring {
+            let starts = delivery.start_positions(starts);
+            delivery::finish_restore(conns, delivery, key, &starts, open);
+            self.requests.joining.insert_resumed(conns, key);
+        } else {
+            delivery::confirm_partitions(conns, delivery, key, open);
+        }
+        held_connacks::release_if_ready(conns, delivery, key);
     }
 
     /// Entries came from the log.
@@ -440,6 +495,7 @@ impl Worker {
         self.delivery.shared_reads.release_late(&mut self.conns);
         self.publisher.budget.tick(&self.conns);
         self.requests.joining.remove_overdue(&mut self.conns);
+        self.held_connacks.release_overdue(&mut self.conns);
         self.conns.resume_limited();
         self.conns.resume_totals();
         // An assigned message may wait for the entry of a partition that is no longer local.
@@ -460,6 +516,7 @@ impl Worker {
     pub fn needs_each_tick(&self) -> bool {
         self.conns.has_rate_timers()
             || !self.delayed_connects.is_empty()
+            || !self.held_connacks.is_empty()
             || self.authentication.has_delayed_refusals()
             || self.conns.members().next().is_some()
             || self.dispatcher.has_shares()

@@ -43,6 +43,7 @@ use holdfast_node_state::session::op::Detach;
 
 use closing::ClosingConnections;
 use connect::authentication::Authentication;
+use connect::held_connacks::{self, HeldConnacks};
 use connect::rate_limit::DelayedConnects;
 use connection::connections::Connections;
 use connection::wheel::Wheel;
@@ -72,6 +73,7 @@ pub struct Worker {
     conns: Connections,
     authentication: Authentication,
     delayed_connects: DelayedConnects,
+    held_connacks: HeldConnacks,
     delivery: Delivery,
     catch_up: CatchUp,
     dispatcher: Dispatcher,
@@ -95,6 +97,7 @@ impl Worker {
             now: Now::default(),
             authentication: Authentication::default(),
             delayed_connects: DelayedConnects::default(),
+            held_connacks: HeldConnacks::default(),
             delivery: Delivery::new(&env),
             catch_up: CatchUp::default(),
             dispatcher: Dispatcher::new(route.session_groups()),
@@ -119,6 +122,7 @@ impl Worker {
     /// Swaps the slots of connections with output, or which are to be closed, into `into`, which must be empty.
     pub fn take_dirty(&mut self, into: &mut Vec<u32>) {
         self.conns.take_output(into);
+        self.held_connacks.keep_back(&mut self.conns, into);
         self.conns.capture_outputs(into);
     }
 
@@ -370,6 +374,7 @@ impl Worker {
 
     fn close_reported(&mut self, key: ConnectionKey, close: Close) {
         broadcasts::deliver_pending(&mut self.conns, &mut self.delivery, key.slot);
+        held_connacks::release(&mut self.conns, key);
         let Some(conn) = self.conns.get(key).filter(|conn| !conn.is_closing()) else { return };
         let has_connected = conn.has_connected();
         // The client may connect again as soon as it learns of the end, before its socket is removed.

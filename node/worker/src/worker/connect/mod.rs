@@ -4,5 +4,6 @@ pub(crate) mod authentication;
 pub(crate) mod admission;
 mod session_id;
 pub(crate) mod handshake;
+pub(crate) mod held_connacks;
 pub(crate) mod renewals;
 pub(crate) mod rate_limit;

@@ -161,6 +161,13 @@ pub struct PendingConnack {
     pub has_will: bool,
 }
 
+/// The CONNACK of a resumed session, until its subscriptions are in place.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HeldConnack {
+    /// Whether a `connected` event waits for it.
+    pub(crate) has_event: bool,
+}
+
 /// The last message of a SCRAM exchange.
 #[derive(Debug)]
 pub struct ScramProof {
@@ -316,6 +323,8 @@ pub struct Conn {
     pub keep_alive: KeepAlive,
     /// Time of its CONNECT: earlier QoS 0 messages are not for its session.
     pub qos0_cutoff: DeliveryCutoff,
+    /// `Some`: its output begins with a CONNACK that may not be written yet.
+    pub(crate) held_connack: Option<HeldConnack>,
     /// The last broadcast and the last change of access that its session has got.
     pub(crate) followed: Followed,
     /// `None`: its packets are not captured.
@@ -340,6 +349,7 @@ impl Conn {
             waker: None,
             keep_alive: KeepAlive { last_packet_at: second, limit: 0 },
             qos0_cutoff: DeliveryCutoff::default(),
+            held_connack: None,
             followed: Followed::default(),
             tap: None,
         }

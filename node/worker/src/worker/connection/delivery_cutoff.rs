@@ -21,6 +21,11 @@ impl DeliveryCutoff {
         Self { stamp: now.wall, expires_at: now.monotonic.saturating_add(ROUTING_MS_MAX) }
     }
 
+    /// Admits all that is routed from now on. The group time of a router may be a millisecond behind, and a CONNECT may take less.
+    pub(crate) fn admit_from(&mut self, now: Now) {
+        self.stamp = self.stamp.min(now.wall.saturating_sub(1));
+    }
+
     /// Whether a message that arrives now, and was routed at `stamp`, is for the previous owner.
     pub(crate) fn excludes(&self, stamp: u64, now: Now) -> bool {
         stamp < self.stamp && now.monotonic < self.expires_at
@@ -38,5 +43,15 @@ mod tests {
         assert!(cutoff.excludes(49_999, start) && !cutoff.excludes(50_000, start));
         let late = Now { monotonic: start.monotonic + ROUTING_MS_MAX, ..start };
         assert!(!cutoff.excludes(49_999, late), "the clock of its router is behind");
+    }
+
+    #[test]
+    fn a_connack_within_the_same_millisecond_admits_the_messages_of_a_router_that_is_one_behind() {
+        let start = Now { monotonic: 1_000, wall: 50_000 };
+        let mut cutoff = DeliveryCutoff::now(start);
+        cutoff.admit_from(Now { wall: 50_001, ..start });
+        assert!(cutoff.excludes(49_999, start));
+        cutoff.admit_from(start);
+        assert!(cutoff.excludes(49_998, start) && !cutoff.excludes(49_999, start));
     }
 }

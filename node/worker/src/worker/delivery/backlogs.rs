@@ -277,8 +277,8 @@ pub(super) fn hold_qos0(
     {
         return false;
     }
-    let (tails, is_short) =
-        (delivery.tails.ends_of(&session.outbound.lags), delivery.backlogs.bytes > BYTES_MAX);
+    let tails = delivery.tails.ends_of(&session.outbound.lags, delivery.unconfirmed.of(slot));
+    let is_short = delivery.backlogs.bytes > BYTES_MAX;
     with_backlog(conns, delivery, slot, |own, reader| {
         own.backlog.hold(reader, record, stamp, tails);
         if is_short {

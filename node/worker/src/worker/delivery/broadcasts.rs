@@ -240,6 +240,7 @@ pub(crate) fn session_of(event: &Event) -> Option<ConnectionKey> {
     match event {
         Event::OpCommitted { connection, .. }
         | Event::BarrierPassed { connection, .. }
+        | Event::BarrierDelayed { connection, .. }
         | Event::BarrierFailed { connection, .. }
         | Event::CloseConnection { connection, .. }
         | Event::ShareJoined { connection, .. }

@@ -13,6 +13,7 @@ pub(crate) mod broadcasts;
 mod session_reader;
 mod shared_reads;
 mod restore;
+mod unconfirmed;
 pub(crate) mod bridge_retained;
 mod holds;
 mod output;
@@ -57,7 +58,7 @@ pub(crate) use direct::take_direct_pubacks;
 pub(crate) use holds::{check_holds, replays_changed};
 pub(crate) use log_replay::{hold_newer_messages, log_page, positions};
 pub(crate) use resend::resends_read;
-pub(crate) use restore::{begin_restore, finish_restore};
+pub(crate) use restore::{begin_restore, can_restore_without, confirm_partitions, finish_restore};
 pub(crate) use retained_replay::retained_page;
 
 /// Delivery to the sessions of one worker.
@@ -66,6 +67,7 @@ pub(crate) struct Delivery {
     pub(crate) tails: Tails,
     pub(crate) members: MemberSide,
     pub(crate) watchers: Watchers,
+    pub(crate) unconfirmed: unconfirmed::UnconfirmedPartitions,
     queues: Qos0Queues,
     large: LargeOutputs,
     holds: Holds,
@@ -108,6 +110,7 @@ impl Delivery {
             tails: Tails::new(usize::from(route.partitions()), env.settings.tail_bytes_max),
             members: MemberSide::new(route.session_groups()),
             watchers: Watchers::default(),
+            unconfirmed: Default::default(),
             queues: Qos0Queues::default(),
             large: LargeOutputs::default(),
             holds: Holds::default(),
@@ -266,6 +269,9 @@ impl Delivery {
         if conns.at(receiver.slot).is_some_and(|conn| conn.qos0_cutoff.excludes(stamp, now)) {
             return conns.env.counters.dropped(Dropped::Disconnected);
         }
+        if self.unconfirmed.has_topic(receiver.slot, conns.env.context.route, record.topic) {
+            return conns.env.counters.dropped(Dropped::NoLeader);
+        }
         let may_follow_backlog = record.order.awaits() >= Awaits::Committed || self.backlogs.has_qos0();
         if may_follow_backlog && backlogs::hold_qos0(conns, self, receiver.slot, record, stamp) {
             return;
@@ -389,6 +395,7 @@ impl Delivery {
     pub(crate) fn forget_output(&mut self, conns: &mut Connections, slot: u32) {
         self.queues.remove(conns, slot);
         self.holds.remove(slot);
+        self.unconfirmed.remove(slot);
         self.backlogs.remove(slot);
         self.large.remove(slot);
         if let Some(open) = conns.open_at(slot).filter(|open| open.session.outbound.window.is_shrunk()) {

@@ -23,18 +23,24 @@ use crate::worker::connection::conn::List;
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::awaited::Awaited;
 
-/// Sends PUBRELs again at once, and asks the log reader for the messages whose PUBLISH is sent again.
-pub(super) fn request_resends(sender: &mut SessionSender<'_>) {
+/// Sends the PUBRELs of a resumed session again.
+pub(super) fn resend_pubrels(sender: &mut SessionSender<'_>) {
     let outbound = &sender.open.session.outbound;
     let released = outbound.flights().filter(|flight| flight.step == Step::Released);
     let released: Vec<u16> = released.map(|flight| flight.packet_id).collect();
+    for packet_id in released {
+        sender.send_pubrel(packet_id, ReasonCode::Success);
+    }
+}
+
+/// Asks the log reader for the messages whose PUBLISH is sent again, in the partitions whose barrier `has_passed`.
+pub(super) fn request_resends(sender: &mut SessionSender<'_>, has_passed: impl Fn(&Partition) -> bool) {
+    let outbound = &sender.open.session.outbound;
     let mut wanted: BTreeMap<u16, Vec<u64>> = BTreeMap::new();
     for flight in outbound.flights().filter(|flight| flight.step == Step::Published) {
         wanted.entry(flight.partition).or_default().push(flight.offset);
     }
-    for packet_id in released {
-        sender.send_pubrel(packet_id, ReasonCode::Success);
-    }
+    wanted.retain(|partition, _| has_passed(&Partition::new(*partition)));
     for (partition, mut offsets) in wanted {
         offsets.sort_unstable();
         sender.open.env.out.reads.push(ReadRequest {

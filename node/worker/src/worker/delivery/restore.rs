@@ -6,20 +6,22 @@ use std::sync::Arc;
 
 use holdfast_codec::{Qos, SubscribeOptions, TopicFilter};
 use holdfast_node_base::fault::Fault;
-use holdfast_node_base::routing::Cover;
+use holdfast_node_base::routing::{Cover, Partition};
 use holdfast_node_base::topic::bridge_state::reads_statistics;
 use holdfast_node_channel::{ConnectionKey, Request};
-use holdfast_node_session::{RestoringSession, Subscription};
+use holdfast_node_session::{Lag, RestoringSession, Session, Step, Subscription};
 use holdfast_node_state::session::Attached;
 use holdfast_node_state::session::op::{Kind, Subscribe, Unsubscribe};
-use holdfast_node_state::session::record::Positions;
+use holdfast_node_state::session::order::Ahead;
+use holdfast_node_state::session::record::{Position, Positions};
 
 use super::Delivery;
 use super::bridge_retained::mark_backlog;
 use super::holds::replays_changed;
 use super::log_replay::hold_newer_messages;
-use super::resend::request_resends;
+use super::resend::{request_resends, resend_pubrels};
 use crate::worker::connection::connections::Connections;
+use crate::worker::connection::open::OpenConnection;
 use crate::worker::context::awaited::Awaited;
 use crate::worker::context::environment::Environment;
 use crate::worker::shared;
@@ -72,38 +74,62 @@ fn subscriptions(env: &Environment, attached: &Attached) -> Vec<Subscription> {
     parsed.collect()
 }
 
-/// The next offset of each partition is known: puts the subscriptions in place and continues from the record.
+/// Whether a session can go on although the next offsets of the `open` partitions are not known. It cannot if it needs them as the
+/// starts of its subscriptions.
+pub(crate) fn can_restore_without(conns: &mut Connections, key: ConnectionKey, open: &[Partition]) -> bool {
+    let Some(OpenConnection { session, env, .. }) = conns.open_at(key.slot) else { return false };
+    let Some(restoring) = &session.requests.restoring else { return false };
+    let needs_open_end = |subscription: &Subscription| {
+        let covers = env.context.route.covers(subscription.plain());
+        let needs_ends = lacks_starts(subscription) || skips_backlog(env, session, subscription);
+        needs_ends && open.iter().any(|partition| covers.contains(*partition))
+    };
+    // An integration gets QoS 0 from the log, so it loses nothing by the wait.
+    session.client.integration.is_none() && !restoring.subscriptions.iter().any(needs_open_end)
+}
+
+/// Up to feature level 6 a filter such as `$aws/#` read no partition.
+fn lacks_starts(subscription: &Subscription) -> bool {
+    subscription.filter.starts_with('$') && subscription.starts.as_ref().is_some_and(Positions::is_empty)
+}
+
+/// Whether a subscription gets nothing that was stored before the return of its client.
+fn skips_backlog(env: &Environment, session: &Session, subscription: &Subscription) -> bool {
+    let skips_qos0 = !env.settings.queue_qos0_subscriptions && subscription.qos() == Qos::AtMostOnce;
+    let is_of_client = session.client.integration.is_none() && !subscription.is_shared();
+    is_of_client && (skips_qos0 || reads_statistics(subscription.plain()))
+}
+
+/// The next offset of each partition is known, except of the `open` ones: puts the subscriptions in place and continues from the
+/// record.
 pub(crate) fn finish_restore(
     conns: &mut Connections,
     delivery: &mut Delivery,
     key: ConnectionKey,
     starts: &Positions,
+    open: &[Partition],
 ) {
     let Some(session) = conns.session(key) else { return };
     let Some(restoring) = session.requests.restoring.take() else { return };
     let RestoringSession { subscriptions, positions, ahead } = *restoring;
     mark_backlog(session, starts);
     let is_client = session.client.integration.is_none();
-    let skips_missed_qos0 = is_client && !conns.env.settings.queue_qos0_subscriptions;
     let route = conns.env.context.route;
     let mut next: BTreeMap<u16, u64> = BTreeMap::new();
     for mut subscription in subscriptions {
         if subscription.is_shared() {
             let filter = Arc::clone(&subscription.filter);
+            let starts = starts_of_share(&subscription, starts, open);
             delivery.subscriptions.put(conns, key, subscription);
-            shared::rejoin(conns, key, &filter, starts);
+            shared::rejoin(conns, key, &filter, &starts);
             continue;
         }
         let covers = route.covers(subscription.plain());
         let has_no_backlog = is_client && reads_statistics(subscription.plain());
-        if covers != Cover::None
-            && !has_no_backlog
-            && subscription.filter.starts_with('$')
-            && subscription.starts.as_ref().is_some_and(Positions::is_empty)
-        {
+        if covers != Cover::None && !has_no_backlog && lacks_starts(&subscription) {
             start_now(conns, key, &mut subscription, starts.covered(covers));
         }
-        if has_no_backlog || skips_missed_qos0 && subscription.qos() == Qos::AtMostOnce {
+        if conns.open_at(key.slot).is_some_and(|open| skips_backlog(open.env, open.session, &subscription)) {
             // The record keeps the old starts, because each return moves them anew.
             subscription.starts = Some(starts.covered(covers));
         }
@@ -115,13 +141,52 @@ pub(crate) fn finish_restore(
         }
         delivery.subscriptions.put(conns, key, subscription);
     }
+    start_lags(conns, delivery, key, next, &ahead, open);
+    delivery.members.withdraw_flights(conns, key);
+    hold_newer_messages(conns, delivery, key.slot);
+    conns.open_session(key).outbound.commit.restoring = false;
+    start_resends(conns, delivery, key, open);
+    conns.window_changed(key.slot);
+    replays_changed(delivery, conns, key.slot);
+    conns.resume_reading(key);
+}
+
+/// The offsets at which a shared subscription begins if its first join was interrupted: those of the barrier, and in the `open`
+/// partitions those of the SUBSCRIBE.
+fn starts_of_share(subscription: &Subscription, barrier: &Positions, open: &[Partition]) -> Positions {
+    if open.is_empty() {
+        return barrier.clone();
+    }
+    let start_in = |end: Position| {
+        let is_open = open.iter().any(|partition| u32::from(partition.get()) == end.partition);
+        let recorded =
+            subscription.starts.as_ref().filter(|_| is_open).and_then(|own| own.get(end.partition));
+        Position { next: recorded.unwrap_or(end.next), ..end }
+    };
+    barrier.iter().map(start_in).collect()
+}
+
+/// Lets a session lag where its `next` offset is below the tail, and in the `open` partitions.
+fn start_lags(
+    conns: &mut Connections,
+    delivery: &mut Delivery,
+    key: ConnectionKey,
+    next: BTreeMap<u16, u64>,
+    ahead: &[Ahead],
+    open: &[Partition],
+) {
     let forget = Fault::ForgetCursor.is_in(conns.env.settings.fault);
     for (partition, next) in next {
-        if !forget && next < delivery.tails.next(partition) {
+        if open.contains(&Partition::new(partition)) {
+            conns.open_session(key).outbound.lags.push(Lag::stalled(partition, next));
+            delivery.unconfirmed.insert(key.slot, Partition::new(partition));
+        } else if !forget && next < delivery.tails.next(partition) {
             conns.start_lag(key.slot, partition, next);
-            if let Some(ahead) = ahead.iter().find(|ahead| ahead.partition == u32::from(partition)) {
-                delivery.backlogs.of(key.slot).set_ahead(partition, ahead.ranges().collect());
-            }
+        } else {
+            continue;
+        }
+        if let Some(ahead) = ahead.iter().find(|ahead| ahead.partition == u32::from(partition)) {
+            delivery.backlogs.of(key.slot).set_ahead(partition, ahead.ranges().collect());
         }
     }
     for lag in &mut conns.open_session(key).outbound.lags {
@@ -129,18 +194,46 @@ pub(crate) fn finish_restore(
         lag.prefers_index = true;
         lag.is_resumed = true;
     }
-    delivery.members.withdraw_flights(conns, key);
-    hold_newer_messages(conns, delivery, key.slot);
-    conns.open_session(key).outbound.commit.restoring = false;
-    if let Some(mut sender) = delivery.sender_of(conns, key) {
-        request_resends(&mut sender);
-    }
-    conns.window_changed(key.slot);
-    replays_changed(delivery, conns, key.slot);
-    conns.resume_reading(key);
 }
 
-/// Gives starts to a subscription that has none: up to feature level 6 a filter such as `$aws/#` read no partition.
+/// Begins to send the unfinished messages again. Those of the `open` partitions are read later, and the others keep their order.
+fn start_resends(conns: &mut Connections, delivery: &mut Delivery, key: ConnectionKey, open: &[Partition]) {
+    let unfinished =
+        conns.open_session(key).outbound.flights().filter(|flight| flight.step == Step::Published);
+    for partition in
+        unfinished.map(|flight| Partition::new(flight.partition)).filter(|one| open.contains(one))
+    {
+        delivery.unconfirmed.insert(key.slot, partition);
+    }
+    if let Some(mut sender) = delivery.sender_of(conns, key) {
+        resend_pubrels(&mut sender);
+        request_resends(&mut sender, |partition| !open.contains(partition));
+    }
+}
+
+/// A later report of the barrier leaves only the `open` partitions: the session reads on in those that have passed since.
+pub(crate) fn confirm_partitions(
+    conns: &mut Connections,
+    delivery: &mut Delivery,
+    key: ConnectionKey,
+    open: &[Partition],
+) {
+    let Some(session) = conns.session(key) else { return };
+    let passed = delivery.unconfirmed.take_passed(key.slot, open);
+    for lag in session.outbound.lags.iter_mut().filter(|lag| passed.contains(&Partition::new(lag.partition)))
+    {
+        lag.reading = false;
+        lag.fed_from = delivery.tails.next(lag.partition);
+    }
+    // While resends wait no new flight begins, so all flights are those of the last connection.
+    let has_resends = !session.outbound.resend.is_empty();
+    if let Some(mut sender) = delivery.sender_of(conns, key).filter(|_| has_resends) {
+        request_resends(&mut sender, |partition| passed.contains(partition));
+    }
+    conns.schedule_catch_up(key.slot);
+}
+
+/// Gives starts to a subscription that has none.
 fn start_now(
     conns: &mut Connections,
     key: ConnectionKey,

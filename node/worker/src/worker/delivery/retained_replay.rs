@@ -21,6 +21,9 @@ const PREFETCH_HITS: usize = 16;
 
 /// Sends the retained messages that are here, as far as there is room, and asks for the next page.
 pub(super) fn replay_retained(conns: &mut Connections, delivery: &mut Delivery, slot: u32) {
+    if delivery.unconfirmed.holds_up_replay(conns, slot) {
+        return;
+    }
     while let Some(mut sender) = delivery.sender(conns, slot) {
         let session = &mut *sender.open.session;
         let Some(replay) = session.outbound.retained_replays.front() else { return };

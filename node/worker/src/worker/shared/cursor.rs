@@ -18,6 +18,8 @@ pub(super) struct ShareCursor {
     /// Number of the request with which the dispatcher waits until the feeds have its filter. Meanwhile the cursor stays
     /// at the committed offsets.
     pub(super) awaits_feeds: Option<u64>,
+    /// The partitions whose feeds lack its filter although it has begun to read. It lags there, at the committed offsets.
+    pub(super) unfed: Vec<Partition>,
     /// Partitions in which the dispatcher is behind the tail of its worker.
     pub(super) lags: Vec<Lag>,
     /// Partitions in which the committed window is ahead of the tail of this worker, with their next offsets.
@@ -44,24 +46,49 @@ impl ShareCursor {
         partitions: impl Iterator<Item = Partition>,
         tails: &Tails,
     ) -> Self {
-        let (mut lags, mut ahead_of_tail) = (Vec::new(), Vec::new());
-        for partition in partitions.map(Partition::get) {
-            let tail = tails.next(partition);
-            let next = position(committed, u32::from(partition)).unwrap_or(tail);
-            if next < tail {
-                lags.push(Lag { fed_from: tail, ..Lag::new(partition, next) });
-            } else if next > tail {
-                ahead_of_tail.push(LogPosition::new(partition, next));
-            }
-        }
-        Self {
+        let mut cursor = Self {
             awaits_feeds: None,
-            lags,
-            ahead_of_tail,
+            unfed: Vec::new(),
+            lags: Vec::new(),
+            ahead_of_tail: Vec::new(),
             assigned_earlier: BTreeSet::new(),
             committed: committed.to_vec(),
             has_committed: false,
             backlog: Some(Box::default()),
+        };
+        partitions.for_each(|partition| cursor.begin(partition.get(), tails));
+        cursor
+    }
+
+    /// Begins to read a partition at its committed offset, or else at the tail.
+    fn begin(&mut self, partition: u16, tails: &Tails) {
+        let tail = tails.next(partition);
+        let next = self.committed_in(partition.into()).unwrap_or(tail);
+        if next < tail {
+            self.lags.push(Lag { fed_from: tail, ..Lag::new(partition, next) });
+        } else if next > tail {
+            self.ahead_of_tail.push(LogPosition::new(partition, next));
+        }
+    }
+
+    /// Lets a new cursor stay at the committed offsets of partitions whose feeds lack the filter, while it reads the others.
+    pub(super) fn stay_in(&mut self, unfed: Vec<Partition>, tails: &Tails) {
+        for partition in unfed.iter().copied().map(Partition::get) {
+            self.lags.retain(|lag| lag.partition != partition);
+            self.ahead_of_tail.retain(|ahead| ahead.partition != partition);
+            let next = self.committed_in(partition.into()).unwrap_or(tails.next(partition));
+            self.lags.push(Lag::stalled(partition, next));
+        }
+        self.unfed = unfed;
+    }
+
+    /// Begins to read the unfed partitions that are no longer `open`.
+    pub(super) fn follow_late_feeds(&mut self, open: &[Partition], tails: &Tails) {
+        let fed: Vec<_> = self.unfed.extract_if(.., |partition| !open.contains(partition)).collect();
+        for partition in fed.into_iter().map(Partition::get) {
+            self.lags.retain(|lag| lag.partition != partition);
+            self.backlog().lag_started(partition);
+            self.begin(partition, tails);
         }
     }
 
@@ -92,7 +119,7 @@ impl ShareCursor {
     /// The offsets up to which the dispatcher has to read to have all records that are committed now.
     pub(super) fn unread_ends(&self, tails: &Tails) -> Vec<LogPosition> {
         if self.awaits_feeds.is_none() {
-            return tails.ends_of(&self.lags);
+            return tails.ends_of(&self.lags, &self.unfed);
         }
         // Neither lags nor tails are current yet, so it has to reach the end of each partition.
         let partitions = self.committed.iter().filter_map(|position| u16::try_from(position.partition).ok());
@@ -163,7 +190,11 @@ impl ShareCursor {
             ahead.extend(Ahead::new(partition, unread.ahead));
             Position { partition: u32::from(partition), next: unread.next }
         };
-        let mut next: Vec<Position> = partitions.map(Partition::get).map(next).collect();
+        // The tail of an unfed partition is out of date, so it is no place to begin.
+        let has_offset = |partition: &Partition| {
+            !cursor.unfed.contains(partition) || cursor.committed_in(partition.get().into()).is_some()
+        };
+        let mut next: Vec<Position> = partitions.filter(has_offset).map(Partition::get).map(next).collect();
         if self.awaits_feeds.is_some() {
             return self.committed.clone();
         }
@@ -214,6 +245,21 @@ mod tests {
         assert!(matches!(cursor.lags[..], [Lag { partition: 0, next: 4, fed_from: 9, .. }]));
         cursor.start_lag(1, 9);
         assert_eq!([0, 1, 2].map(|partition| cursor.next(partition, &tails(20))), [4, 9, 20]);
+    }
+
+    #[test]
+    fn a_cursor_reads_the_fed_partitions_and_stays_at_its_window_in_the_others() {
+        let committed = [(0, 4), (1, 5)].map(|(partition, next)| Position { partition, next });
+        let partitions = || (0..3).map(Partition::new);
+        let mut cursor = ShareCursor::new(&committed, partitions(), &tails(4));
+        cursor.stay_in(partitions().skip(1).collect(), &tails(4));
+        assert_eq!([0, 1, 2].map(|partition| cursor.follows_tail(partition)), [true, false, false]);
+        let window = cursor.commit(partitions(), &tails(7), &mut Vec::new());
+        assert_eq!(window, [Position { partition: 0, next: 7 }, committed[1]]);
+        cursor.follow_late_feeds(&[Partition::new(2)], &tails(8));
+        assert!(matches!(cursor.lags[1], Lag { partition: 1, next: 5, fed_from: 8, reading: false, .. }));
+        cursor.follow_late_feeds(&[], &tails(9));
+        assert!(cursor.follows_tail(2) && cursor.unfed.is_empty());
     }
 
     #[test]

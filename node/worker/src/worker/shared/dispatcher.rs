@@ -158,17 +158,34 @@ impl Dispatcher {
         subscriptions.add_dispatched(env, share.filter(), Subscriber::Share(at));
         subscriptions.await_feeds(env, share.filter(), FeedReader::Share(share.number));
         share.cursor.awaits_feeds = Some(share.number);
+        // A single node routes QoS 0 without the hub.
+        if !env.context.shared.is_single_node() {
+            subscriptions.await_feeds(env, share.filter(), FeedReader::ShareQos0(share.number));
+            share.awaiting_routers = Some(Vec::new());
+        }
         self.names.insert(Arc::clone(&share.name), at);
         self.shares[at] = Some(share);
     }
 
-    /// The feeds have the filter of a shared subscription from here on, so it begins to read.
-    pub(crate) fn feeds_complete(&mut self, env: &Environment, tails: &Tails, number: u64) {
-        let mut shares =
-            self.shares.iter_mut().enumerate().filter_map(|(at, share)| Some((at, share.as_mut()?)));
-        if let Some((at, share)) = shares.find(|(_, share)| share.cursor.awaits_feeds == Some(number)) {
-            share.follow_feeds(env.context.route, tails);
+    /// The feeds have the filter of a shared subscription from here on, so it begins to read all but the `open` partitions.
+    pub(crate) fn feeds_complete(
+        &mut self,
+        env: &Environment,
+        tails: &Tails,
+        number: u64,
+        open: &[Partition],
+    ) {
+        if let Some((at, share)) = self.started_as(number) {
+            share.follow_feeds(env.context.route, tails, open);
             self.schedule_read(at);
+        }
+    }
+
+    /// The routers of QoS 0 have the filter of a shared subscription, so its members may get their SUBACK or CONNACK.
+    pub(crate) fn routers_informed(&mut self, env: &mut Environment, number: u64) {
+        let Some((_, share)) = self.started_as(number) else { return };
+        for member in share.awaiting_routers.take().unwrap_or_default() {
+            MemberEvent::Joined(Arc::clone(&share.name)).send(env, member);
         }
     }
 
@@ -233,7 +250,10 @@ impl Dispatcher {
         if !share.member_joined(env, joined, tails) {
             return;
         }
-        MemberEvent::Joined(Arc::clone(&share.name)).send(env, joined.owner);
+        match &mut share.awaiting_routers {
+            Some(members) => members.push(joined.owner),
+            None => MemberEvent::Joined(Arc::clone(&share.name)).send(env, joined.owner),
+        }
         self.schedule_read(at);
     }
 
@@ -425,6 +445,12 @@ impl Dispatcher {
     fn find(&mut self, name: &str) -> Option<(usize, &mut SharedSubscription)> {
         let at = self.names.get(name).copied()?;
         Some((at, self.shares[at].as_mut()?))
+    }
+
+    fn started_as(&mut self, number: u64) -> Option<(usize, &mut SharedSubscription)> {
+        let mut shares =
+            self.shares.iter_mut().enumerate().filter_map(|(at, share)| Some((at, share.as_mut()?)));
+        shares.find(|(_, share)| share.first_number == number)
     }
 
     fn of_group(&self, group: GroupId) -> Vec<usize> {

@@ -72,9 +72,11 @@ impl SharedSubscription {
     ) -> bool {
         let env = &mut *context.env;
         let is_behind = !self.cursor.lags.is_empty() || self.cursor.awaits_feeds.is_some();
+        // A router that names this term has given the message to no other dispatcher, and its clock may be a little behind.
+        let is_for_previous = routed_term.is_none() && self.qos0_cutoff.excludes(stamp, env.now);
         if routed_term.is_some_and(|term| term != self.term.term) {
             env.counters.dropped(Dropped::LeaderMoved);
-        } else if self.qos0_cutoff.excludes(stamp, env.now) || self.members.is_empty() {
+        } else if is_for_previous || self.members.is_empty() {
             env.counters.dropped(Dropped::Disconnected);
         } else if self.orders_connections()
             && self.cursor.backlog().must_hold(record, is_behind, context.order)

@@ -41,6 +41,10 @@ pub(super) struct SharedSubscription {
     pub(super) term: DispatcherTerm,
     /// Number that no other shared subscription of this worker has had.
     pub(super) number: u64,
+    /// The number at its start, under which the hub answers. A reset keeps it.
+    pub(super) first_number: u64,
+    /// The members that learn of their registration when the routers of QoS 0 have the filter. `None`: they have it.
+    pub(super) awaiting_routers: Option<Vec<Owner>>,
     /// Start of this dispatcher: the previous one assigned earlier QoS 0 messages.
     pub(super) qos0_cutoff: DeliveryCutoff,
     pub(super) members: Members,
@@ -93,6 +97,8 @@ impl SharedSubscription {
             name,
             term,
             number,
+            first_number: number,
+            awaiting_routers: None,
             qos0_cutoff: DeliveryCutoff::now(env.now),
             members: Members::default(),
             cursor,
@@ -177,6 +183,7 @@ impl SharedSubscription {
     pub(super) fn reset(&mut self, number: u64, reset: &ShareReset, route: Routing, tails: &Tails) {
         self.number = number;
         let awaits_feeds = self.cursor.awaits_feeds;
+        let unfed = std::mem::take(&mut self.cursor.unfed);
         let mut next = reset.next.clone();
         // A reset to the start of a log must not pass the owed messages that cleaning has kept below it.
         let mut log_starts = BTreeMap::new();
@@ -188,6 +195,7 @@ impl SharedSubscription {
         let is_kept = |free: &LogPosition| Some(&free.offset) < log_starts.get(&free.partition.into());
         self.cursor = ShareCursor::new(&next, partitions(route, self.filter()), tails);
         self.cursor.awaits_feeds = awaits_feeds;
+        self.cursor.stay_in(unfed, tails);
         self.free.retain(|free| free.to.is_some() || free.message.is_given_up() || is_kept(&free.position));
         self.requested.clear();
         for position in self.held.keys().chain(self.free.iter().map(|free| &free.position)) {
@@ -196,9 +204,15 @@ impl SharedSubscription {
         self.dirty = true;
     }
 
-    /// The feeds have the filter from their present offsets on.
-    pub(super) fn follow_feeds(&mut self, route: Routing, tails: &Tails) {
-        self.cursor.follow_feeds(partitions(route, filter_of(&self.name)), tails);
+    /// The feeds have the filter from their present offsets on, except those of the `open` partitions.
+    pub(super) fn follow_feeds(&mut self, route: Routing, tails: &Tails, open: &[Partition]) {
+        let covered = || partitions(route, filter_of(&self.name));
+        if self.cursor.awaits_feeds.is_some() {
+            self.cursor.follow_feeds(covered(), tails);
+            self.cursor.stay_in(covered().filter(|partition| open.contains(partition)).collect(), tails);
+        } else {
+            self.cursor.follow_late_feeds(open, tails);
+        }
         self.dirty = true;
     }
 

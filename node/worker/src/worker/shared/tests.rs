@@ -168,6 +168,7 @@ fn a_qos_0_message_is_assigned_by_the_dispatcher_that_its_router_names_unless_it
     assert!(!assigns(start - 1, &[]), "the previous dispatcher assigned it");
     assert!(assigns(start, &[]));
     assert!(assigns(start, &[TERM]));
+    assert!(assigns(start - 1, &[TERM]), "the clock of the router is behind");
     assert!(!assigns(start, &[TERM + 1]), "this node was stalled, and another one dispatches now");
     assert!(!assigns(start, &[TERM - 1]), "the router knows the previous dispatcher, which assigns it");
 }

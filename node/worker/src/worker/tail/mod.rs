@@ -89,9 +89,13 @@ impl Tails {
         self.partitions.iter().map(|tail| tail.next).collect()
     }
 
-    /// The next offsets of the partitions in which a reader lags.
-    pub(crate) fn ends_of(&self, lags: &[Lag]) -> Vec<LogPosition> {
-        lags.iter().map(|lag| LogPosition::new(lag.partition, self.next(lag.partition))).collect()
+    /// The next offsets of the partitions in which a reader lags. The tails of the `stalled` ones may be out of date, so the
+    /// reader has to reach their real ends.
+    pub(crate) fn ends_of(&self, lags: &[Lag], stalled: &[Partition]) -> Vec<LogPosition> {
+        let end = |partition| {
+            if stalled.contains(&Partition::new(partition)) { u64::MAX } else { self.next(partition) }
+        };
+        lags.iter().map(|lag| LogPosition::new(lag.partition, end(lag.partition))).collect()
     }
 
     /// Adds the next entry of a partition.
