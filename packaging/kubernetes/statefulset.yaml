@@ -79,7 +79,7 @@ spec:
             failureThreshold: 1
           lifecycle:
             preStop:
-              # The pod stops whatever the hook answers, so its leaders should move in any case.
+              # SIGTERM hands the leaders over too, but waits less long. The pod stops whatever the hook answers, hence --force.
               exec: {command: [/usr/bin/holdfast, hand-over, --force, --wait, "20"]}
           resources:
             requests: {cpu: "1", memory: 2Gi}

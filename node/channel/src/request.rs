@@ -170,6 +170,9 @@ pub enum Request {
     /// A request of the Kafka thread.
     #[doc(hidden)]
     Kafka(Box<crate::kafka::KafkaRequest>),
+    /// The process is about to stop, and its workers still run. Answered when other nodes lead all groups that they can.
+    #[doc(hidden)]
+    HandOverBeforeStop(std::sync::mpsc::Sender<()>),
     /// Syncs the log, then ends the hub.
     Stop,
 }
@@ -189,6 +192,7 @@ impl Request {
             | Self::Interest(_)
             | Self::Query(_)
             | Self::Flushed(_)
+            | Self::HandOverBeforeStop(_)
             | Self::Stop => false,
             Self::AccessFiles(_) | Self::AccessInForce { .. } | Self::LeaseEnded(_) | Self::Written(..) => {
                 false

@@ -114,6 +114,8 @@ pub struct Hub {
     /// Queries for lists, of which each turn answers one.
     lists: VecDeque<Query>,
     stop: StopPhase,
+    /// The main thread, while it waits for the hand-over before it ends the workers.
+    hand_over_reply: Option<mpsc::Sender<()>>,
     node_questions: NodeQuestions,
     kafka: KafkaRelay,
     /// Reads of the log that pass between the reader threads of two nodes.
@@ -297,6 +299,7 @@ impl Hub {
         for (group, role) in self.groups.resolved_leaders() {
             self.role_changed(group, role);
         }
+        leadership::continue_hand_over(self);
         leadership::balance_leaders(self);
         takeover_driver::tick(self);
         credentials::advance(self);

@@ -234,6 +234,7 @@ pub fn open(config: HubConfig) -> Result<OpenedHub, OpenError> {
         access: AccessControl::new(Arc::clone(&shared), config.access, worker_count),
         lists: VecDeque::new(),
         stop: StopPhase::default(),
+        hand_over_reply: None,
         node_questions: NodeQuestions::new(node, config.seed),
         kafka: KafkaRelay::default(),
         fetches: Fetches::new(config.seed),

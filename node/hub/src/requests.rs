@@ -127,6 +127,7 @@ impl Hub {
             // Also if a renewal has come since: the worker has forgotten what it had sent.
             Request::LeaseEnded(boot) if self.boot() == Some(boot) => self.stop_serving(LEASE_ENDED),
             Request::LeaseEnded(_) => {}
+            Request::HandOverBeforeStop(reply) => leadership::hand_over_before_stop(self, reply),
             Request::Stop => self.stop = StopPhase::Stopping,
         }
         Ok(())
@@ -212,9 +213,7 @@ impl Hub {
                 self.propose_for_operator(placement_operation(op, self.groups.meta()), reply);
             }
             Query::HandOver { reply } => {
-                self.stop = self.stop.max(StopPhase::HandingOver);
-                // The others do not hand leaders over to this node any more.
-                self.send_status();
+                leadership::begin_hand_over(self);
                 let _ = reply.send(());
             }
             Query::Backup(query) => {

@@ -11,8 +11,7 @@ pub(crate) enum StopPhase {
     /// The node is not stopping.
     #[default]
     Running,
-    /// An operator is about to stop it: it leads nothing if others can, and still serves its clients. Only the end of the
-    /// process ends this.
+    /// It is about to stop: it leads nothing if others can, and still serves its clients. Only the end of the process ends this.
     HandingOver,
     /// The hub ends.
     Stopping,

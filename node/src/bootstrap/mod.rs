@@ -58,6 +58,8 @@ pub use {file_check::file_faults, holdfast_node_driver::Channels as WorkerChanne
 
 /// Time that the hub has to answer a query of the admin API.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
+/// Time for which a stop waits for the hand-over of its leaders. Only a successor that cannot catch up takes so long.
+const HAND_OVER_MAX: Duration = Duration::from_secs(5);
 /// Time that the store has to close after a failure.
 const CLOSE_MAX: Duration = Duration::from_secs(2);
 /// An error that prevents the start of a node, or that ended it. The process prints it and ends.
@@ -399,7 +401,7 @@ impl Node {
         self.listeners.check_certificates();
     }
 
-    /// Stops the node: it accepts no more connections, disconnects its clients, and syncs everything.
+    /// Stops the node: it accepts no more connections, hands its leaders over, disconnects its clients, and syncs everything.
     ///
     /// # Errors
     /// [`NodeError`] of a thread that has failed.
@@ -407,11 +409,11 @@ impl Node {
         self.listeners.close();
         drop(self.kafka);
         self.integrations.finish();
+        let mut left = self.grace.saturating_sub(hand_over(&self.hub, self.grace));
         for worker in &self.workers {
             worker.send_one(Event::Stop);
         }
         let waited = std::time::Duration::from_millis(10);
-        let mut left = self.grace;
         while self.threads.workers.iter().any(|worker| !worker.is_finished()) && !left.is_zero() {
             std::thread::park_timeout(waited);
             left = left.saturating_sub(waited);
@@ -446,6 +448,22 @@ impl Node {
             std::thread::park_timeout(std::time::Duration::from_millis(5));
         }
     }
+}
+
+/// Waits until other nodes lead all groups that they can, and returns the time that this took. The workers must still run, because
+/// they dispatch the shared subscriptions until then.
+fn hand_over(hub: &Mailbox<Request>, grace: Duration) -> Duration {
+    let began = Instant::now();
+    let (reply, answer) = std::sync::mpsc::channel();
+    hub.send_one(Request::HandOverBeforeStop(reply));
+    // The other half is for the clients.
+    let time_max = HAND_OVER_MAX.min(grace / 2);
+    if answer.recv_timeout(time_max).is_err() && !time_max.is_zero() {
+        tracing::warn!(
+            "the hand-over is not complete after {time_max:?}; the stop continues, and may drop QoS 0 messages"
+        );
+    }
+    began.elapsed()
 }
 
 /// The settings about who may use the HTTP server.

@@ -1,10 +1,11 @@
 //! Leadership between nodes: announcements of leaders, and transfers to the nodes that should lead.
 
+use std::sync::mpsc::Sender;
 use std::time::Duration;
 
 use holdfast_cluster::link::Lane;
 use holdfast_cluster::placement::MemberState;
-use holdfast_log::NodeId;
+use holdfast_log::{NodeId, ReplicaStatus, Standing};
 use holdfast_node_state::meta::QOS0_PAUSE_LEVEL;
 
 use crate::Hub;
@@ -14,7 +15,7 @@ use crate::groups::leaders::{Announcement, BalanceView};
 use crate::groups::table::Groups;
 use crate::peers::link::Peers;
 use crate::peers::peer_message::PeerMessageKind;
-use crate::stop_phase::HAND_OVER_MAX;
+use crate::stop_phase::{HAND_OVER_MAX, StopPhase};
 
 /// Time without an answer to its request for a boot epoch after which a node gives its leaders away.
 const BOOT_WAIT_MILLIS: u64 = 600;
@@ -77,15 +78,56 @@ pub(crate) fn balance_leaders(hub: &mut Hub) {
     }
 }
 
-/// Transfers the leadership of all groups that other nodes can take over, before the process ends.
+/// From now on this node leads nothing if others can.
+pub(crate) fn begin_hand_over(hub: &mut Hub) {
+    hub.stop = hub.stop.max(StopPhase::HandingOver);
+    // The others do not hand leaders over to this node any more.
+    hub.send_status();
+}
+
+/// Begins the hand-over of a node that stops. The main thread waits for `reply`.
+pub(crate) fn hand_over_before_stop(hub: &mut Hub, reply: Sender<()>) {
+    begin_hand_over(hub);
+    hub.hand_over_reply = Some(reply);
+}
+
+/// Hurries the hand-over that a stop waits for, and tells the main thread when it is complete.
+pub(crate) fn continue_hand_over(hub: &mut Hub) {
+    if hub.hand_over_reply.is_none() {
+        return;
+    }
+    // A successor ends the pause when it has the members of all nodes, for which it needs the workers of this one.
+    let awaits_successor =
+        !hub.feeds.paused.is_idle() && hub.peers.connected_nodes().any(|node| may_succeed(&hub.peers, node));
+    if awaits_successor || has_leaders_to_give(&hub.groups, &hub.peers) {
+        hub.groups.leaders.balance_soon();
+    } else if let Some(reply) = hub.hand_over_reply.take() {
+        // The main thread may have given up.
+        let _ = reply.send(());
+    }
+}
+
+/// Whether this node leads a group that another one could take over.
+fn has_leaders_to_give(groups: &Groups, peers: &Peers) -> bool {
+    let is_successor = |replica: &ReplicaStatus| {
+        replica.node != groups.node && replica.standing == Standing::Voter && may_succeed(peers, replica.node)
+    };
+    let mut led =
+        groups.leaders.led_by(groups.node).into_iter().filter_map(|group| groups.engine.status(group));
+    led.any(|status| status.replicas.iter().any(is_successor))
+}
+
+/// The last status of a killed node says for seconds that it may lead, and a stop must not wait for it so long.
+fn may_succeed(peers: &Peers, node: NodeId) -> bool {
+    peers.may_lead(node) && !peers.is_suspected(node)
+}
+
+/// Transfers the groups that this node still leads when its workers have ended, if other nodes can take them over.
 pub(crate) fn hand_over_leaders(hub: &mut Hub) -> Result<(), HubError> {
     let deadline = hub.clock.monotonic() + HAND_OVER_MAX;
     let mut requests = Vec::new();
     hub.send_status();
-    while !hub.groups.leaders.led_by(hub.groups.node).is_empty()
-        && hub.peers.any_may_lead()
-        && hub.clock.monotonic() < deadline
-    {
+    while has_leaders_to_give(&hub.groups, &hub.peers) && hub.clock.monotonic() < deadline {
         hub.groups.leaders.balance_soon();
         balance_leaders(hub);
         hub.workers.wait(hub.clock.monotonic(), Duration::from_millis(20), &mut requests);

@@ -269,11 +269,6 @@ impl Peers {
         self.recent_status(node).is_some_and(|status| status.catching_up.contains(&group.get()))
     }
 
-    /// Whether any other node is able to lead.
-    pub(crate) fn any_may_lead(&self) -> bool {
-        self.others.iter().any(|node| self.may_lead(*node))
-    }
-
     /// Whether the next status message is due.
     pub(crate) fn is_status_due(&self, now: Duration) -> bool {
         now >= self.status_due_at
@@ -470,7 +465,7 @@ mod tests {
         peers.receive_status(node, NodeStatus { serving: true, ..NodeStatus::default() }, second);
         assert!(!peers.may_lead(node));
         peers.connected(node);
-        assert!(peers.may_lead(node) && peers.any_may_lead());
+        assert!(peers.may_lead(node));
         peers.receive(second + 2 * STATUS_INTERVAL);
         assert!(!peers.is_silent(node));
         peers.receive(second + STATUS_OVERDUE);
@@ -482,7 +477,7 @@ mod tests {
             NodeStatus { serving: true, full: true, ..NodeStatus::default() },
             9 * second,
         );
-        assert!(peers.any_full() && !peers.any_may_lead());
+        assert!(peers.any_full() && !peers.may_lead(node));
         peers.disconnected(node);
         assert!(!peers.any_full());
     }

@@ -409,7 +409,7 @@ pub(crate) fn send_batches(hub: &mut Hub) {
     path_progress::answer_workers(feeds, groups, peers, workers, now);
     path_progress::ask_nodes(feeds, groups, peers, now);
     if !feeds.paused.is_idle() {
-        // The workers end before the hub hands its leaders over.
+        // The workers end before the hub hands its last leaders over.
         feeds.paused.set_workers(if *stop == StopPhase::Stopping { 0 } else { workers.len() });
         let dispatches =
             |group, term| serving.as_ref().is_some_and(|serving| serving.dispatchers.is_ready(group, term));
