@@ -14,10 +14,9 @@ use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::{Awaits, Dependencies, Path, PathPoint, Record, Via, dependencies};
 use holdfast_node_base::metrics::count_order_timeouts;
 use holdfast_node_channel::{Event, Request};
+use holdfast_node_order::{Key, Progress, Reorder, Ticket, Wait};
 
 use super::WAIT_MAX;
-use super::progress::{Progress, Wait};
-use super::reorder::{Key, Reorder, Ticket};
 use crate::worker::context::environment::Environment;
 use crate::worker::matching::receiver::{Matches, Target};
 use crate::worker::tail::origin::{LogPosition, LogRecord, Message, Origin};

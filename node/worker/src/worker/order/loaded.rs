@@ -10,12 +10,11 @@ use std::rc::Rc;
 use foldhash::fast::RandomState;
 use holdfast_log::Entry;
 use holdfast_node_base::message::{Awaits, Dependencies, Path, PathMasks, PathPoint, Record, Via};
+use holdfast_node_order::{Key, Reorder, Ticket, Wait};
 use holdfast_node_session::{Head, Lag};
 
 use super::WAIT_MAX;
 use super::live::{LiveOrder, Source, point_of};
-use super::progress::Wait;
-use super::reorder::{Key, Reorder, Ticket};
 use crate::worker::context::environment::Environment;
 use crate::worker::tail::origin::{LogPosition, Origin};
 

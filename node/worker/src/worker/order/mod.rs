@@ -1,7 +1,7 @@
 //! Restores the order in which a connection has published, across partitions and QoS.
 //!
 //! [`LiveOrder`] holds the records that reach a worker before earlier ones of their connection. A reader that lags merges its
-//! partitions in a [`Backlog`]. Both sort with the same pure type, and both learn from `progress` what has arrived.
+//! partitions in a [`Backlog`]. Both sort with the crate `order`, and learn from it what has arrived.
 
 mod backlog;
 mod reader;
@@ -9,8 +9,6 @@ mod loaded;
 mod pages;
 mod read_ahead;
 mod live;
-mod progress;
-mod reorder;
 mod unread;
 
 #[cfg(test)]

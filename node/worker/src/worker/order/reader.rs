@@ -1,10 +1,10 @@
 //! What a backlog needs of the session or dispatcher that reads it.
 
 use holdfast_node_base::message::Record;
+use holdfast_node_order::Key;
 use holdfast_node_session::Lag;
 
 use super::live::LiveOrder;
-use super::reorder::Key;
 use crate::worker::context::environment::Environment;
 use crate::worker::tail::TailRead;
 use crate::worker::tail::origin::{LogPosition, Origin};

@@ -9,18 +9,19 @@ use holdfast_node_base::message::{Awaits, Dependency, Path, PathPoint};
 
 /// The number of dependencies that some records still wait for.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Wait(Option<Rc<Cell<u32>>>);
+pub struct Wait(Option<Rc<Cell<u32>>>);
 
 impl Wait {
+    /// Whether all its dependencies are met or given up.
     #[inline]
-    pub(super) fn is_over(&self) -> bool {
+    pub fn is_over(&self) -> bool {
         self.0.as_ref().is_none_or(|open| open.get() == 0)
     }
 }
 
 /// All paths that a worker knows. Times are monotonic, ms.
 #[derive(Debug, Default)]
-pub(super) struct Progress {
+pub struct Progress {
     paths: HashMap<Path, PathState, FixedState>,
     /// Paths with points that the hub has not been told.
     unasked: Vec<Path>,
@@ -55,12 +56,7 @@ impl Waiter {
 
 impl Progress {
     /// Begins to wait. Also returns whether a dependency was passed over, because its path is stalled.
-    pub(super) fn wait(
-        &mut self,
-        all: impl Iterator<Item = Dependency>,
-        awaits: Awaits,
-        now: u64,
-    ) -> (Wait, bool) {
+    pub fn wait(&mut self, all: impl Iterator<Item = Dependency>, awaits: Awaits, now: u64) -> (Wait, bool) {
         let (mut wait, mut is_given_up) = (Wait::default(), false);
         for (path, point) in all.filter_map(|one| Some((one.path, one.needed(awaits)?))) {
             let state = self.paths.entry(path).or_default();
@@ -83,7 +79,7 @@ impl Progress {
     }
 
     /// All records of a path up to a point have come. Returns whether a wait is over.
-    pub(super) fn advance(&mut self, path: Path, point: PathPoint) -> bool {
+    pub fn advance(&mut self, path: Path, point: PathPoint) -> bool {
         let state = self.paths.entry(path).or_default();
         if point <= state.reached {
             return false;
@@ -96,7 +92,7 @@ impl Progress {
     }
 
     /// The points that are still missing, and that the hub does not know.
-    pub(super) fn take_questions(&mut self) -> Vec<(Path, PathPoint)> {
+    pub fn take_questions(&mut self) -> Vec<(Path, PathPoint)> {
         let question = |path: Path| {
             let state = self.paths.get_mut(&path)?;
             state.is_unasked = false;
@@ -105,12 +101,13 @@ impl Progress {
         self.unasked.drain(..).filter_map(question).collect()
     }
 
-    pub(super) fn oldest(&self) -> Option<u64> {
+    /// The time at which the oldest open wait began.
+    pub fn oldest(&self) -> Option<u64> {
         self.oldest
     }
 
     /// Gives up the paths that were awaited at `time` already. Returns the number of their waiters.
-    pub(super) fn give_up(&mut self, time: u64) -> usize {
+    pub fn give_up(&mut self, time: u64) -> usize {
         let mut count = 0;
         for state in self
             .paths

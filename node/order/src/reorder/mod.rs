@@ -20,7 +20,7 @@ use holdfast_node_base::message::{Order, Record};
 use slab::Slab;
 
 /// Counts the records of one [`Reorder`] as they come.
-pub(super) type Ticket = u64;
+pub type Ticket = u64;
 
 /// The ticket of no record.
 const NONE: Ticket = u64::MAX;
@@ -38,7 +38,7 @@ struct Rank {
 
 /// What the rules need of a record.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Key {
+pub struct Key {
     publisher: u64,
     rank: Rank,
     /// Hash of the topic.
@@ -48,8 +48,9 @@ pub(super) struct Key {
 }
 
 impl Key {
+    /// The key of a record. `is_stored`: it comes from a log, and not from a router.
     #[inline(always)]
-    pub(super) fn of(record: &Record<'_>, is_stored: bool) -> Self {
+    pub fn of(record: &Record<'_>, is_stored: bool) -> Self {
         let (rank, topic) =
             (Rank { epoch: record.epoch, order: record.order }, FixedState::default().hash_one(record.topic));
         Self { publisher: record.publisher, rank, topic, is_stored, is_retained: record.retain }
@@ -58,7 +59,7 @@ impl Key {
 
 /// The waiting records, each with a value.
 #[derive(Debug)]
-pub(super) struct Reorder<T> {
+pub struct Reorder<T> {
     /// By ticket, from the oldest record that waits.
     places: VecDeque<Place<T>>,
     first: Ticket,
@@ -175,24 +176,25 @@ impl<T> Default for Reorder<T> {
 }
 
 impl<T> Reorder<T> {
+    /// Whether no record waits.
     #[inline]
-    pub(super) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.places.is_empty()
     }
 
     /// From the ticket of the oldest record that waits to that of the next one that comes.
     #[inline]
-    pub(super) fn tickets(&self) -> std::ops::Range<Ticket> {
+    pub fn tickets(&self) -> std::ops::Range<Ticket> {
         self.first..self.first + self.places.len() as u64
     }
 
     /// Bytes that the records take here, without what their values own.
-    pub(super) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         self.places.len() * size_of::<(Place<T>, Rank, Ticket)>()
     }
 
     /// Number of the publishers that a pass looks at.
-    pub(super) fn publishers(&self) -> usize {
+    pub fn publishers(&self) -> usize {
         self.turns.len()
     }
 
@@ -208,12 +210,12 @@ impl<T> Reorder<T> {
 
     /// The value of a record that still waits.
     #[inline]
-    pub(super) fn get(&self, ticket: Ticket) -> Option<&T> {
+    pub fn get(&self, ticket: Ticket) -> Option<&T> {
         self.place(ticket)?.value.as_ref()
     }
 
     /// The waiting records, as they came.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (Key, &T)> {
+    pub fn iter(&self) -> impl Iterator<Item = (Key, &T)> {
         self.places.iter().filter_map(|place| Some((place.key, place.value.as_ref()?)))
     }
 
@@ -231,14 +233,14 @@ impl<T> Reorder<T> {
 
     /// Whether a record of this publisher waits.
     #[inline]
-    pub(super) fn has_publisher(&self, publisher: u64) -> bool {
+    pub fn has_publisher(&self, publisher: u64) -> bool {
         !self.is_empty()
             && self.queue_of.get(&publisher).is_some_and(|at| !self.queues[*at].records.is_empty())
     }
 
     /// Whether an earlier record of the same publisher waits.
     #[inline]
-    pub(super) fn has_earlier(&self, key: &Key) -> bool {
+    pub fn has_earlier(&self, key: &Key) -> bool {
         let Some(queue) = self.queue_of.get(&key.publisher).map(|at| &self.queues[*at]) else { return false };
         queue.records.front().is_some_and(|(rank, _)| *rank < key.rank)
             || queue.unsorted.is_some_and(|(_, (lowest, _))| lowest < key.rank)
@@ -246,7 +248,7 @@ impl<T> Reorder<T> {
 
     /// Whether a complete record may have to wait. Otherwise it need not be pushed.
     #[inline]
-    pub(super) fn concerns(&mut self, key: &Key) -> bool {
+    pub fn concerns(&mut self, key: &Key) -> bool {
         if self.has_publisher(key.publisher) {
             return true;
         }
@@ -269,7 +271,7 @@ impl<T> Reorder<T> {
 
     /// Adds a record. The caller begins a new pass before it takes the next one.
     #[inline(always)]
-    pub(super) fn push(&mut self, key: Key, value: T) -> Ticket {
+    pub fn push(&mut self, key: Key, value: T) -> Ticket {
         let ticket = self.tickets().end;
         let queue = match self
             .places
@@ -288,7 +290,7 @@ impl<T> Reorder<T> {
     }
 
     /// Begins to look at all records anew.
-    pub(super) fn begin_pass(&mut self) {
+    pub fn begin_pass(&mut self) {
         self.link_topics();
         self.cut_chain(0);
         (self.pass, self.unvisited) = (self.pass + 1, self.turns.len());
@@ -298,7 +300,7 @@ impl<T> Reorder<T> {
     }
 
     /// Frees the memory of a burst that is over.
-    pub(super) fn free_memory(&mut self) {
+    pub fn free_memory(&mut self) {
         if self.is_empty() && self.places.capacity() > SPARE {
             *self = Self { first: self.first, unlinked: self.first, ..Self::default() };
         }
@@ -306,7 +308,7 @@ impl<T> Reorder<T> {
 
     /// The next record of this pass that may leave. It stays until it is removed.
     #[inline]
-    pub(super) fn next(&mut self, is_complete: impl Fn(&Key, &T) -> bool) -> Option<Ticket> {
+    pub fn next(&mut self, is_complete: impl Fn(&Key, &T) -> bool) -> Option<Ticket> {
         debug_assert_eq!(self.unlinked, self.tickets().end, "a pass has begun since the last record came");
         loop {
             let Some(&(queue, awaited)) = self.chain.last() else {
@@ -422,7 +424,7 @@ impl<T> Reorder<T> {
 
     /// Lets the record leave that [`Reorder::next`] has named.
     #[inline(always)]
-    pub(super) fn remove(&mut self, ticket: Ticket) -> T {
+    pub fn remove(&mut self, ticket: Ticket) -> T {
         let previous = self.waiting_from(self.known(ticket).previous).unwrap_or(NONE);
         let place = &mut self.places[(ticket - self.first) as usize];
         place.previous = previous;
