@@ -15,19 +15,14 @@ mod workload;
 mod report;
 pub mod verdict;
 pub mod cluster;
-pub mod proxy;
 mod rows;
 pub mod broker;
-pub mod client;
-pub mod endpoint;
 mod http;
 mod http_sink;
-pub mod transport;
 pub mod process;
 #[doc(hidden)]
 pub mod children;
-pub mod seed;
-pub mod wire;
 mod wait;
 
 pub use holdfast_chaos_checkers::{check, history};
+pub use holdfast_chaos_net::{client, endpoint, proxy, seed, transport, wire};

@@ -7,7 +7,8 @@ use crate::source::{manifest, members, none, rust};
 /// Each crate, by the last name of its folder, and the crates right below it. It may also use what these may use.
 const BELOW: &[(&str, &[&str])] = &[
     ("tidy", &[]),
-    ("chaos", &["checkers"]),
+    ("chaos", &["checkers", "net"]),
+    ("net", &[]),
     ("checkers", &["node"]),
     ("node", &["admin", "cli", "hub", "driver", "kafka"]),
     ("admin", &["runner", "config"]),
@@ -53,7 +54,7 @@ fn may_use(user: &str, dependency: &str) -> bool {
         (_, "rocksdb" | "raft") => user == "log",
         ("codec" | "log", "tokio") => false,
         // The checkers see the broker as other programs do.
-        ("chaos", "holdfast-chaos-checkers") => true,
+        ("chaos", "holdfast-chaos-checkers" | "holdfast-chaos-net") => true,
         ("chaos" | "checkers", ours) if ours.starts_with("holdfast-") => {
             matches!(ours, "holdfast-node" | "holdfast-codec")
         }

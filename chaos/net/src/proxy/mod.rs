@@ -67,7 +67,8 @@ impl Proxy {
     }
 
     /// Closes the fronts of these nodes, and opens others. Returns the addresses of all nodes.
-    pub(crate) fn change_fronts(&self, nodes: &[usize]) -> Vec<SocketAddr> {
+    #[doc(hidden)]
+    pub fn change_fronts(&self, nodes: &[usize]) -> Vec<SocketAddr> {
         for front in nodes.iter().flat_map(|node| &self.alternatives[*node]) {
             front.is_open.fetch_not(Ordering::Relaxed);
         }

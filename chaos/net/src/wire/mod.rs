@@ -3,7 +3,8 @@
 //! It validates everything that it reads, but can encode only what the workloads send. It shares no code with the
 //! broker's codec.
 
-pub(crate) use decode::packet_len;
+#[doc(hidden)]
+pub use decode::packet_len;
 pub use decode::{Packet, ProtocolError, take};
 pub use encode::{
     Connect, Login, Publish, Will, ack, connect, connect_with, disconnect, ping, publish, subscribe,

@@ -33,7 +33,8 @@ pub enum Transport {
 
 /// What new connections begin with.
 #[derive(Debug, Default)]
-pub(crate) enum TransportConfig {
+#[doc(hidden)]
+pub enum TransportConfig {
     #[default]
     Tcp,
     Tls(Arc<ClientConfig>),
@@ -45,7 +46,8 @@ impl TransportConfig {
     ///
     /// # Errors
     /// [`io::Error`] if TLS is wanted and `ca` is missing or not usable. The caller reports it.
-    pub(crate) fn new(transport: Transport, ca: Option<&Path>) -> io::Result<Self> {
+    #[doc(hidden)]
+    pub fn new(transport: Transport, ca: Option<&Path>) -> io::Result<Self> {
         Ok(match transport {
             Transport::Tcp => Self::Tcp,
             Transport::Tls => {
@@ -60,7 +62,8 @@ impl TransportConfig {
     ///
     /// # Errors
     /// [`io::Error`] if TLS cannot begin. The caller reports it.
-    pub(crate) fn layer(&self, broker: &ServerName<'static>) -> io::Result<Option<Layer>> {
+    #[doc(hidden)]
+    pub fn layer(&self, broker: &ServerName<'static>) -> io::Result<Option<Layer>> {
         Ok(match self {
             Self::Tcp => None,
             Self::Tls(config) => {
@@ -90,7 +93,8 @@ fn tls(ca: &Path) -> Result<ClientConfig, Box<dyn std::error::Error + Send + Syn
 }
 
 /// Encodes and decodes the bytes of one connection.
-pub(crate) enum Layer {
+#[doc(hidden)]
+pub enum Layer {
     Tls(Box<ClientConnection>),
     WebSocket(WebSocket),
 }
@@ -100,7 +104,8 @@ impl Layer {
     ///
     /// # Errors
     /// [`io::Error`] if the connection cannot send any more. The caller must close it.
-    pub(crate) fn encode(&mut self, plain: &mut Vec<u8>, out: &mut Vec<u8>) -> io::Result<()> {
+    #[doc(hidden)]
+    pub fn encode(&mut self, plain: &mut Vec<u8>, out: &mut Vec<u8>) -> io::Result<()> {
         match self {
             Self::Tls(connection) => {
                 connection.writer().write_all(plain)?;
@@ -118,7 +123,8 @@ impl Layer {
     ///
     /// # Errors
     /// [`io::Error`] if the broker breaks the protocol, or refuses the client. The caller must close the connection.
-    pub(crate) fn decode(&mut self, mut received: &[u8], plain: &mut Vec<u8>) -> io::Result<()> {
+    #[doc(hidden)]
+    pub fn decode(&mut self, mut received: &[u8], plain: &mut Vec<u8>) -> io::Result<()> {
         match self {
             Self::Tls(connection) => {
                 // It takes nothing after the broker has said that it closes.
@@ -137,7 +143,8 @@ impl Layer {
 
 /// The client's side of a WebSocket.
 #[derive(Default)]
-pub(crate) struct WebSocket {
+#[doc(hidden)]
+pub struct WebSocket {
     stage: Stage,
     /// The answer to the request, or the header of a frame, as far as it has arrived.
     incomplete: Vec<u8>,

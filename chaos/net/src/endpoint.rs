@@ -52,7 +52,8 @@ impl ClientArgs {
     }
 
     /// The arguments as words of a command line, each with a space in front.
-    pub(crate) fn words(&self) -> String {
+    #[doc(hidden)]
+    pub fn words(&self) -> String {
         let transport = match self.transport {
             Transport::Tcp => String::new(),
             Transport::Tls => " --transport tls".to_owned(),
@@ -126,12 +127,14 @@ impl Endpoint {
     ///
     /// # Errors
     /// [`io::Error`] if TLS cannot begin. The caller reports it.
-    pub(crate) fn layer(&self) -> io::Result<Option<Layer>> {
+    #[doc(hidden)]
+    pub fn layer(&self) -> io::Result<Option<Layer>> {
         self.access.transport.layer(&self.name)
     }
 
     /// User name and password of each client.
-    pub(crate) fn login(&self) -> Option<&Login> {
+    #[doc(hidden)]
+    pub fn login(&self) -> Option<&Login> {
         self.access.login.as_ref()
     }
 }
