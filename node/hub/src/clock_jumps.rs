@@ -3,8 +3,8 @@
 use holdfast_node_base::clock::jump_text;
 use holdfast_node_base::routing::META;
 use holdfast_node_state::meta::{DATE_OFFSETS_LEVEL, MetaKind};
+use holdfast_node_time::HubClock;
 
-use crate::groups::group_time::HubClock;
 use crate::groups::table::Groups;
 use crate::proposals::on_commit::OnCommit;
 use crate::serving::Serving;

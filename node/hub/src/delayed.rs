@@ -16,10 +16,10 @@ use holdfast_node_channel::query::delayed::DelayedQuery;
 use holdfast_node_channel::query::publish_outcome::{PublishOutcome, PublishReply};
 use holdfast_node_channel::{IndexHit, RetainedHit};
 use holdfast_node_state::partition::delayed::{DelayKey, DelayedIndex};
+use holdfast_node_time::Now;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use crate::delivery::retained_reads::{self, RetainedQuery};
-use crate::groups::group_time::Now;
 use crate::groups::table::Groups;
 use crate::peers::leader_queries::{LeaderQuery, QueryKind, QueryOrigin, ask_all};
 use crate::peers::link::Peers;

@@ -49,6 +49,7 @@ use holdfast_node_channel::{Event, Qos0Batch, Request};
 use holdfast_node_state::meta::{HIBERNATION_LEVEL, MetaKind};
 use holdfast_node_state::session::op::{Detach, Kind};
 use holdfast_node_state::session::record::Owner;
+use holdfast_node_time::HubClock;
 
 use access::control::AccessControl;
 use delivery::feeds::{self, PartitionFeeds};
@@ -56,7 +57,6 @@ use delivery::fetches::Fetches;
 use delivery::retained_reads::RetainedReads;
 use delivery::sys_topics::SysTopicsPublisher;
 use delivery::{barriers, fetches};
-use groups::group_time::HubClock;
 use groups::table::Groups;
 use idle::IdleTimer;
 use integrations::Integrations;

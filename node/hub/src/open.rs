@@ -18,6 +18,7 @@ use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::sys_topics::SysTopics;
 use holdfast_node_channel::{Event, LogAccess, Mailbox, Request};
 use holdfast_node_state::meta::ClusterKey;
+use holdfast_node_time::HubClock;
 
 use crate::Hub;
 use crate::access::control::AccessControl;
@@ -27,7 +28,6 @@ use crate::delivery::fetches::Fetches;
 use crate::delivery::retained_reads::RetainedReads;
 use crate::delivery::sys_topics::SysTopicsPublisher;
 use crate::groups::error::HubError;
-use crate::groups::group_time::HubClock;
 use crate::groups::leaders::Leaders;
 use crate::groups::reads::subscribe_time_max;
 use crate::groups::state_machines::{StateMachineError, StateMachines};

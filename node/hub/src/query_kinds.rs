@@ -7,12 +7,12 @@ use holdfast_cluster::link::Lane;
 use holdfast_log::{GroupId, NodeId};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::delayed::{DelayKeys, ListDelayed};
+use holdfast_node_time::HubClock;
 use prost::Message;
 
 use crate::Hub;
 use crate::delivery::retained::ScanQuery;
 use crate::delivery::retained_reads::{self, RetainedQuery};
-use crate::groups::group_time::HubClock;
 use crate::groups::table::Groups;
 use crate::peers::lanes;
 use crate::peers::leader_queries::{LeaderQuery, QueryKind, QueryOrigin, QueryPart, QueryParts};

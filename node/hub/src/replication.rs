@@ -2,11 +2,11 @@
 
 use holdfast_log::{Effects, Message};
 use holdfast_node_base::routing::Partition;
+use holdfast_node_time::HubClock;
 
 use crate::delivery::commit_waiters::send_raft_messages;
 use crate::delivery::feeds::PartitionFeeds;
 use crate::groups::error::HubError;
-use crate::groups::group_time::HubClock;
 use crate::groups::table::Groups;
 use crate::lockstep::Lockstep;
 use crate::peers::link::Peers;

@@ -15,13 +15,13 @@ use holdfast_node_channel::{
 };
 use holdfast_node_state::meta::{MetaKind, PlacementOp};
 use holdfast_node_state::session::op::Kind;
+use holdfast_node_time::ClockReport;
 use tokio::sync::oneshot;
 
 use crate::access::quotas::QuotaView;
 use crate::delivery::barriers::{self, Waiter};
 use crate::delivery::feeds::{self, path_progress};
 use crate::groups::error::HubError;
-use crate::groups::group_time::ClockReport;
 use crate::membership::leadership;
 use crate::membership::lease::{LEASE_ENDED, LEASE_REVOKED};
 use crate::membership::members::{node_operation, placement_operation};

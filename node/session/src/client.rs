@@ -177,7 +177,7 @@ impl SessionClient {
         })
     }
 
-    /// Wall time at which it must authenticate again, ms since 1970; `None`: never.
+    /// Date at which it must authenticate again, ms since 1970; `None`: never.
     pub fn expires_at(&self) -> Option<u64> {
         self.access.as_ref()?.principal().expires_at
     }

@@ -5,8 +5,8 @@ use std::time::Duration;
 use holdfast_log::NodeId;
 use holdfast_node_base::limits::{NodeQuota, Quota, QuotaGrant, QuotaLeader, QuotaReport, ServingNodes};
 use holdfast_node_base::routing::META;
+use holdfast_node_time::millis;
 
-use crate::groups::group_time::millis;
 use crate::groups::table::Groups;
 use crate::membership::cluster_leases::ClusterLeases;
 use crate::peers::link::Peers;

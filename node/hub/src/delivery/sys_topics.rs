@@ -9,8 +9,8 @@ use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::sys_topics::{Report, Sample, SysTopics, page};
 use holdfast_node_channel::{Event, RetainedHit, RetainedPage, RetainedPosition, RetainedScan};
+use holdfast_node_time::Now;
 
-use crate::groups::group_time::Now;
 use crate::groups::table::Groups;
 use crate::worker_queues::WorkerQueues;
 

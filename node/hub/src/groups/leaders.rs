@@ -14,8 +14,8 @@ use holdfast_log::{GroupId, GroupStatus, NodeId, ReplicaId, ReplicaStatus, Role,
 use holdfast_node_base::routing::{META, Partition, Routing};
 use holdfast_node_channel::query::status::LeaderChange;
 use holdfast_node_channel::shared_state::{LeaderView, SharedState};
+use holdfast_node_time::millis;
 
-use super::group_time::millis;
 use super::state_machines::StateMachines;
 
 /// Interval between two checks of all leaders.

@@ -1,4 +1,4 @@
-//! The Raft groups as this node knows them: replicas, state machines, leaders and group time.
+//! The Raft groups as this node knows them: replicas, state machines and leaders.
 
 pub(crate) mod reads;
 pub(crate) mod table;
@@ -6,5 +6,3 @@ pub(crate) mod group_reports;
 pub(crate) mod leaders;
 pub(crate) mod state_machines;
 pub(crate) mod error;
-
-pub(crate) use holdfast_node_time as group_time;

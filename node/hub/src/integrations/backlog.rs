@@ -12,9 +12,9 @@ use holdfast_node_integration::settings::IntegrationSettings;
 use holdfast_node_integration::status::IntegrationLag;
 use holdfast_node_state::session::cursor;
 use holdfast_node_state::session::record::SessionRecord;
+use holdfast_node_time::millis;
 
 use crate::Hub;
-use crate::groups::group_time::millis;
 use crate::groups::table::Groups;
 use crate::peers::leader_queries::{LeaderQuery, QueryOrigin};
 

@@ -22,10 +22,10 @@ use holdfast_node_integration::row::client_id;
 use holdfast_node_integration::status::Status;
 use holdfast_node_state::access::{AccessKind, AccessTable};
 use holdfast_node_state::session::op::{Forget, Kind};
+use holdfast_node_time::{Now, millis};
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::Hub;
-use crate::groups::group_time::{Now, millis};
 use crate::groups::table::Groups;
 use crate::peers::leader_queries::ask_all;
 use crate::proposals::on_commit::OnApplied;

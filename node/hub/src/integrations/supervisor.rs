@@ -21,11 +21,11 @@ use holdfast_node_integration::status::{Progress, StatusRecorder, Waiting};
 use holdfast_node_state::access::{AccessKind, AccessRow, AccessTable};
 use holdfast_node_state::session::op::{Configure, ConfiguredFilter, CursorChange, Kind};
 use holdfast_node_state::session::record::Position;
+use holdfast_node_time::Now;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;
 
 use super::backlog::{Backlog, EndSamples, LimitedFloor, LogSizes, session};
-use crate::groups::group_time::Now;
 use crate::groups::table::Groups;
 use crate::peers::link::Peers;
 use crate::proposals::on_commit::OnApplied;

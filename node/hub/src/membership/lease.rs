@@ -21,10 +21,10 @@ use holdfast_node_base::routing::META;
 use holdfast_node_channel::liveness::Liveness;
 use holdfast_node_channel::query::{NodeRefusal, NodeReply};
 use holdfast_node_state::meta::ExpireBoot;
+use holdfast_node_time::millis;
 
 use super::cluster_leases::ClusterLeases;
 use super::members::ClusterNodes;
-use crate::groups::group_time::millis;
 use crate::groups::table::Groups;
 use crate::peers::link::Peers;
 use crate::proposals::queue::meta_command;

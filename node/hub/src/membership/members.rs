@@ -19,11 +19,11 @@ use holdfast_node_state::meta::{
     Boot, ClusterKey, Drain, Founding, Join, Meta, MetaKind, NodeChange, PLACEMENT_LEVEL, PlacementOp,
     Recover, Remove,
 };
+use holdfast_node_time::millis;
 
 use super::feature_level::KnownLevel;
 use super::placement::PlacementPlanner;
 use crate::groups::error::HubError;
-use crate::groups::group_time::millis;
 use crate::groups::table::Groups;
 use crate::peers::link::Peers;
 use crate::proposals::on_commit::OnCommit;

@@ -11,9 +11,9 @@ use holdfast_cluster::placement::{
 use holdfast_log::{GroupId, NodeId, ReplicaId};
 use holdfast_node_base::routing::{META, Partition};
 use holdfast_node_state::meta::{NodeChange, PlacementOp};
+use holdfast_node_time::Now;
 
 use super::cluster_leases::ClusterLeases;
-use crate::groups::group_time::Now;
 use crate::groups::table::Groups;
 use crate::peers::link::Peers;
 use crate::peers::peer_message::NodeFigures;

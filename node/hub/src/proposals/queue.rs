@@ -14,12 +14,12 @@ use holdfast_node_state::meta::{MetaKind, MetaOp, PROBES_LEVEL};
 use holdfast_node_state::partition::{Command, CommandKind};
 use holdfast_node_state::producer::{HighestEpochs, ProducerEpoch};
 use holdfast_node_state::session::op::{Kind, Op, Ops, OutboxDone};
+use holdfast_node_time::Now;
 use prost::Message;
 
 use super::commit_times::CommitTimes;
 use super::on_commit::{OnApplied, OnCommit, RecordRun, runs};
 use super::sent_paths::SentPaths;
-use crate::groups::group_time::Now;
 use crate::groups::table::Groups;
 use crate::peers::link::Peers;
 use crate::worker_queues::WorkerQueues;

@@ -14,9 +14,9 @@ use holdfast_node_channel::query::status::{LeaderChange, NodeSample};
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_state::meta::Node as Row;
 use holdfast_node_state::session::SLOW_BEHIND;
+use holdfast_node_time::{Now, millis};
 
 use crate::groups::group_reports::GroupReport;
-use crate::groups::group_time::{Now, millis};
 use crate::groups::table::{Groups, ReplicaCounts};
 use crate::membership::lease::BootLease;
 use crate::membership::members::{ClusterNodes, NodeUsage};

@@ -14,6 +14,7 @@ use holdfast_node_state::partition::{CommandKind, Purge};
 use holdfast_node_state::session::op::Sweep;
 use holdfast_node_state::session::op::{Expire, Kind};
 use holdfast_node_state::session::{Backlog, BacklogCount};
+use holdfast_node_time::Now;
 
 use super::backup::Backups;
 use super::busy_times::BusyTimes;
@@ -25,7 +26,6 @@ use super::retention::Retention;
 use super::sync_times::{FirstSlow, OtherDisks, SyncTimes};
 use crate::access::queries::delete_ended_blocks;
 use crate::groups::error::HubError;
-use crate::groups::group_time::Now;
 use crate::groups::table::Groups;
 use crate::peers::link::Peers;
 use crate::proposals::on_commit::{OnApplied, OnCommit};

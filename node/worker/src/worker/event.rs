@@ -505,7 +505,8 @@ impl Worker {
         self.cursors.commit_due(&mut self.conns, &mut self.delivery);
         self.delivery.remove_watchers(&self.conns.env, false);
         let env = &mut self.conns.env;
-        env.out.topic_counts = env.topic_counts.take_complete(env.now.wall).or(env.out.topic_counts.take());
+        env.out.topic_counts =
+            env.topic_counts.take_complete(env.now.group_time()).or(env.out.topic_counts.take());
         env.update_demand();
         client_events::write_counts(env);
         env.counters.publish(env.context.shared.totals());

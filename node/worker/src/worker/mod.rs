@@ -139,7 +139,7 @@ impl Worker {
     /// A part of a connection's output is written: the rest moves to the front of the buffer.
     pub fn compact(&mut self, slot: u32) {
         let Some(conn) = self.conns.at(slot) else { return };
-        conn.consume_output(conn.written, self.now.wall);
+        conn.consume_output(conn.written, self.now.group_time());
     }
 
     /// A socket has accepted output, so its session may have room for more messages.

@@ -9,10 +9,10 @@ use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::{Event, Qos0Batch};
 use holdfast_node_state::session::op::{Detach, Kind};
 use holdfast_node_state::session::order::WillOrder;
+use holdfast_node_time::Now;
 
 use super::PartitionFeeds;
 use crate::delivery::qos0::count_dropped;
-use crate::groups::group_time::Now;
 use crate::groups::table::Groups;
 use crate::peers::link::Peers;
 use crate::proposals::on_commit::OnApplied;

@@ -15,12 +15,12 @@ use holdfast_node_channel::cleaning::{
 use holdfast_node_state::partition::CommandKind;
 use holdfast_node_state::session::claims::{ClaimCursor, ClaimPage};
 use holdfast_node_state::session::record::Position;
+use holdfast_node_time::millis;
 
 use super::claims::ReadClaims;
 use super::schedule::{LastRound, RoundInputs, Urgency};
 use super::targets::StorageView;
 use crate::Hub;
-use crate::groups::group_time::millis;
 use crate::peers::leader_queries;
 use crate::proposals::on_commit::OnCommit;
 

@@ -22,9 +22,9 @@ use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::cleaning::{Loss, LossCause};
 use holdfast_node_state::meta::CLEANING_LEVEL;
+use holdfast_node_time::millis;
 
 use crate::Hub;
-use crate::groups::group_time::millis;
 use crate::groups::table::Groups;
 use crate::peers::leader_queries;
 use crate::proposals::on_commit::OnCommit;

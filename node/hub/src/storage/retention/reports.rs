@@ -6,10 +6,10 @@ use std::time::Duration;
 use holdfast_log::{GroupId, Index, Term};
 use holdfast_node_base::fault::Fault;
 use holdfast_node_state::session::FloorSearch;
+use holdfast_node_time::{Now, millis};
 
 use super::consumer_groups::limited_floors;
 use crate::Hub;
-use crate::groups::group_time::{Now, millis};
 use crate::groups::table::Groups;
 use crate::integrations::LimitedFloor;
 use crate::peers::leader_queries::{LeaderQuery, QueryOrigin};

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use holdfast_node_channel::cleaning::CleaningLimits;
-
-use crate::groups::group_time::Now;
+use holdfast_node_time::Now;
 
 /// Pause for each claim of the last round. A claim takes a few microseconds, so rounds take about a hundredth of a core.
 const PAUSE_PER_CLAIM: Duration = Duration::from_micros(400);

@@ -2,8 +2,8 @@
 
 use holdfast_log::{Offset, Stamp};
 use holdfast_node_base::routing::Partition;
+use holdfast_node_time::millis;
 
-use crate::groups::group_time::millis;
 use crate::groups::table::Groups;
 use crate::peers::link::Peers;
 use crate::storage::disk_space::{DiskSpace, StorageLimits};

@@ -328,7 +328,7 @@ fn take_pending(conns: &mut Connections, key: ConnectionKey) -> Option<Box<Pendi
 fn guess_limit(conns: &mut Connections, key: ConnectionKey) -> Option<GuessLimit<'_>> {
     let since = conns.env.now.monotonic;
     let client = Stranger { address: conns.get(key)?.peer.address().ip(), since };
-    Some(GuessLimit { logins: &conns.env.context.shared.logins, client, now: conns.env.now.wall })
+    Some(GuessLimit { logins: &conns.env.context.shared.logins, client, now: conns.env.now.group_time() })
 }
 
 /// Whether a client with these names is blocked.
@@ -354,7 +354,7 @@ fn accept(
     let Some(policy) = conns.policy(key) else { return ConnectStep::Wait };
     let now = conns.env.now;
     if let Some(digest) = pending.attempt.accepted_digest() {
-        conns.env.context.shared.logins.verified(digest, now.wall);
+        conns.env.context.shared.logins.verified(digest, now.group_time());
     }
     record_authentication(Duration::from_millis(now.monotonic - pending.since));
     if is_blocked(conns, key, &policy, &principal.client_id, principal.user.as_deref()) {

@@ -42,7 +42,7 @@ impl Connections {
         let Some(session) = conn.session() else { return };
         let version = session.version;
         if let Some(writer) = env.context.shared.captures.writer(&session.client_id) {
-            conn.set_tap(writer, version, env.now.wall);
+            conn.set_tap(writer, version, env.now.group_time());
         }
     }
 
@@ -52,7 +52,7 @@ impl Connections {
     #[cold]
     pub(crate) fn capture_input(&mut self, key: ConnectionKey, input: &[u8], version: Version) {
         let Some((conn, env)) = self.get_with_env(key) else { return };
-        let time = env.now.wall;
+        let time = env.now.group_time();
         let decoded = decode(input, version, Side::Server, &env.settings.limits);
         if conn.awaits_connect()
             && let Ok(Some((Packet::Connect(connect), _))) = &decoded
@@ -78,7 +78,7 @@ impl Connections {
         if !self.env.context.shared.captures.is_recording() {
             return;
         }
-        let time = self.env.now.wall;
+        let time = self.env.now.group_time();
         for slot in slots {
             if let Some(conn) = self.at(*slot) {
                 conn.capture_output(time);

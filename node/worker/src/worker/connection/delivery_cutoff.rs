@@ -18,12 +18,12 @@ pub struct DeliveryCutoff {
 
 impl DeliveryCutoff {
     pub(crate) fn now(now: Now) -> Self {
-        Self { stamp: now.wall, expires_at: now.monotonic.saturating_add(ROUTING_MS_MAX) }
+        Self { stamp: now.group_time(), expires_at: now.monotonic.saturating_add(ROUTING_MS_MAX) }
     }
 
     /// Admits all that is routed from now on. The group time of a router may be a millisecond behind, and a CONNECT may take less.
     pub(crate) fn admit_from(&mut self, now: Now) {
-        self.stamp = self.stamp.min(now.wall.saturating_sub(1));
+        self.stamp = self.stamp.min(now.group_time().saturating_sub(1));
     }
 
     /// Whether a message that arrives now, and was routed at `stamp`, is for the previous owner.

@@ -336,7 +336,7 @@ impl Backlog {
         let Lag { partition, next, .. } = reader.state().0[at];
         let (end, env) = (reader.held_from(partition).min(entry.end().get()), reader.worker().0);
         let keeps_topics = !Fault::ReorderRetained.is_in(env.settings.fault);
-        self.is_overtaken &= entry.stamp.get() + NEAR < env.now.wall;
+        self.is_overtaken &= entry.stamp.get() + NEAR < env.now.group_time();
         let (mut runs, mut loaded, mut refused) = ([None, None, None, None], 0, None);
         for (offset, record, bytes) in records_from(&entry, next) {
             if offset >= end {

@@ -42,8 +42,9 @@ pub(super) enum Condition {
 
 impl Condition {
     pub(super) fn of_entry(env: &Environment, live: &mut LiveOrder, source: &Source, awaits: Awaits) -> Self {
-        let is_recent =
-            |entry: &Entry| entry.stamp.get() + 1_000 * u64::from(PathMasks::IDLE_SECONDS) > env.now.wall;
+        let is_recent = |entry: &Entry| {
+            entry.stamp.get() + 1_000 * u64::from(PathMasks::IDLE_SECONDS) > env.now.group_time()
+        };
         let wait = match source {
             Source::Log(_, entry) if awaits != Awaits::Nothing && is_recent(entry) => {
                 live.wait(env, source, awaits)

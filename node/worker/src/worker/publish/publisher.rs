@@ -212,7 +212,7 @@ impl Publisher {
         if handling == Handling::DeleteSilently {
             return self.store(conns, key, Record { extension: Extension::SILENT, ..record }, publish);
         }
-        conns.env.topic_counts.count(&record, conns.env.now.wall);
+        conns.env.topic_counts.count(&record, conns.env.now.group_time());
         if let Some(topic) = retained_limits::certificate_topic(&conns.env, topic) {
             self.add_certificate(conns, key, Record { topic: &topic, ..record }, publish);
         }

@@ -170,12 +170,12 @@ impl Qos0Path<'_> {
             let source = Source::Qos0 {
                 records: bytes.into(),
                 dependencies: Bytes::new(),
-                stamp: conns.env.now.wall,
+                stamp: conns.env.now.group_time(),
                 terms,
             };
             return arrivals::receive_qos0(conns, self.delivery, self.dispatcher, &source);
         }
-        let origin = Origin::Qos0 { stamp: conns.env.now.wall };
+        let origin = Origin::Qos0 { stamp: conns.env.now.group_time() };
         let times = if Fault::LiveTwice.is_in(conns.env.settings.fault) { 2 } else { 1 };
         for _ in 0..times {
             self.delivery.deliver(conns, self.dispatcher, Message { record, expiry: record.expiry, origin });
@@ -205,7 +205,7 @@ impl Qos0Path<'_> {
     pub(crate) fn deliver_sys_topics(&mut self, conns: &mut Connections, values: &[Value]) {
         // These messages have no router whose terms could differ from those of the dispatcher.
         let own_terms = self.dispatcher.set_router_terms(Arc::default());
-        let origin = Origin::Qos0 { stamp: conns.env.now.wall };
+        let origin = Origin::Qos0 { stamp: conns.env.now.group_time() };
         for value in values.iter().filter(|value| !value.fixed) {
             let message = Message { record: &value.record(), expiry: None, origin };
             self.delivery.deliver(conns, self.dispatcher, message);
@@ -345,7 +345,15 @@ impl Qos0Router {
                 let Qos0Buffer { count, bytes, order } = std::mem::take(buffer);
                 let terms =
                     if lead.is_local() { Arc::clone(dispatcher.router_terms()) } else { Arc::default() };
-                Qos0Batch { partition, lead, count, bytes: bytes.into(), stamp: env.now.wall, terms, order }
+                Qos0Batch {
+                    partition,
+                    lead,
+                    count,
+                    bytes: bytes.into(),
+                    stamp: env.now.group_time(),
+                    terms,
+                    order,
+                }
             })
         });
         if let Some(batch) = direct {

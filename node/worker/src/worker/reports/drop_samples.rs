@@ -33,7 +33,14 @@ pub(crate) fn note_with_rule(
     let session = &open.session;
     let env = &open.env;
     let listener = env.settings.listeners.get(listener).map_or("", String::as_str);
-    env.context.shared.note_drop(listener, client, why, topic, rule(session).as_deref(), env.now.wall);
+    env.context.shared.note_drop(
+        listener,
+        client,
+        why,
+        topic,
+        rule(session).as_deref(),
+        env.now.group_time(),
+    );
 }
 
 /// Notes the first forbidden filter of a SUBSCRIBE. It explains why a request to that client gets no answer.
@@ -50,7 +57,7 @@ pub(crate) fn note_refused_filter(
     let Some(client) = sampled_client(&mut open, u8::MAX) else { return };
     let filter = filter.filter();
     let filter = &filter[..filter.floor_char_boundary(FILTER_BYTES_MAX)];
-    open.env.context.shared.logins.dropped(client, REFUSED_SUBSCRIPTION, filter, open.env.now.wall);
+    open.env.context.shared.logins.dropped(client, REFUSED_SUBSCRIPTION, filter, open.env.now.group_time());
 }
 
 /// The client of a connection, unless this interval has its note for that cause already, or is full.

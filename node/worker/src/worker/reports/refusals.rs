@@ -30,7 +30,7 @@ pub(crate) fn report(
         listener,
         RefusedClient { client_id, user, address },
         reasons,
-        env.now.wall,
+        env.now.group_time(),
     );
 }
 

@@ -47,7 +47,7 @@ impl Requests {
             conns.env.counters.limited(limit);
             filters_max = 0;
         }
-        let replayed_from = match requested_start(packet, conns.env.now.wall) {
+        let replayed_from = match requested_start(packet, conns.env.now.group_time()) {
             Ok(Some(_)) if !conns.env.settings.replay => Err(ReasonCode::ImplementationSpecificError),
             other => other,
         };
@@ -305,7 +305,7 @@ fn put_in_place(
         let cover = route.covers(requested.subscription.plain());
         let starts = barrier.covered(cover);
         let mut subscription = Subscription { starts: Some(starts.clone()), ..requested.subscription };
-        let now = conns.env.now.wall;
+        let now = conns.env.now.group_time();
         let session = conns.open_session(key.connection);
         let old = session.subscription(&subscription.filter);
         let replay_start = replay_start(&mut subscription, old, session.durable(), now);

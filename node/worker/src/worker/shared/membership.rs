@@ -69,7 +69,7 @@ impl SharedSubscription {
             self.free.insert(position, by.bound.then(|| member.session.clone()), by.message);
         }
         for held in &joined.held {
-            self.claim(&member.session, held, env.now.wall, tails);
+            self.claim(&member.session, held, env.now.group_time(), tails);
             if held.recording {
                 let finished = MemberFinished {
                     client_id,
@@ -159,7 +159,7 @@ impl SharedSubscription {
             if self.free.is_full() {
                 env.counters.dropped(Dropped::NotAuthorized);
             } else if !self.held.contains_key(&position) && !self.free.contains(position) {
-                let message = self.next_message(env.now.wall);
+                let message = self.next_message(env.now.group_time());
                 self.free.insert(position, None, message);
                 self.dirty = true;
             }

@@ -142,8 +142,10 @@ impl SharedSubscription {
         let failure =
             assignment.failure.clone().map(|failed| Box::new(Failure::restore(*failed, env.now.monotonic)));
         self.outcomes.is_failing |= failure.is_some();
-        let message =
-            Unfinished { failure, ..self.next_message(self.report.oldest_stamp.unwrap_or(env.now.wall)) };
+        let message = Unfinished {
+            failure,
+            ..self.next_message(self.report.oldest_stamp.unwrap_or(env.now.group_time()))
+        };
         if assignment.client_id.is_empty() {
             self.free.insert(position, None, message);
         } else {

@@ -147,7 +147,7 @@ fn a_qos_0_message_is_assigned_by_the_dispatcher_that_its_router_names_unless_it
         .event(Event::ShareStarted(Box::new(ShareWindow { share: SHARE.into(), ..ShareWindow::default() })));
     node.worker.event(Event::ShareMember(Box::new(member())));
     node.end_turn();
-    let start = node.worker.now.wall;
+    let start = node.worker.now.group_time();
     let mut assigns = |stamp, terms: &[u64]| {
         let mut bytes = Vec::new();
         Record { qos: Qos::AtMostOnce, ..Record::sample("a", b"x") }.encode(&mut bytes);

@@ -21,7 +21,7 @@ impl SharedSubscription {
         for position in self.dead_letters.take_stored(now) {
             self.free.remove(position);
             self.report.dead_letters += 1;
-            self.report.last_dead_letter = Some(env.now.wall);
+            self.report.last_dead_letter = Some(env.now.group_time());
             self.dirty = true;
             count_shared_dead_letters(1);
         }
