@@ -135,11 +135,11 @@ impl Flight {
     /// `None`: the next owner of the session must not send it.
     pub(super) fn record(&self) -> Option<record::Flight> {
         let stage = match self.step {
-            Step::Returning(_) => return None,
+            // A PUBREL would end a refused message as delivered, without its dead letter. Unless its dispatcher has recorded
+            // the refusal, that assigns the message to this session again.
+            Step::Returning(_) | Step::RecordingRefusal(_) => return None,
             Step::Committing(_) | Step::Published | Step::RecordingDenial => Stage::Published,
-            Step::Releasing { .. } | Step::Released | Step::RecordingDone | Step::RecordingRefusal(_) => {
-                Stage::Released
-            }
+            Step::Releasing { .. } | Step::Released | Step::RecordingDone => Stage::Released,
         };
         Some(record::Flight {
             packet_id: u32::from(self.packet_id),

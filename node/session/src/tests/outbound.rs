@@ -66,6 +66,22 @@ fn mqtt_2_2_1_4_a_packet_identifier_in_use_is_not_given_again_also_after_the_las
     assert_eq!(send(&mut outbound, 0), 3, "1 and 2 are in use");
 }
 
+#[test]
+fn the_next_owner_neither_sends_nor_releases_a_shared_message_that_was_refused_or_given_back() {
+    let steps = [
+        (Step::Returning(1), None),
+        (Step::RecordingRefusal(0x80), None),
+        (Step::RecordingDenial, Some(Stage::Published)),
+        (Step::RecordingDone, Some(Stage::Released)),
+    ];
+    for (step, stage) in steps {
+        let mut outbound = Outbound::resume(10, &window(4_096));
+        outbound.push(Flight { step, exactly_once: true, share: Some("$share/g/a".into()), ..flight(1, 7) });
+        let record = outbound.record(std::iter::empty(), |_| 0, true);
+        assert_eq!(record.flights.first().map(record::Flight::stage), stage, "{step:?}");
+    }
+}
+
 proptest! {
     #[test]
     fn no_identifier_is_in_use_twice(
