@@ -82,6 +82,25 @@ impl NodeEnvironment {
     }
 }
 
+fn worker_threads(
+    opened: &hub::OpenedHub,
+    config: &NodeConfig,
+    inboxes: Vec<Arc<Mailbox<Event>>>,
+) -> Vec<WorkerThread> {
+    let place = WorkerContext {
+        worker: 0,
+        workers: config.workers,
+        node: opened.hub.node(),
+        boot: opened.boot,
+        route: opened.route,
+        shared: Arc::clone(&opened.shared),
+        connected_clients: Arc::new(AtomicUsize::new(0)),
+    };
+    let thread =
+        |(worker, inbox)| WorkerThread::new(WorkerContext { worker, ..place.clone() }, config, inbox);
+    (0u32..).zip(inboxes).map(thread).collect()
+}
+
 pub(super) struct Node {
     pub(super) hub: Hub,
     requests: Inbox<Request>,
@@ -151,19 +170,8 @@ impl Node {
         let stop = Arc::new(AtomicBool::new(false));
         let catchup =
             LogReader::new(opened.log_access(), reads.clone(), inboxes.clone(), route.partitions(), stop);
-        let place = WorkerContext {
-            worker: 0,
-            workers: config.workers,
-            node: opened.hub.node(),
-            boot: opened.boot,
-            route,
-            shared: Arc::clone(&opened.shared),
-            connected_clients: Arc::new(AtomicUsize::new(0)),
-        };
-        let threads = (0u32..).zip(inboxes).map(|(worker, inbox)| {
-            WorkerThread::new(WorkerContext { worker, ..place.clone() }, config, inbox)
-        });
-        let (threads, writes) = (threads.collect(), opened.hub.detach_writes());
+        let threads = worker_threads(&opened, config, inboxes);
+        let writes = opened.hub.detach_writes();
         config.step.into_iter().for_each(|step| opened.hub.set_sweep_step(step as u32));
         // A quarter of the starts. Fleets count their syncs by a fixed interval.
         if !config.is_fleet && seed.is_multiple_of(4) {

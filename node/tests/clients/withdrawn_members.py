@@ -143,10 +143,10 @@ def test_a_member_that_is_closed_for_good_keeps_only_what_was_sent_to_it(share, 
     share.start("stays", 1, 2)
     for member in (1, 2, 3):
         share.start(member, member, 2)
+    requests = [("PUT", "blocks/user", {}), ("DELETE", "users", None), ("PUT", "blocks/client_id", {})]
     with share.traffic():
-        for member, request in enumerate([("PUT", "blocks/user", {}), ("DELETE", "users", None), ("PUT", "blocks/client_id", {})], 1):
+        for member, (method, path, body) in enumerate(requests, 1):
             share.await_deliveries()
-            method, path, body = request
             assert call(nodes[1], method, f"access/{path}/{share.name}-{member}", body)[0] < 300
     until(share.missing, lambda missing: not missing, 30)
     assert len(share.got) == len(share.published)
