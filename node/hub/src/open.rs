@@ -192,10 +192,7 @@ pub fn open(config: HubConfig) -> Result<OpenedHub, OpenError> {
     let route = Routing::new(config.identity.partitions, config.identity.session_groups).with_rules(rules);
     let node = NodeId::new(config.identity.node_id);
     let (single_node, worker_count) = (config.members.is_empty(), config.workers.len());
-    let shared = SharedState::new(route, config.workers.len(), single_node);
-    let shared = Arc::new(shared.ignoring_local_replicas(config.ignore_local_replicas));
-    // After a restore or a recovery the meta group still has the former id.
-    shared.demand().cluster_id.get_or_init(|| config.identity.cluster_id.clone());
+    let shared = shared_state(&config, route);
     let groups = open_groups(&config, Leaders::new(node, Arc::clone(&shared)), route)?;
     // Group time continues from the last stamp in the log, whatever the clock says now.
     let last = groups.statuses().map(|status| status.stamp.get()).max().unwrap_or(0);
@@ -261,6 +258,14 @@ pub fn open(config: HubConfig) -> Result<OpenedHub, OpenError> {
         route,
         hub,
     })
+}
+
+fn shared_state(config: &HubConfig, route: Routing) -> Arc<SharedState> {
+    let shared = SharedState::new(route, config.workers.len(), config.members.is_empty());
+    let shared = shared.ignoring_local_replicas(config.ignore_local_replicas);
+    // After a restore or a recovery the meta group still has the former id.
+    shared.demand().cluster_id.get_or_init(|| config.identity.cluster_id.clone());
+    Arc::new(shared)
 }
 
 /// Opens the log engine and the state machines.

@@ -11,6 +11,7 @@ use holdfast_node_state::session::record::{self, Stage};
 
 /// State of a flight.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[allow(clippy::manual_non_exhaustive, reason = "the hidden variants are in use, and only not released")]
 pub enum Step {
     /// PUBLISH waits for this commit: that of QoS 2, or of QoS 1 behind it.
     Committing(u64),
