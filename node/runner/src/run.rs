@@ -18,7 +18,7 @@ use holdfast_node_integration::dead_letter::{DeadLetter, TOPIC_PREFIX};
 use holdfast_node_integration::failure::{Failure, FailureKind};
 use holdfast_node_integration::settings::{DeadLetterAction, KindSettings};
 use holdfast_node_integration::status::Waiting;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Mutex, oneshot, watch};
 
 use crate::outbound::Outbound;
 
@@ -46,11 +46,13 @@ pub(crate) struct Run {
     pub(crate) assignment: Arc<Assignment>,
     pub(crate) context: Arc<RunnerContext>,
     stop: watch::Receiver<bool>,
+    /// Held by the oldest record that the log has refused. Later ones queue for it in their order.
+    publish_turn: Mutex<()>,
 }
 
 impl Run {
     pub(crate) fn new(StartRun { assignment, stop }: StartRun, context: Arc<RunnerContext>) -> Self {
-        Self { assignment, context, stop }
+        Self { assignment, context, stop, publish_turn: Mutex::default() }
     }
 
     /// The worker that has the session.
@@ -112,21 +114,32 @@ impl Run {
     }
 
     /// Stores an encoded record in the log. It tries again until a majority has it.
+    ///
+    /// Room goes to the oldest record, because retention can free nothing behind an unfinished message.
     pub(crate) async fn publish(&self, record: Vec<u8>) {
-        loop {
-            let (reply, outcome) = oneshot::channel();
-            let query = IntegrationQuery::Publish { record: record.clone(), reply };
-            self.context.hub.send_one(Request::Query(Query::Integration(query)));
-            match outcome.await {
-                Ok(PublishOutcome::Stored) => return,
-                Ok(PublishOutcome::Full) => self.record_no_room(),
-                Ok(PublishOutcome::NotServing) | Err(_) => {}
-            }
+        drop(self.publish_turn.lock().await);
+        if self.try_publish(&record).await {
+            return;
+        }
+        let _turn = self.publish_turn.lock().await;
+        while !self.try_publish(&record).await {
             self.record_failure(&Failure::unavailable(
                 "the log cannot accept a dead letter or reply at the moment",
             ));
             tokio::time::sleep(PUBLISH_RETRY).await;
         }
+    }
+
+    /// Returns whether a majority has the record.
+    async fn try_publish(&self, record: &[u8]) -> bool {
+        let (reply, outcome) = oneshot::channel();
+        let query = IntegrationQuery::Publish { record: record.to_vec(), reply };
+        self.context.hub.send_one(Request::Query(Query::Integration(query)));
+        let outcome = outcome.await;
+        if outcome == Ok(PublishOutcome::Full) {
+            self.record_no_room();
+        }
+        outcome == Ok(PublishOutcome::Stored)
     }
 
     /// Publishes a dead letter if the settings say so, and counts it. The caller finishes its message afterwards.

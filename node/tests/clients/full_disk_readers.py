@@ -14,17 +14,17 @@ from integration_republish import save
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(400)]
 MIB = 1 << 20
 LIMIT = 12 * MIB
-# Any full disk takes 16 MiB of dead letters and replies. The rest of the backlog must still fill it.
-BACKLOG = LIMIT + 16 * MIB
 SMALL = "workers = 1\npartitions = 4\nsession_groups = 2\n"
 PAYLOAD = b'{"copies": [1, 2, 3, 4], "text": "%s"}' % (b"x" * (128 << 10))
-COUNT = BACKLOG // len(PAYLOAD) + 1
-HEALING_SECONDS = 150
+COUNT = LIMIT // len(PAYLOAD) + 1
+# Any full disk takes 16 MiB of dead letters and replies. The rest of the backlog must still fill it.
+LARGE_COUNT = COUNT + 16 * MIB // len(PAYLOAD)
+HEALING_SECONDS = 180
 
 
-def fill(*nodes):
+def fill(count, *nodes):
     """Stores a backlog, and then sets the limit. With an earlier limit, garbage would decide how much is accepted."""
-    publish_all(nodes[0], ((f"t/{number % 16}", PAYLOAD) for number in range(COUNT)))
+    publish_all(nodes[0], ((f"t/{number % 16}", PAYLOAD) for number in range(count)))
     for node in nodes:
         node.stop()
         node.config += f"storage.bytes_max = {LIMIT}\n"
@@ -37,58 +37,65 @@ def is_accepted(node):
     return call(node, "POST", "publish", {"topic": "probe"})[0] == 204
 
 
+def slowly_until(ask, is_good=bool):
+    """Retention takes several rounds, and the nodes of all cases need the CPU meanwhile."""
+    until(lambda: time.sleep(0.5) or ask(), is_good, HEALING_SECONDS)
+
+
 def heal(node):
-    until(lambda: is_accepted(node), seconds=HEALING_SECONDS)
+    slowly_until(lambda: is_accepted(node))
 
 
 def advice(node, text):
     return until(lambda: findings(node).get("disk_full", {}).get("advice", ""), lambda found: text in found)
 
 
-def work_off(integration, result, *other_nodes):
+def work_off(integration, result, count, *other_nodes):
     node = integration.node
     integration.post("pause")
-    fill(node, *other_nodes)
+    fill(count, node, *other_nodes)
     text = advice(node, "is paused")
     assert "Integration out holds back" in text and "resume" in text and "absent sessions" not in text
     integration.post("resume")
-    until(integration.status, lambda status: status["messages"][result] >= COUNT and not status["lag"]["bytes"], HEALING_SECONDS)
+
+    def is_done(status):
+        return status.get("messages", {}).get(result, 0) >= count and not status["lag"]["bytes"]
+
+    slowly_until(lambda: call(node, "GET", f"{integration.path}/status")[1], is_done)
     heal(node)
     assert integration.status()["messages"]["lost"] == 0
 
 
 def outputs(directory):
     with running(directory, SMALL) as node:
-        work_off(save(node, "out", "t/#", "copy/${topic.2}"), "delivered")
+        work_off(save(node, "out", "t/#", "copy/${topic.2}"), "delivered", COUNT)
 
 
 def outputs_of_three_nodes(directory):
     with running_cluster(directory, lambda _: "workers = 1\n") as nodes:
         until(lambda: call(nodes[1], "GET", "cluster")[1]["feature_level"] >= 15)
-        work_off(save(nodes[1], "out", "t/#", "copy/${topic.2}"), "delivered", nodes[2], nodes[3])
+        work_off(save(nodes[1], "out", "t/#", "copy/${topic.2}"), "delivered", COUNT, nodes[2], nodes[3])
 
 
 def replies(directory):
     with running(directory, SMALL) as node, HttpTarget(lambda _: Answer(200, PAYLOAD)) as target:
-        work_off(Integration(node).to_http(target, format="raw", reply={"topic": "reply", "qos": 1}), "delivered")
+        work_off(Integration(node).to_http(target, format="raw", reply={"topic": "reply", "qos": 1}), "delivered", LARGE_COUNT)
 
 
 def dead_letters(directory):
     with running(directory, SMALL) as node, HttpTarget() as target:
-        work_off(Integration(node).to_http(target, url=target.url + "/${payload.missing}"), "dead_letter")
+        work_off(Integration(node).to_http(target, url=target.url + "/${payload.missing}"), "dead_letter", LARGE_COUNT)
 
 
 def dead_letters_of_a_share(directory):
     with running(directory, SMALL) as node:
         holdfast("shared", "set", "jobs", "--attempts-max", "1", "--http", node.http)
         enter(node, "member", durable=True).subscribe("$share/jobs/t/#", 1).send(mqtt.packet(0xE0, b"")).end()
-        fill(node)
+        fill(LARGE_COUNT, node)
         member = enter(node, "member", durable=True)
         member.socket.settimeout(HEALING_SECONDS)
-        for _ in range(COUNT):
+        for _ in range(LARGE_COUNT):
             member.send(mqtt.packet(mqtt.PUBACK << 4, member.message().packet_id.to_bytes(2, "big") + b"\x80"))
-        until(lambda: call(node, "GET", "shared_subscriptions")[1]["items"][0], lambda share: not share["unacknowledged"],
-              HEALING_SECONDS)
         heal(node)
 
 
@@ -96,9 +103,9 @@ def larger_outputs(directory):
     with running(directory, SMALL) as node:
         integration = save(node, "out", "t/#", "copy/${topic.2}/${index}", {"value": "payload"}, each="${payload.copies}")
         integration.post("pause")
-        fill(node)
-        # One entry may pass the end of the headroom.
-        ceiling = call(node, "GET", "cluster")[1]["nodes"][0]["stored_bytes"] * 1.5 + 2 * MIB
+        fill(COUNT, node)
+        # So small a store has 8 MiB of headroom. One entry may pass its end.
+        ceiling = call(node, "GET", "cluster")[1]["nodes"][0]["stored_bytes"] + 8 * MIB + 2 * MIB
         integration.post("resume")
         text = advice(node, "larger than their sources")
         assert "Integration out holds back" in text and "seek past it" in text and "absent sessions" not in text

@@ -23,7 +23,7 @@ const KEPT_RESERVE_PERCENT: u64 = 60;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The nodes together write this part of the headroom in an interval. A record is written twice, and shows in the figures of a
 /// peer only some intervals later.
-const INTERVALS: u64 = 8;
+const INTERVALS: u64 = 16;
 
 /// The last look of a node at its disk.
 #[derive(Clone, Copy, Debug)]
