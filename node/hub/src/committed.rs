@@ -81,7 +81,7 @@ impl Hub {
                 // A block that seemed to be over may apply again, also to clients that have connected meanwhile.
                 self.access.load(self.groups.meta(), &mut self.integrations, &mut self.workers);
             }
-            Applied::Meta(outcome) => self.meta_applied(outcome, entry.stamp.get(), tag),
+            Applied::Meta(outcome) => self.meta_applied(outcome, tag),
             Applied::BootClosed(node, boot) => {
                 self.boot_closed(group, node, boot);
                 self.start_outbox(group);
@@ -194,8 +194,8 @@ impl Hub {
         }
     }
 
-    /// Handles an operation of the meta group. All nodes get all of them. `stamp` is the group time of its entry, ms.
-    fn meta_applied(&mut self, outcome: MetaOutcome, stamp: u64, tag: Option<OnCommit>) {
+    /// Handles an operation of the meta group. All nodes get all of them.
+    fn meta_applied(&mut self, outcome: MetaOutcome, tag: Option<OnCommit>) {
         let (now, own) = (self.clock.monotonic(), self.node());
         self.access.follow_level(self.groups.meta());
         let mut answer = Ok(());
@@ -250,7 +250,8 @@ impl Hub {
             }
             MetaOutcome::Recovered => {
                 tracing::warn!("the cluster continues after a recovery: the lost nodes are removed");
-                self.shared.recovered_at.store(stamp, Ordering::Release);
+                // Its entry was proposed before group time had settled, so it has the last old stamp of the meta group.
+                self.shared.recovered_at.store(self.clock.now().group, Ordering::Release);
                 self.lease.request_again();
                 self.lease.cluster.load(self.groups.meta(), now);
                 self.update_peers();
