@@ -1,8 +1,8 @@
-//! The first start of a backup makes it a cluster of its own, which uses no id and no offset a second time.
+//! The first start of a backup makes it a cluster of its own, with a new id and with offsets above those of the old one.
 //!
-//! The old cluster has gone on after the backup, and so may an earlier restore of it. Their offsets live on in the tokens of
-//! partitions that were copied later, in the rows of integrations, in databases and in consumers. The command `backup` cannot
-//! do this instead: a backup may be restored twice, or come from an earlier release.
+//! The old cluster has gone on after the backup. Its offsets live on in the tokens of partitions that were copied later, in the
+//! rows of integrations, in databases and in consumers. Two restores of one backup differ only in their ids. The command `backup`
+//! cannot do this instead: a backup may be restored twice, or come from an earlier release.
 
 use std::path::Path;
 
