@@ -41,7 +41,7 @@ pub struct Config {
     /// It also does after four times as many bytes of log. Both bound what a restart replays.
     pub state_flush_bytes: u64,
     /// Entries behind the flushed applied index that a group without history keeps. Default 1024.
-    /// A follower that lags by less needs no snapshot.
+    /// A follower that lags by less needs no snapshot. Of those that all replicas have, about 1 MiB is kept at most.
     pub keep_entries: u64,
     /// Bytes of its log that a group without history keeps for an absent voter, in addition to
     /// `keep_entries`. Default 64 MiB. A voter that lags by more needs a snapshot.

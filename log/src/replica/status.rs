@@ -6,6 +6,10 @@ use crate::id::{Index, NodeId, Offset, ReplicaId};
 use crate::members::Standing;
 use crate::tail::Tail;
 
+/// Bytes of entries that a group without history keeps although all replicas have them. A thousand windows of an integration
+/// would fill a small disk, and nothing could free it.
+const STORED_BY_ALL_BYTES_MAX: u64 = 1 << 20;
+
 impl Replica {
     /// Returns the present status.
     pub(crate) fn status(&self) -> GroupStatus {
@@ -79,7 +83,7 @@ impl Replica {
     ///
     /// It is never above the flushed state. A group with history is cut only by its log start. Other groups
     /// keep `keep` entries, and up to `bytes` bytes that a voter may lack. A voter that lags by more gets a
-    /// snapshot.
+    /// snapshot. Of large entries that all replicas have, fewer are kept.
     pub(crate) fn cut_point(&self, keep: u64, bytes: u64) -> Option<Index> {
         let tail = self.journal.tail(self.spec.id);
         let limit = self.progress.flushed;
@@ -90,7 +94,9 @@ impl Replica {
             return tail.cut_before(tail.start, limit);
         }
         let kept = |limit: Index| Index::new(limit.get().saturating_sub(keep));
-        let stored_by_all = tail.cut_before(Offset::new(u64::MAX), kept(limit.min(self.stored_by_all_now())));
-        stored_by_all.max(tail.cut_to_size(bytes, kept(limit)))
+        let stored_by_all = limit.min(self.stored_by_all_now());
+        let by_count = tail.cut_before(Offset::new(u64::MAX), kept(stored_by_all));
+        let by_size = tail.cut_to_size(STORED_BY_ALL_BYTES_MAX, stored_by_all);
+        by_count.max(by_size).max(tail.cut_to_size(bytes, kept(limit)))
     }
 }

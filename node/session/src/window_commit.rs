@@ -11,6 +11,9 @@ pub struct WindowCommit {
     pub pubrecs: u32,
     /// Whether something has changed since.
     pub changed: bool,
+    /// Whether that can only be its place in partitions that have nothing for it, because it has no room. Such a commit may wait.
+    #[doc(hidden)]
+    pub is_stalled: bool,
     /// Whether a commit must leave at the end of this turn, because a packet waits for it.
     pub urgent: bool,
     /// Whether the session is in its worker's list of changed windows.
@@ -34,6 +37,7 @@ impl WindowCommit {
         self.sent += 1;
         self.pubrecs = 0;
         self.changed = false;
+        self.is_stalled = false;
         self.urgent = false;
         self.follows_tail = window.follows_tail;
         self.reserving = Some((self.sent, window.reserved));

@@ -1,6 +1,7 @@
 """Readers that must write before they release the log, when their own backlog has filled the disk."""
 
 import concurrent.futures
+import random
 import time
 
 import pytest
@@ -19,12 +20,17 @@ PAYLOAD = b'{"copies": [1, 2, 3, 4], "text": "%s"}' % (b"x" * (128 << 10))
 COUNT = LIMIT // len(PAYLOAD) + 1
 # Any full disk takes 16 MiB of dead letters and replies. The rest of the backlog must still fill it.
 LARGE_COUNT = COUNT + 16 * MIB // len(PAYLOAD)
+SMALL_COUNT = 22_000
 HEALING_SECONDS = 180
 
 
 def fill(count, *nodes):
     """Stores a backlog, and then sets the limit. With an earlier limit, garbage would decide how much is accepted."""
     publish_all(nodes[0], ((f"t/{number % 16}", PAYLOAD) for number in range(count)))
+    limit_disks(*nodes)
+
+
+def limit_disks(*nodes):
     for node in nodes:
         node.stop()
         node.config += f"storage.bytes_max = {LIMIT}\n"
@@ -77,6 +83,18 @@ def outputs_of_three_nodes(directory):
         work_off(save(nodes[1], "out", "t/#", "copy/${topic.2}"), "delivered", COUNT, nodes[2], nodes[3])
 
 
+def outputs_of_small_messages(directory):
+    """Its window is full of them, so each commit of that window is large."""
+    with running(directory, SMALL) as node:
+        integration = save(node, "out", "t/#", "copy/${topic.2}")
+        integration.post("pause")
+        publish_all(node, ((f"t/{number % 16}", random.Random(number).randbytes(600)) for number in range(SMALL_COUNT)))
+        limit_disks(node)
+        integration.post("resume")
+        slowly_until(integration.status, lambda status: status["messages"]["delivered"] >= SMALL_COUNT)
+        heal(node)
+
+
 def replies(directory):
     with running(directory, SMALL) as node, HttpTarget(lambda _: Answer(200, PAYLOAD)) as target:
         work_off(Integration(node).to_http(target, format="raw", reply={"topic": "reply", "qos": 1}), "delivered", LARGE_COUNT)
@@ -119,7 +137,7 @@ def larger_outputs(directory):
         heal(node)
 
 
-CASES = [outputs, outputs_of_three_nodes, replies, dead_letters, dead_letters_of_a_share, larger_outputs]
+CASES = [outputs, outputs_of_three_nodes, outputs_of_small_messages, replies, dead_letters, dead_letters_of_a_share, larger_outputs]
 
 
 @pytest.fixture(scope="module")

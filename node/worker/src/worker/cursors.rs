@@ -22,6 +22,8 @@ use super::delivery::broadcasts;
 
 /// Milliseconds between commits of windows that no packet waits for.
 const WINDOW_INTERVAL: u64 = 100;
+/// The same for sessions without room. Their windows are large, and each commit is followed by a read that asks for the next.
+const STALLED_INTERVAL: u64 = 5_000;
 /// Milliseconds for which a report waits. A message that is acknowledged within this time needs no commit.
 const REPORT_DELAY: u64 = 300;
 /// Milliseconds without an answer after which open commits hold up no further ones: their group may have no leader.
@@ -34,6 +36,8 @@ const LOOKS_PER_COMMIT: usize = 4;
 pub(crate) struct Cursors {
     /// Monotonic time of the last commits of windows, ms.
     windows_committed_at: u64,
+    /// The same for the windows of stalled sessions.
+    stalled_committed_at: u64,
     /// Next offsets of the partitions that durable sessions read, when the hub asked last.
     reported: Positions,
     /// Boot epoch of the hub's request, until it is answered.
@@ -54,6 +58,7 @@ struct Pass {
     left: std::vec::IntoIter<ConnectionKey>,
     /// Boot epoch of the report that follows it.
     report_for: Option<u64>,
+    commits_stalled: bool,
 }
 
 impl Cursors {
@@ -105,7 +110,12 @@ impl Cursors {
         let report_for = self.report_for.take_if(|_| now >= self.report_at);
         if now >= self.windows_committed_at + WINDOW_INTERVAL || report_for.is_some() {
             self.windows_committed_at = now;
-            self.pass = Some(Pass { left: conns.take_changed_windows().into_iter(), report_for });
+            let commits_stalled = now >= self.stalled_committed_at + STALLED_INTERVAL;
+            if commits_stalled {
+                self.stalled_committed_at = now;
+            }
+            self.pass =
+                Some(Pass { left: conns.take_changed_windows().into_iter(), report_for, commits_stalled });
             self.continue_pass(conns, delivery);
         }
     }
@@ -122,7 +132,7 @@ impl Cursors {
 
     /// Does the next step of the pass, and reports at its end.
     pub(crate) fn continue_pass(&mut self, conns: &mut Connections, delivery: &mut Delivery) {
-        let Some(Pass { ref mut left, report_for }) = self.pass else { return };
+        let Some(Pass { ref mut left, report_for, commits_stalled }) = self.pass else { return };
         let reports = report_for.is_some() && !Fault::ReportPassesFlight.is_in(conns.env.settings.fault);
         // Another worker may report a partition that this one no longer reads.
         let is_passed = |flight: &Flight| {
@@ -148,6 +158,8 @@ impl Cursors {
                 && !(reports && outbound.flights().any(is_passed))
             {
                 conns.window_changed(key.slot);
+            } else if outbound.commit.is_stalled && !outbound.commit.follows_tail && !commits_stalled {
+                conns.window_stalled(key.slot);
             } else {
                 commit_window(conns, delivery, key, false);
                 self.open_commits += 1;
@@ -287,6 +299,22 @@ mod tests {
         parts.move_tails(8);
         assert_eq!(parts.requests(), ["own [8, 3, 8, 8]", "report [7, 7, 7, 7]"]);
         assert_eq!(parts.requests(), ["advanced"]);
+    }
+
+    #[test]
+    fn a_stalled_session_commits_its_window_seldom_and_a_change_at_once() {
+        let mut parts = Parts::new();
+        let key = parts.subscribe("#", 60);
+        parts.conns.start_lag(key.slot, 1, 3);
+        let commits = |parts: &mut Parts| {
+            parts.conns.window_stalled(key.slot);
+            parts.requests().iter().filter(|request| request.starts_with("own")).count()
+        };
+        assert_eq!([commits(&mut parts), commits(&mut parts)], [1, 0]);
+        parts.conns.window_changed(key.slot);
+        assert_eq!([commits(&mut parts), commits(&mut parts)], [1, 0]);
+        parts.conns.env.now.monotonic += STALLED_INTERVAL;
+        assert_eq!([commits(&mut parts), commits(&mut parts)], [1, 0]);
     }
 
     #[test]

@@ -456,6 +456,16 @@ impl Connections {
         }
     }
 
+    /// As [`Connections::window_changed`], for a session that has had no room since its last commit.
+    pub(crate) fn window_stalled(&mut self, slot: u32) {
+        if let Some(mut open) = self.open_at(slot) {
+            let commit = &open.session.outbound.commit;
+            let has_other_change = commit.changed && !commit.is_stalled;
+            open.window_changed();
+            open.session.outbound.commit.is_stalled = !has_other_change;
+        }
+    }
+
     /// Takes the list of sessions with a changed window.
     pub(crate) fn take_changed_windows(&mut self) -> Vec<ConnectionKey> {
         std::mem::take(&mut self.lists.changed_windows)

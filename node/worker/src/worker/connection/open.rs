@@ -80,6 +80,7 @@ impl OpenConnection<'_> {
         }
         let outbound = &mut self.session.outbound;
         outbound.commit.changed = true;
+        outbound.commit.is_stalled = false;
         if !std::mem::replace(&mut outbound.commit.listed, true) {
             self.lists.changed_windows.push(self.key);
         }

@@ -238,18 +238,23 @@ pub(super) fn read_lags(conns: &mut Connections, delivery: &mut Delivery, slot: 
         .filter(|session| session.outbound.holds_qos0 || !session.outbound.lags.is_empty());
     let Some(merge) = session.map(|session| merge_of(session, slot)) else { return true };
     let all_bytes = delivery.backlogs.bytes;
-    let (stop, budget) = with_backlog(conns, delivery, slot, |own, reader| {
+    let (stop, budget, is_stalled) = with_backlog(conns, delivery, slot, |own, reader| {
         let has_memory = all_bytes <= BYTES_SPARING && all_bytes - own.backlog.bytes() <= OTHERS_BYTES_MAX;
         let (before, stop) = (reader.budget, own.backlog.read(reader, merge));
+        let is_stalled = stop == Stop::Full && own.full_since.is_some() && reader.budget == before;
         own.full_since =
             (stop == Stop::Full).then(|| own.full_since.filter(|_| reader.budget == before).unwrap_or(now));
         // Only a full session reads ahead. One that finds few messages passes a page at once, and may share its next read.
         if stop == Stop::Full && has_memory {
             own.backlog.read_ahead(|from| reader.read_ahead(from));
         }
-        (stop, reader.budget)
+        (stop, reader.budget, is_stalled)
     });
-    conns.window_changed(slot);
+    if is_stalled {
+        conns.window_stalled(slot);
+    } else {
+        conns.window_changed(slot);
+    }
     match stop {
         Stop::Full if budget == 0 => conns.schedule_catch_up(slot),
         Stop::Blocked => drop(delivery.backlogs.blocked.insert(slot)),
