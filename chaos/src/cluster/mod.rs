@@ -26,8 +26,8 @@ pub use view::{Member, Moves, Partition, Replica, View};
 
 use self::hook::HookedNode;
 use self::node::REQUEST_TIMEOUT;
-pub(crate) use self::process::STOPS_SERVING;
 use self::process::{Ports, Process};
+pub(crate) use self::process::{STOPS_SERVING, send_signal};
 use self::security::Security;
 use self::shim::Shim;
 use crate::broker::free_port;

@@ -329,7 +329,7 @@ impl Drop for Process {
 }
 
 /// Sends a signal, unless the process has ended: its process id may belong to another process by now.
-fn send_signal(child: &mut Child, which: Signal) -> io::Result<()> {
+pub(crate) fn send_signal(child: &mut Child, which: Signal) -> io::Result<()> {
     if child.try_wait()?.is_some() {
         return Ok(());
     }

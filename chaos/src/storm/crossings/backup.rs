@@ -3,16 +3,22 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::sync::atomic::Ordering;
+use std::thread;
 use std::time::Duration;
+
+use nix::sys::signal::Signal;
 
 use super::super::context::StormContext;
 use super::world::{Books, World};
+use crate::cluster::send_signal;
 use crate::wait::wait_until;
 
 /// A backup from a frozen node may never end.
 const BACKUP_MAX: Duration = Duration::from_secs(90);
+/// Time for which the command is suspended after each few milliseconds of work.
+const SUSPENSION: Duration = Duration::from_millis(100);
 
 pub(super) struct Backup {
     pub(super) directory: PathBuf,
@@ -45,7 +51,10 @@ pub(super) fn take(world: &World, context: &StormContext<'_>) -> io::Result<Back
         world.books().accounts.values().map(|account| account.acknowledged()).collect();
     let mut child = crate::children::spawn(&mut command)?;
     world.is_backing_up.store(true, Ordering::SeqCst);
-    let has_ended = wait_until(BACKUP_MAX, || !matches!(child.try_wait(), Ok(None)));
+    let has_ended = wait_until(BACKUP_MAX, || {
+        let has_ended = !matches!(child.try_wait(), Ok(None));
+        has_ended || suspend(&mut child).is_err()
+    });
     world.is_backing_up.store(false, Ordering::SeqCst);
     if !has_ended {
         child.kill()?;
@@ -58,4 +67,11 @@ pub(super) fn take(world: &World, context: &StormContext<'_>) -> io::Result<Back
         *account = account.after_restore(acknowledged);
     }
     Ok(Backup { directory, books })
+}
+
+/// Slows the command down, as much data would. Only then do messages pass between its copies of two nodes.
+fn suspend(child: &mut Child) -> io::Result<()> {
+    send_signal(child, Signal::SIGSTOP)?;
+    thread::sleep(SUSPENSION);
+    send_signal(child, Signal::SIGCONT)
 }
