@@ -137,7 +137,9 @@ def larger_outputs(directory):
         heal(node)
 
 
-CASES = [outputs, outputs_of_three_nodes, outputs_of_small_messages, replies, dead_letters, dead_letters_of_a_share, larger_outputs]
+CASES = [
+    outputs, outputs_of_three_nodes, outputs_of_small_messages, replies, dead_letters, dead_letters_of_a_share, larger_outputs,
+]
 
 
 @pytest.fixture(scope="module")

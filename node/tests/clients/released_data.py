@@ -113,7 +113,7 @@ def unpack(monkeypatch, tmp_path):
     def run(commit, directory):
         subprocess.run(["tar", "-xzf", ARCHIVES / f"{commit}.tar.gz", "-C", directory], check=True)
         if commit != "ca304a1e":
-            # Sessions expire and delayed messages become due, so the clocks of the nodes show an hour after the archive was written.
+            # Sessions expire and delayed messages become due, so the clocks show an hour after the archive was written.
             written = (directory / "single/data/IDENTITY").stat().st_mtime
             with disk.faults.open("r+b") as file:
                 file.write(struct.pack("q", int((written + 3600 - time.time()) * 1e9)))
