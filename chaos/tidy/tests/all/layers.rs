@@ -84,6 +84,8 @@ fn a_module_uses_only_modules_that_are_listed_below_it() {
                     }
                     // The root defines it, as `Hub`. Its parts use it as they would use the `mod.rs` of their folder.
                     None if defines(lib, &name) => {}
+                    // The root exports it from another crate, which lies below all modules.
+                    None if target.starts_with("holdfast_") && faces.contains_key(&name) => {}
                     None => faults.push(format!("{}: crate::{name} is no module of lib.rs", source.path)),
                 }
             }
