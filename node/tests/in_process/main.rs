@@ -1,6 +1,7 @@
 //! Hubs and workers inside the test, which decides the order of their turns.
 
 mod bootstrapping;
+mod full_disk;
 mod many_sessions;
 mod owner;
 mod scram;

@@ -27,12 +27,12 @@ const RETENTION_EVERY: u64 = 10_000;
 const SEGMENT: u64 = 65_536;
 
 /// A node with one partition and one worker.
-struct Fixture {
-    opened: OpenedHub,
-    worker: Worker,
+pub(crate) struct Fixture {
+    pub(crate) opened: OpenedHub,
+    pub(crate) worker: Worker,
     catchup: LogReader,
     clock: Arc<TestClock>,
-    events: Arc<Mailbox<Event>>,
+    pub(crate) events: Arc<Mailbox<Event>>,
     /// Unanswered requests to the log reader.
     reads: Vec<ReadRequest>,
     /// Commits of SUBSCRIBEs that are withheld from the hub; `None`: they are not withheld.
@@ -41,7 +41,7 @@ struct Fixture {
 
 impl Fixture {
     /// Starts the node. `start` counts its starts.
-    fn open(store: &Arc<MemoryStore>, start: u64) -> Self {
+    pub(crate) fn open(store: &Arc<MemoryStore>, start: u64) -> Self {
         let (clock, events) = (Arc::new(TestClock::default()), Arc::new(Mailbox::blocking()));
         let opened =
             hub::open(HubConfig { seed: start, ..plan(store, &clock, &events) }).expect("a sound store");
@@ -106,7 +106,7 @@ impl Fixture {
     }
 
     /// Advances the clock to this time, in milliseconds.
-    fn wait_until(&mut self, until: u64) {
+    pub(crate) fn wait_until(&mut self, until: u64) {
         loop {
             let now = self.clock.0.fetch_add(50, Ordering::Relaxed) + 50;
             self.worker.now = Now { monotonic: now, wall: 1_700_000_000_000 + now };
@@ -118,7 +118,7 @@ impl Fixture {
         }
     }
 
-    fn connect(&mut self, connect: Connect<'_>) -> ConnectionKey {
+    pub(crate) fn connect(&mut self, connect: Connect<'_>) -> ConnectionKey {
         let client = self.worker.accept(([127, 0, 0, 1], 9).into());
         assert_eq!(self.send(client, &connect.bytes(5))[0].kind(), wire::CONNACK);
         client

@@ -88,11 +88,13 @@ impl LeaderQuery for FindStored {
 pub(crate) fn accept(hub: &mut Hub, batch: PublishBatch) {
     let Some(serving) = hub.serving.as_mut().filter(|serving| serving.boot == batch.boot) else { return };
     let (proposals, fault) = (&mut serving.proposals, hub.groups.fault);
-    if let Some(deferred) = proposals.deferred.get_mut(&batch.partition) {
-        return deferred.push(batch);
-    }
+    // Only refusals wait for each other. A batch that is stored must be proposed in this turn, or the later messages of its clients
+    // would not depend on it. Its worker has no unsettled refusal in this partition.
     if batch.refusals > 0 {
-        return refuse(hub, batch);
+        return match proposals.deferred.get_mut(&batch.partition) {
+            Some(deferred) => deferred.push(batch),
+            None => refuse(hub, batch),
+        };
     }
     let early = Fault::AckBeforeSync.is_in(fault)
         || Fault::AckAlone.is_in(fault) && hub.peers.connected_nodes().next().is_none();

@@ -49,7 +49,7 @@ pub(crate) struct ProposalQueue {
     open_batches: Vec<usize>,
     /// Operations of this turn by session group.
     ops: BTreeMap<GroupId, (Vec<Op>, Vec<OnApplied>)>,
-    /// Partitions whose leader is asked for the tokens of a refused batch, with the batches that wait behind it.
+    /// Partitions whose leader is asked for the tokens of a refused batch, with the refused batches that wait behind it.
     pub(crate) deferred: BTreeMap<Partition, Vec<PublishBatch>>,
     /// Boots of other nodes whose end was proposed to all partitions.
     closed_boots: HighestEpochs,
