@@ -1,6 +1,8 @@
 //! Faults of a simulated cluster: nodes are killed, frozen and isolated, links are slow and break, disks and clocks
 //! fail.
 
+use holdfast_node::config::Fault;
+
 use super::isolation::Isolation;
 use super::world::World;
 use holdfast_chaos_checkers::history::EventKind;
@@ -248,9 +250,11 @@ impl World {
     /// The next sync of a node hangs, or its hub, while its workers go on.
     fn stall_disk(&mut self, host: usize) {
         if self.hosts[host].is_running() {
-            let micros = self.seed.below(STALL_MICROS);
+            // Only a hub that hangs for longer than a lease reveals this planted fault. Few seeds in a thousand would draw that.
+            let needs_hung_hub = self.hosts[host].config.fault == Some(Fault::IgnoreLease);
+            let micros = if needs_hung_hub { STALL_MICROS } else { self.seed.below(STALL_MICROS) };
             let disk = &self.hosts[host].environment.disk;
-            if micros.is_multiple_of(3) {
+            if needs_hung_hub || micros.is_multiple_of(3) {
                 disk.stall_hub(micros);
             } else {
                 disk.stall_next_sync(micros);
