@@ -153,6 +153,9 @@ class Broker:
         self.addresses = {kind: [int(address.rsplit(":", 1)[1]) for address in text.split(",")] for kind, text in listed}
         self.http = found.get("http", self.http)
         self.cluster = found.get("cluster", self.cluster)
+        # The link is UDP, so a target could get its number as a TCP port, and the node would refuse to call it.
+        with contextlib.suppress(OSError):
+            self._reservations.append(reserve_port(int(self.cluster.rsplit(":", 1)[1])))
 
     def get(self, path, method="GET", data=None, headers=None):
         """Status, content type and body (parsed where it is JSON) of one HTTP request."""
