@@ -31,7 +31,10 @@ pub(super) fn watch(context: &StormContext<'_>, index: usize) -> NodeObservation
         // The first offset of an incomplete replica decreases when older entries arrive.
         let joining = node.is_joining();
         let view = node.view();
-        if let (Err(error), true, true) = (&view, last.is_empty(), node.api().is_some() && start > 0) {
+        // `replace` may kill a node between its join and its first poll.
+        let was_killed = node.binary().is_some() && node.pid().is_none();
+        let must_answer = node.api().is_some() && start > 0 && !joining && !was_killed;
+        if let (Err(error), true, true) = (&view, last.is_empty(), must_answer) {
             observed.view_error = Some(error.to_string());
         }
         if let Ok(view) = view {
