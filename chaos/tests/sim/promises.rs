@@ -162,15 +162,7 @@ pub(crate) fn further_seeds(count: u64) -> std::ops::Range<u64> {
 
 #[test]
 fn simulations_of_several_nodes_inject_every_kind_of_fault() {
-    let mut fault_counts = std::collections::BTreeMap::new();
-    for seed in 129..=168 {
-        let outcome = Sim::new(seed, 3).run();
-        outcome
-            .fault_counts
-            .into_iter()
-            .for_each(|(fault, times)| *fault_counts.entry(fault).or_insert(0) += times);
-    }
-    let expected = [
+    let mut missing = vec![
         "frames on slow links",
         "frames lost",
         "frames duplicated",
@@ -192,9 +184,15 @@ fn simulations_of_several_nodes_inject_every_kind_of_fault() {
         "nodes frozen or isolated after a publish",
         "publishers that gave up waiting",
     ];
-    let missing: Vec<_> =
-        expected.iter().filter(|what| fault_counts.get(*what).is_none_or(|times| *times == 0)).collect();
-    assert!(missing.is_empty(), "forty simulations without {missing:?}; there were {fault_counts:?}");
+    // Few seeds lose unsynced writes. The first one does; if a change spoils it, the search only takes longer.
+    for seed in [185].into_iter().chain(1..=200) {
+        let fault_counts = Sim::new(seed, 3).run().fault_counts;
+        missing.retain(|what| fault_counts.get(what).is_none_or(|times| *times == 0));
+        if missing.is_empty() {
+            return;
+        }
+    }
+    panic!("no simulation has injected {missing:?}");
 }
 
 #[test]
