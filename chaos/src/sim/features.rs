@@ -200,6 +200,7 @@ impl Cast<'_> {
         let mut role = Publisher::new(self.history.publishers.len() as u16, (qos, false), level, topics);
         role.mount_point = mount_point_of(name);
         role.delay = delay;
+        role.has_silent_refusals = name == OLD_DEVICE;
         self.history.publishers.push(PublisherFacts {
             name: name.to_owned(),
             qos,

@@ -66,6 +66,8 @@ pub(super) struct Publisher {
     /// The start of its topics that it leaves out, and what it writes before them.
     pub(super) mount_point: &'static str,
     pub(super) delay: &'static str,
+    /// Whether a PUBACK may stand for a refusal, which needs no majority. MQTT 3.1.1 has no code for it.
+    pub(super) has_silent_refusals: bool,
 }
 
 impl Publisher {
@@ -100,6 +102,7 @@ impl Publisher {
             flights,
             mount_point: "",
             delay: "",
+            has_silent_refusals: false,
         }
     }
 
@@ -151,6 +154,8 @@ impl Publisher {
             (Ack::Puback, Some(at)) if self.flights[at].qos == 1 => {
                 if !refused {
                     recorder.record(EventKind::Acked(self.flights[at].message));
+                }
+                if !refused && !self.has_silent_refusals {
                     recorder.served(self.flights[at].sent);
                 }
                 self.flights.remove(at);

@@ -41,3 +41,8 @@ fn seeds_that_once_lost_messages_keep_them() {
         assert!(counts.contains_key("withdrawn permissions"), "seed {seed} no longer has what it found");
     }
 }
+
+#[test]
+fn an_isolated_node_may_refuse_a_message_of_an_old_device() {
+    fault_counts(Sim { scenario: Scenario::Crossings, ..Sim::new(8_311_127, 3) });
+}
