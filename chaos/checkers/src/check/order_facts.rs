@@ -9,6 +9,8 @@ use crate::history::{EventKind, History, Message, OrderEvent};
 const WILL_POSITION: usize = usize::MAX;
 /// Longest wait for an earlier message. QoS 0 overtakes a backlog that is older.
 const WAIT_MAX: Duration = Duration::from_secs(3);
+/// Age of a stored message from which on later QoS 0 of its connection does not wait for it.
+const DEPENDENCY_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// The first sending of a message.
 #[derive(Clone, Copy)]
@@ -59,6 +61,8 @@ pub(super) struct OrderFacts {
     repeated_at: HashMap<Message, Duration>,
     /// Time at which a message was first seen in a log, acknowledged or delivered.
     accepted_at: HashMap<Message, Duration>,
+    /// The retained messages that a log has. They are stored also at QoS 0.
+    retained: HashSet<Message>,
     /// By connection.
     interrupted_at: HashMap<u64, Duration>,
     /// Times of the waits that were given up, by subscriber.
@@ -91,6 +95,7 @@ impl OrderFacts {
                 EventKind::Order(OrderEvent::Stored { message, retain }) => {
                     facts.accepted_at.entry(message).or_insert(at);
                     if retain {
+                        facts.retained.insert(message);
                         facts.add_successor(last_of_topic.insert(message.topic, message), message);
                     }
                 }
@@ -164,18 +169,25 @@ impl OrderFacts {
         let overtakes_backlog = history.publishers[usize::from(later.message.publisher)].qos == 0
             && history.publishers[usize::from(earlier.message.publisher)].qos > 0
             && self.accepted_at[&earlier.message] + WAIT_MAX < later.at;
+        let passes_old_message = self.is_stored(history, earlier.message)
+            && !self.is_stored(history, later.message)
+            && earlier.sent_at + DEPENDENCY_AGE_MAX < later.sent_at;
         // A subscription at QoS 0 may miss the first copy, and get that of the next connection.
         let may_miss = history.subscribers[usize::from(earlier.subscriber)].qos == 0;
         // A backlog measures the wait by the stamps of the log, and cannot tell whether anything comes later.
-        let is_stored_late = history.publishers[usize::from(earlier.message.publisher)].qos > 0
+        let is_stored_late = self.is_stored(history, earlier.message)
             && self.accepted_at[&earlier.message] > later.sent_at.max(earlier.sent_at) + WAIT_MAX;
-        has_timed_out || is_stored_late || overtakes_backlog
+        has_timed_out || is_stored_late || overtakes_backlog || passes_old_message
             || is_repeated(earlier) && (may_miss || self.is_accepted_after_interruption(earlier.message))
             // The delivery may be that of the next connection, which has an order of its own.
             || is_repeated(later)
             || is_will && self.is_accepted_after_interruption(later.message)
             || self.meets_subscribe(earlier)
             || self.must_precede(later.message, earlier.message)
+    }
+
+    fn is_stored(&self, history: &History, message: Message) -> bool {
+        history.publishers[usize::from(message.publisher)].qos > 0 || self.retained.contains(&message)
     }
 
     /// Whether the message was sent more than once.

@@ -130,6 +130,30 @@ fn a_message_may_come_late_if_it_was_stored_three_seconds_late() {
 }
 
 #[test]
+fn qos_0_may_come_late_for_a_late_commit_only_if_it_is_retained() {
+    let of = |retain, ms| {
+        let pause = vec![EventKind::Weather("a millisecond"); ms];
+        violations(&[sent(7, &[QOS0, A2]), pause, stored(retain, &[QOS0]), got(0, &[A2, QOS0])])
+    };
+    assert_eq!([of(true, 2_900), of(true, 3_100), of(false, 3_100)], [1, 0, 1]);
+}
+
+#[test]
+fn only_plain_qos_0_passes_retained_qos_0_and_only_after_ten_seconds() {
+    let next = Message { seq: 6, ..QOS0 };
+    let of = |retained: &[Message], later, ms| {
+        let pause = vec![EventKind::Weather("a millisecond"); ms];
+        let (first, second) = retained.split_at(retained.len().min(1));
+        let sending = [sent(7, &[QOS0]), stored(true, first), pause, sent(7, &[later]), stored(true, second)];
+        violations(&[sending.concat(), got(0, &[later, QOS0])])
+    };
+    assert_eq!([of(&[QOS0], next, 9_900), of(&[QOS0], next, 10_100)], [1, 0]);
+    assert_eq!([of(&[], next, 10_100), of(&[QOS0], A2, 10_100)], [1, 1]);
+    // The retained messages of one topic have a check of their own, which also fails.
+    assert_eq!(of(&[QOS0, next], next, 10_100), 2);
+}
+
+#[test]
 fn only_a_message_that_was_lost_and_sent_again_may_come_late() {
     let after = |between: &[Events]| violations(&[sent(7, &[A1, A2]), between.concat(), got(0, &[A2, A1])]);
     assert_eq!(after(&[interrupted(7), sent(8, &[A1])]), 0);
