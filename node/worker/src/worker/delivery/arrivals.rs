@@ -1,5 +1,6 @@
 //! Entries and QoS 0 batches as they reach a worker. Each record is delivered at once, or when its turn has come.
 
+use std::rc::Rc;
 use std::sync::Arc;
 
 use holdfast_log::Entry;
@@ -10,9 +11,9 @@ use holdfast_node_channel::SelectedRecords;
 
 use super::{Audience, Delivery, broadcasts};
 use crate::worker::connection::connections::Connections;
-use crate::worker::matching::receiver::Matches;
-use crate::worker::order::{Arrival, Source};
-use crate::worker::shared::Dispatcher;
+use crate::worker::matching::receiver::{Matches, Target};
+use crate::worker::order::{Arrival, LiveRecord, Source};
+use crate::worker::shared::{Dispatcher, ShareContext};
 use crate::worker::tail::origin::{LogPosition, LogRecord, Message, Origin, records_from};
 
 /// Handles the next entry of a local partition.
@@ -128,12 +129,20 @@ fn deliver_or_hold(
         |receiver: &&_| delivery.audience(conns, dispatcher, receiver, message.origin) == Audience::InTurn;
     let (waiting, is_broadcast) =
         (matches.receivers.iter().filter(waits).count(), matches.broadcast.is_some());
-    let is_held =
-        (waiting > 0 || is_broadcast) && delivery.order.hold(&conns.env, arrival, message, bytes, &matches);
+    let shares = || waiting_shares(dispatcher, &matches, message.origin);
+    let is_held = (waiting > 0 || is_broadcast)
+        && delivery.order.hold(&conns.env, arrival, message, bytes, &matches, shares);
     if !is_held || is_broadcast || waiting < matches.receivers.len() {
         let audience = if is_held { Audience::AtArrival } else { Audience::All };
         delivery.deliver_matched(conns, dispatcher, message, matches, audience);
     }
+}
+
+/// The indices of the shared subscriptions that get a message only when its turn has come.
+fn waiting_shares(dispatcher: &Dispatcher, matches: &Matches, origin: Origin<'_>) -> Option<Rc<[u32]>> {
+    let shares = matches.receivers.iter().filter_map(Target::share);
+    let mut waiting = shares.filter(|at| dispatcher.waits_for_turn(*at, origin)).peekable();
+    waiting.peek().is_some().then(|| waiting.collect())
 }
 
 /// Delivers the waiting records whose turn has come.
@@ -148,19 +157,12 @@ pub(crate) fn release(conns: &mut Connections, delivery: &mut Delivery, dispatch
                 Some(receivers) => Matches { receivers, broadcast: None, version },
                 None => delivery.subscriptions.receivers(record.topic, conns),
             };
-            if let Source::Qos0 { terms, .. } = &*waiting.source
-                && matches.receivers.last().is_some_and(|last| last.slot().is_none())
-            {
-                dispatcher.set_router_terms(Arc::clone(terms));
-            }
             match conns.env.expiry_left(&record, origin.stamp()) {
-                Some(expiry) => delivery.deliver_matched(
-                    conns,
-                    dispatcher,
-                    Message { record: &record, expiry, origin },
-                    matches,
-                    Audience::InTurn,
-                ),
+                Some(expiry) => {
+                    let message = Message { record: &record, expiry, origin };
+                    dispatch_in_turn(conns, delivery, dispatcher, &waiting, message, &matches);
+                    delivery.deliver_matched(conns, dispatcher, message, matches, Audience::InTurn);
+                }
                 None => conns.env.counters.dropped(Dropped::Expired),
             }
             delivery.order.remove(ticket, waiting);
@@ -168,5 +170,23 @@ pub(crate) fn release(conns: &mut Connections, delivery: &mut Delivery, dispatch
         dispatcher.set_router_terms(own_terms);
         delivery.backlogs.wake_blocked(conns);
         dispatcher.wake_blocked();
+    }
+}
+
+/// Gives a message whose turn has come to the shared subscriptions that have waited for it, and that still match.
+fn dispatch_in_turn(
+    conns: &mut Connections,
+    delivery: &mut Delivery,
+    dispatcher: &mut Dispatcher,
+    waiting: &LiveRecord,
+    message: Message<'_>,
+    matches: &Matches,
+) {
+    let (Some(shares), Source::Qos0 { terms, .. }) = (&waiting.shares, &*waiting.source) else { return };
+    dispatcher.set_router_terms(Arc::clone(terms));
+    let context =
+        &mut ShareContext { env: &mut conns.env, tails: &delivery.tails, order: &mut delivery.order };
+    for at in matches.receivers.iter().filter_map(Target::share).filter(|at| shares.contains(at)) {
+        dispatcher.dispatch(context, at, message);
     }
 }

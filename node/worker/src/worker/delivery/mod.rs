@@ -175,10 +175,7 @@ impl Delivery {
     ) -> Audience {
         match target {
             Target::Session(receiver) => self.audience_of_session(conns, receiver.slot),
-            // A dispatcher sorts stored messages itself.
-            Target::Share(at) if origin.position().is_some() || !dispatcher.orders_connections(*at) => {
-                Audience::AtArrival
-            }
+            Target::Share(at) if !dispatcher.waits_for_turn(*at, origin) => Audience::AtArrival,
             Target::Share(_) | Target::Watcher(_) => Audience::InTurn,
         }
     }
@@ -215,6 +212,8 @@ impl Delivery {
                 Target::Session(receiver) => self.deliver_to(conns, receiver, &mut encoded, message.origin),
                 Target::Watcher(_) if message.record.is_copy() => {}
                 Target::Watcher(at) => self.watchers.receive(conns.env.second(), *at, message),
+                // The waiting record names the shared subscriptions that get it in turn.
+                Target::Share(_) if audience == Audience::InTurn => {}
                 Target::Share(at) => dispatcher.dispatch(
                     &mut ShareContext { env: &mut conns.env, tails: &self.tails, order: &mut self.order },
                     *at,

@@ -43,6 +43,12 @@ impl Target {
     pub(crate) fn slot(&self) -> Option<u32> {
         if let Self::Session(receiver) = self { Some(receiver.slot) } else { None }
     }
+
+    /// The index of the shared subscription, if it is one.
+    #[inline]
+    pub(crate) fn share(&self) -> Option<u32> {
+        if let Self::Share(at) = self { Some(*at) } else { None }
+    }
 }
 
 /// A session, with the options of all its subscriptions that match a message.

@@ -103,6 +103,8 @@ pub(crate) struct LiveRecord {
     pub(crate) receivers: Option<Rc<[Target]>>,
     /// Version of the subscriptions at that time.
     pub(crate) version: u64,
+    /// The shared subscriptions that wait for it, by their index. They are chosen at its arrival, because a strategy may change.
+    pub(crate) shares: Option<Rc<[u32]>>,
 }
 
 impl LiveRecord {
@@ -174,7 +176,7 @@ impl LiveOrder {
     }
 
     /// Keeps a message unless it may be delivered now. Returns whether it has. The bytes are those of the source from its
-    /// record on.
+    /// record on. `shares` gives [`LiveRecord::shares`].
     #[inline]
     pub(crate) fn hold(
         &mut self,
@@ -183,6 +185,7 @@ impl LiveOrder {
         message: Message<'_>,
         bytes: &[u8],
         matches: &Matches,
+        shares: impl FnOnce() -> Option<Rc<[u32]>>,
     ) -> bool {
         let (awaits, position) = (message.record.order.awaits(), message.origin.position());
         let wait =
@@ -204,6 +207,7 @@ impl LiveOrder {
             offset: position.map_or(0, |position| position.offset),
             receivers: matches.broadcast.is_none().then(|| Rc::clone(&matches.receivers)),
             version: matches.version,
+            shares: shares(),
         };
         let ticket = self.reorder.push(key, (record, wait.clone()));
         let Some(LogPosition { partition, offset }) = position else { return true };

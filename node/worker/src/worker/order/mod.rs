@@ -15,7 +15,7 @@ mod unread;
 mod tests;
 
 pub(crate) use backlog::Backlog;
-pub(crate) use live::{Arrival, LiveOrder, Source};
+pub(crate) use live::{Arrival, LiveOrder, LiveRecord, Source};
 pub(crate) use read_ahead::ReadAhead;
 pub(crate) use reader::{BacklogReader, Merge, Stop};
 pub(crate) use unread::Unread;

@@ -331,9 +331,12 @@ impl Dispatcher {
         }
     }
 
-    /// Whether the shared subscription at this index keeps the order of each publisher.
-    pub(crate) fn orders_connections(&self, at: u32) -> bool {
-        matches!(self.shares.get(at as usize), Some(Some(share)) if share.orders_connections())
+    /// Whether the shared subscription at this index gets a message only after the earlier ones of its connection.
+    #[inline]
+    pub(crate) fn waits_for_turn(&self, at: u32, origin: Origin<'_>) -> bool {
+        // A dispatcher sorts stored messages itself.
+        origin.position().is_none()
+            && matches!(self.shares.get(at as usize), Some(Some(share)) if share.orders_connections())
     }
 
     /// Records have arrived or left the worker.

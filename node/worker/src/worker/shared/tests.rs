@@ -1,12 +1,15 @@
 //! The dispatcher of a worker as the hub and the members see it.
 
-use holdfast_codec::{Qos, SubscribeOptions};
+use holdfast_codec::{Qos, SubscribeOptions, TopicFilter, Version};
 use holdfast_log::{Entry, Offset, Stamp};
-use holdfast_node_base::message::{EntryFlags, Record};
+use holdfast_node_base::message::{Awaits, Dependency, EntryFlags, Order, Path, PathPoint, Record, Via};
 use holdfast_node_base::metrics::Counters;
 use holdfast_node_base::routing::Partition;
+use holdfast_node_base::strategy::SharedStrategy;
+use holdfast_node_channel::share_policy::{SharePolicies, SharePolicy};
 use holdfast_node_channel::shared_state::{LeaderView, SharedState};
-use holdfast_node_channel::{Qos0Batch, ReadAnswer, ShareFlush, ShareMember};
+use holdfast_node_channel::{BatchOrder, Qos0Batch, ReadAnswer, ShareFlush, ShareMember};
+use holdfast_node_session::Subscription;
 use holdfast_node_state::session::op::{Assignment, ShareWindow};
 use holdfast_node_state::session::record::Position;
 
@@ -52,6 +55,18 @@ impl Node {
             _ => None,
         });
         (flush, out.peers.swap_remove(0))
+    }
+
+    /// Ends a turn, and counts the messages that it assigns.
+    fn assignments(&mut self) -> usize {
+        let (_, events) = self.flush();
+        events.iter().filter(|event| matches!(event, Event::Assign(_))).count()
+    }
+
+    fn set_strategy(&mut self, strategy: SharedStrategy) {
+        let policy = SharePolicy { strategy: Some(strategy), ..SharePolicy::default() };
+        self.shared.share_policies.set(SharePolicies([("crew".to_owned(), policy)].into()));
+        self.worker.dispatcher.follow_policies(&self.worker.conns.env);
     }
 
     /// The member finishes a message. `window` is that of a shared subscription that starts before.
@@ -171,6 +186,48 @@ fn a_qos_0_message_is_assigned_by_the_dispatcher_that_its_router_names_unless_it
     assert!(assigns(start - 1, &[TERM]), "the clock of the router is behind");
     assert!(!assigns(start, &[TERM + 1]), "this node was stalled, and another one dispatches now");
     assert!(!assigns(start, &[TERM - 1]), "the router knows the previous dispatcher, which assigns it");
+}
+
+#[test]
+fn a_waiting_qos_0_message_is_assigned_once_although_the_strategy_changes() {
+    let strategies = [SharedStrategy::HashTopic, SharedStrategy::Sticky];
+    for (before, after) in strategies.into_iter().flat_map(|before| strategies.map(|after| (before, after))) {
+        let mut node = Node::new();
+        let window = ShareWindow { share: SHARE.into(), ..ShareWindow::default() };
+        node.worker.event(Event::ShareStarted(Box::new(window)));
+        node.worker.event(Event::ShareFed(1));
+        node.worker.event(Event::ShareMember(Box::new(member())));
+        node.set_strategy(before);
+        // The message waits for this session, whatever the strategy is.
+        let key = node.worker.conns.add_client("plain", Version::V5, 0);
+        let filter = TopicFilter::parse("a", &node.worker.conns.env.settings.limits).unwrap();
+        let subscription = Subscription::new(&filter, SubscribeOptions::new(Qos::AtMostOnce), None);
+        node.worker.delivery.subscriptions.announce(&node.worker.conns.env, &subscription);
+        node.worker.delivery.subscriptions.put(&mut node.worker.conns, key, subscription);
+        node.end_turn();
+
+        let path = Path { sender: 2, via: Via::Router(3) };
+        let point = PathPoint { boot: 1, sequence: 1 };
+        let dependencies = Dependency::encode_all(vec![Dependency { path, committed: point, pending: 0 }]);
+        let mut bytes = Vec::new();
+        let order = Order::new(1, Awaits::Routers);
+        Record { qos: Qos::AtMostOnce, order, ..Record::sample("a", b"x") }.encode(&mut bytes);
+        node.shared.add_qos0_bytes(0, bytes.len());
+        node.worker.event(Event::Qos0(Qos0Batch {
+            order: BatchOrder { dependencies, ..BatchOrder::default() },
+            partition: Partition::new(0),
+            lead: LeaderView::SINGLE_NODE,
+            count: 1,
+            bytes: bytes.into(),
+            stamp: node.worker.now.group_time(),
+            terms: [TERM].into(),
+        }));
+        let at_arrival = node.assignments();
+        node.set_strategy(after);
+        node.worker.event(Event::PathsReached([(path, point)].into()));
+        let expected = if before == SharedStrategy::Sticky { (0, 1) } else { (1, 0) };
+        assert_eq!((at_arrival, node.assignments()), expected, "from {before:?} to {after:?}");
+    }
 }
 
 #[test]
