@@ -126,3 +126,30 @@ fn entry(key: &[u8], value: &[u8]) -> Option<Entry> {
 pub(crate) fn u64_at(row: &[u8], at: usize) -> Option<u64> {
     row.get(at..at + 8)?.try_into().ok().map(u64::from_le_bytes)
 }
+
+#[cfg(test)]
+mod tests {
+    use holdfast_node::log::MemoryStore;
+    use holdfast_node::log::store::Batch;
+
+    use super::*;
+
+    #[test]
+    fn the_state_that_a_crash_has_left_of_a_deleted_replica_is_not_compared() {
+        let (mut state, mut votes) = (Batch::default(), Batch::default());
+        // Group 2 has a new replica, and group 3 has none.
+        for (group, commit) in [(1, Some(7_u64)), (2, Some(0)), (3, None)] {
+            let row = |numbers: &[u64]| {
+                Vec::from_iter([0].into_iter().chain(numbers.iter().copied().flat_map(u64::to_le_bytes)))
+            };
+            state.put(Space::State, &[APPLIED, 0, 0, 0, group], row(&[7]));
+            if let Some(commit) = commit {
+                votes.put(Space::Meta, &[VOTE, 0, 0, 0, group], row(&[1, 0, commit]));
+            }
+        }
+        let store = MemoryStore::new();
+        store.write_state(&state).unwrap();
+        store.write_log(&votes, true).unwrap();
+        assert!(matches!(derived(&store).unwrap()[..], [(1, 7, _)]));
+    }
+}

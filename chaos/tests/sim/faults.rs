@@ -15,6 +15,7 @@ use crate::parts::in_parts;
 /// only takes longer; the test prints the new one.
 const FAULTS: &[(Fault, &str, u8, u64)] = &[
     (Fault::AckBeforeSync, "acked_is_delivered", 1, 21),
+    (Fault::AckBeforeSync, "acked_is_delivered", 3, 1),
     (Fault::ForgetCursor, "acked_is_delivered", 3, 1),
     (Fault::FloorIgnoresSession, "acked_is_delivered", 3, 61),
     (Fault::CleaningIgnoresAbsent, "acked_is_delivered", 1, 1),

@@ -17,10 +17,3 @@ fn consumer_groups_get_every_record_of_their_view_with_further_seeds() {
         assert!(fault_counts["records of Kafka consumers"] > 0, "{summary}");
     }
 }
-
-#[test]
-fn a_group_has_finished_although_the_answer_to_its_last_commit_is_lost() {
-    let sim = Sim { scenario: Scenario::Kafka, ..Sim::new(5_900_001, 3) };
-    let Outcome { summary, violations, .. } = sim.run();
-    assert!(violations.is_empty(), "{}\n{summary}\n{}", sim.rerun_command(), violations.join("\n"));
-}

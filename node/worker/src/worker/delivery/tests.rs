@@ -275,3 +275,17 @@ fn qos0_passes_a_replay_after_three_seconds_and_then_leaves_it_half_of_the_time(
     fixture.add(Path::Queued, &Record::sample("t", b"waits as long"));
     assert_eq!([10_000, 9_999, 1].map(|ms| passes_after(&mut fixture, ms)), [true, false, true]);
 }
+
+#[test]
+fn retained_qos_0_waits_in_the_log_behind_an_unwritten_flight_or_for_room_in_a_durable_session() {
+    for (has_flight, expiry, waits) in [(true, 0, true), (false, 60, true), (false, 0, false)] {
+        let mut fixture = Fixture::new("t");
+        fixture.session().lifetime.expiry = expiry;
+        if has_flight {
+            fixture.add(Path::Resend, &Record::sample("t", b"earlier"));
+        }
+        fixture.obstruct(Obstacle::Output);
+        fixture.add(Path::Live, &Record { qos: Qos::AtMostOnce, retain: true, ..Record::sample("t", b"x") });
+        assert_eq!(fixture.session().outbound.is_lagging(0), waits, "flight: {has_flight}, expiry: {expiry}");
+    }
+}

@@ -27,6 +27,8 @@ mod denials;
 mod deadlines;
 
 #[cfg(test)]
+mod order_tests;
+#[cfg(test)]
 mod tests;
 
 use std::sync::Arc;
