@@ -4,6 +4,7 @@ pub mod logged_message;
 pub mod routing;
 pub mod clock;
 pub mod fault;
+pub mod housekeeping;
 pub mod networks;
 pub mod offsets;
 pub mod strategy;

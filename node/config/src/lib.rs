@@ -123,6 +123,8 @@ pub struct Config {
     pub pretence: Pretence,
     /// Test mode: the node serves as if it had a replica of the meta group only.
     pub ignore_local_replicas: bool,
+    /// Test mode: divisor of the periods of housekeeping. It is 1 in builds without debug assertions.
+    pub housekeeping_speed: std::num::NonZeroU32,
     /// Value and source of each setting, for the admin API.
     pub settings: Vec<Setting>,
     /// Warnings for the log at start.

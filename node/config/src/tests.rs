@@ -421,6 +421,18 @@ fn a_fault_is_only_for_builds_with_assertions() {
 }
 
 #[test]
+fn only_builds_with_assertions_shorten_their_housekeeping() {
+    let speed = |text: &str| {
+        let environment = vec![("HOLDFAST_HOUSEKEEPING_SPEED".into(), text.into())];
+        let config = Config::load(&Sources { environment, ..Sources::default() }).ok()?;
+        assert_eq!(config.warnings, [""; 0]);
+        Some(config.housekeeping_speed.get())
+    };
+    let expected = if cfg!(debug_assertions) { [Some(10), None, None, None] } else { [Some(1); 4] };
+    assert_eq!(["10", "0", "101", "fast"].map(speed), expected);
+}
+
+#[test]
 fn units_are_read_as_written() {
     use value::{Value, read};
     let time = Kind::Time { min: Duration::ZERO, max: Duration::MAX };

@@ -13,6 +13,7 @@ use holdfast_node_access::{
     Behavior, FileAccess, FileFault, ListenerAccess, Secrets, parse_acl_file, parse_password_file,
 };
 use holdfast_node_authentication::{PasswordPool, ServiceClient, Verifiers};
+use holdfast_node_base::housekeeping;
 use holdfast_node_base::text;
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::{Mailbox, Request};
@@ -119,7 +120,7 @@ impl AccessThreads {
         let mut watcher = Watcher { config, seen: files.digest(), hub: Arc::clone(&channels.inbox) };
         let thread = named("access", move || {
             while !stop.load(Ordering::Acquire) {
-                std::thread::park_timeout(CHECK_INTERVAL);
+                std::thread::park_timeout(housekeeping::period(CHECK_INTERVAL));
                 watcher.check();
             }
         })?;

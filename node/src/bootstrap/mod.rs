@@ -32,6 +32,7 @@ use holdfast_node_admin::{
 };
 use holdfast_node_api::secret::{OPERATOR_KEY_FILE, SecretDigest, write_operator_key};
 use holdfast_node_base::clock::{Clock, SystemClock};
+use holdfast_node_base::housekeeping;
 use holdfast_node_base::metrics::Metrics;
 use holdfast_node_channel::history::HistoryRequest;
 use holdfast_node_channel::sockets::Sockets;
@@ -303,6 +304,7 @@ impl Node {
         shares: descriptors::DescriptorShares,
         hooks: ThreadHooks,
     ) -> Result<Self, NodeError> {
+        housekeeping::set_speed(config.housekeeping_speed);
         // The addresses come first, so that a port in use changes nothing on the disk.
         let hosts = Hosts::new(&config.http.hosts, config.cluster.hosts());
         let Ports { mqtt: mut reserved, http, cluster: socket } = Ports::bind(config, &hosts, stopping)?;

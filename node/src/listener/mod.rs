@@ -13,6 +13,7 @@ use std::time::Duration;
 use holdfast_node_access::logins::{ProviderReason, RefusedClient};
 use holdfast_node_base::clock::Clock;
 use holdfast_node_base::cluster_time::group_time;
+use holdfast_node_base::housekeeping;
 use holdfast_node_base::metrics::{Connect, Limited};
 use holdfast_node_base::networks::Networks;
 use holdfast_node_channel::shared_state::SharedState;
@@ -187,7 +188,7 @@ pub(crate) fn watch(mut listeners: Vec<(String, Certificates)>) -> std::io::Resu
     let stopped = Arc::clone(&stop);
     let thread = std::thread::Builder::new().name("certificates".to_owned()).spawn(move || {
         while !stopped.load(Ordering::Acquire) {
-            std::thread::park_timeout(CHECK_INTERVAL);
+            std::thread::park_timeout(housekeeping::period(CHECK_INTERVAL));
             for (listener, certificates) in &mut listeners {
                 match certificates.reload() {
                     None => {}

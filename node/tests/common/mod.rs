@@ -85,8 +85,8 @@ impl Home {
     /// The command `start` with `args`, and defaults for all flags that they do not contain.
     fn command(&self, args: &[&str]) -> Command {
         let mut command = self.program();
-        let is_setting =
-            |name: &str| name.starts_with("HOLDFAST_") && name != "HOLDFAST_IGNORE_LOCAL_REPLICAS";
+        let test_modes = ["HOLDFAST_IGNORE_LOCAL_REPLICAS", "HOLDFAST_HOUSEKEEPING_SPEED"];
+        let is_setting = |name: &str| name.starts_with("HOLDFAST_") && !test_modes.contains(&name);
         for (name, _) in std::env::vars().filter(|(name, _)| is_setting(name)) {
             command.env_remove(name);
         }

@@ -10,6 +10,7 @@ use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
+use holdfast_node_base::housekeeping;
 use holdfast_node_base::routing::hash;
 use holdfast_node_base::text;
 use holdfast_node_channel::query::Query;
@@ -102,8 +103,9 @@ pub(crate) async fn watch(api: Arc<ApiState>) {
     let (mut logged, mut missing) = (BTreeSet::new(), MissingFiles::default());
     loop {
         let mut faults = BTreeSet::new();
-        let interval =
-            check(&api, &mut missing, &mut faults).await.map_or(RETRY_INTERVAL, |()| CHECK_INTERVAL);
+        let interval = check(&api, &mut missing, &mut faults)
+            .await
+            .map_or(RETRY_INTERVAL, |()| housekeeping::period(CHECK_INTERVAL));
         faults.difference(&logged).for_each(|fault| tracing::error!("integrations.dir: {fault}"));
         logged = faults;
         own.checked.store(true, std::sync::atomic::Ordering::Release);

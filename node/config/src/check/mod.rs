@@ -1,5 +1,6 @@
 //! Creates the `Config`, and checks settings that depend on each other.
 
+use std::num::NonZeroU32;
 use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -77,6 +78,7 @@ pub(crate) fn finish(layers: &Layers, sources: &Sources, mistakes: &mut Mistakes
         fault,
         pretence,
         ignore_local_replicas: ignores_local_replicas(sources, mistakes),
+        housekeeping_speed: housekeeping_speed(sources, mistakes),
         settings: description::settings(layers),
         warnings: layers.warnings.iter().cloned().chain(unreadable_oidc_files(layers)).collect(),
     })
@@ -328,6 +330,20 @@ fn ignores_local_replicas(sources: &Sources, mistakes: &mut Mistakes) -> bool {
         mistakes.add(Origin::Environment(name.clone()), "", format!("`{text}` is neither 0 nor 1"));
     }
     text == "1"
+}
+
+/// Beyond it the shortest period would be less than a tick of the hub.
+const HOUSEKEEPING_SPEED_MAX: u32 = 100;
+
+fn housekeeping_speed(sources: &Sources, mistakes: &mut Mistakes) -> NonZeroU32 {
+    let given = sources.environment.iter().find(|(name, _)| name == "HOLDFAST_HOUSEKEEPING_SPEED");
+    let Some((name, text)) = given.filter(|_| cfg!(debug_assertions)) else { return NonZeroU32::MIN };
+    let speed = text.parse().ok().filter(|speed: &NonZeroU32| speed.get() <= HOUSEKEEPING_SPEED_MAX);
+    speed.unwrap_or_else(|| {
+        let text = format!("`{text}` is no whole number from 1 to {HOUSEKEEPING_SPEED_MAX}");
+        mistakes.add(Origin::Environment(name.clone()), "", text);
+        NonZeroU32::MIN
+    })
 }
 
 fn fault(sources: &Sources, mistakes: &mut Mistakes) -> (Option<Fault>, Pretence) {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use holdfast_node_base::fault::Fault;
+use holdfast_node_base::housekeeping;
 use holdfast_node_base::metrics::kafka::{GroupLag, set_group_lags};
 use holdfast_node_channel::kafka::KafkaRequest;
 
@@ -28,7 +29,8 @@ pub(super) async fn follow(coordinator: &Coordinator, reads: &Reads) {
             })
             .await;
         timers.sleep(SEARCH_PAUSE).await;
-        unless(coordinator.searches.wanted.notified(), timers.sleep(SEARCH_INTERVAL - SEARCH_PAUSE)).await;
+        let rest = housekeeping::period_ms(SEARCH_INTERVAL - SEARCH_PAUSE);
+        unless(coordinator.searches.wanted.notified(), timers.sleep(rest)).await;
     }
 }
 

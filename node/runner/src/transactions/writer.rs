@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use holdfast_node_base::housekeeping;
 use holdfast_node_base::metrics::MessageResult;
 use holdfast_node_integration::batch::check_may_send;
 use holdfast_node_integration::dead_letter::DeadLetter;
@@ -114,7 +115,8 @@ impl<'a> Writer<'a> {
             let count = self.next_batch(&mut claim).await;
             check_may_send(&|| self.run.may_send())?;
             let now = self.run.now();
-            if now >= checked_at + CHECK_INTERVAL || claim.connection.client.is_closed() {
+            if now >= checked_at + housekeeping::period(CHECK_INTERVAL) || claim.connection.client.is_closed()
+            {
                 checked_at = now;
                 claim.table = Table::describe(&claim.connection, &self.target.format).await?;
                 if let Some(tables) = self.target.positions() {
@@ -180,7 +182,8 @@ impl<'a> Writer<'a> {
 
     /// Waits until a batch or a check is due. Returns the number of messages for the batch.
     async fn next_batch(&mut self, claim: &mut Claim) -> usize {
-        let (check_at, mut due, mut count, mut bytes) = (self.run.now() + CHECK_INTERVAL, None, 0, 0);
+        let (check_at, mut due, mut count, mut bytes) =
+            (self.run.now() + housekeeping::period(CHECK_INTERVAL), None, 0, 0);
         loop {
             while let Some(queued) = self.queue.get(count) {
                 bytes += queued.message.record.len();

@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use holdfast_log::{Body, GroupId, Offset, Stamp};
+use holdfast_node_base::housekeeping;
 use holdfast_node_base::metrics::{count_cleaning_copies, set_cleaning_round};
 use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::Partition;
@@ -80,7 +81,7 @@ impl Retention {
         set_cleaning_round(Duration::ZERO, 0);
         Self {
             subscribe_time_max,
-            next_round: RETENTION_INTERVAL,
+            next_round: housekeeping::period(RETENTION_INTERVAL),
             partitions: BTreeMap::new(),
             searches: FloorSearches::default(),
             search_at: Duration::ZERO,
@@ -116,7 +117,7 @@ impl Retention {
         if now < self.next_round {
             return false;
         }
-        self.next_round = now + RETENTION_INTERVAL;
+        self.next_round = now + housekeeping::period(RETENTION_INTERVAL);
         // The hard limit does not wait for a round that has not ended.
         self.is_cut_due |= !self.missing.is_empty();
         self.missing = groups.route.all_session_groups().filter(|_| !self.partitions.is_empty()).collect();

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use holdfast_log::{GroupId, Index, Term};
 use holdfast_node_base::fault::Fault;
+use holdfast_node_base::housekeeping;
 use holdfast_node_state::session::FloorSearch;
 use holdfast_node_time::{Now, millis};
 
@@ -161,7 +162,7 @@ impl FloorSearches {
             SearchStage::Elected { at } => at + FIRST_SEARCH_DELAY,
             SearchStage::Running { .. } => return None,
             SearchStage::Done { ended_at, .. } if is_unchanged => ended_at + UNCHANGED_REUSE_MAX,
-            SearchStage::Done { ended_at, .. } => ended_at + REUSE_MAX,
+            SearchStage::Done { ended_at, .. } => ended_at + housekeeping::period(REUSE_MAX),
         };
         if now.monotonic >= due_at {
             let mut search = FloorSearch::new(vec![u64::MAX; usize::from(groups.route.partitions())]);

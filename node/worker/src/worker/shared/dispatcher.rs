@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use holdfast_log::GroupId;
+use holdfast_node_base::housekeeping;
 use holdfast_node_base::metrics::{count_ack_timeouts, count_shared_dead_letters};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{
@@ -376,7 +377,8 @@ impl Dispatcher {
             }
         }
         // The window of an idle shared subscription follows its partitions, or it would hold up retention.
-        let idle_due = env.now.monotonic >= self.idle_committed_at + IDLE_COMMIT_INTERVAL;
+        let idle_due =
+            env.now.monotonic >= self.idle_committed_at + housekeeping::period_ms(IDLE_COMMIT_INTERVAL);
         if idle_due {
             self.idle_committed_at = env.now.monotonic;
         }
