@@ -9,10 +9,20 @@ if [ "${1:-}" = interop ]; then
     shift
     exec python3 "$root/scripts/interop.py" "$@"
 fi
-# `clients.sh console NAME` runs a program of node/tests/console, and `clients.sh bench NAME` one of node/tests/bench.
-if [ "${1:-}" = console ] || [ "${1:-}" = bench ]; then
-    program=$root/node/tests/$1/$2.py && shift 2
-    PYTHONPATH="$PYTHONPATH:$root/node/tests/clients:$root/node/tests/interop" exec python3 "$program" "$@"
+# `clients.sh program FILE` runs a program that uses the modules of the tests.
+if [ "${1:-}" = program ]; then
+    shift
+    PYTHONPATH="$PYTHONPATH$(printf ':%s' "$root"/node/tests/clients/*/ "$root/node/tests/interop" "$root/node/tests/console")" \
+        exec python3 "$@"
 fi
 cd "$root/node/tests/clients"
+# A file may be named without its folder.
+for argument; do
+    shift
+    for folder in */; do
+        if [ -f "$folder${argument%%::*}" ]; then argument=$folder$argument; fi
+    done
+    set -- "$@" "$argument"
+done
+export HOLDFAST_HOUSEKEEPING_SPEED="${HOLDFAST_HOUSEKEEPING_SPEED:-10}"
 exec python3 -m pytest -p no:cacheprovider "$@"

@@ -4,6 +4,8 @@
 set -eu
 data=${CLUSTER_DATA:-${XDG_DATA_HOME:-$HOME/.local/share}/holdfast/cluster}
 mkdir -p "$data"
+# A node warns of each variable with its prefix that is no setting.
+unset HOLDFAST_RUN_DATA HOLDFAST_ROCKSDB
 pipes=$(mktemp -d)
 cat >&2 <<TEXT
 

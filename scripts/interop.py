@@ -11,7 +11,7 @@ import sys
 import tempfile
 
 ROOT = pathlib.Path(__file__).resolve().parents[1]
-sys.path[:0] = [str(ROOT / "node/tests/clients"), str(ROOT / "node/tests/interop")]
+sys.path[:0] = [str(ROOT / "node/tests/clients/helpers"), str(ROOT / "node/tests/interop")]
 
 from cluster import Cluster  # noqa: E402
 from conformance import PAGE, replace, table  # noqa: E402

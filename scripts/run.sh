@@ -3,6 +3,8 @@
 set -eu
 data=${HOLDFAST_RUN_DATA:-${XDG_DATA_HOME:-$HOME/.local/share}/holdfast/run}
 mkdir -p "$data"
+# The node warns of each variable with its prefix that is no setting.
+unset HOLDFAST_RUN_DATA HOLDFAST_ROCKSDB
 cat >&2 <<TEXT
 
   MQTT   127.0.0.1:1883      (3.1, 3.1.1 and 5.0; no user name needed from this machine)

@@ -6,12 +6,15 @@
 # A step that fails does not stop the others. The times of all steps follow at the end.
 set -eu
 cd "$(dirname "$0")/.."
-beside_sim="rust clients without-replicas interop differential"
+# Housekeeping has its true periods here.
+export HOLDFAST_HOUSEKEEPING_SPEED=1
+beside_sim="tooling rust clients without-replicas interop differential"
 all="sim $beside_sim upgrade fuzz"
 
 run_step() {
     case $1 in
     sim) SIM_SEED=$seed SIM_SCALE=${SIM_SCALE:-6} cargo nextest run --workspace --profile sim further_seeds replicas_move ;;
+    tooling) cargo nextest run --workspace -E 'test(/^tooling::/)' && scripts/clients.sh tooling ;;
     rust)
         export PROPTEST_RNG_SEED="$seed" PROPTEST_CASES="${PROPTEST_CASES:-1024}"
         export KILL_SEED="$seed" STORM_SEED="$seed" STORM_SECONDS="${STORM_SECONDS:-120}"
@@ -77,7 +80,8 @@ results=$(mktemp)
 trap 'rm -f "$results"' EXIT
 cargo nextest run --workspace --no-run
 if [ -z "$steps" ]; then
-    TEST_LONG_RESULTS=$results scripts/with-background.sh "scripts/test-long.sh $seed sim" "scripts/test-long.sh $seed $beside_sim"
+    TEST_LONG_RESULTS=$results scripts/with-background.sh "nice -n 19 scripts/test-long.sh $seed sim" \
+        "scripts/test-long.sh $seed $beside_sim"
     steps="upgrade fuzz"
 fi
 # shellcheck disable=SC2086 # the steps are words

@@ -1,10 +1,52 @@
 #!/bin/sh
 # Runs all tests, or with arguments the Rust tests that nextest selects by them. Run it through scripts/env.sh.
+#
+# Most tests wait for nodes, so the phases overlap:
+#
+#   Rust tests, then those without replicas | the tests that need
+#   Python tests                            | the machine alone
+#   simulations, at the lowest priority: their time is virtual
 set -eu
 cd "$(dirname "$0")/.."
+export HOLDFAST_HOUSEKEEPING_SPEED="${HOLDFAST_HOUSEKEEPING_SPEED:-10}"
 [ $# = 0 ] || exec cargo nextest run --workspace "$@"
 cargo nextest run --workspace --no-run
-cargo test --workspace --doc --quiet
-# Simulations have virtual time, so they run while the other tests wait for nodes.
-exec scripts/with-background.sh 'cargo nextest run --workspace --profile sim' \
-    'cargo nextest run --workspace -E "not binary(sim)" && scripts/clients.sh --durations 10 && scripts/without-replicas.sh'
+
+logs=$CARGO_TARGET_DIR/test-logs
+rm -rf "$logs"
+mkdir -p "$logs"
+export TEST_TIMES="$logs/times.tsv"
+export "CARGO_TARGET_$(uname -m | tr '[:lower:]' '[:upper:]')_UNKNOWN_LINUX_GNU_RUNNER=$PWD/scripts/timed-test.sh"
+# The table of times names the tests that pass.
+export NEXTEST_STATUS_LEVEL=fail NEXTEST_FINAL_STATUS_LEVEL=fail
+touch "$TEST_TIMES"
+began=$(date +%s)
+
+# phase NAME COMMAND...: runs a command with its output in a file. The name of that file says whether it has passed.
+phase() {
+    name=$1 && shift
+    # A shell makes its background commands ignore Ctrl-C.
+    if env --default-signal=INT "$@" >"$logs/$name.log" 2>&1; then result=passed; else result=FAILED; fi
+    mv "$logs/$name.log" "$logs/$name.$result"
+    printf '%-17s %s after %s s\n' "$name" $result $(($(date +%s) - began)) | tee -a "$logs/results"
+}
+
+echo "The tests run side by side, and write their output to $logs."
+phase simulations nice -n 19 cargo nextest run --workspace --profile sim &
+phase python scripts/clients.sh --ignore tooling &
+python=$!
+phase rust cargo nextest run --workspace -E 'not (binary(sim) | group(alone) | test(/^tooling::/))'
+phase without-replicas scripts/without-replicas.sh
+phase documentation cargo test --workspace --doc --quiet
+wait $python
+phase alone cargo nextest run --workspace -E 'group(alone)'
+wait
+
+scripts/test-times.py "$TEST_TIMES"
+echo
+# Failures come last, where they are seen.
+for log in "$logs"/*.passed "$logs"/*.FAILED; do
+    [ ! -f "$log" ] || { echo "== ${log##*/}" && cat "$log"; }
+done
+echo && cat "$logs/results"
+! grep -q FAILED "$logs/results"

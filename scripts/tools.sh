@@ -27,7 +27,7 @@
 set -eu
 root=$(cd "$(dirname "$0")/.." && pwd)
 tools=$root/.tools
-requirements=$root/node/tests/clients/requirements.txt
+requirements=$root/node/tests/clients/requirements/pytest.txt
 
 say() { echo "set-up: $*" >&2; }
 have() { command -v "$1" >/dev/null 2>&1; }
@@ -53,8 +53,8 @@ main() {
     databases) need_databases ;;
     test) need_mosquitto && need_mosquitto_broker && need_prometheus && need_python_packages && need_other_clients &&
         need_kafka && need_databases && need_console_tools && need_linters && need_differential && need_haproxy &&
-        need_requirements sparkplug "$root/node/tests/clients/requirements-sparkplug.txt" &&
-        need_requirements schemathesis "$root/node/tests/clients/requirements-schemathesis.txt" ;;
+        need_requirements sparkplug "$root/node/tests/clients/requirements/sparkplug.txt" &&
+        need_requirements schemathesis "$root/node/tests/clients/requirements/schemathesis.txt" ;;
     *) sed -n '2,/^set /s/^# \{0,1\}//p' "$0" && exit 2 ;;
     esac
 }
@@ -112,7 +112,7 @@ need_requirements() {
 
 # It fails if nextest is older than .config/nextest.toml requires.
 need_nextest() {
-    (cd "$root" && scripts/env.sh cargo nextest show-config version) >/dev/null 2>&1 || install_cargo_tool cargo-nextest 0.9.132
+    (cd "$root" && scripts/env.sh cargo nextest show-config version) >/dev/null 2>&1 || install_cargo_tool cargo-nextest 0.9.133
 }
 
 need_deny() {
@@ -291,7 +291,7 @@ need_kafka() {
         exit 1
     }
     for name in librdkafka tansu consumers quix; do
-        need_requirements "$name" "$root/node/tests/clients/requirements-$name.txt"
+        need_requirements "$name" "$root/node/tests/clients/requirements/$name.txt"
     done
 }
 

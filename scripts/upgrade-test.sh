@@ -8,7 +8,7 @@ root=$(cd "$(dirname "$0")/.." && pwd)
 (cd "$root" && cargo build --workspace --bins --examples)
 [ $# -gt 0 ] || set -- 80d465c ca304a1e 62c16269
 export HOLDFAST_NEW="$CARGO_TARGET_DIR/debug/holdfast"
-export PYTHONPATH="$root/.tools/python:$root/node/tests/clients" PYTHONDONTWRITEBYTECODE=1
+export PYTHONPATH="$root/.tools/python:$root/node/tests/clients/helpers" PYTHONDONTWRITEBYTECODE=1
 cd "$root/packaging/upgrade"
 for commit in "$@"; do
     echo "upgrade from $commit"

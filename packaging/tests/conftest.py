@@ -8,7 +8,7 @@ import pytest
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 # The MQTT client of the other tests.
-sys.path.append(str(ROOT / "node/tests/clients"))
+sys.path.append(str(ROOT / "node/tests/clients/helpers"))
 
 from containers import Container, Image, Network  # noqa: E402
 

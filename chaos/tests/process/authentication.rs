@@ -1,7 +1,7 @@
 //! Authentication on three nodes: many clients at once, many credentials, and a node that is cut off.
 //!
 //! `RETURNING_CLIENTS` and `IMPORTED_CREDENTIALS` set the numbers; `just test-long` sets large ones, and
-//! `just bench-at-size` prints their times.
+//! `just bench at-size` prints their times.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};

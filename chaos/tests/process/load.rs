@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_chaos::bench::{BenchArgs, MovesArgs, ScaleArgs};
+use holdfast_chaos::bench::MovesArgs;
 use holdfast_chaos::broker::{Broker, Instance, Launcher};
 use holdfast_chaos::endpoint::ClientArgs;
 use holdfast_chaos::load::{Figures, LoadArgs, Workload};
@@ -85,26 +85,6 @@ fn tls_and_websocket_lose_nothing() {
     }
 }
 
-/// Only completion is checked here. scripts/integration-cost.sh prints the figures of an optimised build.
-#[test]
-fn the_benchmarks_of_integrations_complete() {
-    let bench = BenchArgs {
-        baseline: None,
-        holdfast: Some(binary::holdfast()),
-        mosquitto: None,
-        tansu: None,
-        nodes: None,
-        rounds: 1,
-        duration: 0.05,
-        quick: true,
-        only: Some("integration:".to_owned()),
-        dir: None,
-        json: None,
-    };
-    let report = bench.run().expect("the machine can be described");
-    assert!(report.contains("none matches") && !report.contains("failed)"), "{report}");
-}
-
 /// `IDLE_CLIENTS` connect; `just test-long` sets it to 10,000. With few, a megabyte that the process needs once would decide.
 #[test]
 fn an_idle_client_costs_less_than_10_kib_over_tls_and_5_kib_over_websocket() {
@@ -115,29 +95,6 @@ fn an_idle_client_costs_less_than_10_kib_over_tls_and_5_kib_over_websocket() {
         });
         let bytes = figures.get("rss_growth_bytes_per_connection").expect("it is measured");
         assert!(bytes < kib * 1024.0, "{transport:?}: {}", figures.json());
-    }
-}
-
-#[test]
-fn costs_of_a_cluster_are_measured_and_the_sessions_of_a_killed_node_return() {
-    let args = ScaleArgs {
-        holdfast: Some(binary::holdfast()),
-        nodes: vec![3],
-        duration: 2,
-        rounds: 1,
-        sessions: 10_000,
-        messages: 100_000,
-        quick: true,
-        dir: None,
-    };
-    let table = args.run().expect("all loads complete");
-    for row in
-        ["bytes on the links", "bytes on disk", "after a restart", "all are back", "entries in partitions"]
-    {
-        assert!(
-            table.lines().any(|line| line.contains(row) && line.ends_with("| 1.00 |")),
-            "{row}:\n{table}"
-        );
     }
 }
 

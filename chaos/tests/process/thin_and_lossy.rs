@@ -1,6 +1,5 @@
 //! Three real nodes on thin and lossy links.
 
-use std::process::Command;
 use std::time::Duration;
 
 use holdfast_chaos::cluster::{Cluster, ClusterConfig};
@@ -32,18 +31,4 @@ fn a_flood_on_a_thin_link_costs_no_election_and_no_client() {
 #[test]
 fn a_lossy_link_costs_no_election_and_no_client() {
     assert_progress("lossy-link", true);
-}
-
-#[test]
-fn the_benchmark_of_links_counts_what_a_returning_node_is_sent() {
-    let output = Command::new(env!("CARGO_BIN_EXE_holdfast-chaos"))
-        .args(["links", "--only", "return-idle", "--missed-mb", "2", "--holdfast"])
-        .arg(binary::holdfast())
-        .output()
-        .expect("the program can be started");
-    let table = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{table}{}", String::from_utf8_lossy(&output.stderr));
-    assert!(table.contains("serves after") && table.contains("has caught up after"), "{table}");
-    let ratio = table.split_once(" new: ").and_then(|(_, rest)| rest.split(';').next()?.parse::<f64>().ok());
-    assert!(ratio.is_some_and(|ratio| ratio >= 1.0), "random payloads need their size: {table}");
 }

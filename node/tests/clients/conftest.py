@@ -7,14 +7,15 @@ import sys
 
 import pytest
 
-sys.path.insert(0, str(pathlib.Path(__file__).parent))
-sys.path.insert(1, str(pathlib.Path(__file__).parents[1] / "interop"))
-sys.path.insert(2, str(pathlib.Path(__file__).parents[1] / "console"))
-collect_ignore = ["conftest.py", "broker.py", "client.py", "cluster.py", "raw.py"]
+HERE = pathlib.Path(__file__).parent
+# Files import each other by their bare names, so no two may have the same one.
+sys.path[:0] = [str(folder) for folder in [*sorted(HERE.glob("*/")), HERE.parent / "interop", HERE.parent / "console"]]
+collect_ignore = ["conftest.py", "helpers"]
 
 from broker import Broker  # noqa: E402
 from client import Client  # noqa: E402
 from raw import CONNACK, HOUR, Raw, connect as connect_packet  # noqa: E402
+from run_times import pytest_collection_modifyitems, pytest_runtest_protocol  # noqa: E402, F401
 
 numbers = itertools.count(1)
 

@@ -1,6 +1,6 @@
 //! A hub with 100,000 sessions, without sockets: every turn is short, whatever it has to count or list.
 //!
-//! `./just bench-at-size` prints what each question costs.
+//! `./just bench at-size` prints what each question costs.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};

@@ -55,7 +55,7 @@ fn address(node: &Node, kind: &str) -> SocketAddr {
 }
 
 /// Processor time of the node from a publish to its delivery, in the best of some runs. The latency is only printed, for
-/// `./just bench-at-size`: it includes the wait for a core.
+/// `./just bench at-size`: it includes the wait for a core.
 fn cpu_per_message(node: &Node, client: &mut Client, case: &str) -> Duration {
     let run = |_| {
         let before = node.cpu_time();

@@ -1,0 +1,47 @@
+"""Hooks of pytest that start the longest files first, and append the times of each test to the file that TEST_TIMES names."""
+
+import contextlib
+import os
+import time
+
+import psutil
+import pytest
+
+# The files that take longest, in this order. One that began last would keep the run waiting. `./just test` prints their times.
+LONGEST_FILES = [
+    "full_disk_readers", "api_description", "owed_messages", "against_mosquitto", "console_pages", "integration_kafka",
+    "work_queues", "import_bridges", "integration_failover", "released_data", "kafka_groups", "bad_night", "stalls",
+]
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(items):
+    ranks = {name: rank for rank, name in enumerate(LONGEST_FILES)}
+    items.sort(key=lambda item: ranks.get(item.path.stem, len(ranks)))
+
+
+def cpu_seconds():
+    """CPU time of this process and of all that descend from it, whether they still run or not."""
+    own = psutil.Process()
+    total = 0.0
+    for process in [own, *own.children(recursive=True)]:
+        # A process that has just ended counts for its parent.
+        with contextlib.suppress(psutil.NoSuchProcess):
+            times = process.cpu_times()
+            total += times.user + times.system + times.children_user + times.children_system
+    return total
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item):
+    path = os.environ.get("TEST_TIMES")
+    if not path:
+        return (yield)
+    cpu_before = cpu_seconds()
+    began = time.monotonic()
+    result = yield
+    wall = time.monotonic() - began
+    cpu = max(cpu_seconds() - cpu_before, 0.0)
+    with open(path, "a") as file:
+        file.write(f"{wall:.2f}\t{cpu:.2f}\t{item.nodeid}\n")
+    return result

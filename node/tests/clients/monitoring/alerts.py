@@ -1,0 +1,74 @@
+"""promtool: each alert fires for its fault and not otherwise, with the labels of each packaging."""
+
+import json
+import pathlib
+import re
+import subprocess
+
+import pytest
+
+ROOT = pathlib.Path(__file__).parents[4]
+RULES = ROOT / "grafana/alerts.yml"
+# A series, its values in a healthy cluster, and those with the fault: the first, and what each minute adds.
+CASES = {
+    "NodeDown": ("up{}", "1+0", "0+0"),
+    "NotServing": ("holdfast_serving{}", "1+0", "0+0"),
+    "NoLeader": ('holdfast_partition_leader{partition="0"}', "1+0", "0+0"),
+    "GroupsWithoutLeader": ('holdfast_groups_without_leader{group="meta"}', "0+0", "1+0"),
+    "NodesApart": ('holdfast_peer_up{peer="2"}', "1+0", "0+0"),
+    "LinkSaturated": ('holdfast_peer_saturated{peer="2"}', "0+0", "1+0"),
+    "LinkLossy": ('holdfast_peer_lossy{peer="2"}', "0+0", "1+0"),
+    "CatchingUp": ("holdfast_catch_up_bytes{}", "0+0", "9000000+0"),
+    "LeadersRestless": ('holdfast_leader_changes_total{group="meta"}', "0+1", "0+20"),
+    "ReplicaBehind": ('holdfast_partition_replica_lag_entries{partition="0"}', "9+0", "20000+0"),
+    "NotApplied": ('holdfast_partition_lag_entries{partition="0"}', "9+0", "20000+0"),
+    "DiskNearlyFull": ("holdfast_storage_free_bytes{}", "9000000000+0", "1000+0"),
+    "SyncSlow": ('holdfast_fsync_seconds_bucket{le="0.1"}', "0+100", "0+50"),
+    "Stalled": ("holdfast_stall_seconds{}", "1+0", "10+0"),
+    "MemoryLow": ("holdfast_memory_low{}", "0+0", "1+0"),
+    "CertificateEnds": ('holdfast_certificate_end_timestamp_seconds{file="ca.pem"}', "2000000+0", "1000000+0"),
+    "BacklogNearLimit": ("holdfast_retention_hard_limit_ratio", "0.4+0", "0.5+0"),
+    "GapOfRetention": ('holdfast_messages_dropped_total{reason="retention_gap"}', "5+0", "5+1"),
+    "EntriesLost": ("holdfast_log_lost_entries_total{}", "0+0", "1+0"),
+    "Dropped": ('holdfast_messages_dropped_total{reason="queue_full"}', "5+0", "5+1"),
+    "IntegrationFailing": ('holdfast_integration_state{integration="a",state="retrying"}', "0+0", "1+0"),
+    "IntegrationUndelivered": ('holdfast_integration_messages_total{integration="a",result="lost"}', "5+0", "5+1"),
+    "ConsumerGroupLost": ('holdfast_kafka_group_lost_total{group="a",view="b"}', "5+0", "5+1"),
+    "SharedMembersAbsent": ('holdfast_findings{code="shared_members_absent"}', "0+0", "1+0"),
+    "SharedBacklogOld": ('holdfast_findings{code="shared_backlog_old"}', "0+0", "1+0"),
+    "SharedMemberSlow": ('holdfast_findings{code="shared_member_slow"}', "0+0", "1+0"),
+    "SharedMessageFailing": ('holdfast_findings{code="shared_message_failing"}', "0+0", "1+0"),
+    "SharedDeadLetters": ("holdfast_shared_dead_letters_total", "5+0", "5+1"),
+    "DelayedOverdue": ("holdfast_delayed_overdue_seconds", "1+0", "90+0"),
+    "BacklogGrowing": ('holdfast_findings{code="backlog_growing"}', "0+0", "1+0"),
+    "ClientIdConflict": ('holdfast_findings{code="client_id_conflict"}', "0+0", "1+0"),
+    "ClientReconnecting": ('holdfast_findings{code="client_reconnecting"}', "0+0", "1+0"),
+    "FilesNearlyOut": ("holdfast_process_open_fds{}", "10+0", "90+0"),
+}
+OTHERS = {"holdfast_process_max_fds{}": "100+0", 'holdfast_fsync_seconds_bucket{le="1"}': "0+100",
+          'holdfast_fsync_seconds_bucket{le="+Inf"}': "0+100"}
+
+
+@pytest.mark.parametrize("file, pattern, labels", [
+    ("grafana/prometheus.yml", r"job_name: (.*)", ""),
+    ("packaging/compose/prometheus.yml", r"job_name: (.*)", ""),
+    # The ServiceMonitor selects the service with labels, whose name becomes the job.
+    ("packaging/kubernetes/services.yaml", r"name: (.*)\n +labels:", 'namespace="holdfast",pod="holdfast-0",endpoint="http",'),
+])
+def test_each_alert_fires_for_its_fault_alone(tmp_path, file, pattern, labels):
+    assert set(re.findall(r"- alert: Holdfast(\w+)", RULES.read_text())) == set(CASES)
+    job = re.search(pattern, (ROOT / file).read_text())[1]
+
+    def case(*faults):
+        values = OTHERS | {series: bad if name in faults else good for name, (series, good, bad) in CASES.items()}
+        return {
+            "interval": "1m",
+            "input_series": [{"series": series.replace("{", f'{{job="{job}",instance="node:8083",{labels}'),
+                              "values": f"{steps}x15"}
+                             for series, steps in values.items()],
+            "promql_expr_test": [{"expr": 'count by (alertname) (ALERTS{alertstate="firing"})', "eval_time": "15m",
+                                  "exp_samples": [{"labels": f'{{alertname="Holdfast{name}"}}', "value": 1} for name in faults]}],
+        }
+
+    (tmp_path / "test.json").write_text(json.dumps({"rule_files": [str(RULES)], "tests": [case(), *map(case, CASES)]}))
+    subprocess.run(["promtool", "test", "rules", tmp_path / "test.json"], check=True)
