@@ -8,7 +8,7 @@
 #   simulations, at the lowest priority: their time is virtual
 set -eu
 cd "$(dirname "$0")/.."
-export HOLDFAST_HOUSEKEEPING_SPEED="${HOLDFAST_HOUSEKEEPING_SPEED:-10}"
+export HOLDFAST_HOUSEKEEPING_SPEED="${HOLDFAST_HOUSEKEEPING_SPEED:-5}"
 [ $# = 0 ] || exec cargo nextest run --workspace "$@"
 cargo nextest run --workspace --no-run
 
@@ -35,7 +35,8 @@ echo "The tests run side by side, and write their output to $logs."
 phase simulations nice -n 19 cargo nextest run --workspace --profile sim &
 phase python scripts/clients.sh --ignore tooling &
 python=$!
-phase rust cargo nextest run --workspace -E 'not (binary(sim) | group(alone) | test(/^tooling::/))'
+# A fourth test beside those of Python would only make all slower.
+phase rust cargo nextest run --workspace --test-threads 3 -E 'not (binary(sim) | group(alone) | test(/^tooling::/))'
 phase without-replicas scripts/without-replicas.sh
 phase documentation cargo test --workspace --doc --quiet
 wait $python

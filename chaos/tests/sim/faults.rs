@@ -44,7 +44,7 @@ const FAULTS: &[(Fault, &str, u8, u64)] = &[
     (Fault::AckAlone, "nothing_from_the_minority", 3, 26),
     (Fault::VoteTwice, "election_safety", 3, 7),
     (Fault::VoteBlindly, "leader_completeness", 3, 2),
-    (Fault::VoteBlindly, "log_matching", 3, 1),
+    (Fault::VoteBlindly, "log_matching", 3, 2),
     (Fault::AppendBlindly, "log_matching", 3, 3),
     (Fault::SkipApply, "state_machine_safety", 3, 1),
     (Fault::ReportPassesFlight, "acked_is_delivered", 3, 16),
@@ -66,13 +66,13 @@ const FOUND_AT_ONCE: &[(Fault, &str, u8, u64)] = &[
     (Fault::RevealChangeEarly, "a change of members is revealed early", 5, 1),
     (Fault::LeadWhileStalled, "a stalled node leads", 3, 21),
     (Fault::RenewWhileStalled, "a stalled node has renewed its lease", 3, 21),
-    (Fault::OutOfRangeAtFollower, "a position is reset", 3, 1),
+    (Fault::OutOfRangeAtFollower, "a position is reset", 3, 2),
     (Fault::MarkerTooFar, "a consumer has passed uncommitted offsets", 3, 4),
     (Fault::CommitOfOldGeneration, "a commit of an old generation counts", 3, 1),
     (Fault::NeededPassesRecord, "a fetch differs from the log", 3, 1),
     (Fault::FloorIgnoresGroup, "a fetch differs from the log", 3, 1),
     (Fault::DiscardDenied, "books_balance", 1, 10),
-    (Fault::MemberStaysOut, "heals", 1, 10),
+    (Fault::MemberStaysOut, "heals", 1, 15),
 ];
 /// Faults in code that runs only without a local replica.
 const WITHOUT_REPLICAS: &[Fault] = &[Fault::AcceptFormerFeed];

@@ -428,8 +428,8 @@ fn only_builds_with_assertions_shorten_their_housekeeping() {
         assert_eq!(config.warnings, [""; 0]);
         Some(config.housekeeping_speed.get())
     };
-    let expected = if cfg!(debug_assertions) { [Some(10), None, None, None] } else { [Some(1); 4] };
-    assert_eq!(["10", "0", "101", "fast"].map(speed), expected);
+    let expected = if cfg!(debug_assertions) { [Some(5), None, None, None] } else { [Some(1); 4] };
+    assert_eq!(["5", "0", "6", "fast"].map(speed), expected);
 }
 
 #[test]

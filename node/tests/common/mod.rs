@@ -321,10 +321,12 @@ impl Drop for StopOnDrop<'_> {
 
 /// Waits until `done` returns true.
 pub(crate) fn eventually(what: &str, mut done: impl FnMut() -> bool) {
-    let until = Instant::now() + PATIENCE;
+    let began = Instant::now();
     while !done() {
-        assert!(Instant::now() < until, "never: {what}");
-        std::thread::sleep(Duration::from_millis(20));
+        let waited = began.elapsed();
+        assert!(waited < PATIENCE, "never: {what}");
+        // Each question costs the node milliseconds, so a long wait asks less often.
+        std::thread::sleep((waited / 10).clamp(Duration::from_millis(20), Duration::from_millis(250)));
     }
 }
 

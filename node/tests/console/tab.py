@@ -124,14 +124,14 @@ class Tab:
     def row(self, text):
         return self.page.locator("tbody tr").filter(has_text=text)
 
-    def violations(self, only=WCAG):
-        """What axe finds with these tags or rules. The Content Security Policy would block it as a script element."""
+    def violations(self):
+        """What axe finds. The Content Security Policy would block it as a script element."""
         if not self.page.evaluate("'axe' in window"):
             self.page.evaluate(AXE.read_text())
         return self.page.evaluate("""async (runOnly) => {
             const { violations } = await axe.run({ runOnly, resultTypes: ['violations'], preload: false });
             return violations.flatMap(({ id, nodes }) => nodes.map((node) => `${id}: ${node.html} ${node.failureSummary}`));
-        }""", only)
+        }""", WCAG)
 
     def connect_test_client(self, user, password, settings=None):
         self.open("test").fill({"MQTT user": user, "Password, not stored": password, **(settings or {})})

@@ -332,8 +332,8 @@ fn ignores_local_replicas(sources: &Sources, mistakes: &mut Mistakes) -> bool {
     text == "1"
 }
 
-/// Beyond it the shortest period would be less than a tick of the hub.
-const HOUSEKEEPING_SPEED_MAX: u32 = 100;
+/// Beyond it a round of retention would begin before the garbage of the last one is collected.
+const HOUSEKEEPING_SPEED_MAX: u32 = 5;
 
 fn housekeeping_speed(sources: &Sources, mistakes: &mut Mistakes) -> NonZeroU32 {
     let given = sources.environment.iter().find(|(name, _)| name == "HOLDFAST_HOUSEKEEPING_SPEED");

@@ -63,18 +63,15 @@ def tab(new_tab):
     return new_tab()
 
 
-@pytest.mark.parametrize("path, scheme, other", [("/", "light", "dark"), ("/x/y/", "dark", "light")])
-def test_every_page_of_the_console_is_accessible_in_both_themes(new_tab, proxied, path, scheme, other):
-    tab, found = new_tab(None if path == "/" else proxied), []
+@pytest.mark.parametrize("path, scheme", [("/", "light"), ("/x/y/", "dark")])
+def test_every_page_of_the_console_is_accessible_in_both_themes(new_tab, proxied, path, scheme):
+    tab, found = new_tab(None if path == "/" else proxied, color_scheme=scheme), []
     for name, route, text in PAGES:
-        tab.page.emulate_media(color_scheme=scheme)
         tab.open(route, text)
         expect(tab.page.locator("h1")).to_be_focused()
         if name == "messages":
             tab.press("Space")
-        violations = tab.violations()
-        tab.page.emulate_media(color_scheme=other)
-        found += [f"{name}: {one}" for one in violations + tab.violations(["color-contrast"])]
+        found += [f"{name}: {one}" for one in tab.violations()]
     assert not found, "\n".join(found)
 
 

@@ -30,10 +30,12 @@ def holdfast(*arguments):
 
 def until(ask, is_good=bool, seconds=WAIT_SECONDS):
     """Asks until the answer is good, and returns it."""
-    deadline = time.monotonic() + seconds
+    began = time.monotonic()
     while not is_good(answer := ask()):
-        assert time.monotonic() < deadline, answer
-        time.sleep(0.05)
+        waited = time.monotonic() - began
+        assert waited < seconds, answer
+        # Each question costs the node milliseconds, so a long wait asks less often.
+        time.sleep(min(0.05 + waited / 10, 0.25))
     return answer
 
 

@@ -9,8 +9,11 @@ import pytest
 
 # The files that take longest, in this order. One that began last would keep the run waiting. `./just test` prints their times.
 LONGEST_FILES = [
-    "full_disk_readers", "api_description", "owed_messages", "against_mosquitto", "console_pages", "integration_kafka",
-    "work_queues", "import_bridges", "integration_failover", "released_data", "kafka_groups", "bad_night", "stalls",
+    "api_description", "console_pages", "against_mosquitto", "full_disk_readers", "work_queues", "connection_order",
+    "import_database", "history", "released_data", "retained_order", "outages", "import_bridges", "console_guidance",
+    "client_diagnosis", "first_qos0", "integration_exactly_once", "sys_topics", "integration_delivery", "stalls", "clock_jumps",
+    "database_certificates", "console_forms", "kafka_groups", "bad_night", "integration_failover", "owed_messages",
+    "integration_kafka", "retained_storage", "integration_bridge", "single_sign_on",
 ]
 
 
