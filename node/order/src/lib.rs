@@ -4,6 +4,8 @@
 
 mod reorder;
 mod progress;
+mod unread;
 
 pub use progress::{Progress, Wait};
 pub use reorder::{Key, Reorder, Ticket};
+pub use unread::Unread;

@@ -12,7 +12,7 @@ use holdfast_log::Entry;
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::{Awaits, Order, Record, dependencies};
 use holdfast_node_channel::ReadAnswer;
-use holdfast_node_order::{Key, Ticket};
+use holdfast_node_order::{Key, Ticket, Unread};
 use holdfast_node_session::{Head, Lag};
 
 use super::WAIT_MAX;
@@ -21,7 +21,6 @@ use super::loaded::{Condition, Loaded, index_of};
 use super::pages::Pages;
 use super::read_ahead::{Purpose, ReadAhead, ReadAheads};
 use super::reader::{BacklogReader, Merge, Stop};
-use super::unread::Unread;
 use crate::worker::tail::origin::{LogPosition, LogRecord, Origin, records_from};
 use crate::worker::tail::{TailRead, Tails};
 

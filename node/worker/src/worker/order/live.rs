@@ -346,7 +346,7 @@ impl LiveOrder {
     }
 
     #[inline]
-    pub(super) fn count_timeouts(&mut self, waits: usize) {
+    pub(crate) fn count_timeouts(&mut self, waits: usize) {
         self.timeouts += waits as u64;
     }
 

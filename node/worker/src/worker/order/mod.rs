@@ -9,16 +9,15 @@ mod loaded;
 mod pages;
 mod read_ahead;
 mod live;
-mod unread;
 
 #[cfg(test)]
 mod tests;
 
 pub(crate) use backlog::Backlog;
+pub(crate) use holdfast_node_order::Unread;
 pub(crate) use live::{Arrival, LiveOrder, LiveRecord, Source};
 pub(crate) use read_ahead::ReadAhead;
 pub(crate) use reader::{BacklogReader, Merge, Stop};
-pub(crate) use unread::Unread;
 
 /// Milliseconds for which a message waits for an earlier one. Group times have to agree as closely.
 pub(crate) const WAIT_MAX: u64 = 3_000;

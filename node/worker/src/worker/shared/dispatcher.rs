@@ -14,8 +14,8 @@ use holdfast_node_channel::{
 use holdfast_node_state::session::op::ShareWindow;
 use holdfast_node_state::session::record::Owner;
 
+use super::context::ShareContext;
 use super::membership::MemberFinished;
-use super::reading::ShareContext;
 use super::subscription::{DispatcherTerm, SharedSubscription};
 use super::{MemberEvent, row};
 use crate::worker::context::awaited::Awaited;
@@ -367,7 +367,7 @@ impl Dispatcher {
         let due = env.now.monotonic >= self.committed_at + COMMIT_INTERVAL;
         if due {
             self.committed_at = env.now.monotonic;
-            self.check_timers(env, tails);
+            self.check_timers(&mut ShareContext { env, tails, order });
         }
         for at in std::mem::take(&mut self.to_read) {
             if let Some(Some(share)) = self.shares.get_mut(at)
@@ -408,9 +408,9 @@ impl Dispatcher {
         }
     }
 
-    fn check_timers(&mut self, env: &mut Environment, tails: &Tails) {
+    fn check_timers(&mut self, context: &mut ShareContext<'_>) {
         for at in 0..self.shares.len() {
-            if self.shares[at].as_mut().is_some_and(|share| share.check_timers(env, tails)) {
+            if self.shares[at].as_mut().is_some_and(|share| share.check_timers(context)) {
                 self.schedule_read(at);
             }
             self.shares[at].take_if(|share| share.is_removed && share.free.is_empty());

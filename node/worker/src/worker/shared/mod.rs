@@ -9,6 +9,7 @@
 //! Invariant: the state of a dispatcher begins with the committed window and the messages that the members report, and
 //! ends with the term. It assigns nothing until all nodes have reported their members, or have had time to.
 
+mod context;
 mod cursor;
 mod members;
 mod failures;
@@ -45,12 +46,12 @@ use holdfast_node_state::session::record::Owner;
 use super::context::environment::Environment;
 use super::tail::origin::LogPosition;
 
+pub(crate) use context::ShareContext;
 pub(crate) use deadlines::AckDeadlines;
 pub(crate) use denials::{commit_last_window, return_unwritten};
 pub(crate) use dispatcher::Dispatcher;
 pub(crate) use member_side::{Finished, MemberSide, join, rejoin};
 pub(crate) use membership::MemberFinished;
-pub(crate) use reading::ShareContext;
 
 /// A message of a dispatcher to a member.
 #[derive(Debug)]

@@ -47,6 +47,21 @@ fn qos_0_waits_for_a_dispatcher_that_has_just_started_and_is_counted_if_it_passe
 }
 
 #[test]
+fn qos_0_that_passes_a_free_message_of_its_key_is_counted() {
+    let (mut share, mut conns, tails) = sticky_share();
+    let context = &mut ShareContext { env: &mut conns.env, tails: &tails, order: &mut LiveOrder::default() };
+    let record = Record { qos: Qos::AtMostOnce, ..Record::sample("a", b"x") };
+    let earlier = Unfinished { key: Some(record.publisher), ..share.next_message(0) };
+    share.free.set_aside(LogPosition::new(0, 1), earlier);
+    share.assign_qos0(context.env, &record, 50_000);
+    for (pause, waiting, timeouts) in [(WAIT_MAX - 1, 1, 0), (1, 0, 1)] {
+        context.env.now.monotonic += pause;
+        share.assign_free(context);
+        assert_eq!((share.waiting_qos0.queue.len(), context.order.timeouts()), (waiting, timeouts));
+    }
+}
+
+#[test]
 fn a_bound_message_waits_while_an_earlier_one_of_its_key_is_free_or_with_another_member() {
     let mut bytes = Vec::new();
     Record::sample("a", b"x").encode(&mut bytes);
@@ -63,7 +78,11 @@ fn a_bound_message_waits_while_an_earlier_one_of_its_key_is_free_or_with_another
             share.free.insert(earlier, None, message(1));
         }
         share.free.insert(bound, Some(returned), Unfinished { entry, ..message(2) });
-        share.assign_free(&mut conns.env, &tails);
+        share.assign_free(&mut ShareContext {
+            env: &mut conns.env,
+            tails: &tails,
+            order: &mut LiveOrder::default(),
+        });
         assert!(share.free.contains(bound), "the earlier one is held: {is_held}");
     }
 }

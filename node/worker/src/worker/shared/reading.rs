@@ -9,19 +9,13 @@ use holdfast_node_base::topic::matches_filter;
 use holdfast_node_channel::{ReadAnswer, ReadRequest};
 use holdfast_node_session::Lag;
 
+use super::context::ShareContext;
 use super::subscription::SharedSubscription;
 use crate::worker::context::awaited::Awaited;
 use crate::worker::context::environment::Environment;
 use crate::worker::order::{Backlog, BacklogReader, LiveOrder, Merge, Stop};
 use crate::worker::tail::origin::{LogRecord, Origin};
 use crate::worker::tail::{TailRead, Tails};
-
-/// The parts of a worker that a dispatcher reads from.
-pub(crate) struct ShareContext<'a> {
-    pub(crate) env: &'a mut Environment,
-    pub(crate) tails: &'a Tails,
-    pub(crate) order: &'a mut LiveOrder,
-}
 
 /// A shared subscription as the reader of its backlog.
 struct ShareReader<'a, 'b> {
@@ -49,7 +43,7 @@ impl SharedSubscription {
         if !self.term.open || self.is_removed || self.cursor.awaits_feeds.is_some() {
             return Stop::Idle;
         }
-        self.assign_free(context.env, context.tails);
+        self.assign_free(context);
         let was_behind = !self.cursor.lags.is_empty();
         let merge = if self.orders_connections() { Merge::Connections } else { Merge::Partitions };
         let stop = self.with_backlog(context, |backlog, reader| backlog.read(reader, merge));

@@ -11,11 +11,13 @@ use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{ReadAnswer, ReadRequest};
 
 use super::buckets::{BUCKETS, Buckets, bucket_of};
+use super::context::ShareContext;
 use super::failures::Probe;
 use super::subscription::SharedSubscription;
 use super::unfinished::{FreeMessage, Qos0Message, Unfinished};
 use crate::worker::context::awaited::Awaited;
 use crate::worker::context::environment::Environment;
+use crate::worker::order::LiveOrder;
 use crate::worker::tail::Tails;
 use crate::worker::tail::origin::{LogPosition, LogRecord, records_from};
 
@@ -30,6 +32,7 @@ struct Pass<'a> {
     share: &'a mut SharedSubscription,
     env: &'a mut Environment,
     tails: &'a Tails,
+    order: &'a mut LiveOrder,
     waiting_keys: HashSet<u64, RandomState>,
     /// Those of them that wait only for the log reader.
     unread_keys: HashSet<u64, RandomState>,
@@ -47,7 +50,8 @@ struct Pass<'a> {
 
 impl SharedSubscription {
     /// Makes a pass, and asks the log reader for the records that it has missed.
-    pub(super) fn assign_free(&mut self, env: &mut Environment, tails: &Tails) {
+    pub(super) fn assign_free(&mut self, context: &mut ShareContext<'_>) {
+        let ShareContext { env, tails, order } = context;
         let now = env.now.monotonic;
         let version = self.members.version();
         let has_work = !self.free.is_empty()
@@ -66,6 +70,7 @@ impl SharedSubscription {
             share: self,
             env,
             tails,
+            order,
             waiting_keys: HashSet::default(),
             unread_keys: HashSet::default(),
             full_buckets: [false; BUCKETS as usize],
@@ -270,6 +275,7 @@ impl Pass<'_> {
                 self.waiting_keys.insert(message.key);
                 self.share.waiting_qos0.queue.push_back(message);
             } else {
+                self.order.count_timeouts(must_wait.into());
                 self.share.waiting_qos0.bytes -= message.bytes();
                 let (record, _) = Record::decode(&message.record).expect("it was encoded here");
                 self.share.send_qos0(self.env, &record, message.stamp);

@@ -4,24 +4,23 @@ use std::sync::Arc;
 
 use holdfast_node_base::metrics::count_shared_dead_letters;
 
+use super::context::ShareContext;
 use super::members::Member;
 use super::subscription::SharedSubscription;
-use crate::worker::context::environment::Environment;
-use crate::worker::tail::Tails;
 
 /// Time for which a member has to hold messages up before the operator is told. Unit: ms.
 const REPORT_AFTER: u64 = 10_000;
 
 impl SharedSubscription {
     /// Ends the waits that are over. Returns whether it has to read on.
-    pub(super) fn check_timers(&mut self, env: &mut Environment, tails: &Tails) -> bool {
-        let now = env.now.monotonic;
+    pub(super) fn check_timers(&mut self, context: &mut ShareContext<'_>) -> bool {
+        let now = context.env.now.monotonic;
         // Only a pass or the time could let these go on.
         let mut was_held_up = self.buckets.is_some() || !self.free.is_empty();
         for position in self.dead_letters.take_stored(now) {
             self.free.remove(position);
             self.report.dead_letters += 1;
-            self.report.last_dead_letter = Some(env.now.group_time());
+            self.report.last_dead_letter = Some(context.env.now.group_time());
             self.dirty = true;
             count_shared_dead_letters(1);
         }
@@ -29,7 +28,7 @@ impl SharedSubscription {
             was_held_up |= member.trial_until.take_if(|until| now >= *until).is_some();
         }
         if self.is_removed || self.term.open && self.cursor.awaits_feeds.is_none() {
-            self.assign_free(env, tails);
+            self.assign_free(context);
         }
         self.report_slowest(now);
         let may_go_on = was_held_up && !self.cursor.lags.is_empty() && self.members.can_take(None);

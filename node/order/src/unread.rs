@@ -4,15 +4,16 @@ use std::ops::Range;
 
 /// All offsets from `next` on, except those of `ahead`.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Unread {
-    pub(crate) next: u64,
+pub struct Unread {
+    /// The first offset that the reader lacks.
+    pub next: u64,
     /// Rising, and above `next` or at it.
-    pub(crate) ahead: Vec<Range<u64>>,
+    pub ahead: Vec<Range<u64>>,
 }
 
 impl Unread {
     /// The offsets `waiting`, and all from `end` on.
-    pub(crate) fn new(mut waiting: Vec<u64>, end: u64) -> Self {
+    pub fn new(mut waiting: Vec<u64>, end: u64) -> Self {
         waiting.retain(|offset| *offset < end);
         waiting.sort_unstable();
         let between = waiting
