@@ -20,10 +20,10 @@ run_step() {
         export KILL_SEED="$seed" STORM_SEED="$seed" STORM_SECONDS="${STORM_SECONDS:-120}"
         export IDLE_CLIENTS="${IDLE_CLIENTS:-10000}" RETURNING_CLIENTS="${RETURNING_CLIENTS:-2000}"
         export IMPORTED_CREDENTIALS="${IMPORTED_CREDENTIALS:-1000000}"
-        # The other tests of real nodes have neither a seed nor a size.
+        # The other tests of real nodes have neither a seed nor a size, and most get the true periods in `without-replicas`.
         cargo nextest run --workspace --profile long -E 'not (binary(sim) | binary(process))
             | binary(process) & (test(/^(authentication|kill|storm|storm_of_three)::/) | test(an_idle_client_costs)
-                | test(transports::any_cut))'
+                | test(/::(certificates|forgotten|transports)::/))'
         ;;
     clients)
         export EVENT_MOVES="${EVENT_MOVES:-1000}" QOS0_COPIES="${QOS0_COPIES:-200000}" BRIDGE_FAULTS="${BRIDGE_FAULTS:-40}"

@@ -31,8 +31,18 @@ phase() {
     printf '%-17s %s after %s s\n' "$name" $result $(($(date +%s) - began)) | tee -a "$logs/results"
 }
 
+# Failures come last, where they are seen.
+print_logs() {
+    for log in "$logs"/*.passed "$logs"/*.log "$logs"/*.FAILED; do
+        [ ! -f "$log" ] || { echo "== ${log##*/}" && cat "$log"; }
+    done
+}
+
+trap 'wait; print_logs; exit 130' INT
+trap 'print_logs; exit 143' TERM
 echo "The tests run side by side, and write their output to $logs."
 phase simulations nice -n 19 cargo nextest run --workspace --profile sim &
+simulations=$!
 phase python scripts/clients.sh --ignore tooling &
 python=$!
 # A fourth test beside those of Python would only make all slower.
@@ -41,13 +51,10 @@ phase without-replicas scripts/without-replicas.sh
 phase documentation cargo test --workspace --doc --quiet
 wait $python
 phase alone cargo nextest run --workspace -E 'group(alone)'
-wait
+wait $simulations
 
 scripts/test-times.py "$TEST_TIMES"
 echo
-# Failures come last, where they are seen.
-for log in "$logs"/*.passed "$logs"/*.FAILED; do
-    [ ! -f "$log" ] || { echo "== ${log##*/}" && cat "$log"; }
-done
+print_logs
 echo && cat "$logs/results"
 ! grep -q FAILED "$logs/results"

@@ -12,7 +12,7 @@ use crate::parts::{Part, in_parts};
 /// What has to happen in simulations of one node, in the words of their summaries.
 const KINDS_OF_ONE: &[&str] =
     &["crashes", "stops", "takeovers", "while starting", "clock jumps", "acknowledged"];
-/// The same for three nodes. Power cuts seldom find an unsynced write; `Fault::NeverSync` shows that they lose it.
+/// The same for three nodes. Power cuts seldom find an unsynced write; `Fault::AckBeforeSync` shows that they lose it.
 const KINDS_OF_THREE: &[&str] = &[
     "frames on slow links",
     "frames lost",

@@ -127,7 +127,7 @@ def larger_outputs(directory):
         integration.post("resume")
         text = advice(node, "larger than their sources")
         assert "Integration out holds back" in text and "seek past it" in text and "absent sessions" not in text
-        # Two rounds of retention.
+        # At least two rounds of retention.
         for _ in range(25):
             # Files would be no measure, because their rewrites need more space for a moment.
             assert call(node, "GET", "cluster")[1]["nodes"][0]["storage"]["message_bytes"] < ceiling
