@@ -274,6 +274,7 @@ impl Node {
     /// [`NodeError`] if the data directory or an address cannot be used, or the other nodes refuse this one. Threads
     /// may still run, so the caller ends the process.
     pub fn start(config: &Config, failed: Failed, stopping: &AtomicBool) -> Result<Self, NodeError> {
+        housekeeping::set_speed(config.housekeeping_speed);
         let shares = descriptors::share(config.workers)?;
         let mut config = config.clone();
         let clients = config.mqtt.connections_max.unwrap_or(usize::MAX).min(shares.clients());
@@ -304,7 +305,6 @@ impl Node {
         shares: descriptors::DescriptorShares,
         hooks: ThreadHooks,
     ) -> Result<Self, NodeError> {
-        housekeeping::set_speed(config.housekeeping_speed);
         // The addresses come first, so that a port in use changes nothing on the disk.
         let hosts = Hosts::new(&config.http.hosts, config.cluster.hosts());
         let Ports { mqtt: mut reserved, http, cluster: socket } = Ports::bind(config, &hosts, stopping)?;
