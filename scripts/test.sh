@@ -43,11 +43,11 @@ trap 'print_logs; exit 143' TERM
 echo "The tests run side by side, and write their output to $logs."
 phase simulations nice -n 19 cargo nextest run --workspace --profile sim &
 simulations=$!
-phase python scripts/clients.sh --ignore tooling &
+# Five tests at a time fill two cores. More would only bring each nearer to its time limits.
+phase python scripts/clients.sh -n 3 --ignore tooling &
 python=$!
-# A fourth test beside those of Python would only make all slower.
-phase rust cargo nextest run --workspace --test-threads 3 -E 'not (binary(sim) | group(alone) | test(/^tooling::/))'
-phase without-replicas scripts/without-replicas.sh
+phase rust cargo nextest run --workspace --test-threads 2 -E 'not (binary(sim) | group(alone) | test(/^tooling::/))'
+phase without-replicas env NEXTEST_TEST_THREADS=2 scripts/without-replicas.sh
 phase documentation cargo test --workspace --doc --quiet
 wait $python
 phase alone cargo nextest run --workspace -E 'group(alone)'

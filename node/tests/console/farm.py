@@ -16,6 +16,7 @@ from broker import call, holdfast
 from client import properties
 from cluster import Cluster
 from http_target import Answer, HttpTarget
+from paho_loop import stop_loop
 
 WAIT_SECONDS = 60
 ADMIN, PASSWORD = "mara", "a long password"
@@ -111,7 +112,7 @@ class Farm:
     def leave(self, client_id):
         client = self.clients.pop(client_id)
         client.disconnect()
-        client.loop_stop()
+        stop_loop(client)
 
     def try_login(self, client_id, user, password, address, node=0):
         """Connects once from a loopback address. Returns whether the node accepts it."""

@@ -7,6 +7,7 @@ import paho.mqtt.client as paho
 from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
 from paho.mqtt.subscribeoptions import SubscribeOptions
+from paho_loop import stop_loop
 
 V31, V311, V5 = paho.MQTTv31, paho.MQTTv311, paho.MQTTv5
 EVERY_VERSION = [V31, V311, V5]
@@ -48,7 +49,7 @@ class Client:
     def connect(self):
         """Connects and waits for CONNACK, which is kept in `flags`, `reason` and `connack`."""
         # paho starts no new thread while that of the last connection still runs.
-        self.paho.loop_stop()
+        stop_loop(self.paho)
         self.closed.clear()
         extra = {}
         if self.version == V5:
@@ -110,13 +111,13 @@ class Client:
         extra = {"properties": properties("DISCONNECT", values)} if self.version == V5 and values else {}
         self.paho.disconnect(**extra)
         self.wait_closed()
-        self.paho.loop_stop()
+        stop_loop(self.paho)
 
     def drop(self):
         """Cuts the connection without a DISCONNECT."""
-        self.paho.loop_stop()
+        stop_loop(self.paho)
         self.paho.socket().close()
 
     def close(self):
         self.paho.disconnect()
-        self.paho.loop_stop()
+        stop_loop(self.paho)

@@ -13,6 +13,7 @@ from bridge_target import PINGREQ, WAIT_SECONDS, Accepted, CuttingProxy, Mosquit
 from broker import call, holdfast, until
 from cluster import Cluster
 from paho.mqtt.subscribeoptions import SubscribeOptions
+from paho_loop import stop_loop
 from raw import DISCONNECT, PUBACK, PUBCOMP, PUBREC, PUBREL, SUBSCRIBE, UNSUBSCRIBE, publish, string
 from target_node import TargetNode, dead_letters, examples
 
@@ -394,7 +395,7 @@ def take(reader):
             return reader.inbox.get(timeout=0.5).payload
         except queue.Empty:
             if reader.closed.is_set():
-                reader.paho.loop_stop()
+                stop_loop(reader.paho)
                 reader.connect()
 
 

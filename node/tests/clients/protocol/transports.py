@@ -16,6 +16,7 @@ import pytest
 
 import raw
 from broker import Broker, holdfast
+from paho_loop import stop_loop
 
 WAIT_SECONDS = 20
 HEAD = ("GET /mqtt HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\n"
@@ -100,7 +101,7 @@ def exchange(broker, kind, port, version, ca=None, tls=None, certificate=None):
         assert heard.get(timeout=WAIT_SECONDS) == b"x" * 100_000
     finally:
         client.disconnect()
-        client.loop_stop()
+        stop_loop(client)
 
 
 @pytest.mark.parametrize("version", [paho.MQTTv31, paho.MQTTv311, paho.MQTTv5])
