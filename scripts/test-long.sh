@@ -80,8 +80,7 @@ results=$(mktemp)
 trap 'rm -f "$results"' EXIT
 cargo nextest run --workspace --no-run
 if [ -z "$steps" ]; then
-    TEST_LONG_RESULTS=$results scripts/with-background.sh "nice -n 19 scripts/test-long.sh $seed sim" \
-        "scripts/test-long.sh $seed $beside_sim"
+    TEST_LONG_RESULTS=$results scripts/with-background.sh "scripts/test-long.sh $seed sim" "scripts/test-long.sh $seed $beside_sim"
     steps="upgrade fuzz"
 fi
 # shellcheck disable=SC2086 # the steps are words

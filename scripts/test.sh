@@ -1,7 +1,7 @@
 #!/bin/sh
 # Runs all tests, or with arguments the Rust tests that nextest selects by them. Run it through scripts/env.sh.
 #
-# Most tests wait for nodes, so the phases overlap:
+# The phases overlap, so that no core is idle while a test waits for its nodes:
 #
 #   Rust tests, then those without replicas | the tests that need
 #   Python tests                            | the machine alone

@@ -3,13 +3,13 @@
 #
 #   scripts/with-background.sh BACKGROUND FOREGROUND
 #
-# The output of BACKGROUND follows at the end.
+# BACKGROUND has the lowest priority, so it uses the processor while FOREGROUND waits. Its output follows at the end.
 set -eu
 log=$(mktemp)
 trap 'rm -f "$log"' EXIT
 trap 'cat "$log"; exit 130' INT
 # A shell makes its background commands ignore Ctrl-C.
-env --default-signal=INT sh -c "$1" >"$log" 2>&1 &
+nice -n 19 env --default-signal=INT sh -c "$1" >"$log" 2>&1 &
 background=$!
 status=0
 sh -c "$2" || status=$?
