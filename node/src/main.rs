@@ -221,10 +221,15 @@ fn block(api: &ApiClient, command: BlockCommand) -> Result<String, AccessCommand
 
 fn access(api: &ApiClient, command: AccessCommand) -> Result<String, AccessCommandError> {
     match command {
-        AccessCommand::Test { user, client_id, publish, subscribe } => {
+        AccessCommand::Test { user, client_id, publish, subscribe, qos, retain } => {
             let action = if publish.is_some() { "publish" } else { "subscribe" };
             let topic = publish.or(subscribe);
-            let question = json!({ "user": user, "client_id": client_id, "action": action, "topic": topic });
+            let mut question =
+                json!({ "user": user, "client_id": client_id, "action": action, "topic": topic });
+            // A node of 0.4.0 refuses these fields.
+            if qos.is_some() || retain {
+                (question["qos"], question["retain"]) = (qos.into(), retain.into());
+            }
             admin::test_access(api, &question)
         }
         AccessCommand::Import { mosquitto_passwords: Some(passwords), mosquitto_acl, dry_run, .. } => {

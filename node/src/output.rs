@@ -29,7 +29,7 @@ pub(crate) fn with_api<E: std::error::Error + From<CallError>>(
     run: impl FnOnce(&ApiClient) -> Result<String, E>,
 ) -> u8 {
     let api = match ApiClient::new(args) {
-        Ok(api) => api.asking_on_a_terminal(),
+        Ok(api) => api.asking_on_a_terminal().printing_json(IS_JSON.load(Ordering::Relaxed)),
         Err(error) => return print_error(&chain(&error), FAILED),
     };
     match (run(&api), api.set_result(Value::Null)) {

@@ -235,6 +235,19 @@ impl SecurityContext {
             }
     }
 
+    /// Decides about a new message.
+    #[doc(hidden)]
+    pub fn allows_message(&self, topic: &str, flags: PacketFlags) -> bool {
+        self.decide(Action::Publish, topic) && self.allows_flags(Action::Publish, topic, flags)
+    }
+
+    /// The same for a client, which often repeats its topic.
+    #[doc(hidden)]
+    #[inline]
+    pub fn allows_message_cached(&mut self, topic: &str, flags: PacketFlags) -> bool {
+        self.may_publish(topic) && self.allows_flags(Action::Publish, topic, flags)
+    }
+
     /// Whether it has rules of which the first match decides.
     #[doc(hidden)]
     pub fn has_first_match(&self) -> bool {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::action::Action;
 use crate::first_match::{FirstMatch, FirstMatchRule};
+use crate::ordered::PacketFlags;
 use crate::role::Verdict;
 use crate::role_document::{RoleDocument, RoleFault, RuleDocument};
 use crate::stored_role::{ClientRoles, StoredRole};
@@ -32,20 +33,21 @@ pub fn explain(
     action: Action,
     topic: &str,
 ) -> Result<Explanation, ExplainFault> {
-    explain_at(roles, client, None, action, topic)
+    explain_at(roles, client, None, action, topic, None)
 }
 
-/// The same for a client with an address.
+/// The same for a client with an address, and for a message with these flags.
 pub fn explain_at(
     roles: &[(Box<str>, RoleDocument)],
     client: Names<'_>,
     address: Option<IpAddr>,
     action: Action,
     topic: &str,
+    flags: Option<PacketFlags>,
 ) -> Result<Explanation, ExplainFault> {
     let prepared = roles.iter().map(|(_, role)| StoredRole::new(role, 0)).collect::<Result<Vec<_>, _>>()?;
     let first_match = FirstMatch::new(prepared.iter().flat_map(|role| &role.first_match), client, address)
-        .explain(action, topic)
+        .explain(action, topic, flags)
         .cloned();
     let of_rule = |rule| roles.iter().find(|(_, role)| role.first_match.contains(rule));
     let mut allowing = first_match.as_ref().and_then(of_rule).map(|(name, _)| (name.clone(), None));

@@ -39,7 +39,7 @@ mod http;
 
 pub use context::integration_state::{FileDigests, IntegrationSetup};
 pub use context::state::{ApiState, BrokerHandle, CurrentTls, HttpAccess};
-pub use http::local_node::{ConnectToWorker, LocalNode, LocalNodeCell, WorkerConnection};
+pub use http::local_node::{ConnectToWorker, LocalNode, LocalNodeCell, WorkerConnection, message_limits};
 pub use http::passwords::PasswordHasher;
 pub use http::readers::LiveReaders;
 pub use monitor::Monitor;

@@ -63,6 +63,7 @@ async fn answer(api: &ApiState, question: NodeQuestion) -> Result<Bytes, Problem
             json(&clients::capture::act_here(api, &client_id, action).await?)
         }
         NodeQuestion::Drops(reason) => json(&clients::drops::of_this_node(api, &reason).await?),
+        NodeQuestion::TopicRuleRefusals => json(&api.shared().await?.topic_rules.get().refusals()),
         NodeQuestion::RefusedDelivery { client_id, partition, offset } => {
             json(&api.shared().await?.refused_deliveries.find(&client_id, partition, offset))
         }

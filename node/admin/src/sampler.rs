@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_node_api::answer::{Client, NodeState};
+use holdfast_node_api::answer::{Client, NodeState, SharedSubscription};
 use holdfast_node_api::findings::{Finding, Level};
 use holdfast_node_api::page::PageQuery;
 use holdfast_node_base::metrics::{
@@ -162,14 +162,20 @@ async fn sample_integrations(api: Arc<ApiState>, node: u64) -> Result<(), Proble
     let failing = statuses.into_iter().filter_map(|(name, status)| {
         let needs_attention = match status.progress.as_ref()?.state {
             IntegrationState::Running => {
-                let reason = status.refusal_of_all(now)?;
-                return Some((name, FailingIntegration { reason, needs_attention: true }));
+                // Errors that become dead letters look like refusals of the target.
+                let when_errors = status.condition_errors.finding(now);
+                let has_when_errors = when_errors.is_some();
+                let reason = when_errors.or_else(|| status.refusal_of_all(now))?;
+                return Some((name, FailingIntegration { reason, needs_attention: true, has_when_errors }));
             }
             IntegrationState::Misconfigured => true,
-            IntegrationState::Retrying => before.contains_key(&name),
+            IntegrationState::Retrying => before.get(&name).is_some_and(|failing| !failing.has_when_errors),
             _ => return None,
         };
-        Some((name, FailingIntegration { reason: status.waiting?.reason, needs_attention }))
+        Some((
+            name,
+            FailingIntegration { reason: status.waiting?.reason, needs_attention, has_when_errors: false },
+        ))
     });
     state.integrations.insert(node, failing.collect());
     Ok(())
@@ -238,10 +244,10 @@ async fn sample_clients(api: Arc<ApiState>, sample: Arc<NodeSample>) -> Result<(
 }
 
 /// Replaces the series of one kind.
-fn set_series<'a>(
+fn set_series<'a, const FIGURES: usize>(
     state: &mut MonitorState,
     kind: &str,
-    all: impl Iterator<Item = (String, [(&'a str, f64); 2])>,
+    all: impl Iterator<Item = (String, [(&'a str, f64); FIGURES])>,
 ) {
     state.rates.series.retain(|name, _| !name.starts_with(kind));
     for (name, figures) in all.filter(|(name, _)| name.len() <= SERIES_NAME_MAX).take(SERIES_MAX) {
@@ -275,11 +281,14 @@ async fn sample_shares(api: Arc<ApiState>, node: u64) {
     } else {
         None
     };
-    let shares = found.iter().flat_map(|page| &page.items).map(|share| {
-        (
-            format!("{}/{}", share.share, share.filter),
-            [("behind", share.behind as f64), ("unacknowledged", share.unacknowledged as f64)],
-        )
-    });
-    set_series(&mut api.monitor.state(), "shared", shares);
+    let state = &mut *api.monitor.state();
+    let series = |mut share: SharedSubscription| {
+        let name = format!("{}/{}", share.share, share.filter);
+        state.shares.unread(&format!("$share/{name}")).complete(&mut share);
+        let figures =
+            [("behind", share.behind), ("waiting", share.waiting), ("unacknowledged", share.unacknowledged)];
+        (name, figures.map(|(figure, value)| (figure, value as f64)))
+    };
+    let shares: Vec<_> = found.into_iter().flat_map(|page| page.items).map(series).collect();
+    set_series(state, "shared", shares.into_iter());
 }

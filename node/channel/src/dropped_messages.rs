@@ -3,8 +3,9 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use holdfast_node_access::logins::{DROPPED, ProviderReason, RefusedClient};
-use holdfast_node_base::metrics::{Dropped, topic_rules};
-use holdfast_node_integration::topic_rules::{RuleRefusal, Sender};
+use holdfast_node_base::metrics::Dropped;
+use holdfast_node_ingress::Rejected;
+use holdfast_node_integration::topic_rules::Sender;
 
 use crate::client_log::DroppedMessage;
 use crate::shared_state::SharedState;
@@ -46,23 +47,25 @@ impl SharedState {
         self.logins.dropped(client, why.label(), topic, time);
     }
 
-    /// Counts and notes a message without a connection that a topic rule has refused. `time` is group time.
+    /// Counts and notes a message without a connection that is not admitted. `time` is group time.
     #[doc(hidden)]
-    pub fn report_rule_refusal(
+    pub fn report_rejection(
         &self,
-        refusal: &RuleRefusal,
+        rejected: &Rejected,
         sender: Sender<'_>,
         address: Option<IpAddr>,
         topic: &str,
         time: u64,
     ) {
-        Dropped::TopicRule.add(1);
-        topic_rules::count_refusal(&refusal.rule);
+        rejected.dropped().add(1);
+        if let Rejected::Rule(refusal) = rejected {
+            self.topic_rules.count_refusal(refusal, time);
+        }
         let client = RefusedClient {
             client_id: sender.client_id.unwrap_or_default().to_owned(),
             user: sender.user.map(str::to_owned),
             address: address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
         };
-        self.note_drop("", client, Dropped::TopicRule, topic, Some(&refusal.to_string()), time);
+        self.note_drop("", client, rejected.dropped(), topic, Some(&rejected.to_string()), time);
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use holdfast_codec::{Limits, Side, Version, Violation, decode};
 use holdfast_node_base::logged_message::LoggedMessage;
 use holdfast_node_base::message::PackedRecords;
+use holdfast_node_ingress::MessageLimits;
 use holdfast_node_integration::assignment::Assignment;
 use holdfast_node_state::session::record::TargetSession;
 use tokio::sync::mpsc::UnboundedSender;
@@ -67,6 +68,9 @@ pub struct OpenedFeed {
     /// Whether it accepts control characters and noncharacters.
     #[doc(hidden)]
     pub allow_control_characters: bool,
+    /// `mqtt.payload_bytes_max`.
+    #[doc(hidden)]
+    pub payload_bytes_max: usize,
     /// Whether it delays messages to `$delayed/SECONDS/TOPIC`.
     #[doc(hidden)]
     pub delayed_publish: bool,
@@ -78,6 +82,19 @@ pub struct OpenedFeed {
 }
 
 impl OpenedFeed {
+    /// The limits of the messages that it accepts.
+    #[doc(hidden)]
+    pub fn message_limits(&self) -> MessageLimits {
+        let Self { limits: packet, payload_bytes_max, retain_available, allow_control_characters, .. } =
+            *self;
+        MessageLimits {
+            packet,
+            payload_bytes_max,
+            retained_available: retain_available,
+            allow_control_characters,
+        }
+    }
+
     /// The reason why the session would close its connection for this packet; `None`: it accepts it.
     pub fn violation(&self, packet: &[u8]) -> Option<Violation> {
         decode(packet, Version::V5, Side::Server, &self.limits).err()

@@ -114,6 +114,10 @@ pub struct HistoryFilter {
     pub reader: Option<Arc<SecurityContext>>,
     /// Selects every record instead, also those that `#` does not match: topics with `$`, and QoS 0 copies.
     pub selects_all: bool,
+    /// Leaves out the dead letters that were retried, if `topics` selects those of one integration or Share Name.
+    #[serde(default)]
+    #[doc(hidden)]
+    pub skips_retried: bool,
 }
 
 impl HistoryFilter {
@@ -124,7 +128,14 @@ impl HistoryFilter {
 
     /// All messages that a Topic Filter matches.
     pub fn topics(filter: &str) -> Self {
-        Self { topics: filter.to_owned(), contains: None, publisher: None, reader: None, selects_all: false }
+        Self {
+            topics: filter.to_owned(),
+            contains: None,
+            publisher: None,
+            reader: None,
+            selects_all: false,
+            skips_retried: false,
+        }
     }
 
     /// Whether the filter selects a message.
@@ -199,6 +210,9 @@ pub struct HistoryPage {
     pub looked_until: Option<u64>,
     /// The partitions of the filter have all messages since this time; `None`: they have all that were ever stored.
     pub complete_since: Option<u64>,
+    /// Times of the last retries of dead letters among the messages, by partition and offset.
+    #[doc(hidden)]
+    pub retried: BTreeMap<(Partition, u64), u64>,
 }
 
 /// A reader that sees messages as they come.

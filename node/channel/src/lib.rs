@@ -34,6 +34,7 @@ pub mod refused_deliveries;
 pub mod view;
 pub mod demand;
 pub mod client_log;
+pub mod packet_summary;
 pub mod capture;
 pub mod reconnects;
 pub mod sockets;

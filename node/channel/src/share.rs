@@ -131,6 +131,10 @@ pub struct ShareMember {
     #[prost(bool, tag = "12")]
     #[doc(hidden)]
     pub is_clean: bool,
+    /// Length of its mount point.
+    #[prost(uint32, tag = "13")]
+    #[doc(hidden)]
+    pub mount_bytes: u32,
 }
 
 /// An unfinished message of a member.

@@ -67,6 +67,14 @@ pub fn check_share_name(name: &str) -> Result<(), String> {
     Ok(())
 }
 
+/// The Share Name of `$share/name/filter`, and then the name that members below a mount point of this length have written.
+///
+/// The name alone does not say where a mount point ends, because a client may write `:` too.
+pub fn share_names(share: &str, mount_bytes: u32) -> impl Iterator<Item = &str> {
+    let name = share.split('/').nth(1);
+    name.into_iter().chain(name.filter(|_| mount_bytes > 0).and_then(|name| name.get(mount_bytes as usize..)))
+}
+
 impl SharePolicy {
     /// Checks the settings.
     ///
@@ -114,9 +122,9 @@ impl SharePolicies {
         Self(rows.filter_map(|(name, row)| Some((name.to_owned(), parse(&row.document)?))).collect())
     }
 
-    /// The policy of `$share/name/filter`.
-    pub fn of(&self, share: &str) -> Option<&SharePolicy> {
-        self.0.get(share.split('/').nth(1)?)
+    /// The policy of `$share/name/filter`: that of the first of its [`share_names`] that has one.
+    pub fn of(&self, share: &str, mount_bytes: u32) -> Option<&SharePolicy> {
+        share_names(share, mount_bytes).find_map(|name| self.0.get(name))
     }
 
     /// Whether any has a deadline.
@@ -154,5 +162,24 @@ impl SharePolicyCell {
     /// Sets [`SharePolicyCell::are_allowed`].
     pub fn allow(&self, are_allowed: bool) {
         self.are_allowed.store(are_allowed, Ordering::Release);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tenant_has_its_own_policy_or_that_of_the_name_that_it_wrote() {
+        let policy = |attempts| SharePolicy { attempts_max: Some(attempts), ..SharePolicy::default() };
+        let names = [("workers", 1), ("t:bob:workers", 2), ("eu:workers", 3)];
+        let policies =
+            SharePolicies(names.map(|(name, attempts)| (name.to_owned(), policy(attempts))).into());
+        let of = |share, mount_bytes| policies.of(share, mount_bytes).and_then(|policy| policy.attempts_max);
+        assert_eq!(of("$share/t:ann:workers/t/ann/jobs", 6), Some(1));
+        assert_eq!(of("$share/t:bob:workers/t/bob/jobs", 6), Some(2));
+        assert_eq!(of("$share/t:ann:eu:workers/t/ann/jobs", 6), Some(3));
+        assert_eq!(of("$share/t:ann:us:workers/t/ann/jobs", 6), None);
+        assert_eq!(of("$share/us:workers/us/jobs", 0), None, "it only looks like a mount point");
     }
 }

@@ -155,6 +155,12 @@ pub struct SharedState {
     /// Whether rules for messages may be used: feature level 15.
     #[doc(hidden)]
     pub allows_message_rules: AtomicBool,
+    /// Whether the forms of `EXPRESSIONS_LEVEL` may be stored.
+    #[doc(hidden)]
+    pub allows_level_16: AtomicBool,
+    /// Whether the cluster has an integration or a policy of shared subscriptions, and so may get dead letters.
+    #[doc(hidden)]
+    pub expects_dead_letters: AtomicBool,
     /// Group time at which the cluster has continued after a restore or a recovery, ms; 0: this process has seen none.
     #[doc(hidden)]
     pub recovered_at: AtomicU64,
@@ -230,6 +236,8 @@ impl SharedState {
             allows_order: AtomicBool::new(false),
             allows_bridge_states: AtomicBool::new(false),
             allows_message_rules: AtomicBool::new(false),
+            allows_level_16: AtomicBool::new(false),
+            expects_dead_letters: AtomicBool::new(false),
             recovered_at: AtomicU64::new(0),
             kafka_waits: AtomicBool::new(false),
             queued_qos0: ByteCount::default(),

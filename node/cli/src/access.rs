@@ -182,6 +182,12 @@ pub enum AccessCommand {
         /// Topic of messages that it receives
         #[arg(long, value_name = "TOPIC")]
         subscribe: Option<String>,
+        /// QoS of the message that it publishes [default: any]
+        #[arg(long, value_name = "QOS", requires = "publish", value_parser = clap::value_parser!(u8).range(0..=2))]
+        qos: Option<u8>,
+        /// That message has the RETAIN flag
+        #[arg(long, requires = "publish")]
+        retain: bool,
     },
     /// Stores the users and rules of another broker
     Import {

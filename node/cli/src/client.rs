@@ -47,6 +47,8 @@ pub struct ApiClient {
     tls: TlsConfig,
     /// Whether a person confirms a change that closes many connections.
     asks: bool,
+    /// Whether `--json` is given, so that a command may ask for more than its text shows.
+    pub(crate) prints_json: bool,
     /// What `--json` prints: the last answer, unless the command has put something in its place.
     result: Mutex<Value>,
 }
@@ -110,7 +112,8 @@ impl ApiClient {
             .root_certs(RootCerts::new_with_certs(&roots))
             .unversioned_rustls_crypto_provider(Arc::new(aws_lc_rs::default_provider()))
             .build();
-        let node = Self { address, token: None, tls, asks: false, result: Mutex::default() };
+        let node =
+            Self { address, token: None, tls, asks: false, prints_json: false, result: Mutex::default() };
         match token(args, &node.address) {
             Ok(token) => {
                 if token.is_some()
@@ -137,6 +140,12 @@ impl ApiClient {
     #[doc(hidden)]
     pub fn asking_on_a_terminal(self) -> Self {
         Self { asks: std::io::stdin().is_terminal() && std::io::stderr().is_terminal(), ..self }
+    }
+
+    /// The same for a process with or without `--json`.
+    #[doc(hidden)]
+    pub fn printing_json(self, prints_json: bool) -> Self {
+        Self { prints_json, ..self }
     }
 
     /// Prints what the node warns about in a change of access. An older node has no warnings.

@@ -126,6 +126,7 @@ pub const KEYS: &[Key] = &[
     key("listener.*.proxy_from", Kind::List, ""),
     key("listener.*.forwarded_from", Kind::List, ""),
     key("listener.*.origins", Kind::List, ""),
+    key("listener.*.header_bytes_max", size(8 * KIB, 32 * KIB), "8KiB"),
     key("listener.*.connections_max", count(0, 100_000_000), "0"),
     key("listener.*.messages_in", Kind::Rates, ""),
     key("listener.*.bytes_in", Kind::Rates, ""),

@@ -187,6 +187,9 @@ pub struct Listener {
     pub origins: Vec<String>,
     /// Whether `origins` is set. Then it binds programs too, and no password replaces it.
     pub has_origins: bool,
+    /// Longest head of the request for a WebSocket. `None`: the default.
+    #[doc(hidden)]
+    pub header_bytes_max: Option<usize>,
     /// Maximum number of connected clients; `None`: no limit for this listener.
     pub connections_max: Option<usize>,
     /// The host that a Kafka listener names to its clients, and the port if it is another one.

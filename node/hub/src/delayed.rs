@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use holdfast_node_api::answer::NodeStorage;
-use holdfast_node_base::message::Records;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::delayed::{
     self, DelayKeys, DelayedList, DueBatch, ListDelayed, ListedMessage, due_rows,
@@ -15,6 +14,7 @@ use holdfast_node_channel::delayed::{
 use holdfast_node_channel::query::delayed::DelayedQuery;
 use holdfast_node_channel::query::publish_outcome::{PublishOutcome, PublishReply};
 use holdfast_node_channel::{IndexHit, RetainedHit};
+use holdfast_node_ingress::Admitted;
 use holdfast_node_state::partition::delayed::{DelayKey, DelayedIndex};
 use holdfast_node_time::Now;
 use tokio::sync::oneshot::{self, error::TryRecvError};
@@ -97,7 +97,7 @@ fn propose_batch(hub: &mut Hub, partition: Partition, batch: DueBatch, reply: Pu
         let rows = hub.groups.meta().access();
         let records =
             batch.records(&hub.shared, state, &credentials, rows, hub.clock.now().group, hub.clock.date());
-        serving.proposals.push_each(partition, Records::bare(&records), reply);
+        serving.proposals.push_each(partition, records.iter(), reply);
     });
 }
 
@@ -110,15 +110,9 @@ pub(crate) fn set_gauges(groups: &Groups, now: u64) {
 pub(crate) fn answer(hub: &mut Hub, query: DelayedQuery) {
     let Some(serving) = &mut hub.serving else { return };
     match query {
-        DelayedQuery::Store(partition, record, reply) => {
-            if hub.maintenance.space.refuses(partition.group()) || hub.shared.memory.is_low() {
-                let _ = reply.send(PublishOutcome::Full);
-                return;
-            }
-            serving.proposals.push_each(partition, Records::bare(&record), reply);
-        }
         DelayedQuery::Cancel(partition, DelayKeys { keys }, reply) => {
-            serving.proposals.push_each(partition, keys.into_iter().map(DelayKey::discarding_record), reply);
+            let records = keys.into_iter().map(DelayKey::discarding_record).map(Admitted::of_broker);
+            serving.proposals.push_each(partition, records, reply);
         }
         DelayedQuery::Discarded(queries, reply) => {
             ask_all(hub, queries, ANSWER_MAX, |_, parts| drop(parts.map(|parts| reply.send(parts))));

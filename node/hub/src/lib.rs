@@ -10,6 +10,7 @@
 mod open;
 mod idle;
 mod requests;
+mod append;
 mod committed;
 mod clock_jumps;
 mod replication;

@@ -3,10 +3,9 @@
 use holdfast_cluster::founding::{JoinAnswer, JoinOutcome, JoinRequest};
 use holdfast_cluster::link::{Frame, Incoming, Proposed};
 use holdfast_log::{GroupId, Message, NodeId};
-use holdfast_node_base::message::PackedRecords;
 use holdfast_node_base::metrics::Direction;
-use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::kafka::{KafkaEvent, KafkaRequest};
+use holdfast_node_channel::query::append::Writer;
 use holdfast_node_channel::query::backup::BackupQuery;
 use holdfast_node_channel::query::publish_outcome::PublishOutcome;
 use holdfast_node_channel::query::{NodeAction, NodeRefusal, NodeReply, PublishedMessage, Query};
@@ -30,7 +29,6 @@ use crate::peers::peer_message::{
 };
 use crate::proposals::confirmations::{ChangeAnswer, Confirmed};
 use crate::proposals::on_commit::{OnApplied, OnCommit};
-use crate::proposals::queue::pack_own_record;
 use crate::proposals::{publishes, results};
 use crate::queries::list::find_missing;
 use crate::queries::{lookups, subscription_changes};
@@ -166,34 +164,7 @@ impl Hub {
             return;
         }
         // No client has an empty client id, so No Local concerns nobody.
-        let record = message.record(self.groups.meta().publisher(""));
-        let (partition, records) = pack_own_record(&record, &self.groups);
-        if self.maintenance.space.refuses(partition.group()) {
-            let _ = reply.send(PublishOutcome::Full);
-            return;
-        }
-        self.publish_batch(partition, records, reply);
-    }
-
-    /// Stores messages of the admin API or of a republish integration, unless the memory is full. The caller checks the disks.
-    pub(crate) fn publish_batch(
-        &mut self,
-        partition: Partition,
-        records: PackedRecords,
-        reply: oneshot::Sender<PublishOutcome>,
-    ) {
-        let memory = &self.shared.memory;
-        let retained = || records.records().filter(|record| record.retain && !record.payload.is_empty());
-        let full = memory.is_low() && retained().next().is_some();
-        let must_exist =
-            memory.is_index_full().then(|| retained().map(|record| record.topic.to_owned()).collect());
-        find_missing(self, must_exist.unwrap_or_default(), move |hub, missing| match &mut hub.serving {
-            Some(serving) if !full && missing.is_empty() => {
-                serving.proposals.push_own_records(partition, records, reply)
-            }
-            Some(_) => drop(reply.send(PublishOutcome::Full)),
-            None => drop(reply.send(PublishOutcome::NotServing)),
-        });
+        self.append_unchecked(message.record(self.groups.meta().publisher("")), Writer::Api, reply);
     }
 
     fn scan_retained(&mut self, scan: RetainedScan) {
@@ -234,6 +205,7 @@ impl Hub {
             }
             Query::ChangeSubscription(request) => subscription_changes::begin(self, request),
             Query::Publish { message, reply } => self.publish_for_operator(&message, reply),
+            Query::Append(append) => self.append(append),
             Query::Kafka(query) => self.workers.send_to_kafka(KafkaEvent::Query(query)),
             Query::Integration(query) => crate::integrations::answer(self, query),
             Query::ResetShare { share, next, reply } => lookups::reset_share(self, share, next, reply),

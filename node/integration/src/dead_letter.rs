@@ -115,6 +115,35 @@ pub fn encode_shared_retry(dead_letter: &Record<'_>) -> Option<(String, Vec<u8>)
     Some((subscription.to_owned(), bytes))
 }
 
+/// What a dead letter says about its message and its failure.
+#[derive(Debug)]
+pub struct Description {
+    /// The topic of the message.
+    pub topic: String,
+    /// The last failure, as a sentence.
+    pub error: String,
+    /// The attempts that have counted.
+    pub attempts: u32,
+    /// The values of [`ShareFailure`], in their order, if it is of a shared subscription.
+    pub share: Option<[String; 3]>,
+}
+
+/// `None`: the broker has not written this record.
+pub fn description(dead_letter: &Record<'_>) -> Option<Description> {
+    let all = RawProperties::new(dead_letter.properties);
+    let (_, [topic, .., error, _, attempts, _]) =
+        split_properties::<{ PROPERTIES.len() }>(&all).filter(|_| dead_letter.epoch == 0)?;
+    let of_share = split_properties::<{ SHARE_PROPERTIES.len() + PROPERTIES.len() }>(&all)
+        .filter(|_| dead_letter.topic.starts_with(SHARED_DEAD_LETTERS))
+        .map(|(_, [subscription, member, reason, ..])| [subscription, member, reason].map(str::to_owned));
+    Some(Description {
+        topic: topic.to_owned(),
+        error: error.to_owned(),
+        attempts: attempts.parse().ok()?,
+        share: of_share,
+    })
+}
+
 /// The encoded properties of the message inside a dead letter, and the values of the added ones.
 fn split_properties<'a, const ADDED: usize>(
     all: &'a RawProperties<'_>,
@@ -133,6 +162,28 @@ fn split_properties<'a, const ADDED: usize>(
 /// The encoded record that makes the integration `name` send a dead letter again.
 pub fn encode_retry(name: &str, dead_letter: Record<'_>) -> Vec<u8> {
     encode_for(&client_id(name), dead_letter)
+}
+
+/// The topic levels that name the integration or the Share Name of a dead letter. `topic` may also be a filter.
+pub fn owner(topic: &str) -> Option<&str> {
+    let rest = topic.strip_prefix(TOPIC_PREFIX).or_else(|| topic.strip_prefix(SHARED_DEAD_LETTERS))?;
+    let name = rest.split('/').next().filter(|name| !name.contains(['+', '#']))?;
+    Some(&topic[..topic.len() - rest.len() + name.len()])
+}
+
+/// The encoded record that marks a dead letter as retried. It has the topic of the letter, so it follows it in its partition,
+/// and retention removes it later. No reader gets it.
+pub fn encode_retry_mark(dead_letter: &LoggedMessage) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    let payload = &dead_letter.offset.to_be_bytes();
+    Record { retain: false, publisher: 0, payload, ..dead_letter.record().silent_deletion() }
+        .encode(&mut bytes);
+    bytes
+}
+
+/// The offset of the dead letter that a record on its topic marks as retried.
+pub fn marked_offset(record: &Record<'_>) -> Option<u64> {
+    record.payload.try_into().ok().filter(|_| record.extension == Extension::SILENT).map(u64::from_be_bytes)
 }
 
 /// Encodes the content of a record as a message of the broker to another topic.
@@ -224,6 +275,15 @@ fn without_forged_names(record: &Record<'_>) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_topic_or_filter_has_an_owner_if_it_names_one() {
+        assert_eq!(owner("$dead_letter/erp"), Some("$dead_letter/erp"));
+        assert_eq!(owner("$dead_letter_shared/t:crew/jobs/+"), Some("$dead_letter_shared/t:crew"));
+        for other in ["$dead_letter/#", "$dead_letter_shared/+/a", "$dead_letter", "#", "a/b"] {
+            assert_eq!(owner(other), None, "{other}");
+        }
+    }
 
     #[test]
     fn the_topic_of_a_dead_letter_has_no_control_character_and_is_restored_for_a_retry() {

@@ -34,6 +34,9 @@ pub struct Failure {
     pub may_be_poison: bool,
     /// The first 200 bytes of the answer. They may repeat the payload: show them only with the right `payloads`.
     pub body: Option<String>,
+    /// What makes it the same error as another one, if `reason` has values that differ from message to message.
+    #[doc(hidden)]
+    pub code: Option<String>,
 }
 
 impl Failure {
@@ -46,6 +49,7 @@ impl Failure {
             retry_after: None,
             may_be_poison: false,
             body: None,
+            code: None,
         }
     }
 
@@ -62,6 +66,12 @@ impl Failure {
     /// A failure of the class [`FailureKind::Refused`].
     pub fn refused(reason: impl Into<String>) -> Self {
         Self::new(FailureKind::Refused, reason)
+    }
+
+    /// Failures with the same identity are the same error.
+    #[doc(hidden)]
+    pub fn identity(&self) -> &str {
+        self.code.as_deref().unwrap_or(&self.reason)
     }
 
     /// The same with the answer in its reason. Only a dead letter, which has the payload anyway, may show that.

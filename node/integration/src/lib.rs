@@ -3,6 +3,7 @@
 pub mod topic_rules;
 pub mod assignment;
 pub mod status;
+pub mod condition_errors;
 pub mod logged;
 pub mod settings;
 pub mod republish;
@@ -10,6 +11,7 @@ pub mod dead_letter;
 pub mod row;
 pub mod bridge;
 pub mod condition;
+mod expression;
 pub mod target_settings;
 pub mod http;
 pub mod kafka;

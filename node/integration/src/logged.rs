@@ -8,7 +8,7 @@ use holdfast_node_base::message::Record;
 
 use crate::batch::{Message, MessageId};
 use crate::failure::Failure;
-use crate::settings::{IntegrationSettings, KindSettings};
+use crate::settings::{IntegrationSettings, KindSettings, WhenError};
 
 /// Whether an integration wants a record that one of its filters matches.
 #[inline]
@@ -36,15 +36,34 @@ pub fn for_target(message: &LoggedMessage) -> Message<'_> {
     }
 }
 
+/// `when` has no result for a message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConditionFailure {
+    /// For the status, and for the dead letter.
+    pub failure: Failure,
+    /// Otherwise the message is skipped.
+    pub is_dead_letter: bool,
+}
+
 /// Whether a message meets the condition `when`, and has no empty list for `each`.
 ///
 /// # Errors
-/// A [`Failure`] for the status if the condition has no result. The message is skipped.
-pub fn meets_condition(settings: &IntegrationSettings, message: &LoggedMessage) -> Result<bool, Failure> {
+/// A [`ConditionFailure`] if the condition has no result.
+pub fn meets_condition(
+    settings: &IntegrationSettings,
+    message: &LoggedMessage,
+) -> Result<bool, ConditionFailure> {
     if let KindSettings::Target(target) = &settings.kind
         && target.has_empty_list(message.record().payload)
     {
         return Ok(false);
     }
-    settings.when.as_ref().map_or(Ok(true), |condition| condition.holds(&for_target(message)))
+    let Some(condition) = &settings.when else { return Ok(true) };
+    condition.holds(&for_target(message)).map_err(|error| {
+        // Beyond a bound the message may well meet the condition.
+        let is_dead_letter = error.is_bound() || settings.when_error == Some(WhenError::DeadLetter);
+        let subject =
+            if is_dead_letter { "`when` fails" } else { "skipped a message for which `when` fails" };
+        ConditionFailure { failure: error.to_failure(subject), is_dead_letter }
+    })
 }

@@ -15,6 +15,7 @@ use serde_json::{Map, Value};
 
 use crate::bridge::settings::{BridgeDocument, BridgeSettings};
 use crate::condition::Condition;
+use crate::expression::Expression;
 use crate::failure::InvalidSetting;
 use crate::http::influx::InfluxDocument;
 use crate::republish::settings::{RepublishDocument, RepublishSettings};
@@ -55,6 +56,18 @@ pub struct IntegrationSettings {
     /// The condition that its messages must meet.
     #[doc(hidden)]
     pub when: Option<Arc<Condition>>,
+    /// `None`: it is not set, so such messages are skipped.
+    #[doc(hidden)]
+    pub when_error: Option<WhenError>,
+}
+
+/// Treatment of a message for which `when` has no result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[doc(hidden)]
+pub enum WhenError {
+    Skip,
+    DeadLetter,
 }
 
 /// Settings that depend on the kind of an integration.
@@ -163,6 +176,7 @@ impl IntegrationSettings {
             events: events.map(|kinds| kinds.into_iter().collect()),
             role: fields.take("role")?,
             when: fields.take::<String>("when")?.as_deref().map(Condition::parse).transpose()?.map(Arc::new),
+            when_error: fields.take("when_error")?,
             forwards_qos0: qos0 != Some(Qos0::Skip),
             start: fields.take("start")?.unwrap_or_else(|| "now".to_owned()),
             retained: fields.take("retained")?.unwrap_or(is_bridge),
@@ -215,11 +229,33 @@ impl IntegrationSettings {
     /// Whether its messages need the names of their publishers.
     pub fn needs_names(&self) -> bool {
         match &self.kind {
-            _ if self.when.as_deref().is_some_and(Condition::needs_names) => true,
+            _ if self.when.as_ref().is_some_and(|when| when.0.needs_names()) => true,
             KindSettings::Target(target) => target.needs_names(),
             KindSettings::Mqtt(_) => false,
             KindSettings::Republish(republish) => republish.needs_names(),
         }
+    }
+
+    fn expressions(&self) -> impl Iterator<Item = &Expression> {
+        let value =
+            if let KindSettings::Republish(republish) = &self.kind { republish.expression() } else { None };
+        self.when.iter().map(|when| &when.0).chain(value)
+    }
+
+    /// Whether nodes below feature level 16 would refuse them, or could not evaluate an expression that `stored` lacks.
+    #[doc(hidden)]
+    pub fn needs_level_16(&self, stored: Option<&Self>) -> bool {
+        let is_stored = |new: &Expression| {
+            stored.into_iter().flat_map(Self::expressions).any(|old| old.tree() == new.tree())
+        };
+        self.when_error.is_some()
+            || self.expressions().any(|expression| expression.needs_level_16() && !is_stored(expression))
+    }
+
+    /// Sentences about what is valid, and probably not meant.
+    #[doc(hidden)]
+    pub fn warnings(&self) -> Vec<String> {
+        self.expressions().flat_map(Expression::warnings).collect()
     }
 
     /// Its settings as a bridge; `None`: it is of another kind.
@@ -339,8 +375,9 @@ fn own_fields<T: DeserializeOwned>(own: Map<String, Value>) -> Result<T, Invalid
 }
 
 /// Fields that all kinds have.
-const COMMON_FIELDS: [&str; 16] = [
+const COMMON_FIELDS: [&str; 17] = [
     "when",
+    "when_error",
     "topics",
     "events",
     "role",

@@ -9,6 +9,7 @@ use holdfast_node_base::offsets::messages_between;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::condition_errors::ConditionErrors;
 use crate::failure::{Failure, FailureKind};
 use crate::row::MessagePosition;
 
@@ -36,6 +37,10 @@ pub struct Status {
     #[serde(default)]
     #[doc(hidden)]
     pub no_room_at: Option<u64>,
+    /// The messages for which `when` has no result.
+    #[serde(default)]
+    #[doc(hidden)]
+    pub condition_errors: ConditionErrors,
     /// Dead letters since the last delivery.
     #[serde(default)]
     dead_letters_in_a_row: u64,
@@ -109,6 +114,10 @@ pub struct RecentError {
     pub first: u64,
     /// Time of the last one.
     pub last: u64,
+    /// See [`Failure::identity`].
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub identity: String,
 }
 
 /// Offsets that retention has removed before the integration read them.
@@ -156,6 +165,13 @@ impl StatusRecorder {
         self.metrics.messages(result, messages);
     }
 
+    /// Notes that `when` was evaluated for a message, with or without an error. `now` is in ms since 1970.
+    #[doc(hidden)]
+    pub fn condition(&self, error: Option<&Failure>, now: u64) {
+        self.lock().condition_errors.record(error, now);
+        self.metrics.when_errors(error.is_some().into());
+    }
+
     /// Counts a request that has ended after `time`.
     pub fn request(&self, failure: Option<FailureKind>, time: Duration) {
         let outcome = match failure {
@@ -172,13 +188,14 @@ impl StatusRecorder {
     pub fn failure(&self, failure: &Failure, now: u64) {
         let mut own = self.lock();
         let Failure { reason: error, status, body, .. } = failure.clone();
-        let same = own.errors.iter().position(|old| old.error == error && old.status == status);
+        let identity = failure.identity().to_owned();
+        let same = own.errors.iter().position(|old| old.identity == identity && old.status == status);
         let old = same.map(|at| own.errors.remove(at));
         let (count, first) = old.map_or((1, now), |old| (old.count + 1, old.first));
         if own.errors.len() == ERRORS_MAX {
             own.errors.remove(0);
         }
-        own.errors.push(RecentError { error, status, body, count, first, last: now });
+        own.errors.push(RecentError { error, status, body, count, first, last: now, identity });
         if now.abs_diff(own.logged_at) >= LOG_INTERVAL {
             own.logged_at = now;
             drop(own);

@@ -3,6 +3,7 @@
 //! Each request is a future, so that the thread answers others while one waits for another node.
 
 use std::cell::Cell;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
@@ -17,6 +18,7 @@ use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_channel::history::{
     HistoryDensity, HistoryError, HistoryPage, HistoryQuery, HistoryRequest, MatchCount, MatchRange,
 };
+use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::topic_rates::TopicRates;
 use holdfast_node_channel::{FetchKind, LogAccess, Mailbox};
 
@@ -29,6 +31,8 @@ use crate::questions::{FindMatches, FindOldest, FirstAfter, LastMessage, Message
 
 /// Interval between two checks whether the node stops.
 const IDLE: Duration = Duration::from_millis(200);
+/// Interval between two searches for new dead letters. The new entries are then still in memory.
+const INDEX_INTERVAL: Duration = Duration::from_secs(1);
 /// Priority of the thread, as `nice` counts it: deliveries come first.
 const NICE: i32 = 10;
 const HOUR: u64 = 3_600_000;
@@ -51,6 +55,7 @@ pub struct HistoryReader {
     route: Routing,
     inbox: Arc<Mailbox<HistoryRequest>>,
     clock: Arc<dyn Clock>,
+    shared: Arc<SharedState>,
 }
 
 impl HistoryReader {
@@ -63,8 +68,9 @@ impl HistoryReader {
     ) -> Self {
         let local = PartitionReader::new(access.reader.clone(), Arc::clone(&access.shared.cleaned));
         let local = local.with_pauses(Pauses::new(Arc::clone(&clock)));
+        let shared = Arc::clone(&access.shared);
         let partitions = Partitions::new(local, FetchChannel::open(access, FetchKind::History, &inbox));
-        Self { partitions, route, inbox, clock }
+        Self { partitions, route, inbox, clock, shared }
     }
 
     /// Runs until `stop` is set.
@@ -76,8 +82,22 @@ impl HistoryReader {
         let (mut requests, mut topics) = (Vec::new(), TopicRates::default());
         let mut open = FuturesUnordered::new();
         let waker = Waker::from(Arc::new(WakeReader(Arc::clone(&self.inbox))));
+        let (mut unindexed, mut round_at) = (VecDeque::new(), Duration::ZERO);
         while !stop.load(Ordering::Acquire) {
-            self.inbox.wait(if topics.apply_pending() { Duration::ZERO } else { IDLE }, &mut requests);
+            if unindexed.is_empty()
+                && self.shared.expects_dead_letters.load(Ordering::Acquire)
+                && self.clock.monotonic() >= round_at
+            {
+                round_at = self.clock.monotonic() + INDEX_INTERVAL;
+                unindexed.extend(self.route.all_partitions());
+            }
+            if let Some(partition) = unindexed.pop_front()
+                && self.partitions.index_dead_letters(partition)
+            {
+                unindexed.push_back(partition);
+            }
+            let has_work = topics.apply_pending() || !unindexed.is_empty();
+            self.inbox.wait(if has_work { Duration::ZERO } else { IDLE }, &mut requests);
             open.extend(requests.drain(..).filter_map(|request| self.start(request, &mut topics)));
             self.partitions.handle_events();
             while open.poll_next_unpin(&mut Context::from_waker(&waker)) == Poll::Ready(Some(())) {}

@@ -17,6 +17,7 @@ mod record_reader;
 mod bundles;
 mod records_message;
 mod fetch_channel;
+mod dead_letter_index;
 mod memory_index;
 mod index;
 mod pauses;

@@ -195,6 +195,10 @@ impl Merge {
         (head.next, head.time) = (answer.next, answer.time);
         self.draft.page.removed += answer.removed;
         self.draft.page.lost += answer.lost;
+        self.draft
+            .page
+            .retried
+            .extend(answer.retried.iter().map(|(offset, time)| ((head.partition, *offset), *time)));
         head.messages = answer.messages.into();
         self.draft.read_bytes += answer.bytes;
         self.order.extend(head.position().map(|next| Reverse((next, at))));

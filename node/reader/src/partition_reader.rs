@@ -11,8 +11,10 @@ use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::is_wildcard;
 use holdfast_node_channel::cleaning::CleanedLog;
 use holdfast_node_channel::history::HistoryFilter;
+use holdfast_node_integration::dead_letter::owner;
 
 use crate::bundles::Bundles;
+use crate::dead_letter_index::DeadLetterIndex;
 use crate::index::{Index, first_of, is_complete, segment_of};
 use crate::pauses::Pauses;
 
@@ -24,10 +26,14 @@ const LOOKUPS_MAX: usize = 64;
 /// Bytes of entries that are read at once.
 const READ_BYTES: u64 = 64 * 1024;
 
+/// Rows of the index of dead letters that are read at once.
+const LETTER_ROWS: usize = 128;
+
 /// Reads messages of one partition.
 pub(crate) struct PartitionReader {
     reader: Reader,
     index: Index,
+    dead_letters: DeadLetterIndex,
     cleaned: Arc<[CleanedLog]>,
     /// The last looks into the index, the newest one last.
     lookups: VecDeque<Lookup>,
@@ -76,6 +82,9 @@ pub(crate) struct PartitionAnswer {
     pub(crate) lost: u64,
     /// Bytes that were read.
     pub(crate) bytes: u64,
+    /// The dead letters among the messages that were retried: offset and time.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) retried: Vec<(u64, u64)>,
 }
 
 impl PartitionAnswer {
@@ -119,7 +128,13 @@ impl PartitionAnswer {
 impl PartitionReader {
     pub(crate) fn new(reader: Reader, cleaned: Arc<[CleanedLog]>) -> Self {
         let partitions = u16::try_from(cleaned.len()).expect("one for each partition");
-        Self { cleaned, index: Index::new(reader.clone(), partitions), reader, lookups: VecDeque::new() }
+        Self {
+            cleaned,
+            index: Index::new(reader.clone(), partitions),
+            dead_letters: DeadLetterIndex::new(reader.clone(), partitions),
+            reader,
+            lookups: VecDeque::new(),
+        }
     }
 
     /// The same reader, with pauses between its reads of the log and of the index.
@@ -168,6 +183,9 @@ impl PartitionReader {
     /// [`ReadError`] if this node does not have the messages, or if they are damaged.
     pub(crate) fn read(&mut self, question: &PartitionQuestion<'_>) -> Result<PartitionAnswer, ReadError> {
         let topics = &*question.filter.topics;
+        if let Some(owner) = owner(topics) {
+            return self.read_dead_letters(question, owner);
+        }
         let mut answer = PartitionAnswer { next: question.from, ..PartitionAnswer::default() };
         // It counts for the page, and not for this read, which has to get on.
         let mut scanned = 0;
@@ -198,6 +216,47 @@ impl PartitionReader {
         answer.bytes += scanned;
         answer.time = answer.time.max(self.time_before(question.partition, answer.next));
         Ok(answer)
+    }
+
+    /// The same for the dead letters of one owner.
+    fn read_dead_letters(
+        &mut self,
+        question: &PartitionQuestion<'_>,
+        owner: &str,
+    ) -> Result<PartitionAnswer, ReadError> {
+        let (partition, skips_retried) = (question.partition, question.filter.skips_retried);
+        // The mark of a retry may be anywhere behind its letter.
+        let (first, end) = self.bounds(partition);
+        while self.dead_letters.advance(partition, end, &mut self.index)? {}
+        let mut answer = PartitionAnswer { next: question.from, ..PartitionAnswer::default() };
+        if answer.next < first {
+            self.read_entries(question, 1, &mut answer)?;
+        }
+        let offsets = self.dead_letters.offsets(partition, owner, skips_retried, answer.next, LETTER_ROWS)?;
+        for &offset in &offsets {
+            if offset >= answer.next && !answer.is_full(question) {
+                answer.next = offset.min(question.below);
+                self.read_entries(question, 1, &mut answer)?;
+            }
+        }
+        if offsets.len() < LETTER_ROWS && !answer.is_full(question) {
+            answer.next = answer.next.max(end.min(question.below));
+        }
+        for message in std::mem::take(&mut answer.messages) {
+            match self.dead_letters.retried_at(partition, owner, message.offset)? {
+                Some(_) if skips_retried => continue,
+                retried_at => answer.retried.extend(retried_at.map(|time| (message.offset, time))),
+            }
+            answer.messages.push(message);
+        }
+        answer.time = answer.time.max(self.time_before(partition, answer.next));
+        Ok(answer)
+    }
+
+    /// Indexes the next dead letters of a partition. Returns whether there may be more.
+    pub(crate) fn index_dead_letters(&mut self, partition: Partition) -> bool {
+        // A list reports the error. Until then a damaged entry may be repaired.
+        self.dead_letters.advance(partition, u64::MAX, &mut self.index).unwrap_or(false)
     }
 
     /// Reads the entry at the next offset and following ones, about `bytes_max` bytes. Returns whether there was one.
@@ -416,8 +475,9 @@ mod tests {
         Body, BootEpoch, Config, Effects, GroupSpec, MemoryStore, NodeId, Proposal, ReplicaId, Sequence,
         Startup,
     };
-    use holdfast_node_base::message::{EntryFlags, assemble};
+    use holdfast_node_base::message::{EntryFlags, Record, assemble};
     use holdfast_node_channel::sys_topics::Value;
+    use holdfast_node_integration::dead_letter::encode_retry_mark;
 
     use super::*;
 
@@ -488,6 +548,57 @@ mod tests {
         assert_eq!([read("+/rare", 0), read("+/rare", 1)], [(1, 1), (513, 0)]);
         assert_eq!(read("+/none", 0), (first_of(1), 1));
         assert_eq!([read("a/rare/#", 1).0, read("a/ra/#", 1).0], [513, first_of(1)]);
+    }
+
+    #[test]
+    fn dead_letters_are_read_without_the_messages_between_them_and_a_mark_shows_their_retry() {
+        let partition = Partition::new(0);
+        let encode = |topic| {
+            let mut record = Vec::new();
+            Record::sample(topic, b"job").encode(&mut record);
+            record
+        };
+        let entry = |record: Vec<u8>| Body::Records {
+            count: 1,
+            bytes: assemble(EntryFlags::default(), &record).into(),
+        };
+        let own = "$dead_letter_shared/crew/jobs";
+        let mark = encode_retry_mark(&LoggedMessage {
+            partition,
+            offset: 70_000,
+            stamp: 0,
+            record: encode(own).into(),
+        });
+        let traffic = || std::iter::repeat_n(messages(500), 140);
+        let letters = [own, "$dead_letter_shared/other/jobs"].map(encode).map(entry);
+        let bodies = traffic()
+            .chain(letters)
+            .chain(traffic())
+            .chain([entry(encode(own)), entry(mark)])
+            .chain(traffic());
+        for indexed_segments in [0, 3] {
+            let mut reader = log_of((1..).zip(bodies.clone()));
+            (0..indexed_segments).for_each(|_| reader.index.build_next(partition).unwrap());
+            let mut read = |skips_retried| {
+                let filter =
+                    &HistoryFilter { skips_retried, ..HistoryFilter::topics("$dead_letter_shared/crew/#") };
+                let (after, below) = (HistoryPosition::default(), 210_004);
+                let question = PartitionQuestion {
+                    partition,
+                    from: 0,
+                    below,
+                    after,
+                    filter,
+                    messages_max: 9,
+                    bytes_max: 4_096,
+                };
+                let answer = reader.read(&question).unwrap();
+                assert_eq!(answer.next, below, "one small read reaches the end");
+                (answer.messages.iter().map(|letter| letter.offset).collect::<Vec<_>>(), answer.retried)
+            };
+            assert_eq!(read(false), (vec![70_000, 140_002], vec![(70_000, 284)]));
+            assert_eq!(read(true), (vec![140_002], vec![]));
+        }
     }
 
     #[test]

@@ -61,6 +61,11 @@ impl Partitions {
         answer.ok_or(HistoryError::NoReplica(partition))
     }
 
+    /// See [`PartitionReader::index_dead_letters`].
+    pub(crate) fn index_dead_letters(&self, partition: Partition) -> bool {
+        self.local.borrow_mut().index_dead_letters(partition)
+    }
+
     /// Answers the questions of other nodes, and passes their answers on.
     pub(crate) fn handle_events(&self) {
         for event in self.channel.take_events() {

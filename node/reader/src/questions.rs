@@ -9,6 +9,7 @@ use holdfast_log::ReadError;
 use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::history::HistoryFilter;
+use holdfast_node_integration::dead_letter::owner;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -125,7 +126,8 @@ impl Question for ReadMessages {
     type Answer = PartitionAnswer;
 
     fn required_end(&self) -> u64 {
-        self.from.saturating_add(1)
+        // A replica that lags may have a dead letter, and lack the mark of its retry.
+        if owner(&self.filter.topics).is_some() { self.below } else { self.from.saturating_add(1) }
     }
 
     fn answer(&self, partition: Partition, reader: &mut PartitionReader) -> Result<Self::Answer, ReadError> {

@@ -5,14 +5,14 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_node_access::{Action, SecurityContext};
+use holdfast_node_access::SecurityContext;
 use holdfast_node_base::cluster_time;
 use holdfast_node_base::logged_message::LoggedMessage;
 use holdfast_node_base::message::{Record, low_epoch};
 use holdfast_node_base::metrics::MessageResult;
 use holdfast_node_base::routing::hash;
-use holdfast_node_channel::query::PublishedMessage;
 use holdfast_node_channel::{ConnectionKey, Event, FeedEvent, FeedMessage, FeedRequest};
+use holdfast_node_ingress::{self as ingress, AdmittedEntry, Entrance, Origin, new_record};
 use holdfast_node_integration::batch::{Batch, MessageId};
 use holdfast_node_integration::dead_letter::DeadLetter;
 use holdfast_node_integration::failure::{Failure, FailureKind};
@@ -26,7 +26,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::feed;
+use crate::feed::{self, Selected};
 use crate::refusal_streak::counted_publisher;
 use crate::run::{DRAIN_MAX, Run};
 use crate::schedule::{Item, Request, Scheduler};
@@ -75,6 +75,7 @@ pub(crate) async fn run(run: &Arc<Run>, settings: &TargetSettings) {
         finished: Vec::new(),
         reported_at: Duration::ZERO,
         is_held: false,
+        takes_messages: true,
         suspects: BTreeMap::new(),
     };
     sender.send_until_stopped(&mut feed).await;
@@ -103,6 +104,8 @@ struct BatchSender {
     reported_at: Duration,
     /// A dead letter holds the integration.
     is_held: bool,
+    /// False behind a message that holds it and that the scheduler has not got. Later ones must not pass that.
+    takes_messages: bool,
     /// With [`OrderBy::None`]: topic and key of messages that wait for a poison check. The next message of the topic gets
     /// this key, so that the check can send it.
     suspects: BTreeMap<String, u64>,
@@ -180,10 +183,22 @@ impl BatchSender {
         let now = self.run.now();
         self.in_window += messages.len();
         for FeedMessage { packet_id, expiry, message, .. } in messages {
+            if !self.takes_messages {
+                return;
+            }
             let position = MessageId { partition: message.partition.get(), offset: message.offset };
-            let Some(message) = feed::select(&self.run, self.rights.as_ref(), message) else {
-                self.finished.push(packet_id);
-                continue;
+            let message = match feed::select(&self.run, self.rights.as_ref(), message) {
+                Selected::Send(message) => message,
+                Selected::Skipped => {
+                    self.finished.push(packet_id);
+                    continue;
+                }
+                Selected::GiveUp(DeadLetter { message, failure, attempts }) => {
+                    self.run.record_failure(&failure);
+                    self.give_up(Unfinished { packet_id, position, message }, failure, attempts);
+                    self.takes_messages = !self.is_held;
+                    continue;
+                }
             };
             let key = match self.run.assignment.settings.order_by {
                 OrderBy::Topic => hash(message.record().topic.as_bytes()),
@@ -201,10 +216,6 @@ impl BatchSender {
         }
     }
 
-    fn allows(&self, action: Action, topic: &str) -> bool {
-        self.rights.as_ref().is_none_or(|rights| rights.decide(action, topic))
-    }
-
     fn request_ended(&mut self, (request, outcome): (Request<Unfinished>, Outcome)) {
         match outcome {
             Ok(reply) => self.delivered(request, reply),
@@ -220,11 +231,12 @@ impl BatchSender {
     fn delivered(&mut self, request: Request<Unfinished>, reply: Option<Reply>) {
         self.scheduler.succeeded(&request);
         for (item, failure) in request.overtaken.into_iter().flatten() {
-            self.give_up(item, failure);
+            let attempts = item.attempts();
+            self.give_up(item.message, failure, attempts);
         }
         self.run.assignment.status.count(MessageResult::Delivered, request.items.len() as u64);
         let packet_ids = request.items.iter().map(|item| item.message.packet_id);
-        let Some(record) = reply.and_then(|reply| self.encode_reply(reply)) else {
+        let Some(record) = reply.and_then(|reply| self.admit_reply(&reply)) else {
             return self.finished.extend(packet_ids);
         };
         let (run, packet_ids) = (Arc::clone(&self.run), packet_ids.collect());
@@ -234,46 +246,33 @@ impl BatchSender {
         });
     }
 
-    /// The record of a reply; `None` if the role or a topic rule refuses it. The integration is its publisher, so No Local
-    /// keeps it from the integration itself.
-    fn encode_reply(&self, reply: Reply) -> Option<Vec<u8>> {
-        let Reply { topic, qos, properties, payload } = reply;
-        if !self.allows(Action::Publish, &topic) {
-            self.run
-                .record_failure(&Failure::refused("dropped a reply: the role may not publish to its topic"));
-            return None;
-        }
-        let (payload, qos) = (payload.into(), qos.get());
-        let message = PublishedMessage {
-            topic,
-            payload,
-            qos,
-            retain: false,
-            expiry: None,
-            properties,
-            is_silent: false,
+    /// `None`: the reply is dropped. The integration is its publisher, so No Local keeps it from the integration itself.
+    fn admit_reply(&self, reply: &Reply) -> Option<AdmittedEntry> {
+        let outbound = &self.run.context.outbound;
+        let record = Record {
+            qos: reply.qos,
+            publisher: self.run.assignment.publisher,
+            epoch: low_epoch(self.epoch),
+            properties: &reply.properties,
+            ..new_record(&reply.topic, &reply.payload)
         };
-        let record = Record { epoch: low_epoch(self.epoch), ..message.record(self.run.assignment.publisher) };
-        self.encode_under_rules(record)
-    }
-
-    /// A publisher may choose the topic of a reply, so a reply must not be a way around the topic rules.
-    fn encode_under_rules(&self, reply: Record<'_>) -> Option<Vec<u8>> {
-        let shared = &self.run.context.outbound.shared;
         let client_id = client_id(&self.run.assignment.name);
         let sender = Sender { client_id: Some(&client_id), ..Sender::default() };
-        match shared.topic_rules.applier().apply(reply, sender, cluster_time::date()) {
-            Ok(record) => {
-                let mut bytes = Vec::new();
-                record.encode(&mut bytes);
-                Some(bytes)
-            }
-            Err(refusal) => {
-                shared.report_rule_refusal(&refusal, sender, None, reply.topic, cluster_time::group_time());
-                self.run.record_failure(&Failure::refused(format!("dropped a reply: {refusal}")));
-                None
-            }
-        }
+        let mut rules = outbound.shared.topic_rules.applier();
+        let origin = Origin::new(Entrance::Reply, self.rights.as_ref());
+        let admitted = ingress::check(&outbound.message_limits, origin, record)
+            .and_then(|checked| Ok(checked.admit(&mut rules, sender, cluster_time::date())?));
+        let admitted = admitted.inspect_err(|rejected| {
+            outbound.shared.report_rejection(
+                rejected,
+                sender,
+                None,
+                &reply.topic,
+                cluster_time::group_time(),
+            );
+            self.run.record_failure(&Failure::refused(format!("dropped a reply: {rejected}")));
+        });
+        Some(AdmittedEntry::new(self.run.route(), admitted.ok()?))
     }
 
     fn failed(&mut self, request: Request<Unfinished>, failure: Failure) {
@@ -309,11 +308,12 @@ impl BatchSender {
             }
             return;
         };
-        self.give_up(item, failure);
+        let attempts = item.attempts();
+        self.give_up(item.message, failure, attempts);
     }
 
-    fn give_up(&mut self, item: Item<Unfinished>, failure: Failure) {
-        let (attempts, Unfinished { packet_id, position, message }) = (item.attempts(), item.message);
+    fn give_up(&mut self, unfinished: Unfinished, failure: Failure, attempts: u32) {
+        let Unfinished { packet_id, position, message } = unfinished;
         if self.run.assignment.settings.schedule.dead_letter == DeadLetterAction::Stop {
             self.is_held = true;
             return self.run.set_held(position.partition, position.offset, &failure);

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use holdfast_node_access::{Action, SecurityContext};
+use holdfast_node_base::cluster_time::group_time;
 use holdfast_node_base::logged_message::LoggedMessage;
 use holdfast_node_base::metrics::MessageResult;
 use holdfast_node_channel::{ConnectionKey, Event, FeedEvent, FeedRequest, OpenedFeed};
+use holdfast_node_integration::assignment::Assignment;
 use holdfast_node_integration::batch::TargetContext;
-use holdfast_node_integration::dead_letter::{is_own, original};
-use holdfast_node_integration::logged::meets_condition;
+use holdfast_node_integration::dead_letter::{DeadLetter, is_own, original};
+use holdfast_node_integration::logged::{ConditionFailure, meets_condition};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use crate::run::Run;
@@ -44,12 +46,28 @@ pub(crate) fn target_context(run: &Run, epoch: u64) -> TargetContext {
     }
 }
 
-/// The message for the target; for the retry of a dead letter that is the first one. `None`: it is counted as skipped.
-pub(crate) fn select(
-    run: &Run,
-    rights: Option<&SecurityContext>,
-    message: LoggedMessage,
-) -> Option<LoggedMessage> {
+/// What becomes of a message of the feed. For the retry of a dead letter it has the first message.
+pub(crate) enum Selected {
+    Send(LoggedMessage),
+    /// It is counted already.
+    Skipped,
+    /// Its `when` has failed.
+    GiveUp(DeadLetter),
+}
+
+/// Evaluates `when`, and counts its errors.
+pub(crate) fn check_condition(
+    assignment: &Assignment,
+    message: &LoggedMessage,
+) -> Result<bool, ConditionFailure> {
+    let is_met = meets_condition(&assignment.settings, message);
+    if assignment.settings.when.is_some() {
+        assignment.status.condition(is_met.as_ref().err().map(|error| &error.failure), group_time());
+    }
+    is_met
+}
+
+pub(crate) fn select(run: &Run, rights: Option<&SecurityContext>, message: LoggedMessage) -> Selected {
     let assignment = &run.assignment;
     let may_retry = |first: &LoggedMessage| {
         is_own(&message, &assignment.created_at)
@@ -59,12 +77,16 @@ pub(crate) fn select(
         Some(first) => Some(first).filter(may_retry),
         None => Some(message),
     };
-    let selected = allowed.filter(|message| {
-        meets_condition(&assignment.settings, message).inspect_err(|failure| run.record_failure(failure))
-            == Ok(true)
-    });
-    if selected.is_none() {
-        assignment.status.count(MessageResult::Skipped, 1);
+    if let Some(message) = allowed {
+        match check_condition(assignment, &message) {
+            Ok(true) => return Selected::Send(message),
+            Ok(false) => {}
+            Err(ConditionFailure { failure, is_dead_letter: true }) => {
+                return Selected::GiveUp(DeadLetter { message, failure, attempts: 0 });
+            }
+            Err(ConditionFailure { failure, .. }) => run.record_failure(&failure),
+        }
     }
-    selected
+    assignment.status.count(MessageResult::Skipped, 1);
+    Selected::Skipped
 }

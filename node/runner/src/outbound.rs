@@ -5,13 +5,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use holdfast_node_channel::shared_state::SharedState;
+use holdfast_node_ingress::MessageLimits;
 use holdfast_node_integration::connection::connector::{self, Route};
 use holdfast_node_integration::connection::proxy::Proxy;
 use holdfast_node_integration::connection::secret::{SecretName, SecretSource, SecretValue};
 use holdfast_node_integration::connection::server::Server;
 use holdfast_node_integration::connection::tls::{TlsFiles, TlsProtocol, TlsSettings};
 use holdfast_node_integration::failure::{Failure, Steps};
-use holdfast_node_integration::republish::limits::OutputLimits;
 use holdfast_node_integration::sealing::{SEALED_PREFIX, SealingKey};
 use rustls::ClientConfig;
 
@@ -25,7 +25,7 @@ pub struct Outbound {
     sealing_key: Option<Arc<SealingKey>>,
     own_addresses: Arc<Mutex<Vec<SocketAddr>>>,
     pub(crate) shared: Arc<SharedState>,
-    pub(crate) output_limits: OutputLimits,
+    pub(crate) message_limits: MessageLimits,
     has_secrets_dir: bool,
     proxy: Option<Proxy>,
 }
@@ -38,7 +38,7 @@ impl Outbound {
             sealing_key: None,
             own_addresses: Arc::default(),
             shared,
-            output_limits: OutputLimits::default(),
+            message_limits: MessageLimits::default(),
             has_secrets_dir: true,
             proxy: None,
         }
@@ -55,10 +55,10 @@ impl Outbound {
         Self { has_secrets_dir, ..self }
     }
 
-    /// The same with the limits of this node for republished messages.
+    /// The same with the limits of this node for republished messages and replies.
     #[doc(hidden)]
-    pub fn with_output_limits(self, output_limits: OutputLimits) -> Self {
-        Self { output_limits, ..self }
+    pub fn with_message_limits(self, message_limits: MessageLimits) -> Self {
+        Self { message_limits, ..self }
     }
 
     /// Whether `access.secrets_dir` is set.

@@ -25,7 +25,7 @@ enum Publishers {
 /// The refusals since the last success.
 #[derive(Debug, Default)]
 pub(crate) struct RefusalStreak {
-    /// By [`Failure::reason`], which has the target's status or code, and no value.
+    /// By [`Failure::identity`].
     errors: BTreeMap<String, Publishers>,
     /// Rounds of probes that were scheduled.
     pub(crate) rounds: u32,
@@ -40,17 +40,17 @@ impl RefusalStreak {
         // This reason stands for many names, each chosen by its message.
         let is_own_fault = failure.reason == INVALID_TOPIC;
         let Some(publisher) = publisher.filter(|_| !is_taken && !is_own_fault) else { return };
-        if let Some(known) = self.errors.get_mut(&failure.reason) {
+        if let Some(known) = self.errors.get_mut(failure.identity()) {
             if *known != Publishers::One(publisher) {
                 *known = Publishers::Several;
             }
         } else if self.errors.len() < ERRORS_MAX {
-            self.errors.insert(failure.reason.clone(), Publishers::One(publisher));
+            self.errors.insert(failure.identity().to_owned(), Publishers::One(publisher));
         }
     }
 
     pub(crate) fn is_shared(&self, failure: &Failure) -> bool {
-        self.errors.get(&failure.reason) == Some(&Publishers::Several)
+        self.errors.get(failure.identity()) == Some(&Publishers::Several)
     }
 
     pub(crate) fn schedule_round(&mut self, settings: &ScheduleSettings, now: Duration) {

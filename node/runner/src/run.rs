@@ -8,11 +8,13 @@ use holdfast_node_api::answer::Time;
 use holdfast_node_base::clock::Clock;
 use holdfast_node_base::cluster_time::group_time;
 use holdfast_node_base::metrics::MessageResult;
+use holdfast_node_base::routing::Routing;
 use holdfast_node_base::routing::dispatcher;
 use holdfast_node_channel::query::Query;
-use holdfast_node_channel::query::integration::IntegrationQuery;
+use holdfast_node_channel::query::append::{Append, Writer};
 use holdfast_node_channel::query::publish_outcome::PublishOutcome;
 use holdfast_node_channel::{Event, Mailbox, Request};
+use holdfast_node_ingress::AdmittedEntry;
 use holdfast_node_integration::assignment::{Assignment, StartRun};
 use holdfast_node_integration::dead_letter::{DeadLetter, TOPIC_PREFIX};
 use holdfast_node_integration::failure::{Failure, FailureKind};
@@ -52,6 +54,7 @@ pub(crate) struct Run {
 
 impl Run {
     pub(crate) fn new(StartRun { assignment, stop }: StartRun, context: Arc<RunnerContext>) -> Self {
+        assignment.status.lock().condition_errors.end_series();
         Self { assignment, context, stop, publish_turn: Mutex::default() }
     }
 
@@ -59,6 +62,10 @@ impl Run {
     pub(crate) fn worker(&self) -> &Mailbox<Event> {
         let workers = &self.context.workers;
         &workers[dispatcher(&self.assignment.name, workers.len()) as usize]
+    }
+
+    pub(crate) fn route(&self) -> Routing {
+        self.context.outbound.shared.route
     }
 
     /// The monotonic time.
@@ -113,10 +120,10 @@ impl Run {
         self.set_waiting(&Failure::misconfigured(reason), None);
     }
 
-    /// Stores an encoded record in the log. It tries again until a majority has it.
+    /// Stores a record in the log. It tries again until a majority has it.
     ///
     /// Room goes to the oldest record, because retention can free nothing behind an unfinished message.
-    pub(crate) async fn publish(&self, record: Vec<u8>) {
+    pub(crate) async fn publish(&self, record: AdmittedEntry) {
         drop(self.publish_turn.lock().await);
         if self.try_publish(&record).await {
             return;
@@ -131,10 +138,10 @@ impl Run {
     }
 
     /// Returns whether a majority has the record.
-    async fn try_publish(&self, record: &[u8]) -> bool {
+    async fn try_publish(&self, record: &AdmittedEntry) -> bool {
         let (reply, outcome) = oneshot::channel();
-        let query = IntegrationQuery::Publish { record: record.to_vec(), reply };
-        self.context.hub.send_one(Request::Query(Query::Integration(query)));
+        let append = Append { entry: record.clone(), writer: Writer::Reader, reply };
+        self.context.hub.send_one(Request::Query(Query::Append(append)));
         let outcome = outcome.await;
         if outcome == Ok(PublishOutcome::Full) {
             self.record_no_room();
@@ -145,7 +152,7 @@ impl Run {
     /// Publishes a dead letter if the settings say so, and counts it. The caller finishes its message afterwards.
     pub(crate) async fn dead_letter(&self, letter: DeadLetter) {
         if let Some(record) = self.encode_dead_letter(letter) {
-            self.publish(record).await;
+            self.publish(AdmittedEntry::of_broker(self.route(), &record)).await;
         }
         self.assignment.status.count(MessageResult::DeadLetter, 1);
     }

@@ -70,13 +70,19 @@ impl Target {
         let mut steps = Steps::default();
         let connected = match self {
             Self::Http(target) => target.test(&mut steps).await,
-            Self::Kafka(target) => target.test(&mut steps).await,
+            Self::Kafka(target) => target.test(&mut steps, message.is_some()).await,
             Self::Postgres(target) => target.test(&mut steps).await,
         };
         if let (Ok(()), Some(message)) = (connected, message) {
             let batch = Batch { messages: &[message], may_send: &|| true };
+            let send = async {
+                match self {
+                    Self::Kafka(target) => target.send_test(batch).await,
+                    _ => self.send(batch).await.map(drop),
+                }
+            };
             // The step records the failure.
-            let _ = steps.run("send", timeout::TIMEOUT_MAX, self.send(batch)).await;
+            let _ = steps.run("send", timeout::TIMEOUT_MAX, send).await;
         }
         steps.0
     }

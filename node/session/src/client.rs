@@ -11,6 +11,7 @@ use holdfast_node_base::limits::{ClientLimiter, ClientLimits, Limits};
 use holdfast_node_base::metrics::Limited;
 use holdfast_node_channel::delayed::Permissions;
 use holdfast_node_channel::retained_usage::SharedUsage;
+use holdfast_node_ingress::Permission;
 
 use super::{Feed, IntegrationClient, Subscription};
 
@@ -21,6 +22,9 @@ pub struct SessionClient {
     pub bridge: bool,
     /// Whether it gets the copies of QoS 0 messages from the log. Only integrations do.
     pub reads_copies: bool,
+    /// Whether it has set Request Problem Information to 0, so that acknowledgements get no Reason String.
+    #[doc(hidden)]
+    pub declines_reasons: bool,
     /// Its rules. `None`: no access is configured, so it may do everything.
     access: Option<Box<SecurityContext>>,
     /// The mechanism by which it has authenticated and may do so again.
@@ -160,6 +164,19 @@ impl SessionClient {
     /// The stored credential by which it has authenticated.
     pub fn credential(&self) -> Option<&CredentialId> {
         self.access.as_ref()?.principal().credential()
+    }
+
+    /// Its rules for a new message.
+    #[inline]
+    #[doc(hidden)]
+    pub fn permission(&mut self) -> Permission<'_> {
+        self.access.as_deref_mut().map_or(Permission::Any, Permission::Cached)
+    }
+
+    /// Length of its mount point.
+    #[doc(hidden)]
+    pub fn mount_bytes(&self) -> u32 {
+        self.mount_point().map_or(0, |prefix| prefix.len() as u32)
     }
 
     /// Whether it may publish to a topic.

@@ -62,6 +62,8 @@ struct Qos2Messages {
     extra_acks: VecDeque<ExtraAck>,
     /// The Packet Identifier of each PUBREL that came while an earlier one was being committed.
     repeated_releases: Vec<u16>,
+    /// Packet Identifiers of either QoS that topic rules have refused, with the names of the rules, until they are acknowledged.
+    rule_names: VecDeque<(u16, String)>,
 }
 
 /// An acknowledgement that belongs to no publish of the queue.
@@ -452,6 +454,18 @@ impl Inbound {
                 return Some(ReadyAck { ack: queued.ack, packet_id: queued.packet_id, reason });
             }
         }
+    }
+
+    /// Keeps the name of the topic rule that refuses the next publish, for its acknowledgement.
+    #[doc(hidden)]
+    pub fn keep_rule_name(&mut self, packet_id: u16, rule: String) {
+        self.qos2().rule_names.push_back((packet_id, rule));
+    }
+
+    /// The name that was kept for an acknowledgement.
+    #[doc(hidden)]
+    pub fn take_rule_name(&mut self, packet_id: u16) -> Option<String> {
+        self.qos2.as_mut()?.rule_names.pop_front_if(|(of, _)| *of == packet_id).map(|(_, rule)| rule)
     }
 
     /// A PUBREL arrived. Returns whether the identifier is known and is not being released already.

@@ -8,13 +8,12 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use holdfast_node_admin::IntegrationSetup;
+use holdfast_node_admin::{IntegrationSetup, message_limits};
 use holdfast_node_channel::Request;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::integration::IntegrationQuery;
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_config::Config;
-use holdfast_node_integration::republish::limits::OutputLimits;
 use holdfast_node_integration::sealing::{KEY_BYTES_MIN, SealingKey};
 use holdfast_node_runner::outbound::{AddressRules, Outbound};
 use holdfast_node_runner::{RunnerContext, run_thread};
@@ -57,12 +56,7 @@ impl IntegrationThread {
         let key = config.access.key_file.as_deref().map(read_key).transpose()?;
         let outbound = Outbound::new(rules, Arc::clone(shared))
             .with_sealing_key(key)
-            .with_output_limits(OutputLimits {
-                packet: super::settings::packet_limits(config),
-                payload_bytes_max: config.mqtt.payload_bytes_max,
-                retained_available: config.mqtt.retained_available,
-                allow_control_characters: config.mqtt.allow_control_characters,
-            })
+            .with_message_limits(message_limits(config))
             .with_secrets_dir(config.access.secrets_dir.is_some());
         outbound.set_own_addresses(setup.addresses.clone());
         setup.outbound.get_or_init(|| outbound.clone());

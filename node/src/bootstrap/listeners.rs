@@ -69,6 +69,7 @@ impl Reserved {
                     origins: listener.origins.clone(),
                     upgrades_any_origin: !listener.has_origins,
                     path: listener.path.clone(),
+                    head_bytes_max: listener.header_bytes_max,
                     forwarded_from: listener.forwarded_from.clone(),
                 })
             });

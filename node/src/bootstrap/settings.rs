@@ -141,13 +141,8 @@ pub(super) fn fsync_name(fsync: Fsync) -> &'static str {
 }
 
 /// The limits of one packet of a client.
-pub(super) fn packet_limits(Config { mqtt, .. }: &Config) -> holdfast_codec::Limits {
-    holdfast_codec::Limits {
-        packet_bytes_max: mqtt.packet_bytes_max,
-        client_id_bytes_max: u16::try_from(mqtt.client_id_bytes_max).unwrap_or(u16::MAX),
-        topic_levels_max: u16::try_from(mqtt.topic_levels_max).unwrap_or(u16::MAX),
-        ..holdfast_codec::Limits::default()
-    }
+pub(super) fn packet_limits(config: &Config) -> holdfast_codec::Limits {
+    holdfast_node_admin::message_limits(config).packet
 }
 
 #[cfg(test)]

@@ -138,6 +138,9 @@ pub struct WebSocketRules {
     pub path: Option<String>,
     /// Whether a request with another origin is upgraded. If a browser has sent it, its CONNECT needs a password or token.
     pub upgrades_any_origin: bool,
+    /// Longest request head. `None`: [`HEAD_BYTES_MAX`].
+    #[doc(hidden)]
+    pub head_bytes_max: Option<usize>,
 }
 
 impl WebSocketRules {

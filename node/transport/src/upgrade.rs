@@ -10,7 +10,7 @@ use httparse::{EMPTY_HEADER, Request, Status};
 
 use super::WebSocketRules;
 
-/// Longest request head, in bytes.
+/// Longest request head in bytes, unless its listener allows more.
 pub const HEAD_BYTES_MAX: usize = 8 * 1024;
 const HEADERS_MAX: usize = 100;
 /// The usual path of MQTT.
@@ -68,16 +68,19 @@ impl Refusal {
 
 /// Length of the request head at the start of `bytes`, with the empty line. `None`: it is not complete yet. `seen` bytes
 /// were there at the last call.
-pub(super) fn head_len(bytes: &[u8], seen: usize) -> Result<Option<usize>, Refusal> {
+pub(super) fn head_len(bytes: &[u8], seen: usize, bytes_max: usize) -> Result<Option<usize>, Refusal> {
     if !METHOD.starts_with(&bytes[..bytes.len().min(METHOD.len())]) {
         return Err(bad_request("this port serves MQTT over WebSocket only (listener.*.kind)"));
     }
     let from = seen.saturating_sub(HEAD_END.len() - 1);
     let end = bytes[from..].windows(HEAD_END.len()).position(|window| window == HEAD_END);
     match end.map(|end| from + end + HEAD_END.len()) {
-        Some(len) if len <= HEAD_BYTES_MAX => Ok(Some(len)),
-        None if bytes.len() < HEAD_BYTES_MAX => Ok(None),
-        _ => Err(refusal("431 Request Header Fields Too Large", "the request head is too long")),
+        Some(len) if len <= bytes_max => Ok(Some(len)),
+        None if bytes.len() < bytes_max => Ok(None),
+        _ => Err(refusal(
+            "431 Request Header Fields Too Large",
+            "the request head is too long (listener.*.header_bytes_max)",
+        )),
     }
 }
 

@@ -129,7 +129,10 @@ fn upgrade_of(
     peer: SocketAddr,
     rules: &WebSocketRules,
 ) -> Result<Option<(usize, upgrade::Upgrade)>, Refusal> {
-    let Some(len) = upgrade::head_len(head, seen)? else { return Ok(None) };
+    let Some(len) = upgrade::head_len(head, seen, rules.head_bytes_max.unwrap_or(upgrade::HEAD_BYTES_MAX))?
+    else {
+        return Ok(None);
+    };
     Ok(Some((len, upgrade::accept(&head[..len], peer, rules)?)))
 }
 

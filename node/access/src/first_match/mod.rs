@@ -182,8 +182,13 @@ impl FirstMatch {
     }
 
     /// The rule that decides whether the client can publish to a topic, or subscribe to it and get its messages.
-    pub(crate) fn explain(&self, action: Action, topic: &str) -> Option<&FirstMatchRule> {
-        let of_message = self.first(action, topic.into());
+    pub(crate) fn explain(
+        &self,
+        action: Action,
+        topic: &str,
+        flags: Option<PacketFlags>,
+    ) -> Option<&FirstMatchRule> {
+        let of_message = self.first(action, Asked { topic, share: None, flags });
         match self.first_for_packet(Permission::Subscribe, topic.into()) {
             _ if action == Action::Publish => of_message,
             Some(rule) if rule.allow.is_empty() => Some(rule),

@@ -30,10 +30,15 @@ pub(super) fn of_saved(old: &RoleDocument, new: &RoleDocument) -> Vec<String> {
     let ordered = new.first_match.iter().filter(|rule| rule.compare != Comparison::Pattern);
     let filters =
         new.rules.iter().map(|rule| &rule.topic).chain(ordered.filter_map(|rule| rule.topic.as_ref()));
-    let slips = filters.filter_map(|filter| Some(format!("the filter {filter:?} {}", likely_slip(filter)?)));
+    let slips = filters.filter_map(|filter| of_filter(filter));
     let lost = lost_restrictions(old, new);
     let loss = (!lost.is_empty()).then(|| format!("the role exists, and loses {}", listed(&lost)));
     loss.into_iter().chain(slips).collect()
+}
+
+/// The warning about a Topic Filter of a role or a topic rule.
+pub(super) fn of_filter(filter: &str) -> Option<String> {
+    Some(format!("the filter {filter:?} {}", likely_slip(filter)?))
 }
 
 fn likely_slip(filter: &str) -> Option<&'static str> {

@@ -5,14 +5,19 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::State;
 use axum::http::{Method, StatusCode};
+use holdfast_codec::Qos;
 use holdfast_node_access::explain_at;
 use holdfast_node_access::first_match::FirstMatchRule;
 use holdfast_node_access::{
-    Action, Admission, Credential, CredentialId, Grant, Names, Policy, Principal, RoleDocument, RuleDocument,
-    SecurityContext,
+    Action, Admission, Credential, CredentialId, Grant, Names, PacketFlags, Policy, Principal, Proof, Rights,
+    RoleDocument, RuleDocument, SecurityContext, Stored, StoredRole,
 };
 use holdfast_node_api::rights::OPERATOR;
+use holdfast_node_base::message::Record;
+use holdfast_node_base::topic::{bridge_state, delayed, is_reserved};
 use holdfast_node_channel::query::Query;
+use holdfast_node_config::Config;
+use holdfast_node_ingress::{self as ingress, Entrance, Origin, Rejected, new_record};
 use holdfast_node_state::access::AccessKind;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -20,6 +25,7 @@ use utoipa::ToSchema;
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Shared, checked_body};
 use crate::context::state::ApiState;
+use crate::http::local_node::message_limits;
 use crate::http::problem::Problem;
 use crate::openapi::Operation;
 
@@ -52,6 +58,12 @@ pub(super) struct Question {
     role: Option<RoleDocument>,
     action: ActionName,
     topic: String,
+    /// QoS of the message to publish. If omitted, it is allowed if any QoS is.
+    #[schema(maximum = 2)]
+    qos: Option<u8>,
+    /// Whether that message has the RETAIN flag.
+    #[serde(default)]
+    retain: bool,
 }
 
 #[derive(Clone, Copy, Debug, Deserialize, ToSchema)]
@@ -62,7 +74,7 @@ enum ActionName {
 }
 
 /// The result, with the rule that decided. If no rule matches, the action is refused.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Default, Serialize, ToSchema)]
 pub(super) struct Decision {
     allowed: bool,
     #[schema(required)]
@@ -75,14 +87,20 @@ pub(super) struct Decision {
     /// Whether the password file has the user, so that `access.acl_file` decides.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     by_file: bool,
+    /// Why the message is refused whatever the rules allow.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    refusal: Option<String>,
 }
 
 async fn test(State(api): Shared, question: Body<Question>) -> Result<Json<Decision>, Problem> {
     let question = checked_body(question)?;
-    if let Some(allowed) =
-        api.ask(|reply| Query::Policy { reply }).await?.and_then(|policy| decide_by_file(&policy, &question))
-    {
-        return Ok(Json(Decision { allowed, role: None, rule: None, first_match: None, by_file: true }));
+    if question.qos.is_some_and(|qos| qos > 2) {
+        return Err(Problem::bad_request("`qos` must be 0, 1 or 2".to_owned()));
+    }
+    let policy = api.ask(|reply| Query::Policy { reply }).await?;
+    let policy = policy.unwrap_or_else(|| Arc::new(Policy::new(Arc::default(), Stored::default())));
+    if let Some(decision) = decide_by_file(&policy, &api.node.get()?.config, &question) {
+        return Ok(Json(decision));
     }
     let Credential { roles: names, rules, .. } = match question.roles.clone() {
         Some(roles) => Credential { roles, ..Credential::default() },
@@ -98,27 +116,115 @@ async fn test(State(api): Shared, question: Body<Question>) -> Result<Json<Decis
         let role = row.and_then(|row| serde_json::from_str(&row.document).ok());
         roles.extend(role.map(|role| (name, role)));
     }
-    let Question { user, client_id, common_name, address, role, action, topic, .. } = question;
-    let role = role
-        .map(RoleDocument::translated)
-        .transpose()
-        .map_err(|fault| Problem::bad_request(fault.to_string()))?;
-    roles.extend(role.map(|role| ("".into(), role)));
-    let action = match action {
-        ActionName::Publish => Action::Publish,
-        ActionName::Subscribe => Action::Subscribe,
-    };
+    let draft = question.role.clone().map(RoleDocument::translated).transpose();
+    roles.extend(
+        draft.map_err(|fault| Problem::bad_request(fault.to_string()))?.map(|role| ("".into(), role)),
+    );
     // The patterns are compiled for it, which takes longer than other requests may wait.
     let decision = tokio::task::spawn_blocking(move || {
-        let client =
-            Names { user: user.as_deref(), client_id: &client_id, common_name: common_name.as_deref() };
-        explain_at(&roles, client, address, action, &topic)
+        decide_by_roles(&policy, &api.node.get()?.config, &question, &roles)
     });
-    let decision = decision.await.map_err(|_| Problem::unavailable("the node is stopping"))?;
-    let decision = decision.map_err(|fault| Problem::bad_request(fault.to_string()))?;
-    let (allowed, by) = (decision.allowed, decision.by);
-    let (role, rule) = by.map_or((None, None), |(role, rule)| (Some(role), rule));
-    Ok(Json(Decision { allowed, role, rule, first_match: decision.first_match, by_file: false }))
+    decision.await.map_err(|_| Problem::unavailable("the node is stopping"))?.map(Json)
+}
+
+/// A role without a name holds the client's own rules.
+fn decide_by_roles(
+    policy: &Arc<Policy>,
+    config: &Config,
+    question: &Question,
+    roles: &[(Box<str>, RoleDocument)],
+) -> Result<Decision, Problem> {
+    let Question { user, client_id, common_name, address, .. } = question;
+    let client = Names { user: user.as_deref(), client_id, common_name: common_name.as_deref() };
+    let explain = |action, topic, flags| {
+        let found = explain_at(roles, client, *address, action, topic, flags)
+            .map_err(|fault| Problem::bad_request(fault.to_string()))?;
+        let (role, rule) = found.by.map_or((None, None), |(role, rule)| (Some(role), rule));
+        Ok::<_, Problem>(Decision {
+            allowed: found.allowed,
+            role,
+            rule,
+            first_match: found.first_match,
+            ..Decision::default()
+        })
+    };
+    if matches!(question.action, ActionName::Subscribe) {
+        return explain(Action::Subscribe, &question.topic, None);
+    }
+    let topic = target(config, &question.topic);
+    let names = roles.iter().map(|(name, _)| name.clone()).filter(|name| !name.is_empty()).collect();
+    let rights = match roles.iter().find(|(name, _)| name.is_empty()).map(|(_, own)| StoredRole::new(own, 0))
+    {
+        Some(own) => Rights::Own {
+            rules: own.map_err(|fault| Problem::bad_request(fault.to_string()))?.into(),
+            roles: names,
+        },
+        None => Rights::Roles(names),
+    };
+    let principal = Principal {
+        user: user.as_deref().map(Into::into),
+        common_name: common_name.as_deref().map(Into::into),
+        address: *address,
+        proof: Proof::Session,
+        rights,
+        ..Principal::anonymous(client_id.as_str().into())
+    };
+    let context = match SecurityContext::new(policy, principal) {
+        Ok(context) => context,
+        Err(refusal) => {
+            let refusal = Some(format!("the client may not connect: {refusal}"));
+            return Ok(Decision { allowed: false, refusal, ..explain(Action::Publish, topic, None)? });
+        }
+    };
+    let (flags, result) = check_message(&context, config, question);
+    Ok(explain(Action::Publish, topic, Some(flags))?.with_result(result))
+}
+
+/// The topic whose rules apply to a message.
+fn target<'a>(config: &Config, topic: &'a str) -> &'a str {
+    let is_delayed = config.mqtt.delayed_publish && topic.starts_with(delayed::PREFIX);
+    is_delayed.then(|| delayed::parse(topic).ok()).flatten().map_or(topic, |(_, target)| target)
+}
+
+/// Asks the admission. Returns the flags of the first message that it allows, or else those of the first that it refuses.
+fn check_message(
+    context: &SecurityContext,
+    config: &Config,
+    question: &Question,
+) -> (PacketFlags, Result<(), Rejected>) {
+    let topic = target(config, &question.topic);
+    // Operators name the whole topic, or the one that the client writes.
+    let missing = context.mount_point().filter(|prefix| !topic.starts_with(prefix) && !is_reserved(topic));
+    let topic = [missing.unwrap_or_default(), topic].concat();
+    let is_own_state = config.mqtt.bridge_states
+        && context.mount_point().is_none()
+        && bridge_state::client_id(&topic) == Some(&question.client_id);
+    let check = |qos: u8| {
+        let record = Record {
+            qos: Qos::from_u8(qos).unwrap_or_default(),
+            retain: question.retain,
+            ..new_record(&topic, b"1")
+        };
+        let origin = Origin { is_own_state, ..Origin::new(Entrance::Client, Some(context)) };
+        (
+            PacketFlags { qos, retain: question.retain },
+            ingress::check(&message_limits(config), origin, record).map(drop),
+        )
+    };
+    match question.qos {
+        Some(qos) => check(qos),
+        None => (0..=2).map(check).find(|(_, result)| result.is_ok()).unwrap_or_else(|| check(0)),
+    }
+}
+
+impl Decision {
+    /// The verdict is that of the admission. The rule only explains it.
+    fn with_result(self, result: Result<(), Rejected>) -> Self {
+        let is_explained = |rejected: &&Rejected| **rejected == Rejected::Forbidden && !self.allowed;
+        let refusal =
+            result.as_ref().err().filter(|rejected| !is_explained(rejected)).map(Rejected::to_string);
+        Self { allowed: result.is_ok(), refusal, ..self }
+    }
 }
 
 /// The credential that a client would authenticate by.
@@ -137,13 +243,17 @@ async fn credential_of(api: &ApiState, user: Option<&str>, client_id: &str) -> R
 }
 
 /// `None`: the question names roles, or no user of the password file.
-fn decide_by_file(policy: &Arc<Policy>, question: &Question) -> Option<bool> {
+fn decide_by_file(policy: &Arc<Policy>, config: &Config, question: &Question) -> Option<Decision> {
     let user = question.user.as_deref().filter(|_| question.roles.is_none() && question.role.is_none())?;
     let Admission::Verify(Some(hash)) = policy.admit(Some(user)) else { return None };
     let context =
         SecurityContext::new(policy, Principal::of_file(user, question.client_id.as_str().into(), hash));
-    Some(context.is_ok_and(|context| match question.action {
-        ActionName::Publish => context.decide(Action::Publish, &question.topic),
-        ActionName::Subscribe => context.may_subscribe(&question.topic, false) != Grant::Refused,
-    }))
+    let refused = Decision { by_file: true, ..Decision::default() };
+    let Ok(context) = context else { return Some(refused) };
+    Some(match question.action {
+        ActionName::Publish => refused.with_result(check_message(&context, config, question).1),
+        ActionName::Subscribe => {
+            Decision { allowed: context.may_subscribe(&question.topic, false) != Grant::Refused, ..refused }
+        }
+    })
 }

@@ -1,9 +1,12 @@
 //! The stored topic rules.
 
+use std::collections::BTreeMap;
+
 use axum::extract::State;
 use axum::http::{Method, StatusCode};
 use axum::{Extension, Json};
-use holdfast_node_api::page::{PageAnswer, PageQuery};
+use holdfast_node_api::answer::Time;
+use holdfast_node_api::page::{Page, PageAnswer, PageQuery};
 use holdfast_node_api::rights::{ADMIN, VIEWER};
 use holdfast_node_base::topic::overlaps;
 use holdfast_node_channel::query::Query;
@@ -11,13 +14,17 @@ use holdfast_node_channel::query::access_answer::AccessAnswer;
 use holdfast_node_channel::view::ViewDocument;
 use holdfast_node_integration::row::IntegrationRow;
 use holdfast_node_integration::settings::IntegrationSettings;
-use holdfast_node_integration::topic_rules::TopicRuleDocument;
+use holdfast_node_integration::topic_rules::{Refusals, TopicRuleDocument};
 use holdfast_node_state::access::{AccessChange, AccessKind, Author};
+use serde::Serialize;
+use utoipa::ToSchema;
 
+use super::role_warnings;
 use super::rows::{ListQuery, Stored, list_rows, remove_row, show_row};
 use crate::auth::changes::expected_version;
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Id, Shared, Url, checked_body, checked_id, checked_name};
+use crate::context::nodes::NodeQuestion;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::http::typed::{Preconditions, Versioned};
@@ -34,13 +41,20 @@ pub(super) fn add(routes: &mut Routes) {
             .named("topicRules", "Topic rules in the order of their names."),
     );
     routes.add(
+        refusals,
+        Operation::new(Method::GET, "/api/v1/access/topic_rule_refusals", VIEWER)
+            .named("topicRuleRefusals", "The topic rules that have refused messages since their last change.")
+            .description("A node counts in its memory, so its part is gone after its restart."),
+    );
+    routes.add(
         get_one,
         one(Method::GET, VIEWER).named("topicRule", "One topic rule.").fails(404, "No such rule."),
     );
     routes.add(
         put,
         one(Method::PUT, ADMIN)
-            .named("putTopicRule", "Creates or replaces a topic rule. It applies to new messages at once."),
+            .named("putTopicRule", "Creates or replaces a topic rule. It applies to new messages at once.")
+            .fails(409, "There are too many, or a node runs an earlier release."),
     );
     routes.add(
         delete,
@@ -60,6 +74,37 @@ async fn list(
     list_rows(&api, KIND, url, Stored::of).await
 }
 
+/// The messages that a topic rule has refused.
+#[derive(Serialize, ToSchema)]
+struct TopicRuleRefusals {
+    /// Name of the rule.
+    name: String,
+    count: u64,
+    /// Time of the last one.
+    last: Time,
+    /// Why that was refused.
+    cause: String,
+}
+
+async fn refusals(State(api): Shared) -> Result<Json<PageAnswer<TopicRuleRefusals>>, Problem> {
+    let nodes = api.ask_nodes::<BTreeMap<String, Refusals>>(&NodeQuestion::TopicRuleRefusals).await?;
+    let mut all: BTreeMap<String, Refusals> = BTreeMap::new();
+    for (name, of_node) in nodes.answers.into_iter().flat_map(|(_, rules)| rules) {
+        let sum = all.entry(name).or_default();
+        sum.count += of_node.count;
+        if of_node.last >= sum.last {
+            (sum.last, sum.cause) = (of_node.last, of_node.cause);
+        }
+    }
+    let item = |(name, Refusals { count, last, cause })| TopicRuleRefusals {
+        name,
+        count,
+        last: Time(last),
+        cause: cause.into(),
+    };
+    Ok(Json(Page { items: all.into_iter().map(item).collect(), next: None }.into()))
+}
+
 async fn get_one(State(api): Shared, id: Id) -> Result<Versioned<Stored<TopicRuleDocument>>, Problem> {
     show_row(&api, KIND, id, missing).await
 }
@@ -72,7 +117,17 @@ async fn put(
     body: Body<TopicRuleDocument>,
 ) -> Result<AccessAnswer, Problem> {
     let name = checked_name(checked_id(id)?)?;
-    let document = checked_document(&checked_body(body)?)?;
+    let rule = checked_body(body)?;
+    let document = checked_document(&rule)?;
+    if rule.needs_level_16() {
+        let stored = api
+            .row(KIND, &name)
+            .await?
+            .and_then(|row| serde_json::from_str::<TopicRuleDocument>(&row.document).ok());
+        if stored.is_none_or(|stored| stored.require != rule.require) {
+            api.require_level_16("this `require`").await?;
+        }
+    }
     let change = AccessChange::new(KIND, name, Some(document)).expecting(expected_version(&headers)?);
     api.change(Some(&author), vec![change]).await
 }
@@ -101,12 +156,14 @@ pub(crate) fn checked_document(rule: &TopicRuleDocument) -> Result<String, Probl
     Ok(text)
 }
 
-/// Names the integrations and views that can lose messages to the `expiry` of a planned rule.
+/// The likely mistakes in a planned rule, and the integrations and views that can lose messages to its `expiry`.
 pub(super) async fn warnings(api: &ApiState, document: &str) -> Result<Vec<String>, Problem> {
     // An invalid rule gets its error when it is saved.
     let rule = serde_json::from_str::<TopicRuleDocument>(document).ok().filter(|rule| rule.check().is_ok());
-    let Some(TopicRuleDocument { filter, expiry: Some(expiry), .. }) = rule else { return Ok(Vec::new()) };
-    let mut warnings = Vec::new();
+    let Some(rule) = rule else { return Ok(Vec::new()) };
+    let mut warnings =
+        Vec::from_iter(role_warnings::of_filter(&rule.filter).into_iter().chain(rule.warnings()));
+    let TopicRuleDocument { filter, expiry: Some(expiry), .. } = rule else { return Ok(warnings) };
     for (kind, plural) in [(AccessKind::Integration, "integrations"), (AccessKind::View, "views")] {
         let page = PageQuery { limit: kind.rows_max(), after: None };
         let mut rows =

@@ -58,15 +58,18 @@ impl TopicAccess {
         }
     }
 
-    /// Checks a Topic Name as that of a PUBLISH.
+    /// Checks the Topic Name of a request before its answer is awaited. The admission checks the whole message.
     ///
     /// # Errors
     /// [`Problem`] with status 403 if a client would be refused.
     pub(crate) fn check_publish(&self, topic: &str) -> Result<(), Problem> {
-        if self.allow(Action::Publish, topic) {
-            return Ok(());
-        }
-        Err(forbidden(&format!("may not publish to {topic}")))
+        if self.allow(Action::Publish, topic) { Ok(()) } else { Err(self.refusal_of_message(topic)) }
+    }
+
+    /// The answer for a message that the rules forbid.
+    pub(crate) fn refusal_of_message(&self, topic: &str) -> Problem {
+        let flags = if self.allow(Action::Publish, topic) { " with this QoS or RETAIN flag" } else { "" };
+        forbidden(&format!("may not publish to {topic}{flags}"))
     }
 }
 

@@ -112,12 +112,12 @@ fn integrations(cluster: &Cluster, state: &MonitorState) -> Vec<Finding> {
     let reported = runners.filter_map(|node| state.integrations.get(&node.id)).flatten();
     let failing: BTreeMap<_, _> = reported.filter(|(_, one)| one.needs_attention).collect();
     let findings = failing.into_iter().map(|(name, one)| {
-        Finding::warning(
-            "integration_failing",
-            name,
-            format!("Integration {name} cannot deliver."),
-            &one.reason,
-        )
+        let (code, detail) = if one.has_when_errors {
+            ("integration_when_errors", format!("The condition of integration {name} keeps failing."))
+        } else {
+            ("integration_failing", format!("Integration {name} cannot deliver."))
+        };
+        Finding::warning(code, name, detail, &one.reason)
     });
     findings.collect()
 }

@@ -50,6 +50,8 @@ pub(crate) enum NodeQuestion {
     UnusableProviders(Option<String>),
     /// The clients whose messages were dropped for this cause.
     Drops(String),
+    /// The messages that each topic rule has refused.
+    TopicRuleRefusals,
     /// The Reason Code with which a client has refused a message.
     RefusedDelivery { client_id: String, partition: u16, offset: u64 },
     /// Client ids of publishers whose sessions have ended.

@@ -1,8 +1,10 @@
 //! State that all handlers share, and their ways to ask the broker.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use axum::http::StatusCode;
 use holdfast_node_access::hosts::Hosts;
 use holdfast_node_access::{Provider, ProviderAnswer, Shown};
 use holdfast_node_api::secret::SecretDigest;
@@ -106,6 +108,18 @@ impl ApiState {
     /// The values that the threads of this node share.
     pub(crate) async fn shared(&self) -> Result<Arc<SharedState>, Problem> {
         self.ask(|reply| Query::Status(StatusQuery::Shared { reply })).await
+    }
+
+    /// Refuses what nodes below feature level 16 could not use. `what` is the subject of the sentence.
+    ///
+    /// # Errors
+    /// [`Problem`] with status 409 until all nodes are upgraded.
+    pub(crate) async fn require_level_16(&self, what: &str) -> Result<(), Problem> {
+        if self.shared().await?.allows_level_16.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        let detail = format!("{what} needs feature level 16; upgrade all nodes first");
+        Err(Problem::new(StatusCode::CONFLICT, detail).with_code("feature_level"))
     }
 
     /// Sends a query to the broker and waits for the answer.

@@ -4,8 +4,10 @@ use std::net::SocketAddr;
 use std::os::unix::net::UnixStream;
 use std::sync::{Arc, OnceLock};
 
+use holdfast_codec::Limits;
 use holdfast_node_channel::sockets::Permit;
 use holdfast_node_config::{ClientCertificates, Config, NodeDescription};
+use holdfast_node_ingress::MessageLimits;
 
 use super::peer::Peer;
 use super::problem::Problem;
@@ -83,5 +85,21 @@ mod tests {
         assert!(is_open("127.0.0.1:1883", "127.0.0.1:9"));
         assert!(is_open("0.0.0.0:1883", "192.0.2.1:9"));
         assert!(!is_open("127.0.0.1:1883", "192.0.2.1:9"));
+    }
+}
+
+/// The limits of a node with these settings for new messages.
+pub fn message_limits(Config { mqtt, .. }: &Config) -> MessageLimits {
+    let packet = Limits {
+        packet_bytes_max: mqtt.packet_bytes_max,
+        client_id_bytes_max: u16::try_from(mqtt.client_id_bytes_max).unwrap_or(u16::MAX),
+        topic_levels_max: u16::try_from(mqtt.topic_levels_max).unwrap_or(u16::MAX),
+        ..Limits::default()
+    };
+    MessageLimits {
+        packet,
+        payload_bytes_max: mqtt.payload_bytes_max,
+        retained_available: mqtt.retained_available,
+        allow_control_characters: mqtt.allow_control_characters,
     }
 }

@@ -1,11 +1,12 @@
-//! Commands for an integration: pause, resume, seek, skip, and the retry of dead letters.
+//! Commands for an integration: pause, resume, seek, skip, and the list and retry of dead letters.
 
 use std::collections::BTreeMap;
 
 use axum::extract::State;
 use axum::http::{Method, StatusCode};
 use axum::{Extension, Json};
-use holdfast_node_api::rights::{ADMIN, OPERATOR};
+use holdfast_node_api::page::PageAnswer;
+use holdfast_node_api::rights::{ADMIN, Least, OPERATOR};
 use holdfast_node_channel::query::access_answer::AccessAnswer;
 use holdfast_node_integration::dead_letter::{TOPIC_PREFIX, encode_retry, is_own};
 use holdfast_node_integration::row::{CursorCommand, MessagePosition};
@@ -14,13 +15,16 @@ use serde::Deserialize;
 use serde_json::Value;
 use utoipa::ToSchema;
 
-use super::rows::{StoredIntegration, audited, existing, hold_logs, log_bounds, offsets_at, session, update};
+use super::rows::{
+    StoredIntegration, audited, check_name, existing, hold_logs, log_bounds, offsets_at, session, update,
+};
 use super::schemas::SeekTarget;
+use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
-use crate::context::input::{Body, Id, Shared, checked_body, checked_id};
+use crate::context::input::{Body, Id, Shared, Url, checked, checked_body, checked_id};
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
-use crate::messages::dead_letters::{Retried, Retry};
+use crate::messages::dead_letters::{DeadLetterQuery, ListedLetter, Retried, Retry};
 use crate::openapi::Operation;
 
 /// Commands that may wait for the leader of the session group.
@@ -57,6 +61,12 @@ pub(super) fn add(routes: &mut Routes) {
             .named("skipIntegrationMessage", "Finishes one message without sending it.")
             .fails(404, "No such integration.")
             .fails(409, "The message is not unfinished."),
+    );
+    routes.add(
+        dead_letters,
+        Operation::new(Method::GET, "/api/v1/integrations/{name}/dead_letters", Least::Payloads)
+            .named("deadLetters", "The dead letters of an integration, the oldest first.")
+            .fails(404, "No such integration, and no dead letter of a former one."),
     );
     routes.add(
         retry,
@@ -152,6 +162,22 @@ async fn is_unfinished(api: &ApiState, name: &str, position: MessagePosition) ->
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
     }
     Ok(false)
+}
+
+async fn dead_letters(
+    State(api): Shared,
+    Extension(requester): Extension<Requester>,
+    id: Id,
+    url: Url<DeadLetterQuery>,
+) -> Result<Json<PageAnswer<ListedLetter>>, Problem> {
+    let name = checked_id(id)?;
+    check_name(&name)?;
+    let topic = format!("{TOPIC_PREFIX}{name}");
+    let page = api.list_dead_letters(&requester, topic.clone(), checked(url)?).await?;
+    if page.items.is_empty() && !api.has_dead_letters(&topic).await? {
+        existing(&api, &name).await?;
+    }
+    Ok(Json(page.into()))
 }
 
 /// Copies dead letters to the topic that only their integration reads.

@@ -131,7 +131,7 @@ async fn check(
     set_own_addresses(api, &nodes).await?;
     if let Some(files) = files {
         let author = Author { name: "integrations.dir".to_owned(), address: String::new() };
-        let mut changes = changes(api, files, &rows, &nodes).await?;
+        let mut changes = changes(api, files, &rows, &nodes, faults).await?;
         missing.delay_deletions(&mut changes);
         for change in changes {
             let name = change.name.clone();
@@ -160,6 +160,7 @@ async fn changes(
     files: BTreeMap<String, Option<NewSettings>>,
     rows: &[StoredIntegration],
     nodes: &NodeAnswers<NodeFiles>,
+    faults: &mut BTreeSet<String>,
 ) -> Result<Vec<AccessChange>, Problem> {
     let is_gone =
         |name: &str| nodes.missing.is_empty() && !nodes.answers.iter().any(|(_, node)| node.may_have(name));
@@ -179,7 +180,13 @@ async fn changes(
             .filter_map(|(_, node)| *node.files.as_ref()?.get(&name)?)
             .all(|other| other == own);
         if is_agreed || facts(api).await?.leads_meta {
-            let row = IntegrationRow { in_file: true, ..new.into_row(api, old).await? };
+            let row = match new.into_row(api, old).await {
+                Err(problem) if problem.status() == StatusCode::CONFLICT => {
+                    faults.insert(format!("{name}.toml: {}", problem.detail()));
+                    continue;
+                }
+                row => IntegrationRow { in_file: true, ..row? },
+            };
             changes
                 .push(document_change(KIND, &name, &row).expecting(Some(old.map_or(0, |old| old.version))));
         }

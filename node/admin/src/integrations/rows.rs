@@ -197,6 +197,15 @@ impl NewSettings {
         api: &ApiState,
         old: Option<&StoredIntegration>,
     ) -> Result<IntegrationRow, Problem> {
+        let stored = old.and_then(|old| IntegrationSettings::parse(&old.row.settings).ok());
+        if self.parsed.needs_level_16(stored.as_ref()) {
+            api.require_level_16(if self.parsed.when_error.is_some() {
+                "`when_error`"
+            } else {
+                "this expression"
+            })
+            .await?;
+        }
         let starts = match old {
             None => {
                 let starts = (0..).zip(offsets_at(api, &self.parsed.start).await?).collect();

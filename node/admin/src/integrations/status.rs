@@ -77,6 +77,8 @@ pub(super) struct IntegrationStatus {
     #[schema(required)]
     oldest: Option<MessagePosition>,
     messages: MessageCounts,
+    /// Messages for which `when` has failed with an error. They also count as skipped or as dead letters.
+    when_errors: u64,
     gaps: Vec<ShownGap>,
     /// The newest first.
     errors: Vec<ShownError>,
@@ -186,6 +188,7 @@ fn merge(stored: &StoredIntegration, answers: &Answers, requester: &Requester) -
             expired: total(MessageResult::Expired),
             lost: total(MessageResult::Lost),
         },
+        when_errors: nodes().map(|(_, status)| status.condition_errors.count).sum(),
         gaps: gaps.collect(),
         errors: errors(nodes(), Least::Payloads.is_met_by(requester.rights)),
     }
@@ -197,7 +200,7 @@ fn errors<'a>(nodes: impl Iterator<Item = (u64, &'a Status)>, shows_bodies: bool
     let mut all: Vec<_> = all.collect();
     all.sort_by_key(|(_, error)| Reverse(error.last));
     let shown = all.into_iter().take(ERRORS_MAX).map(|(node, one)| {
-        let RecentError { error, status, body, count, first, last } = one.clone();
+        let RecentError { error, status, body, count, first, last, .. } = one.clone();
         ShownError {
             node,
             error,

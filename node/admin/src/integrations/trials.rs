@@ -1,4 +1,4 @@
-//! `test` and `preview`, for saved or unsaved settings. They run on the asked node, and do not touch the session.
+//! `test`, `preview` and `warnings`, for saved or unsaved settings. They run on the asked node, and do not touch the session.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -64,6 +64,12 @@ pub(super) fn add(routes: &mut Routes) {
             .named("previewIntegration", "Renders the last 10 matching messages, and sends none.")
             .fails(404, "No such integration."),
     );
+    routes.add(
+        warnings,
+        Operation::new(Method::POST, "/api/v1/integrations/{name}/warnings", ADMIN)
+            .named("integrationWarnings", "Names the likely mistakes in saved or unsaved settings.")
+            .fails(404, "No such integration."),
+    );
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -106,9 +112,12 @@ struct PreviewedMessage {
     #[serde(flatten)]
     preview: Preview,
     topic: String,
-    /// Why the message would be a dead letter.
+    /// Why the message would be a dead letter, or be skipped.
     #[schema(required)]
     error: Option<String>,
+    /// Whether it would be skipped for that error. The body is then its payload.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    skipped: bool,
 }
 
 /// Matching messages per second, by QoS.
@@ -172,6 +181,21 @@ async fn test(
     Ok(Json(IntegrationTest { ok: steps.iter().all(|step| step.error.is_none()), node, steps }))
 }
 
+/// The likely mistakes in settings.
+#[derive(Serialize, ToSchema)]
+pub(super) struct IntegrationWarnings {
+    warnings: Vec<String>,
+}
+
+async fn warnings(
+    State(api): Shared,
+    id: Id,
+    body: Body<PreviewRequest>,
+) -> Result<Json<IntegrationWarnings>, Problem> {
+    let (settings, _) = prepare(&api, id, checked_body(body)?.settings).await?;
+    Ok(Json(IntegrationWarnings { warnings: settings.warnings() }))
+}
+
 /// A message that the first filter matches.
 fn test_message(settings: &IntegrationSettings) -> LoggedMessage {
     let topic = settings.subscriptions().next().map_or("#", |(filter, _)| filter).replace(['+', '#'], "test");
@@ -206,7 +230,7 @@ async fn preview(
     let selects = |message: &LoggedMessage| {
         let record = message.record();
         is_wanted(&settings, &record)
-            && meets_condition(&settings, message) == Ok(true)
+            && meets_condition(&settings, message) != Ok(false)
             && rights.as_ref().is_none_or(|own| own.decide(Action::Subscribe, record.topic))
     };
     let mut newest = Newest { selects: &selects, messages: BTreeMap::new() };
@@ -228,14 +252,29 @@ async fn preview(
             newest.messages.values().map(|message| preview_outputs(renderer.render(message, None))).collect()
         }
     };
-    let rendered =
-        messages.iter().zip(rendered).flat_map(|(message, all)| std::iter::repeat(message).zip(all));
-    let requests = rendered.map(|(message, rendered)| {
-        let error = rendered.as_ref().err().map(|failure| failure.reason.clone());
-        PreviewedMessage { preview: rendered.unwrap_or_default(), topic: message.topic.to_owned(), error }
-    });
+    let mut requests = Vec::new();
+    for (message, rendered) in newest.messages.values().zip(rendered) {
+        let record = message.record();
+        let shown = |preview, error, skipped| PreviewedMessage {
+            preview,
+            topic: record.topic.to_owned(),
+            error,
+            skipped,
+        };
+        match meets_condition(&settings, message) {
+            Err(error) => requests.push(shown(
+                Preview::of_body(record.payload),
+                Some(error.failure.reason),
+                !error.is_dead_letter,
+            )),
+            Ok(_) => requests.extend(rendered.into_iter().map(|rendered| match rendered {
+                Ok(preview) => shown(preview, None, false),
+                Err(failure) => shown(Preview::default(), Some(failure.reason), false),
+            })),
+        }
+    }
     let matching = MatchingRates { qos0, qos1, qos2 };
-    Ok(Json(IntegrationPreview { requests: requests.collect(), messages: messages.len(), matching }))
+    Ok(Json(IntegrationPreview { requests, messages: messages.len(), matching }))
 }
 
 /// The first outputs of a republish integration for one message.
@@ -254,7 +293,7 @@ fn preview_outputs(rendered: Rendered<'_>) -> Vec<Result<Preview, Failure>> {
         })
     };
     match rendered {
-        Rendered::Outputs(outputs) => outputs.take(SHOWN_MAX).map(preview).collect(),
+        Rendered::Outputs(outputs) => outputs.iter().take(SHOWN_MAX).map(|output| preview(*output)).collect(),
         Rendered::Failed(failure) => vec![Err(failure)],
         Rendered::Skipped(_) | Rendered::EndOfRing => Vec::new(),
     }

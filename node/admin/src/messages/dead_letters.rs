@@ -1,18 +1,27 @@
-//! The retry of dead letters, for integrations and shared subscriptions. A retry is a record of the log, so it is as durable as any message.
+//! Lists and retries of dead letters, for integrations and shared subscriptions. A retry and its mark are records of the log, so
+//! they are as durable as any message.
 
 use std::ops::RangeInclusive;
+use std::sync::atomic::Ordering;
 
+use holdfast_node_api::answer::Time;
+use holdfast_node_api::page::Page;
 use holdfast_node_base::cluster_time;
 use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage, parse_time};
-use holdfast_node_channel::history::{HistoryFilter, HistoryQuery, HistoryRequest};
+use holdfast_node_base::routing::Routing;
+use holdfast_node_channel::history::{HistoryCursor, HistoryFilter, HistoryQuery, HistoryRequest};
 use holdfast_node_channel::query::Query;
-use holdfast_node_channel::query::integration::IntegrationQuery;
+use holdfast_node_channel::query::append::{Append, Writer};
 use holdfast_node_channel::query::publish_outcome::PublishOutcome;
 use holdfast_node_channel::query::status::StatusQuery;
+use holdfast_node_ingress::AdmittedEntry;
+use holdfast_node_integration::dead_letter::{Description, description, encode_retry_mark};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
+use crate::auth::requester::Requester;
+use crate::context::input::page_query;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 
@@ -24,18 +33,96 @@ pub(crate) struct Retry {
     from: Option<String>,
     /// Time or position of the last one.
     to: Option<String>,
+    /// Also send those that were retried before. If `from` and `to` are the same position, that one is always sent.
+    #[serde(default)]
+    again: bool,
+}
+
+/// The dead letters that a retry asks for.
+pub(crate) struct RetryRange {
+    positions: RangeInclusive<HistoryPosition>,
+    again: bool,
 }
 
 /// Dead letters that are sent again.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct Retried {
     retried: usize,
+    /// Those that were left out, because they were retried before.
+    skipped: usize,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct DeadLetterQuery {
+    /// Maximum number of items. A page can have fewer although next_cursor is set.
+    #[param(minimum = 1, maximum = 1000, default = 100)]
+    limit: Option<usize>,
+    /// The next_cursor of the previous page.
+    cursor: Option<String>,
+    /// Start time: `-1h`, a time as in RFC 3339, the position of the previous dead letter, or `first`, which is the default.
+    from: Option<String>,
+    /// Leave out those that were retried.
+    #[serde(default)]
+    skip_retried: bool,
+}
+
+/// A message that was given up.
+#[derive(Serialize, ToSchema)]
+#[schema(as = DeadLetter)]
+pub(crate) struct ListedLetter {
+    /// With `offset`, the place of the dead letter in the log.
+    partition: u16,
+    offset: u64,
+    /// Position for a retry.
+    position: String,
+    /// Time at which it was given up.
+    time: Time,
+    /// The topic of the message.
+    topic: String,
+    /// Its last failure.
+    error: String,
+    attempts: u32,
+    /// Time of its last retry.
+    #[schema(required)]
+    retried: Option<Time>,
+    /// Only of a shared subscription: `$share/name/filter`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    subscription: Option<String>,
+    /// Only of a shared subscription: the client id of the last member that had the message.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    member: Option<String>,
+    /// Only of a shared subscription: the kind of the failure, as one word.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<String>,
+}
+
+impl ListedLetter {
+    fn new(letter: &LoggedMessage, retried: Option<u64>) -> Option<Self> {
+        let Description { topic, error, attempts, share } = description(&letter.record())?;
+        let [subscription, member, reason] = share.map(|fields| fields.map(Some)).unwrap_or_default();
+        Some(Self {
+            partition: letter.partition.get(),
+            offset: letter.offset,
+            position: letter.position().to_string(),
+            time: Time(letter.stamp),
+            topic,
+            error,
+            attempts,
+            retried: retried.map(Time),
+            subscription,
+            member,
+            reason,
+        })
+    }
 }
 
 impl Retry {
-    pub(crate) fn range(self) -> Result<RangeInclusive<HistoryPosition>, Problem> {
+    pub(crate) fn range(self) -> Result<RetryRange, Problem> {
         let last = HistoryPosition { time: u64::MAX, partition: u16::MAX, offset: u64::MAX };
-        Ok(bound(self.from, HistoryPosition::default())?..=bound(self.to, last)?)
+        let positions = bound(self.from, HistoryPosition::default())?..=bound(self.to, last)?;
+        Ok(RetryRange { again: self.again || positions.start() == positions.end(), positions })
     }
 }
 
@@ -49,54 +136,126 @@ fn bound(text: Option<String>, open: HistoryPosition) -> Result<HistoryPosition,
 }
 
 impl ApiState {
-    /// Stores the record that `encode` makes of each dead letter with a Topic Filter.
+    /// The question for a page of dead letters.
+    pub(crate) fn dead_letter_query(
+        &self,
+        filter: HistoryFilter,
+        from: HistoryCursor,
+        messages_max: usize,
+    ) -> HistoryQuery {
+        let time_max = self.answer_max / 5;
+        HistoryQuery {
+            filter,
+            from,
+            until: u64::MAX,
+            below: Vec::new(),
+            messages_max,
+            bytes_max: 4 << 20,
+            read_max: 64 << 20,
+            time_max,
+        }
+    }
+
+    /// A page of the dead letters with a Topic Filter, the oldest first.
+    pub(crate) async fn list_dead_letters(
+        &self,
+        requester: &Requester,
+        topics: String,
+        url: DeadLetterQuery,
+    ) -> Result<Page<ListedLetter>, Problem> {
+        let page = page_query(url.limit, url.cursor.as_deref())?;
+        let from = match page.after {
+            Some(cursor) => cursor.parse().ok(),
+            None => HistoryPosition::parse_start(
+                url.from.as_deref().unwrap_or("first"),
+                cluster_time::group_time(),
+            )
+            .map(Into::into),
+        };
+        let invalid = "`from` must be a time such as -1h or 2026-12-31T12:00:00Z, first, or the position of a dead letter";
+        let from = from.ok_or_else(|| Problem::bad_request(invalid.to_owned()))?;
+        let filter = self
+            .history_filter(Some(topics), None, None, self.topic_access(requester.topic_roles()).await?)
+            .await?;
+        let query = self.dead_letter_query(
+            HistoryFilter { skips_retried: url.skip_retried, ..filter },
+            from,
+            page.limit,
+        );
+        let found = self.read(|reply| HistoryRequest::Page(Box::new(query), reply)).await?;
+        let item = |letter: &LoggedMessage| {
+            ListedLetter::new(letter, found.retried.get(&(letter.partition, letter.offset)).copied())
+        };
+        Ok(Page {
+            items: found.messages.iter().filter_map(item).collect(),
+            next: found.next.as_ref().map(ToString::to_string),
+        })
+    }
+
+    /// Whether the log may have a dead letter with a Topic Filter.
+    pub(crate) async fn has_dead_letters(&self, topics: &str) -> Result<bool, Problem> {
+        let query = self.dead_letter_query(HistoryFilter::topics(topics), HistoryCursor::default(), 1);
+        let page = self.read(|reply| HistoryRequest::Page(Box::new(query), reply)).await?;
+        Ok(!page.messages.is_empty() || page.next.is_some())
+    }
+
+    /// Stores the record that `encode` makes of each dead letter with a Topic Filter, and then marks the letter.
     pub(crate) async fn retry_dead_letters(
         &self,
         filter: String,
-        range: RangeInclusive<HistoryPosition>,
+        RetryRange { positions, again }: RetryRange,
         encode: impl Fn(&LoggedMessage) -> Option<Vec<u8>>,
     ) -> Result<Retried, Problem> {
+        let shared = self.shared().await?;
         let bounds =
             self.ask(|reply| Query::Status(StatusQuery::LogBounds { hold: Vec::new(), reply })).await?;
+        let from = HistoryPosition::before(positions.start().time).into();
         let mut query = HistoryQuery {
-            filter: HistoryFilter::topics(&filter),
-            from: HistoryPosition::before(range.start().time).into(),
-            until: range.end().time,
+            until: positions.end().time,
             // A message that fails again is a new dead letter, which this request must not find.
             below: bounds.iter().map(|offsets| offsets.end).collect(),
-            messages_max: 1_024,
             bytes_max: 1 << 20,
-            read_max: 16 << 20,
-            time_max: self.answer_max / 5,
+            ..self.dead_letter_query(HistoryFilter::topics(&filter), from, 1_024)
         };
-        let mut retried = 0;
+        let mut result = Retried { retried: 0, skipped: 0 };
         loop {
             let page = self.read(|reply| HistoryRequest::Page(Box::new(query.clone()), reply)).await?;
-            let records: Vec<_> = page
-                .messages
-                .iter()
-                .filter(|letter| range.contains(&letter.position()))
-                .filter_map(&encode)
-                .collect();
-            let count = records.len();
-            if tokio::time::timeout(self.answer_max, publish(self, records)).await != Ok(true) {
-                let detail =
-                    format!("the log takes no messages now; at least {retried} dead letters are sent again");
+            let (mut retries, mut marks) = (Vec::new(), Vec::new());
+            for letter in page.messages.iter().filter(|letter| positions.contains(&letter.position())) {
+                if !again && page.retried.contains_key(&(letter.partition, letter.offset)) {
+                    result.skipped += 1;
+                } else if let Some(retry) = encode(letter) {
+                    retries.push(retry);
+                    marks.extend(
+                        shared.allows_level_16.load(Ordering::Acquire).then(|| encode_retry_mark(letter)),
+                    );
+                }
+            }
+            // A mark follows its retry, so that a failure in between hides no letter.
+            let stored = async {
+                append(self, shared.route, &retries).await && append(self, shared.route, &marks).await
+            };
+            if tokio::time::timeout(self.answer_max, stored).await != Ok(true) {
+                let detail = format!(
+                    "the log takes no messages now; at least {} dead letters are sent again",
+                    result.retried
+                );
                 return Err(Problem::unavailable(&detail));
             }
-            retried += count;
-            let Some(next) = page.next else { return Ok(Retried { retried }) };
+            result.retried += retries.len();
+            let Some(next) = page.next else { return Ok(result) };
             query.from = next;
         }
     }
 }
 
-/// Stores the retries of dead letters. Returns whether the log has all.
-async fn publish(api: &ApiState, records: Vec<Vec<u8>>) -> bool {
+/// Stores encoded records. Returns whether the log has all.
+async fn append(api: &ApiState, route: Routing, records: &[Vec<u8>]) -> bool {
     let mut outcomes = Vec::new();
     for record in records {
         let (reply, outcome) = oneshot::channel();
-        (api.broker.send)(Query::Integration(IntegrationQuery::PublishRetry { record, reply }));
+        let entry = AdmittedEntry::of_broker(route, record);
+        (api.broker.send)(Query::Append(Append { entry, writer: Writer::Operator, reply }));
         outcomes.push(outcome);
     }
     for outcome in outcomes {

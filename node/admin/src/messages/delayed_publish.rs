@@ -4,16 +4,16 @@ use std::sync::atomic::Ordering;
 
 use axum::http::StatusCode;
 use holdfast_node_api::page::PageQuery;
-use holdfast_node_base::message::Record;
 use holdfast_node_base::topic::delayed::{self, DelayFault};
 use holdfast_node_channel::delayed::{DelayedSender, Permissions, hint_at_setting};
-use holdfast_node_channel::query::delayed::DelayedQuery;
-use holdfast_node_channel::query::publish_outcome::PublishOutcome;
 use holdfast_node_channel::query::{PublishedMessage, Query};
+use holdfast_node_channel::shared_state::SharedState;
+use holdfast_node_ingress::Checked;
 use holdfast_node_state::partition::delayed::DelayHeader;
 
 use super::topic_rules::sender_name;
 use crate::auth::requester::Requester;
+use crate::auth::topic_access::TopicAccess;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 
@@ -46,17 +46,17 @@ async fn has_retained(api: &ApiState, topic: &str) -> Result<bool, Problem> {
     Ok(found.is_some_and(|page| !page.items.is_empty()))
 }
 
-/// Stores a message that has passed the checks of its target.
-pub(super) async fn store_delayed(
-    api: &ApiState,
+/// The header with which a message waits.
+pub(super) fn delay_header(
+    shared: &SharedState,
     requester: &Requester,
-    message: &PublishedMessage,
+    rights: &TopicAccess,
+    message: &Checked<'_>,
     seconds: u32,
-) -> Result<PublishOutcome, Problem> {
-    if message.is_silent {
+) -> Result<DelayHeader, Problem> {
+    if message.is_silent() {
         return Err(Problem::bad_request(DelayFault::Characters.to_string()));
     }
-    let shared = api.shared().await?;
     if !shared.allows_message_rules.load(Ordering::Acquire) {
         return Err(Problem::new(StatusCode::CONFLICT, DelayFault::FeatureLevel.to_string())
             .with_code("feature_level"));
@@ -64,17 +64,14 @@ pub(super) async fn store_delayed(
     let roles = requester.topic_roles();
     let sender = DelayedSender {
         user: sender_name(requester),
-        permissions: api.topic_access(roles).await?.0.as_deref().map(Permissions::of),
+        permissions: rights.0.as_deref().map(Permissions::of),
         token_id: roles.map(|roles| roles.token_id.clone()),
         ..DelayedSender::default()
     };
-    let header =
-        DelayHeader { seconds, retain: message.retain, sender: sender.to_bytes(), ..DelayHeader::default() };
-    // No client has an empty client id, so No Local concerns nobody.
-    let publisher = api.ask(|reply| Query::PublisherHash { client_id: String::new(), reply }).await?;
-    let slot = shared.route.topic_slot(&message.topic);
-    let mut record = Vec::new();
-    header.waiting_record(Record { slot, ..message.record(publisher) }, &mut Vec::new()).encode(&mut record);
-    let partition = shared.route.partition_of_slot(slot);
-    api.ask(|reply| Query::Delayed(DelayedQuery::Store(partition, record, reply))).await
+    Ok(DelayHeader {
+        seconds,
+        retain: message.record().retain,
+        sender: sender.to_bytes(),
+        ..DelayHeader::default()
+    })
 }

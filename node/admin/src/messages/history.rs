@@ -372,7 +372,7 @@ impl ApiState {
         let contains = contains.map(|text| Regex::new(&regex::escape(&text)));
         let contains =
             contains.transpose().map_err(|_| Problem::bad_request("`contains` is too long".to_owned()))?;
-        Ok(HistoryFilter { topics, contains, publisher, reader: rules.0, selects_all: false })
+        Ok(HistoryFilter { contains, publisher, reader: rules.0, ..HistoryFilter::topics(&topics) })
     }
 
     fn kept(&self) -> Kept {

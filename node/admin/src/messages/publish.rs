@@ -7,23 +7,26 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use holdfast_codec::Property;
 use holdfast_node_api::rights::OPERATOR;
-use holdfast_node_base::characters::{self, Verdict};
 use holdfast_node_base::cluster_time;
-use holdfast_node_base::topic::{bridge_state, is_reserved, is_wildcard, sparkplug};
+use holdfast_node_base::topic::is_wildcard;
 use holdfast_node_channel::history::POSITION;
+use holdfast_node_channel::query::append::{Append, Writer};
 use holdfast_node_channel::query::publish_outcome::PublishOutcome;
 use holdfast_node_channel::query::{PublishedMessage, Query};
 use holdfast_node_channel::topic_rates::TopicBatch;
-use holdfast_node_config::Config;
+use holdfast_node_ingress::{self as ingress, AdmittedEntry, Entrance, Origin, Rejected};
+use holdfast_node_integration::topic_rules::Sender;
 use holdfast_node_state::access::AuditedAction;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
-use super::delayed_publish::{split_delay, store_delayed};
+use super::delayed_publish::{delay_header, split_delay};
+use super::topic_rules::sender_name;
 use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Shared, checked_body};
 use crate::context::state::ApiState;
+use crate::http::local_node::message_limits;
 use crate::http::problem::Problem;
 use crate::openapi::Operation;
 
@@ -38,6 +41,7 @@ pub(super) fn add(routes: &mut Routes) {
             .named("publish", "Publishes a message. The response is sent when a majority of the replicas has the message on disk.")
             .answers(204, "It is stored.")
             .fails(400, "The message is invalid, or a topic rule refuses it: then `code` is topic_rule.")
+            .fails(403, "The topic roles of the token do not allow its topic, its QoS or its RETAIN flag.")
             .fails(
                 503,
                 "This node is not serving, or the broker does not respond: the message may be stored or not.",
@@ -105,32 +109,16 @@ pub(super) async fn check_and_store(
     body: Message,
 ) -> Result<StatusCode, Problem> {
     let mut message = message(body).map_err(|detail| Problem::bad_request(detail.to_owned()))?;
-    let config = &api.node.get()?.config;
-    check_limits(&message, config).map_err(Problem::bad_request)?;
     let delay = split_delay(api, &mut message).await?;
-    if !config.mqtt.allow_control_characters {
-        let is_deletion = message.retain && message.payload.is_empty();
-        match characters::check_message(&message.topic, &message.properties, is_deletion) {
-            Verdict::Publish => {}
-            Verdict::DeleteSilently => message.is_silent = true,
-            Verdict::Refuse => {
-                return Err(Problem::bad_request(format!("the topic or a property {}", characters::REFUSAL)));
-            }
-        }
-    }
-    api.topic_access(requester.topic_roles()).await?.check_publish(&message.topic)?;
-    api.apply_topic_rules(requester, &mut message).await?;
+    let entry = admit(api, requester, &message, delay).await?;
     let mut counted = TopicBatch::default();
     counted.add(&message.topic, &message.payload, cluster_time::group_time(), 1);
     // A token with topic roles acts as a client. Its messages would push the actions of operators out of the audit records.
     if requester.topic_roles().is_none() {
         api.audit(&requester.author, vec![AuditedAction::new("publish", &message.topic, None)]).await?;
     }
-    let outcome = match delay {
-        Some(seconds) => store_delayed(api, requester, &message, seconds).await?,
-        None => api.ask(|reply| Query::Publish { message: Box::new(message), reply }).await?,
-    };
-    match outcome {
+    let writer = if delay.is_some() { Writer::Delayed } else { Writer::Api };
+    match api.ask(|reply| Query::Append(Append { entry, writer, reply })).await? {
         PublishOutcome::Stored if delay.is_some() => Ok(StatusCode::NO_CONTENT),
         PublishOutcome::Stored => {
             api.count_topics(counted);
@@ -148,25 +136,38 @@ pub(super) async fn check_and_store(
     }
 }
 
-/// Checks a message against the settings that limit the messages of clients.
-fn check_limits(message: &PublishedMessage, Config { mqtt, .. }: &Config) -> Result<(), String> {
-    if message.retain && !mqtt.retained_available {
-        return Err("retained messages are switched off (mqtt.retained_available)".to_owned());
-    }
-    if message.topic.split('/').count() > mqtt.topic_levels_max {
-        return Err(format!(
-            "a topic may have at most {} levels (mqtt.topic_levels_max)",
-            mqtt.topic_levels_max
-        ));
-    }
-    if message.topic.len() + message.properties.len() + message.payload.len() > mqtt.packet_bytes_max as usize
-    {
-        return Err(format!(
-            "a message may have at most {} bytes (mqtt.packet_bytes_max)",
-            mqtt.packet_bytes_max
-        ));
-    }
-    Ok(())
+/// The record for the log. `delay` is in seconds.
+async fn admit(
+    api: &ApiState,
+    requester: &Requester,
+    message: &PublishedMessage,
+    delay: Option<u32>,
+) -> Result<AdmittedEntry, Problem> {
+    let rights = api.topic_access(requester.topic_roles()).await?;
+    let shared = api.shared().await?;
+    // No client has an empty client id, so No Local concerns nobody.
+    let publisher = api.ask(|reply| Query::PublisherHash { client_id: String::new(), reply }).await?;
+    let limits = message_limits(&api.node.get()?.config);
+    let checked =
+        ingress::check(&limits, Origin::new(Entrance::Api, rights.0.as_deref()), message.record(publisher));
+    let checked = checked.map_err(|rejected| match rejected {
+        Rejected::Forbidden => rights.refusal_of_message(&message.topic),
+        _ => Problem::bad_request(rejected.to_string()),
+    })?;
+    let user = sender_name(requester);
+    let sender = Sender { user: user.as_deref(), ..Sender::default() };
+    let mut rules = shared.topic_rules.applier();
+    let admitted = checked.admit(&mut rules, sender, cluster_time::date()).map_err(|refusal| {
+        let (rejected, address) = (Rejected::from(refusal), requester.author.address.parse().ok());
+        shared.report_rejection(&rejected, sender, address, &message.topic, cluster_time::group_time());
+        Problem::bad_request(rejected.to_string()).with_code("topic_rule")
+    })?;
+    let Some(seconds) = delay else { return Ok(AdmittedEntry::new(shared.route, admitted)) };
+    let header = delay_header(&shared, requester, &rights, &checked, seconds)?;
+    Ok(AdmittedEntry::new(
+        shared.route,
+        admitted.with_header(header.waiting_record(*admitted, &mut Vec::new())),
+    ))
 }
 
 /// Whether a string is a Topic Name.
@@ -174,17 +175,11 @@ pub(super) fn is_name(topic: &str) -> bool {
     (1..=TOPIC_BYTES_MAX).contains(&topic.len()) && !topic.contains('\0') && !is_wildcard(topic)
 }
 
-/// Checks a message as the broker checks those of clients.
+/// Checks the form of a message, as the codec checks a PUBLISH.
 pub(super) fn message(message: Message) -> Result<PublishedMessage, &'static str> {
     let Message { topic, payload, payload_base64, qos, retain, expiry_seconds, .. } = message;
     if !is_name(&topic) || !message.response_topic.as_deref().is_none_or(is_name) {
         return Err("`topic` and `response_topic` must have from 1 to 4096 bytes, and no wildcard");
-    }
-    let is_deletion = retain && payload.iter().chain(&payload_base64).all(String::is_empty);
-    let is_deletable =
-        topic.starts_with(sparkplug::CERTIFICATES) || bridge_state::client_id(&topic).is_some();
-    if is_reserved(&topic) && !(is_deletion && is_deletable) {
-        return Err("the first level of this topic belongs to the broker");
     }
     if qos > 2 {
         return Err("`qos` must be 0, 1 or 2");

@@ -41,7 +41,10 @@ pub(super) async fn republished(
         Ok(true) if is_wanted(&settings, &message.record()) => {}
         Ok(true) => return step(false, "skips the message because of `qos0` or `events`"),
         Ok(false) => return step(false, "skips the message: it does not meet `when`"),
-        Err(failure) => return step(false, &format!("has {failure}")),
+        Err(error) if error.is_dead_letter => {
+            return step(false, &format!("gives the message up: {}", error.failure));
+        }
+        Err(error) => return step(false, &format!("has {}", error.failure)),
     }
     let cluster = api.cluster().await?;
     let context = TargetContext {
@@ -54,7 +57,7 @@ pub(super) async fn republished(
     };
     match Renderer::new(republish, role.as_ref(), context, outbound).render(message, None) {
         Rendered::Outputs(outputs) => {
-            step(true, &format!("republishes it as {}", counted(outputs.count() as u64, "message")))
+            step(true, &format!("republishes it as {}", counted(outputs.iter().count() as u64, "message")))
         }
         Rendered::Skipped(reason) => step(false, &format!("skips the message: {reason}")),
         Rendered::EndOfRing => step(false, "skips the message: it came back through a ring of integrations"),

@@ -8,6 +8,7 @@ use axum::http::Method;
 use holdfast_codec::{Property, RawProperties};
 use holdfast_node_api::rights::OPERATOR;
 use holdfast_node_base::cluster_time;
+use holdfast_node_ingress::{self as ingress, Entrance, Origin, Rejected};
 use holdfast_node_integration::topic_rules::{RuleApplier, Sender, TopicRuleDocument, TopicRules};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -17,6 +18,7 @@ use super::publish::{Message, message};
 use crate::access::topic_rules::checked_document;
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Shared, checked_body};
+use crate::http::local_node::message_limits;
 use crate::http::problem::Problem;
 use crate::openapi::Operation;
 
@@ -49,7 +51,7 @@ struct TopicRuleResult {
     accepted: bool,
     /// Names of the rules that match the topic.
     rules: Vec<String>,
-    /// Which rule refuses the message, and why.
+    /// Which rule or limit refuses the message, and why.
     #[schema(required)]
     refusal: Option<String>,
     /// Message Expiry Interval of the accepted message.
@@ -80,7 +82,12 @@ async fn test(State(api): Shared, body: Body<TopicRuleTest>) -> Result<Json<Topi
         common_name: test.cn.as_deref(),
     };
     let mut result = TopicRuleResult { rules: rules.names_for(&message.topic), ..TopicRuleResult::default() };
-    match RuleApplier::new(rules).apply(message.record(0), sender, cluster_time::date()) {
+    let is_client = test.client_id.is_some() || test.user.is_some() || test.cn.is_some();
+    let origin = Origin::new(if is_client { Entrance::Client } else { Entrance::Api }, None);
+    let mut rules = RuleApplier::new(rules);
+    let checked = ingress::check(&message_limits(&api.node.get()?.config), origin, message.record(0));
+    match checked.and_then(|checked| Ok(checked.admit(&mut rules, sender, cluster_time::date())?)) {
+        Err(Rejected::Reserved) => return Err(Problem::bad_request(Rejected::Reserved.to_string())),
         Ok(record) => {
             result.accepted = true;
             result.expiry_seconds = record.expiry;

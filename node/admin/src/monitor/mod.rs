@@ -187,6 +187,9 @@ pub(crate) struct FailingIntegration {
     pub(crate) reason: String,
     /// Whether it is misconfigured, or has failed at the step before too.
     pub(crate) needs_attention: bool,
+    /// Whether no message waits, but its `when` keeps failing.
+    #[serde(default)]
+    pub(crate) has_when_errors: bool,
 }
 
 /// The state of the monitor.

@@ -11,7 +11,7 @@ const ABSENCE_MAX: u64 = 30;
 /// The same with members, unless the policy has `warn_after`.
 const AGE_MAX: u64 = 600;
 /// Seconds for which a dead letter is new.
-const DEAD_LETTER_AGE_MAX: u64 = 3_600;
+pub(crate) const DEAD_LETTER_AGE_MAX: u64 = 3_600;
 /// Returns of one message from which it needs attention.
 const RETURNS_MIN: u32 = 4;
 /// Findings of each kind, at most.

@@ -1,12 +1,12 @@
-//! The retry of the dead letters of a share name.
+//! The dead letters of a share name.
 
 use std::collections::BTreeSet;
 
 use axum::extract::State;
 use axum::http::{Method, StatusCode};
 use axum::{Extension, Json};
-use holdfast_node_api::page::PageQuery;
-use holdfast_node_api::rights::ADMIN;
+use holdfast_node_api::page::{PageAnswer, PageQuery};
+use holdfast_node_api::rights::{ADMIN, Least};
 use holdfast_node_base::topic::SHARED_DEAD_LETTERS;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::share_policy::check_share_name;
@@ -14,15 +14,22 @@ use holdfast_node_integration::dead_letter::encode_shared_retry;
 use holdfast_node_state::access::{AuditedAction, Author};
 
 use super::subscriptions::full_name;
+use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
-use crate::context::input::{Body, Id, Shared, checked_body, checked_id};
+use crate::context::input::{Body, Id, Shared, Url, checked, checked_body, checked_id};
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
-use crate::messages::dead_letters::{Retried, Retry};
+use crate::messages::dead_letters::{DeadLetterQuery, ListedLetter, Retried, Retry};
 use crate::openapi::Operation;
 
 /// Adds the routes of this module.
 pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        list,
+        Operation::new(Method::GET, "/api/v1/shared_dead_letters/{name}", Least::Payloads)
+            .named("sharedDeadLetters", "The dead letters of a share name, the oldest first.")
+            .fails(404, "No shared subscription, policy or dead letter has this share name."),
+    );
     routes.add(
         retry,
         Operation::new(Method::POST, "/api/v1/shared_dead_letters/{name}/retry", ADMIN)
@@ -33,6 +40,31 @@ pub(super) fn add(routes: &mut Routes) {
             .description("Dead letters of a subscription that no longer exists are left out.")
             .fails(404, "No shared subscription has this share name."),
     );
+}
+
+/// The Topic Filter for the dead letters of a Share Name.
+pub(super) fn topics_of(name: &str) -> String {
+    format!("{SHARED_DEAD_LETTERS}{name}/#")
+}
+
+async fn list(
+    State(api): Shared,
+    Extension(requester): Extension<Requester>,
+    id: Id,
+    url: Url<DeadLetterQuery>,
+) -> Result<Json<PageAnswer<ListedLetter>>, Problem> {
+    let name = checked_id(id)?;
+    check_share_name(&name).map_err(Problem::bad_request)?;
+    let page = api.list_dead_letters(&requester, topics_of(&name), checked(url)?).await?;
+    let is_known = !page.items.is_empty()
+        || api.shared().await?.share_policies.get().0.contains_key(&name)
+        || !subscriptions_of(&api, &name).await?.is_empty()
+        || api.has_dead_letters(&topics_of(&name)).await?;
+    if !is_known {
+        let detail = format!("no shared subscription, policy or dead letter has the share name \"{name}\"");
+        return Err(Problem::new(StatusCode::NOT_FOUND, detail));
+    }
+    Ok(Json(page.into()))
 }
 
 async fn retry(
@@ -50,7 +82,7 @@ async fn retry(
         return Err(Problem::new(StatusCode::NOT_FOUND, detail));
     }
     api.audit(&author, vec![AuditedAction::new("shared_retry", &name, None)]).await?;
-    let retried = api.retry_dead_letters(format!("{SHARED_DEAD_LETTERS}{name}/#"), range, |letter| {
+    let retried = api.retry_dead_letters(topics_of(&name), range, |letter| {
         let (subscription, record) = encode_shared_retry(&letter.record())?;
         subscriptions.contains(&subscription).then_some(record)
     });

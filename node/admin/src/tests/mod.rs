@@ -180,7 +180,8 @@ fn answer(query: Query, ready: bool) {
         Query::Status(query) => answer_status(query),
         Query::Subscribers { reply, .. } => drop(reply.send(vec![1])),
         Query::Nodes(query) => relay(query),
-        Query::Publish { reply, .. } => drop(reply.send(PublishOutcome::Stored)),
+        Query::Append(append) => drop(append.reply.send(PublishOutcome::Stored)),
+        Query::Publish { .. } => unreachable!("the API appends only what is admitted"),
         Query::SharedSubscriptions { reply, .. } => drop(reply.send(shared_subscriptions())),
         Query::ChangeSubscription(request) => request.answer(SubscriptionOutcome::NoSession),
         Query::ResetShare { reply, .. } => drop(reply.send(ResetOutcome::Unknown)),
@@ -290,6 +291,7 @@ fn read(request: HistoryRequest) {
     let message = LoggedMessage { partition, offset, stamp, record: record.into() };
     match request {
         HistoryRequest::Page(_, reply) => reply(Ok(HistoryPage {
+            retried: Default::default(),
             messages: vec![message],
             next: Some(HistoryPosition::default().into()),
             removed: 0,

@@ -364,6 +364,10 @@ pub struct Subscription {
 pub struct SharedSubscription {
     /// Share Name.
     pub share: String,
+    /// The Share Name as members below a mount point write it. Its policy applies unless `share` has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[doc(hidden)]
+    pub plain_share: Option<String>,
     /// Topic Filter.
     pub filter: String,
     /// The node that distributes messages to the members.

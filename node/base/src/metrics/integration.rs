@@ -72,6 +72,7 @@ impl IntegrationState {
 pub struct IntegrationMetrics {
     messages: [Counter; 5],
     outputs: Counter,
+    when_errors: Counter,
     requests: [Counter; 5],
     request_seconds: Histogram,
     states: [Gauge; 5],
@@ -90,6 +91,7 @@ impl IntegrationMetrics {
             requests: RequestOutcome::NAMES
                 .map(|outcome| counter!("holdfast_integration_requests_total", &with("outcome", outcome))),
             outputs: counter!("holdfast_integration_outputs_total", &own),
+            when_errors: counter!("holdfast_integration_when_errors_total", &own),
             request_seconds: histogram!("holdfast_integration_request_seconds", &own),
             states: IntegrationState::NAMES
                 .map(|state| gauge!("holdfast_integration_state", &with("state", state))),
@@ -107,6 +109,12 @@ impl IntegrationMetrics {
     #[doc(hidden)]
     pub fn outputs(&self, count: u64) {
         self.outputs.increment(count);
+    }
+
+    /// Counts messages for which `when` has no result.
+    #[doc(hidden)]
+    pub fn when_errors(&self, count: u64) {
+        self.when_errors.increment(count);
     }
 
     /// Counts a request and its duration.

@@ -79,6 +79,10 @@ pub const METRICS: &[Metric] = &[
         "holdfast_integration_outputs_total",
         "Messages that republish integrations have published, by integration.",
     ),
+    total(
+        "holdfast_integration_when_errors_total",
+        "Messages for which `when` has failed with an error, by integration.",
+    ),
     seconds("holdfast_integration_request_seconds", "Duration of requests to targets, by integration."),
     level(
         "holdfast_integration_state",

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use holdfast_node_access::{Action, CredentialId, PacketFlags, SecurityContext};
+use holdfast_node_access::CredentialId;
 use holdfast_node_base::message::{Extension, ExtensionFields, Record};
 use holdfast_node_base::metrics::delayed::{count_finished, set_waiting};
 use holdfast_node_base::metrics::{Dropped, Limited};
 use holdfast_node_base::routing::Partition;
+use holdfast_node_ingress::{Admitted, AdmittedRecords, check_due};
 use holdfast_node_state::access::AccessTable;
 use holdfast_node_state::partition::PartitionState;
 use holdfast_node_state::partition::delayed::{DelayKey, DelayedIndex};
@@ -77,7 +78,7 @@ impl DueBatch {
         self.senders.values().filter_map(DelayedSender::credential).map(|id| (id.row_name(), id)).collect()
     }
 
-    /// One encoded record for each message. `rows` are those of the meta group, and `now` is group time in ms.
+    /// One record for each message. `rows` are those of the meta group, and `now` is group time in ms.
     pub fn records(
         &self,
         shared: &SharedState,
@@ -86,25 +87,29 @@ impl DueBatch {
         rows: &AccessTable,
         now: u64,
         date: u64,
-    ) -> Vec<u8> {
+    ) -> AdmittedRecords {
         let access = CurrentAccess { policy: shared.policy(), credentials, rows, date };
         let senders: BTreeMap<_, _> =
             self.senders.iter().map(|(stored, sender)| (stored, (sender, sender.context(&access)))).collect();
-        let mut records = Vec::new();
+        let mut records = AdmittedRecords::default();
         let mut block = Vec::new();
         let mut published = 0;
         let mut rules = shared.topic_rules.applier();
         for message in self.rows.iter().filter_map(StoredMessage::decode) {
             if let Some((sender, context)) = senders.get(&message.header.sender) {
-                let cause = match context {
+                let record = Record {
+                    retain: message.header.retain,
+                    extension: Extension::default(),
+                    ..message.record
+                };
+                let cause = match context.as_ref().map(|context| check_due(context.as_ref(), record)) {
                     Err(cause) => cause,
-                    Ok(Some(context)) if !message.is_allowed_by(context) => {
-                        "it may no longer publish to the topic"
-                    }
-                    Ok(_) => {
-                        let record = message.publishing_record(sender, shared, partition, &mut block);
+                    Ok(Err(_)) => "it may no longer publish to the topic",
+                    Ok(Ok(checked)) => {
+                        let header = message.publishing_record(sender, shared, partition, &mut block);
                         // A rule may be newer than the message, and subscribers trust the names in what is published now.
-                        rules.complete(record, sender.names(), date).encode(&mut records);
+                        records
+                            .push(checked.admit_again(&mut rules, sender.names(), date).with_header(header));
                         published += 1;
                         continue;
                     }
@@ -113,7 +118,7 @@ impl DueBatch {
             }
             Dropped::NotAuthorized.add(1);
             count_finished("forbidden", 1);
-            message.key.discarding_record().encode(&mut records);
+            records.push(Admitted::of_broker(message.key.discarding_record()));
         }
         count_finished("published", published);
         records
@@ -121,12 +126,6 @@ impl DueBatch {
 }
 
 impl<'a> StoredMessage<'a> {
-    fn is_allowed_by(&self, context: &SecurityContext) -> bool {
-        let flags = PacketFlags { qos: self.record.qos.get(), retain: self.header.retain };
-        context.decide(Action::Publish, self.record.topic)
-            && context.allows_flags(Action::Publish, self.record.topic, flags)
-    }
-
     fn publishing_record(
         &self,
         sender: &DelayedSender,

@@ -10,8 +10,6 @@ use crate::delayed::{DelayKeys, DelayedList, ListDelayed};
 /// A query about delayed messages. It needs feature level 15.
 #[derive(Debug)]
 pub enum DelayedQuery {
-    /// Appends the encoded record of a waiting message.
-    Store(Partition, Vec<u8>, PublishReply),
     /// Discards those of the messages that still wait. It also works on a full disk, because it frees space.
     Cancel(Partition, DelayKeys, PublishReply),
     /// Asks the leaders which of these messages were discarded lately.

@@ -4,8 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_node_access::Policy;
-use holdfast_node_base::message::PackedRecords;
-use holdfast_node_base::routing::Partition;
 use holdfast_node_integration::assignment::StartRun;
 use holdfast_node_integration::row::MessagePosition;
 use holdfast_node_integration::status::Status;
@@ -25,24 +23,6 @@ pub enum IntegrationQuery {
     Publish {
         /// The encoded record.
         record: Vec<u8>,
-        /// Channel for the reply.
-        reply: PublishReply,
-    },
-    /// Store the retry of a dead letter.
-    #[doc(hidden)]
-    PublishRetry {
-        /// The encoded record.
-        record: Vec<u8>,
-        /// Channel for the reply.
-        reply: PublishReply,
-    },
-    /// Store all of these records in one entry, or none.
-    #[doc(hidden)]
-    PublishBatch {
-        /// The partition of their topics.
-        partition: Partition,
-        /// The records.
-        records: PackedRecords,
         /// Channel for the reply.
         reply: PublishReply,
     },

@@ -1,6 +1,8 @@
 //! Interface between the HTTP server and the broker: queries, and plain values as answers.
 
 pub mod access_answer;
+#[doc(hidden)]
+pub mod append;
 pub mod backup;
 #[doc(hidden)]
 pub mod delayed;
@@ -133,13 +135,16 @@ pub enum Query {
         /// Channel for the reply.
         reply: oneshot::Sender<Page<Client>>,
     },
-    /// Publish a message of an operator.
+    /// Publish a message of an operator, without any check.
     Publish {
         /// The message.
         message: Box<PublishedMessage>,
         /// Channel for the reply.
         reply: PublishReply,
     },
+    /// Store messages that are admitted.
+    #[doc(hidden)]
+    Append(append::Append),
     /// Disconnect a client.
     Disconnect {
         /// Client Identifier.

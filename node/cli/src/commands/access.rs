@@ -268,6 +268,9 @@ pub fn test_access(api: &ApiClient, question: &Value) -> Result<String, AccessCo
     let answer = api.send(Method::POST, "/api/v1/access/test", Some(question))?;
     let mut text = if answer["allowed"] == true { "allowed" } else { "refused" }.to_owned();
     match (&answer["role"], answer.get("first_match").unwrap_or(&answer["rule"])) {
+        _ if answer["refusal"].is_string() => {
+            text.extend([": ", answer["refusal"].as_str().unwrap_or_default()])
+        }
         _ if answer["by_file"] == true => {
             text.push_str(": the password file has the user, so access.acl_file decides")
         }

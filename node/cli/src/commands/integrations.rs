@@ -9,8 +9,10 @@ use serde_json::{Map, Value, json};
 use ureq::http::Method;
 
 use super::access::{encode, pending};
+use super::dead_letters;
 use super::status::columns;
 use crate::client::{ApiClient, CallError};
+use crate::warning::warn;
 
 /// Commands for integrations.
 #[derive(Debug, Subcommand)]
@@ -97,6 +99,9 @@ pub enum IntegrationCommand {
         /// Time or position of the last [default: the newest]
         #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = crate::times::past)]
         to: Option<String>,
+        /// Also send those that were retried before
+        #[arg(long)]
+        again: bool,
     },
     /// Removes an integration; its pending messages are never sent
     Remove {
@@ -134,7 +139,11 @@ impl IntegrationCommand {
         Ok(match self {
             Self::List => list_text(&api.get("/api/v1/integrations")?),
             Self::Set { name, file } => {
-                done(name, api.send(Method::PUT, &path(name), Some(&read_settings(file)?))?, "is saved")
+                let settings = read_settings(file)?;
+                // After an error the change fails too, or the node is too old to check it.
+                let checked = post(name, "warnings", json!({ "settings": settings })).unwrap_or_default();
+                items(&checked["warnings"]).filter_map(Value::as_str).for_each(warn);
+                done(name, api.send(Method::PUT, &path(name), Some(&settings))?, "is saved")
             }
             Self::Show { name } => format!("{:#}", api.get::<Value>(&path(name))?),
             Self::Status { name } => status_text(&api.get(&format!("{}/status", path(name)))?),
@@ -154,12 +163,15 @@ impl IntegrationCommand {
                 done(name, answer, "has skipped the message")
             }
             Self::DeadLetters { name, from } => {
-                list_dead_letters(api, &format!("$dead_letter/{name}"), from, &["topic", "error"])?
+                dead_letters::list(api, &format!("{}/dead_letters", path(name)), from, &[])?
             }
-            Self::Retry { name, from, to } => {
-                let answer = post(name, "dead_letters/retry", json!({ "from": from, "to": to }))?;
-                format!("{} sent again", answer["retried"])
-            }
+            Self::Retry { name, from, to, again } => dead_letters::retry(
+                api,
+                &format!("{}/dead_letters", path(name)),
+                from.as_deref(),
+                to.as_deref(),
+                *again,
+            )?,
             Self::Remove { name } => done(name, api.send(Method::DELETE, &path(name), None)?, "is removed"),
         })
     }
@@ -262,6 +274,12 @@ fn status_text(status: &Value) -> String {
         "messages",
         counts(&status["messages"], &["delivered", "dead_letter", "skipped", "expired", "lost"]),
     ));
+    lines.extend(
+        status["when_errors"]
+            .as_u64()
+            .filter(|count| *count > 0)
+            .map(|count| ("when_errors", count.to_string())),
+    );
     if let oldest @ Value::Object(_) = &status["oldest"] {
         lines.push(("oldest", format!("{}:{}", oldest["partition"], oldest["offset"])));
     }
@@ -292,7 +310,7 @@ fn preview_text(answer: &Value) -> String {
         };
         text.extend([
             line("# ", "topic"),
-            line("dead letter: ", "error"),
+            line(if request["skipped"] == true { "error: " } else { "dead letter: " }, "error"),
             line("", "destination"),
             line("key: ", "key"),
         ]);
@@ -302,38 +320,4 @@ fn preview_text(answer: &Value) -> String {
         text.extend([line("\n", "body"), line("\nBase64: ", "body_base64"), "\n".to_owned()]);
     }
     format!("{text}matching messages a second: {}", counts(&answer["matching"], &["qos0", "qos1", "qos2"]))
-}
-
-/// A table of the dead letters with a Topic Filter, with a column for each of these User Properties.
-pub(super) fn list_dead_letters(
-    api: &ApiClient,
-    filter: &str,
-    from: &str,
-    properties: &[&str],
-) -> Result<String, CallError> {
-    let filter = encode(filter);
-    let page: Value = api.get(&format!("/api/v1/messages?limit=50&filter={filter}&from={}", encode(from)))?;
-    let mut letters = Vec::new();
-    let rows = items(&page["items"]).map(|item| {
-        // The list has no properties.
-        let whole: Value = api.get(&format!("/api/v1/messages/{}/{}", item["partition"], item["offset"]))?;
-        letters.push(whole.clone());
-        let property = |name: &str| {
-            let found =
-                items(&whole["properties"]["user_properties"]).filter(|one| one["name"] == name).last();
-            cell(found.map_or(&Value::Null, |one| &one["value"]))
-        };
-        Ok([cell(&item["time"]), cell(&item["position"])]
-            .into_iter()
-            .chain(properties.iter().copied().map(property))
-            .collect())
-    });
-    let mut text =
-        columns(&[&["time", "position"], properties].concat(), rows.collect::<Result<_, CallError>>()?);
-    api.set_result(json!({ "items": letters, "next_cursor": page["next_cursor"] }));
-    if !page["next_cursor"].is_null() {
-        let next = items(&page["items"]).last().map_or(&page["looked_until"], |last| &last["position"]);
-        text += &format!("there may be more: --from {}\n", cell(next));
-    }
-    Ok(text)
 }

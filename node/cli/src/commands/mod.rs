@@ -14,12 +14,13 @@ pub mod request;
 #[doc(hidden)]
 pub mod groups;
 pub mod shared;
+pub mod integrations;
+mod dead_letters;
 pub mod status;
 mod usage;
 pub mod nodes;
 mod stop_check;
 pub mod accounts;
 pub mod messages;
-pub mod integrations;
 pub mod access_import;
 pub mod access;

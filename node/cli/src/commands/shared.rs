@@ -4,12 +4,11 @@ use std::num::NonZeroUsize;
 
 use clap::Subcommand;
 use holdfast_node_base::strategy::SharedStrategy;
-use holdfast_node_base::topic::SHARED_DEAD_LETTERS;
 use serde_json::json;
 use ureq::http::Method;
 
 use super::access::{encode, pending, table};
-use super::integrations::list_dead_letters;
+use super::dead_letters;
 use crate::client::{ApiClient, CallError};
 use crate::times::past;
 
@@ -89,6 +88,9 @@ pub enum SharedCommand {
         /// Time or position of the last [default: the newest]
         #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = past)]
         to: Option<String>,
+        /// Also send those that were retried before
+        #[arg(long)]
+        again: bool,
     },
 }
 
@@ -104,6 +106,7 @@ fn share_name(text: &str) -> Result<String, &'static str> {
 impl SharedCommand {
     pub(super) fn run(&self, api: &ApiClient) -> Result<String, CallError> {
         let policy_path = |name: &str| format!("/api/v1/shared_policies/{}", encode(name));
+        let letters_path = |name: &str| format!("/api/v1/shared_dead_letters/{}", encode(name));
         Ok(match self {
             Self::List { limit } => {
                 table(&api.pages("/api/v1/shared_subscriptions", limit.get())?, &SUBSCRIPTION)
@@ -123,16 +126,11 @@ impl SharedCommand {
                 let answer = api.send(Method::DELETE, &policy_path(name), None)?;
                 pending(&answer, &format!("the policy of {name} is removed"))
             }
-            Self::DeadLetters { name, from } => list_dead_letters(
-                api,
-                &format!("{SHARED_DEAD_LETTERS}{name}/#"),
-                from,
-                &["topic", "reason", "member", "attempts"],
-            )?,
-            Self::Retry { name, from, to } => {
-                let path = format!("/api/v1/shared_dead_letters/{}/retry", encode(name));
-                let answer = api.send(Method::POST, &path, Some(&json!({ "from": from, "to": to })))?;
-                format!("{} sent again", answer["retried"])
+            Self::DeadLetters { name, from } => {
+                dead_letters::list(api, &letters_path(name), from, &["reason", "member", "attempts"])?
+            }
+            Self::Retry { name, from, to, again } => {
+                dead_letters::retry(api, &letters_path(name), from.as_deref(), to.as_deref(), *again)?
             }
         })
     }

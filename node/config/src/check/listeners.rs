@@ -30,7 +30,7 @@ const OF_TLS: [&str; 7] = [
     "client_ca",
     "client_crl",
 ];
-const OF_WEBSOCKET: [&str; 3] = ["path", "forwarded_from", "origins"];
+const OF_WEBSOCKET: [&str; 4] = ["path", "forwarded_from", "origins", "header_bytes_max"];
 
 const KAFKA_ADVERTISE: &str = "listeners.kafka_advertise";
 
@@ -221,6 +221,7 @@ impl Table<'_> {
             forwarded_from: self.networks("forwarded_from"),
             origins: self.origins(),
             has_origins: self.is_set("origins"),
+            header_bytes_max: self.layers.number(&self.key("header_bytes_max")).map(wide),
             socket,
             path: self.path(),
             access: self.access(),
@@ -418,6 +419,7 @@ impl Listener {
             forwarded_from: Networks::default(),
             origins: Vec::new(),
             has_origins: false,
+            header_bytes_max: None,
             socket: None,
             path: None,
             access: ListenerRules::default(),

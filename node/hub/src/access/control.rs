@@ -23,7 +23,7 @@ use holdfast_node_state::access::PASSWORDLESS_IN_USE;
 use holdfast_node_state::access::{AccessChange, AccessKind, AccessOp, AccessTable, CREDENTIALS_IN_USE};
 use holdfast_node_state::meta::ORDER_LEVEL;
 use holdfast_node_state::meta::{
-    INTEGRATIONS_LEVEL, MESSAGE_RULES_LEVEL, MOUNTS_LEVEL, Meta, SHARE_POLICY_LEVEL,
+    EXPRESSIONS_LEVEL, INTEGRATIONS_LEVEL, MESSAGE_RULES_LEVEL, MOUNTS_LEVEL, Meta, SHARE_POLICY_LEVEL,
 };
 use tokio::sync::oneshot::Sender;
 
@@ -206,6 +206,7 @@ impl AccessControl {
         self.shared.allows_bridge_states.store(meta.allows_level(bridge_state::LEVEL), Ordering::Release);
         self.shared.allows_order.store(meta.allows_level(ORDER_LEVEL), Ordering::Release);
         self.shared.allows_message_rules.store(meta.allows_level(MESSAGE_RULES_LEVEL), Ordering::Release);
+        self.shared.allows_level_16.store(meta.allows_level(EXPRESSIONS_LEVEL), Ordering::Release);
         self.shared.share_policies.allow(meta.allows_level(SHARE_POLICY_LEVEL));
         if meta.level() >= INTEGRATIONS_LEVEL {
             self.shared.demand().set_events_known();

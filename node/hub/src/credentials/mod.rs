@@ -23,7 +23,7 @@ use view::{Replicas, ViewAction};
 
 pub(crate) use queries::{CredentialRow, FollowCredentials, QUERY_TIMEOUT, ReadCredential, led_table};
 pub(crate) use view::CredentialView;
-pub(crate) use wills::WillCredentials;
+pub(crate) use wills::{WillCredentials, WillRights};
 
 impl Replicas for Groups {
     fn table(&self, group: GroupId) -> Option<&AccessTable> {

@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_log::GroupId;
 use holdfast_node_access::{
-    CredentialId, FoundCredential, Principal, Proof, Rights, StoredRole, Subject, may_publish_will,
+    AccessRefusal, CredentialId, FoundCredential, Principal, Proof, Rights, SecurityContext, StoredRole,
+    Subject,
 };
 use holdfast_node_state::session::outbox::Task;
 use holdfast_node_state::session::record::Will;
@@ -18,6 +19,9 @@ use crate::peers::leader_queries;
 
 /// Entries of an outbox whose credentials are read together.
 const ENTRIES_MAX: usize = 1_024;
+
+/// `Ok(None)`: the will may be published anywhere.
+pub(crate) type WillRights = Result<Option<SecurityContext>, AccessRefusal>;
 
 /// Outboxes that wait for credentials.
 #[derive(Debug, Default)]
@@ -46,14 +50,14 @@ impl WillCredentials {
         waits
     }
 
-    /// Whether the current rules allow the will of an entry that need not wait. They may have changed since its client connected.
-    pub(crate) fn allows(&self, number: u64, client_id: &str, will: &Will, groups: &Groups) -> bool {
-        let Some(policy) = groups.leaders.shared().policy() else { return true };
+    /// The current rules for the will of an entry that need not wait. They may have changed since its client connected.
+    pub(crate) fn rights(&self, number: u64, client_id: &str, will: &Will, groups: &Groups) -> WillRights {
+        let Some(policy) = groups.leaders.shared().policy() else { return Ok(None) };
         let number_of = |name| policy.listeners().iter().position(|listener| listener.name == name);
         let policy = match will.listener.as_deref().map(number_of) {
             Some(Some(listener)) => policy.of_listener(listener),
             // Only the node that has the listener knows its files, and it has checked the will at CONNECT.
-            Some(None) if will.client.is_none() => return true,
+            Some(None) if will.client.is_none() => return Ok(None),
             _ => &policy,
         };
         let now = CredentialId::from_subject(&will.username).and_then(|(id, created)| {
@@ -68,7 +72,7 @@ impl WillCredentials {
         if will.listener.is_some() {
             client.client_id = policy.client_id_in_rules(client_id, client.user.as_deref()).into();
         }
-        may_publish_will(policy, client, &will.topic)
+        SecurityContext::new(policy, client).map(Some)
     }
 }
 

@@ -13,8 +13,9 @@ use holdfast_log::GroupId;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::routing::META;
 use holdfast_node_channel::demand::IntegrationDemand;
+use holdfast_node_channel::query::append::Writer;
 use holdfast_node_channel::query::integration::{IntegrationFacts, IntegrationQuery};
-use holdfast_node_channel::query::publish_outcome::{PublishOutcome, PublishReply};
+use holdfast_node_channel::query::publish_outcome::PublishOutcome;
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::view::{ViewQos0, Views};
 use holdfast_node_integration::assignment::StartRun;
@@ -78,6 +79,8 @@ impl Integrations {
             demand.copies.extend(view.topics.iter().filter(|_| view.qos0 == ViewQos0::Forward).cloned());
         }
         shared.demand().set_integrations(demand);
+        let has_policies = table.rows_of(AccessKind::SharePolicy, Bound::Unbounded).next().is_some();
+        shared.expects_dead_letters.store(has_policies || !self.supervisors.is_empty(), Ordering::Release);
     }
 
     /// Whether a change of an integration is not in force on this node yet.
@@ -98,7 +101,7 @@ impl Integrations {
     }
 
     /// Whether a record of this length fits the rest of [`RESERVE_BYTES`].
-    fn use_reserve(&mut self, bytes: usize) -> bool {
+    pub(crate) fn use_reserve(&mut self, bytes: usize) -> bool {
         self.reserve_used = self.reserve_used.saturating_add(bytes);
         self.reserve_used <= RESERVE_BYTES
     }
@@ -189,47 +192,15 @@ fn forget_deleted(groups: &Groups, proposals: &mut ProposalQueue) {
     }
 }
 
-/// Who has made a record.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Writer {
-    /// An integration or a shared subscription, which releases a message when the record is stored.
-    Reader,
-    /// An operator. His records free nothing, so they get no headroom.
-    Operator,
-}
-
-/// Stores a dead letter, its retry or a reply. The receiver of the outcome may have given up.
-fn publish(hub: &mut Hub, encoded: &[u8], writer: Writer, reply: PublishReply) {
-    let Hub { serving, groups, maintenance, integrations, .. } = hub;
-    let (Some(serving), Some((record, _))) = (serving, Record::decode(encoded)) else {
-        let _ = reply.send(PublishOutcome::NotServing);
-        return;
-    };
-    let partition = groups.route.partition(record.topic);
-    let has_room = !maintenance.space.refuses(partition.group())
-        || integrations.use_reserve(encoded.len())
-        || writer == Writer::Reader && maintenance.admit_for_reader(partition, encoded.len(), groups);
-    if has_room {
-        serving.proposals.push_own_record(&record, reply, groups);
-    } else {
-        let _ = reply.send(PublishOutcome::Full);
-    }
-}
-
 /// Answers a query. The receiver of a reply may have given up.
 pub(crate) fn answer(hub: &mut Hub, query: IntegrationQuery) {
     let (own, groups) = (&mut hub.integrations, &hub.groups);
     match query {
         IntegrationQuery::ThreadStarted(thread) => own.thread = Some(thread),
-        IntegrationQuery::Publish { record, reply } => publish(hub, &record, Writer::Reader, reply),
-        IntegrationQuery::PublishRetry { record, reply } => publish(hub, &record, Writer::Operator, reply),
-        IntegrationQuery::PublishBatch { partition, records, reply } => {
-            if hub.maintenance.admit_for_reader(partition, records.bytes(), groups) {
-                hub.publish_batch(partition, records, reply);
-            } else {
-                let _ = reply.send(PublishOutcome::Full);
-            }
-        }
+        IntegrationQuery::Publish { record, reply } => match Record::decode(&record) {
+            Some((record, _)) => hub.append_unchecked(record, Writer::Reader, reply),
+            None => drop(reply.send(PublishOutcome::NotServing)),
+        },
         IntegrationQuery::Status { name, reply } => measure_backlogs(hub, move |hub| {
             drop(reply.send(hub.integrations.statuses(name.as_deref(), hub.clock.now(), &hub.groups)));
         }),

@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use holdfast_cluster::{PendingProposal, Proposals};
 use holdfast_log::{Body, BootEpoch, CommittedEntry, GroupId, NodeId, Refusal, Sequence, Stamp};
-use holdfast_node_base::message::{Dependencies, Dependency, Order, PathMasks, Via, append_dependencies};
+use holdfast_node_base::message::{Dependencies, Dependency, PathMasks, Via, append_dependencies};
 use holdfast_node_base::message::{ENTRY_BYTES_MAX, PackedRecords, Record};
 use holdfast_node_base::routing::{META, Partition, Routing};
 use holdfast_node_channel::query::publish_outcome::{PublishOutcome, PublishReply};
 use holdfast_node_channel::{Event, PublishBatch, Refused};
+use holdfast_node_ingress::Admitted;
 use holdfast_node_state::meta::{MetaKind, MetaOp, PROBES_LEVEL};
 use holdfast_node_state::partition::{Command, CommandKind};
 use holdfast_node_state::producer::{HighestEpochs, ProducerEpoch};
@@ -155,11 +156,15 @@ impl ProposalQueue {
     pub(crate) fn push_from_outbox(
         &mut self,
         partition: Partition,
-        record: &Record<'_>,
+        record: Admitted<'_>,
         origin: (GroupId, u64),
     ) {
         let (group, number) = origin;
-        self.push_record(partition, record, RecordRun::Outbox { group, number });
+        self.add_records(
+            partition,
+            [*record].into_iter().collect(),
+            Some(RecordRun::Outbox { group, number }),
+        );
     }
 
     /// Adds dependencies for the record that was last added to a partition.
@@ -169,21 +174,15 @@ impl ProposalQueue {
         }
     }
 
-    /// Adds a record that no client has sent. The reply follows when it is committed.
-    pub(crate) fn push_own_record(&mut self, record: &Record<'_>, reply: PublishReply, groups: &Groups) {
-        let (partition, records) = pack_own_record(record, groups);
-        self.push_own_records(partition, records, reply);
-    }
-
     /// Adds records that may fill several entries. The reply follows when the last one is committed.
     pub(crate) fn push_each<'a>(
         &mut self,
         partition: Partition,
-        records: impl Iterator<Item = Record<'a>>,
+        records: impl Iterator<Item = Admitted<'a>>,
         reply: PublishReply,
     ) {
         for record in records {
-            self.add_records(partition, [record].into_iter().collect(), None);
+            self.add_records(partition, [*record].into_iter().collect(), None);
         }
         if let Some(last) = self.partitions[partition.index()].last_mut() {
             last.parts.push(RecordRun::Published(reply));
@@ -198,10 +197,6 @@ impl ProposalQueue {
         reply: PublishReply,
     ) {
         self.add_records(partition, records, Some(RecordRun::Published(reply)));
-    }
-
-    fn push_record(&mut self, partition: Partition, record: &Record<'_>, run: RecordRun) {
-        self.add_records(partition, [*record].into_iter().collect(), Some(run));
     }
 
     /// Adds publishes of a worker to the next entries of their partition.
@@ -476,12 +471,6 @@ fn chunks(ops: Vec<Op>) -> Vec<Ops> {
         weight += if is_light { 1 } else { LIGHT_OPS };
     }
     chunks
-}
-
-/// A record that no client has sent, in its form for the log, and its partition.
-pub(crate) fn pack_own_record(record: &Record<'_>, groups: &Groups) -> (Partition, PackedRecords) {
-    let record = Record { slot: groups.route.topic_slot(record.topic), order: Order::default(), ..*record };
-    (groups.route.partition_of_slot(record.slot), [record].into_iter().collect())
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ use holdfast_node_base::message::{Extension, ExtensionFields, Record, Token};
 use holdfast_node_base::metrics::{Dropped, Limited};
 use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_channel::event_message::EventMessage;
+use holdfast_node_ingress::{Admitted, check_due};
 use holdfast_node_integration::topic_rules::{MESSAGE_WORK_MAX, Sender};
 use holdfast_node_state::meta::{ORDER_LEVEL, RESUME_REPORTS_LEVEL};
 use holdfast_node_state::partition::{CommandKind, Forget};
@@ -25,7 +26,7 @@ use holdfast_node_state::session::outbox::Task;
 use holdfast_node_state::session::record::Will;
 
 use super::held_events::HeldEvents;
-use crate::credentials::WillCredentials;
+use crate::credentials::{WillCredentials, WillRights};
 use crate::groups::state_machines::StateMachines;
 use crate::groups::table::Groups;
 use crate::proposals::on_commit::{OnApplied, OnCommit};
@@ -150,14 +151,12 @@ impl OutboxProgress {
                 Some(Task::Will(_)) if Fault::DropWill.is_in(groups.fault) && number % 3 == 0 => {
                     proposals.push_op(group, Kind::OutboxDone(OutboxDone { number }), OnApplied::Nothing);
                 }
-                Some(Task::Will(will)) if !self.wills.allows(number, &entry.client_id, will, groups) => {
-                    Dropped::NotAuthorized.add(1);
-                    proposals.push_op(group, Kind::OutboxDone(OutboxDone { number }), OnApplied::Nothing);
-                }
                 Some(Task::Will(will)) => {
                     let token =
                         Token { incarnation: u64::from(group.get()) << 48, token: number, lowest_open };
-                    self.rule_work += push_will(&entry.client_id, will, token, group, groups, proposals);
+                    let rights = self.wills.rights(number, &entry.client_id, will, groups);
+                    self.rule_work +=
+                        push_will(&entry.client_id, will, &rights, token, group, groups, proposals);
                 }
                 Some(Task::Event(event)) => {
                     let is_held = awaits_connack(&entry.client_id, event, groups)
@@ -188,10 +187,11 @@ impl OutboxProgress {
     }
 }
 
-/// Proposes a will from the outbox of `group`, unless a topic rule refuses it. Returns the work of the rules.
+/// Proposes a will from the outbox of `group`, unless it is not admitted. Returns the work of the rules.
 fn push_will(
     client_id: &str,
     will: &Will,
+    rights: &WillRights,
     token: Token,
     group: GroupId,
     groups: &Groups,
@@ -199,34 +199,40 @@ fn push_will(
 ) -> usize {
     let number = token.token;
     let record = will_record(will, groups.meta().publisher(client_id), token, groups.route);
+    let done = Kind::OutboxDone(OutboxDone { number });
+    let Ok(Ok(checked)) = rights.as_ref().map(|rights| check_due(rights.as_ref(), record)) else {
+        Dropped::NotAuthorized.add(1);
+        proposals.push_op(group, done, OnApplied::Nothing);
+        return 0;
+    };
     let shared = groups.leaders.shared();
     let sender = will_sender(client_id, will);
     let mut rules = shared.topic_rules.applier();
     // Only rules use the clock of the process, so simulations without rules stay repeatable.
-    let record = match rules.apply(record, sender, cluster_time::date()) {
-        Ok(record) => record,
+    let admitted = match checked.admit(&mut rules, sender, cluster_time::date()) {
+        Ok(admitted) => admitted,
         Err(refusal) => {
-            shared.report_rule_refusal(&refusal, sender, None, &will.topic, cluster_time::group_time());
-            proposals.push_op(group, Kind::OutboxDone(OutboxDone { number }), OnApplied::Nothing);
+            shared.report_rejection(&refusal.into(), sender, None, &will.topic, cluster_time::group_time());
+            proposals.push_op(group, done, OnApplied::Nothing);
             return rules.work();
         }
     };
     let mut block = Vec::new();
-    let record = Record {
+    let record = admitted.with_header(Record {
         retain: will.retain && has_room_to_retain(will, groups),
         order: will_order(will, groups),
         extension: will_names(client_id, will, groups, &mut block),
         ..record
-    };
+    });
     let partition = groups.route.partition_of_slot(record.slot);
-    proposals.push_from_outbox(partition, &record, (group, number));
+    proposals.push_from_outbox(partition, record, (group, number));
     proposals.add_dependencies(
         partition,
         Dependencies(will.order.as_ref().map_or(&[], |order| &order.dependencies)),
     );
     if Fault::WillTwice.is_in(groups.fault) {
-        let repeated = Record { token: None, ..record };
-        proposals.push_from_outbox(partition, &repeated, (group, number));
+        let repeated = record.with_header(Record { token: None, ..*record });
+        proposals.push_from_outbox(partition, repeated, (group, number));
     }
     rules.work()
 }
@@ -262,7 +268,7 @@ fn push_event(origin: (GroupId, u64), held: &HeldEvents, groups: &Groups, propos
         let token = Token { incarnation: u64::from(group.get()) << 48, token: number, lowest_open };
         proposals.push_from_outbox(
             groups.route.partition_of_slot(record.slot),
-            &Record { token: Some(token), ..record },
+            Admitted::of_broker(Record { token: Some(token), ..record }),
             origin,
         );
     });

@@ -169,7 +169,8 @@ fn failure(server: &Server, error: &Error) -> Failure {
         let code = error.code().code();
 
         let kind = if may_pass(code) { FailureKind::Unavailable } else { FailureKind::Misconfigured };
-        return Failure::new(kind, format!("{server} responded: {} (SQLSTATE {code})", message(error)));
+        let failure = Failure::new(kind, format!("{server} responded: {} (SQLSTATE {code})", message(error)));
+        return Failure { code: Some(format!("{server} SQLSTATE {code}")), ..failure };
     }
     match error.source().map(|cause| (cause, cause.downcast_ref())) {
         Some((_, Some(cause))) => connection_failure(server, cause),

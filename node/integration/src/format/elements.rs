@@ -1,7 +1,6 @@
 //! The setting `each`: a list in the payload, of which each element gives a row or point.
 
-use serde_json::value::RawValue;
-
+use super::json_payload;
 use super::template::TextTemplate;
 use super::values::{Element, PathCache, Placeholder, Values, json_at};
 use crate::failure::{Failure, InvalidSetting};
@@ -57,9 +56,10 @@ impl Elements {
         if *self == Self::Message {
             return write(values).map(drop);
         }
-        let list = self.json(values.message.payload).and_then(|json| serde_json::from_str(json).ok());
-        let list: Vec<&RawValue> =
-            list.ok_or_else(|| Failure::refused("the message has no list for `each`"))?;
+        let list = self
+            .json(values.message.payload)
+            .and_then(|json| json_payload::elements(json, 0, ELEMENTS_MAX + 1));
+        let list = list.ok_or_else(|| Failure::refused("the message has no list for `each`"))?;
         if list.len() > ELEMENTS_MAX {
             return Err(Failure::refused(format!(
                 "the list for `each` has more than {ELEMENTS_MAX} elements"
@@ -67,7 +67,7 @@ impl Elements {
         }
         let paths = PathCache::default();
         for (index, json) in (0..).zip(list) {
-            let element = Element { index, json: json.get(), paths: &paths };
+            let element = Element { index, json, paths: &paths };
             self.check_size(write(&values.with_element(element))?)?;
         }
         Ok(())
@@ -84,7 +84,7 @@ impl Elements {
     fn json<'a>(&self, payload: &'a [u8]) -> Option<&'a str> {
         match self {
             Self::Message => None,
-            Self::List(None) => std::str::from_utf8(payload).ok(),
+            Self::List(None) => std::str::from_utf8(json_payload::unframed(payload)).ok(),
             Self::List(Some(path)) => json_at(payload, path),
         }
     }

@@ -7,6 +7,7 @@ pub mod elements;
 pub mod template;
 pub mod values;
 
+pub(crate) mod json_payload;
 pub(crate) mod device_time;
 mod epoch_time;
 pub(crate) mod decimal;

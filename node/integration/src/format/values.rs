@@ -12,6 +12,7 @@ use holdfast_node_base::clock::format_rfc_3339;
 use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
+use super::json_payload;
 use crate::batch::{Message, TargetContext};
 
 /// A part of a message, by its name in `${...}`.
@@ -233,7 +234,7 @@ impl<'a> Values<'a> {
 
     /// The payload, if it is JSON.
     pub(crate) fn json_payload(&self) -> Option<&str> {
-        serde_json::from_slice::<&RawValue>(self.message.payload).ok().map(RawValue::get)
+        json_payload::whole(self.message.payload)
     }
 
     pub(crate) fn correlation_data(&self) -> Option<&[u8]> {
@@ -265,14 +266,10 @@ impl<'a> Values<'a> {
 
 /// The part of a JSON payload at a path.
 pub(super) fn json_at<'a>(payload: &'a [u8], path: &str) -> Option<&'a str> {
-    let mut json = std::str::from_utf8(payload).ok()?;
+    let mut json = std::str::from_utf8(json_payload::unframed(payload)).ok()?;
     for name in path.split('.') {
         json = if json.trim_start().starts_with('[') {
-            serde_json::from_str::<Vec<&RawValue>>(json)
-                .ok()?
-                .get(name.parse::<usize>().ok()?)
-                .copied()?
-                .get()
+            json_payload::elements(json, name.parse().ok()?, 1)?.pop()?
         } else {
             let mut reader = serde_json::Deserializer::from_str(json);
             let found = reader.deserialize_map(FieldFinder(name)).ok()??;

@@ -6,6 +6,7 @@ use super::conversion::{ColumnType, Conversion, hex};
 use super::names::{TableNames, quoted};
 use crate::failure::Failure;
 use crate::format::elements::Elements;
+use crate::format::json_payload;
 use crate::format::template::TextTemplate;
 use crate::format::values::{Placeholder, Value, Values};
 
@@ -47,7 +48,7 @@ impl Column {
         if column_type == ColumnType::Scalar(Conversion::Bytes) && self.template.is_payload() {
             return Ok(Some(hex(values.message.payload).into()));
         }
-        let text = match (column_type, self.template.value(values)?) {
+        let text = match (column_type, self.value(values)?) {
             (_, Value::Json("null")) if self.is_key => {
                 return Err(Failure::refused(format!("the value for the key {} is null", self.name)));
             }
@@ -66,6 +67,16 @@ impl Column {
         };
         text.map(Some)
             .map_err(|fault| Failure::refused(format!("the value for the column {} {fault}", self.name)))
+    }
+
+    /// The server takes neither a byte order mark before JSON nor a NUL behind it.
+    fn value<'a>(&'a self, values: &'a Values<'_>) -> Result<Value<'a>, Failure> {
+        let payload = values.message.payload;
+        let is_framed = || json_payload::unframed(payload).len() < payload.trim_ascii_end().len();
+        match (self.template.is_payload() && is_framed()).then(|| values.json_payload()).flatten() {
+            Some(json) => Ok(Value::Text(json.into())),
+            None => self.template.value(values),
+        }
     }
 
     fn likely_type(&self) -> &'static str {

@@ -2,6 +2,5 @@
 
 pub mod settings;
 pub mod chain;
-pub mod limits;
 mod topic;
 mod value;

@@ -9,6 +9,7 @@ use serde::Deserialize;
 use super::chain::output_properties;
 use super::topic::{self, TopicTemplate};
 use super::value::{Payloads, ValueExpression};
+use crate::expression::Expression;
 use crate::failure::{Failure, InvalidSetting};
 use crate::format::elements::Elements;
 use crate::format::values::{Placeholder, Values};
@@ -76,7 +77,11 @@ impl RepublishSettings {
     }
 
     pub(crate) fn needs_names(&self) -> bool {
-        self.topic.needs_names() || self.value.as_ref().is_some_and(ValueExpression::needs_names)
+        self.topic.needs_names() || self.expression().is_some_and(Expression::needs_names)
+    }
+
+    pub(crate) fn expression(&self) -> Option<&Expression> {
+        self.value.as_ref().map(|value| &value.0)
     }
 
     /// Whether an output has the payload of its source.
@@ -97,10 +102,10 @@ impl RepublishSettings {
         let keeps_payload = self.keeps_payload();
         let properties = output_properties(source, &values.context.integration, keeps_payload)?;
         let mut bytes = 0;
-        let mut render = |payloads: Option<Payloads<'_>>| {
+        let mut render = |mut payloads: Option<Payloads<'_>>| {
             self.elements.for_each(values, |values| {
                 let topic = self.topic.render(values)?;
-                let payload: Cow<'_, [u8]> = match payloads {
+                let payload: Cow<'_, [u8]> = match &mut payloads {
                     Some(payload_of) => payload_of(values.element())?.into(),
                     None if keeps_payload => source.payload.into(),
                     None => element_bytes(values)?.into(),

@@ -1,5 +1,6 @@
 //! Applies the topic rules to a message.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use holdfast_node_base::message::Record;
@@ -17,7 +18,7 @@ pub struct RuleRefusal {
     /// Name of the rule.
     pub rule: String,
     /// The cause, without any part of the message.
-    pub cause: &'static str,
+    pub cause: Cow<'static, str>,
 }
 
 /// A set of rules, with the buffers of the thread that applies them.

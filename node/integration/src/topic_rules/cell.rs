@@ -4,8 +4,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use holdfast_node_access::StoredDocument;
+use holdfast_node_base::metrics::topic_rules as metrics;
 
-use super::applier::RuleApplier;
+use super::applier::{RuleApplier, RuleRefusal};
+use super::rule::Refusals;
 use super::rule_set::TopicRules;
 
 /// Only the hub writes it. Workers read it for each message, so it has a cache line of its own.
@@ -35,6 +37,15 @@ impl TopicRuleCell {
         let mut applier = RuleApplier::default();
         applier.follow(self);
         applier
+    }
+
+    /// Counts a message that a rule has refused, for the list of rules and in the metrics. `time` is group time.
+    pub fn count_refusal(&self, refusal: &RuleRefusal, time: u64) {
+        metrics::count_refusal(&refusal.rule);
+        if let Some(rule) = self.get().named(&refusal.rule) {
+            let mut refusals = rule.refusals.lock().unwrap_or_else(PoisonError::into_inner);
+            *refusals = Refusals { count: refusals.count + 1, last: time, cause: refusal.cause.clone() };
+        }
     }
 
     /// Puts the rows of the meta group in force, for the next message of each thread.

@@ -1,13 +1,13 @@
 //! Topic rules: an expiry, the verified sender and a condition for the messages of some topics.
 //!
-//! Every new message passes [`RuleApplier::apply`] before it is stored or routed.
+//! The admission of a new message ends with [`RuleApplier::apply`].
 
 mod cell;
 mod applier;
 mod rule_set;
 mod rule;
 mod requirement;
-mod json_syntax;
+mod duplicate_keys;
 mod properties;
 
 #[cfg(test)]
@@ -17,5 +17,5 @@ pub use applier::{RuleApplier, RuleRefusal};
 pub use cell::TopicRuleCell;
 pub use properties::{AddedProperty, Sender};
 pub use requirement::MESSAGE_WORK_MAX;
-pub use rule::TopicRuleDocument;
+pub use rule::{Refusals, TopicRuleDocument};
 pub use rule_set::TopicRules;

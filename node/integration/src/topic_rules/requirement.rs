@@ -2,16 +2,17 @@
 //!
 //! The unit of work is about one comparison. Work is counted and not timed, so all nodes decide alike.
 
-use std::cell::OnceCell;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::borrow::Cow;
+use std::cell::{Cell, OnceCell};
 
+use cel::IdedExpr;
 use cel::common::ast::{Expr, LiteralValue, operators};
-use cel::{ExecutionError, IdedExpr, Value};
 use regex_syntax::hir::{Hir, HirKind};
 
-use super::json_syntax::JsonSyntax;
+use super::duplicate_keys::has_duplicate_key;
 use crate::batch::Message;
-use crate::condition::{Condition, TYPES, operands};
+use crate::expression::{EvaluationError, Evaluator, Expression, TYPES, operands};
+use crate::format::json_payload;
 
 /// Work of all rules for one message, at most.
 pub const MESSAGE_WORK_MAX: usize = 4_000_000;
@@ -32,18 +33,21 @@ const POSITIONS_MAX: usize = 200;
 /// Positions that count as one unit of work for each byte. Most searches try very few of them.
 const POSITIONS_PER_WORK: usize = 4;
 
+/// Bytes that one evaluation may read and write. The estimates above pay for ordinary ones in advance, and this ends the others.
+const EVALUATION_WORK_MAX: usize = 8 * MESSAGE_WORK_MAX;
+
 const TOO_MUCH_WORK: &str = "`require` needs too many steps for this message";
 
 /// A message, and what all its rules share while they check it.
 pub(super) struct Evaluation<'a> {
     pub(super) message: Message<'a>,
     budget: Budget,
-    syntax: OnceCell<JsonSyntax>,
+    has_duplicate_key: OnceCell<bool>,
 }
 
 impl<'a> Evaluation<'a> {
     pub(super) fn new(message: Message<'a>) -> Self {
-        Self { budget: Budget::new(&message), message, syntax: OnceCell::new() }
+        Self { budget: Budget::new(&message), message, has_duplicate_key: OnceCell::new() }
     }
 
     /// The work of all rules so far.
@@ -51,21 +55,20 @@ impl<'a> Evaluation<'a> {
         self.budget.used()
     }
 
-    /// What the payload is as JSON. Only the first rule that asks pays for the parse.
-    fn json_syntax(&self) -> Result<JsonSyntax, &'static str> {
+    /// Only the first rule that asks pays for the parse.
+    fn has_duplicate_key(&self) -> Result<bool, &'static str> {
         let payload = self.message.payload;
-        let is_parsed = self.syntax.get().is_some();
+        let is_parsed = self.has_duplicate_key.get().is_some();
         if !is_parsed && !self.budget.spend(payload.len() * DECODE_WORK) {
             return Err(TOO_MUCH_WORK);
         }
-        Ok(*self.syntax.get_or_init(|| JsonSyntax::of(payload)))
+        Ok(*self.has_duplicate_key.get_or_init(|| has_duplicate_key(json_payload::unframed(payload))))
     }
 }
 
 /// The work that all rules together do for one message.
 struct Budget {
-    /// It is atomic because the interpreter asks for `Sync`.
-    used: AtomicUsize,
+    used: Cell<usize>,
     max: usize,
 }
 
@@ -73,29 +76,30 @@ impl Budget {
     fn new(message: &Message<'_>) -> Self {
         let bytes = message.topic.len() + message.properties.len() + message.payload.len();
         let max = MESSAGE_WORK_MIN + bytes * BUDGET_PER_BYTE;
-        Self { used: AtomicUsize::new(0), max: max.min(MESSAGE_WORK_MAX) }
+        Self { used: Cell::new(0), max: max.min(MESSAGE_WORK_MAX) }
     }
 
     fn used(&self) -> usize {
-        self.used.load(Ordering::Relaxed).min(self.max)
+        self.used.get().min(self.max)
     }
 
     /// Counts work. Returns whether it may be done.
     fn spend(&self, work: usize) -> bool {
-        self.used.fetch_add(work, Ordering::Relaxed) + work <= self.max
+        self.used.set(self.used.get() + work);
+        self.used.get() <= self.max
     }
 }
 
 /// A checked `require`.
 #[derive(Debug)]
 pub(super) struct Requirement {
-    condition: Condition,
+    pub(super) condition: Expression,
     cost: Cost,
 }
 
 impl Requirement {
     pub(super) fn parse(source: &str) -> Result<Self, String> {
-        let condition = Condition::parse(source).map_err(|invalid| invalid.reason)?;
+        let condition = Expression::parse("require", source, &[]).map_err(|invalid| invalid.reason)?;
         let mut cost = Cost::default();
         cost.add(condition.tree(), &[])?;
         if cost.positions > POSITIONS_MAX {
@@ -107,44 +111,33 @@ impl Requirement {
     }
 
     /// Fails with the cause unless the condition is true. The cause has no part of the payload, because viewers read it.
-    pub(super) fn check(&self, evaluation: &Evaluation<'_>) -> Result<(), &'static str> {
+    pub(super) fn check(&self, evaluation: &Evaluation<'_>) -> Result<(), Cow<'static, str>> {
         let Evaluation { message, budget, .. } = evaluation;
         let cost = &self.cost;
         let payload_bytes = if cost.reads_payload { message.payload.len() } else { 0 };
         if payload_bytes > PAYLOAD_BYTES_MAX {
-            return Err("the payload is larger than the 64 KiB that `require` reads");
+            return Err("the payload is larger than the 64 KiB that `require` reads".into());
         }
         let bytes = message.topic.len() + message.properties.len() + payload_bytes;
         let search_work = cost.positions / POSITIONS_PER_WORK;
         let byte_work = DECODE_WORK + cost.reads + search_work;
         if !budget.spend(START_WORK + cost.nodes * NODE_WORK + bytes * byte_work) {
-            return Err(TOO_MUCH_WORK);
+            return Err(TOO_MUCH_WORK.into());
         }
         let step_work = cost.loop_nodes * NODE_WORK + bytes * cost.loop_reads * (1 + search_work);
-        let result = self.condition.resolve(message, &|| !budget.spend(step_work));
-        match result {
-            // `||` hides an error of its other side.
-            _ if !budget.spend(0) => Err(TOO_MUCH_WORK),
+        let may_iterate = || budget.spend(step_work);
+        let result = Evaluator::new(&self.condition, *message, EVALUATION_WORK_MAX, &may_iterate).condition();
+        Err(match result {
             // The condition has read the last value of the key, and a subscriber may read the first.
-            Ok(Value::Bool(true))
-                if cost.reads_json && evaluation.json_syntax()? == JsonSyntax::DuplicateKey =>
-            {
-                Err("an object in the payload has a duplicate key")
+            Ok(true) if cost.reads_json && evaluation.has_duplicate_key()? => {
+                "an object in the payload has a duplicate key".into()
             }
-            Ok(Value::Bool(true)) => Ok(()),
-            Ok(Value::Bool(false)) => Err("`require` is false"),
-            Ok(_) => Err("`require` is neither true nor false"),
-            Err(ExecutionError::IterationBudgetExceeded { .. }) => Err(TOO_MUCH_WORK),
-            Err(ExecutionError::NoSuchKey(_) | ExecutionError::IndexOutOfBounds(_)) => {
-                Err("the message lacks a field that `require` reads")
-            }
-            Err(_) if cost.reads_json && evaluation.json_syntax()? == JsonSyntax::Invalid => {
-                Err("`require` fails on a payload that is not JSON")
-            }
-            Err(_) => {
-                Err("a value has the wrong type or range for `require`; numbers in a payload are doubles")
-            }
-        }
+            Ok(true) => return Ok(()),
+            Ok(false) => "`require` is false".into(),
+            Err(EvaluationError::Bound(_)) => TOO_MUCH_WORK.into(),
+            Err(EvaluationError::Missing) => "the message lacks a field that `require` reads".into(),
+            Err(error) => format!("`require` fails: {error}").into(),
+        })
     }
 }
 

@@ -1,6 +1,7 @@
 //! One topic rule, as operators write it and as it is in force.
 
-use std::sync::OnceLock;
+use std::borrow::Cow;
+use std::sync::{Mutex, OnceLock};
 
 use holdfast_node_access::{StoredDocument, has_placeholder};
 use holdfast_node_base::characters::has_disallowed;
@@ -77,10 +78,35 @@ impl TopicRuleDocument {
         Ok(())
     }
 
+    fn requirement(&self) -> Option<Requirement> {
+        Requirement::parse(self.require.as_ref()?).ok()
+    }
+
+    /// Whether nodes below feature level 16 could not evaluate its condition.
+    pub fn needs_level_16(&self) -> bool {
+        self.requirement().is_some_and(|requirement| requirement.condition.needs_level_16())
+    }
+
+    /// Sentences about what is valid in its condition, and probably not meant.
+    pub fn warnings(&self) -> Vec<String> {
+        self.requirement().iter().flat_map(|requirement| requirement.condition.warnings()).collect()
+    }
+
     fn expiry_seconds(&self) -> Option<u32> {
         let time = duration(self.expiry.as_deref()?).filter(|time| time.subsec_nanos() == 0)?;
         u32::try_from(time.as_secs()).ok().filter(|seconds| *seconds > 0)
     }
+}
+
+/// The messages that a rule has refused on one node, since the rule changed or the node started.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Refusals {
+    /// Their number.
+    pub count: u64,
+    /// Group time of the last one, ms.
+    pub last: u64,
+    /// Its cause.
+    pub cause: Cow<'static, str>,
 }
 
 /// A rule in force.
@@ -94,6 +120,7 @@ pub(super) struct Rule {
     is_readable: bool,
     /// Compiled at its first use: the hub loads all rules in one turn, and a pattern can take milliseconds.
     requirement: OnceLock<Option<Requirement>>,
+    pub(super) refusals: Mutex<Refusals>,
 }
 
 impl Rule {
@@ -114,6 +141,7 @@ impl Rule {
             document,
             is_readable,
             requirement: OnceLock::new(),
+            refusals: Mutex::default(),
         }
     }
 
@@ -122,14 +150,14 @@ impl Rule {
     }
 
     /// Fails with the cause if the rule refuses a message.
-    pub(super) fn check(&self, evaluation: &Evaluation<'_>) -> Result<(), &'static str> {
+    pub(super) fn check(&self, evaluation: &Evaluation<'_>) -> Result<(), Cow<'static, str>> {
         let message = &evaluation.message;
         let is_deletion = message.retain && message.payload.is_empty();
         if !self.is_readable {
-            return Err(UNREADABLE);
+            return Err(UNREADABLE.into());
         }
         if is_deletion && self.document.deny_delete {
-            return Err("`deny_delete` forbids deleting the retained message");
+            return Err("`deny_delete` forbids deleting the retained message".into());
         }
         let Some(source) = self.document.require.as_ref().filter(|_| !is_deletion) else { return Ok(()) };
         let requirement = self.requirement.get_or_init(|| Requirement::parse(source).ok());

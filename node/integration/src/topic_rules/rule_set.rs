@@ -1,11 +1,12 @@
 //! All topic rules of one time. A change makes a new set.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, PoisonError};
 
 use holdfast_node_access::StoredDocument;
 use holdfast_node_base::topic::Trie;
 
-use super::rule::Rule;
+use super::rule::{Refusals, Rule};
 
 /// The rules, with an index of their filters.
 #[derive(Debug, Default)]
@@ -36,15 +37,26 @@ impl TopicRules {
 
     /// The set of these rows; `None`: it is this one. Unchanged rules keep their compiled conditions.
     pub(super) fn changed_to(&self, rows: &[StoredDocument<'_>]) -> Option<Self> {
-        let known = |row: &StoredDocument<'_>| {
-            let index = self.rules.binary_search_by(|rule| rule.name.as_str().cmp(row.name)).ok()?;
-            Some(&self.rules[index]).filter(|rule| rule.version == row.version)
-        };
+        let known =
+            |row: &StoredDocument<'_>| self.named(row.name).filter(|rule| rule.version == row.version);
         if rows.len() == self.rules.len() && rows.iter().all(|row| known(row).is_some()) {
             return None;
         }
         let rules = rows.iter().map(|row| known(row).cloned().unwrap_or_else(|| Arc::new(Rule::of_row(row))));
         Some(Self::new(rules.collect()))
+    }
+
+    pub(super) fn named(&self, name: &str) -> Option<&Arc<Rule>> {
+        self.rules.binary_search_by(|rule| rule.name.as_str().cmp(name)).ok().map(|index| &self.rules[index])
+    }
+
+    /// The refusals on this node, by the names of the rules that have any.
+    pub fn refusals(&self) -> BTreeMap<&str, Refusals> {
+        let all = self
+            .rules
+            .iter()
+            .map(|rule| (&*rule.name, rule.refusals.lock().unwrap_or_else(PoisonError::into_inner).clone()));
+        all.filter(|(_, refusals)| refusals.count > 0).collect()
     }
 
     /// Replaces `found` with the indexes of the rules for a topic, in rising order.

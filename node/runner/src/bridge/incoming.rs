@@ -6,10 +6,11 @@ use std::time::Duration;
 use holdfast_codec::{
     Ack, AckKind, PacketId, Publish, PublishHead, Qos, ReasonCode, Version, encode_publish,
 };
-use holdfast_node_access::{Action, SecurityContext};
-use holdfast_node_base::characters::{self, Verdict};
-use holdfast_node_base::topic::{delayed, is_reserved};
+use holdfast_node_access::SecurityContext;
+use holdfast_node_base::message::Record;
+use holdfast_node_base::topic::delayed;
 use holdfast_node_channel::OpenedFeed;
+use holdfast_node_ingress::{self as ingress, Entrance, Origin, new_record};
 use holdfast_node_integration::assignment::Assignment;
 use holdfast_node_integration::bridge::mapping::{Mapper, Unmapped, plain_head};
 use holdfast_node_integration::bridge::settings::BridgeSettings;
@@ -71,14 +72,11 @@ impl<'a> Incoming<'a> {
         let refusal = mapped
             .as_ref()
             .ok()
-            .and_then(|head| check_topic(self.local, self.rights.as_ref(), head.topic).err());
+            .and_then(|head| check(self.local, self.rights.as_ref(), head, publish.payload).err());
         let reason = match mapped {
             Err(Unmapped::Loop) => None,
             Err(why) => Some(why.to_string()),
             Ok(_) if refusal.is_some() => refusal,
-            Ok(head) if refuses_characters(self.local, &head, publish.payload) => {
-                Some(format!("its topic or a property {}", characters::REFUSAL))
-            }
             Ok(mut head) => {
                 head.retain &= self.local.retain_available;
                 head.retain = head.retain && retained.accept(retained.pair(head.topic, publish.topic), now);
@@ -131,9 +129,8 @@ impl<'a> Incoming<'a> {
         if ack.reason == ReasonCode::PayloadFormatInvalid {
             // The target would send the same message again without end.
             effects.skipped += 1;
-            effects
-                .failures
-                .push(Failure::refused("dropped a message of the target: a topic rule refuses it"));
+            let reason = ack.reason_string.unwrap_or("refused by a topic rule");
+            effects.failures.push(Failure::refused(format!("dropped a message of the target: {reason}")));
         } else if ack.reason.is_error() && ack.reason != ReasonCode::NotAuthorized {
             let reason = format!("the log cannot accept messages at the moment: {}", ack.reason);
             self.refusal = Some(Failure::unavailable(reason));
@@ -144,23 +141,19 @@ impl<'a> Incoming<'a> {
     }
 }
 
-/// Checks that the bridge may publish to a local topic. The error is the reason that its status shows.
-fn check_topic(local: &OpenedFeed, rights: Option<&SecurityContext>, mut topic: &str) -> Result<(), String> {
+/// Checks a message as its session will. That could only close for a violation, and could not tell the status why it refuses.
+fn check(
+    local: &OpenedFeed,
+    rights: Option<&SecurityContext>,
+    head: &PublishHead<'_>,
+    payload: &[u8],
+) -> Result<(), String> {
+    let mut topic = head.topic;
     if local.delayed_publish && topic.starts_with(delayed::PREFIX) {
         (_, topic) = delayed::parse(topic).map_err(|fault| fault.to_string())?;
     }
-    if is_reserved(topic) {
-        return Err("its local topic is reserved".to_owned());
-    }
-    if rights.is_some_and(|rights| !rights.decide(Action::Publish, topic)) {
-        return Err("the role may not publish to its topic".to_owned());
-    }
-    Ok(())
-}
-
-/// Whether the session would close its connection for a string of this message.
-fn refuses_characters(local: &OpenedFeed, head: &PublishHead<'_>, payload: &[u8]) -> bool {
-    let is_deletion = head.retain && local.retain_available && payload.is_empty();
-    !local.allow_control_characters
-        && characters::check_message(head.topic, head.forward, is_deletion) == Verdict::Refuse
+    let retain = head.retain && local.retain_available;
+    let record = Record { qos: head.qos, retain, properties: head.forward, ..new_record(topic, payload) };
+    let checked = ingress::check(&local.message_limits(), Origin::new(Entrance::Client, rights), record);
+    checked.map(drop).map_err(|rejected| rejected.to_string())
 }

@@ -2,6 +2,7 @@
 
 use holdfast_codec::Qos;
 use holdfast_node_base::message::Record;
+use holdfast_node_ingress::{Admitted, AdmittedEntry, new_record};
 use holdfast_node_integration::bridge::options::{BridgeOptions, Notifications};
 use tokio::sync::watch;
 
@@ -31,22 +32,13 @@ pub(super) async fn publish_changes(
         if options.notifications == Notifications::Off {
             continue;
         }
+        let state = if *is_connected.borrow_and_update() { CONNECTED } else { DISCONNECTED };
         let record = Record {
-            order: Default::default(),
             qos: Qos::AtLeastOnce,
             retain: true,
-            slot: 0,
             publisher: NO_PUBLISHER,
-            epoch: 0,
-            expiry: None,
-            token: None,
-            extension: Default::default(),
-            topic: &options.notification_topic,
-            properties: &[],
-            payload: if *is_connected.borrow_and_update() { CONNECTED } else { DISCONNECTED },
+            ..new_record(&options.notification_topic, state)
         };
-        let mut bytes = Vec::new();
-        record.encode(&mut bytes);
-        run.publish(bytes).await;
+        run.publish(AdmittedEntry::new(run.route(), Admitted::of_broker(record))).await;
     }
 }

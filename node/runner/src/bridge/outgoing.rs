@@ -18,7 +18,7 @@ use holdfast_node_integration::bridge::options::{BridgeOptions, Notifications};
 use holdfast_node_integration::bridge::settings::BridgeSettings;
 use holdfast_node_integration::dead_letter::{DeadLetter, is_own, original};
 use holdfast_node_integration::failure::{Failure, FailureKind};
-use holdfast_node_integration::logged::meets_condition;
+use holdfast_node_integration::logged::ConditionFailure;
 use holdfast_node_integration::row::MessagePosition;
 use holdfast_node_integration::settings::DeadLetterAction;
 
@@ -27,6 +27,7 @@ use super::effects::{Effects, UnsentFlight};
 use super::local_state::{CONNECTED, is_own_state};
 use super::retained::RetainedExchange;
 use super::retries::Retries;
+use crate::feed::check_condition;
 
 /// Bytes that wait for the socket, above which no further message is encoded.
 pub(super) const UNWRITTEN_MAX: usize = 128 * 1024;
@@ -265,11 +266,16 @@ impl<'a> Outgoing<'a> {
             return self.dead_letter(one, failure, attempts, effects);
         }
         let (record, flight) = (one.message.record(), self.unsent(&one));
-        let is_met = meets_condition(&self.assignment.settings, &one.message);
-        if is_met != Ok(true) {
-            effects.failures.extend(is_met.err());
-            effects.skipped += 1;
-            return effects.end_flight(flight);
+        match check_condition(self.assignment, &one.message) {
+            Ok(true) => {}
+            Err(ConditionFailure { failure, is_dead_letter: true }) => {
+                return self.dead_letter(one, failure, 0, effects);
+            }
+            unmet => {
+                effects.failures.extend(unmet.err().map(|error| error.failure));
+                effects.skipped += 1;
+                return effects.end_flight(flight);
+            }
         }
         let mut head = match self.mapper.outgoing(&record) {
             Ok(head) => head,

@@ -20,7 +20,12 @@ pub(super) fn check_code(code: i16, subject: impl std::fmt::Display) -> Result<(
         _ => FailureKind::Misconfigured,
     };
     let reason = format!("Kafka responded with {error} (error {code}) for {subject}");
-    Err(Failure { status: u16::try_from(code).ok(), ..Failure::new(kind, reason) })
+    // The broker's words, which are added to the reason, may have a value of the record.
+    Err(Failure {
+        status: u16::try_from(code).ok(),
+        code: Some(format!("Kafka error {code}")),
+        ..Failure::new(kind, reason)
+    })
 }
 
 /// Whether a partition takes no more batches of this producer id.

@@ -19,7 +19,7 @@ const IDLE_MAX: Duration = Duration::from_secs(3_600);
 /// Metadata is read again after this time, to find new partitions.
 const AGE_MAX: Duration = Duration::from_secs(300);
 /// Time for Kafka to create a topic that a message has chosen. After it the message is refused.
-const CREATION_TIME: Duration = Duration::from_secs(5);
+pub(super) const CREATION_TIME: Duration = Duration::from_secs(5);
 
 struct TopicLeaders {
     /// By partition; at least one.
@@ -94,7 +94,10 @@ impl Metadata {
         if let Err(failure) = check_code(topic.error_code, format_args!("the topic {name}")) {
             let kind = match ResponseError::try_from_code(topic.error_code) {
                 Some(ResponseError::UnknownTopicOrPartition) => self.note_unknown_topic(name),
-                Some(ResponseError::InvalidTopicException) if self.topic_varies => FailureKind::Refused,
+                Some(ResponseError::InvalidTopicException) if self.topic_varies => {
+                    // Each such name is the fault of its own message.
+                    return Err(Failure { kind: FailureKind::Refused, code: None, ..failure });
+                }
                 // Only the messages for this topic wait.
                 _ if self.topic_varies && !self.topics.contains_key(name) => FailureKind::Unclear,
                 _ => self.confined(failure.kind),
@@ -154,9 +157,8 @@ impl Metadata {
 
     pub(super) fn leader(&self, topic: &str, partition: i32) -> Result<&Server, Failure> {
         let id = self.topics.get(topic).and_then(|topic| *topic.leaders.get(partition as usize)?);
-        let missing = || {
-            Failure::unavailable(format!("partition {partition} of the Kafka topic {topic} has no leader"))
-        };
+        let missing =
+            || without_leader(format!("partition {partition} of the Kafka topic {topic} has no leader"));
         id.and_then(|id| self.brokers.get(&id)).ok_or_else(missing)
     }
 }
@@ -171,5 +173,10 @@ pub(super) fn metadata_request<'a>(topics: impl IntoIterator<Item = &'a String>)
 }
 
 fn no_partitions(topic: &str) -> Failure {
-    Failure::unavailable(format!("Kafka reports no partitions for the topic {topic}"))
+    without_leader(format!("Kafka reports no partitions for the topic {topic}"))
+}
+
+/// A topic that Kafka has just created is in this state for a moment.
+fn without_leader(reason: String) -> Failure {
+    Failure { code: Some("no Kafka leader".to_owned()), ..Failure::unavailable(reason) }
 }

@@ -18,18 +18,22 @@ use holdfast_node_integration::format::values::Values;
 use holdfast_node_integration::kafka::records::RecordFormat;
 use holdfast_node_integration::kafka::settings::KafkaSettings;
 use holdfast_node_integration::outcome::Preview;
+use kafka_protocol::ResponseError;
 use tokio::sync::Mutex;
 
 use crate::outbound::Outbound;
 use brokers::Brokers;
 use connection::Connection;
-use metadata::{Metadata, metadata_request};
+use metadata::{CREATION_TIME, Metadata, metadata_request};
 use producer::Producer;
 
 /// Leaders move and idle connections close in a healthy cluster. So a batch is repeated for this time before it fails.
 const RETRY_TIME: Duration = Duration::from_millis(250);
 /// Delay between those repetitions.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// Time for which a test repeats a step while Kafka answers that it is not ready.
+const TEST_RETRY_TIME: Duration = Duration::from_secs(10);
 
 /// A Kafka cluster as a target.
 pub struct KafkaTarget {
@@ -80,14 +84,21 @@ impl KafkaTarget {
         Ok(())
     }
 
-    /// Records the steps for the first server that accepts a connection, or else for the last.
-    pub(crate) async fn test(&self, steps: &mut Steps) -> Result<(), Failure> {
+    /// Records the steps for the first server that accepts a connection, or else for the last. `will_send`: Kafka may create the topic.
+    pub(crate) async fn test(&self, steps: &mut Steps, will_send: bool) -> Result<(), Failure> {
         let mut result = Ok(());
         for server in &self.brokers.bootstrap {
             *steps = Steps::default();
             match self.brokers.open(server, steps).await {
-                Ok(connection) => {
-                    return steps.run("metadata", TIMEOUT_MAX, self.test_metadata(connection)).await;
+                Ok(mut connection) => {
+                    let attempts = async {
+                        let start = Instant::now();
+                        while let Err(failure) = self.test_metadata(&mut connection, will_send).await {
+                            pause_or_fail(failure, start, will_send).await?;
+                        }
+                        Ok(())
+                    };
+                    return steps.run("metadata", TIMEOUT_MAX, attempts).await;
                 }
                 Err(failure) => result = Err(failure),
             }
@@ -95,9 +106,18 @@ impl KafkaTarget {
         result
     }
 
+    /// Sends the message of a test.
+    pub(crate) async fn send_test(&self, batch: Batch<'_>) -> Result<(), Failure> {
+        let start = Instant::now();
+        while let Err(failure) = self.send(batch).await {
+            pause_or_fail(failure, start, true).await?;
+        }
+        Ok(())
+    }
+
     /// Checks that a fixed topic exists, that a producer gets an id, and that each broker is at the address that it advertises.
-    async fn test_metadata(&self, mut connection: Connection) -> Result<(), Failure> {
-        let request = metadata_request(&self.format.fixed_topic()).with_allow_auto_topic_creation(false);
+    async fn test_metadata(&self, connection: &mut Connection, may_create: bool) -> Result<(), Failure> {
+        let request = metadata_request(&self.format.fixed_topic()).with_allow_auto_topic_creation(may_create);
         let mut metadata = Metadata::new(false);
         metadata.update(&request, &connection.call(&request).await?)?;
         if self.is_idempotent {
@@ -112,4 +132,21 @@ impl KafkaTarget {
     pub(crate) fn preview(&self, message: &Message<'_>) -> Result<Preview, Failure> {
         self.format.preview(&Values::new(message, &self.context))
     }
+}
+
+/// Waits for the next attempt of a step of a test that began at `start`, if a run would get past its failure by itself.
+async fn pause_or_fail(failure: Failure, start: Instant, may_create: bool) -> Result<(), Failure> {
+    let is_unknown_topic =
+        failure.status == Some(ResponseError::UnknownTopicOrPartition.code().cast_unsigned());
+    let patience = match failure.kind {
+        _ if is_unknown_topic && may_create => CREATION_TIME,
+        // Without a code the connection has failed.
+        FailureKind::Unavailable if failure.code.is_some() => TEST_RETRY_TIME,
+        _ => Duration::ZERO,
+    };
+    if start.elapsed() >= patience {
+        return Err(failure);
+    }
+    tokio::time::sleep(RETRY_DELAY).await;
+    Ok(())
 }

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_node_base::message::{Extension, ExtensionFields, Generation, Record, Records, Token};
+use holdfast_node_base::message::{Extension, ExtensionFields, Generation, Record, Token};
 use holdfast_node_base::metrics::MessageResult;
 use holdfast_node_channel::demand::DemandIndex;
 use holdfast_node_channel::{ConnectionKey, Event, FeedMessage, FeedRequest};
+use holdfast_node_ingress::{Admitted, AdmittedRecords};
 use holdfast_node_integration::dead_letter::DeadLetter;
 use holdfast_node_integration::failure::{Failure, FailureKind};
 use holdfast_node_integration::row::client_id;
@@ -15,7 +16,7 @@ use holdfast_node_integration::settings::DeadLetterAction;
 
 use super::entries::Entries;
 use super::renderer::{Rendered, Renderer};
-use crate::feed;
+use crate::feed::{self, Selected};
 use crate::run::Run;
 
 /// Size of the outputs at which a batch takes no further message.
@@ -65,9 +66,17 @@ impl<'a> Batch<'a> {
         let generation = self.generations[message.partition.index()];
         let position = message.position();
         let token = |output| generation.token(position.partition, position.offset, output);
-        let Some(message) = feed::select(self.run, renderer.rights.as_ref(), message) else {
-            self.packet_ids.push(packet_id);
-            return Ok(());
+        let message = match feed::select(self.run, renderer.rights.as_ref(), message) {
+            Selected::Send(message) => message,
+            Selected::Skipped => {
+                self.packet_ids.push(packet_id);
+                return Ok(());
+            }
+            Selected::GiveUp(letter) => {
+                self.give_up(letter, token(Generation::LAST_OUTPUT))?;
+                self.finish(packet_id, MessageResult::DeadLetter);
+                return Ok(());
+            }
         };
         let waited = u32::try_from(waited.as_secs()).unwrap_or(u32::MAX);
         let result = if expiry.is_some_and(|seconds| seconds < waited) {
@@ -94,24 +103,28 @@ impl<'a> Batch<'a> {
                 }
             }
         };
-        *self.results.entry(result).or_default() += 1;
-        self.packet_ids.push(packet_id);
+        self.finish(packet_id, result);
         Ok(())
     }
 
-    fn add_outputs(&mut self, outputs: Records<'_>, token: impl Fn(u16) -> Token) {
+    fn finish(&mut self, packet_id: u16, result: MessageResult) {
+        *self.results.entry(result).or_default() += 1;
+        self.packet_ids.push(packet_id);
+    }
+
+    fn add_outputs(&mut self, outputs: &AdmittedRecords, token: impl Fn(u16) -> Token) {
         let names = ExtensionFields { client_id: Some(&self.client_id), ..ExtensionFields::default() };
         let mut block = Vec::new();
-        for (number, output) in (0..).zip(outputs) {
+        for (number, output) in (0..).zip(outputs.iter()) {
             let is_named = self.demand.may_match(output.topic)
                 && self.demand.of_topic(output.topic, &mut Vec::new()).names;
-            let record = Record {
+            let header = Record {
                 publisher: self.run.assignment.publisher,
                 token: Some(token(number)),
                 extension: if is_named { names.encode(&mut block) } else { Extension::default() },
-                ..output
+                ..*output
             };
-            self.entries.push(self.run.context.outbound.shared.route, record);
+            self.entries.push(self.run.route(), output.with_header(header));
             self.outputs += 1;
         }
     }
@@ -124,8 +137,7 @@ impl<'a> Batch<'a> {
         }
         if let Some(bytes) = self.run.encode_dead_letter(letter) {
             let (record, _) = Record::decode(&bytes).expect("it was just encoded");
-            self.entries
-                .push(self.run.context.outbound.shared.route, Record { token: Some(token), ..record });
+            self.entries.push(self.run.route(), Admitted::of_broker(Record { token: Some(token), ..record }));
         }
         Ok(())
     }

@@ -6,12 +6,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use holdfast_node_base::message::{PackedRecords, Record};
+use holdfast_node_base::message::PackedRecords;
 use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_channel::Request;
 use holdfast_node_channel::query::Query;
-use holdfast_node_channel::query::integration::IntegrationQuery;
+use holdfast_node_channel::query::append::{Append, Writer};
 use holdfast_node_channel::query::publish_outcome::PublishOutcome;
+use holdfast_node_ingress::{Admitted, AdmittedEntry};
 use holdfast_node_integration::failure::Failure;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
@@ -24,32 +25,31 @@ const SLOW_COMMIT: Duration = Duration::from_secs(5);
 /// Entries by partition.
 #[derive(Default)]
 pub(super) struct Entries {
-    partitions: BTreeMap<Partition, Vec<PackedRecords>>,
+    partitions: BTreeMap<Partition, Vec<AdmittedEntry>>,
     /// Size of their topics, properties and payloads.
     pub(super) bytes: usize,
 }
 
 impl Entries {
-    pub(super) fn push(&mut self, route: Routing, record: Record<'_>) {
-        let record = Record { slot: route.topic_slot(record.topic), ..record };
-        let partition = route.partition_of_slot(record.slot);
-        let entries =
-            self.partitions.entry(partition).or_insert_with(|| vec![PackedRecords::with_capacity(0)]);
-        let last = entries.last_mut().expect("a partition begins with an entry");
-        let next = last.push(record.entry_flags(), |out| record.encode(out));
+    pub(super) fn push(&mut self, route: Routing, record: Admitted<'_>) {
+        let entries = self.partitions.entry(route.partition(record.topic)).or_default();
+        let next = match entries.last_mut() {
+            Some(last) => last.push(route, record),
+            None => Some(AdmittedEntry::new(route, record)),
+        };
         entries.extend(next);
         self.bytes += record.topic.len() + record.properties.len() + record.payload.len();
     }
 
     pub(super) fn into_records(self) -> Vec<PackedRecords> {
-        self.partitions.into_values().flatten().collect()
+        self.partitions.into_values().flatten().map(AdmittedEntry::into_records).collect()
     }
 
     /// Returns when a majority has all records.
     pub(super) async fn store(&self, run: &Run) {
-        let partitions = self.partitions.iter().map(|(partition, entries)| async move {
-            for records in entries {
-                store_entry(run, *partition, records).await;
+        let partitions = self.partitions.values().map(|entries| async move {
+            for entry in entries {
+                store_entry(run, entry).await;
             }
         });
         join_all(partitions).await;
@@ -57,10 +57,10 @@ impl Entries {
     }
 }
 
-async fn store_entry(run: &Run, partition: Partition, records: &PackedRecords) {
+async fn store_entry(run: &Run, entry: &AdmittedEntry) {
     for failures in 1.. {
         let began = run.now();
-        let failure = propose(run, partition, records.clone()).await.err();
+        let failure = propose(run, entry.clone()).await.err();
         run.assignment.status.request(failure.as_ref().map(|failure| failure.kind), run.now() - began);
         let Some(failure) = failure else { return };
         // Full disks grant their headroom second by second, and publishers wait until this backlog is gone.
@@ -72,10 +72,14 @@ async fn store_entry(run: &Run, partition: Partition, records: &PackedRecords) {
     }
 }
 
-async fn propose(run: &Run, partition: Partition, records: PackedRecords) -> Result<(), Failure> {
+async fn propose(run: &Run, entry: AdmittedEntry) -> Result<(), Failure> {
     let (reply, mut answer) = oneshot::channel();
-    let query = IntegrationQuery::PublishBatch { partition, records, reply };
-    run.context.hub.send_one(Request::Query(Query::Integration(query)));
+    let partition = entry.partition();
+    run.context.hub.send_one(Request::Query(Query::Append(Append {
+        entry,
+        writer: Writer::Republish,
+        reply,
+    })));
     let outcome = loop {
         if let Ok(outcome) = timeout(SLOW_COMMIT, &mut answer).await {
             break outcome;

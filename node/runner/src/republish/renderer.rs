@@ -1,9 +1,10 @@
 //! Turns one message into outputs that may be published. A run, `preview` and `trace` all use it, so they agree.
 
-use holdfast_node_access::{Action, PacketFlags, SecurityContext};
+use holdfast_node_access::SecurityContext;
 use holdfast_node_base::cluster_time::{date_of, group_time};
 use holdfast_node_base::logged_message::LoggedMessage;
-use holdfast_node_base::message::{Record, Records};
+use holdfast_node_base::message::Record;
+use holdfast_node_ingress::{self as ingress, AdmittedRecords, Entrance, Origin, Rejected};
 use holdfast_node_integration::assignment::IntegrationRole;
 use holdfast_node_integration::batch::TargetContext;
 use holdfast_node_integration::failure::Failure;
@@ -23,7 +24,7 @@ const ONLY_DELETES: &str = "it only deletes a retained message";
 /// What an integration makes of a message.
 pub enum Rendered<'a> {
     /// At least one output.
-    Outputs(Records<'a>),
+    Outputs(&'a AdmittedRecords),
     /// Nothing, for this reason.
     Skipped(&'static str),
     /// Nothing, because the message derives from an output of the same integration.
@@ -40,8 +41,8 @@ pub struct Renderer<'a> {
     pub(super) rights: Option<SecurityContext>,
     client_id: String,
     rules: RuleApplier,
-    /// The encoded outputs of the last message.
-    outputs: Vec<u8>,
+    /// The outputs of the last message.
+    outputs: AdmittedRecords,
 }
 
 impl<'a> Renderer<'a> {
@@ -58,7 +59,7 @@ impl<'a> Renderer<'a> {
             rights: role.map(IntegrationRole::context),
             client_id: client_id(&context.integration),
             rules: outbound.shared.topic_rules.applier(),
-            outputs: Vec::new(),
+            outputs: AdmittedRecords::default(),
             context,
         }
     }
@@ -85,24 +86,24 @@ impl<'a> Renderer<'a> {
         let result =
             self.settings.for_each_output(&source, &Values::new(&message, &self.context), |output| {
                 has_output = true;
-                self.outbound.output_limits.check(&output)?;
-                if self.rights.as_ref().is_some_and(|rights| !may_publish(rights, &output)) {
-                    return Err(Failure::refused("the role may not publish to the topic of an output"));
-                }
+                let origin = Origin::new(Entrance::Republish, self.rights.as_ref());
+                let checked =
+                    ingress::check(&self.outbound.message_limits, origin, output).map_err(to_failure)?;
                 if self.rules.work() > work_max {
                     return Err(Failure::refused("the topic rules need too many steps for so many outputs"));
                 }
-                let completed = self.rules.apply(output, sender, date_of(now)).map_err(|refusal| {
+                let admitted = checked.admit(&mut self.rules, sender, date_of(now)).map_err(|refusal| {
+                    let rejected = refusal.into();
                     if self.context.epoch > 0 {
-                        shared.report_rule_refusal(&refusal, sender, None, output.topic, now);
+                        shared.report_rejection(&rejected, sender, None, output.topic, now);
                     }
-                    Failure::refused(refusal.to_string())
+                    to_failure(rejected)
                 })?;
-                completed.encode(&mut self.outputs);
+                self.outputs.push(admitted);
                 Ok(())
             });
         match result {
-            Ok(()) if has_output => Rendered::Outputs(Records::bare(&self.outputs)),
+            Ok(()) if has_output => Rendered::Outputs(&self.outputs),
             Ok(()) => Rendered::Skipped("its list for `each` is empty"),
             Err(_) if is_deletion && !has_output => Rendered::Skipped(ONLY_DELETES),
             Err(failure) => Rendered::Failed(failure),
@@ -110,7 +111,11 @@ impl<'a> Renderer<'a> {
     }
 }
 
-fn may_publish(rights: &SecurityContext, output: &Record<'_>) -> bool {
-    let flags = PacketFlags { qos: output.qos.get(), retain: output.retain };
-    rights.decide(Action::Publish, output.topic) && rights.allows_flags(Action::Publish, output.topic, flags)
+fn to_failure(rejected: Rejected) -> Failure {
+    match rejected {
+        // No output of the integration can pass.
+        Rejected::RetainUnavailable => Failure::misconfigured(rejected.to_string()),
+        Rejected::Rule(refusal) => Failure::refused(refusal.to_string()),
+        _ => Failure::refused(format!("an output is refused: {rejected}")),
+    }
 }

@@ -22,7 +22,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::feed::{self, Feed};
+use crate::feed::{self, Feed, Selected};
 use crate::postgres::PostgresTarget;
 use crate::refusal_streak::counted_publisher;
 use crate::run::{DRAIN_MAX, Run};
@@ -159,19 +159,25 @@ impl Relay<'_> {
         for FeedMessage { packet_id, expiry, message, is_retained, .. } in messages {
             let position = MessageId { partition: message.partition.get(), offset: message.offset };
             let expires_at = expiry.map(|seconds| now + Duration::from_secs(seconds.into()));
-            match feed::select(self.run, self.rights.as_ref(), message) {
-                Some(message) => selected.push(Queued {
-                    publisher: counted_publisher(&message, position, &self.run.assignment.settings.schedule),
-                    evidence: Evidence::Untried,
-                    packet_id,
-                    position,
-                    message,
-                    is_retained,
-                    expires_at,
-                    result: None,
-                }),
-                None => skipped.push(packet_id),
-            }
+            let (message, condition_failure) = match feed::select(self.run, self.rights.as_ref(), message) {
+                Selected::Send(message) => (message, None),
+                Selected::GiveUp(letter) => (letter.message, Some(letter.failure)),
+                Selected::Skipped => {
+                    skipped.push(packet_id);
+                    continue;
+                }
+            };
+            selected.push(Queued {
+                publisher: counted_publisher(&message, position, &self.run.assignment.settings.schedule),
+                evidence: Evidence::Untried,
+                packet_id,
+                position,
+                message,
+                is_retained,
+                expires_at,
+                condition_failure,
+                result: None,
+            });
         }
         self.finish(skipped);
         // The writer may have ended.

@@ -41,6 +41,8 @@ pub(super) struct Queued {
     pub(super) evidence: Evidence,
     pub(super) is_retained: bool,
     pub(super) expires_at: Option<Duration>,
+    /// The failure of `when` that makes it a dead letter.
+    pub(super) condition_failure: Option<Failure>,
     /// The reason why it gets no row. It is counted already.
     pub(super) result: Option<MessageResult>,
 }

@@ -222,6 +222,14 @@ impl<'a> Writer<'a> {
         {
             status.count(*queued.result.insert(MessageResult::Expired), 1);
         }
+        let open = self.queue[..count].iter().enumerate().filter(|(_, queued)| queued.result.is_none());
+        let unmet: Refusals =
+            open.filter_map(|(at, queued)| Some((at, queued.condition_failure.clone()?))).collect();
+        match unmet.first().filter(|_| self.limits.dead_letter == DeadLetterAction::Stop) {
+            Some((0, failure)) => return Ok(Some(Halt::Stop(failure.clone()))),
+            Some((at, _)) => count = *at,
+            None => self.give_up(unmet).await,
+        }
         if self.prober.streak.probe_at.is_some() {
             // One message shows whether the table is repaired.
             let first = self.queue[..count].iter().position(|queued| queued.result.is_none());
@@ -303,7 +311,7 @@ impl<'a> Writer<'a> {
                 letters.push(self.run.dead_letter(DeadLetter {
                     message: queued.message.clone(),
                     failure: failure.clone(),
-                    attempts: 1,
+                    attempts: queued.condition_failure.is_none().into(),
                 }));
             }
             join_all(letters).await;

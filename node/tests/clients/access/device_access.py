@@ -38,7 +38,7 @@ def node(tmp_path_factory):
     config = f"""allow_anonymous = true
 access = {{password_file = "{folder}/users", acl_file = "{folder}/acl"}}
 listeners.ws = "127.0.0.1:0"
-listener.strict = {{kind = "ws", address = "127.0.0.1:0", path = "/mqtt", origins = ["capacitor://localhost", "file://"]}}
+listener.strict = {{kind = "ws", address = "127.0.0.1:0", path = "/mqtt", origins = ["capacitor://localhost", "file://"], header_bytes_max = "16KiB"}}
 """
     with running(folder, config) as broker:
         yield broker
@@ -115,6 +115,14 @@ def test_a_password_that_nobody_verifies_admits_no_foreign_page(tmp_path):
             assert over_websocket(listener(node, "ws"), login=ANN, User_Agent=BROWSER, Origin="https://evil.example") == 0x87
             assert over_websocket(listener(node, "ws"), User_Agent=BROWSER) == 0
             put(node, "roles/any", {})
+
+
+def test_a_listener_can_allow_large_cookies_and_the_refusal_names_its_setting(node):
+    def code(number, size):
+        return over_websocket(listener(node, "ws", number), login=ANN, Cookie="x" * size)
+
+    assert [code(0, 12_000), code(1, 12_000), code(1, 17_000)] == [None, 0, None]
+    refusal(node, "listener.*.header_bytes_max")
 
 
 def test_a_listener_with_path_and_origins_serves_only_those(node):

@@ -273,6 +273,40 @@ def test_the_producer_pauses_as_long_as_a_broker_asks(node, tansu, name):
     assert times[1] - times[0] >= 0.7
 
 
+def test_the_test_waits_for_a_kafka_that_has_just_started_and_for_a_topic_that_it_creates(node, mock, name):
+    settings = {"kind": "kafka", "servers": mock.servers, "topics": [name], "topic": name}
+    mock.fail(INIT_PRODUCER_ID, 14, 14, 14)
+    assert not any(node.steps(name, settings=settings).values())
+    mock.call("topic_set_error", name, 3)
+    assert "error 3" in node.steps(name, settings=settings)["metadata"]
+    creation = threading.Timer(1, mock.call, ("topic_set_error", name, 0))
+    creation.start()
+    steps = node.steps(name, settings=settings, send=True)
+    creation.join()
+    assert "send" in steps and not any(steps.values())
+
+
+def test_records_wait_if_kafka_rejects_all_with_one_code_and_changing_words(node, tansu, name):
+    numbers = itertools.count()
+
+    def reject(key, answer):
+        if key != PRODUCE:
+            return answer
+        # The answer names one partition. Its error code follows the topic, the count of partitions and the index.
+        code_at = answer.index(name.encode()) + len(name) + 5
+        words = b"Timestamp %08d is out of range" % next(numbers)
+        return answer[:code_at] + struct.pack(">hqqq", 32, -1, -1, -1) + b"\1" + bytes([len(words) + 1]) + words + bytes(7)
+
+    save(node, name, tansu)
+    passing, tansu.edit = tansu.edit, reject
+    for _ in range(5):
+        node.publish_all([(f"{name}/a", b"x")])
+    status = node.wait_error(name, "out of range")
+    assert status["messages"]["dead_letter"] <= 1 and len(status["errors"]) == 1
+    tansu.edit = passing
+    node.wait_delivered(name, 4)
+
+
 def test_a_refused_producer_id_fails_the_test_and_is_not_needed_without_idempotence(node, mock, name):
     mock.fail(INIT_PRODUCER_ID, *[31] * 50)
     save(node, name, mock)

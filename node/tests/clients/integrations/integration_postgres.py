@@ -61,6 +61,18 @@ def test_the_example_of_the_manual_fits_the_table_that_the_test_prints(node, db,
     assert ["celsius", "21.5"] in Integration(node, name).post("preview")["requests"][0]["headers"]
 
 
+@pytest.mark.parametrize("action", ["publish", "stop"])
+def test_an_error_of_the_condition_is_a_dead_letter_between_rows_of_framed_json(node, db, name, action):
+    db.sql("CREATE TABLE t (n jsonb)")
+    out = save(node, db, name, when="payload.n > 0", when_error="dead_letter", dead_letter=action)
+    send(node, b'\xef\xbb\xbf{"n": 1}', {"n": "2"}, b'{"n": 3}\0')
+    if action == "stop":
+        node.wait_error(name, "`when` fails")
+    else:
+        out.wait_counts(delivered=2, dead_letter=1)
+    assert db.rows("SELECT n->>'n' FROM t ORDER BY 1") == [("1",), ("3",)][:1 if action == "stop" else 2]
+
+
 @pytest.mark.parametrize("key", [[], ["id"]])
 def test_values_are_converted_to_their_columns_and_stay_text(node, db, name, key):
     db.sql('CREATE TABLE t (id text UNIQUE, "a"";--" text, j jsonb, b bytea, part jsonb, i int, at timestamptz, no bool)')

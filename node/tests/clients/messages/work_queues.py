@@ -12,6 +12,7 @@ import pytest
 import raw as mqtt
 from access_api import add_user, attempt, enter, metric
 from broker import call, holdfast, until
+from integration_api import publish_all
 from tab import Tab, chromium
 
 from cluster import Cluster
@@ -368,6 +369,49 @@ def test_a_refused_job_is_a_dead_letter_whose_retry_reaches_its_subscription_alo
             first = again
     publisher.publish(topic, b"end")
     assert all([client.message().payload, client.message().payload] == [b"job", b"end"] for client in bystanders)
+
+
+def test_a_dead_letter_is_listed_at_once_and_its_retry_ends_the_finding(queue):
+    queue.command("set", queue.share)
+    member = queue.join(0)
+    publish_all(queue.nodes[0], ((f"other/{number % 9}", b"x" * 4_000) for number in range(5_000)))
+    queue.publish(["bad"])
+    refuse(member, member.message())
+    queue.finding("shared_dead_letters")
+    path = f"shared_dead_letters/{queue.share}"
+    [letter] = call(queue.nodes[2], "GET", path)[1]["items"]
+    assert (letter["topic"], letter["retried"]) == (f"{queue.name}/bad", None)
+    assert "refused the message with 0x99" in queue.command("dead-letters", queue.share)
+    watcher = enter(queue.nodes[1], "").subscribe(f"$dead_letter_shared/{queue.share}/#", 1)
+    assert queue.command("retry", queue.share).strip() == "1 sent again"
+    member.acknowledge(mqtt.PUBACK, member.message().packet_id)
+    assert queue.command("retry", queue.share).startswith("0 sent again; 1 retried before")
+    for node in queue.nodes:
+        until(lambda node=node: call(node, "GET", path)[1]["items"][0]["retried"])
+    until(lambda: queue.filter not in str(call(queue.nodes[1], "GET", "health")[1]["findings"]))
+    member.nothing()
+    watcher.nothing()
+    assert call(queue.nodes[2], "GET", "shared_dead_letters/nobody")[0] == 404
+
+
+def test_a_tenant_gets_the_policy_of_the_plain_name_and_keeps_its_dead_letters(own):
+    def listed(share):
+        return [letter["topic"] for letter in call(own, "GET", f"shared_dead_letters/{share}")[1]["items"]]
+
+    holdfast("shared", "set", "eu:crew", "--http", own.http)
+    holdfast("shared", "set", "t:bob:eu:crew", "--ack-timeout", "1s", "--http", own.http)
+    logins = [add_user(own, user, mount_point="t/${user}/") for user in ("ann", "bob")]
+    ann, bob = (enter(own, login[0], login).subscribe("$share/eu:crew/jobs", 1) for login in logins)
+    for login in logins:
+        enter(own, "", login).publish("jobs")
+    job = ann.message()
+    bob.message()
+    assert bob.end() == 0x97
+    refuse(ann, job)
+    assert until(lambda: listed("t:ann:eu:crew")) == ["t/ann/jobs"] and listed("eu:crew") == []
+    holdfast("shared", "retry", "t:ann:eu:crew", "--http", own.http)
+    assert ann.message().topic == "jobs"
+    assert [share["plain_share"] for share in call(own, "GET", "shared_subscriptions")[1]["items"]] == ["eu:crew"]
 
 
 def test_health_and_console_show_absent_members_and_dead_letters(queue):

@@ -10,10 +10,11 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 import raw as mqtt
 from access_api import EVERYTHING, add_user, administer, bearer, enter, granted, metric, put, store
-from broker import call, until
+from broker import call, holdfast, until
 from import_site import run
 from integration_api import running_cluster
 from tab import Tab, chromium
+from target_node import examples
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(120)]
 EXPIRY, RESPONSE_TOPIC, CORRELATION = 2, 8, 9
@@ -177,6 +178,16 @@ def test_the_console_shows_an_answer_as_text_and_the_cause_of_a_timeout(nodes, n
         tab.click("Ask")
         tab.sees("The device is absent")
         assert not tab.faults
+
+
+def test_the_role_of_the_manual_may_answer(own, tmp_path):
+    (tmp_path / "device.json").write_text(examples("rules.md", "json")[0])
+    holdfast("role", "set", "device", "--file", tmp_path / "device.json", "--http", own.http)
+    login = "7", put(own, "users/7", {"roles": ["device"]})["password"]
+    device = enter(own, "pump", login).subscribe("plant/7/command", 1)
+    printed = POOL.submit(holdfast, "request", "plant/7/command", "status", "--timeout", "10s", "--http", own.http)
+    answer(device, take(device), b"running")
+    assert printed.result().strip() == "running"
 
 
 def token(node, admin, **fields):

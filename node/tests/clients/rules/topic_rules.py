@@ -259,8 +259,13 @@ def test_the_console_saves_and_tests_a_rule(nodes):
         tab = Tab(browser, f"http://{nodes[0].http}/", user=None)
         tab.open("rules?new=1").fill({"Name": "form", "Topic filter": "<b>/#", "Expiry": "10m", "Condition": "payload < 5"})
         tab.field("Add the authenticated user (holdfast-user)").check()
+        tab.fill({"Topic": "<b>", "Payload": "7"})
+        tab.click("Test")
+        tab.sees("draft refuses")
         tab.click("Save")
         tab.sees("<b>/#")
+        assert [call(node, "POST", "publish", {"topic": "<b>", "payload": "7"})[0] for node in nodes] == [400] * 3
+        tab.row("form").get_by_role("link", name="3", exact=True).wait_for()
         for payload, text in [("7", "form refuses"), ("4", "holdfast-user: <i>ann")]:
             tab.fill({"Topic": "<b>", "Payload": payload, "User": "<i>ann"})
             tab.click("Test")

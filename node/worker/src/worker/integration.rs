@@ -16,6 +16,7 @@ use holdfast_node_state::session::record::NEVER;
 use super::connection::conn::{PendingConnack, Phase};
 use super::connection::connections::Connections;
 use super::context::awaited::Awaited;
+use super::context::settings::Settings;
 use super::delivery::Delivery;
 use super::delivery::bridge_retained::resend_after_backlog;
 
@@ -41,6 +42,7 @@ pub(crate) fn attach(
         ..Attach::default()
     };
     conn.phase = Phase::Connecting(Box::new(PendingConnack {
+        declines_reasons: false,
         has_will: false,
         version,
         bridge: false,
@@ -168,8 +170,8 @@ impl IntegrationSessions {
 impl FeedConnection {
     /// Sends the events of this turn. `None`: one of the two sides has ended.
     fn flush(&mut self, conns: &mut Connections) -> Option<()> {
-        let (limits, retain_available) = (conns.env.settings.limits, conns.env.settings.retained_available);
-        let allow_control_characters = conns.env.settings.allow_control_characters;
+        let Settings { limits, payload_bytes_max, allow_control_characters, .. } = *conns.env.settings;
+        let retain_available = conns.env.settings.retained_available;
         let delayed_publish = conns.env.settings.delayed_publish;
         let conn = conns.get(self.key).filter(|conn| !conn.is_closing())?;
         let packets = std::mem::take(&mut conn.output);
@@ -184,6 +186,7 @@ impl FeedConnection {
                 limits,
                 retain_available,
                 allow_control_characters,
+                payload_bytes_max,
                 delayed_publish,
                 target,
                 resumed_qos2: flights.map(|flight| flight.packet_id).collect(),

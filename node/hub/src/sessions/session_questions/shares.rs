@@ -3,6 +3,7 @@
 use holdfast_node_api::answer::{FailingMessage, ShareMemberView, SharedSubscription};
 use holdfast_node_api::page::{Page, PageQuery};
 use holdfast_node_base::cluster_time::group_time;
+use holdfast_node_channel::share_policy::share_names;
 use holdfast_node_state::session::Sessions;
 use holdfast_node_state::session::op::ShareWindow;
 use holdfast_node_state::session::record::SessionRecord;
@@ -88,6 +89,7 @@ fn progress(window: &ShareWindow, ends: &[u64]) -> SharedSubscription {
         Some((u16::try_from(at.partition).ok()?, at.next..*ends.get(at.partition as usize)?))
     });
     SharedSubscription {
+        plain_share: share_names(&window.share, report.mount_bytes).nth(1).map(str::to_owned),
         unacknowledged: (window.assignments.len() as u64).saturating_sub(report.free),
         waiting: report.free,
         oldest_waiting_seconds: report.oldest_stamp.filter(|_| !window.assignments.is_empty()).map(age),

@@ -117,4 +117,8 @@ pub struct ShareReport {
     /// The time of the last one.
     #[prost(uint64, optional, tag = "5")]
     pub last_dead_letter: Option<u64>,
+    /// Length of the mount point of its members, with which its Share Name begins. 0 below feature level 16.
+    #[prost(uint32, tag = "6")]
+    #[doc(hidden)]
+    pub mount_bytes: u32,
 }

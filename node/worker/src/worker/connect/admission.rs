@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use holdfast_codec::{ReasonCode, topic_name_valid};
+use holdfast_codec::{Qos, ReasonCode};
 use holdfast_node_access::logins::ProviderReason;
-use holdfast_node_access::{
-    AccessRefusal, Action, PacketFlags, Policy, Principal, Proof, Quotas, Rights, SecurityContext,
-};
+use holdfast_node_access::{AccessRefusal, Policy, Principal, Proof, Quotas, Rights, SecurityContext};
 use holdfast_node_base::characters;
+use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::{Dropped, Limited};
 use holdfast_node_base::topic::is_reserved;
 use holdfast_node_channel::ConnectionKey;
+use holdfast_node_ingress::{self as ingress, Entrance, Origin, Rejected, new_record};
 use holdfast_node_state::session::op::AttachQuotas;
 use holdfast_node_state::session::record::{Will, WillClient};
 
@@ -94,16 +94,19 @@ fn admit_will(
         return Ok(None);
     }
     will.topic.insert_str(0, context.mount_point().unwrap_or_default());
-    if !topic_name_valid(&will.topic, &conns.env.settings.limits) {
+    let qos = Qos::from_u8(will.qos as u8).unwrap_or_default();
+    let record = Record { qos, retain: will.retain, ..new_record(&will.topic, &will.payload) };
+    let origin = Origin { is_own_state: is_bridge_state, ..Origin::new(Entrance::Client, Some(context)) };
+    let rejected = ingress::check(&conns.env.settings.message_limits(), origin, record).err();
+    // It has passed the limits without its mount point.
+    if matches!(rejected, Some(Rejected::Topic { .. } | Rejected::PacketTooLarge(_))) {
         return Err(by_roles(
             ReasonCode::TopicNameInvalid,
             "its will topic is too long with its `mount_point`",
         ));
     }
-    let (client, flags) = (context.principal(), PacketFlags { qos: will.qos as u8, retain: will.retain });
-    if !context.decide(Action::Publish, &will.topic)
-        || !context.allows_flags(Action::Publish, &will.topic, flags)
-    {
+    let client = context.principal();
+    if rejected.is_some() {
         will_refused(conns, key, &client.client_id, client.user.as_deref(), &will.topic);
         if !is_bridge_state && !context.follows_acl_file() && !context.has_first_match() {
             return Err(by_roles(ReasonCode::NotAuthorized, "it may not publish to its will topic"));

@@ -7,15 +7,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_codec::{
     ConnAck, ConnAckProperties, Connect, Property, Qos, RawProperties, ReasonCode, Version, Violation,
-    connect_version, topic_name_valid,
+    connect_version,
 };
 use holdfast_node_access::{Mechanism, Policy};
-use holdfast_node_base::characters::{has_disallowed, has_disallowed_property};
 use holdfast_node_base::fault::Fault;
+use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::topic::{delayed, is_reserved};
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_channel::history::without_position;
+use holdfast_node_ingress::{self as ingress, Entrance, Origin, Rejected, new_record};
 use holdfast_node_integration::bridge::mapping::{CLUSTER_PROPERTY, cluster_property};
 use holdfast_node_integration::row::CLIENT_ID_PREFIX;
 use holdfast_node_session::{
@@ -51,26 +52,28 @@ pub(crate) fn check(
     let Some(will) = &connect.will else { return Ok(()) };
     // Nobody could refuse a delayed will for a quota, and as an ordinary topic it would silently miss its target.
     let is_delayed = settings.delayed_publish && will.topic.starts_with(delayed::PREFIX);
-    if is_delayed || !topic_name_valid(will.topic, &settings.limits) {
+    if is_delayed {
         return Err(ReasonCode::TopicNameInvalid);
     }
-    if !settings.allow_control_characters
-        && (has_disallowed(will.topic) || has_disallowed_property(&will.forward))
-    {
-        return Err(ReasonCode::MalformedPacket);
-    }
-    if will.payload.len() > settings.payload_bytes_max {
-        return Err(if connect.version == Version::V5 {
-            ReasonCode::PacketTooLarge
-        } else {
-            ReasonCode::NotAuthorized
-        });
-    }
-    if will.retain && !settings.retained_available && !is_reserved(will.topic) {
+    let record = Record {
+        qos: will.qos,
+        retain: will.retain,
+        properties: &will.forward,
+        ..new_record(will.topic, will.payload)
+    };
+    match ingress::check(&settings.message_limits(), Origin::new(Entrance::Client, None), record) {
+        Ok(checked) if checked.is_silent() => Err(ReasonCode::MalformedPacket),
+        // Its rules are not known yet. A will for a reserved topic is left out later.
+        Ok(_) | Err(Rejected::Reserved | Rejected::Forbidden | Rejected::Rule(_)) => Ok(()),
+        Err(Rejected::Topic { .. }) => Err(ReasonCode::TopicNameInvalid),
+        Err(Rejected::Characters) => Err(ReasonCode::MalformedPacket),
+        Err(Rejected::PayloadTooLarge(_) | Rejected::PacketTooLarge(_)) if connect.version == Version::V5 => {
+            Err(ReasonCode::PacketTooLarge)
+        }
+        Err(Rejected::PayloadTooLarge(_) | Rejected::PacketTooLarge(_)) => Err(ReasonCode::NotAuthorized),
         // [MQTT-3.2.2-13]
-        return Err(ReasonCode::RetainNotSupported);
+        Err(Rejected::RetainUnavailable) => Err(ReasonCode::RetainNotSupported),
     }
-    Ok(())
 }
 
 /// The operation that commits an accepted CONNECT, and the values for its CONNACK. `peer` is the address of the client.
@@ -110,6 +113,7 @@ pub(crate) fn attach(
     };
     let pending = PendingConnack {
         has_will: connect.will.is_some(),
+        declines_reasons: !properties.request_problem_information,
         version: connect.version,
         bridge: connect.bridge,
         keep_alive,
@@ -207,6 +211,11 @@ pub(crate) fn session(env: &Environment, pending: &mut PendingConnack, attached:
     }
     let mut inbound = Inbound::resume(core, pending.version == Version::V5);
     inbound.has_will = pending.has_will;
+    let mut client = SessionClient::new(pending.bridge, pending.access.take())
+        .with_receive_maximum(pending.receive_maximum)
+        .with_integration(pending.integration.take())
+        .with_mechanism(pending.scram.as_ref().map(|proof| proof.mechanism));
+    client.declines_reasons = pending.declines_reasons;
     Session {
         client_id: core.client_id.as_str().into(),
         publisher: attached.publisher,
@@ -214,10 +223,7 @@ pub(crate) fn session(env: &Environment, pending: &mut PendingConnack, attached:
         epoch: core.epoch,
         incarnation: core.incarnation,
         version: pending.version,
-        client: SessionClient::new(pending.bridge, pending.access.take())
-            .with_receive_maximum(pending.receive_maximum)
-            .with_integration(pending.integration.take())
-            .with_mechanism(pending.scram.as_ref().map(|proof| proof.mechanism)),
+        client,
         packet_max: pending.packet_max,
         lifetime: Lifetime { expiry: core.expiry, resumed: attached.session_present },
         subscriptions: Default::default(),

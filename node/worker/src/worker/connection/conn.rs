@@ -159,6 +159,8 @@ pub struct PendingConnack {
     /// Whether the CONNECT has a will.
     #[doc(hidden)]
     pub has_will: bool,
+    /// Whether Request Problem Information is 0.
+    pub(crate) declines_reasons: bool,
 }
 
 /// The CONNACK of a resumed session, until its subscriptions are in place.

@@ -7,7 +7,6 @@ mod work_lists;
 mod idle_buffers;
 pub(crate) mod conn;
 mod tap;
-mod packet_summary;
 mod connection_index;
 mod slots;
 pub(crate) mod delivery_cutoff;

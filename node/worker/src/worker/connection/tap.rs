@@ -6,8 +6,7 @@ use std::net::SocketAddr;
 
 use holdfast_codec::{Limits, Packet, Side, Version, Violation, decode};
 use holdfast_node_channel::capture::{CaptureWriter, PacketDirection, PacketSummary, RecordedPacket};
-
-use super::packet_summary::summarize;
+use holdfast_node_channel::packet_summary::summarize;
 
 /// Bytes of a payload that are kept.
 const PAYLOAD_BYTES_MAX: usize = 256;

@@ -11,8 +11,9 @@ use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::Limited;
 use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::Routing;
-use holdfast_node_base::strategy::SharedStrategy;
+use holdfast_node_base::strategy::{SharedStrategies, SharedStrategy};
 use holdfast_node_base::topic::bridge_state;
+use holdfast_node_channel::share_policy::share_names;
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::topic_rates::TopicBatch;
 use holdfast_node_channel::{
@@ -148,9 +149,18 @@ impl Environment {
     }
 
     /// The strategy of `$share/name/filter`. A policy wins over the settings.
-    pub(crate) fn strategy_of(&self, share: &str) -> SharedStrategy {
-        let of_policy = self.context.shared.share_policies.get().of(share).and_then(|policy| policy.strategy);
-        of_policy.unwrap_or_else(|| self.settings.shared_strategies.of(share))
+    pub(crate) fn strategy_of(&self, share: &str, mount_bytes: u32) -> SharedStrategy {
+        let SharedStrategies { by_name, default } = &self.settings.shared_strategies;
+        let of_policy = self
+            .context
+            .shared
+            .share_policies
+            .get()
+            .of(share, mount_bytes)
+            .and_then(|policy| policy.strategy);
+        of_policy
+            .or_else(|| share_names(share, mount_bytes).find_map(|name| by_name.get(name).copied()))
+            .unwrap_or(*default)
     }
 
     /// The monotonic clock in whole seconds.

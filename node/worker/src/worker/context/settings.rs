@@ -4,6 +4,7 @@ use holdfast_codec::Limits;
 use holdfast_node_base::events::EventKinds;
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::strategy::SharedStrategies;
+use holdfast_node_ingress::MessageLimits;
 
 /// Settings of a worker.
 #[derive(Clone, Debug)]
@@ -77,6 +78,15 @@ pub struct Settings {
     pub events: EventKinds,
     /// Fault for tests.
     pub fault: Option<Fault>,
+}
+
+impl Settings {
+    #[inline]
+    pub(crate) fn message_limits(&self) -> MessageLimits {
+        let Self { limits: packet, payload_bytes_max, retained_available, allow_control_characters, .. } =
+            *self;
+        MessageLimits { packet, payload_bytes_max, retained_available, allow_control_characters }
+    }
 }
 
 /// Values for tests. Those of a node come from its configuration.

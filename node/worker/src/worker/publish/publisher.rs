@@ -2,15 +2,17 @@
 //! the log, in one batch for each partition and turn.
 
 use holdfast_codec::{AckKind, PacketId, Publish, Qos, ReasonCode, Version, encode_ack};
-use holdfast_node_access::Action;
 use holdfast_node_base::message::{
     ENTRY_BYTES_MAX, EntryFlags, Extension, ExtensionFields, PackedRecords, Record, low_epoch,
 };
 use holdfast_node_base::message::{Order, PathMasks};
 use holdfast_node_base::metrics::{Dropped, Limited};
 use holdfast_node_base::routing::Partition;
+use holdfast_node_base::topic::delayed::DelayFault;
+use holdfast_node_base::topic::is_reserved;
 use holdfast_node_channel::history::without_position;
 use holdfast_node_channel::{ConnectionKey, PublishBatch, Refused, Request};
+use holdfast_node_ingress::{Admitted, Rejected};
 use holdfast_node_integration::topic_rules::RuleApplier;
 use holdfast_node_session::{Ack, DeferredPublish, ReadyAck};
 use holdfast_node_session::{Inbound, UsedPath};
@@ -22,11 +24,14 @@ use super::numbering::Numbering;
 use super::partition_batch::{Admission, PartitionBatch, UnsettledRecord, Waiter};
 use super::paused_results::PausedResults;
 use super::publish_budget::PublishBudget;
-use super::publish_checks::{Handling, check_characters, check_limits, is_unacceptable, report_forbidden};
+use super::publish_checks::{
+    check, check_receive_maximum, check_violation, exceeded_limit, report_forbidden,
+};
 use super::qos0::Qos0Path;
 use super::retained_limits;
 use super::retained_qos0::RetainedQos0;
 use super::rule_pauses::RulePauses;
+use super::topic_rules::write_refusal;
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::close::Close;
 use crate::worker::context::environment::Environment;
@@ -140,28 +145,7 @@ impl Publisher {
         conns.env.counters.message_in(publish.qos);
         let Target { topic: resolved, delay } = resolve_target(conns, key, publish)?;
         let topic = resolved.as_deref().unwrap_or(publish.topic);
-        let verdict = check_characters(conns, key, topic, publish)?;
-        check_limits(conns, key, topic, publish)?;
-        let handling = match Handling::of(verdict, delay) {
-            Ok(handling) => handling,
-            Err(fault) => return self.refuse_delay(conns, key, publish, fault),
-        };
-        if is_unacceptable(conns, key, topic, publish) {
-            return self.refuse_publish(conns, key, publish);
-        }
         let session = conns.open_session(key);
-        // A QoS 2 message that is repeated may be stored already.
-        if let Some(limit) = session.client.refused_by()
-            && !publish.packet_id.is_some_and(|id| session.inbound.is_counted(id.get()))
-        {
-            return self.refuse_limited(conns, key, publish, limit);
-        }
-        if !session.client.may_publish(topic)
-            || !session.client.allows_flags(Action::Publish, topic, publish.qos, publish.retain)
-        {
-            report_forbidden(conns, key, topic)?;
-            return self.refuse_publish(conns, key, publish);
-        }
         let (publisher, epoch) = (session.publisher, low_epoch(session.epoch));
         let properties = without_position(&publish.properties.forward);
         let record = Record {
@@ -178,24 +162,68 @@ impl Publisher {
             properties: &properties,
             payload: publish.payload,
         };
-        if conns.env.context.shared.topic_rules.is_in_use() {
-            return self.publish_under_rules(conns, qos0, key, record, publish, handling);
+        let checked = match check(conns, key, record) {
+            Ok(checked) => checked,
+            Err(rejected) => return self.refuse_rejected(conns, key, publish, topic, delay, &rejected),
+        };
+        check_receive_maximum(conns, key, publish)?;
+        let delay = match delay {
+            None => None,
+            Some(Ok(_)) if checked.is_silent() => {
+                return self.refuse_delay(conns, key, publish, DelayFault::Characters);
+            }
+            Some(Ok(seconds)) => Some(seconds),
+            Some(Err(fault)) => return self.refuse_delay(conns, key, publish, fault),
+        };
+        if let Some(limit) = exceeded_limit(conns, key, publish) {
+            return self.refuse_limited(conns, key, publish, limit);
         }
-        self.publish_accepted(conns, qos0, key, record, publish, handling)
+        match checked.admit_without_rules(&conns.env.context.shared.topic_rules) {
+            Some(message) => self.publish_admitted(conns, qos0, key, message, publish, delay),
+            None => self.publish_under_rules(conns, qos0, key, checked, publish, delay),
+        }
     }
 
-    /// Stores or routes a message that permissions and topic rules allow.
+    /// Answers a PUBLISH whose message has failed a check.
+    #[cold]
+    fn refuse_rejected(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        publish: &Publish<'_>,
+        topic: &str,
+        delay: Option<Result<u32, DelayFault>>,
+        rejected: &Rejected,
+    ) -> Result<(), Close> {
+        check_violation(conns, key, rejected)?;
+        check_receive_maximum(conns, key, publish)?;
+        if let Some(Err(fault)) = delay {
+            return self.refuse_delay(conns, key, publish, fault);
+        }
+        if matches!(rejected, Rejected::PayloadTooLarge(_)) {
+            client_events::message_dropped(conns, key.slot, rejected.dropped(), topic);
+        } else if !is_reserved(topic) {
+            if let Some(limit) = exceeded_limit(conns, key, publish) {
+                return self.refuse_limited(conns, key, publish, limit);
+            }
+            report_forbidden(conns, key, topic)?;
+        }
+        self.refuse_publish(conns, key, publish)
+    }
+
+    /// Stores or routes a message. `delay` is in seconds.
     #[inline(always)]
-    pub(super) fn publish_accepted(
+    pub(super) fn publish_admitted(
         &mut self,
         conns: &mut Connections,
         qos0: &mut Qos0Path<'_>,
         key: ConnectionKey,
-        record: Record<'_>,
+        message: Admitted<'_>,
         publish: &Publish<'_>,
-        handling: Handling,
+        delay: Option<u32>,
     ) -> Result<(), Close> {
-        if let Handling::Delay { seconds } = handling {
+        let record = *message;
+        if let Some(seconds) = delay {
             return self.publish_delayed(conns, key, record, publish, seconds);
         }
         let topic = record.topic;
@@ -208,9 +236,9 @@ impl Publisher {
                 return self.refuse_retained(conns, key, &record, publish, limit);
             }
             conns.open_session(key).inbound.note_retained();
-        }
-        if handling == Handling::DeleteSilently {
-            return self.store(conns, key, Record { extension: Extension::SILENT, ..record }, publish);
+            if record.extension == Extension::SILENT {
+                return self.store(conns, key, record, publish);
+            }
         }
         conns.env.topic_counts.count(&record, conns.env.now.group_time());
         if let Some(topic) = retained_limits::certificate_topic(&conns.env, topic) {
@@ -613,7 +641,10 @@ impl Publisher {
                 Ack::PubAck | Ack::None => AckKind::PubAck,
             };
             let packet_id = PacketId::new(ready.packet_id).expect("QoS 1 and 2 have one");
-            conns.write(key, |out| encode_ack(out, version, kind, packet_id, ready.reason));
+            if ready.reason != ReasonCode::PayloadFormatInvalid || !write_refusal(conns, key, kind, packet_id)
+            {
+                conns.write(key, |out| encode_ack(out, version, kind, packet_id, ready.reason));
+            }
         }
         if was_paused {
             conns.resume_reading(key);

@@ -1,14 +1,13 @@
 //! Topic rules for the messages of clients and bridges.
 
-use holdfast_codec::{Publish, ReasonCode, Version};
+use holdfast_codec::{Ack, AckKind, PacketId, Publish, ReasonCode, Version};
 use holdfast_node_access::logins::ProviderReason;
-use holdfast_node_base::message::Record;
-use holdfast_node_base::metrics::{Dropped, topic_rules};
+use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::ConnectionKey;
+use holdfast_node_ingress::Checked;
 use holdfast_node_integration::topic_rules::{RuleRefusal, Sender};
 use holdfast_node_session::Session;
 
-use super::publish_checks::Handling;
 use super::publisher::Publisher;
 use super::qos0::Qos0Path;
 use super::qos2_inbound::is_repeat;
@@ -24,9 +23,9 @@ impl Publisher {
         conns: &mut Connections,
         qos0: &mut Qos0Path<'_>,
         key: ConnectionKey,
-        record: Record<'_>,
+        checked: Checked<'_>,
         publish: &Publish<'_>,
-        handling: Handling,
+        delay: Option<u32>,
     ) -> Result<(), Close> {
         // The record borrows its new properties from the applier.
         let mut rules = self.topic_rules.take().unwrap_or_default();
@@ -35,20 +34,46 @@ impl Publisher {
         let date = conns.env.date();
         let session = &*conns.open_session(key);
         // The first copy may be stored already, so a newer rule must not refuse the second one.
-        let applied = if is_repeat(session, &record, publish) {
-            Ok(rules.complete(record, sender(session), date))
+        let applied = if is_repeat(session, checked.record(), publish) {
+            Ok(checked.admit_again(&mut rules, sender(session), date))
         } else {
-            rules.apply(record, sender(session), date)
+            checked.admit(&mut rules, sender(session), date)
         };
         let result = match applied {
-            Ok(record) => self.publish_accepted(conns, qos0, key, record, publish, handling),
-            Err(refusal) => report(conns, key, record.topic, &refusal)
-                .and_then(|()| self.refuse_with(conns, key, publish, ReasonCode::PayloadFormatInvalid)),
+            Ok(message) => self.publish_admitted(conns, qos0, key, message, publish, delay),
+            Err(refusal) => report(conns, key, checked.record().topic, &refusal).and_then(|()| {
+                keep_rule_name(conns.open_session(key), publish, &refusal);
+                self.refuse_with(conns, key, publish, ReasonCode::PayloadFormatInvalid)
+            }),
         };
         self.rule_pauses.count(conns, key, rules.work() - work_before);
         self.topic_rules = Some(rules);
         result
     }
+}
+
+/// Keeps the name of a rule for the Reason String, unless the client has declined that [MQTT-3.1.2-29].
+fn keep_rule_name(session: &mut Session, publish: &Publish<'_>, refusal: &RuleRefusal) {
+    if let Some(packet_id) = publish.packet_id
+        && session.version == Version::V5
+        && !session.client.declines_reasons
+    {
+        session.inbound.keep_rule_name(packet_id.get(), refusal.rule.clone());
+    }
+}
+
+/// Writes an acknowledgement that names its rule. `false`: none was kept, or the client has no room for it [MQTT-3.4.2-2].
+#[cold]
+pub(super) fn write_refusal(
+    conns: &mut Connections,
+    key: ConnectionKey,
+    kind: AckKind,
+    packet_id: PacketId,
+) -> bool {
+    let Some(rule) = conns.open_session(key).inbound.take_rule_name(packet_id.get()) else { return false };
+    let reason = format!("refused by topic rule {rule}");
+    let ack = Ack { reason_string: Some(&reason), ..Ack::new(packet_id, ReasonCode::PayloadFormatInvalid) };
+    conns.write_fitting(key, |out| ack.encode(kind, Version::V5, out))
 }
 
 pub(super) fn sender(session: &Session) -> Sender<'_> {
@@ -67,7 +92,7 @@ fn report(
     refusal: &RuleRefusal,
 ) -> Result<(), Close> {
     conns.env.counters.dropped(Dropped::TopicRule);
-    topic_rules::count_refusal(&refusal.rule);
+    conns.env.context.shared.topic_rules.count_refusal(refusal, conns.env.now.group_time());
     if let Some(mut open) = conns.open_at(key.slot) {
         drop_samples::note_with_rule(&mut open, Dropped::TopicRule, topic, |_| Some(refusal.to_string()));
         client_events::add_drops(&mut open, Dropped::TopicRule, 1);

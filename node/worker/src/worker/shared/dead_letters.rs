@@ -9,9 +9,10 @@ use holdfast_node_base::message::Record;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::SHARED_DEAD_LETTERS;
 use holdfast_node_channel::query::Query;
-use holdfast_node_channel::query::integration::IntegrationQuery;
+use holdfast_node_channel::query::append::{Append, Writer};
 use holdfast_node_channel::query::publish_outcome::PublishOutcome;
 use holdfast_node_channel::{MessageOutcome, Request};
+use holdfast_node_ingress::AdmittedEntry;
 use holdfast_node_integration::dead_letter::{DeadLetter, ShareFailure};
 use holdfast_node_integration::failure::{Failure, FailureKind};
 use holdfast_node_state::session::op::{FailedDelivery, FailureCause};
@@ -102,9 +103,8 @@ impl DeadLetters {
         let (reply, outcome) = oneshot::channel();
         self.open_bytes += record.len();
         self.open.insert(from.position, OpenLetter { bytes: record.len(), outcome });
-        env.out
-            .requests
-            .push(Request::Query(Query::Integration(IntegrationQuery::Publish { record, reply })));
+        let entry = AdmittedEntry::of_broker(env.context.route, &record);
+        env.out.requests.push(Request::Query(Query::Append(Append { entry, writer: Writer::Reader, reply })));
         true
     }
 

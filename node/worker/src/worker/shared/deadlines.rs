@@ -50,7 +50,8 @@ impl AckDeadlines {
                 else {
                     continue;
                 };
-                let Some(timeout) = policies.of(share).and_then(|policy| policy.ack_timeout_ms) else {
+                let policy = policies.of(share, session.client.mount_bytes());
+                let Some(timeout) = policy.and_then(|policy| policy.ack_timeout_ms) else {
                     continue;
                 };
                 self.oldest.entry((key, Arc::clone(share))).or_insert_with_key(|membership| {

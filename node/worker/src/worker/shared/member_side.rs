@@ -132,6 +132,7 @@ impl MemberSide {
             epoch: session.epoch,
             needs_records,
             is_clean: session.lifetime.expiry == 0,
+            mount_bytes: session.client.mount_bytes(),
         };
         self.registering.insert((key, Arc::clone(share)));
         send(&mut conns.env, node, ShareMessageKind::Member(member));
@@ -281,7 +282,7 @@ impl MemberSide {
             if flight.exactly_once {
                 followed_by_qos2.insert(Arc::clone(share));
             } else if !followed_by_qos2.contains(share)
-                || env.strategy_of(share) == SharedStrategy::RoundRobin
+                || env.strategy_of(share, session.client.mount_bytes()) == SharedStrategy::RoundRobin
             {
                 ids.push(flight.packet_id);
             }

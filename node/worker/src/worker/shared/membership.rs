@@ -35,6 +35,12 @@ impl SharedSubscription {
         joined: &ShareMember,
         tails: &Tails,
     ) -> bool {
+        // Members below nested mount points, or below none, can name the same subscription. The innermost one counts.
+        if joined.mount_bytes > self.report.mount_bytes {
+            self.report.mount_bytes = joined.mount_bytes;
+            self.dirty = true;
+            self.follow_policy(env);
+        }
         if let Some(at) = self.members.named(&joined.client_id) {
             let member = self.members.get_mut(at);
             if member.epoch > joined.epoch {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use holdfast_log::GroupId;
 use holdfast_node_base::routing::{Partition, Routing};
@@ -163,8 +164,8 @@ impl SharedSubscription {
 
     /// Takes the present policy of its Share Name. Returns whether that has changed anything.
     pub(super) fn follow_policy(&mut self, env: &Environment) -> bool {
-        let policy = env.context.shared.share_policies.get().of(&self.name).copied();
-        let strategy = env.strategy_of(&self.name);
+        let policy = env.context.shared.share_policies.get().of(&self.name, self.report.mount_bytes).copied();
+        let strategy = env.strategy_of(&self.name, self.report.mount_bytes);
         if strategy != self.buckets.as_ref().map_or(SharedStrategy::RoundRobin, |buckets| buckets.strategy) {
             self.buckets = Buckets::new(strategy);
             self.cursor.rewind();
@@ -252,6 +253,8 @@ impl SharedSubscription {
         self.report.free = self.free.len() as u64;
         self.dirty = false;
         self.committed_at = env.now.monotonic;
+        let allows_mount = env.context.shared.allows_level_16.load(Ordering::Acquire);
+        let mount_bytes = if allows_mount { self.report.mount_bytes } else { 0 };
         ShareWindow {
             share: self.name.to_string(),
             next,
@@ -260,7 +263,7 @@ impl SharedSubscription {
             changes_only,
             ahead,
             has_dead_letters: self.policy.is_some(),
-            report: has_details.then(|| Box::new(self.report.clone())),
+            report: has_details.then(|| Box::new(ShareReport { mount_bytes, ..self.report.clone() })),
         }
     }
 

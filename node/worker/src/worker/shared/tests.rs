@@ -102,6 +102,7 @@ fn window(offset: u64) -> ShareWindow {
 
 fn member() -> ShareMember {
     ShareMember {
+        mount_bytes: 0,
         share: SHARE.into(),
         client_id: "diver".into(),
         incarnation: 5,

@@ -6,7 +6,8 @@
 use std::fmt::Display;
 
 use holdfast_codec::{ConnAck, Connect, Packet, Publish, ReasonCode, Subscribe};
-use holdfast_node_channel::capture::PacketSummary;
+
+use crate::capture::PacketSummary;
 
 /// Bytes of a topic or another string that are kept.
 const TEXT_BYTES_MAX: usize = 256;
@@ -14,7 +15,7 @@ const TEXT_BYTES_MAX: usize = 256;
 const LISTED_MAX: usize = 16;
 
 /// The fields that follow from the packet alone.
-pub(super) fn summarize(packet: &Packet<'_>) -> PacketSummary {
+pub fn summarize(packet: &Packet<'_>) -> PacketSummary {
     let mut summary = PacketSummary { kind: packet.kind().name().to_owned(), ..PacketSummary::default() };
     match packet {
         Packet::Connect(connect) => summary.detail = connect_detail(connect),

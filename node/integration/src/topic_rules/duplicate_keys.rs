@@ -5,24 +5,10 @@ use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
-/// What a payload is as JSON.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum JsonSyntax {
-    Valid,
-    /// An object has a key twice. Some parsers take its first value and others its last (RFC 8259, 4).
-    DuplicateKey,
-    Invalid,
-}
-
-impl JsonSyntax {
-    pub(super) fn of(payload: &[u8]) -> Self {
-        match serde_json::from_slice::<UniqueKeys>(payload) {
-            Ok(UniqueKeys) => Self::Valid,
-            // The visitor accepts every type, so it has no other error about data.
-            Err(error) if error.is_data() => Self::DuplicateKey,
-            Err(_) => Self::Invalid,
-        }
-    }
+/// Whether JSON has an object with a key twice. Some parsers take its first value and others its last (RFC 8259, 4).
+pub(super) fn has_duplicate_key(json: &[u8]) -> bool {
+    // The visitor accepts every type, so it has no other error about data.
+    serde_json::from_slice::<UniqueKeys>(json).is_err_and(|error| error.is_data())
 }
 
 /// Any JSON value without a duplicate key. It is its own visitor.
@@ -88,16 +74,16 @@ mod tests {
     #[test]
     fn a_duplicate_key_is_found_at_any_depth_and_in_any_spelling() {
         for (payload, expected) in [
-            (r#"{"a":[null,true,-1,1,0.5,"\n"],"b":{"a":1},"A":1}"#, JsonSyntax::Valid),
-            (r#"[{"a":1},{"a":1}]"#, JsonSyntax::Valid),
-            (r#"{"a":500,"a":50}"#, JsonSyntax::DuplicateKey),
-            (r#"{"a":500,"\u0061":50}"#, JsonSyntax::DuplicateKey),
-            (r#"[{"b":{"a":1,"a":1}}]"#, JsonSyntax::DuplicateKey),
-            ("ON", JsonSyntax::Invalid),
-            ("", JsonSyntax::Invalid),
-            (&"[".repeat(9_000), JsonSyntax::Invalid),
+            (r#"{"a":[null,true,-1,1,0.5,"\n"],"b":{"a":1},"A":1}"#, false),
+            (r#"[{"a":1},{"a":1}]"#, false),
+            (r#"{"a":500,"a":50}"#, true),
+            (r#"{"a":500,"\u0061":50}"#, true),
+            (r#"[{"b":{"a":1,"a":1}}]"#, true),
+            ("ON", false),
+            ("", false),
+            (&"[".repeat(9_000), false),
         ] {
-            assert_eq!(JsonSyntax::of(payload.as_bytes()), expected, "{payload}");
+            assert_eq!(has_duplicate_key(payload.as_bytes()), expected, "{payload}");
         }
     }
 }
