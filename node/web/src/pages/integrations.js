@@ -17,6 +17,7 @@ const COLUMNS = [
   {
     title: 'Integration',
     width: 180,
+    fit: ({ name }) => name,
     cell: ({ name }) => html`<a class="ink" href=${link('integrations', name)} data-row><b>${name}</b></a>`,
   },
   {

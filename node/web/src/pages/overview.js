@@ -24,6 +24,7 @@ const SUBJECT_PAGES = {
   client_id_conflict: 'clients',
   client_reconnecting: 'clients',
   integration_failing: 'integrations',
+  integration_when_errors: 'integrations',
   messages_dropped: 'drops',
   shared_member_slow: 'clients',
 };

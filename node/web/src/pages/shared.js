@@ -29,6 +29,7 @@ const COLUMNS = [
   {
     title: 'Name',
     width: 110,
+    fit: (one) => one.share,
     cell: (one) => html`<a class="ink" href=${linkHere({ name: fullFilter(one) })} data-row><b>${one.share}</b></a>`,
   },
   { title: 'Topic filter', kind: 'mono', cell: (one) => one.filter },
@@ -38,9 +39,8 @@ const COLUMNS = [
   { title: 'Oldest', width: 80, kind: 'right secondary', cell: (one) => oldest(one) },
   { title: 'Dead letters', width: 100, kind: 'right secondary', cell: (one) => html`<${Amount} value=${one.dead_letters} />` },
 ];
-const LETTER_COLUMNS = [{ title: 'Topic', kind: 'mono', cell: ({ topic }) => topic.split('/').slice(2).join('/') }];
 const CHARTS = [
-  { name: 'behind', label: 'Backlog', unit: 'messages', color: 'warn' },
+  { name: 'waiting', label: 'Waiting', unit: 'messages', color: 'warn' },
   { name: 'unacknowledged', label: 'Unacknowledged', unit: 'messages' },
 ];
 const MEMBER_COLUMNS = [
@@ -101,12 +101,7 @@ function Subscriptions({ query }) {
           </section>`}
         ${selected &&
         html`<${Allowed} key=${selected.share} least="payloads">
-          <${DeadLetters}
-            title="Dead letters of ${selected.share}"
-            filter=${`$dead_letter_shared/${selected.share}/#`}
-            retryPath=${path`shared_dead_letters/${selected.share}/retry`}
-            before=${LETTER_COLUMNS}
-          />
+          <${DeadLetters} title="Dead letters of ${selected.share}" target=${path`shared_dead_letters/${selected.share}`} />
         <//>`}
       </div>
       ${selected && html`<${Members} key=${query.name} name=${query.name} share=${selected} onReset=${list.reload} />`}
@@ -132,9 +127,8 @@ function Members({ name, share, onReset }) {
         ['Unacknowledged', count(share.unacknowledged, 'message')],
         ['Retrying', count(share.failing, 'message')],
         ['Oldest message', oldest(share)],
-        ['Backlog', `${number(share.behind)}, including other topics`],
         ['Dispatcher', html`<${NodeName} id=${share.node} />`],
-        ['Policy', html`<${PolicySummary} name=${share.share} />`],
+        ['Policy', html`<${PolicySummary} name=${share.share} plainName=${share.plain_share} />`],
       ]}
     />
     <${Table} label="Members" columns=${MEMBER_COLUMNS} items=${share.members} />

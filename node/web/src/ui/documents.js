@@ -35,6 +35,7 @@ export function Documents({ target, noun, plural = `${noun}s`, sentence, columns
     {
       title: capital(noun),
       width: 150,
+      fit: (one) => one.name,
       cell: (one) => html`<a class="ink" href=${address({ name: one.name })} data-row><b>${one.name}</b></a>`,
     },
     ...columns,

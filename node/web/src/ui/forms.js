@@ -146,12 +146,14 @@ export function Dialog({ label, onClose, children }) {
   return html`<dialog ref=${element} aria-label=${label} onClose=${onClose ?? open}>${children}</dialog>`;
 }
 
-/** As `send`, but asks first if a change of access has warnings, or closes many connections. */
+/** As `send`, but asks first if a change has warnings, or closes many connections. */
 export async function sendConfirmed(method, target, body, version) {
   const [, path] = /^access\/(.*)/.exec(target) ?? [];
   // Without a preview the request itself gets the error.
   const check = (route) => path && send('POST', `access/${route}`, { path, body }).catch(() => null);
-  const [preview, doubts] = await Promise.all([check('preview'), check('warnings')]);
+  const isIntegration = method === 'PUT' && target.startsWith('integrations/');
+  const warnings = isIntegration ? send('POST', `${target}/warnings`, { settings: body }).catch(() => null) : check('warnings');
+  const [preview, doubts] = await Promise.all([check('preview'), warnings]);
   if (doubts?.warnings.length && !(await confirmWarnings(doubts.warnings))) throw new Error('you cancelled the change');
   if (preview?.many && !(await confirmClosing(preview.connections))) throw new Error('you cancelled the change');
   return send(method, target, body, version);

@@ -9,12 +9,16 @@ import { Loaded, State } from './states.js';
 const SPARE_ROWS = 8;
 /** Distance from the end at which the next page is asked for. */
 const AHEAD_PX = 1200;
+/** Width of a character of a name, and the least width of a column that shares the rest. */
+const CHARACTER_PX = 8;
+const REST_PX = 140;
 
 /**
  * @typedef {object} Column
  * @property {any} [title] Without it the column holds actions.
  * @property {(item: any) => any} cell An element with `data-row` in it opens the row.
  * @property {number} [width] In px. Columns without it share the rest.
+ * @property {(item: any) => string} [fit] The text of a cell. The column grows for it, as far as the others leave room.
  * @property {string} [kind] Classes: `right`, `mono`, `soft`; `optional` goes on a tablet, `essential` stays on a phone,
  *   and `secondary` goes there although it is the last.
  * @property {any} [footer]
@@ -38,16 +42,25 @@ function useWindow(body, rowHeight, isWindowed) {
   return isWindowed ? [first, first + rows] : [0, Infinity];
 }
 
-/** Renders again when the table is in the document and when the window changes: a detail spans the visible columns. */
-function useWindowWidth(isWanted) {
-  const [, setWidth] = useState(0);
+/** Renders again when the table is in the document and when the window or the columns change: details and names follow its width. */
+function useWindowWidth(isWanted, columnCount) {
+  const [, setWidth] = useState('');
   useLayoutEffect(() => {
     if (!isWanted) return;
-    const measure = () => setWidth(innerWidth);
+    const measure = () => setWidth(`${innerWidth} ${columnCount}`);
     measure();
     addEventListener('resize', measure);
     return () => removeEventListener('resize', measure);
-  }, [isWanted]);
+  }, [isWanted, columnCount]);
+}
+
+/** @type {(column: Column, columns: Column[], items: any[], tableWidth: number) => number | undefined} */
+function widthOf(column, columns, items, tableWidth) {
+  const { width, fit } = column;
+  if (!fit) return width;
+  const longest = items.reduce((length, item) => Math.max(length, fit(item).length), 0);
+  const room = columns.reduce((rest, other) => (other === column ? rest : rest - (other.width ?? REST_PX)), tableWidth);
+  return Math.max(width, Math.min((longest + 2) * CHARACTER_PX, room));
 }
 
 function openRow({ target, currentTarget }) {
@@ -68,10 +81,11 @@ export function Table({ label, columns: all, items, keyOf, isSelected, detail, r
   const columns = all.filter(Boolean);
   const body = useRef();
   const [first, end] = useWindow(body, rowHeight, Boolean(rowHeight)).map((index) => Math.min(index, items.length));
-  useWindowWidth(Boolean(detail));
+  useWindowWidth(Boolean(detail) || columns.some(({ fit }) => fit), columns.length);
   const isNearEnd = rowHeight ? (items.length - end) * rowHeight < AHEAD_PX : items.length < SPARE_ROWS;
   useEffect(() => void (isNearEnd && onNearEnd?.()), [isNearEnd, items]);
 
+  const sized = columns.map((column) => ({ ...column, width: widthOf(column, columns, items, body.current?.offsetWidth ?? 0) }));
   const head = ({ title, width, kind }) =>
     html`<th scope="col" class=${kind?.replace('mono', '')} style=${{ width: width && `${width}px` }}>
       ${title ?? html`<span class="unseen">Actions</span>`}
@@ -95,7 +109,7 @@ export function Table({ label, columns: all, items, keyOf, isSelected, detail, r
     aria-rowcount=${rowHeight && -1}
     style=${rowHeight && { '--row': `${rowHeight}px` }}
   >
-    <thead><tr aria-rowindex=${rowHeight && 1}>${columns.map(head)}</tr></thead>
+    <thead><tr aria-rowindex=${rowHeight && 1}>${sized.map(head)}</tr></thead>
     <tbody ref=${body}>${spacer(first)}${items.slice(first, end).map(row)}${spacer(items.length - end)}</tbody>
     ${columns.some(({ footer }) => footer) &&
       html`<tfoot><tr>${columns.map(({ footer, kind }) => html`<td class=${kind}>${footer}</td>`)}</tr></tfoot>`}

@@ -1,26 +1,28 @@
 /** Messages that an integration or a shared subscription has given up. They stay in the log, also after they were sent again. */
 import { useState } from 'preact/hooks';
 import { get, send } from 'lib/api.js';
-import { count, moment } from 'lib/format.js';
+import { capital, count, moment } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { useList } from 'lib/list.js';
 import { latest } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
-import { fromBase64, preview } from 'lib/payload.js';
+import { fromBase64 } from 'lib/payload.js';
 import { needs } from 'ui/controls.js';
-import { Facts, Payload } from 'ui/details.js';
-import { ActionError, Confirm, useAction } from 'ui/forms.js';
+import { Age, Facts, Payload } from 'ui/details.js';
+import { ActionError, Check, Confirm, useAction } from 'ui/forms.js';
 import { Loaded, Notice } from 'ui/states.js';
 import { List } from 'ui/table.js';
 
-/** `filter` matches them, and `retryPath` is the route that sends them again. `before` are columns before the payload. */
-export function DeadLetters({ filter, retryPath, before = [], title = 'Dead letters' }) {
-  const list = useList('messages', { filter, from: 'first' }, latest.value);
+/** `target` is the route of their list. */
+export function DeadLetters({ target, title = 'Dead letters' }) {
+  const [showsRetried, setShowsRetried] = useState(true);
+  const list = useList(target, showsRetried ? {} : { skip_retried: true }, latest.value);
   const [opened, setOpened] = useState(null);
   const [isAsked, setAsked] = useState(false);
   const [result, setResult] = useState(null);
   const { run, error } = useAction();
-  const retry = (range) => send('POST', retryPath, range).then(setResult);
+  const retry = (range) => send('POST', `${target}/retry`, range).then(setResult).then(list.reload);
+  const items = list.data?.items ?? [];
   const time = ({ time: at, position }) =>
     html`<button
       class="link soft right"
@@ -36,24 +38,29 @@ export function DeadLetters({ filter, retryPath, before = [], title = 'Dead lett
     </button>`;
   const columns = [
     { title: 'Time', width: 150, cell: time },
-    ...before,
-    { title: 'Payload', kind: 'mono', cell: ({ payload }) => preview(fromBase64(payload)) },
+    { title: 'Topic', width: 150, fit: ({ topic }) => topic.slice(0, 32), kind: 'mono essential', cell: ({ topic }) => topic },
+    { title: 'Error', cell: ({ error: text }) => html`<span title=${text}>${capital(text)}</span>` },
+    { title: 'Retried', width: 84, kind: 'right soft', cell: ({ retried }) => (retried ? html`<${Age} at=${retried} suffix=" ago" />` : 'no') },
     { width: 96, kind: 'right', cell: again },
   ];
   return html`<section>
     <div class="row">
       <h2>${title}</h2>
-      ${list.data?.items.length > 0 &&
-        html`<button class="small end" ...${needs('admin')} onClick=${() => setAsked(true)}>Send all again</button>`}
+      <div class="end actions">
+        ${(!showsRetried || items.some((one) => one.retried)) &&
+          html`<${Check} label="Hide retried" checked=${!showsRetried} onChange=${() => setShowsRetried(!showsRetried)} />`}
+        ${(list.data?.next_cursor || items.some((one) => !one.retried)) &&
+          html`<button class="small" ...${needs('admin')} onClick=${() => setAsked(true)}>Send all again</button>`}
+      </div>
     </div>
     ${isAsked &&
       html`<${Confirm} action="Send them" onConfirm=${() => retry({})} onClose=${setAsked}>
-        All dead letters in the log are sent again, including those that you have already retried.
+        All dead letters that have not been retried yet are sent again.
       <//>`}
     <${ActionError} error=${error} />
     ${result &&
       html`<${Notice} level="good" role="status" title="${count(result.retried, 'message')} queued.">
-        Dead letters stay in this list.
+        A message that fails again becomes a new dead letter.
       <//>`}
     <${List}
       label="Dead letters"

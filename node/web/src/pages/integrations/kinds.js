@@ -4,7 +4,13 @@ const half = true;
 const required = true;
 const IN_SECRETS = 'A file in access.secrets_dir.';
 const WHEN = { path: 'when', label: 'Condition', placeholder: 'payload.c > 30', hint: 'Optional. Only messages that match this CEL expression are sent.' };
-const TOPICS = [{ path: 'topics', label: 'Topic filters', as: 'lines', rows: 2, placeholder: 'kelp/#', hint: 'One per line.' }, WHEN];
+const WHEN_ERROR = {
+  path: 'when_error',
+  label: 'If the condition fails with an error',
+  when: (settings) => settings.when,
+  options: [['', 'Skip the message'], ['dead_letter', 'Make a dead letter']],
+};
+const TOPICS = [{ path: 'topics', label: 'Topic filters', as: 'lines', rows: 2, placeholder: 'kelp/#', hint: 'One per line.' }, WHEN, WHEN_ERROR];
 const EACH = { path: 'each', label: 'List of readings', placeholder: '${payload.readings}', hint: 'Optional. Each element is stored by itself, as ${item}.' };
 const pairs = (path, label, ...example) => ({ path, label, as: 'pairs', options: [example] });
 const url = (placeholder) => ({ path: 'url', label: 'URL', placeholder, required });
@@ -115,6 +121,7 @@ export const KINDS = {
       { path: 'tls_version_min', label: 'Lowest TLS version', half, when: isMqtts, options: [['', '1.2'], '1.3'] },
       { path: 'alpn', label: 'ALPN protocol', half, when: isMqtts },
       WHEN,
+      WHEN_ERROR,
       { path: 'fallback_servers', label: 'Fallback brokers', as: 'lines', rows: 2, hint: 'Optional. One URL per line.' },
       { path: 'round_robin', label: 'Stay with a fallback broker until it fails', as: 'flag', when: (settings) => settings.fallback_servers },
       { path: 'mqtt_version', label: 'MQTT version', as: 'number', half, options: [['', '5.0'], ['4', '3.1.1'], ['3', '3.1']] },

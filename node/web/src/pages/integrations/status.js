@@ -3,7 +3,7 @@ import { useState } from 'preact/hooks';
 import { get, may, path, send } from 'lib/api.js';
 import { bytes, capital, count, duration, number, timeOfDay } from 'lib/format.js';
 import { html } from 'lib/html.js';
-import { latest } from 'lib/live.js';
+import { health, latest } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
 import { linkHere } from 'lib/router.js';
 import { needs } from 'ui/controls.js';
@@ -53,6 +53,7 @@ export function Integration({ name }) {
   const toggle = settings?.paused ? 'resume' : 'pause';
   const editable =
     settings?.source === 'file' ? { disabled: true, title: 'This integration is defined in a file. Edit that file to change it.' } : needs('admin');
+  const whenErrors = health.value?.findings.some(({ code, subject }) => code === 'integration_when_errors' && subject === name);
   const gap = ({ partition, from, to, time }) =>
     html`<${Notice} level="bad" title="Messages were lost.">
       Retention deleted offsets ${number(from)} to ${number(
@@ -63,6 +64,7 @@ export function Integration({ name }) {
     <p class="sentence">${sentence(status)}</p>
     <${ActionError} error=${error} />
     ${status.gaps.slice(-3).map(gap)}
+    ${whenErrors && html`<${Notice} level="warn" title="The condition keeps failing.">The last errors say why, and the preview shows the messages.<//>`}
     ${asked &&
       html`<${Question} key=${asked.action} ...${asked} target=${target} command=${command} onClose=${() => setAsked(null)} />`}
     <div class="columns">
@@ -76,7 +78,7 @@ export function Integration({ name }) {
         </section>
         <${Trials} kind=${settings.kind} read=${() => ({ name })} />
         <${Allowed} least="payloads">
-          <${DeadLetters} filter=${`$dead_letter/${name}`} retryPath=${path`integrations/${name}/dead_letters/retry`} />
+          <${DeadLetters} target=${`${target}/dead_letters`} />
         <//>
       </div>
       <${Figures} settings=${settings} status=${status} onSkip=${() => setAsked({ action: 'skip', message: status.oldest })} />
@@ -122,7 +124,7 @@ function Question({ action, message, target, command, onClose }) {
   <//>`;
 }
 
-function Figures({ settings, status: { node, lag, oldest, messages }, onSkip }) {
+function Figures({ settings, status: { node, lag, oldest, messages, when_errors: whenErrors }, onSkip }) {
   const kind = KINDS[settings.kind];
   const url = settings.url ?? settings.server;
   const setting = (name) => [
@@ -133,6 +135,7 @@ function Figures({ settings, status: { node, lag, oldest, messages }, onSkip }) 
     ['Kind', kind.label],
     ['URL', url && html`<${TargetUrl} url=${url} />`],
     ...TARGET_FIELDS.map(setting).filter(([label]) => label),
+    ['Condition', settings.when && html`<code>${settings.when}</code>`],
     ['Publish to', settings.publish && html`<code>${settings.publish.topic}</code>`],
     ['Value', settings.publish?.value && html`<code>${settings.publish.value}</code>`],
     ['Events', settings.events?.join(', ')],
@@ -149,6 +152,7 @@ function Figures({ settings, status: { node, lag, oldest, messages }, onSkip }) 
     ],
   ];
   const results = Object.entries(RESULTS).map(([name, label]) => [label, html`<${Amount} value=${messages[name]} />`]);
+  if (settings.when || whenErrors) results.push(['Errors of the condition', html`<${Amount} value=${whenErrors} />`]);
   return html`<div>
     <section><h2>Target</h2><${Facts} apart facts=${target} /></section>
     <section><h2>Lag</h2><${Facts} apart facts=${behind} /></section>

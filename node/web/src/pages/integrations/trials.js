@@ -48,11 +48,12 @@ function Test({ ok, node, steps }) {
 }
 
 function Preview({ requests, matching: { qos0, qos1, qos2 } }) {
-  function request({ topic, error, destination, key, headers = [], body, body_base64: encoded }, at) {
+  function request({ topic, error, skipped, destination, key, headers = [], body, body_base64: encoded }, at) {
     const head = [destination, key && `key: ${key}`, ...headers.map((header) => header.join(': '))].filter(Boolean).join('\n');
+    const content = body ?? (encoded ? `base64: ${encoded}` : '');
     return html`<details open=${at === 0}>
-      <summary><code>${topic}</code> ${error && html`<span class="bad">would be a dead letter</span>`}</summary>
-      <pre tabindex="0">${error ?? `${head}\n\n${body ?? (encoded ? `base64: ${encoded}` : '')}`}</pre>
+      <summary><code>${topic}</code> ${error && html`<span class="bad">would be ${skipped ? 'skipped' : 'a dead letter'}</span>`}</summary>
+      <pre tabindex="0">${[error ?? head, content].filter(Boolean).join('\n\n')}</pre>
     </details>`;
   }
   return html`

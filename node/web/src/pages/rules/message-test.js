@@ -1,4 +1,4 @@
-/** Shows what the stored topic rules would do with a message. */
+/** Shows what the stored topic rules, or one that is not saved yet, would do with a message. */
 import { useState } from 'preact/hooks';
 import { may, send } from 'lib/api.js';
 import { capital } from 'lib/format.js';
@@ -8,35 +8,38 @@ import { Notice } from 'ui/states.js';
 
 /** @typedef {{rules: string[], refusal: ?string, expiry_seconds: ?number, user_properties: Record<string, string>[]}} Result */
 
-export function MessageTest() {
+/** @param {{readRule?: () => object}} props */
+export function MessageTest({ readRule }) {
   const [result, setResult] = useState(/** @type {?Result} */ (null));
   if (!may('operator')) return null;
   /** @param {Record<string, string>} values */
   async function test({ topic, payload, retain, user, client }) {
     setResult(null);
     const message = { topic, payload, retain: Boolean(retain) };
-    setResult(await send('POST', 'access/topic_rule_test', { message, user: user || null, client_id: client || null }));
+    const question = { message, user: user || null, client_id: client || null, rule: readRule?.() };
+    setResult(await send('POST', 'access/topic_rule_test', question));
   }
   return html`<${Form} action="Test" onSubmit=${test}>
-    <h2>Test a message</h2>
-    <${Field} label="Topic" name="topic" hint="Nothing is published." required />
+    <h2>${readRule ? 'Try this rule' : 'Test a message'}</h2>
+    <${Field} label="Topic" name="topic" hint=${readRule ? 'Nothing is saved or published.' : 'Nothing is published.'} required />
     <${Field} label="Payload" name="payload" rows="3" />
     <div class="fields">
       <${Field} label="User" name="user" />
       <${Field} label="Client id" name="client" />
     </div>
     <${Check} label="Retain" name="retain" />
-    ${result && html`<${Outcome} ...${result} />`}
+    ${result && html`<${Outcome} ...${result} isDraft=${Boolean(readRule)} />`}
   <//>`;
 }
 
-/** @param {Result} result */
-function Outcome({ rules, refusal, expiry_seconds: expiry, user_properties: properties }) {
+/** @param {Result & {isDraft: boolean}} result */
+function Outcome({ rules, refusal, expiry_seconds: expiry, user_properties: properties, isDraft }) {
   if (refusal) return html`<${Notice} level="bad" role="status" title="Refused.">${capital(refusal)}.<//>`;
+  if (isDraft && !rules.length) return html`<${Notice} level="warn" role="status" title="Not checked.">The filter does not match this topic.<//>`;
   const lines = properties.map(({ name, value }) => `${name}: ${value}`);
   if (expiry) lines.unshift(`expiry: ${expiry}s`);
   return html`
-    <${Notice} level="good" role="status" title="Accepted.">Matching rules: ${rules.join(', ') || 'none'}.<//>
+    <${Notice} level="good" role="status" title="Accepted.">${isDraft ? '' : `Matching rules: ${rules.join(', ') || 'none'}.`}<//>
     ${lines.length > 0 && html`<pre>${lines.join('\n')}</pre>`}
   `;
 }

@@ -1,5 +1,11 @@
 /** Topic rules: an expiry, the verified sender and a condition for the messages of some topics. */
+import { useRef } from 'preact/hooks';
+import { get } from 'lib/api.js';
+import { number } from 'lib/format.js';
 import { html } from 'lib/html.js';
+import { latest } from 'lib/live.js';
+import { useLoad } from 'lib/load.js';
+import { Age } from 'ui/details.js';
 import { DocumentEditor, Documents } from 'ui/documents.js';
 import { Check, Field } from 'ui/forms.js';
 import { State } from 'ui/states.js';
@@ -7,6 +13,7 @@ import { Title } from 'ui/title.js';
 import { MessageTest } from './message-test.js';
 
 /** @typedef {{filter?: string, expiry?: string, add?: string[], require?: string, deny_delete?: boolean}} Rule */
+/** @typedef {{name: string, count: number, last: string, cause: string}} Refusals */
 
 const PROPERTIES = {
   user: 'Add the authenticated user (holdfast-user)',
@@ -31,19 +38,31 @@ const COLUMNS = [
   { title: 'Effect', kind: 'secondary', cell: effects },
 ];
 
-export const TopicRules = () => html`
-  <div class="title"><${Title}>Topic rules<//></div>
-  <${Documents}
-    target="access/topic_rules"
-    noun="rule"
-    sentence=${html`All matching rules apply to a new message. See <a href="#/drops/topic_rule">whose messages they refuse</a>.`}
-    columns=${COLUMNS}
-    Editor=${Editor}
-    empty=${html`<${State} title="There are no rules yet" text="A rule checks messages, lets them expire, or names their sender." />`}
-  >
-    <${MessageTest} />
-  <//>
-`;
+/** @param {{refusals?: Refusals}} props */
+function Refused({ refusals }) {
+  if (!refusals) return html`<span class="soft">none</span>`;
+  return html`<a href="#/drops/topic_rule" title=${refusals.cause}>${number(refusals.count)}</a>
+    <span class="soft"> · <${Age} at=${refusals.last} suffix=" ago" /></span>`;
+}
+
+export function TopicRules() {
+  const { data } = useLoad(() => get('access/topic_rule_refusals'), [], latest.value);
+  /** @type {(rule: {name: string}) => unknown} */
+  const refused = ({ name }) => data && html`<${Refused} refusals=${data.items.find((/** @type {Refusals} */ one) => one.name === name)} />`;
+  return html`
+    <div class="title"><${Title}>Topic rules<//></div>
+    <${Documents}
+      target="access/topic_rules"
+      noun="rule"
+      sentence=${html`All matching rules apply to a new message. See <a href="#/drops/topic_rule">whose messages they refuse</a>.`}
+      columns=${[...COLUMNS, { title: 'Refused', width: 124, kind: 'essential', cell: refused }]}
+      Editor=${Editor}
+      empty=${html`<${State} title="There are no rules yet" text="A rule checks messages, lets them expire, or names their sender." />`}
+    >
+      <${MessageTest} />
+    <//>
+  `;
+}
 
 /** @param {Record<string, string>} values */
 const read = (values) => ({
@@ -57,13 +76,15 @@ const read = (values) => ({
 /** @param {{stored: Rule}} props */
 function Editor(props) {
   const { stored } = props;
+  const frame = useRef();
+  const readRule = () => read(Object.fromEntries(new FormData(frame.current.querySelector('form'))));
   const properties = Object.entries(PROPERTIES).map(
     ([name, label]) => html`<${Check} label=${label} name=${name} initial=${stored.add?.includes(name)} />`,
   );
   const removal = stored.add
     ? 'Unless another rule adds properties, publishers can then forge the sender.'
     : 'Stored messages stay as they are.';
-  return html`<${DocumentEditor} ...${props} read=${read} removal=${removal}>
+  const form = html`<${DocumentEditor} ...${props} read=${read} removal=${removal}>
     <${Field} label="Topic filter" name="filter" initial=${stored.filter} hint="Such as plant/+/command." required />
     <${Field}
       label="Expiry"
@@ -81,4 +102,5 @@ function Editor(props) {
     />
     <${Check} label="Refuse the deletion of retained messages" name="deny_delete" initial=${stored.deny_delete} />
   <//>`;
+  return html`<div ref=${frame}><section>${form}</section><section><${MessageTest} readRule=${readRule} /></section></div>`;
 }

@@ -35,7 +35,7 @@ export const Policies = () => html`
     target="shared_policies"
     noun="policy"
     plural="policies"
-    sentence="A policy applies to every $share/NAME/FILTER with its name."
+    sentence="A policy applies to every $share/NAME/FILTER with its name, also below a mount point."
     columns=${COLUMNS}
     Editor=${Editor}
     empty=${html`<${State} title="There are no policies yet" text="Without one, members have no deadline and there are no dead letters." />`}
@@ -80,15 +80,18 @@ function Editor(props) {
 }
 
 /**
- * The policy of a share name in a few words, as a link to its form.
- * @param {{name: string}} props
+ * The policy of a share name in a few words, as a link to its form. Below a mount point that of `plainName` may apply.
+ * @param {{name: string, plainName?: string}} props
  */
-export function PolicySummary({ name }) {
-  const { data } = useLoad(() => get('shared_policies', { prefix: name, limit: 1 }), [name]);
+export function PolicySummary({ name: ownName, plainName }) {
+  /** @type {(name?: string) => Promise<Policy | undefined>} */
+  const find = async (name) => (name ? (await get('shared_policies', { prefix: name, limit: 1 })).items.find((one) => one.name === name) : undefined);
+  const { data } = useLoad(async () => ({ policy: (await find(ownName)) ?? (await find(plainName)) }), [ownName, plainName]);
   if (!data) return null;
   /** @type {Policy | undefined} */
-  const policy = data.items[0];
-  if (policy?.name !== name) return html`<a href=${link('shared', 'policies')}>none</a>`;
+  const policy = data.policy;
+  if (!policy) return html`<a href=${link('shared', 'policies')}>none</a>`;
+  const { name } = policy;
   const { ack_timeout: deadline, attempts_max: attempts, strategy } = policy;
   const parts = [deadline && `${deadline} deadline`, attempts && count(attempts, 'attempt'), strategy].filter(Boolean);
   return html`<a href=${link('shared', 'policies', { name })}>${parts.join(', ') || 'dead letters only'}</a>`;
