@@ -9,7 +9,7 @@ use holdfast_node_integration::topic_rules::RuleRefusal;
 pub enum Rejected {
     /// It is no Topic Name within the limits.
     #[error(
-        "a topic must have from 1 to {bytes_max} bytes, no wildcard, and at most {levels_max} levels (mqtt.topic_levels_max)"
+        "the topic is empty, has a wildcard, or is too long: it may have {bytes_max} bytes and {levels_max} levels (mqtt.topic_levels_max)"
     )]
     Topic {
         /// The limit of its length.

@@ -176,7 +176,8 @@ pub fn owner(topic: &str) -> Option<&str> {
 pub fn encode_retry_mark(dead_letter: &LoggedMessage) -> Vec<u8> {
     let mut bytes = Vec::new();
     let payload = &dead_letter.offset.to_be_bytes();
-    Record { retain: false, publisher: 0, payload, ..dead_letter.record().silent_deletion() }
+    // The letter of a republish integration has a token, for which the log would take the mark for its repeat.
+    Record { retain: false, publisher: 0, token: None, payload, ..dead_letter.record().silent_deletion() }
         .encode(&mut bytes);
     bytes
 }

@@ -93,9 +93,19 @@ pub(super) struct Decision {
 }
 
 async fn test(State(api): Shared, question: Body<Question>) -> Result<Json<Decision>, Problem> {
-    let question = checked_body(question)?;
+    let mut question = checked_body(question)?;
     if question.qos.is_some_and(|qos| qos > 2) {
         return Err(Problem::bad_request("`qos` must be 0, 1 or 2".to_owned()));
+    }
+    let is_delayed =
+        api.node.get()?.config.mqtt.delayed_publish && question.topic.starts_with(delayed::PREFIX);
+    if is_delayed && matches!(question.action, ActionName::Publish) {
+        match delayed::parse(&question.topic) {
+            Ok((_, target)) => question.topic = target.to_owned(),
+            Err(fault) => {
+                return Ok(Json(Decision { refusal: Some(fault.to_string()), ..Decision::default() }));
+            }
+        }
     }
     let policy = api.ask(|reply| Query::Policy { reply }).await?;
     let policy = policy.unwrap_or_else(|| Arc::new(Policy::new(Arc::default(), Stored::default())));
@@ -136,7 +146,7 @@ fn decide_by_roles(
 ) -> Result<Decision, Problem> {
     let Question { user, client_id, common_name, address, .. } = question;
     let client = Names { user: user.as_deref(), client_id, common_name: common_name.as_deref() };
-    let explain = |action, topic, flags| {
+    let explain = |action, topic: &str, flags| {
         let found = explain_at(roles, client, *address, action, topic, flags)
             .map_err(|fault| Problem::bad_request(fault.to_string()))?;
         let (role, rule) = found.by.map_or((None, None), |(role, rule)| (Some(role), rule));
@@ -151,7 +161,6 @@ fn decide_by_roles(
     if matches!(question.action, ActionName::Subscribe) {
         return explain(Action::Subscribe, &question.topic, None);
     }
-    let topic = target(config, &question.topic);
     let names = roles.iter().map(|(name, _)| name.clone()).filter(|name| !name.is_empty()).collect();
     let rights = match roles.iter().find(|(name, _)| name.is_empty()).map(|(_, own)| StoredRole::new(own, 0))
     {
@@ -173,17 +182,21 @@ fn decide_by_roles(
         Ok(context) => context,
         Err(refusal) => {
             let refusal = Some(format!("the client may not connect: {refusal}"));
-            return Ok(Decision { allowed: false, refusal, ..explain(Action::Publish, topic, None)? });
+            return Ok(Decision {
+                allowed: false,
+                refusal,
+                ..explain(Action::Publish, &question.topic, None)?
+            });
         }
     };
     let (flags, result) = check_message(&context, config, question);
-    Ok(explain(Action::Publish, topic, Some(flags))?.with_result(result))
+    Ok(explain(Action::Publish, &whole_topic(&context, &question.topic), Some(flags))?.with_result(result))
 }
 
-/// The topic whose rules apply to a message.
-fn target<'a>(config: &Config, topic: &'a str) -> &'a str {
-    let is_delayed = config.mqtt.delayed_publish && topic.starts_with(delayed::PREFIX);
-    is_delayed.then(|| delayed::parse(topic).ok()).flatten().map_or(topic, |(_, target)| target)
+/// Operators name the whole topic, or the one that the client writes below its mount point.
+fn whole_topic(context: &SecurityContext, topic: &str) -> String {
+    let missing = context.mount_point().filter(|prefix| !topic.starts_with(prefix) && !is_reserved(topic));
+    [missing.unwrap_or_default(), topic].concat()
 }
 
 /// Asks the admission. Returns the flags of the first message that it allows, or else those of the first that it refuses.
@@ -192,10 +205,7 @@ fn check_message(
     config: &Config,
     question: &Question,
 ) -> (PacketFlags, Result<(), Rejected>) {
-    let topic = target(config, &question.topic);
-    // Operators name the whole topic, or the one that the client writes.
-    let missing = context.mount_point().filter(|prefix| !topic.starts_with(prefix) && !is_reserved(topic));
-    let topic = [missing.unwrap_or_default(), topic].concat();
+    let topic = whole_topic(context, &question.topic);
     let is_own_state = config.mqtt.bridge_states
         && context.mount_point().is_none()
         && bridge_state::client_id(&topic) == Some(&question.client_id);

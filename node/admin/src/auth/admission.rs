@@ -25,13 +25,15 @@ use crate::http::problem::Problem;
 const OVERVIEW: [&str; 2] = ["/api/v1/cluster", "/api/v1/health"];
 
 /// Routes whose handlers apply topic roles. A token with topic roles may use no others.
-const WITH_TOPIC_ACCESS: [&str; 6] = [
+const WITH_TOPIC_ACCESS: [&str; 8] = [
+    "/api/v1/integrations/{name}/dead_letters",
     "/api/v1/messages",
     "/api/v1/messages/live",
     "/api/v1/messages/{partition}/{offset}",
     "/api/v1/messages/{partition}/{offset}/payload",
     "/api/v1/publish",
     "/api/v1/request",
+    "/api/v1/shared_dead_letters/{name}",
 ];
 /// Time that a scrape of the metrics waits for the hub.
 const SCRAPE_WAIT: Duration = Duration::from_millis(500);

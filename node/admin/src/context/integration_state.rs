@@ -26,6 +26,9 @@ pub struct IntegrationSetup {
     pub differing: Mutex<Vec<u64>>,
     /// Whether the first check has ended.
     pub checked: AtomicBool,
+    /// Held during a retry of dead letters, so that the next one sees its marks.
+    #[doc(hidden)]
+    pub retry_turn: tokio::sync::Mutex<()>,
 }
 
 /// Digest of the settings in each file, by the name of the integration. `None`: the file is invalid.

@@ -9,7 +9,7 @@ use axum::extract::State;
 use axum::http::Method;
 use axum::{Extension, Json};
 use holdfast_codec::{Property, RawProperties};
-use holdfast_node_access::Action;
+use holdfast_node_access::{Action, SecurityContext};
 use holdfast_node_api::rights::ADMIN;
 use holdfast_node_base::cluster_time;
 use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage};
@@ -227,13 +227,8 @@ async fn preview(
     let role = IntegrationRole::of(&context.integration, &settings, policy);
     let role = role.map_err(|reason| InvalidSetting::new("role", reason))?;
     let rights = role.as_ref().map(IntegrationRole::context);
-    let selects = |message: &LoggedMessage| {
-        let record = message.record();
-        is_wanted(&settings, &record)
-            && meets_condition(&settings, message) != Ok(false)
-            && rights.as_ref().is_none_or(|own| own.decide(Action::Subscribe, record.topic))
-    };
-    let mut newest = Newest { selects: &selects, messages: BTreeMap::new() };
+    let mut newest =
+        Newest { settings: &settings, rights, messages: BTreeMap::new(), failed: BTreeMap::new() };
     tokio::time::timeout(SEARCH_MAX, search_log(&api, &settings, &mut newest)).await.unwrap_or(Ok(()))?;
     let [qos0, qos1, qos2] = sample(&api, &settings, &mut newest).await?;
     let messages: Vec<_> = newest.messages.values().map(for_target).collect();
@@ -252,27 +247,18 @@ async fn preview(
             newest.messages.values().map(|message| preview_outputs(renderer.render(message, None))).collect()
         }
     };
-    let mut requests = Vec::new();
-    for (message, rendered) in newest.messages.values().zip(rendered) {
-        let record = message.record();
-        let shown = |preview, error, skipped| PreviewedMessage {
-            preview,
-            topic: record.topic.to_owned(),
+    let rendered =
+        messages.iter().zip(rendered).flat_map(|(message, all)| std::iter::repeat(message).zip(all));
+    let requests = rendered.map(|(message, rendered)| {
+        let error = rendered.as_ref().err().map(|failure| failure.reason.clone());
+        PreviewedMessage {
+            preview: rendered.unwrap_or_default(),
+            topic: message.topic.to_owned(),
             error,
-            skipped,
-        };
-        match meets_condition(&settings, message) {
-            Err(error) => requests.push(shown(
-                Preview::of_body(record.payload),
-                Some(error.failure.reason),
-                !error.is_dead_letter,
-            )),
-            Ok(_) => requests.extend(rendered.into_iter().map(|rendered| match rendered {
-                Ok(preview) => shown(preview, None, false),
-                Err(failure) => shown(Preview::default(), Some(failure.reason), false),
-            })),
+            skipped: false,
         }
-    }
+    });
+    let requests = requests.chain(std::mem::take(&mut newest.failed).into_values()).collect();
     let matching = MatchingRates { qos0, qos1, qos2 };
     Ok(Json(IntegrationPreview { requests, messages: messages.len(), matching }))
 }
@@ -301,18 +287,40 @@ fn preview_outputs(rendered: Rendered<'_>) -> Vec<Result<Preview, Failure>> {
 
 /// The newest messages that an integration would get.
 struct Newest<'a> {
-    selects: &'a (dyn Fn(&LoggedMessage) -> bool + Sync),
+    settings: &'a IntegrationSettings,
+    rights: Option<SecurityContext>,
     messages: BTreeMap<HistoryPosition, LoggedMessage>,
+    /// Those for which `when` fails. They are apart, so that they hide no message that would be sent.
+    failed: BTreeMap<HistoryPosition, PreviewedMessage>,
 }
 
 impl Newest<'_> {
     fn add(&mut self, message: LoggedMessage) {
-        if (self.selects)(&message) {
-            self.messages.insert(message.position(), message);
+        let (record, position) = (message.record(), message.position());
+        let is_allowed = self.rights.as_ref().is_none_or(|own| own.decide(Action::Subscribe, record.topic));
+        if !is_allowed || !is_wanted(self.settings, &record) {
+            return;
         }
-        if self.messages.len() > SHOWN_MAX {
-            self.messages.pop_first();
+        match meets_condition(self.settings, &message) {
+            Ok(false) => {}
+            Ok(true) => keep_newest(&mut self.messages, position, message),
+            Err(error) => {
+                let shown = PreviewedMessage {
+                    preview: Preview::of_body(record.payload),
+                    topic: record.topic.to_owned(),
+                    error: Some(error.failure.reason),
+                    skipped: !error.is_dead_letter,
+                };
+                keep_newest(&mut self.failed, position, shown);
+            }
         }
+    }
+}
+
+fn keep_newest<T>(kept: &mut BTreeMap<HistoryPosition, T>, position: HistoryPosition, item: T) {
+    kept.insert(position, item);
+    if kept.len() > SHOWN_MAX {
+        kept.pop_first();
     }
 }
 

@@ -48,8 +48,9 @@ pub(crate) struct RetryRange {
 #[derive(Serialize, ToSchema)]
 pub(crate) struct Retried {
     retried: usize,
-    /// Those that were left out, because they were retried before.
-    skipped: usize,
+    /// Those that were left out, because they were retried before. It is omitted if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    skipped: Option<usize>,
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -206,6 +207,7 @@ impl ApiState {
         RetryRange { positions, again }: RetryRange,
         encode: impl Fn(&LoggedMessage) -> Option<Vec<u8>>,
     ) -> Result<Retried, Problem> {
+        let _turn = self.integrations.retry_turn.lock().await;
         let shared = self.shared().await?;
         let bounds =
             self.ask(|reply| Query::Status(StatusQuery::LogBounds { hold: Vec::new(), reply })).await?;
@@ -217,13 +219,13 @@ impl ApiState {
             bytes_max: 1 << 20,
             ..self.dead_letter_query(HistoryFilter::topics(&filter), from, 1_024)
         };
-        let mut result = Retried { retried: 0, skipped: 0 };
+        let mut result = Retried { retried: 0, skipped: None };
         loop {
             let page = self.read(|reply| HistoryRequest::Page(Box::new(query.clone()), reply)).await?;
             let (mut retries, mut marks) = (Vec::new(), Vec::new());
             for letter in page.messages.iter().filter(|letter| positions.contains(&letter.position())) {
                 if !again && page.retried.contains_key(&(letter.partition, letter.offset)) {
-                    result.skipped += 1;
+                    *result.skipped.get_or_insert(0) += 1;
                 } else if let Some(retry) = encode(letter) {
                     retries.push(retry);
                     marks.extend(

@@ -166,13 +166,15 @@ impl Number<'_> {
 
     /// Rounded to so many places after the point, a half away from zero.
     pub(super) fn rounded(self, places: u8) -> Self {
-        let scale = 10f64.powi(places.into());
-        let scaled = self.double() * scale;
+        // The point is moved in the digits, because 1.005 * 100 is a little less than 100.5.
+        let shifted = |number: f64, places: i16| format!("{number}e{places}").parse().unwrap_or(number);
+        let scaled: f64 = shifted(self.double(), places.into());
         // Such a number has no digits there.
         if self.integer().is_some() || scaled.abs() >= EXACT_MAX {
             return self;
         }
-        Self::Double(scaled.round() / scale)
+        // The sum turns -0 into 0.
+        Self::Double(shifted(scaled.round() + 0.0, -i16::from(places)))
     }
 
     /// The result of `string()`.

@@ -40,7 +40,12 @@ fn assert_results(cases: &[(&str, &str, &str)]) {
 #[test]
 fn the_examples_of_the_manual_have_their_results() {
     let (_, table) = include_str!("../../../../docs/conditions.md").split_once("| example |").unwrap();
-    let rows: Vec<Vec<_>> = table.lines().skip(2).take_while(|line| !line.is_empty()).map(|line| line.split(" | ").collect()).collect();
+    let rows: Vec<Vec<_>> = table
+        .lines()
+        .skip(2)
+        .take_while(|line| !line.is_empty())
+        .map(|line| line.split(" | ").collect())
+        .collect();
     assert!(rows.len() > 10);
     for row in rows {
         for example in row[0].split('`').skip(1).step_by(2) {
@@ -108,6 +113,8 @@ fn whole_literals_mix_with_the_numbers_of_a_payload() {
             "-21.46",
             "[-21,-21.5,21.46,3,3]",
         ),
+        ("payload.map(n, round(n, 2))", "[1.005, 0.285, 2.675, -1.005, 1e-7]", "[1.01,0.29,2.68,-1.01,0]"),
+        ("string(round(payload))", "-0.4", "0"),
         ("payload.split(',').map(part, part.trim())", " a, b,", r#"["a","b",""]"#),
         ("(payload + '\u{e4}').split('')", "a", "[\"a\",\"\u{e4}\"]"),
     ]);
@@ -337,7 +344,7 @@ fn generated_expressions_have_the_results_of_the_library() {
     context.add_variable_from_value("qos", 1);
     let mut generator = Generator(1);
     let mut results = 0;
-    for _ in 0..6_000 {
+    for _ in 0..10_000 {
         let source = generator.source(3);
         let Ok(expression) = Expression::parse("when", &source, &[]) else { continue };
         let expected = match context.resolve(expression.tree()) {

@@ -38,7 +38,8 @@ def node(tmp_path_factory):
     config = f"""allow_anonymous = true
 access = {{password_file = "{folder}/users", acl_file = "{folder}/acl"}}
 listeners.ws = "127.0.0.1:0"
-listener.strict = {{kind = "ws", address = "127.0.0.1:0", path = "/mqtt", origins = ["capacitor://localhost", "file://"], header_bytes_max = "16KiB"}}
+listener.strict = {{kind = "ws", address = "127.0.0.1:0", path = "/mqtt", origins = ["capacitor://localhost", "file://"]}}
+listener.wide = {{kind = "ws", address = "127.0.0.1:0", header_bytes_max = "16KiB"}}
 """
     with running(folder, config) as broker:
         yield broker
@@ -121,7 +122,7 @@ def test_a_listener_can_allow_large_cookies_and_the_refusal_names_its_setting(no
     def code(number, size):
         return over_websocket(listener(node, "ws", number), login=ANN, Cookie="x" * size)
 
-    assert [code(0, 12_000), code(1, 12_000), code(1, 17_000)] == [None, 0, None]
+    assert [code(0, 12_000), code(2, 12_000), code(2, 17_000)] == [None, 0, None]
     refusal(node, "listener.*.header_bytes_max")
 
 

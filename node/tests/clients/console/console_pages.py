@@ -281,7 +281,8 @@ def test_an_integration_is_tried_saved_and_operated_from_its_page(tab, farm, nam
         farm.api("POST", "publish", {"topic": name, "payload": "poison"})
         tab.click("Resume")
         expect(tab.page.get_by_role("table", name="Last errors")).to_contain_text("400")
-        tab.row("poison").click()
+        tab.page.get_by_role("table", name="Dead letters").get_by_text(name, exact=True).click()
+        tab.sees("poison")
         tab.sees(f"topic{name}")
         target.script = lambda request: 200
         tab.click("Send again")

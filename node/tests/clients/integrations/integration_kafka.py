@@ -293,9 +293,9 @@ def test_records_wait_if_kafka_rejects_all_with_one_code_and_changing_words(node
         if key != PRODUCE:
             return answer
         # The answer names one partition. Its error code follows the topic, the count of partitions and the index.
-        code_at = answer.index(name.encode()) + len(name) + 5
+        code_at = answer.index(name.encode()) + len(name) + 8
         words = b"Timestamp %08d is out of range" % next(numbers)
-        return answer[:code_at] + struct.pack(">hqqq", 32, -1, -1, -1) + b"\1" + bytes([len(words) + 1]) + words + bytes(7)
+        return answer[:code_at] + struct.pack(">hqqqih", 32, -1, -1, -1, 0, len(words)) + words + bytes(4)
 
     save(node, name, tansu)
     passing, tansu.edit = tansu.edit, reject

@@ -5,7 +5,7 @@ import socket
 
 import pytest
 import raw as mqtt
-from access_api import add_user, administer, attempt, bearer, enter, metric, put, refusal
+from access_api import add_user, administer, attempt, bearer, enter, metric, put
 from bridge_target import Accepted
 from broker import WAIT_SECONDS, call, holdfast, until
 from http_target import Answer, HttpTarget
@@ -105,7 +105,8 @@ def test_a_reply_is_refused_counted_and_shown(site):
     assert_stored(site.node, "reply", {"good", "unretained", "large"})
     assert [error["count"] for error in errors if "QoS" in error["error"]] == [2]
     until(lambda: metric(site.node, dropped) == before + 2)
-    assert refusal(site.node, "reply/in/qos0")["client_id"] == "$integration/reply"
+    refusals = call(site.node, "GET", "access/refusals")[1]["items"]
+    assert [row["client_id"] for row in refusals if "reply/in/" in str(row)][0] == "$integration/reply"
 
 
 def test_a_bridge(site):
@@ -136,6 +137,7 @@ def test_the_test_commands_agree(site):
     assert access("qos0").startswith("allowed") and '"retain":true' in access("unretained", "--retain")
     assert "topic_levels_max" in access("a/b/c/d")
     assert "belongs to the broker" in verdict("access", "test", "--user", "strict", "--publish", "$SYS/a")
+    assert verdict("access", "test", "--user", "strict", "--publish", "$delayed/soon/a").startswith("refused")
     accepted = [
         case for case, payload in CASES.items()
         if verdict("topic-rule", "test", f"test/in/{case}", payload, "--user", "strict") == "accepted"
@@ -154,8 +156,10 @@ def test_the_api_and_its_requests(tmp_path):
             return call(node, "POST", route, {"topic": topic, **fields}, token)[0]
 
         statuses = {case: status("publish", f"api/in/{case}", payload=text, retain=True) for case, text in CASES.items()}
-        assert statuses == {"good": 204, "secret": 403, "unretained": 403, "qos0": 403, "ruled": 400, "a/b/c/d": 400, "large": 204}
+        forbidden = dict.fromkeys(["secret", "unretained", "qos0"], 403)
+        assert statuses == {"good": 204, "ruled": 400, "a/b/c/d": 400, "large": 204} | forbidden
         assert status("publish", "api/in/unretained", retain=True) == 403, "a deletion"
         assert status("publish", "$delayed/1/api/in/unretained", payload="2", retain=True) == 403
         assert [status("request", f"api/in/{case}", payload="1") for case in ("secret", "qos0", "ruled")] == [403, 403, 400]
+        assert call(node, "GET", "shared_dead_letters/crew", headers=token)[1]["detail"].endswith("$dead_letter_shared/crew/#")
         assert_stored(node, "api", {"good", "large"}, admin)

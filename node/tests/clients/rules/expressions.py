@@ -2,6 +2,7 @@
 
 import json
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import raw as mqtt
@@ -13,6 +14,8 @@ from tab import Tab, chromium
 
 pytestmark = [TIME_LIMIT, pytest.mark.usefixtures("holdfast_only")]
 BOM = b"\xef\xbb\xbf"
+NUMBERS = b'{"id":1795292668348461057,"v":14.649999618530273}'
+REPUBLISH = {"kind": "republish", "topics": ["ids"], "publish": {"topic": "b"}}
 
 
 @pytest.fixture(scope="module")
@@ -31,7 +34,7 @@ def letters(node, name):
 
 
 @pytest.mark.parametrize(("value", "payload", "output"), [
-    ("payload.data", b'{"data":{"id":1795292668348461057,"v":14.649999618530273}}', b'{"id":1795292668348461057,"v":14.649999618530273}'),
+    ("payload.data", b'{"data":%b}' % NUMBERS, NUMBERS),
     ("payload.c * 9 / 5 + 32", b'{"c":21}', b"69.8"),
     ("round(abs(payload.c), 1)", BOM + b'{"c":-21.46}\0', b"21.5"),
     ("payload.split(';')[1].trim()", b"a; b ", b"b"),
@@ -54,7 +57,7 @@ def test_a_rule_compares_large_integers_exactly_and_says_where_json_is_broken(no
 
 def test_a_template_reads_json_behind_a_byte_order_mark(node, name):
     with HttpTarget() as target:
-        out = Integration(node, name).to_http(target, topics=[name], when="payload.c > 30", template='{"t":${payload.c}}')
+        out = Integration(node, name).to_http(target, topics=[name], when="payload.c > 30", template='{"t":"${payload.c}"}')
         publish_all(node, [(name, BOM + b'{"c":31}'), (name, b'{"c":32}\0'), (name, BOM + b'{"c":3}')])
         out.wait_counts(delivered=2, skipped=1)
         assert [request.json() for request in target.requests] == [{"t": 31}, {"t": 32}]
@@ -91,13 +94,16 @@ def test_errors_of_a_condition_are_counted_found_and_previewed(node, name):
 def test_a_setting_makes_dead_letters_of_such_errors(node, name, kind, action):
     settings = {"when": "payload.t > 10", "when_error": "dead_letter", "dead_letter": action}
     with HttpTarget() as target:
-        out = republish(node, name, **settings) if kind == "republish" else Integration(node, name).to_http(target, topics=[name], **settings)
+        if kind == "republish":
+            out = republish(node, name, **settings)
+        else:
+            out = Integration(node, name).to_http(target, topics=[name], **settings)
         publish_all(node, [(name, b'{"t":11}'), (name, b'{"t":"12"}'), (name, b'{"t":13}')])
         if action == "stop":
             status = out.wait(lambda status: status["state"] == "misconfigured" and status["messages"]["delivered"] == 1)
             assert "`when` fails" in status["reason"]
-            position = out.wait(lambda status: status["oldest"] and f"offset {status['oldest']['offset']}:" in status["reason"])["oldest"]
-            out.post("skip", **position)
+            held = out.wait(lambda status: status["oldest"] and f"offset {status['oldest']['offset']}:" in status["reason"])
+            out.post("skip", **held["oldest"])
             out.wait_counts(delivered=2)
         else:
             out.wait_counts(delivered=2, dead_letter=1)
@@ -113,7 +119,9 @@ def test_a_dead_letter_of_an_integration_is_retried_once_unless_asked(node, name
     publish_all(node, [(name, b'{"t":"12"}')])
     out.wait_counts(dead_letter=1)
     republish(node, name, when="double(payload.t) > 10")
-    assert command("retry", name).strip() == "1 sent again"
+    with ThreadPoolExecutor() as pool:
+        answers = list(pool.map(lambda _: out.post("dead_letters/retry"), range(3)))
+    assert sorted(answer["retried"] for answer in answers) == [0, 0, 1]
     assert command("retry", name).startswith("0 sent again; 1 retried before")
     [letter] = letters(node, name)
     assert all(letter[field] in command("dead-letters", name) for field in ("topic", "error", "retried"))
@@ -128,7 +136,7 @@ def test_a_dead_letter_of_an_integration_is_retried_once_unless_asked(node, name
     ("topic-rule", {"filter": "plant//#", "expiry": "1h"}, "empty level"),
     ("topic-rule", {"filter": "plant/a ", "expiry": "1h"}, "white space"),
     ("topic-rule", {"filter": "ids", "require": r"payload_text.matches(r'^\d+$')"}, "[0-9]"),
-    ("integration", {"kind": "republish", "topics": ["ids"], "publish": {"topic": "b"}, "when": r"user.matches(r'^[\w-]{1,32}$')"}, "0-9"),
+    ("integration", REPUBLISH | {"when": r"user.matches(r'^[\w-]{1,32}$')"}, "0-9"),
 ])
 def test_a_likely_mistake_is_saved_with_a_warning(node, name, tmp_path, noun, document, warning):
     (tmp_path / "file").write_text(json.dumps(document))
@@ -158,9 +166,8 @@ def test_what_an_older_node_cannot_evaluate_waits_for_feature_level_16(tmp_path,
     monkeypatch.setenv("HOLDFAST_FAULT", "feature-level=15")
     with running(tmp_path, "partitions = 1\n") as old:
         put(old, "topic_rules/a", {"filter": "a", "require": "payload.c * 2.0 > 1"})
-        settings = {"kind": "republish", "topics": ["a"], "publish": {"topic": "b"}}
         for condition in ("round(payload.c) > 1", "payload.c * 2 > 1", r"user.matches(r'^\w{1,32}$')"):
             assert status("access/topic_rules/a", filter="a", require=condition) == 409
-            assert status("integrations/a", when=condition, **settings) == 409
-        assert status("integrations/a", when="payload.c > 1", when_error="dead_letter", **settings) == 409
-        assert status("integrations/a", when="payload.c > 1", **settings) < 300
+            assert status("integrations/a", when=condition, **REPUBLISH) == 409
+        assert status("integrations/a", when="payload.c > 1", when_error="dead_letter", **REPUBLISH) == 409
+        assert status("integrations/a", when="payload.c > 1", **REPUBLISH) < 300

@@ -159,7 +159,8 @@ def test_a_new_rule_does_not_refuse_the_repeat_of_a_stored_message(rule, writer,
 
     assert send(b"first") == b""
     rule(require="false")
-    assert (send(b"first"), send(b"other")) == (b"", bytes([REFUSED]))
+    reason = mqtt.block(5, b"\x1f" + mqtt.string(f"refused by topic rule {name}"))
+    assert (send(b"first"), send(b"other")) == (b"", bytes([REFUSED]) + reason)
 
 
 def test_wills_follow_the_rules_of_the_time_when_they_are_due(nodes, rule, speak, reader, name):
@@ -261,7 +262,7 @@ def test_the_console_saves_and_tests_a_rule(nodes):
         tab.field("Add the authenticated user (holdfast-user)").check()
         tab.fill({"Topic": "<b>", "Payload": "7"})
         tab.click("Test")
-        tab.sees("draft refuses")
+        tab.sees("This rule refuses")
         tab.click("Save")
         tab.sees("<b>/#")
         assert [call(node, "POST", "publish", {"topic": "<b>", "payload": "7"})[0] for node in nodes] == [400] * 3

@@ -1,5 +1,5 @@
 /** Shows what the stored topic rules, or one that is not saved yet, would do with a message. */
-import { useState } from 'preact/hooks';
+import { useEffect, useRef, useState } from 'preact/hooks';
 import { may, send } from 'lib/api.js';
 import { capital } from 'lib/format.js';
 import { html } from 'lib/html.js';
@@ -11,6 +11,8 @@ import { Notice } from 'ui/states.js';
 /** @param {{readRule?: () => object}} props */
 export function MessageTest({ readRule }) {
   const [result, setResult] = useState(/** @type {?Result} */ (null));
+  const outcome = useRef(/** @type {?HTMLElement} */ (null));
+  useEffect(() => void outcome.current?.closest('form')?.lastElementChild?.scrollIntoView({ block: 'nearest' }), [result]);
   if (!may('operator')) return null;
   /** @param {Record<string, string>} values */
   async function test({ topic, payload, retain, user, client }) {
@@ -22,19 +24,19 @@ export function MessageTest({ readRule }) {
   return html`<${Form} action="Test" onSubmit=${test}>
     <h2>${readRule ? 'Try this rule' : 'Test a message'}</h2>
     <${Field} label="Topic" name="topic" hint=${readRule ? 'Nothing is saved or published.' : 'Nothing is published.'} required />
-    <${Field} label="Payload" name="payload" rows="3" />
+    <${Field} label="Payload" name="payload" rows="2" />
     <div class="fields">
       <${Field} label="User" name="user" />
       <${Field} label="Client id" name="client" />
     </div>
     <${Check} label="Retain" name="retain" />
-    ${result && html`<${Outcome} ...${result} isDraft=${Boolean(readRule)} />`}
+    ${result && html`<div class="stack" ref=${outcome}><${Outcome} ...${result} isDraft=${Boolean(readRule)} /></div>`}
   <//>`;
 }
 
 /** @param {Result & {isDraft: boolean}} result */
 function Outcome({ rules, refusal, expiry_seconds: expiry, user_properties: properties, isDraft }) {
-  if (refusal) return html`<${Notice} level="bad" role="status" title="Refused.">${capital(refusal)}.<//>`;
+  if (refusal) return html`<${Notice} level="bad" role="status" title="Refused.">${capital(isDraft ? refusal.replace('the topic rule draft', 'this rule') : refusal)}.<//>`;
   if (isDraft && !rules.length) return html`<${Notice} level="warn" role="status" title="Not checked.">The filter does not match this topic.<//>`;
   const lines = properties.map(({ name, value }) => `${name}: ${value}`);
   if (expiry) lines.unshift(`expiry: ${expiry}s`);

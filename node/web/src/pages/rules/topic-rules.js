@@ -1,11 +1,10 @@
 /** Topic rules: an expiry, the verified sender and a condition for the messages of some topics. */
 import { useRef } from 'preact/hooks';
 import { get } from 'lib/api.js';
-import { number } from 'lib/format.js';
+import { moment, number } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { latest } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
-import { Age } from 'ui/details.js';
 import { DocumentEditor, Documents } from 'ui/documents.js';
 import { Check, Field } from 'ui/forms.js';
 import { State } from 'ui/states.js';
@@ -41,8 +40,8 @@ const COLUMNS = [
 /** @param {{refusals?: Refusals}} props */
 function Refused({ refusals }) {
   if (!refusals) return html`<span class="soft">none</span>`;
-  return html`<a href="#/drops/topic_rule" title=${refusals.cause}>${number(refusals.count)}</a>
-    <span class="soft"> · <${Age} at=${refusals.last} suffix=" ago" /></span>`;
+  const title = `The last one ${moment(refusals.last)}: ${refusals.cause}`;
+  return html`<a href="#/drops/topic_rule" title=${title}>${number(refusals.count)}</a>`;
 }
 
 export function TopicRules() {
@@ -55,7 +54,7 @@ export function TopicRules() {
       target="access/topic_rules"
       noun="rule"
       sentence=${html`All matching rules apply to a new message. See <a href="#/drops/topic_rule">whose messages they refuse</a>.`}
-      columns=${[...COLUMNS, { title: 'Refused', width: 124, kind: 'essential', cell: refused }]}
+      columns=${[...COLUMNS, { title: 'Refused', width: 76, kind: 'right essential', cell: refused }]}
       Editor=${Editor}
       empty=${html`<${State} title="There are no rules yet" text="A rule checks messages, lets them expire, or names their sender." />`}
     >
@@ -76,8 +75,9 @@ const read = (values) => ({
 /** @param {{stored: Rule}} props */
 function Editor(props) {
   const { stored } = props;
-  const frame = useRef();
-  const readRule = () => read(Object.fromEntries(new FormData(frame.current.querySelector('form'))));
+  const frame = useRef(/** @type {?HTMLElement} */ (null));
+  const fields = () => new FormData(frame.current?.querySelector('form') ?? undefined);
+  const readRule = () => read(Object.fromEntries([...fields()].map(([name, value]) => [name, String(value)])));
   const properties = Object.entries(PROPERTIES).map(
     ([name, label]) => html`<${Check} label=${label} name=${name} initial=${stored.add?.includes(name)} />`,
   );

@@ -79,13 +79,18 @@ function Editor(props) {
   <//>`;
 }
 
+/** @param {string} [name] */
+async function find(name) {
+  /** @type {Policy | undefined} */
+  const first = name && (await get('shared_policies', { prefix: name, limit: 1 })).items[0];
+  return first?.name === name ? first : undefined;
+}
+
 /**
  * The policy of a share name in a few words, as a link to its form. Below a mount point that of `plainName` may apply.
  * @param {{name: string, plainName?: string}} props
  */
 export function PolicySummary({ name: ownName, plainName }) {
-  /** @type {(name?: string) => Promise<Policy | undefined>} */
-  const find = async (name) => (name ? (await get('shared_policies', { prefix: name, limit: 1 })).items.find((one) => one.name === name) : undefined);
   const { data } = useLoad(async () => ({ policy: (await find(ownName)) ?? (await find(plainName)) }), [ownName, plainName]);
   if (!data) return null;
   /** @type {Policy | undefined} */

@@ -1,6 +1,6 @@
 //! The checks of a PUBLISH, and what their failures mean for its connection.
 
-use holdfast_codec::{Publish, Qos, ReasonCode, Version};
+use holdfast_codec::{Ack, AckKind, PacketId, Publish, Qos, ReasonCode, Version};
 use holdfast_node_access::logins::ProviderReason;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::{Dropped, Limited};
@@ -110,4 +110,18 @@ pub(crate) fn check_receive_maximum(
         }
     }
     Ok(())
+}
+
+/// Writes an acknowledgement that names its rule. `false`: none was kept, or the client has no room for it [MQTT-3.4.2-2].
+#[cold]
+pub(super) fn write_refusal(
+    conns: &mut Connections,
+    key: ConnectionKey,
+    kind: AckKind,
+    packet_id: PacketId,
+) -> bool {
+    let Some(rule) = conns.open_session(key).inbound.take_rule_name(packet_id.get()) else { return false };
+    let reason = format!("refused by topic rule {rule}");
+    let ack = Ack { reason_string: Some(&reason), ..Ack::new(packet_id, ReasonCode::PayloadFormatInvalid) };
+    conns.write_fitting(key, |out| ack.encode(kind, Version::V5, out))
 }

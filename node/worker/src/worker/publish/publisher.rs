@@ -25,13 +25,12 @@ use super::partition_batch::{Admission, PartitionBatch, UnsettledRecord, Waiter}
 use super::paused_results::PausedResults;
 use super::publish_budget::PublishBudget;
 use super::publish_checks::{
-    check, check_receive_maximum, check_violation, exceeded_limit, report_forbidden,
+    check, check_receive_maximum, check_violation, exceeded_limit, report_forbidden, write_refusal,
 };
 use super::qos0::Qos0Path;
 use super::retained_limits;
 use super::retained_qos0::RetainedQos0;
 use super::rule_pauses::RulePauses;
-use super::topic_rules::write_refusal;
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::close::Close;
 use crate::worker::context::environment::Environment;

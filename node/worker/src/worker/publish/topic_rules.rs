@@ -1,6 +1,6 @@
 //! Topic rules for the messages of clients and bridges.
 
-use holdfast_codec::{Ack, AckKind, PacketId, Publish, ReasonCode, Version};
+use holdfast_codec::{Publish, ReasonCode, Version};
 use holdfast_node_access::logins::ProviderReason;
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::ConnectionKey;
@@ -60,20 +60,6 @@ fn keep_rule_name(session: &mut Session, publish: &Publish<'_>, refusal: &RuleRe
     {
         session.inbound.keep_rule_name(packet_id.get(), refusal.rule.clone());
     }
-}
-
-/// Writes an acknowledgement that names its rule. `false`: none was kept, or the client has no room for it [MQTT-3.4.2-2].
-#[cold]
-pub(super) fn write_refusal(
-    conns: &mut Connections,
-    key: ConnectionKey,
-    kind: AckKind,
-    packet_id: PacketId,
-) -> bool {
-    let Some(rule) = conns.open_session(key).inbound.take_rule_name(packet_id.get()) else { return false };
-    let reason = format!("refused by topic rule {rule}");
-    let ack = Ack { reason_string: Some(&reason), ..Ack::new(packet_id, ReasonCode::PayloadFormatInvalid) };
-    conns.write_fitting(key, |out| ack.encode(kind, Version::V5, out))
 }
 
 pub(super) fn sender(session: &Session) -> Sender<'_> {
