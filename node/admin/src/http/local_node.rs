@@ -67,6 +67,22 @@ impl LocalNode {
     }
 }
 
+/// The limits of a node with these settings for new messages.
+pub fn message_limits(Config { mqtt, .. }: &Config) -> MessageLimits {
+    let packet = Limits {
+        packet_bytes_max: mqtt.packet_bytes_max,
+        client_id_bytes_max: u16::try_from(mqtt.client_id_bytes_max).unwrap_or(u16::MAX),
+        topic_levels_max: u16::try_from(mqtt.topic_levels_max).unwrap_or(u16::MAX),
+        ..Limits::default()
+    };
+    MessageLimits {
+        packet,
+        payload_bytes_max: mqtt.payload_bytes_max,
+        retained_available: mqtt.retained_available,
+        allow_control_characters: mqtt.allow_control_characters,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use holdfast_node_config::Sources;
@@ -85,21 +101,5 @@ mod tests {
         assert!(is_open("127.0.0.1:1883", "127.0.0.1:9"));
         assert!(is_open("0.0.0.0:1883", "192.0.2.1:9"));
         assert!(!is_open("127.0.0.1:1883", "192.0.2.1:9"));
-    }
-}
-
-/// The limits of a node with these settings for new messages.
-pub fn message_limits(Config { mqtt, .. }: &Config) -> MessageLimits {
-    let packet = Limits {
-        packet_bytes_max: mqtt.packet_bytes_max,
-        client_id_bytes_max: u16::try_from(mqtt.client_id_bytes_max).unwrap_or(u16::MAX),
-        topic_levels_max: u16::try_from(mqtt.topic_levels_max).unwrap_or(u16::MAX),
-        ..Limits::default()
-    };
-    MessageLimits {
-        packet,
-        payload_bytes_max: mqtt.payload_bytes_max,
-        retained_available: mqtt.retained_available,
-        allow_control_characters: mqtt.allow_control_characters,
     }
 }
