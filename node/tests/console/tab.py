@@ -28,7 +28,7 @@ PAGES = [
     ("rules", "rules?new=1", "Refuse the deletion"),
     ("integrations", "integrations", "weather"),
     ("delayed", "delayed", "No message is waiting"),
-    ("integration", "integrations/orders", "line=417"),
+    ("integration", "integrations/orders", "Retried"),
     ("integration-settings", "integrations/orders?edit=1", "Advanced settings"),
     ("refusals", "access/refusals", "127.20.4.0/24"),
     ("users", "access/users?user=north", "for north: kelp/north/#"),
