@@ -224,9 +224,10 @@ impl ApiState {
             let page = self.read(|reply| HistoryRequest::Page(Box::new(query.clone()), reply)).await?;
             let (mut retries, mut marks) = (Vec::new(), Vec::new());
             for letter in page.messages.iter().filter(|letter| positions.contains(&letter.position())) {
+                let Some(retry) = encode(letter) else { continue };
                 if !again && page.retried.contains_key(&(letter.partition, letter.offset)) {
                     *result.skipped.get_or_insert(0) += 1;
-                } else if let Some(retry) = encode(letter) {
+                } else {
                     retries.push(retry);
                     marks.extend(
                         shared.allows_level_16.load(Ordering::Acquire).then(|| encode_retry_mark(letter)),

@@ -104,7 +104,7 @@ def test_a_refused_row_is_a_dead_letter_and_any_number_of_retries_writes_it_once
     db.sql("ALTER TABLE t DROP CONSTRAINT odd")
     finished = 1106
     for _ in range(2):
-        finished += out.post("dead_letters/retry")["retried"]
+        finished += out.post("dead_letters/retry", again=True)["retried"]
         until(lambda: sum(out.wait_counts(delivered=1000)["messages"].values()), finished.__eq__)
     assert db.rows("SELECT count(*), count(DISTINCT n) AS different FROM t") == [(1000, 1000)]
 

@@ -138,7 +138,7 @@ def test_all_elements_of_a_list_are_stored_once_or_none(node, db, name, key):
     db.sql("ALTER TABLE t DROP CONSTRAINT small")
     out.post("dead_letters/retry")
     out.wait_counts(delivered=3, dead_letter=9)
-    assert out.post("dead_letters/retry")["retried"] == 9
+    assert out.post("dead_letters/retry", again=True)["retried"] == 9
     # The second dead letter of a message is skipped if it shares a batch with the first.
     assert out.wait(lambda status: sum(status["messages"].values()) == 13 + 9)["messages"]["delivered"] == 3
     assert db.rows("SELECT n FROM t ORDER BY n") == [(1,), (2,), (3,), (6,), (9,)]
