@@ -163,7 +163,8 @@ impl IntegrationCommand {
                 done(name, answer, "has skipped the message")
             }
             Self::DeadLetters { name, from } => {
-                dead_letters::list(api, &format!("{}/dead_letters", path(name)), from, &[])?
+                let filter = format!("$dead_letter/{name}");
+                dead_letters::list(api, &format!("{}/dead_letters", path(name)), &filter, from, &[])?
             }
             Self::Retry { name, from, to, again } => dead_letters::retry(
                 api,

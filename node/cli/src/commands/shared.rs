@@ -4,6 +4,7 @@ use std::num::NonZeroUsize;
 
 use clap::Subcommand;
 use holdfast_node_base::strategy::SharedStrategy;
+use holdfast_node_base::topic::SHARED_DEAD_LETTERS;
 use serde_json::json;
 use ureq::http::Method;
 
@@ -127,7 +128,14 @@ impl SharedCommand {
                 pending(&answer, &format!("the policy of {name} is removed"))
             }
             Self::DeadLetters { name, from } => {
-                dead_letters::list(api, &letters_path(name), from, &["reason", "member", "attempts"])?
+                let filter = format!("{SHARED_DEAD_LETTERS}{name}/#");
+                dead_letters::list(
+                    api,
+                    &letters_path(name),
+                    &filter,
+                    from,
+                    &["reason", "member", "attempts"],
+                )?
             }
             Self::Retry { name, from, to, again } => {
                 dead_letters::retry(api, &letters_path(name), from.as_deref(), to.as_deref(), *again)?
