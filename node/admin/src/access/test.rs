@@ -122,8 +122,7 @@ async fn test(State(api): Shared, question: Body<Question>) -> Result<Json<Decis
     }
     let mut roles: Vec<(Box<str>, RoleDocument)> = Vec::from_iter(rules.map(|rules| ("".into(), *rules)));
     for name in names {
-        let row = api.row(AccessKind::Role, &name).await?;
-        let role = row.and_then(|row| serde_json::from_str(&row.document).ok());
+        let role = api.document(AccessKind::Role, &name).await?;
         roles.extend(role.map(|role| (name, role)));
     }
     let draft = question.role.clone().map(RoleDocument::translated).transpose();

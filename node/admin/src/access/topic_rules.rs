@@ -120,10 +120,7 @@ async fn put(
     let rule = checked_body(body)?;
     let document = checked_document(&rule)?;
     if rule.needs_level_16() {
-        let stored = api
-            .row(KIND, &name)
-            .await?
-            .and_then(|row| serde_json::from_str::<TopicRuleDocument>(&row.document).ok());
+        let stored: Option<TopicRuleDocument> = api.document(KIND, &name).await?;
         if stored.is_none_or(|stored| stored.require != rule.require) {
             api.require_level_16("this `require`").await?;
         }

@@ -9,7 +9,6 @@ use holdfast_node_api::rights::{ADMIN, OPERATOR};
 use holdfast_node_base::clock::parse_rfc_3339;
 use holdfast_node_state::access::AccessKind;
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 use serde_json::Value;
 use utoipa::ToSchema;
 
@@ -57,7 +56,7 @@ async fn warnings(
         _ if !ADMIN.is_met_by(requester.rights) => Vec::new(),
         (AccessKind::Role, None) => role_warnings::of_removed(&api, name).await,
         (AccessKind::Role, Some(text)) => {
-            let old = stored(&api, AccessKind::Role, name).await?.unwrap_or_default();
+            let old = api.document(AccessKind::Role, name).await?.unwrap_or_default();
             role_warnings::of_saved(&old, &serde_json::from_str(text).unwrap_or_default())
         }
         (AccessKind::Provider, Some(_)) => of_provider(&api, name, &body).await?,
@@ -72,16 +71,8 @@ async fn warnings(
     Ok(Json(AccessWarnings { warnings }))
 }
 
-async fn stored<T: DeserializeOwned>(
-    api: &ApiState,
-    kind: AccessKind,
-    name: &str,
-) -> Result<Option<T>, Problem> {
-    Ok(api.row(kind, name).await?.and_then(|row| serde_json::from_str(&row.document).ok()))
-}
-
 async fn of_block(api: &ApiState, name: &str, body: &Value) -> Result<Vec<String>, Problem> {
-    let old: Option<Block> = stored(api, AccessKind::Block, name).await?;
+    let old: Option<Block> = api.document(AccessKind::Block, name).await?;
     let end = body["until"].as_str().and_then(parse_rfc_3339);
     let is_shortened = old.zip(end).is_some_and(|(old, end)| old.is_valid(end));
     Ok(Vec::from_iter(is_shortened.then(|| "this replaces a block that would have lasted longer".to_owned())))
@@ -94,7 +85,7 @@ async fn of_provider(api: &ApiState, name: &str, body: &Value) -> Result<Vec<Str
         return Ok(Vec::new());
     };
     let mut warnings = of_named_roles(api, &provider.roles).await?;
-    let old: Option<ProviderDocument> = stored(api, AccessKind::Provider, name).await?;
+    let old: Option<ProviderDocument> = api.document(AccessKind::Provider, name).await?;
     if old.is_some_and(|old| !old.enabled) && body["enabled"].is_null() {
         warnings.push(format!("the provider {name} was disabled; settings without `enabled` enable it"));
     }

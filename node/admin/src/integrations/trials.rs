@@ -258,7 +258,7 @@ async fn preview(
             skipped: false,
         }
     });
-    let requests = requests.chain(std::mem::take(&mut newest.failed).into_values()).collect();
+    let requests = requests.chain(newest.failed.into_values()).collect();
     let matching = MatchingRates { qos0, qos1, qos2 };
     Ok(Json(IntegrationPreview { requests, messages: messages.len(), matching }))
 }
