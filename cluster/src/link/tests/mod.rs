@@ -131,6 +131,21 @@ impl Node {
         }
     }
 
+    /// Waits until the endpoint has `wanted` connections.
+    ///
+    /// A request to dial back is a connection too. It may arrive after the main one is up, and ends by itself.
+    fn wait_for_connections(&mut self, wanted: usize) {
+        let end = Instant::now() + TEST_TIMEOUT;
+        loop {
+            let open = self.link.shared.endpoint.open_connections();
+            if open == wanted {
+                return;
+            }
+            assert!(Instant::now() < end, "{open} connections instead of {wanted}");
+            self.pump(Duration::from_millis(5));
+        }
+    }
+
     /// Waits until the link has logged any warning.
     fn wait_for_any_warning(&mut self) {
         self.wait_for_warning("");
@@ -332,16 +347,11 @@ fn a_frame_over_the_limit_is_not_sent() {
 
 #[test]
 fn the_bulk_connection_opens_on_demand_and_again_after_a_loss() {
-    let (one, mut two) = pair();
-    let connections = || one.link.shared.endpoint.open_connections();
-    let end = Instant::now() + TEST_TIMEOUT;
-    while connections() != 1 {
-        assert!(Instant::now() < end, "{} connections before any bulk", connections());
-        two.pump(Duration::from_millis(5));
-    }
+    let (mut one, mut two) = pair();
+    one.wait_for_connections(1);
     one.link.send(NodeId::new(2), Lane::Bulk, &app("first")).expect("up");
     assert_eq!(two.frame(), (1, Bytes::from_static(b"first")));
-    assert_eq!(connections(), 2);
+    one.wait_for_connections(2);
     one.link.set_peers(Vec::new());
     two.down(1);
     connect_all(&[&one, &two]);
