@@ -9,6 +9,9 @@ use super::Flight;
 /// Packet Identifiers that there are: 1 to 65535.
 const IDS: u32 = 65_535;
 
+/// Places of finished flights that may stay behind an unfinished one, besides one for each unfinished flight.
+const HOLES_MAX: usize = 256;
+
 /// Places by which both ends of the queue are prefetched. A full window does not stay in the processor's cache.
 const LOOKAHEAD: usize = 8;
 
@@ -140,13 +143,24 @@ impl Flights {
     }
 
     /// Frees the places of finished flights behind an old one, if they are many. The flights get other numbers.
+    #[inline]
     pub(super) fn compact(&mut self) {
-        if self.queue.len() < 2 * self.len() + IDS as usize / 2 {
-            return;
+        if self.queue.len() >= 2 * self.len() + HOLES_MAX {
+            self.remove_holes();
         }
+    }
+
+    #[cold]
+    fn remove_holes(&mut self) {
         self.base = self.next_number() - u64::from(self.open);
         self.queue.retain(Option::is_some);
         self.by_id = Some(Box::new(self.iter().map(|flight| flight.packet_id).zip(self.base..).collect()));
+    }
+
+    /// Places in memory, also those of finished flights.
+    #[cfg(test)]
+    pub(super) fn places(&self) -> usize {
+        self.queue.capacity()
     }
 
     /// The flight that was added last, if it is not finished.

@@ -178,6 +178,7 @@ impl Outbound {
     /// Takes a message into flight. Returns its number.
     #[inline]
     pub fn push(&mut self, flight: Flight) -> u64 {
+        self.compact();
         self.flights.push(flight)
     }
 
@@ -302,7 +303,9 @@ impl Outbound {
     }
 
     /// Frees the memory of finished flights behind one that stays unfinished.
+    #[inline]
     pub fn compact(&mut self) {
+        // The flights get other numbers, and `resend` has the old ones.
         if self.resend.is_empty() {
             self.flights.compact();
         }
@@ -479,5 +482,12 @@ impl Outbound {
             reserved,
             replays_from,
         }
+    }
+}
+
+#[cfg(test)]
+impl Outbound {
+    pub(super) fn places(&self) -> usize {
+        self.flights.places()
     }
 }

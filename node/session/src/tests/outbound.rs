@@ -326,3 +326,16 @@ fn a_slow_client_that_begins_to_wait_for_a_batch_gets_its_window_back() {
     assert!(!outbound.has_room() && !outbound.unshrink_if_silent(5, 10_000));
     assert!(outbound.unshrink_if_silent(5, 10_001) && outbound.has_room());
 }
+
+#[test]
+fn finished_messages_behind_an_unfinished_one_leave_no_memory() {
+    let mut outbound = Outbound::clean(10);
+    let forgotten = send(&mut outbound, 0);
+    for offset in 1..=200_000 {
+        let packet_id = send(&mut outbound, offset);
+        assert_eq!(outbound.finish(packet_id, 0).map(|flight| flight.offset), Some(offset));
+    }
+    assert!(outbound.places() <= 1_024, "{} places", outbound.places());
+    assert_eq!(outbound.finish(forgotten, 0).map(|flight| flight.offset), Some(0));
+    assert_eq!(outbound.in_flight(), 0);
+}

@@ -211,7 +211,6 @@ fn finish(conns: &mut Connections, key: ConnectionKey, packet_ids: &[u16]) {
     for packet_id in packet_ids {
         outbound.finish(*packet_id, now);
     }
-    outbound.compact();
     conns.window_changed(key.slot);
     conns.schedule_catch_up(key.slot);
 }
