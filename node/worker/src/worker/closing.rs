@@ -8,11 +8,11 @@ use std::collections::HashMap;
 use foldhash::fast::RandomState;
 use holdfast_node_base::message::PathMasks;
 use holdfast_node_channel::{ConnectionKey, DrainId, Released, Request};
+use holdfast_node_context::environment::Environment;
 use holdfast_node_state::session::op::{Detach, Kind, WindowOp};
 use holdfast_node_state::session::record::Window;
 
 use super::connection::connections::Connections;
-use super::context::environment::Environment;
 
 /// Milliseconds for which waiting packets of a connection may hold up the next owner of its session.
 const DRAIN_MAX: u64 = 500;

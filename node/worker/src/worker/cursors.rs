@@ -9,13 +9,13 @@ use holdfast_node_base::fault::Fault;
 use holdfast_node_base::metrics::count_window_commits;
 use holdfast_node_base::routing::Cover;
 use holdfast_node_channel::{ConnectionKey, DeliveryProgress, Request};
+use holdfast_node_context::awaited::Awaited;
 use holdfast_node_session::Flight;
 use holdfast_node_state::session::op::{Kind, WindowOp};
 use holdfast_node_state::session::record::Position;
 use holdfast_node_state::session::record::{Positions, Window};
 
 use super::connection::connections::Connections;
-use super::context::awaited::Awaited;
 use super::delivery::Delivery;
 use super::delivery::backlogs::complete_window;
 use super::delivery::broadcasts;

@@ -10,12 +10,12 @@ use holdfast_node_channel::{
     ConnectionKey, Departure, Event, FeedEvent, Qos0Pause, ReadAnswer, Refused, ReplayPage, Request,
     SelectedRecords,
 };
+use holdfast_node_context::awaited::Awaited;
 use holdfast_node_state::partition::OwnedRetained;
 use holdfast_node_state::session::op::{Detach, Kind};
 use holdfast_node_state::session::{Attached, Outcome};
 
 use super::connect::{handshake, held_connacks};
-use super::context::awaited::Awaited;
 use super::delivery::arrivals;
 use super::delivery::broadcasts;
 use super::delivery::check_holds;

@@ -6,12 +6,12 @@ use holdfast_codec::{
     ConnAck, Connect, Disconnect, Packet, Publish, ReasonCode, Side, Unsubscribe, Version, Violation, decode,
 };
 use holdfast_node_channel::{ConnectionKey, FeedEvent, Request};
+use holdfast_node_context::awaited::Awaited;
 use holdfast_node_state::session::op::Kind;
 
 use super::connect::authentication::ConnectStep;
 use super::connect::{handshake, rate_limit};
 use super::connection::conn::{AcceptedConnect, List};
-use super::context::awaited::Awaited;
 use super::delivery::{broadcasts, take_direct_pubacks};
 use super::publish::back_pressure::{Allowance, NextPublish};
 use super::publish::client_topics::{checked_filters, with_filters};

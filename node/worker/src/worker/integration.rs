@@ -8,6 +8,8 @@ use holdfast_codec::Version;
 use holdfast_node_base::topic::is_reserved;
 use holdfast_node_channel::sys_topics::Value;
 use holdfast_node_channel::{ConnectionKey, FeedEvent, FeedRequest, OpenedFeed};
+use holdfast_node_context::awaited::Awaited;
+use holdfast_node_context::settings::Settings;
 use holdfast_node_integration::row::client_id;
 use holdfast_node_session::{Feed, IntegrationClient};
 use holdfast_node_state::session::op::{Attach, Kind, RecordTarget, Release};
@@ -15,8 +17,6 @@ use holdfast_node_state::session::record::NEVER;
 
 use super::connection::conn::{PendingConnack, Phase};
 use super::connection::connections::Connections;
-use super::context::awaited::Awaited;
-use super::context::settings::Settings;
 use super::delivery::Delivery;
 use super::delivery::bridge_retained::resend_after_backlog;
 

@@ -23,9 +23,7 @@ mod shared;
 mod order;
 mod matching;
 mod reports;
-mod tail;
 mod connection;
-mod context;
 #[cfg(test)]
 mod samples;
 
@@ -39,6 +37,7 @@ use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::PathMasks;
 use holdfast_node_base::metrics::{Connect, Count};
 use holdfast_node_channel::{ConnectionKey, Request};
+use holdfast_node_context::environment::Environment;
 use holdfast_node_state::session::op::Detach;
 
 use closing::ClosingConnections;
@@ -47,7 +46,6 @@ use connect::held_connacks::{self, HeldConnacks};
 use connect::rate_limit::DelayedConnects;
 use connection::connections::Connections;
 use connection::wheel::Wheel;
-use context::environment::Environment;
 use cursors::Cursors;
 use delivery::{CatchUp, Delivery};
 use integration::IntegrationSessions;
@@ -61,10 +59,10 @@ use shared::{AckDeadlines, Dispatcher};
 use self::delivery::broadcasts;
 
 pub use connection::conn::{Conn, List, Phase};
-pub use context::close::Close;
-pub use context::counters::WorkerCounters;
-pub use context::environment::{Now, Outgoing, WorkerContext};
-pub use context::settings::Settings;
+pub use holdfast_node_context::close::Close;
+pub use holdfast_node_context::counters::WorkerCounters;
+pub use holdfast_node_context::environment::{Now, Outgoing, WorkerContext};
+pub use holdfast_node_context::settings::Settings;
 
 /// A worker.
 pub struct Worker {

@@ -12,13 +12,13 @@ use holdfast_node_channel::topic_rates::UNCOUNTED;
 use holdfast_node_channel::{ConnectionKey, CountSubscribers, ReadConnections, ReadSubscriptions};
 use holdfast_node_session::Session;
 use holdfast_node_state::session::SLOW_BEHIND;
+use holdfast_node_tail::Tails;
 
 use super::connection::conn::List;
 use super::connection::connections::Connections;
 use super::delivery::Delivery;
 use super::delivery::backlogs::rewind_to_unsent;
 use super::matching::subscriptions::LocalSubscriptions;
-use super::tail::Tails;
 
 /// Subscriptions that are read for one answer to the admin API. Those of the last session are completed.
 const SUBSCRIPTIONS_READ_MAX: usize = 4_096;

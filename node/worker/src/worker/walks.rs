@@ -7,10 +7,10 @@ use holdfast_codec::ReasonCode;
 use holdfast_node_access::Policy;
 use holdfast_node_base::limits::Limits;
 use holdfast_node_channel::{AccessChanged, ConnectionKey, CountClosed, Event, Request};
+use holdfast_node_context::close::Close;
 
 use super::Worker;
 use super::connection::conn::{Conn, Phase};
-use super::context::close::Close;
 use super::requests::rights;
 
 /// The walks of one worker.

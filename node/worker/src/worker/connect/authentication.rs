@@ -17,14 +17,14 @@ use holdfast_node_authentication::{GUESSER_INTERVAL, GuessLimit, REFUSAL_INTERVA
 use holdfast_node_base::metrics::record_authentication;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::{ConnectionKey, Request, SecretCheck, SecretResult, ServiceCall};
+use holdfast_node_context::awaited::Awaited;
+use holdfast_node_context::close::Close;
 use holdfast_node_state::access::AccessOp;
 
 use super::admission::admit;
 use super::renewals::{Renewals, send_auth};
 use crate::worker::connection::conn::{AcceptedConnect, PendingAuthentication, Phase, ScramProof};
 use crate::worker::connection::connections::Connections;
-use crate::worker::context::awaited::Awaited;
-use crate::worker::context::close::Close;
 use crate::worker::reports::client_events::authentication_failed;
 use crate::worker::reports::refusals;
 use holdfast_node_authentication::{Attempt, AttemptStep, Login};

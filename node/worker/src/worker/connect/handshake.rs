@@ -16,6 +16,7 @@ use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::topic::{delayed, is_reserved};
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_channel::history::without_position;
+use holdfast_node_context::environment::Environment;
 use holdfast_node_ingress::{self as ingress, Entrance, Origin, Rejected, new_record};
 use holdfast_node_integration::bridge::mapping::{CLUSTER_PROPERTY, cluster_property};
 use holdfast_node_integration::row::CLIENT_ID_PREFIX;
@@ -28,7 +29,6 @@ use holdfast_node_state::session::record::Will;
 
 use crate::worker::connection::conn::{AcceptedConnect, PendingConnack};
 use crate::worker::connection::connections::Connections;
-use crate::worker::context::environment::Environment;
 
 /// Checks a CONNECT.
 ///

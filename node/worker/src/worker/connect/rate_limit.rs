@@ -3,12 +3,12 @@
 
 use holdfast_node_base::metrics::Limited;
 use holdfast_node_channel::{ConnectionKey, Request};
+use holdfast_node_context::environment::Environment;
 use holdfast_node_state::session::op::Attach;
 
 use crate::worker::connection::conn::{PendingConnack, Phase};
 use crate::worker::connection::connections::Connections;
 use crate::worker::connection::delivery_cutoff::DeliveryCutoff;
-use crate::worker::context::environment::Environment;
 
 /// Counts the CONNECT of an authenticated client, and returns how long it has to wait, ms. `None`: it is refused.
 pub(crate) fn reserve(env: &mut Environment, pending: &PendingConnack, attach: &Attach) -> Option<u64> {

@@ -9,10 +9,10 @@ use foldhash::fast::RandomState;
 use holdfast_codec::{Auth, ReasonCode};
 use holdfast_node_access::{FoundCredential, Mechanism, ScramExchange};
 use holdfast_node_channel::{ConnectionKey, Request};
+use holdfast_node_context::awaited::Awaited;
+use holdfast_node_context::close::Close;
 
 use crate::worker::connection::connections::Connections;
-use crate::worker::context::awaited::Awaited;
-use crate::worker::context::close::Close;
 use holdfast_node_authentication::{Attempt, AttemptStep, Login};
 
 /// The exchanges that are not finished.

@@ -8,11 +8,11 @@ use holdfast_node_access::logins::ProviderReason;
 use holdfast_node_access::{ClientIds, ClientNames, Names, Policy, Principal, Proof};
 use holdfast_node_base::characters;
 use holdfast_node_channel::ConnectionKey;
+use holdfast_node_context::environment::Environment;
 use holdfast_node_integration::row::CLIENT_ID_PREFIX;
 use holdfast_node_state::session::op::Attach;
 
 use crate::worker::connection::connections::Connections;
-use crate::worker::context::environment::Environment;
 
 /// Replaces the client id of the session and of the rules. Returns the one that the client has sent, if it is replaced.
 pub(super) fn apply(

@@ -8,6 +8,7 @@ use foldhash::fast::RandomState;
 use holdfast_node_access::Policy;
 use holdfast_node_base::metrics::Limited;
 use holdfast_node_channel::ConnectionKey;
+use holdfast_node_context::environment::Environment;
 use holdfast_node_session::{Lag, Session};
 
 use super::conn::Phase;
@@ -18,7 +19,6 @@ use super::open::{OpenConnection, Output};
 use super::slots::Slots;
 use super::totals::ClusterTotals;
 use super::work_lists::WorkLists;
-use crate::worker::context::environment::Environment;
 
 /// The connections of a worker.
 pub(crate) struct Connections {

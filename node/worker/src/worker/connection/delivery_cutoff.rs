@@ -1,6 +1,6 @@
 //! The time from which on QoS 0 messages are delivered to a session or given to a shared subscription.
 
-use crate::worker::context::environment::Now;
+use holdfast_node_context::environment::Now;
 
 /// Longest time, in milliseconds, for which a record may be under way from its router. Older records are told from
 /// newer ones only within it: if the clocks of two nodes disagree, few messages are lost.

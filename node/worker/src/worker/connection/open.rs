@@ -2,12 +2,12 @@
 
 use holdfast_node_base::metrics::Limited;
 use holdfast_node_channel::ConnectionKey;
+use holdfast_node_context::environment::Environment;
 use holdfast_node_session::Session;
 
 use super::conn::{KeepAlive, List, Listed, Peer};
 use super::totals::ClusterTotals;
 use super::work_lists::WorkLists;
-use crate::worker::context::environment::Environment;
 
 /// A connection that has a session.
 pub(crate) struct OpenConnection<'a> {

@@ -5,15 +5,15 @@ use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::routing::hash;
 use holdfast_node_channel::refused_deliveries::RefusedDelivery;
 use holdfast_node_channel::{ConnectionKey, MessageOutcome};
+use holdfast_node_context::close::Close;
 use holdfast_node_session::{Flight, Step};
+use holdfast_node_tail::origin::LogPosition;
 
 use super::Delivery;
 use super::sender::{SendClass, SessionSender};
 use crate::worker::connection::connections::Connections;
-use crate::worker::context::close::Close;
 use crate::worker::reports::client_events::count_drop;
 use crate::worker::shared::Finished;
-use crate::worker::tail::origin::LogPosition;
 
 impl Delivery {
     pub(crate) fn puback(

@@ -8,13 +8,13 @@ use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::SelectedRecords;
+use holdfast_node_tail::origin::{LogPosition, LogRecord, Message, Origin, records_from};
 
 use super::{Audience, Delivery, broadcasts};
 use crate::worker::connection::connections::Connections;
 use crate::worker::matching::receiver::{Matches, Target};
 use crate::worker::order::{Arrival, LiveRecord, Source};
 use crate::worker::shared::{Dispatcher, ShareContext};
-use crate::worker::tail::origin::{LogPosition, LogRecord, Message, Origin, records_from};
 
 /// Handles the next entry of a local partition.
 pub(crate) fn receive_entry(

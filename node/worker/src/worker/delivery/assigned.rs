@@ -12,7 +12,10 @@ use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{
     Assign, AssignedMessage, ConnectionKey, MessageOutcome, ReadAnswer, ReadRequest,
 };
+use holdfast_node_context::awaited::Awaited;
 use holdfast_node_session::{Flight, Session, Source};
+use holdfast_node_tail::Tails;
+use holdfast_node_tail::origin::{LogPosition, LogRecord, Origin};
 
 use super::catch_up::CatchUp;
 use super::large_outputs::content_bytes;
@@ -20,12 +23,9 @@ use super::sender::SendClass;
 use super::session_reader::follows_unwritten;
 use super::{Delivery, Offer};
 use crate::worker::connection::connections::Connections;
-use crate::worker::context::awaited::Awaited;
 use crate::worker::matching::receiver::Receiver;
 use crate::worker::reports::client_events::count_drop;
 use crate::worker::shared::Finished;
-use crate::worker::tail::Tails;
-use crate::worker::tail::origin::{LogPosition, LogRecord, Origin};
 
 /// Waiting messages of a session that keep their records in memory. Only a member at QoS 0 gets more; it reads them again.
 const IN_MEMORY_MAX: usize = 256;

@@ -9,13 +9,13 @@ use holdfast_node_integration::settings::OrderBy;
 use holdfast_node_session::{Lag, Session};
 use holdfast_node_state::session::order::Ahead;
 use holdfast_node_state::session::record::{Position, Window};
+use holdfast_node_tail::Tails;
+use holdfast_node_tail::origin::LogPosition;
 
 use super::Delivery;
 use super::session_reader::SessionReader;
 use crate::worker::connection::connections::Connections;
 use crate::worker::order::{Backlog, Merge, Stop, Unread};
-use crate::worker::tail::Tails;
-use crate::worker::tail::origin::LogPosition;
 
 /// Bytes of all backlogs above which pages are small, and sessions that stand still keep none.
 const BYTES_SPARING: usize = 16 << 20;

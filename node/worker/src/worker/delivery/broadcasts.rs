@@ -11,6 +11,7 @@ use holdfast_log::Entry;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{ConnectionKey, Event};
+use holdfast_node_tail::origin::{LogPosition, LogRecord, Message, Origin};
 
 use super::Audience;
 use super::Delivery;
@@ -19,7 +20,6 @@ use super::encoded::EncodedMessage;
 use super::session_reader::reads;
 use crate::worker::connection::connections::Connections;
 use crate::worker::matching::receiver::{SlotSet, receiver_of_record};
-use crate::worker::tail::origin::{LogPosition, LogRecord, Message, Origin};
 
 /// Unfinished broadcasts, and their bytes. Beyond either the oldest is finished in one turn, which slows the publishers down.
 const OPEN_MAX: usize = 256;

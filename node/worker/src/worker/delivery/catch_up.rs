@@ -4,6 +4,7 @@
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::offsets::messages_between;
 use holdfast_node_channel::{ConnectionKey, ReadAnswer};
+use holdfast_node_context::close::Close;
 
 use super::Delivery;
 use super::backlogs::read_lags;
@@ -12,7 +13,6 @@ use super::integration_queue::count_lost;
 use super::resend::send_resends;
 use super::retained_replay::replay_retained;
 use crate::worker::connection::connections::Connections;
-use crate::worker::context::close::Close;
 use crate::worker::reports::client_events::add_drops;
 use crate::worker::reports::{drop_samples, refusals};
 

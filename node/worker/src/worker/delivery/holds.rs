@@ -9,11 +9,11 @@ use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::Record;
 use holdfast_node_channel::RetainedScan;
 use holdfast_node_session::Session;
+use holdfast_node_tail::origin::{LogPosition, Origin};
 
 use super::Delivery;
 use crate::worker::connection::connections::Connections;
 use crate::worker::matching::receiver::Receiver;
-use crate::worker::tail::origin::{LogPosition, Origin};
 
 /// Time without an answer of the cluster after which live messages go on. Unit: ms.
 const WAIT_MAX: u64 = 5_000;

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, VecDeque};
 use holdfast_node_base::message::Record;
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_channel::byte_count::Charge;
+use holdfast_node_context::environment::Environment;
 
 use crate::worker::connection::conn::List;
 use crate::worker::connection::connections::Connections;
 use crate::worker::connection::open::OpenConnection;
-use crate::worker::context::environment::Environment;
 
 /// A message with more bytes is large.
 pub(super) const LARGE_BYTES: usize = 1 << 20;

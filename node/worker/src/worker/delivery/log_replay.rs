@@ -8,15 +8,15 @@ use holdfast_node_base::message::Record;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::history::{HistoryFilter, HistoryQuery, POSITION};
 use holdfast_node_channel::{ConnectionKey, ReplayPage, ReplayRequest, RetainedHit};
+use holdfast_node_context::awaited::Awaited;
+use holdfast_node_context::close::Close;
 use holdfast_node_state::session::record::Positions;
+use holdfast_node_tail::origin::LogPosition;
 
 use super::Delivery;
 use super::backlogs::{LagStart, start_lag};
 use crate::worker::connection::connections::Connections;
-use crate::worker::context::awaited::Awaited;
-use crate::worker::context::close::Close;
 use crate::worker::reports::refusals;
-use crate::worker::tail::origin::LogPosition;
 
 /// Messages of one page. Many clients may replay at once and read slowly, and each has a page in memory.
 const PAGE_MESSAGES: usize = 256;

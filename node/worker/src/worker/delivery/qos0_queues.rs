@@ -8,16 +8,16 @@ use std::rc::Rc;
 
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::byte_count::Charge;
+use holdfast_node_context::environment::Now;
 use holdfast_node_session::Session;
+use holdfast_node_tail::origin::Origin;
 
 use super::encoded::{EncodedMessage, SharedRecord};
 use crate::worker::connection::conn::List;
 use crate::worker::connection::connections::Connections;
 use crate::worker::connection::open::OpenConnection;
-use crate::worker::context::environment::Now;
 use crate::worker::matching::receiver::Receiver;
 use crate::worker::reports::client_events::message_dropped;
-use crate::worker::tail::origin::Origin;
 
 /// Limits of one queue. Further messages are dropped, so that a reader that is always too slow does not get ever older ones.
 const MESSAGES_MAX: usize = 10_000;

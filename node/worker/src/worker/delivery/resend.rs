@@ -12,6 +12,7 @@ use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{
     ConnectionKey, ReadAnswer, ReadRequest, Request, RetainedPage, RetainedPosition, RetainedScan,
 };
+use holdfast_node_context::awaited::Awaited;
 use holdfast_node_session::{Source, Step};
 
 use super::Delivery;
@@ -21,7 +22,6 @@ use super::log_replay::with_position;
 use super::sender::{SendClass, SessionSender};
 use crate::worker::connection::conn::List;
 use crate::worker::connection::connections::Connections;
-use crate::worker::context::awaited::Awaited;
 
 /// Sends the PUBRELs of a resumed session again.
 pub(super) fn resend_pubrels(sender: &mut SessionSender<'_>) {

@@ -9,6 +9,8 @@ use holdfast_node_base::fault::Fault;
 use holdfast_node_base::routing::{Cover, Partition};
 use holdfast_node_base::topic::bridge_state::reads_statistics;
 use holdfast_node_channel::{ConnectionKey, Request};
+use holdfast_node_context::awaited::Awaited;
+use holdfast_node_context::environment::Environment;
 use holdfast_node_session::{Lag, RestoringSession, Session, Step, Subscription};
 use holdfast_node_state::session::Attached;
 use holdfast_node_state::session::op::{Kind, Subscribe, Unsubscribe};
@@ -22,8 +24,6 @@ use super::log_replay::hold_newer_messages;
 use super::resend::{request_resends, resend_pubrels};
 use crate::worker::connection::connections::Connections;
 use crate::worker::connection::open::OpenConnection;
-use crate::worker::context::awaited::Awaited;
-use crate::worker::context::environment::Environment;
 use crate::worker::shared;
 
 /// The CONNECT of a durable session is committed. Its subscriptions are announced, and the hub is asked for the next

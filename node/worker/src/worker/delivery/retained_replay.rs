@@ -5,6 +5,7 @@ use holdfast_node_base::logged_message::HistoryPosition;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::topic::matches_filter;
 use holdfast_node_channel::{Request, RetainedHit, RetainedPage, RetainedScan};
+use holdfast_node_context::awaited::Awaited;
 use holdfast_node_session::{Lag, Session};
 
 use super::Delivery;
@@ -14,7 +15,6 @@ use super::resend::resend_retained;
 use super::sender::{Blocked, SendClass, SendOptions, SessionSender};
 use super::stored::Stored;
 use crate::worker::connection::connections::Connections;
-use crate::worker::context::awaited::Awaited;
 
 /// Messages of a prefetched page. All of them together have as many as the page of the first replay.
 const PREFETCH_HITS: usize = 16;

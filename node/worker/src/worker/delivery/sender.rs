@@ -14,6 +14,7 @@ use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::{Dropped, MessageResult};
 use holdfast_node_channel::MessageOutcome;
 use holdfast_node_session::{AliasesOut, Flight, Step};
+use holdfast_node_tail::origin::LogPosition;
 
 use super::encoded::{ClientForm, EncodedMessage, PublishForm};
 use super::integration_queue;
@@ -25,7 +26,6 @@ use crate::worker::connection::open::OpenConnection;
 use crate::worker::matching::receiver::{Receiver, receiver_of_record, receiver_of_retained};
 use crate::worker::reports::client_events::count_drop;
 use crate::worker::shared::{Finished, MemberSide};
-use crate::worker::tail::origin::LogPosition;
 
 /// One connected session, borrowed for sending.
 pub(super) struct SessionSender<'a> {

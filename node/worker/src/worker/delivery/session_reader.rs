@@ -7,18 +7,18 @@ use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::routing::{Cover, Partition};
 use holdfast_node_channel::ReadRequest;
+use holdfast_node_context::awaited::Awaited;
+use holdfast_node_context::environment::Environment;
 use holdfast_node_session::{Lag, Session};
+use holdfast_node_tail::TailRead;
+use holdfast_node_tail::origin::{LogPosition, Origin};
 
 use super::holds::held_from;
 use super::shared_reads::{Plan, ReadKey};
 use super::{Delivery, Offer};
 use crate::worker::connection::connections::Connections;
-use crate::worker::context::awaited::Awaited;
-use crate::worker::context::environment::Environment;
 use crate::worker::matching::receiver::{Receiver, receiver_of_record};
 use crate::worker::order::{BacklogReader, LiveOrder, ReadAhead};
-use crate::worker::tail::TailRead;
-use crate::worker::tail::origin::{LogPosition, Origin};
 
 /// Messages that one session gets in one turn at most, so that the other sessions get their share.
 const TURN_MESSAGES_MAX: usize = 512;

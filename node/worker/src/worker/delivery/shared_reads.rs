@@ -10,10 +10,10 @@ use std::sync::Arc;
 use holdfast_node_base::message::records;
 use holdfast_node_base::topic::matches_filter;
 use holdfast_node_channel::{ConnectionKey, ReadAnswer};
+use holdfast_node_context::awaited::Awaited;
+use holdfast_node_tail::Tails;
 
 use crate::worker::connection::connections::Connections;
-use crate::worker::context::awaited::Awaited;
-use crate::worker::tail::Tails;
 
 /// Ranges that are kept; then all are forgotten.
 const RANGES_MAX: usize = 4_096;

@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use holdfast_node_channel::RetainedHit;
 use holdfast_node_session::Source;
-
-use crate::worker::tail::origin::{LogPosition, LogRecord};
+use holdfast_node_tail::origin::{LogPosition, LogRecord};
 
 /// Where a message that is being sent was read.
 #[derive(Clone, Copy, Debug)]

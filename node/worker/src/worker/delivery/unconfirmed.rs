@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 
 use holdfast_node_base::routing::{Cover, Partition, Routing};
 use holdfast_node_channel::{ConnectionKey, Request};
+use holdfast_node_context::awaited::Awaited;
 
 use crate::worker::connection::connections::Connections;
-use crate::worker::context::awaited::Awaited;
 
 /// By slot. The session has a stalled lag in each one that it subscribes to. No list is empty.
 #[derive(Debug, Default)]

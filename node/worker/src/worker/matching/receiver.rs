@@ -7,9 +7,8 @@ use holdfast_codec::Qos;
 use holdfast_node_access::AuthorizedDelivery;
 use holdfast_node_base::message::Record;
 use holdfast_node_session::{Session, Subscription};
+use holdfast_node_tail::origin::LogPosition;
 use smallvec::SmallVec;
-
-use crate::worker::tail::origin::LogPosition;
 
 /// The receivers of a message.
 pub(crate) struct Matches {

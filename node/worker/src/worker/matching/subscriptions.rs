@@ -9,14 +9,14 @@ use std::sync::Arc;
 
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{ConnectionKey, FeedReader, Request};
+use holdfast_node_context::environment::Environment;
 use holdfast_node_session::Subscription;
+use holdfast_node_tail::read_partitions::ReadPartitions;
 
 use super::filter_counts::FilterCounts;
 use super::receiver::Matches;
 use super::subscription_index::{Subscriber, SubscriptionIndex};
 use crate::worker::connection::connections::Connections;
-use crate::worker::context::environment::Environment;
-use crate::worker::tail::read_partitions::ReadPartitions;
 
 /// Subscriptions of the sessions of this worker, and the shared subscriptions that it dispatches.
 #[derive(Default)]

@@ -7,12 +7,12 @@ use holdfast_node_base::logged_message::HistoryPosition;
 use holdfast_node_base::message::Record;
 use holdfast_node_channel::FeedReader;
 use holdfast_node_channel::history::{Watch, WatchedMessage};
+use holdfast_node_context::environment::Environment;
+use holdfast_node_tail::origin::{LogRecord, Message, Origin};
 use tokio::sync::mpsc::error::TrySendError;
 
 use super::subscription_index::Subscriber;
 use super::subscriptions::LocalSubscriptions;
-use crate::worker::context::environment::Environment;
-use crate::worker::tail::origin::{LogRecord, Message, Origin};
 
 /// Messages of a second that one reader sees.
 const MESSAGES_MAX: usize = 200;

@@ -14,6 +14,8 @@ use holdfast_node_base::message::{Awaits, Order, Record, dependencies};
 use holdfast_node_channel::ReadAnswer;
 use holdfast_node_order::{Key, Ticket, Unread};
 use holdfast_node_session::{Head, Lag};
+use holdfast_node_tail::origin::{LogPosition, LogRecord, Origin, records_from};
+use holdfast_node_tail::{TailRead, Tails};
 
 use super::WAIT_MAX;
 use super::live::{LiveOrder, Source};
@@ -21,8 +23,6 @@ use super::loaded::{Condition, Loaded, index_of};
 use super::pages::Pages;
 use super::read_ahead::{Purpose, ReadAhead, ReadAheads};
 use super::reader::{BacklogReader, Merge, Stop};
-use crate::worker::tail::origin::{LogPosition, LogRecord, Origin, records_from};
-use crate::worker::tail::{TailRead, Tails};
 
 /// Bytes of the loaded records of one reader. Beyond them the oldest no longer waits.
 const LOADED_BYTES_MAX: usize = 16 << 20;

@@ -14,12 +14,12 @@ use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::{Awaits, Dependencies, Path, PathPoint, Record, Via, dependencies};
 use holdfast_node_base::metrics::count_order_timeouts;
 use holdfast_node_channel::{Event, Request};
+use holdfast_node_context::environment::Environment;
 use holdfast_node_order::{Key, Progress, Reorder, Ticket, Wait};
+use holdfast_node_tail::origin::{LogPosition, LogRecord, Message, Origin};
 
 use super::WAIT_MAX;
-use crate::worker::context::environment::Environment;
 use crate::worker::matching::receiver::{Matches, Target};
-use crate::worker::tail::origin::{LogPosition, LogRecord, Message, Origin};
 
 /// Bytes that wait in one worker. Beyond them the oldest waits are given up.
 const BYTES_MAX: usize = 64 << 20;

@@ -10,13 +10,13 @@ use std::rc::Rc;
 use foldhash::fast::RandomState;
 use holdfast_log::Entry;
 use holdfast_node_base::message::{Awaits, Dependencies, Path, PathMasks, PathPoint, Record, Via};
+use holdfast_node_context::environment::Environment;
 use holdfast_node_order::{Key, Reorder, Ticket, Wait};
 use holdfast_node_session::{Head, Lag};
+use holdfast_node_tail::origin::{LogPosition, Origin};
 
 use super::WAIT_MAX;
 use super::live::{LiveOrder, Source, point_of};
-use crate::worker::context::environment::Environment;
-use crate::worker::tail::origin::{LogPosition, Origin};
 
 /// Records of one source with the same dependencies.
 #[derive(Debug)]

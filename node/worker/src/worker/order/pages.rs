@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use holdfast_log::Entry;
 use holdfast_node_channel::ReadAnswer;
-
-use crate::worker::tail::origin::LogPosition;
+use holdfast_node_tail::origin::LogPosition;
 
 /// By partition.
 #[derive(Debug, Default)]

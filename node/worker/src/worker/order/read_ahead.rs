@@ -6,9 +6,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use holdfast_node_channel::ReadAnswer;
+use holdfast_node_context::awaited::Awaited;
 use holdfast_node_session::Lag;
-
-use crate::worker::context::awaited::Awaited;
 
 /// A read that begins at the end of a page.
 #[derive(Debug)]

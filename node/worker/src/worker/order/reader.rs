@@ -1,13 +1,13 @@
 //! What a backlog needs of the session or dispatcher that reads it.
 
 use holdfast_node_base::message::Record;
+use holdfast_node_context::environment::Environment;
 use holdfast_node_order::Key;
 use holdfast_node_session::Lag;
+use holdfast_node_tail::TailRead;
+use holdfast_node_tail::origin::{LogPosition, Origin};
 
 use super::live::LiveOrder;
-use crate::worker::context::environment::Environment;
-use crate::worker::tail::TailRead;
-use crate::worker::tail::origin::{LogPosition, Origin};
 
 /// The order that a reader needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

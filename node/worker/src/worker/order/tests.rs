@@ -8,14 +8,14 @@ use holdfast_log::{Entry, Offset, Stamp};
 use holdfast_node_base::message::{EntryFlags, Record, assemble};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::ReadAnswer;
+use holdfast_node_context::awaited::Awaited;
+use holdfast_node_context::environment::Environment;
 use holdfast_node_session::Lag;
+use holdfast_node_tail::origin::Origin;
+use holdfast_node_tail::{TailRead, Tails};
 
 use super::*;
 use crate::worker::connection::connections::Connections;
-use crate::worker::context::awaited::Awaited;
-use crate::worker::context::environment::Environment;
-use crate::worker::tail::origin::Origin;
-use crate::worker::tail::{TailRead, Tails};
 
 const PARTITION: Partition = Partition::new(0);
 /// Entries of an answer. Each has one record.

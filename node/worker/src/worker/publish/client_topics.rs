@@ -12,9 +12,9 @@ use holdfast_node_base::topic::delayed::{self, DelayFault};
 use holdfast_node_base::topic::{expand_queue, is_reserved};
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_channel::delayed::hint_at_setting;
+use holdfast_node_context::close::Close;
 
 use crate::worker::connection::connections::Connections;
-use crate::worker::context::close::Close;
 use crate::worker::reports::refusals;
 
 /// Where and when a PUBLISH is published.

@@ -8,13 +8,13 @@ use holdfast_node_base::routing::hash;
 use holdfast_node_base::topic::delayed::DelayFault;
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_channel::delayed::DelayedSender;
+use holdfast_node_context::close::Close;
 use holdfast_node_state::partition::delayed::DelayHeader;
 
 use super::publisher::Publisher;
 use super::qos2_inbound::is_repeat;
 use super::{retained_limits, topic_rules};
 use crate::worker::connection::connections::Connections;
-use crate::worker::context::close::Close;
 use crate::worker::reports::refusals;
 
 impl Publisher {

@@ -3,9 +3,8 @@
 use std::sync::atomic::Ordering;
 
 use holdfast_node_base::message::{Order, PathMasks};
+use holdfast_node_context::environment::Environment;
 use holdfast_node_session::{Inbound, UsedPath};
-
-use crate::worker::context::environment::Environment;
 
 /// One counter for all connections of a worker.
 #[derive(Debug, Default)]

@@ -8,6 +8,7 @@ use holdfast_node_base::message::{ExtensionFields, Record, Records};
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::ConnectionKey;
+use holdfast_node_context::environment::Environment;
 use holdfast_node_session::UsedPath;
 
 use super::partition_batch::{Admission, Waiter};
@@ -16,7 +17,6 @@ use super::qos0::Qos0Origin;
 use super::qos0::Qos0Path;
 use super::retained_limits;
 use crate::worker::connection::connections::Connections;
-use crate::worker::context::environment::Environment;
 
 /// Bytes of copies and events of one worker that may be unsettled. Further ones are dropped and counted.
 const UNAWAITED_BYTES_MAX: usize = 16 * 1024 * 1024;

@@ -5,10 +5,10 @@
 //! budget of a fast one, and for the whole node, so that [`BASE_BYTES`] count once.
 
 use holdfast_node_base::routing::Partition;
+use holdfast_node_context::environment::Environment;
 use holdfast_node_session::DeferredPublish;
 
 use crate::worker::connection::connections::Connections;
-use crate::worker::context::environment::Environment;
 
 /// Bytes that may be unsettled before any are settled: one full entry.
 pub(crate) const BASE_BYTES: usize = 256 * 1024;

@@ -6,10 +6,10 @@ use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::{Dropped, Limited};
 use holdfast_node_base::topic::is_reserved;
 use holdfast_node_channel::ConnectionKey;
+use holdfast_node_context::close::Close;
 use holdfast_node_ingress::{self as ingress, Checked, Entrance, Origin, Rejected};
 
 use crate::worker::connection::connections::Connections;
-use crate::worker::context::close::Close;
 use crate::worker::reports::{client_events, drop_samples, refusals};
 
 /// Checks the message of a PUBLISH. Its topic is the resolved one.

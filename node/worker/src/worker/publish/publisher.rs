@@ -12,6 +12,8 @@ use holdfast_node_base::topic::delayed::DelayFault;
 use holdfast_node_base::topic::is_reserved;
 use holdfast_node_channel::history::without_position;
 use holdfast_node_channel::{ConnectionKey, PublishBatch, Refused, Request};
+use holdfast_node_context::close::Close;
+use holdfast_node_context::environment::Environment;
 use holdfast_node_ingress::{Admitted, Rejected};
 use holdfast_node_integration::topic_rules::RuleApplier;
 use holdfast_node_session::{Ack, DeferredPublish, ReadyAck};
@@ -32,8 +34,6 @@ use super::retained_limits;
 use super::retained_qos0::RetainedQos0;
 use super::rule_pauses::RulePauses;
 use crate::worker::connection::connections::Connections;
-use crate::worker::context::close::Close;
-use crate::worker::context::environment::Environment;
 use crate::worker::reports::{client_events, refusals};
 
 /// Publishes that are not acknowledged.

@@ -31,15 +31,15 @@ use holdfast_node_channel::shared_state::LeaderView;
 use holdfast_node_channel::sys_topics::Value;
 use holdfast_node_channel::{BatchOrder, ConnectionKey};
 use holdfast_node_channel::{Event, Qos0Batch, Qos0Pause, Request};
+use holdfast_node_context::environment::Environment;
 use holdfast_node_session::DeferredPublish;
+use holdfast_node_tail::origin::{Message, Origin};
 
 use crate::worker::connection::connections::Connections;
-use crate::worker::context::environment::Environment;
 use crate::worker::delivery::Delivery;
 use crate::worker::delivery::arrivals;
 use crate::worker::order::Source;
 use crate::worker::shared::Dispatcher;
-use crate::worker::tail::origin::{Message, Origin};
 
 /// Bytes of records that leave together, unless one record is larger.
 const BATCH_BYTES: usize = 256 * 1024;

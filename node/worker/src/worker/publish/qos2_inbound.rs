@@ -10,6 +10,8 @@ use std::hash::Hasher;
 use holdfast_codec::{Ack as AckPacket, AckKind, PacketId, Publish, Qos, ReasonCode, Version, encode_ack};
 use holdfast_node_base::message::Record;
 use holdfast_node_channel::ConnectionKey;
+use holdfast_node_context::awaited::Awaited;
+use holdfast_node_context::close::Close;
 use holdfast_node_session::{Ack, DeferredPublish, Qos2Arrival, Session};
 use holdfast_node_state::session::op::{Intents, Kind, Release};
 use holdfast_node_state::session::record::Intent;
@@ -19,8 +21,6 @@ use super::ended_publishers::release_if_settled;
 use super::publisher::{AckForm, Publisher};
 use super::qos0::Qos0Path;
 use crate::worker::connection::connections::Connections;
-use crate::worker::context::awaited::Awaited;
-use crate::worker::context::close::Close;
 
 /// Tells a repeated message from another one with its Packet Identifier, also after a reconnect to another node. The
 /// key is secret, so nobody can choose a payload that is taken for another message.

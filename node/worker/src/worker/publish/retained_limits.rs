@@ -11,13 +11,13 @@ use holdfast_node_base::metrics::Limited;
 use holdfast_node_base::topic::{delayed, sparkplug};
 use holdfast_node_channel::retained_usage::{RetainedUsage, SharedUsage};
 use holdfast_node_channel::{ConnectionKey, Request};
+use holdfast_node_context::close::Close;
+use holdfast_node_context::environment::Environment;
 use holdfast_node_session::RetainedCheck;
 use holdfast_node_state::partition::OwnedRetained;
 
 use super::client_topics::resolve_target;
 use crate::worker::connection::connections::Connections;
-use crate::worker::context::close::Close;
-use crate::worker::context::environment::Environment;
 use crate::worker::reports::refusals;
 
 /// Whether a PUBLISH is retained, or may be a birth or a delayed message.

@@ -4,6 +4,7 @@ use holdfast_codec::{Publish, ReasonCode, Version};
 use holdfast_node_access::logins::ProviderReason;
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::ConnectionKey;
+use holdfast_node_context::close::Close;
 use holdfast_node_ingress::Checked;
 use holdfast_node_integration::topic_rules::{RuleRefusal, Sender};
 use holdfast_node_session::Session;
@@ -12,7 +13,6 @@ use super::publisher::Publisher;
 use super::qos0::Qos0Path;
 use super::qos2_inbound::is_repeat;
 use crate::worker::connection::connections::Connections;
-use crate::worker::context::close::Close;
 use crate::worker::reports::{client_events, drop_samples, refusals};
 
 impl Publisher {

@@ -14,6 +14,9 @@ use holdfast_node_base::topic::is_reserved;
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_channel::demand::EVENTS_PER_SECOND;
 use holdfast_node_channel::event_message::EventMessage;
+use holdfast_node_context::close::Close;
+use holdfast_node_context::environment::Environment;
+use holdfast_node_context::event_queue::EventClient;
 use holdfast_node_state::session::event::{BY_OPERATOR, NODE_LOST, TAKEN_OVER};
 use holdfast_node_state::session::op::DetachEvent;
 use holdfast_node_state::session::record::WantedEvents;
@@ -21,9 +24,6 @@ use serde_json::{Value, json};
 
 use crate::worker::connection::connections::Connections;
 use crate::worker::connection::open::OpenConnection;
-use crate::worker::context::close::Close;
-use crate::worker::context::environment::Environment;
-use crate::worker::context::event_queue::EventClient;
 
 /// Bytes of the filters in one event, at most.
 const FILTER_BYTES_MAX: usize = 16 * 1024;

@@ -6,9 +6,9 @@ use holdfast_codec::{ReasonCode, Subscribe};
 use holdfast_node_access::logins::ProviderReason;
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_channel::client_log::{ClientLogEvent, ClientLogKind};
+use holdfast_node_context::close::Close;
 
 use crate::worker::connection::connections::Connections;
-use crate::worker::context::close::Close;
 
 /// Topic Filters of one packet that are noted.
 const FILTERS_MAX: usize = 10;

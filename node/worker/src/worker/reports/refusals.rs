@@ -6,10 +6,10 @@ use holdfast_codec::{ReasonCode, Violation};
 use holdfast_node_access::logins::{ProviderReason, RefusedClient};
 use holdfast_node_base::characters;
 use holdfast_node_channel::ConnectionKey;
+use holdfast_node_context::close::Close;
 
 use super::client_log;
 use crate::worker::connection::connections::Connections;
-use crate::worker::context::close::Close;
 
 /// Reports a connection that is about to end. `user` is the name of a client that has no session.
 pub(crate) fn report(

@@ -31,12 +31,12 @@ use holdfast_codec::{PacketId, ReasonCode, SubAck, UnsubAck, Version};
 use holdfast_node_base::events::EventKind;
 use holdfast_node_channel::query::subscription::SubscriptionReply;
 use holdfast_node_channel::{ConnectionKey, Departure, Refused};
+use holdfast_node_context::awaited::Awaited;
 use holdfast_node_session::Subscription;
 use holdfast_node_state::session::op::{Kind, Unsubscribe};
 use holdfast_node_state::session::record::Positions;
 
 use super::connection::connections::Connections;
-use super::context::awaited::Awaited;
 use super::delivery::Delivery;
 use super::delivery::replays_changed;
 use super::reports::client_events;

@@ -9,11 +9,11 @@ use holdfast_node_access::{AccessRefusal, Block, ClientNames, CredentialId, Foun
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::routing::Routing;
 use holdfast_node_channel::{ConnectionKey, CountClosed};
+use holdfast_node_context::close::Close;
 use holdfast_node_session::Session;
 
 use crate::worker::connection::conn::{Conn, Phase};
 use crate::worker::connection::connections::Connections;
-use crate::worker::context::close::Close;
 use crate::worker::delivery::Delivery;
 use crate::worker::requests::Requests;
 

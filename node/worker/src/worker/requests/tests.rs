@@ -5,11 +5,11 @@ use holdfast_node_base::message::Record;
 use holdfast_node_channel as channel;
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_state::session::op::Kind;
+use holdfast_node_tail::origin::{Message, Origin};
 
 use super::*;
 use crate::worker::Settings;
 use crate::worker::shared::Dispatcher;
-use crate::worker::tail::origin::{Message, Origin};
 
 /// A client, and the parts that handle its requests.
 struct Client {

@@ -9,15 +9,15 @@ use holdfast_node_base::message::{Excerpt, Record};
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{Assign, AssignedMessage, ConnectionKey};
+use holdfast_node_context::environment::Environment;
 use holdfast_node_state::session::record::Owner;
+use holdfast_node_tail::origin::LogRecord;
 
 use super::MemberEvent;
 use super::buckets::Choice;
 use super::subscription::SharedSubscription;
 use super::unfinished::{HeldBy, Qos0Message, Unfinished};
-use crate::worker::context::environment::Environment;
 use crate::worker::order::WAIT_MAX;
-use crate::worker::tail::origin::LogRecord;
 
 /// Bytes of QoS 0 that wait behind a commit, or behind free messages. More is dropped.
 const QUEUED_QOS0_BYTES_MAX: usize = 16 << 20;

@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use holdfast_node_base::message::Record;
 use holdfast_node_base::strategy::SharedStrategy;
+use holdfast_node_tail::origin::LogPosition;
 use siphasher::sip::SipHasher13;
 
 use super::members::Members;
 use super::unfinished::HeldBy;
-use crate::worker::tail::origin::LogPosition;
 
 pub(super) const BUCKETS: u64 = 1_024;
 

@@ -1,8 +1,9 @@
 //! What a shared subscription borrows of its worker.
 
-use crate::worker::context::environment::Environment;
+use holdfast_node_context::environment::Environment;
+use holdfast_node_tail::Tails;
+
 use crate::worker::order::LiveOrder;
-use crate::worker::tail::Tails;
 
 /// The parts of a worker that a dispatcher reads from.
 pub(crate) struct ShareContext<'a> {

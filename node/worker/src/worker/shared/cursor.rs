@@ -7,10 +7,10 @@ use holdfast_node_session::Lag;
 use holdfast_node_state::session::order::Ahead;
 use holdfast_node_state::session::position;
 use holdfast_node_state::session::record::Position;
+use holdfast_node_tail::Tails;
+use holdfast_node_tail::origin::LogPosition;
 
 use crate::worker::order::Backlog;
-use crate::worker::tail::Tails;
-use crate::worker::tail::origin::LogPosition;
 
 /// The next offset in each partition, and exceptions from it.
 #[derive(Debug)]

@@ -12,14 +12,13 @@ use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::append::{Append, Writer};
 use holdfast_node_channel::query::publish_outcome::PublishOutcome;
 use holdfast_node_channel::{MessageOutcome, Request};
+use holdfast_node_context::environment::Environment;
 use holdfast_node_ingress::AdmittedEntry;
 use holdfast_node_integration::dead_letter::{DeadLetter, ShareFailure};
 use holdfast_node_integration::failure::{Failure, FailureKind};
 use holdfast_node_state::session::op::{FailedDelivery, FailureCause};
+use holdfast_node_tail::origin::{LogPosition, LogRecord};
 use tokio::sync::oneshot::{self, Receiver, error::TryRecvError};
-
-use crate::worker::context::environment::Environment;
-use crate::worker::tail::origin::{LogPosition, LogRecord};
 
 /// Letters, and their bytes, above which further ones wait.
 const OPEN_MAX: usize = 256;

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_node_channel::ConnectionKey;
+use holdfast_node_tail::origin::LogPosition;
 
 use crate::worker::connection::conn::Phase;
 use crate::worker::connection::connections::Connections;
-use crate::worker::tail::origin::LogPosition;
 
 /// Interval between two looks. Unit: ms.
 const CHECK_INTERVAL: u64 = 250;

@@ -10,6 +10,8 @@ use std::sync::Arc;
 
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::{Assign, ConnectionKey, Departure, ShareHeld, ShareMemberGone};
+use holdfast_node_context::awaited::Awaited;
+use holdfast_node_context::environment::Environment;
 use holdfast_node_session::{Flight, Session, Step};
 use holdfast_node_state::session::op::{Kind, WindowOp};
 use holdfast_node_state::session::record::Window;
@@ -17,8 +19,6 @@ use holdfast_node_state::session::record::Window;
 use super::member_side::{ClosedMember, MemberSide, held, is_at_most_once, unsent};
 use crate::worker::connection::connections::Connections;
 use crate::worker::connection::open::OpenConnection;
-use crate::worker::context::awaited::Awaited;
-use crate::worker::context::environment::Environment;
 
 /// Time for which the departure of a closed member waits for its last window. Its keys wait as long. Unit: ms.
 const COMMIT_WAIT_MAX: u64 = 3_000;

@@ -11,20 +11,20 @@ use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{
     AssignedMessage, FeedReader, ReadAnswer, Request, ShareFlush, ShareMember, ShareMemberGone, ShareReset,
 };
+use holdfast_node_context::awaited::Awaited;
+use holdfast_node_context::environment::Environment;
 use holdfast_node_state::session::op::ShareWindow;
 use holdfast_node_state::session::record::Owner;
+use holdfast_node_tail::Tails;
+use holdfast_node_tail::origin::{LogPosition, Message, Origin};
 
 use super::context::ShareContext;
 use super::membership::MemberFinished;
 use super::subscription::{DispatcherTerm, SharedSubscription};
 use super::{MemberEvent, row};
-use crate::worker::context::awaited::Awaited;
-use crate::worker::context::environment::Environment;
 use crate::worker::matching::subscription_index::Subscriber;
 use crate::worker::matching::subscriptions::LocalSubscriptions;
 use crate::worker::order::{LiveOrder, Stop};
-use crate::worker::tail::Tails;
-use crate::worker::tail::origin::{LogPosition, Message, Origin};
 
 /// Milliseconds between commits of a window that no member waits for.
 const COMMIT_INTERVAL: u64 = 100;

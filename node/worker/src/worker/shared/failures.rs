@@ -2,8 +2,7 @@
 
 use holdfast_node_channel::share_policy::SharePolicy;
 use holdfast_node_state::session::op::{FailedDelivery, FailureCause};
-
-use crate::worker::tail::origin::LogPosition;
+use holdfast_node_tail::origin::LogPosition;
 
 /// Delay after the second return of a message. Each further one doubles it.
 const DELAY_MIN: u64 = 500;

@@ -13,18 +13,18 @@ use holdfast_node_channel::{
     Assign, AssignedMessage, ConnectionKey, Departure, Event, MembersRequest, MessageOutcome, Request,
     ShareHeld, ShareMember, ShareMemberGone, ShareMessageDone, ShareMessageKind,
 };
+use holdfast_node_context::awaited::Awaited;
+use holdfast_node_context::close::Close;
+use holdfast_node_context::environment::Environment;
 use holdfast_node_session::{Flight, Outbound, Session, Step, Subscription};
 use holdfast_node_state::session::op::{Kind, RequestNumber, ShareJoin};
 use holdfast_node_state::session::record::Positions;
+use holdfast_node_tail::origin::LogPosition;
 
 use super::row;
 use crate::worker::connection::conn::Phase;
 use crate::worker::connection::connections::Connections;
 use crate::worker::connection::open::OpenConnection;
-use crate::worker::context::awaited::Awaited;
-use crate::worker::context::close::Close;
-use crate::worker::context::environment::Environment;
-use crate::worker::tail::origin::LogPosition;
 
 /// The dispatchers that this worker knows, and the members that they do not know yet.
 #[derive(Debug)]

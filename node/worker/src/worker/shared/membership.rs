@@ -5,17 +5,17 @@ use std::collections::BTreeSet;
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::{Departure, MessageOutcome, ShareHeld, ShareMember, ShareMemberGone};
+use holdfast_node_context::environment::Environment;
 use holdfast_node_state::session::op::FailureCause;
 use holdfast_node_state::session::record::Owner;
+use holdfast_node_tail::Tails;
+use holdfast_node_tail::origin::LogPosition;
 
 use super::failures::Return;
 use super::members::{BoundSession, Member, MemberState};
 use super::subscription::SharedSubscription;
 use super::unfinished::{HeldBy, Unfinished};
 use super::{MemberEvent, position_of};
-use crate::worker::context::environment::Environment;
-use crate::worker::tail::Tails;
-use crate::worker::tail::origin::LogPosition;
 
 /// A message that a member has finished.
 #[derive(Clone, Copy, Debug)]

@@ -41,10 +41,9 @@ use holdfast_node_channel::{
     Assign, AssignedMessage, ConnectionKey, Event, Request, ShareAssign, ShareDoneRecorded, ShareHeld,
     ShareJoined, ShareMessageKind,
 };
+use holdfast_node_context::environment::Environment;
 use holdfast_node_state::session::record::Owner;
-
-use super::context::environment::Environment;
-use super::tail::origin::LogPosition;
+use holdfast_node_tail::origin::LogPosition;
 
 pub(crate) use context::ShareContext;
 pub(crate) use deadlines::AckDeadlines;

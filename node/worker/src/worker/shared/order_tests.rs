@@ -9,13 +9,13 @@ use holdfast_node_channel::share_policy::{SharePolicies, SharePolicy};
 use holdfast_node_session::{Outbound, Subscription};
 use holdfast_node_state::session::op::ShareWindow;
 use holdfast_node_state::session::record::{Flight, Window};
+use holdfast_node_tail::Tails;
 
 use super::subscription::{DispatcherTerm, SharedSubscription};
 use super::unfinished::{HeldBy, Unfinished};
 use super::*;
 use crate::worker::connection::connections::Connections;
 use crate::worker::order::{LiveOrder, WAIT_MAX};
-use crate::worker::tail::Tails;
 
 /// A shared subscription with a key, and two members without room.
 fn sticky_share() -> (SharedSubscription, Connections, Tails) {

@@ -7,15 +7,15 @@ use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::matches_filter;
 use holdfast_node_channel::{ReadAnswer, ReadRequest};
+use holdfast_node_context::awaited::Awaited;
+use holdfast_node_context::environment::Environment;
 use holdfast_node_session::Lag;
+use holdfast_node_tail::origin::{LogRecord, Origin};
+use holdfast_node_tail::{TailRead, Tails};
 
 use super::context::ShareContext;
 use super::subscription::SharedSubscription;
-use crate::worker::context::awaited::Awaited;
-use crate::worker::context::environment::Environment;
 use crate::worker::order::{Backlog, BacklogReader, LiveOrder, Merge, Stop};
-use crate::worker::tail::origin::{LogRecord, Origin};
-use crate::worker::tail::{TailRead, Tails};
 
 /// A shared subscription as the reader of its backlog.
 struct ShareReader<'a, 'b> {

@@ -9,17 +9,17 @@ use holdfast_log::Entry;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{ReadAnswer, ReadRequest};
+use holdfast_node_context::awaited::Awaited;
+use holdfast_node_context::environment::Environment;
+use holdfast_node_tail::Tails;
+use holdfast_node_tail::origin::{LogPosition, LogRecord, records_from};
 
 use super::buckets::{BUCKETS, Buckets, bucket_of};
 use super::context::ShareContext;
 use super::failures::Probe;
 use super::subscription::SharedSubscription;
 use super::unfinished::{FreeMessage, Qos0Message, Unfinished};
-use crate::worker::context::awaited::Awaited;
-use crate::worker::context::environment::Environment;
 use crate::worker::order::LiveOrder;
-use crate::worker::tail::Tails;
-use crate::worker::tail::origin::{LogPosition, LogRecord, records_from};
 
 /// Records that one pass asks the log reader for.
 const READS_MAX: usize = 128;

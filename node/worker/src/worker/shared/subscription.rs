@@ -9,8 +9,11 @@ use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_base::strategy::SharedStrategy;
 use holdfast_node_channel::share_policy::SharePolicy;
 use holdfast_node_channel::{AssignedMessage, ShareReset};
+use holdfast_node_context::environment::Environment;
 use holdfast_node_state::session::op::{Assignment, ShareReport, ShareWindow};
 use holdfast_node_state::session::record::Owner;
+use holdfast_node_tail::Tails;
+use holdfast_node_tail::origin::LogPosition;
 
 use super::MemberEvent;
 use super::buckets::Buckets;
@@ -20,9 +23,6 @@ use super::failures::{Failure, Outcomes};
 use super::members::{BoundSession, Members};
 use super::unfinished::{FreeMessages, HeldBy, Unfinished, WaitingQos0};
 use crate::worker::connection::delivery_cutoff::DeliveryCutoff;
-use crate::worker::context::environment::Environment;
-use crate::worker::tail::Tails;
-use crate::worker::tail::origin::LogPosition;
 
 /// The term in which this worker dispatches the shared subscriptions of a session group.
 #[derive(Clone, Copy, Debug, Default)]

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use foldhash::fast::RandomState;
 use holdfast_log::Entry;
+use holdfast_node_tail::origin::LogPosition;
 
 use super::failures::Failure;
 use super::members::BoundSession;
-use crate::worker::tail::origin::LogPosition;
 
 /// Free messages at which a dispatcher stops taking new ones. Each commit of its window lists all of them.
 const FREE_MAX: usize = 8_192;

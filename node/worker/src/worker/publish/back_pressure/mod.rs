@@ -14,12 +14,12 @@ use holdfast_codec::{Publish, Qos};
 use holdfast_node_base::metrics::Limited;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::ConnectionKey;
+use holdfast_node_context::environment::Environment;
 
 use super::client_topics::resolve_target;
 use super::publish_budget::{BASE_BYTES, PublishBudget, Room};
 use crate::worker::connection::conn::List;
 use crate::worker::connection::connections::Connections;
-use crate::worker::context::environment::Environment;
 
 /// Bytes of small messages that a connection may publish after one look at the budget.
 const TURN_BYTES_MIN: usize = 8 * 1024;

@@ -42,7 +42,8 @@ pub struct Now {
 impl Now {
     /// Group time, milliseconds since 1970.
     #[inline]
-    pub(crate) fn group_time(self) -> u64 {
+    #[doc(hidden)]
+    pub fn group_time(self) -> u64 {
         self.wall
     }
 }
@@ -93,29 +94,37 @@ impl Outgoing {
 }
 
 /// The surroundings of a worker's parts.
-pub(crate) struct Environment {
-    pub(crate) context: WorkerContext,
-    pub(crate) settings: Arc<Settings>,
+pub struct Environment {
+    /// Identity of the worker.
+    pub context: WorkerContext,
+    /// Limits and timings.
+    pub settings: Arc<Settings>,
     /// Time of the current call.
-    pub(crate) now: Now,
-    pub(crate) counters: WorkerCounters,
-    pub(crate) out: Outgoing,
-    pub(crate) topic_counts: TopicCounts,
+    pub now: Now,
+    /// Its part of the metrics.
+    pub counters: WorkerCounters,
+    /// What leaves at the end of the turn.
+    pub out: Outgoing,
+    /// Messages by topic in this second.
+    pub topic_counts: TopicCounts,
     /// An interval, and the connections and causes whose drops were noted in it.
-    pub(crate) noted_drops: (u32, std::collections::BTreeSet<(ConnectionKey, u8)>),
-    pub(crate) demand: LocalDemand,
-    pub(crate) events: EventQueue,
-    pub(crate) settle_times: SettleTimes,
+    pub noted_drops: (u32, std::collections::BTreeSet<(ConnectionKey, u8)>),
+    /// What integrations and readers need of each message.
+    pub demand: LocalDemand,
+    /// Lifecycle events that are not in a batch yet.
+    pub events: EventQueue,
+    /// Times of the batches that are not settled.
+    pub settle_times: SettleTimes,
     last_request: u64,
     /// Sessions that one turn handles of work that may concern all.
-    pub(crate) step: usize,
+    pub step: usize,
     /// Subscriptions above which a message is a broadcast, and is delivered in such steps.
-    pub(crate) receivers_max: usize,
+    pub receivers_max: usize,
 }
 
 impl Environment {
     /// Whether a topic is the state of a bridge with this client id, and clients may write their states.
-    pub(crate) fn is_own_bridge_state(&self, client_id: &str, topic: &str) -> bool {
+    pub fn is_own_bridge_state(&self, client_id: &str, topic: &str) -> bool {
         self.settings.bridge_states
             && self.settings.retained_available
             && self.context.shared.allows_bridge_states.load(std::sync::atomic::Ordering::Acquire)
@@ -123,7 +132,8 @@ impl Environment {
             && !client_id.contains('/')
     }
 
-    pub(crate) fn new(context: WorkerContext, settings: Arc<Settings>, counters: WorkerCounters) -> Self {
+    /// The surroundings of a worker that has not run yet.
+    pub fn new(context: WorkerContext, settings: Arc<Settings>, counters: WorkerCounters) -> Self {
         let out = Outgoing::new(context.workers as usize);
         Self {
             context,
@@ -144,12 +154,12 @@ impl Environment {
 
     /// Follows a changed demand for names, copies and events.
     #[inline]
-    pub(crate) fn update_demand(&mut self) {
+    pub fn update_demand(&mut self) {
         self.demand.update(self.context.shared.demand(), self.settings.events);
     }
 
     /// The strategy of `$share/name/filter`. A policy wins over the settings.
-    pub(crate) fn strategy_of(&self, share: &str, mount_bytes: u32) -> SharedStrategy {
+    pub fn strategy_of(&self, share: &str, mount_bytes: u32) -> SharedStrategy {
         let SharedStrategies { by_name, default } = &self.settings.shared_strategies;
         let of_policy = self
             .context
@@ -164,29 +174,33 @@ impl Environment {
     }
 
     /// The monotonic clock in whole seconds.
-    pub(crate) fn second(&self) -> u32 {
+    #[inline]
+    pub fn second(&self) -> u32 {
         u32::try_from(self.now.monotonic / 1_000).unwrap_or(u32::MAX)
     }
 
     /// A connection of this worker as session groups and other nodes name it.
-    pub(crate) fn owner(&self, key: ConnectionKey) -> Owner {
+    #[inline]
+    pub fn owner(&self, key: ConnectionKey) -> Owner {
         let context = &self.context;
         Owner { node: context.node, boot: context.boot, worker: context.worker, connection: key.get() }
     }
 
     /// The return address of a request of a connection.
-    pub(crate) fn reply_to(&self, key: ConnectionKey, tag: u64) -> ReplyTo {
+    #[inline]
+    pub fn reply_to(&self, key: ConnectionKey, tag: u64) -> ReplyTo {
         ReplyTo { worker: self.context.worker, connection: key, tag }
     }
 
     /// A number for a request. It fits 32 bits, and comes back after as many requests.
-    pub(crate) fn next_request(&mut self) -> u64 {
+    #[inline]
+    pub fn next_request(&mut self) -> u64 {
         self.last_request = (self.last_request + 1) & 0xffff_ffff;
         self.last_request
     }
 
     /// Whether the rate limit allows another connect from this address.
-    pub(crate) fn admits_address(&mut self, address: IpAddr) -> bool {
+    pub fn admits_address(&mut self, address: IpAddr) -> bool {
         let admitted = self.context.shared.limits().admits_address(address, self.now.monotonic);
         if !admitted {
             self.counters.limited(Limited::ConnectsAddress);
@@ -195,12 +209,12 @@ impl Environment {
     }
 
     /// The date by which tokens, certificates and blocks are judged, ms since 1970.
-    pub(crate) fn date(&self) -> u64 {
+    pub fn date(&self) -> u64 {
         self.context.shared.time.date_at(self.now.monotonic).unwrap_or(self.now.group_time())
     }
 
     /// Counts offsets that a durable session or a shared subscription has missed, unless they were counted at their cut.
-    pub(crate) fn count_claimed_gap(&mut self, partition: u16, offsets: Range<u64>) {
+    pub fn count_claimed_gap(&mut self, partition: u16, offsets: Range<u64>) {
         let counted_below = self.context.shared.cleaned[usize::from(partition)].counted_below();
         self.counters.lost_to_retention(messages_between(
             partition,
@@ -210,7 +224,8 @@ impl Environment {
     }
 
     /// Seconds that are left of the message's expiry, if it has one; `None`: it has expired [MQTT-3.3.2-5].
-    pub(crate) fn expiry_left(&self, record: &Record<'_>, stamp: u64) -> Option<Option<u32>> {
+    #[inline]
+    pub fn expiry_left(&self, record: &Record<'_>, stamp: u64) -> Option<Option<u32>> {
         let Some(seconds) = record.expiry else { return Some(None) };
         let passed = self.now.group_time().saturating_sub(stamp) / 1_000;
         // An interval of 0 lasts for a second, or no connected subscriber would get the message.
@@ -219,13 +234,13 @@ impl Environment {
     }
 
     /// Sends an operation to a session group.
-    pub(crate) fn send_session_op(&mut self, key: ConnectionKey, awaited: Awaited, group: GroupId, op: Kind) {
+    pub fn send_session_op(&mut self, key: ConnectionKey, awaited: Awaited, group: GroupId, op: Kind) {
         let from = self.reply_to(key, awaited.tag());
         self.out.requests.push(Request::SessionOp { from, group, op: Box::new(op) });
     }
 
     /// Sends an operation to a session group; no answer comes.
-    pub(crate) fn send_unanswered_op(&mut self, group: GroupId, op: Kind) {
+    pub fn send_unanswered_op(&mut self, group: GroupId, op: Kind) {
         self.out.requests.push(Request::UnansweredSessionOp { group, op: Box::new(op) });
     }
 }

@@ -82,7 +82,8 @@ pub struct Settings {
 
 impl Settings {
     #[inline]
-    pub(crate) fn message_limits(&self) -> MessageLimits {
+    #[doc(hidden)]
+    pub fn message_limits(&self) -> MessageLimits {
         let Self { limits: packet, payload_bytes_max, retained_available, allow_control_characters, .. } =
             *self;
         MessageLimits { packet, payload_bytes_max, retained_available, allow_control_characters }

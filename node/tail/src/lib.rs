@@ -4,8 +4,8 @@
 //! The tail of a partition that is not local has only the records that matched the interest of this node at their time. So
 //! it serves a reader only from the offset on at which the feed had the reader's filters.
 
-pub(crate) mod read_partitions;
-pub(crate) mod origin;
+pub mod read_partitions;
+pub mod origin;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,11 +14,11 @@ use holdfast_log::Entry;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_session::Lag;
 
-use super::tail::origin::LogPosition;
+use origin::LogPosition;
 
 /// Tails of all partitions.
 #[derive(Debug)]
-pub(crate) struct Tails {
+pub struct Tails {
     partitions: Vec<Tail>,
     bytes: u64,
     /// Bytes of entries that are kept at most. The log's own cache shares them.
@@ -29,7 +29,7 @@ pub(crate) struct Tails {
 
 /// Tail of one partition.
 #[derive(Debug, Default)]
-pub(crate) struct Tail {
+struct Tail {
     /// Each with its end, so that a search loads no entry.
     entries: VecDeque<(u64, Arc<Entry>)>,
     /// Next offset. Every session has the messages below it, or lags.
@@ -42,7 +42,7 @@ pub(crate) struct Tail {
 
 /// Result of a read of the tail.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum TailRead<'a> {
+pub enum TailRead<'a> {
     /// The next entry. No record before it is for the reader.
     Entry(&'a Arc<Entry>),
     /// No further record is for the reader.
@@ -52,7 +52,8 @@ pub(crate) enum TailRead<'a> {
 }
 
 impl Tails {
-    pub(crate) fn new(partitions: usize, bytes_max: u64) -> Self {
+    /// Empty tails that keep at most `bytes_max` together.
+    pub fn new(partitions: usize, bytes_max: u64) -> Self {
         let mut tails = Self { partitions: Vec::new(), bytes: 0, bytes_max, evict: 0 };
         tails.partitions.resize_with(partitions, Tail::default);
         tails
@@ -60,7 +61,7 @@ impl Tails {
 
     /// Entries come from these offsets on, one for each partition. Older entries are forgotten, because there may be a
     /// gap.
-    pub(crate) fn start(&mut self, next: &[u64]) {
+    pub fn start(&mut self, next: &[u64]) {
         self.bytes = 0;
         for (tail, next) in self.partitions.iter_mut().zip(next) {
             *tail = Tail::at(*next);
@@ -68,30 +69,31 @@ impl Tails {
     }
 
     /// The feed of a partition continues at `next`, after a gap.
-    pub(crate) fn restart(&mut self, partition: Partition, next: u64) {
+    pub fn restart(&mut self, partition: Partition, next: u64) {
         let old = std::mem::replace(&mut self.partitions[partition.index()], Tail::at(next));
         self.bytes -= old.entries.iter().map(|(_, entry)| memory(entry)).sum::<u64>();
     }
 
     /// No further record below `next` has matched the interest of this node.
-    pub(crate) fn skip_unmatched(&mut self, partition: Partition, next: u64) {
+    pub fn skip_unmatched(&mut self, partition: Partition, next: u64) {
         let tail = &mut self.partitions[partition.index()];
         (tail.next, tail.whole_from) = (next, next);
     }
 
     /// The next offset of a partition.
-    pub(crate) fn next(&self, partition: u16) -> u64 {
+    #[inline]
+    pub fn next(&self, partition: u16) -> u64 {
         self.partitions[usize::from(partition)].next
     }
 
     /// The next offset of each partition.
-    pub(crate) fn all_next(&self) -> Vec<u64> {
+    pub fn all_next(&self) -> Vec<u64> {
         self.partitions.iter().map(|tail| tail.next).collect()
     }
 
     /// The next offsets of the partitions in which a reader lags. The tails of the `stalled` ones may be out of date, so the
     /// reader has to reach their real ends.
-    pub(crate) fn ends_of(&self, lags: &[Lag], stalled: &[Partition]) -> Vec<LogPosition> {
+    pub fn ends_of(&self, lags: &[Lag], stalled: &[Partition]) -> Vec<LogPosition> {
         let end = |partition| {
             if stalled.contains(&Partition::new(partition)) { u64::MAX } else { self.next(partition) }
         };
@@ -99,7 +101,7 @@ impl Tails {
     }
 
     /// Adds the next entry of a partition.
-    pub(crate) fn push(&mut self, partition: Partition, entry: Arc<Entry>) {
+    pub fn push(&mut self, partition: Partition, entry: Arc<Entry>) {
         self.bytes += memory(&entry);
         let tail = &mut self.partitions[partition.index()];
         debug_assert_eq!(tail.next, entry.base.get(), "entries come without gaps");
@@ -115,12 +117,14 @@ impl Tails {
     }
 
     /// The entry that holds `offset`, if it is still in memory.
-    pub(crate) fn entry(&self, partition: u16, offset: u64) -> Option<&Arc<Entry>> {
+    #[inline]
+    pub fn entry(&self, partition: u16, offset: u64) -> Option<&Arc<Entry>> {
         self.partitions[usize::from(partition)].at_or_after(offset).filter(|entry| entry.base.get() <= offset)
     }
 
     /// The next entry for a reader that lags.
-    pub(crate) fn read(&self, lag: &Lag) -> TailRead<'_> {
+    #[inline]
+    pub fn read(&self, lag: &Lag) -> TailRead<'_> {
         let tail = &self.partitions[usize::from(lag.partition)];
         if lag.next < tail.first.max(lag.fed_from.min(tail.whole_from)) {
             return TailRead::Missing;

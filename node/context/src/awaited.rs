@@ -5,7 +5,8 @@ const VALUE_BITS: u32 = 56;
 
 /// The purpose of a request to the hub or to a reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Awaited {
+#[expect(missing_docs, reason = "the comment of each variant covers its one field")]
+pub enum Awaited {
     /// A step of a CONNECT or of an authentication. The connection knows which.
     Connect,
     /// The commit of the intents of QoS 2 messages from a client.
@@ -45,7 +46,9 @@ pub(crate) enum Awaited {
 }
 
 impl Awaited {
-    pub(crate) fn tag(self) -> u64 {
+    /// The number that the request carries.
+    #[inline]
+    pub fn tag(self) -> u64 {
         let (kind, value): (u64, u64) = match self {
             Self::Connect => (0, 0),
             Self::Intents => (1, 0),
@@ -70,7 +73,7 @@ impl Awaited {
     }
 
     /// Reverses [`Awaited::tag`]. `None`: no request has this tag.
-    pub(crate) fn from_tag(tag: u64) -> Option<Self> {
+    pub fn from_tag(tag: u64) -> Option<Self> {
         let value = tag & ((1 << VALUE_BITS) - 1);
         Some(match tag >> VALUE_BITS {
             0 => Self::Connect,

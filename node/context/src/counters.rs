@@ -17,7 +17,8 @@ impl WorkerCounters {
     }
 
     #[inline]
-    pub(crate) fn packet_in(&mut self, kind: PacketKind, bytes: usize) {
+    #[doc(hidden)]
+    pub fn packet_in(&mut self, kind: PacketKind, bytes: usize) {
         let at = kind as usize;
         self.counters.packets_in[at] += 1;
         self.counters.bytes_in[at] += bytes as u64;
@@ -25,47 +26,56 @@ impl WorkerCounters {
 
     /// A packet was put into an output; `first` is its first byte.
     #[inline]
-    pub(crate) fn packet_out(&mut self, first: u8, bytes: usize) {
+    #[doc(hidden)]
+    pub fn packet_out(&mut self, first: u8, bytes: usize) {
         let at = usize::from(first >> 4);
         self.counters.packets_out[at] += 1;
         self.counters.bytes_out[at] += bytes as u64;
     }
 
     #[inline]
-    pub(crate) fn message_in(&mut self, qos: Qos) {
+    #[doc(hidden)]
+    pub fn message_in(&mut self, qos: Qos) {
         self.counters.messages_in[usize::from(qos.get())] += 1;
     }
 
     #[inline]
-    pub(crate) fn message_out(&mut self, qos: Qos, bytes: usize) {
+    #[doc(hidden)]
+    pub fn message_out(&mut self, qos: Qos, bytes: usize) {
         self.counters.messages_out[usize::from(qos.get())] += 1;
         self.packet_out(PacketKind::Publish as u8 * 16, bytes);
     }
 
-    pub(crate) fn dropped(&mut self, why: Dropped) {
+    #[doc(hidden)]
+    pub fn dropped(&mut self, why: Dropped) {
         self.counters.drop_message(why);
     }
 
-    pub(crate) fn dropped_some(&mut self, why: Dropped, messages: u32) {
+    #[doc(hidden)]
+    pub fn dropped_some(&mut self, why: Dropped, messages: u32) {
         self.counters.drop_messages(why, u64::from(messages));
     }
 
-    pub(crate) fn limited(&mut self, limit: Limited) {
+    #[doc(hidden)]
+    pub fn limited(&mut self, limit: Limited) {
         self.counters.limit(limit);
     }
 
-    pub(crate) fn lost_to_retention(&mut self, messages: u64) {
+    #[doc(hidden)]
+    pub fn lost_to_retention(&mut self, messages: u64) {
         self.counters.drop_messages(Dropped::RetentionGap, messages);
     }
 
-    pub(crate) fn connect(&mut self, result: Connect) {
+    #[doc(hidden)]
+    pub fn connect(&mut self, result: Connect) {
         self.counters.connect(result);
         if result == Connect::Accepted {
             self.counters.opened += 1;
         }
     }
 
-    pub(crate) fn refused(&mut self, reason: ReasonCode) {
+    #[doc(hidden)]
+    pub fn refused(&mut self, reason: ReasonCode) {
         self.connect(match reason {
             ReasonCode::UnsupportedProtocolVersion => Connect::Version,
             ReasonCode::ClientIdentifierNotValid => Connect::ClientId,
@@ -79,7 +89,8 @@ impl WorkerCounters {
         });
     }
 
-    pub(crate) fn closed(&mut self, close: Close) {
+    #[doc(hidden)]
+    pub fn closed(&mut self, close: Close) {
         self.counters.close(match close {
             Close::ByClient { .. } => Closed::Client,
             Close::Lost => Closed::Network,
@@ -95,7 +106,8 @@ impl WorkerCounters {
         });
     }
 
-    pub(crate) fn publish(&mut self, totals: &NodeTotals) {
+    #[doc(hidden)]
+    pub fn publish(&mut self, totals: &NodeTotals) {
         self.counters.add_to(totals);
         self.counters.publish();
     }

@@ -10,7 +10,7 @@ const SAMPLED: u64 = 16;
 
 /// The counts of the current second.
 #[derive(Debug, Default)]
-pub(crate) struct TopicCounts {
+pub struct TopicCounts {
     batch: TopicBatch,
     /// Number of the interval since 1970, and its messages.
     interval: u64,
@@ -20,7 +20,7 @@ pub(crate) struct TopicCounts {
 impl TopicCounts {
     /// Counts a message. `time` is group time in ms.
     #[inline]
-    pub(crate) fn count(&mut self, record: &Record<'_>, time: u64) {
+    pub fn count(&mut self, record: &Record<'_>, time: u64) {
         self.messages += 1;
         if self.messages <= EXACT_MAX {
             self.batch.add(record.topic, record.payload, time, 1);
@@ -31,7 +31,7 @@ impl TopicCounts {
     }
 
     /// Takes the counts if their second is over.
-    pub(crate) fn take_complete(&mut self, time: u64) -> Option<TopicBatch> {
+    pub fn take_complete(&mut self, time: u64) -> Option<TopicBatch> {
         if !self.batch.is_over(time) {
             return None;
         }

@@ -8,15 +8,17 @@ use holdfast_node_base::message::records;
 
 /// A position in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct LogPosition {
+pub struct LogPosition {
     /// Number of the partition.
-    pub(crate) partition: u16,
+    pub partition: u16,
     /// Offset in the partition.
-    pub(crate) offset: u64,
+    pub offset: u64,
 }
 
 impl LogPosition {
-    pub(crate) fn new(partition: u16, offset: u64) -> Self {
+    /// The position of an offset in a partition.
+    #[inline]
+    pub fn new(partition: u16, offset: u64) -> Self {
         Self { partition, offset }
     }
 }
@@ -36,14 +38,16 @@ impl From<LogPosition> for (u16, u64) {
 
 /// A record in the log, with the entry that holds it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct LogRecord<'a> {
-    pub(crate) position: LogPosition,
-    pub(crate) entry: &'a Arc<Entry>,
+pub struct LogRecord<'a> {
+    /// Position of the record.
+    pub position: LogPosition,
+    /// The entry.
+    pub entry: &'a Arc<Entry>,
 }
 
 /// The source of a message.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Origin<'a> {
+pub enum Origin<'a> {
     /// QoS 0: the message is in memory only.
     Qos0 {
         /// Group time at which it was routed, ms.
@@ -55,15 +59,17 @@ pub(crate) enum Origin<'a> {
 
 /// A message that is offered to receivers.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Message<'a> {
-    pub(crate) record: &'a Record<'a>,
+pub struct Message<'a> {
+    /// The message itself.
+    pub record: &'a Record<'a>,
     /// Seconds that are left of its Message Expiry Interval.
-    pub(crate) expiry: Option<u32>,
-    pub(crate) origin: Origin<'a>,
+    pub expiry: Option<u32>,
+    /// Its source.
+    pub origin: Origin<'a>,
 }
 
 /// Records of an entry, each with its offset and the bytes that begin with it.
-pub(crate) struct OffsetRecords<'a> {
+pub struct OffsetRecords<'a> {
     offset: u64,
     rest: &'a [u8],
     last_topic: &'a str,
@@ -88,7 +94,7 @@ impl<'a> Iterator for OffsetRecords<'a> {
 
 /// The records of an entry from an offset on.
 #[inline]
-pub(crate) fn records_from(entry: &Entry, from: u64) -> OffsetRecords<'_> {
+pub fn records_from(entry: &Entry, from: u64) -> OffsetRecords<'_> {
     let (base, mut walk) = (entry.base.get(), records(&entry.payload));
     walk.skip_records(from.saturating_sub(base));
     OffsetRecords { offset: from.max(base), rest: walk.rest(), last_topic: "" }
@@ -97,13 +103,13 @@ pub(crate) fn records_from(entry: &Entry, from: u64) -> OffsetRecords<'_> {
 impl Origin<'_> {
     /// `None`: the message is not stored.
     #[inline]
-    pub(crate) fn position(self) -> Option<LogPosition> {
+    pub fn position(self) -> Option<LogPosition> {
         if let Self::Log(from) = self { Some(from.position) } else { None }
     }
 
     /// Group time at which the message was stored or routed, ms.
     #[inline]
-    pub(crate) fn stamp(self) -> u64 {
+    pub fn stamp(self) -> u64 {
         match self {
             Self::Qos0 { stamp } => stamp,
             Self::Log(from) => from.entry.stamp.get(),

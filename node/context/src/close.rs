@@ -26,7 +26,8 @@ pub enum Close {
 
 impl Close {
     /// What it means for a member of a shared subscription. A client that restarts may take over its own session.
-    pub(crate) fn departure(self) -> Departure {
+    #[doc(hidden)]
+    pub fn departure(self) -> Departure {
         match self {
             Self::ByClient { .. }
             | Self::Lost
@@ -38,7 +39,8 @@ impl Close {
     }
 
     /// Whether the client has lost the permission to be connected, so that it may never return.
-    pub(crate) fn is_denial(self) -> bool {
+    #[doc(hidden)]
+    pub fn is_denial(self) -> bool {
         matches!(
             self,
             Self::Blocked { .. } | Self::ByBroker(ReasonCode::NotAuthorized | ReasonCode::MaximumConnectTime)
@@ -46,7 +48,8 @@ impl Close {
     }
 
     /// The Reason Code of the DISCONNECT that the broker sends; `None`: it sends none.
-    pub(crate) fn reason(self) -> Option<ReasonCode> {
+    #[doc(hidden)]
+    pub fn reason(self) -> Option<ReasonCode> {
         match self {
             Self::ByClient { .. } | Self::Lost => None,
             Self::ByBroker(reason) => Some(reason),

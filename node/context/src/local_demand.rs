@@ -8,7 +8,7 @@ use holdfast_node_channel::demand::{DemandIndex, SharedDemand, TopicDemand};
 
 /// A worker's reference to the demand of its node.
 #[derive(Debug, Default)]
-pub(crate) struct LocalDemand {
+pub struct LocalDemand {
     version: u64,
     index: Arc<DemandIndex>,
     events: EventKinds,
@@ -21,7 +21,7 @@ pub(crate) struct LocalDemand {
 impl LocalDemand {
     /// Reads the demand again if it has changed. `published`: the setting `events.publish`.
     #[inline]
-    pub(crate) fn update(&mut self, shared: &SharedDemand, published: EventKinds) {
+    pub fn update(&mut self, shared: &SharedDemand, published: EventKinds) {
         let version = shared.version();
         if version != self.version {
             (self.version, self.index) = (version, shared.index());
@@ -33,13 +33,13 @@ impl LocalDemand {
 
     /// Whether events of this kind are written.
     #[inline]
-    pub(crate) fn wants(&self, kind: EventKind) -> bool {
+    pub fn wants(&self, kind: EventKind) -> bool {
         self.events.contains(kind)
     }
 
     /// The demand for a topic.
     #[inline]
-    pub(crate) fn of_topic(&mut self, topic: &str) -> TopicDemand {
+    pub fn of_topic(&mut self, topic: &str) -> TopicDemand {
         if !self.index.may_match(topic) {
             return TopicDemand::default();
         }

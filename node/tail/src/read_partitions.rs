@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use holdfast_node_base::routing::{Cover, Routing};
 use holdfast_node_state::session::record::Position;
 
-use crate::worker::tail::Tails;
+use crate::Tails;
 
 /// Numbers of subscriptions, by the partitions that they cover.
 #[derive(Debug, Default)]
-pub(crate) struct ReadPartitions {
+pub struct ReadPartitions {
     /// Subscriptions that cover all partitions.
     wide: i64,
     narrow: BTreeMap<u16, i64>,
@@ -17,7 +17,7 @@ pub(crate) struct ReadPartitions {
 
 impl ReadPartitions {
     /// Counts a subscription that was added (1) or removed (-1).
-    pub(crate) fn count(&mut self, cover: Cover, change: i64) {
+    pub fn count(&mut self, cover: Cover, change: i64) {
         match cover {
             Cover::None => {}
             Cover::All => self.wide += change,
@@ -32,7 +32,7 @@ impl ReadPartitions {
     }
 
     /// The next offsets of the worker in these partitions, in their order.
-    pub(crate) fn positions(&self, route: Routing, tails: &Tails) -> impl Iterator<Item = Position> {
+    pub fn positions(&self, route: Routing, tails: &Tails) -> impl Iterator<Item = Position> {
         let all = 0..if self.wide > 0 { route.partitions() } else { 0 };
         let narrow = self.narrow.keys().copied().take_while(|_| self.wide == 0);
         all.chain(narrow)
