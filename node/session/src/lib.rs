@@ -45,7 +45,7 @@ pub use open_requests::{OpenRequests, RestoringSession};
 pub use outbound::Outbound;
 pub use paths::UsedPath;
 pub use replay::{LogReplay, RetainedReplay};
-pub use subscriptions::Subscriptions;
+pub use subscriptions::{Matching, Subscriptions};
 pub use window_commit::WindowCommit;
 
 /// A session that a connection owns.
@@ -238,14 +238,12 @@ impl Session {
 
     /// Whether a logged message to this topic may be for a subscription whose start is not known.
     pub fn may_match_unstarted(&self, topic: &str) -> bool {
-        let matches = |new: &Subscription| new.starts.is_none() && matches_filter(new.plain(), topic);
-        self.requests.unstarted > 0 && self.plain_subscriptions().any(matches)
+        self.requests.unstarted > 0 && self.subscriptions.matching(topic).any(|new| new.starts.is_none())
     }
 
     /// Whether no subscription with a known start matches this topic, while a SUBSCRIBE waits for its start.
     pub fn matches_only_unstarted(&self, topic: &str) -> bool {
-        let matches = |old: &Subscription| old.starts.is_some() && matches_filter(old.plain(), topic);
-        self.requests.unstarted > 0 && !self.plain_subscriptions().any(matches)
+        self.requests.unstarted > 0 && self.subscriptions.matching(topic).all(|new| new.starts.is_none())
     }
 
     /// The names of the client, for the records of its messages.

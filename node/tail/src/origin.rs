@@ -75,6 +75,36 @@ pub struct OffsetRecords<'a> {
     last_topic: &'a str,
 }
 
+/// A place in a partition at which a reader goes on.
+#[derive(Clone, Copy, Debug)]
+pub struct Candidate {
+    pub(crate) offset: u64,
+    /// Index of the record's first byte in its entry; `None`: it is not known.
+    pub(crate) start: Option<u32>,
+}
+
+impl<'a> OffsetRecords<'a> {
+    /// The offset of the next record. After a skip it may lie behind the entry.
+    #[inline]
+    pub fn offset(&self) -> u64 {
+        self.offset
+    }
+
+    /// Goes on at a later place. `entry` is the one of these records.
+    pub fn skip_to(&mut self, entry: &'a Entry, candidate: Candidate) {
+        let Candidate { offset, start } = candidate;
+        if offset <= self.offset {
+            return;
+        }
+        self.rest = match start {
+            _ if offset >= entry.end().get() => &[],
+            Some(start) => &entry.payload[start as usize..],
+            None => records_from(entry, offset).rest,
+        };
+        self.offset = offset;
+    }
+}
+
 impl<'a> Iterator for OffsetRecords<'a> {
     type Item = (u64, Record<'a>, &'a [u8]);
 

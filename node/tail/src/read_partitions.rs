@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use holdfast_node_base::routing::{Cover, Routing};
 use holdfast_node_state::session::record::Position;
 
-use crate::Tails;
+use crate::tails::Tails;
 
 /// Numbers of subscriptions, by the partitions that they cover.
 #[derive(Debug, Default)]

@@ -29,6 +29,9 @@ const OTHERS_BYTES_MAX: usize = 4 << 20;
 /// Milliseconds between two looks at all backlogs.
 const CHECK_INTERVAL: u64 = 250;
 
+/// Time for which the index of the tails outlasts its last use, at least. Unit: ms.
+const INDEX_KEPT: u64 = 5_000;
+
 /// By slot.
 #[derive(Debug, Default)]
 pub(crate) struct Backlogs {
@@ -257,10 +260,11 @@ pub(super) fn read_lags(conns: &mut Connections, delivery: &mut Delivery, slot: 
     }
     match stop {
         Stop::Full if budget == 0 => conns.schedule_catch_up(slot),
+        Stop::Yield => conns.schedule_catch_up(slot),
         Stop::Blocked => drop(delivery.backlogs.blocked.insert(slot)),
         Stop::Full | Stop::Idle => {}
     }
-    stop != Stop::Full
+    matches!(stop, Stop::Idle | Stop::Blocked)
 }
 
 /// Keeps a QoS 0 message for a session that may lack earlier ones of its connection. Returns whether it has.
@@ -300,6 +304,9 @@ pub(crate) fn check(conns: &mut Connections, delivery: &mut Delivery) {
     if now < backlogs.checked_at + CHECK_INTERVAL {
         return;
     }
+    if now / INDEX_KEPT != backlogs.checked_at / INDEX_KEPT {
+        delivery.tails.free_unused_index();
+    }
     backlogs.checked_at = now;
     let (mut full, mut overtaken) = (Vec::new(), Vec::new());
     for (slot, own) in &backlogs.all {
@@ -335,9 +342,11 @@ mod tests {
     use holdfast_log::{Entry, Offset, Stamp};
     use holdfast_node_base::message::{PackedRecords, Record};
     use holdfast_node_channel::ReadRequest;
+    use holdfast_node_base::routing::Partition;
+    use holdfast_node_session::Subscription;
 
     use super::*;
-    use holdfast_node_session::Subscription;
+    use crate::worker::delivery::CatchUp;
 
     /// Records of the only entry of a page: more than a session gets in one turn.
     const PAGE: u32 = 600;
@@ -372,6 +381,54 @@ mod tests {
         delivery.backlogs.add_page(key.slot, lags, &delivery.tails, &answer);
         assert!(!read_lags(&mut conns, &mut delivery, key.slot), "the page outlasts the turn");
         conns.env.out.reads.iter().map(|read| read.from).collect()
+    }
+
+    /// The records that so many devices look at in all, and in the longest turn, to find their 5 messages each in the tail.
+    fn looked_by(devices: usize, filter: impl Fn(usize) -> String) -> (u64, u64) {
+        let mut conns = Connections::sample();
+        let mut delivery = Delivery::new(&conns.env);
+        let topics: Vec<_> = (0..devices).map(|number| format!("site/{number}/command")).collect();
+        let partition = Partition::new(0);
+        for _ in 0..5 {
+            let records = PackedRecords::from_iter(topics.iter().map(|topic| Record::sample(topic, b"x")));
+            let (base, payload) = (Offset::new(delivery.tails.next(0)), records.into_payload().into());
+            let entry = Entry::excerpt(partition.group(), base, devices as u32, Stamp::new(0), payload);
+            delivery.tails.push(partition, entry.into());
+        }
+        let mut keys = Vec::new();
+        for number in 0..devices {
+            let key = conns.add_client(&format!("device-{number}"), Version::V5, 0);
+            let filter = filter(number);
+            let filter = TopicFilter::parse(&filter, &conns.env.settings.limits).unwrap();
+            let new = Subscription::new(&filter, SubscribeOptions::new(Qos::AtLeastOnce), None);
+            conns.open_session(key).subscriptions.add(Subscription { starts: Some(Default::default()), ..new });
+            conns.start_lag(key.slot, 0, 0);
+            conns.schedule_catch_up(key.slot);
+            keys.push(key);
+        }
+        let mut longest = 0;
+        while conns.catching_up() > 0 {
+            let before = delivery.tails.looked();
+            CatchUp::default().end_turn(&mut conns, &mut delivery);
+            longest = longest.max(delivery.tails.looked() - before);
+        }
+        let expected = if filter(0).contains('0') { 5 } else { 0 };
+        assert!(keys.into_iter().all(|key| conns.get(key).unwrap().delivered == expected));
+        (delivery.tails.looked(), longest)
+    }
+
+    #[test]
+    fn ten_times_the_devices_with_a_backlog_look_at_about_ten_times_the_records() {
+        for filter in ["site/N/#", "+/N/command", "site/N/command"] {
+            let looked = |devices| looked_by(devices, |number| filter.replace('N', &number.to_string())).0;
+            assert!(looked(1_000) <= 15 * looked(100), "{filter}: {} and {}", looked(100), looked(1_000));
+        }
+    }
+
+    #[test]
+    fn records_that_nobody_wants_count_against_the_budget_of_a_turn() {
+        let (all, longest) = looked_by(500, |_| "+/+".to_owned());
+        assert!(all > 1_000_000 && longest < 100_000, "{longest} of {all}");
     }
 
     #[test]

@@ -10,7 +10,7 @@ use holdfast_node_channel::ReadRequest;
 use holdfast_node_context::awaited::Awaited;
 use holdfast_node_context::environment::Environment;
 use holdfast_node_session::{Lag, Session};
-use holdfast_node_tail::TailRead;
+use holdfast_node_tail::{FilterKey, TailRead, Tails};
 use holdfast_node_tail::origin::{LogPosition, Origin};
 
 use super::holds::held_from;
@@ -86,6 +86,22 @@ impl BacklogReader for SessionReader<'_> {
         }
     }
 
+    #[inline]
+    fn tails(&self) -> &Tails {
+        &self.delivery.tails
+    }
+
+    fn filter_count(&mut self) -> usize {
+        self.session().subscriptions.len()
+    }
+
+    fn filter_keys(&mut self) -> Option<Vec<FilterKey>> {
+        if Fault::IgnoreFilter.is_in(self.conns.env.settings.fault) {
+            return None;
+        }
+        self.session().plain_subscriptions().map(|one| FilterKey::of(one.plain())).collect()
+    }
+
     fn held_from(&mut self, partition: u16) -> u64 {
         held_from(self.conns, self.slot, partition)
     }
@@ -98,8 +114,7 @@ impl BacklogReader for SessionReader<'_> {
     fn wants(&mut self, record: &Record<'_>) -> bool {
         let (ignores_filters, session) =
             (Fault::IgnoreFilter.is_in(self.conns.env.settings.fault), self.session());
-        session.reads(record)
-            && session.plain_subscriptions().any(|one| ignores_filters || one.matches(record.topic))
+        session.reads(record) && (ignores_filters || session.subscriptions.matching(record.topic).next().is_some())
     }
 
     #[inline]

@@ -112,7 +112,7 @@ pub(crate) fn receiver_of_record(
     ignore_filters: bool,
 ) -> Option<Receiver> {
     let is_own_message = session.publisher == record.publisher;
-    let matching = session.plain_subscriptions().filter(|subscription| {
+    let gets_record = |subscription: &&Subscription| {
         let has_started = position.is_none_or(|position| {
             subscription
                 .starts
@@ -121,9 +121,12 @@ pub(crate) fn receiver_of_record(
         });
         // [MQTT-3.8.3-3]
         let is_excluded = is_own_message && subscription.options.no_local;
-        has_started && !is_excluded && (ignore_filters || subscription.matches(record.topic))
-    });
-    merge_all(session, slot, record.topic, matching)
+        has_started && !is_excluded
+    };
+    if ignore_filters {
+        return merge_all(session, slot, record.topic, session.plain_subscriptions().filter(gets_record));
+    }
+    merge_all(session, slot, record.topic, session.subscriptions.matching(record.topic).filter(gets_record))
 }
 
 /// A session as the receiver of a retained message, to which neither starts nor No Local apply.
@@ -132,7 +135,7 @@ pub(crate) fn receiver_of_retained(session: &Session, slot: u32, topic: &str) ->
         session,
         slot,
         topic,
-        session.plain_subscriptions().filter(|subscription| subscription.matches(topic)),
+        session.subscriptions.matching(topic),
     )
 }
 

@@ -8,15 +8,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
-use holdfast_log::Entry;
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::{Awaits, Order, Record, dependencies};
 use holdfast_node_channel::ReadAnswer;
 use holdfast_node_order::{Key, Ticket, Unread};
 use holdfast_node_session::{Head, Lag};
-use holdfast_node_tail::origin::{LogPosition, LogRecord, Origin, records_from};
+use holdfast_node_tail::origin::{LogPosition, LogRecord, Origin};
 use holdfast_node_tail::{TailRead, Tails};
 
+use super::scan::{NextEntry, Scan};
 use super::WAIT_MAX;
 use super::live::{LiveOrder, Source};
 use super::loaded::{Condition, Loaded, index_of};
@@ -218,6 +218,7 @@ impl Backlog {
 
     /// Gives a reader records for as long as it has room, and ends the lags that reach their tails.
     pub(crate) fn read(&mut self, reader: &mut impl BacklogReader, merge: Merge) -> Stop {
+        let scan = &mut Scan::new(reader);
         let takes_turns = Fault::LagsTakeTurns.is_in(reader.worker().0.settings.fault);
         let lags = reader.state().0;
         lags.sort_by_key(|lag| lag.partition);
@@ -227,7 +228,9 @@ impl Backlog {
         }
         let mut pass_at = 0;
         loop {
-            self.find_heads(reader);
+            if !self.find_heads(reader, scan) {
+                return Stop::Yield;
+            }
             let oldest = self
                 .oldest(reader, merge)
                 .map(|at| if takes_turns && reader.state().0[0].is_readable() { 0 } else { at });
@@ -248,7 +251,7 @@ impl Backlog {
                     return Stop::Blocked;
                 }
                 reader.worker().1.count_timeouts(1);
-            } else if !self.read_entry(reader, merge, at) {
+            } else if !self.read_entry(reader, scan, merge, at) {
                 return Stop::Full;
             }
             // Records that are not loaded also bring the next pass nearer.
@@ -282,7 +285,7 @@ impl Backlog {
     }
 
     /// The entry in which a lag goes on. Without one, the lag says why.
-    fn next_entry(&mut self, reader: &mut impl BacklogReader, at: usize) -> Option<Arc<Entry>> {
+    fn next_entry(&mut self, reader: &mut impl BacklogReader, at: usize) -> Option<NextEntry> {
         loop {
             let lag = &mut reader.state().0[at];
             let (paged, lag) = (self.pages.entry(lag.partition, &mut lag.next), *lag);
@@ -292,7 +295,10 @@ impl Backlog {
                 Head::Held
             } else {
                 match paged.as_ref().map_or_else(|| reader.tail(&lag), TailRead::Entry) {
-                    TailRead::Entry(entry) => return Some(Arc::clone(entry)),
+                    TailRead::Entry(entry) => {
+                        let entry = Arc::clone(entry);
+                        return Some(NextEntry { entry, partition: lag.partition, from: lag.next, is_in_tail: paged.is_none() });
+                    }
                     TailRead::End => Head::End,
                     TailRead::Missing => {
                         if !self.read_aheads.wait(&mut reader.state().0[at]) {
@@ -307,37 +313,39 @@ impl Backlog {
         }
     }
 
-    /// Moves each lag to its next record for the reader, and ends those that have none.
-    fn find_heads(&mut self, reader: &mut impl BacklogReader) {
+    /// Moves each lag to its next record for the reader, and ends those that have none. Returns false if it has to yield first.
+    fn find_heads(&mut self, reader: &mut impl BacklogReader, scan: &mut Scan) -> bool {
         let mut at = 0;
         while let Some(further) =
             reader.state().0[at..].iter().position(|lag| lag.head == Head::Unknown && !lag.reading)
         {
-            at += further;
-            let Some(entry) = self.next_entry(reader, at) else { continue };
-            let Lag { partition, next, .. } = reader.state().0[at];
-            if !self.loaded.reorder.is_empty() || !dependencies(&entry.payload).0.is_empty() {
-                self.loaded.see(partition, &entry, false);
+            if scan.is_over(reader) {
+                return false;
             }
-            let wanted = records_from(&entry, next)
-                .find(|(offset, record, _)| !self.pages.is_ahead(partition, *offset) && reader.wants(record));
+            at += further;
+            let Some(next) = self.next_entry(reader, at) else { continue };
+            let NextEntry { partition, entry, .. } = &next;
+            if !self.loaded.reorder.is_empty() || !dependencies(&entry.payload).0.is_empty() {
+                self.loaded.see(*partition, entry, false);
+            }
+            let found = scan.find(reader, &next, |offset| self.pages.is_ahead(*partition, offset));
             let lag = &mut reader.state().0[at];
-            (lag.next, lag.head) = wanted.map_or((entry.end().get(), Head::Unknown), |(offset, ..)| {
-                (offset, Head::Stamp(entry.stamp.get()))
-            });
+            (lag.next, lag.head) = found;
         }
         reader.state().0.retain(|lag| lag.head != Head::End || lag.loaded > 0);
+        true
     }
 
     /// Offers or loads the records of the next entry of a lag. Returns false if the reader has no room.
-    fn read_entry(&mut self, reader: &mut impl BacklogReader, merge: Merge, at: usize) -> bool {
-        let Some(entry) = self.next_entry(reader, at) else { return true };
-        let Lag { partition, next, .. } = reader.state().0[at];
+    fn read_entry(&mut self, reader: &mut impl BacklogReader, scan: &mut Scan, merge: Merge, at: usize) -> bool {
+        let Some(next) = self.next_entry(reader, at) else { return true };
+        let NextEntry { partition, ref entry, .. } = next;
         let (end, env) = (reader.held_from(partition).min(entry.end().get()), reader.worker().0);
         let keeps_topics = !Fault::ReorderRetained.is_in(env.settings.fault);
         self.is_overtaken &= entry.stamp.get() + NEAR < env.now.group_time();
         let (mut runs, mut loaded, mut refused) = ([None, None, None, None], 0, None);
-        for (offset, record, bytes) in records_from(&entry, next) {
+        let mut records = scan.records(reader, &next);
+        while let Some((offset, record, bytes)) = scan.next(reader, &mut records) {
             if offset >= end {
                 break;
             }
@@ -355,20 +363,20 @@ impl Backlog {
                 if reader.wants(&record) {
                     let run = runs[awaits as usize].get_or_insert_with(|| {
                         let (source, (env, live)) =
-                            (Source::Log(partition, Arc::clone(&entry)), reader.worker());
+                            (Source::Log(partition, Arc::clone(entry)), reader.worker());
                         let condition = Condition::of_entry(env, live, &source, awaits);
                         self.loaded.new_run(source, condition)
                     });
                     self.loaded.push(Key::of(&record, keeps_topics), run, run.source.start_of(bytes), offset);
                     loaded += 1;
                 }
-            } else if !reader.offer(&record, Origin::Log(LogRecord { position, entry: &entry })) {
+            } else if !reader.offer(&record, Origin::Log(LogRecord { position, entry })) {
                 refused = Some(offset);
                 break;
             }
         }
         if refused.is_none() && end == entry.end().get() && !self.loaded.reorder.is_empty() {
-            self.loaded.see(partition, &entry, true);
+            self.loaded.see(partition, entry, true);
         }
         let lag = &mut reader.state().0[at];
         lag.loaded += loaded;

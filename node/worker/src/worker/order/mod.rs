@@ -4,6 +4,7 @@
 //! partitions in a [`Backlog`]. Both sort with the crate `order`, and learn from it what has arrived.
 
 mod backlog;
+mod scan;
 mod reader;
 mod loaded;
 mod pages;
@@ -18,6 +19,7 @@ pub(crate) use holdfast_node_order::Unread;
 pub(crate) use live::{Arrival, LiveOrder, LiveRecord, Source};
 pub(crate) use read_ahead::ReadAhead;
 pub(crate) use reader::{BacklogReader, Merge, Stop};
+pub(crate) use scan::RECORDS_PER_STEP;
 
 /// Milliseconds for which a message waits for an earlier one. Group times have to agree as closely.
 pub(crate) const WAIT_MAX: u64 = 3_000;

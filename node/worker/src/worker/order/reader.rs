@@ -4,7 +4,7 @@ use holdfast_node_base::message::Record;
 use holdfast_node_context::environment::Environment;
 use holdfast_node_order::Key;
 use holdfast_node_session::Lag;
-use holdfast_node_tail::TailRead;
+use holdfast_node_tail::{FilterKey, TailRead, Tails};
 use holdfast_node_tail::origin::{LogPosition, Origin};
 
 use super::live::LiveOrder;
@@ -35,6 +35,11 @@ pub(crate) trait BacklogReader {
     fn state(&mut self) -> (&mut Vec<Lag>, &LiveOrder);
     fn worker(&mut self) -> (&Environment, &mut LiveOrder);
     fn tail(&mut self, lag: &Lag) -> TailRead<'_>;
+    fn tails(&self) -> &Tails;
+    /// Number of its filters, about.
+    fn filter_count(&mut self) -> usize;
+    /// The keys of all its filters. `None`: one has no key.
+    fn filter_keys(&mut self) -> Option<Vec<FilterKey>>;
     /// The offset from which on it may not read a partition yet.
     fn held_from(&mut self, partition: u16) -> u64;
     /// Lets the lag at an index wait for the log reader, or moves it on.
@@ -54,4 +59,6 @@ pub(crate) enum Stop {
     Blocked,
     /// It has got all that it may read without the log reader.
     Idle,
+    /// It has used up its turn, and goes on in the next one.
+    Yield,
 }

@@ -12,7 +12,7 @@ use holdfast_node_context::awaited::Awaited;
 use holdfast_node_context::environment::Environment;
 use holdfast_node_session::Lag;
 use holdfast_node_tail::origin::Origin;
-use holdfast_node_tail::{TailRead, Tails};
+use holdfast_node_tail::{FilterKey, TailRead, Tails};
 
 use super::*;
 use crate::worker::connection::connections::Connections;
@@ -43,6 +43,18 @@ impl BacklogReader for Reader {
 
     fn tail(&mut self, lag: &Lag) -> TailRead<'_> {
         self.tails.read(lag)
+    }
+
+    fn tails(&self) -> &Tails {
+        &self.tails
+    }
+
+    fn filter_count(&mut self) -> usize {
+        1
+    }
+
+    fn filter_keys(&mut self) -> Option<Vec<FilterKey>> {
+        None
     }
 
     fn held_from(&mut self, _: u16) -> u64 {

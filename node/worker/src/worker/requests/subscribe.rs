@@ -257,7 +257,7 @@ fn add_unstarted(
     mut room: Option<(u64, Limited)>,
 ) {
     let maximum = conns.env.settings.subscriptions_max;
-    let mut count = conns.open_session(key).subscriptions.iter().flatten().count();
+    let mut count = conns.open_session(key).subscriptions.count();
     filters.retain(|RequestedFilter { subscription, at }| {
         if conns.open_session(key).place_of(&subscription.filter).is_some() {
             return true;

@@ -11,7 +11,7 @@ use holdfast_node_context::awaited::Awaited;
 use holdfast_node_context::environment::Environment;
 use holdfast_node_session::Lag;
 use holdfast_node_tail::origin::{LogRecord, Origin};
-use holdfast_node_tail::{TailRead, Tails};
+use holdfast_node_tail::{FilterKey, TailRead, Tails};
 
 use super::context::ShareContext;
 use super::subscription::SharedSubscription;
@@ -132,6 +132,18 @@ impl BacklogReader for ShareReader<'_, '_> {
 
     fn tail(&mut self, lag: &Lag) -> TailRead<'_> {
         self.context.tails.read(lag)
+    }
+
+    fn tails(&self) -> &Tails {
+        self.context.tails
+    }
+
+    fn filter_count(&mut self) -> usize {
+        1
+    }
+
+    fn filter_keys(&mut self) -> Option<Vec<FilterKey>> {
+        Some(vec![FilterKey::of(self.share.filter())?])
     }
 
     fn held_from(&mut self, _: u16) -> u64 {

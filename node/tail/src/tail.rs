@@ -1,0 +1,40 @@
+//! The entries of one partition.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use holdfast_log::Entry;
+
+/// Tail of one partition.
+#[derive(Debug, Default)]
+pub(crate) struct Tail {
+    /// Each with its end, so that a search loads no entry.
+    pub(crate) entries: VecDeque<(u64, Arc<Entry>)>,
+    /// Next offset. Every session has the messages below it, or lags.
+    pub(crate) next: u64,
+    /// From this offset on, everything that the feed has brought is in memory.
+    pub(crate) first: u64,
+    /// From this offset on, the feed has brought whole entries.
+    pub(crate) whole_from: u64,
+}
+
+impl Tail {
+    pub(crate) fn at(next: u64) -> Self {
+        Self { entries: VecDeque::new(), next, first: next, whole_from: next }
+    }
+
+    #[inline]
+    pub(crate) fn at_or_after(&self, offset: u64) -> Option<&Arc<Entry>> {
+        Some(&self.entries.get(self.index_of(offset))?.1)
+    }
+
+    /// The entries that end above an offset.
+    pub(crate) fn entries_from(&self, offset: u64) -> impl Iterator<Item = &Arc<Entry>> {
+        self.entries.range(self.index_of(offset)..).map(|(_, entry)| entry)
+    }
+
+    #[inline]
+    fn index_of(&self, offset: u64) -> usize {
+        self.entries.partition_point(|(end, _)| *end <= offset)
+    }
+}
