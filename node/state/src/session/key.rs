@@ -9,7 +9,8 @@
 //! | `f` client id, 0, filter | `Subscription` |
 //! | `o` number, big endian | outbox `Entry` |
 //! | `t` node, big endian | `Watermark` |
-//! | `h` share | members and window |
+//! | `h` share | window; the members too, unless they have their own rows |
+//! | `m` share, 0, client id | `Membership`, from feature level 16 on |
 //! | `u` client id | `PreviousOwners`: owners that lost the session, and ended sessions whose tokens are kept |
 //! | `c` node, big endian | highest closed boot |
 //! | `O` node, boot, sequence, big endian | `EntryOutcomes` that their proposer may still ask for |
@@ -72,6 +73,11 @@ pub(super) fn offset_vector(number: u64) -> Vec<u8> {
 /// A shared subscription.
 pub(super) fn share(name: &str) -> Vec<u8> {
     tagged(b'h', name.as_bytes())
+}
+
+/// A member of a shared subscription. A filter holds no U+0000 [MQTT-1.5.4-2].
+pub(super) fn member(share: &str, client_id: &str) -> Vec<u8> {
+    [b"m", share.as_bytes(), b"\0", client_id.as_bytes()].concat()
 }
 
 /// Previous owners of a client id.

@@ -64,6 +64,12 @@ impl Shares {
         self.shares.insert(name.to_owned(), Share { members: row.members, window: row.window });
     }
 
+    /// Adds the row of a member. `None`: its shared subscription, whose row comes first, does not exist.
+    pub(super) fn load_member(&mut self, name: &str, client_id: &str, member: Membership) -> Option<()> {
+        self.shares.get_mut(name)?.members.insert(client_id.to_owned(), member);
+        Some(())
+    }
+
     /// Adds a member. The first one creates the shared subscription. Returns `false` if a later request of the client
     /// was applied before.
     pub(super) fn join(&mut self, op: &ShareJoin, changes: &mut Changes) -> bool {
@@ -80,11 +86,11 @@ impl Shares {
             return false;
         }
         *member = Membership { incarnation: op.incarnation, at: op.at };
-        let own = |assignment: &Assignment| assignment.client_id == op.client_id;
-        if !share.window.has_dead_letters {
-            share.window.assignments.retain(|one| !own(one) || one.incarnation >= op.incarnation);
+        if share.window.has_member_rows {
+            changes.put(key::member(&op.share, &op.client_id), &*member);
         }
-        put(share, &op.share, changes);
+        let has_ended = |one: &Assignment| one.client_id == op.client_id && one.incarnation < op.incarnation;
+        put_without(share, &op.share, has_ended, changes);
         true
     }
 
@@ -96,15 +102,14 @@ impl Shares {
             return false;
         }
         share.members.remove(&op.client_id);
-        // A QoS 2 message bound to a session that ends is not offered to another. MQTT 5.0, 4.8.2.
-        if !share.window.has_dead_letters {
-            share.window.assignments.retain(|assignment| assignment.client_id != op.client_id);
+        if share.window.has_member_rows {
+            changes.delete(key::member(&op.share, &op.client_id));
         }
         if share.members.is_empty() {
             self.shares.remove(&op.share);
             changes.delete(key::share(&op.share));
         } else {
-            put(share, &op.share, changes);
+            put_without(share, &op.share, |one| one.client_id == op.client_id, changes);
         }
         true
     }
@@ -113,6 +118,12 @@ impl Shares {
     pub(super) fn set_window(&mut self, op: &ShareWindow, changes: &mut Changes) -> bool {
         let Some(share) = self.shares.get_mut(&op.share) else { return false };
         let old = std::mem::replace(&mut share.window, ShareWindow { changes_only: false, ..op.clone() });
+        share.window.has_member_rows |= old.has_member_rows;
+        if share.window.has_member_rows && !old.has_member_rows {
+            for (client_id, member) in &share.members {
+                changes.put(key::member(&op.share, client_id), member);
+            }
+        }
         if op.changes_only {
             let all: BTreeMap<_, _> =
                 old.next.iter().chain(&op.next).map(|one| (one.partition, *one)).collect();
@@ -123,7 +134,20 @@ impl Shares {
     }
 }
 
+/// Drops the assignments of a session that has ended, and stores the row of the shared subscription if it has changed.
+fn put_without(share: &mut Share, name: &str, has_ended: impl Fn(&Assignment) -> bool, changes: &mut Changes) {
+    let before = share.window.assignments.len();
+    // A QoS 2 message bound to a session that ends is not offered to another. MQTT 5.0, 4.8.2.
+    if !share.window.has_dead_letters {
+        share.window.assignments.retain(|assignment| !has_ended(assignment));
+    }
+    if !share.window.has_member_rows || share.window.assignments.len() < before {
+        put(share, name, changes);
+    }
+}
+
 fn put(share: &Share, name: &str, changes: &mut Changes) {
-    let row = ShareRow { members: share.members.clone(), window: share.window.clone() };
+    let members = if share.window.has_member_rows { BTreeMap::new() } else { share.members.clone() };
+    let row = ShareRow { members, window: share.window.clone() };
     changes.put(key::share(name), &row);
 }

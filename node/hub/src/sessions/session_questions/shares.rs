@@ -31,8 +31,8 @@ pub(super) fn member(record: &SessionRecord, share: &str) -> MemberSession {
     MemberSession {
         subscribed: record
             .subscriptions
-            .iter()
-            .any(|one| one.filter == share)
+            .binary_search_by(|one| one.filter.as_str().cmp(share))
+            .is_ok()
             .then_some(record.core.incarnation),
         node: record.core.owner.map(|owner| owner.node),
         unacknowledged: record.core.durable().then(|| flights.count() as u64),

@@ -32,6 +32,10 @@ pub struct ShareWindow {
     #[prost(message, optional, boxed, tag = "8")]
     #[doc(hidden)]
     pub report: Option<Box<ShareReport>>,
+    /// Whether each member is stored in a row of its own. From feature level 16 on; once set, it stays.
+    #[prost(bool, tag = "9")]
+    #[doc(hidden)]
+    pub has_member_rows: bool,
 }
 
 /// A message of a shared subscription that is not finished.

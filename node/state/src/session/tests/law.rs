@@ -191,6 +191,7 @@ fn share_window(share: String, assignment: Assignment, flags: u8) -> ShareWindow
         term: 1,
         changes_only: flags > 127,
         has_dead_letters: flags % 2 == 1,
+        has_member_rows: flags & 2 == 2,
         ..ShareWindow::default()
     }
 }

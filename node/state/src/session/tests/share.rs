@@ -228,3 +228,28 @@ fn a_shared_subscription_holds_back_its_own_window_and_not_its_members_starts() 
     world.apply(4, window(&[], vec![beyond]));
     assert_eq!(floors(&world), [100; 4], "a partition that is not there");
 }
+
+#[test]
+fn with_rows_of_their_own_a_join_or_a_window_does_not_write_the_other_members() {
+    let mut world = World::new();
+    for number in 0..30 {
+        world.apply(1, join(&format!("member-{number}"), 1, &[5]));
+    }
+    let window = |has_member_rows| ShareWindow { share: SHARE.into(), has_member_rows, ..ShareWindow::default() };
+    let mut written = |kind: Kind| {
+        let mut changes = Changes::default();
+        assert_eq!(world.machine.apply(2, &kind, &mut changes), Outcome::Done);
+        let bytes: usize = changes.rows.iter().map(|(key, row)| key.len() + row.as_ref().map_or(0, Vec::len)).sum();
+        world.keep(changes);
+        bytes
+    };
+    assert!(written(join("early", 1, &[]).into()) > 500);
+    written(window(true).into());
+    for kind in [join("late", 1, &[]).into(), window(false).into(), leave("member-3", 1).into()] {
+        assert!(written(kind) < 50);
+    }
+    for number in 0..30 {
+        world.apply(3, leave(&format!("member-{number}"), 1));
+    }
+    assert_eq!(members(&world), [("early", 1), ("late", 1)]);
+}

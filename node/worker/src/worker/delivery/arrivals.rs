@@ -138,11 +138,12 @@ fn deliver_or_hold(
     }
 }
 
-/// The indices of the shared subscriptions that get a message only when its turn has come.
+/// The sorted indices of the shared subscriptions that get a message only when its turn has come.
 fn waiting_shares(dispatcher: &Dispatcher, matches: &Matches, origin: Origin<'_>) -> Option<Rc<[u32]>> {
     let shares = matches.receivers.iter().filter_map(Target::share);
-    let mut waiting = shares.filter(|at| dispatcher.waits_for_turn(*at, origin)).peekable();
-    waiting.peek().is_some().then(|| waiting.collect())
+    let mut waiting: Vec<u32> = shares.filter(|at| dispatcher.waits_for_turn(*at, origin)).collect();
+    waiting.sort_unstable();
+    (!waiting.is_empty()).then(|| waiting.into())
 }
 
 /// Delivers the waiting records whose turn has come.
@@ -186,7 +187,7 @@ fn dispatch_in_turn(
     dispatcher.set_router_terms(Arc::clone(terms));
     let context =
         &mut ShareContext { env: &mut conns.env, tails: &delivery.tails, order: &mut delivery.order };
-    for at in matches.receivers.iter().filter_map(Target::share).filter(|at| shares.contains(at)) {
+    for at in matches.receivers.iter().filter_map(Target::share).filter(|at| shares.binary_search(at).is_ok()) {
         dispatcher.dispatch(context, at, message);
     }
 }

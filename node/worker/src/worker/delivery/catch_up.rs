@@ -6,7 +6,7 @@ use holdfast_node_base::offsets::messages_between;
 use holdfast_node_channel::{ConnectionKey, ReadAnswer};
 use holdfast_node_context::close::Close;
 
-use crate::worker::order::RECORDS_PER_STEP;
+use crate::worker::order::turn_records;
 use super::Delivery;
 use super::backlogs::read_lags;
 use super::broadcasts::{self};
@@ -16,9 +16,6 @@ use super::retained_replay::replay_retained;
 use crate::worker::connection::connections::Connections;
 use crate::worker::reports::client_events::add_drops;
 use crate::worker::reports::{drop_samples, refusals};
-
-/// Sessions that may use up their budget of records in one turn.
-const TURN_READERS: u64 = 4;
 
 /// Sessions that catch up, and assigned messages that wait for their entries.
 #[derive(Debug, Default)]
@@ -30,7 +27,7 @@ pub(crate) struct CatchUp {
 impl CatchUp {
     /// End of turn: every listed session reads on. Those that have more to read are listed again.
     pub(crate) fn end_turn(&mut self, conns: &mut Connections, delivery: &mut Delivery) {
-        let looked_max = delivery.tails.looked() + TURN_READERS * RECORDS_PER_STEP * conns.env.step as u64;
+        let looked_max = delivery.tails.looked() + turn_records(&conns.env);
         for _ in 0..conns.catching_up().min(conns.env.step.div_ceil(2)) {
             if delivery.tails.looked() >= looked_max {
                 return;

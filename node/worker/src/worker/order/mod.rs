@@ -19,7 +19,7 @@ pub(crate) use holdfast_node_order::Unread;
 pub(crate) use live::{Arrival, LiveOrder, LiveRecord, Source};
 pub(crate) use read_ahead::ReadAhead;
 pub(crate) use reader::{BacklogReader, Merge, Stop};
-pub(crate) use scan::RECORDS_PER_STEP;
+pub(crate) use scan::turn_records;
 
 /// Milliseconds for which a message waits for an earlier one. Group times have to agree as closely.
 pub(crate) const WAIT_MAX: u64 = 3_000;

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use holdfast_node_context::environment::Environment;
 use holdfast_log::Entry;
 use holdfast_node_base::message::Record;
 use holdfast_node_session::Head;
@@ -12,7 +13,14 @@ use holdfast_node_tail::origin::{OffsetRecords, records_from};
 use super::reader::BacklogReader;
 
 /// Records that cost about as much as the step of one session.
-pub(crate) const RECORDS_PER_STEP: u64 = 16;
+const RECORDS_PER_STEP: u64 = 16;
+/// Readers that may use up their budgets in one turn.
+const TURN_READERS: u64 = 4;
+
+/// Records that the sessions of a worker look at in one turn, about. Its dispatchers have as many.
+pub(crate) fn turn_records(env: &Environment) -> u64 {
+    TURN_READERS * RECORDS_PER_STEP * env.step as u64
+}
 
 /// The entry in which a lag goes on.
 pub(super) struct NextEntry {

@@ -1,11 +1,12 @@
 //! The shared subscriptions that this worker dispatches, and the commits of their windows.
+//!
+//! A turn visits only those that something has happened to, and the timers only those that are not at rest.
 
-use std::collections::BTreeSet;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use slab::Slab;
 use holdfast_log::GroupId;
-use holdfast_node_base::housekeeping;
 use holdfast_node_base::metrics::{count_ack_timeouts, count_shared_dead_letters};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{
@@ -18,45 +19,59 @@ use holdfast_node_state::session::record::Owner;
 use holdfast_node_tail::Tails;
 use holdfast_node_tail::origin::{LogPosition, Message, Origin};
 
+use super::work_list::WorkList;
+use super::idle_commits::IdleCommits;
 use super::context::ShareContext;
 use super::membership::MemberFinished;
 use super::subscription::{DispatcherTerm, SharedSubscription};
 use super::{MemberEvent, row};
 use crate::worker::matching::subscription_index::Subscriber;
 use crate::worker::matching::subscriptions::LocalSubscriptions;
-use crate::worker::order::{LiveOrder, Stop};
+use crate::worker::order::{LiveOrder, Stop, turn_records};
 
 /// Milliseconds between commits of a window that no member waits for.
 const COMMIT_INTERVAL: u64 = 100;
-/// Milliseconds between commits of the window of a shared subscription that gets no messages.
-const IDLE_COMMIT_INTERVAL: u64 = 5_000;
 /// A large window is committed less often: a millisecond later for this many free messages.
 const FREE_PER_MILLISECOND: usize = 8;
 
 /// The shared subscriptions that this worker dispatches.
 #[derive(Debug)]
 pub(crate) struct Dispatcher {
-    shares: Vec<Option<SharedSubscription>>,
+    shares: Slab<SharedSubscription>,
     /// Index in `shares` by `$share/name/filter`.
     names: HashMap<Arc<str>, usize>,
+    /// The same by their numbers: the first one, and the one since a reset.
+    numbers: BTreeMap<u64, usize>,
     /// Number of the newest shared subscription.
     last_number: u64,
     /// Shared subscriptions with messages to read or to assign.
-    to_read: Vec<usize>,
+    to_read: WorkList,
+    /// Those that may have changed in this turn.
+    changed: WorkList,
+    /// Those that may need their timers.
+    active: WorkList,
     /// Those that wait for records of the worker.
     blocked: BTreeSet<usize>,
     /// Number of the last commit that is answered.
     last_commit: u64,
     /// Messages to members that wait for a commit, by its number.
-    after_commit: HashMap<u64, (GroupId, Vec<(Owner, MemberEvent)>)>,
+    after_commit: HashMap<u64, OpenCommit>,
     /// Monotonic time of the last commits of changed windows, ms.
     committed_at: u64,
-    /// Monotonic time of the last commits of idle windows, ms.
-    idle_committed_at: u64,
+    idle: IdleCommits,
     /// By session group.
     terms: Vec<DispatcherTerm>,
     /// Terms of the session groups that the router of the current QoS 0 messages knows; none on a single node.
     router_terms: Arc<[u64]>,
+}
+
+/// A commit of a window that messages to members wait for.
+#[derive(Debug)]
+struct OpenCommit {
+    group: GroupId,
+    /// [`SharedSubscription::first_number`].
+    share: u64,
+    events: Vec<(Owner, MemberEvent)>,
 }
 
 impl Dispatcher {
@@ -65,32 +80,35 @@ impl Dispatcher {
         count_ack_timeouts(0);
         count_shared_dead_letters(0);
         Self {
-            shares: Vec::new(),
+            shares: Slab::new(),
+numbers: BTreeMap::new(),
             names: HashMap::new(),
             last_number: 0,
-            to_read: Vec::new(),
+            to_read: WorkList::default(),
+changed: WorkList::default(),
+active: WorkList::default(),
             blocked: BTreeSet::new(),
             last_commit: 0,
             after_commit: HashMap::new(),
             committed_at: 0,
-            idle_committed_at: 0,
+            idle: IdleCommits::default(),
             terms: vec![DispatcherTerm::default(); usize::from(session_groups)],
             router_terms: Arc::default(),
         }
     }
 
     pub(crate) fn has_shares(&self) -> bool {
-        self.shares.iter().any(Option::is_some)
+        !self.shares.is_empty()
     }
 
     /// Whether there are messages to read or to assign without waiting for anything.
     pub(crate) fn has_more(&self) -> bool {
-        !self.to_read.is_empty()
+        !self.to_read.is_empty() || self.idle.has_more()
     }
 
     /// Whether a message that has come back waits for the end of its delay.
     pub(crate) fn has_delayed_message(&self, now: u64) -> bool {
-        let mut free = self.shares.iter().flatten().flat_map(|share| share.free.iter());
+        let mut free = self.shares.iter().flat_map(|(_, share)| share.free.iter());
         free.any(|free| free.message.failure.as_ref().is_some_and(|failure| now < failure.retry_at))
     }
 
@@ -116,7 +134,7 @@ impl Dispatcher {
             self.drop_share(env, subscriptions, at);
         }
         // The next dispatcher continues from the last commit, so nothing is sent that waits for a later one.
-        self.after_commit.retain(|_, (of, _)| *of != group);
+        self.after_commit.retain(|_, commit| commit.group != group);
         self.terms[row(group)] = DispatcherTerm { term, open: false };
     }
 
@@ -128,9 +146,7 @@ impl Dispatcher {
         }
         known.open = true;
         for at in self.of_group(group) {
-            if let Some(share) = &mut self.shares[at] {
-                share.term.open = true;
-            }
+            self.shares[at].term.open = true;
             self.schedule_read(at);
         }
     }
@@ -149,13 +165,7 @@ impl Dispatcher {
         self.last_number += 1;
         let term = self.terms[row(env.context.route.session_group(&window.share))];
         let mut share = SharedSubscription::new(window, term, self.last_number, env, tails);
-        let at = match self.shares.iter().position(Option::is_none) {
-            Some(at) => at,
-            None => {
-                self.shares.push(None);
-                self.shares.len() - 1
-            }
-        };
+        let at = self.shares.vacant_key();
         subscriptions.add_dispatched(env, share.filter(), Subscriber::Share(at));
         subscriptions.await_feeds(env, share.filter(), FeedReader::Share(share.number));
         share.cursor.awaits_feeds = Some(share.number);
@@ -165,7 +175,9 @@ impl Dispatcher {
             share.awaiting_routers = Some(Vec::new());
         }
         self.names.insert(Arc::clone(&share.name), at);
-        self.shares[at] = Some(share);
+        self.numbers.insert(share.number, at);
+        self.shares.insert(share);
+        self.mark_changed(at);
     }
 
     /// The feeds have the filter of a shared subscription from here on, so it begins to read all but the `open` partitions.
@@ -192,11 +204,10 @@ impl Dispatcher {
 
     /// The feed of a partition has skipped the offsets from `next` on: its shared subscriptions read them from the log.
     pub(crate) fn start_lags(&mut self, env: &Environment, partition: Partition, next: u64) {
-        for at in 0..self.shares.len() {
-            let Some(share) = &mut self.shares[at] else { continue };
+        for (at, share) in &mut self.shares {
             if env.context.route.covers(share.filter()).contains(partition) {
                 share.cursor.start_lag(partition.get(), next);
-                self.schedule_read(at);
+                self.to_read.insert(at);
             }
         }
     }
@@ -216,18 +227,26 @@ impl Dispatcher {
 
     /// The policies may have changed.
     pub(crate) fn follow_policies(&mut self, env: &Environment) {
-        for at in 0..self.shares.len() {
-            if self.shares[at].as_mut().is_some_and(|share| share.follow_policy(env)) {
-                self.schedule_read(at);
+        for (at, share) in &mut self.shares {
+            if share.follow_policy(env) {
+                self.to_read.insert(at);
             }
         }
     }
 
     fn drop_share(&mut self, env: &Environment, subscriptions: &mut LocalSubscriptions, at: usize) {
-        let Some(share) = self.shares[at].take().filter(|share| !share.is_removed) else { return };
-        subscriptions.remove_dispatched(env, share.filter(), Subscriber::Share(at));
-        self.names.remove(&share.name);
-        self.to_read.retain(|listed| *listed != at);
+        let share = self.take(at);
+        if !share.is_removed {
+            subscriptions.remove_dispatched(env, share.filter(), Subscriber::Share(at));
+            self.names.remove(&share.name);
+        }
+    }
+
+    fn take(&mut self, at: usize) -> SharedSubscription {
+        let share = self.shares.remove(at);
+        self.numbers.remove(&share.first_number);
+        self.numbers.remove(&share.number);
+        share
     }
 
     /// An operator lets a shared subscription continue elsewhere.
@@ -235,9 +254,12 @@ impl Dispatcher {
         let Some(at) = self.names.get(&*reset.share).copied() else { return };
         // Answers of the log reader to the old number are ignored.
         self.last_number += 1;
-        if let Some(share) = &mut self.shares[at] {
-            share.reset(self.last_number, reset, env.context.route, tails);
+        let share = &mut self.shares[at];
+        if share.number != share.first_number {
+            self.numbers.remove(&share.number);
         }
+        self.numbers.insert(self.last_number, at);
+        share.reset(self.last_number, reset, env.context.route, tails);
         self.schedule_read(at);
     }
 
@@ -272,14 +294,14 @@ impl Dispatcher {
     /// Removes the assignments to a member that wait for a commit, although their messages are free again. After a broken link a
     /// message is assigned twice, and the permission may be back when the second assignment arrives.
     fn cancel_assignments(&mut self, at: usize, owner: Owner) {
-        let Some(share) = &mut self.shares[at] else { return };
+        let share = &mut self.shares[at];
         let is_cancelled = |to: &Owner, event: &MemberEvent| {
             let MemberEvent::Assign(assign, _) = event else { return false };
             let AssignedMessage::Log { partition, offset, .. } = assign.body else { return false };
             let position = LogPosition::new(partition.get(), offset);
             *to == owner && assign.share == share.name && share.free.contains(position)
         };
-        let committing = self.after_commit.values_mut().map(|(_, events)| events);
+        let committing = self.after_commit.values_mut().map(|commit| &mut commit.events);
         for events in committing.chain([&mut share.after_commit]) {
             events.retain(|(to, event)| !is_cancelled(to, event));
         }
@@ -294,9 +316,9 @@ impl Dispatcher {
 
     /// The boots of a node up to this one have ended, or the node cannot be reached: its members are gone.
     pub(crate) fn node_lost(&mut self, env: &mut Environment, node: u64, boot: u64) {
-        for at in 0..self.shares.len() {
-            if self.shares[at].as_mut().is_some_and(|share| share.node_lost(env, node, boot)) {
-                self.schedule_read(at);
+        for (at, share) in &mut self.shares {
+            if share.node_lost(env, node, boot) {
+                self.to_read.insert(at);
             }
         }
     }
@@ -319,7 +341,7 @@ impl Dispatcher {
 
     /// A message matches the shared subscription at this index.
     pub(crate) fn dispatch(&mut self, context: &mut ShareContext<'_>, at: u32, message: Message<'_>) {
-        let Some(Some(share)) = self.shares.get_mut(at as usize) else { return };
+        let Some(share) = self.shares.get_mut(at as usize) else { return };
         let must_read = match message.origin {
             Origin::Qos0 { stamp } => {
                 let routed_term = self.router_terms.get(row(share.group)).copied();
@@ -327,6 +349,7 @@ impl Dispatcher {
             }
             Origin::Log(from) => share.dispatch_logged(context.env, message.record, from),
         };
+        self.mark_changed(at as usize);
         if must_read {
             self.schedule_read(at as usize);
         }
@@ -337,7 +360,7 @@ impl Dispatcher {
     pub(crate) fn waits_for_turn(&self, at: u32, origin: Origin<'_>) -> bool {
         // A dispatcher sorts stored messages itself.
         origin.position().is_none()
-            && matches!(self.shares.get(at as usize), Some(Some(share)) if share.orders_connections())
+            && self.shares.get(at as usize).is_some_and(SharedSubscription::orders_connections)
     }
 
     /// Records have arrived or left the worker.
@@ -354,78 +377,102 @@ impl Dispatcher {
         else {
             return;
         };
-        let is = |share: &SharedSubscription| share.number == number;
-        let Some(at) = self.shares.iter().position(|share| share.as_ref().is_some_and(is)) else { return };
-        if let Some(share) = &mut self.shares[at] {
-            share.log_read(env, tails, answer);
+        let Some(at) = self.numbers.get(&number).copied() else { return };
+        if self.shares[at].number == number {
+            self.shares[at].log_read(env, tails, answer);
             self.schedule_read(at);
         }
     }
 
     /// End of turn: reads on for members with room, and commits windows that a member waits for.
     pub(crate) fn end_turn(&mut self, env: &mut Environment, tails: &Tails, order: &mut LiveOrder) {
-        let due = env.now.monotonic >= self.committed_at + COMMIT_INTERVAL;
-        if due {
-            self.committed_at = env.now.monotonic;
-            self.check_timers(&mut ShareContext { env, tails, order });
+        let now = env.now.monotonic;
+        let is_round = self.idle.begin_if_due(now, tails.passed_bytes(), self.numbers.len());
+        let is_due = now >= self.committed_at + COMMIT_INTERVAL || is_round;
+        let context = &mut ShareContext { env, tails, order };
+        if is_due {
+            self.committed_at = now;
+            self.check_timers(context, is_round);
         }
-        for at in std::mem::take(&mut self.to_read) {
-            if let Some(Some(share)) = self.shares.get_mut(at)
-                && share.read_on(&mut ShareContext { env, tails, order }) == Stop::Blocked
-            {
-                self.blocked.insert(at);
-            }
+        self.read_on(context);
+        while let Some(at) = self.changed.pop() {
+            self.commit_if_needed(env, tails, at, is_due);
         }
-        // The window of an idle shared subscription follows its partitions, or it would hold up retention.
-        let idle_due =
-            env.now.monotonic >= self.idle_committed_at + housekeeping::period_ms(IDLE_COMMIT_INTERVAL);
-        if idle_due {
-            self.idle_committed_at = env.now.monotonic;
-        }
-        for at in 0..self.shares.len() {
-            let Some(share) = self.shares[at].as_mut().filter(|share| !share.is_removed) else { continue };
-            if idle_due && !share.dirty && !share.members.can_take(None) {
-                share.cursor.rewind();
-            }
-            if !share.needs_commit() {
-                // They only wait for their turn.
-                match self.after_commit.get_mut(&share.awaited_commit) {
-                    Some((_, earlier)) => earlier.append(&mut share.after_commit),
-                    None => {
-                        share.awaited_commit = 0;
-                        share.after_commit.drain(..).for_each(|(to, event)| event.send(env, to));
-                    }
-                }
-            }
-            let has_rested =
-                env.now.monotonic >= share.committed_at + (share.free.len() / FREE_PER_MILLISECOND) as u64;
-            if !share.after_commit.is_empty()
-                || (due && share.dirty && has_rested)
-                || (idle_due && share.cursor.is_behind(tails))
-            {
+        for _ in 0..env.step {
+            let Some(at) = self.idle.next(&self.numbers) else { break };
+            let share = &mut self.shares[at];
+            share.free_stalled_backlog();
+            if !share.is_removed && share.cursor.is_behind(tails) {
                 self.commit_window(env, tails, at);
             }
         }
     }
 
-    fn check_timers(&mut self, context: &mut ShareContext<'_>) {
-        for at in 0..self.shares.len() {
-            if self.shares[at].as_mut().is_some_and(|share| share.check_timers(context)) {
-                self.schedule_read(at);
+    /// `frees_memory`: those that stand still give back what they have read.
+    fn check_timers(&mut self, context: &mut ShareContext<'_>, frees_memory: bool) {
+        for _ in 0..self.active.len() {
+            let Some(at) = self.active.pop() else { return };
+            let Some(share) = self.shares.get_mut(at) else { continue };
+            if frees_memory {
+                share.free_stalled_backlog();
             }
-            self.shares[at].take_if(|share| share.is_removed && share.free.is_empty());
+            if share.check_timers(context) {
+                self.to_read.insert(at);
+            }
+            if share.is_removed && share.free.is_empty() {
+                self.take(at);
+            } else if !share.is_at_rest() {
+                self.mark_changed(at);
+            }
+        }
+    }
+
+    fn read_on(&mut self, context: &mut ShareContext<'_>) {
+        let looked_max = context.tails.looked() + turn_records(context.env);
+        for _ in 0..self.to_read.len().min(context.env.step) {
+            if context.tails.looked() >= looked_max {
+                return;
+            }
+            let Some(at) = self.to_read.pop() else { return };
+            let Some(share) = self.shares.get_mut(at) else { continue };
+            match share.read_on(context) {
+                Stop::Blocked => drop(self.blocked.insert(at)),
+                Stop::Yield => self.schedule_read(at),
+                Stop::Full | Stop::Idle => {}
+            }
+            self.mark_changed(at);
+        }
+    }
+
+    /// `is_due`: it is time for the windows that no member waits for.
+    fn commit_if_needed(&mut self, env: &mut Environment, tails: &Tails, at: usize, is_due: bool) {
+        let Some(share) = self.shares.get_mut(at).filter(|share| !share.is_removed) else { return };
+        if !share.needs_commit() {
+            // They only wait for their turn.
+            match self.after_commit.get_mut(&share.awaited_commit) {
+                Some(earlier) => earlier.events.append(&mut share.after_commit),
+                None => {
+                    share.awaited_commit = 0;
+                    share.after_commit.drain(..).for_each(|(to, event)| event.send(env, to));
+                }
+            }
+        }
+        let has_rested =
+            env.now.monotonic >= share.committed_at + (share.free.len() / FREE_PER_MILLISECOND) as u64;
+        if !share.after_commit.is_empty() || (is_due && share.dirty && has_rested) {
+            self.commit_window(env, tails, at);
         }
     }
 
     fn commit_window(&mut self, env: &mut Environment, tails: &Tails, at: usize) {
-        let Some(share) = &mut self.shares[at] else { return };
+        let share = &mut self.shares[at];
         let window = share.take_window(env, tails);
-        let after = std::mem::take(&mut share.after_commit);
+        let events = std::mem::take(&mut share.after_commit);
         let mut tag = 0;
-        if !after.is_empty() {
+        if !events.is_empty() {
             self.last_commit += 1;
             (tag, share.awaited_commit) = (self.last_commit, self.last_commit);
-            self.after_commit.insert(tag, (share.group, after));
+            self.after_commit.insert(tag, OpenCommit { group: share.group, share: share.first_number, events });
         }
         let flush = ShareFlush { worker: env.context.worker, boot: env.context.boot, tag, window };
         env.out.requests.push(Request::ShareWindow(Box::new(flush)));
@@ -433,35 +480,50 @@ impl Dispatcher {
 
     /// A window is committed: messages that waited for it are sent.
     pub(crate) fn window_committed(&mut self, env: &mut Environment, tag: u64) {
-        let Some((group, after)) = self.after_commit.remove(&tag) else { return };
-        let of_group = self.shares.iter_mut().flatten().filter(|share| share.group == group);
-        of_group.filter_map(|share| share.buckets.as_mut()).for_each(|buckets| buckets.queued_qos0_bytes = 0);
-        for (to, event) in after {
+        let Some(commit) = self.after_commit.remove(&tag) else { return };
+        if let Some((_, share)) = self.started_as(commit.share)
+            && let Some(buckets) = &mut share.buckets
+        {
+            buckets.queued_qos0_bytes = 0;
+        }
+        for (to, event) in commit.events {
             event.send(env, to);
         }
     }
 
     fn schedule_read(&mut self, at: usize) {
-        if !self.to_read.contains(&at) {
-            self.to_read.push(at);
-        }
+        self.to_read.insert(at);
     }
 
+    /// Lists a shared subscription for the end of this turn, and for the timers.
+    #[inline]
+    fn mark_changed(&mut self, at: usize) {
+        self.changed.insert(at);
+        self.active.insert(at);
+    }
+
+    /// The shared subscription with this name, which counts as changed.
     fn find(&mut self, name: &str) -> Option<(usize, &mut SharedSubscription)> {
         let at = self.names.get(name).copied()?;
-        Some((at, self.shares[at].as_mut()?))
+        self.mark_changed(at);
+        Some((at, &mut self.shares[at]))
     }
 
+    /// The same for the one with this first number.
     fn started_as(&mut self, number: u64) -> Option<(usize, &mut SharedSubscription)> {
-        let mut shares =
-            self.shares.iter_mut().enumerate().filter_map(|(at, share)| Some((at, share.as_mut()?)));
-        shares.find(|(_, share)| share.first_number == number)
+        let at = self.numbers.get(&number).copied()?;
+        self.mark_changed(at);
+        Some((at, &mut self.shares[at]))
     }
 
     fn of_group(&self, group: GroupId) -> Vec<usize> {
-        let is =
-            |share: &Option<SharedSubscription>| share.as_ref().is_some_and(|share| share.group == group);
-        self.shares.iter().enumerate().filter(|(_, share)| is(share)).map(|(at, _)| at).collect()
+        self.shares.iter().filter(|(_, share)| share.group == group).map(|(at, _)| at).collect()
+    }
+
+    /// Number of the shared subscriptions that the timers visit.
+    #[cfg(test)]
+    pub(super) fn active(&self) -> usize {
+        self.active.len()
     }
 
     /// Owners of the members of a shared subscription.

@@ -1,7 +1,9 @@
 //! The members of a shared subscription as its dispatcher sees them, and the choice of the next one.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
+use foldhash::fast::RandomState;
 use holdfast_codec::{Qos, SubscribeOptions};
 use holdfast_node_channel::ShareMember;
 use holdfast_node_state::session::record::Owner;
@@ -124,6 +126,8 @@ impl Member {
 #[derive(Debug, Default)]
 pub(super) struct Members {
     all: Vec<Member>,
+    /// Index in `all` by client id.
+    by_id: HashMap<Arc<str>, usize, RandomState>,
     next: usize,
     /// Rises when a member comes or goes.
     version: u64,
@@ -131,13 +135,19 @@ pub(super) struct Members {
 
 impl Members {
     pub(super) fn push(&mut self, member: Member) {
+        self.by_id.insert(Arc::clone(&member.session.client_id), self.all.len());
         self.all.push(member);
         self.version += 1;
     }
 
     pub(super) fn remove(&mut self, at: usize) -> Member {
         self.version += 1;
-        self.all.swap_remove(at)
+        let member = self.all.swap_remove(at);
+        self.by_id.remove(&member.session.client_id);
+        if let Some(moved) = self.all.get(at) {
+            self.by_id.insert(Arc::clone(&moved.session.client_id), at);
+        }
+        member
     }
 
     pub(super) fn set_state(&mut self, at: usize, state: MemberState) {
@@ -154,7 +164,11 @@ impl Members {
     }
 
     pub(super) fn named(&self, client_id: &str) -> Option<usize> {
-        self.position(|member| *member.session.client_id == *client_id)
+        self.by_id.get(client_id).copied()
+    }
+
+    fn of_session(&self, session: &BoundSession) -> Option<usize> {
+        self.named(&session.client_id).filter(|at| self.all[*at].session == *session)
     }
 
     fn subscribed(&self) -> impl Iterator<Item = usize> {
@@ -196,6 +210,7 @@ impl Members {
     pub(super) fn take(&mut self, is: impl Fn(&Member) -> bool) -> Vec<Member> {
         let (gone, stay) = std::mem::take(&mut self.all).into_iter().partition(is);
         self.all = stay;
+        self.by_id = self.all.iter().map(|member| Arc::clone(&member.session.client_id)).zip(0..).collect();
         self.version += 1;
         gone
     }
@@ -203,7 +218,7 @@ impl Members {
     /// Whether a message can be assigned: a bound one to its session, any other one to a member with room.
     pub(super) fn can_take(&self, bound: Option<&BoundSession>) -> bool {
         match bound {
-            Some(session) => self.all.iter().any(|member| member.session == *session),
+            Some(session) => self.of_session(session).is_some(),
             None => self.all.iter().any(Member::has_room),
         }
     }
@@ -211,7 +226,7 @@ impl Members {
     /// The member for a logged message: that of the session to which it is bound, or the next one with room.
     pub(super) fn choose(&mut self, bound: Option<&BoundSession>) -> Option<usize> {
         if let Some(session) = bound {
-            return self.position(|member| member.session == *session);
+            return self.of_session(session);
         }
         let count = self.all.len();
         let mut turns = (0..count).map(|step| (self.next + step) % count);

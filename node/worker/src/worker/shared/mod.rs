@@ -22,6 +22,8 @@ mod assigning;
 mod redelivery;
 mod timers;
 mod reading;
+mod work_list;
+mod idle_commits;
 mod dispatcher;
 mod member_side;
 mod denials;

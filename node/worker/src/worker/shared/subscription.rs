@@ -253,8 +253,8 @@ impl SharedSubscription {
         self.report.free = self.free.len() as u64;
         self.dirty = false;
         self.committed_at = env.now.monotonic;
-        let allows_mount = env.context.shared.allows_level_16.load(Ordering::Acquire);
-        let mount_bytes = if allows_mount { self.report.mount_bytes } else { 0 };
+        let allows_level_16 = env.context.shared.allows_level_16.load(Ordering::Acquire);
+        let mount_bytes = if allows_level_16 { self.report.mount_bytes } else { 0 };
         ShareWindow {
             share: self.name.to_string(),
             next,
@@ -263,6 +263,7 @@ impl SharedSubscription {
             changes_only,
             ahead,
             has_dead_letters: self.policy.is_some(),
+            has_member_rows: allows_level_16,
             report: has_details.then(|| Box::new(ShareReport { mount_bytes, ..self.report.clone() })),
         }
     }

@@ -258,3 +258,31 @@ fn a_shared_subscription_without_members_does_not_read_its_backlog_again_and_aga
     node.worker.event(Event::ShareMember(Box::new(member())));
     assert!(node.end_turn().reads.iter().any(|read| read.from == 4));
 }
+
+#[test]
+fn silent_shared_subscriptions_come_to_rest_and_follow_the_log_at_its_pace() {
+    let mut node = Node::new();
+    for number in 0..1_000 {
+        let share = format!("$share/crew/device/{number}/#");
+        let next = (0..4).map(|partition| Position { partition, next: 9 }).collect();
+        let window = ShareWindow { share: share.clone(), next, ..ShareWindow::default() };
+        node.worker.event(Event::ShareStarted(Box::new(window)));
+        let Worker { dispatcher, conns, delivery, .. } = &mut node.worker;
+        dispatcher.feeds_complete(&conns.env, &delivery.tails, number + 1, &[]);
+        node.worker.event(Event::ShareMember(Box::new(ShareMember { share, ..member() })));
+    }
+    let mut commits_after = |ms, records| {
+        let tails = &mut node.worker.delivery.tails;
+        tails.skip_unmatched(Partition::new(0), tails.next(0) + records);
+        node.worker.now.monotonic += ms;
+        let requests = node.end_turn().requests;
+        let commits = requests.iter().filter(|request| matches!(request, Request::ShareWindow(_))).count();
+        (commits, node.worker.dispatcher.active())
+    };
+    assert_eq!(commits_after(100, 0), (1_000, 1_000), "each has got a member");
+    assert_eq!(commits_after(100, 0), (0, 0));
+    assert_eq!(commits_after(5_000, 1), (64, 0));
+    assert_eq!(commits_after(5_000, 25_600), (164, 0));
+    assert_eq!(commits_after(5_000, 1_000_000), (1_000, 0));
+    assert_eq!(commits_after(5_000, 0), (0, 0));
+}
