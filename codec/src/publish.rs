@@ -225,20 +225,38 @@ pub fn encode_publish(
     let start = out.len();
     let body = body_len(version, &head, payload.len());
     out.reserve(5 + body);
-    let dup = if head.dup { DUP } else { 0 };
-    out.push(PacketKind::Publish.first_byte() | dup | head.qos.get() << 1 | u8::from(head.retain));
-    write::varint(out, body);
-    write::string(out, head.topic);
-    let packet_id_at = out.len() - start;
-    if head.qos != Qos::AtMostOnce {
-        write::u16(out, head.packet_id.map_or(0, PacketId::get));
-    }
+    let packet_id_at = encode_head(out, version, &head, body) - start;
     if version == Version::V5 {
-        encode_properties(out, &head);
+        out.extend_from_slice(head.forward);
     }
     let payload_at = out.len() - start;
     out.extend_from_slice(payload);
     PublishLayout { packet_id_at, payload_at, packet_bytes: out.len() - start }
+}
+
+impl PublishHead<'_> {
+    /// Appends the beginning of what [`encode_publish`] would. [`PublishHead::forward`] has to follow in MQTT 5.0, and then the payload.
+    #[doc(hidden)]
+    pub fn encode_start(&self, out: &mut Vec<u8>, version: Version, payload_len: usize) {
+        encode_head(out, version, self, body_len(version, self, payload_len));
+    }
+}
+
+/// Appends all before the forwarded properties. Returns the index of the Packet Identifier in `out`.
+#[inline(always)]
+fn encode_head(out: &mut Vec<u8>, version: Version, head: &PublishHead<'_>, body: usize) -> usize {
+    let dup = if head.dup { DUP } else { 0 };
+    out.push(PacketKind::Publish.first_byte() | dup | head.qos.get() << 1 | u8::from(head.retain));
+    write::varint(out, body);
+    write::string(out, head.topic);
+    let packet_id_at = out.len();
+    if head.qos != Qos::AtMostOnce {
+        write::u16(out, head.packet_id.map_or(0, PacketId::get));
+    }
+    if version == Version::V5 {
+        encode_properties(out, head);
+    }
+    packet_id_at
 }
 
 fn encode_properties(out: &mut Vec<u8>, head: &PublishHead<'_>) {
@@ -252,5 +270,4 @@ fn encode_properties(out: &mut Vec<u8>, head: &PublishHead<'_>) {
     for &id in head.subscription_ids {
         Property::SubscriptionIdentifier(id).encode(out);
     }
-    out.extend_from_slice(head.forward);
 }

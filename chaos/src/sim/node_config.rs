@@ -67,6 +67,8 @@ fn draw_worker_settings(seed: &mut Seed, fault: Option<Fault>) -> Settings {
         out_bytes_max: [1_024, 65_536][seed.below(2) as usize],
         queued_qos0_bytes_max: 16_384,
         large_outputs_bytes_max: usize::MAX,
+        outputs_bytes_max: 1 << 20,
+        shared_payload_bytes_min: 24,
         unfinished_bytes_max: usize::MAX,
         subscriptions_max: 100,
         subscribe_filters_max: 100,

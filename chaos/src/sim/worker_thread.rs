@@ -80,14 +80,16 @@ impl WorkerThread {
         let Some(key) = socket.key else { return };
         conn.listed.leave(List::Output);
         let mut broken = false;
-        if !conn.blocked && conn.unwritten() > 0 {
-            let bytes = conn.unwritten().min(socket.room());
+        let before = conn.unwritten();
+        while !conn.blocked && conn.unwritten() > 0 {
+            let next = conn.next_output();
+            let bytes = next.len().min(socket.room());
             broken = socket.abandoned && socket.ended;
-            socket.to_client.extend_from_slice(&conn.output[conn.written..conn.written + bytes]);
-            conn.written += bytes;
-            conn.blocked = conn.unwritten() > 0;
+            socket.to_client.extend_from_slice(&next[..bytes]);
+            conn.blocked = bytes < next.len();
+            conn.advance_output(bytes);
         }
-        let (done, room, closing) = (conn.unwritten() == 0, conn.written > 0, conn.is_closing());
+        let (done, room, closing) = (conn.unwritten() == 0, conn.unwritten() < before, conn.is_closing());
         if done {
             self.worker.written(slot);
         } else if room {

@@ -23,6 +23,7 @@ pub mod topic_rates;
 pub mod dropped_messages;
 pub mod shared_state;
 pub mod cleaning;
+pub mod shared_payloads;
 pub mod byte_count;
 pub mod publish_load;
 pub mod liveness;

@@ -302,6 +302,9 @@ pub struct RetainedScan {
     pub includes_replaced: bool,
     /// Whether the page is for a replay that waits behind others. Then it is small, and ends before a large message.
     pub is_prefetch: bool,
+    /// Bytes of messages after which the page ends. The hub has a limit of its own.
+    #[doc(hidden)]
+    pub bytes_max: usize,
 }
 
 impl RetainedScan {

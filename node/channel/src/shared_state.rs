@@ -28,6 +28,7 @@ use crate::reconnects::Reconnects;
 use crate::refused_deliveries::RefusedDeliveries;
 use crate::retained_usage::RetainedUsages;
 use crate::share_policy::SharePolicyCell;
+use crate::shared_payloads::SharedPayloads;
 use crate::slow_readers::SlowReaders;
 
 /// Maximum number of bytes of QoS 0 messages that wait for the hub, or for a worker if they come from other nodes.
@@ -170,12 +171,21 @@ pub struct SharedState {
     /// QoS 0 messages that wait behind full output buffers.
     #[doc(hidden)]
     pub queued_qos0: ByteCount,
-    /// Output buffers with a large message.
+    /// The payloads that connections write from.
+    #[doc(hidden)]
+    pub payloads: SharedPayloads,
+    /// Those of them that are large.
     #[doc(hidden)]
     pub large_outputs: ByteCount,
     /// Large messages that wait for room among them.
     #[doc(hidden)]
     pub large_waiting: ByteCount,
+    /// The other payloads, and the output buffers that have grown.
+    #[doc(hidden)]
+    pub outputs: ByteCount,
+    /// Messages that wait for room among them.
+    #[doc(hidden)]
+    pub outputs_waiting: ByteCount,
     /// Unsettled publishes of the workers.
     #[doc(hidden)]
     pub publish_load: PublishLoad,
@@ -243,6 +253,9 @@ impl SharedState {
             queued_qos0: ByteCount::default(),
             large_outputs: ByteCount::default(),
             large_waiting: ByteCount::default(),
+            payloads: SharedPayloads::default(),
+            outputs: ByteCount::default(),
+            outputs_waiting: ByteCount::default(),
             publish_load: PublishLoad::new(workers),
         }
     }

@@ -42,8 +42,14 @@ pub struct Settings {
     pub out_bytes_max: usize,
     /// Bytes of queued QoS 0 messages of the node at most; 0: they are dropped at once.
     pub queued_qos0_bytes_max: usize,
-    /// Bytes of the node's output buffers with a large message, from which on further large messages wait.
+    /// Bytes of the large payloads that the node is writing, from which on further ones wait.
     pub large_outputs_bytes_max: usize,
+    /// Bytes of the node's other shared payloads and of its grown output buffers, at most.
+    #[doc(hidden)]
+    pub outputs_bytes_max: usize,
+    /// Bytes of a message from which on it is not copied into `Conn::output`. The driver then has to use `Conn::next_output`.
+    #[doc(hidden)]
+    pub shared_payload_bytes_min: usize,
     /// Bytes of the unfinished large packets of a worker, about.
     pub unfinished_bytes_max: usize,
     /// Connected clients of the node at most.
@@ -111,6 +117,8 @@ impl Default for Settings {
             out_bytes_max: 1 << 20,
             queued_qos0_bytes_max: 0,
             large_outputs_bytes_max: usize::MAX,
+            outputs_bytes_max: usize::MAX,
+            shared_payload_bytes_min: usize::MAX,
             unfinished_bytes_max: usize::MAX,
             connections_max: 10,
             retained_available: true,

@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::task::{Context, Waker};
 
+use socket2::SockRef;
 use tokio::net::tcp::OwnedWriteHalf;
 
 /// Maximum number of unsent encoded bytes. Beyond it, the connection is not read. Only answers of the layers, such as
@@ -16,6 +17,27 @@ const UNSENT_BYTES_MAX: usize = 2 * ENCODED_BYTES_MAX;
 /// Maximum number of connections that continue their TLS handshake in one turn. Each step takes up to a millisecond, in
 /// which other connections wait.
 const HANDSHAKES_MAX: u32 = 4;
+
+/// A socket to write to.
+#[derive(Clone, Copy)]
+pub(crate) struct Sink<'a> {
+    pub(crate) socket: &'a OwnedWriteHalf,
+    /// Whether it is tried although the kernel has not reported room, which takes minutes with a slow reader.
+    pub(crate) asks_kernel: bool,
+}
+
+impl Sink<'_> {
+    /// Returns how many bytes were accepted.
+    #[inline]
+    pub(crate) fn try_write(self, bytes: &[u8]) -> io::Result<usize> {
+        match self.socket.try_write(bytes) {
+            Err(error) if self.asks_kernel && error.kind() == io::ErrorKind::WouldBlock => {
+                SockRef::from(self.socket.as_ref()).send(bytes)
+            }
+            written => written,
+        }
+    }
+}
 
 /// The layers of a connection, shared by its reader and its writer.
 pub(crate) type Shared = Rc<RefCell<Layered>>;
@@ -54,7 +76,7 @@ impl Layered {
     /// `WouldBlock` if the socket accepts nothing now. After any other error the caller must close the connection.
     pub(crate) fn try_write(
         &mut self,
-        socket: &OwnedWriteHalf,
+        socket: Sink<'_>,
         plain: &[u8],
         shared: &mut Encoder,
     ) -> io::Result<usize> {

@@ -6,6 +6,7 @@
 mod connection;
 mod drain;
 mod events;
+mod output;
 mod input_budget;
 mod layered;
 mod reasons;
@@ -17,7 +18,7 @@ mod task;
 pub use holdfast_node_transport as transport;
 
 use std::cell::{Cell, RefCell};
-use std::io::ErrorKind;
+use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -32,7 +33,7 @@ use holdfast_node_channel::history::{HistoryError, HistoryPage, HistoryRequest};
 use holdfast_node_channel::{
     Accepted, ConnectionKey, Event, Mailbox, ReadRequest, ReplayPage, ReplayRequest, Request, Wake,
 };
-use holdfast_node_worker::worker::{Close, List, Now, Outgoing, Worker};
+use holdfast_node_worker::worker::{Close, Now, Outgoing, Worker};
 use slab::Slab;
 use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedWriteHalf;
@@ -234,21 +235,20 @@ async fn tick(driver: Rc<Driver>) {
 async fn end_turns(driver: Rc<Driver>) {
     let mut outgoing = Outgoing::new(driver.channels.peers.len());
     let mut dirty = Vec::new();
+    let mut downloads = VecDeque::new();
     loop {
         driver.end_turn.notified().await;
         driver.turn_ending.set(false);
         driver.worker.borrow_mut().end_turn(&mut outgoing);
         driver.channels.send(&mut outgoing);
         driver.worker.borrow_mut().take_dirty(&mut dirty);
-        for slot in dirty.drain(..) {
-            driver.write(slot);
-        }
+        output::write_all(&driver, &mut dirty, &mut downloads);
         if let Some(began) = driver.turn_began.take() {
             driver.deliver.record(driver.channels.clock.monotonic() - began);
         }
         driver.resume_large_packets();
         let handshakes_wait = driver.handshakes.borrow_mut().next_turn();
-        if driver.worker.borrow().has_more() || handshakes_wait {
+        if driver.worker.borrow().has_more() || handshakes_wait || !downloads.is_empty() {
             driver.end_turn_soon();
             tokio::task::yield_now().await;
         }
@@ -307,66 +307,6 @@ impl Driver {
         task::spawn_local(Name::Connection, ConnectionReader::new(Rc::clone(self), key, socket));
     }
 
-    /// Writes the output of a connection, as much as its socket accepts, and closes the connection if that is due.
-    fn write(&self, slot: u32) {
-        let mut worker = self.worker.borrow_mut();
-        let Some(conn) = worker.conn_at(slot) else { return };
-        conn.listed.leave(List::Output);
-        let sockets = self.sockets.borrow();
-        let at = self.socket_of_slot.borrow().get(slot as usize).copied().flatten();
-        let Some(socket) = at.and_then(|at| sockets.get(at)) else { return };
-        let key = socket.key;
-        tcp_probes::follow_keep_alive(conn, socket.write.as_ref());
-        let mut broken = false;
-        let was_paused = conn.reads_paused();
-        let was_blocked = socket.is_blocked();
-        while !conn.blocked && (conn.unwritten() > 0 || socket.has_unsent()) {
-            match self.try_write(socket, &conn.output[conn.written..]) {
-                Ok(bytes) => conn.written += bytes,
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    conn.blocked = true;
-                    if let Some(waker) = &conn.waker {
-                        waker.wake_by_ref();
-                    }
-                }
-                // The client has gone, but what it has sent still counts. Its reader finds the end.
-                Err(error) if matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset) => {
-                    conn.written = conn.output.len();
-                    socket.layers.iter().for_each(|layers| layers.borrow_mut().unsent.clear());
-                }
-                Err(_) => {
-                    broken = true;
-                    break;
-                }
-            }
-        }
-        if (was_paused && !conn.reads_paused() || was_blocked && !socket.is_blocked())
-            && let Some(waker) = &conn.waker
-        {
-            waker.wake_by_ref();
-        }
-        let done = conn.unwritten() == 0;
-        let room = conn.written > 0;
-        let closing = conn.is_closing();
-        let blocked = conn.blocked;
-        if done {
-            worker.written(slot);
-        } else if room {
-            worker.compact(slot);
-        }
-        if room {
-            worker.output_written(slot);
-        }
-        if closing && !broken && !blocked {
-            socket.finish();
-        }
-        drop(sockets);
-        if broken || closing {
-            drop(worker);
-            self.remove(key);
-        }
-    }
-
     fn resume_large_packets(&self) {
         let mut worker = self.worker.borrow_mut();
         for key in worker.resumed() {
@@ -412,16 +352,6 @@ impl Driver {
         let mut sockets = self.sockets.borrow_mut();
         if let Some(socket) = at.and_then(|at| sockets.get_mut(at)).filter(|socket| socket.key == key) {
             socket.layers = None;
-        }
-    }
-
-    /// Writes the first bytes of `plain`. Returns how many were accepted.
-    fn try_write(&self, socket: &Socket, plain: &[u8]) -> std::io::Result<usize> {
-        match &socket.layers {
-            None => socket.write.try_write(plain),
-            Some(layers) => {
-                layers.borrow_mut().try_write(&socket.write, plain, &mut self.encoder.borrow_mut())
-            }
         }
     }
 

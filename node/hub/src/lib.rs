@@ -122,6 +122,7 @@ pub struct Hub {
     /// Reads of the log that pass between the reader threads of two nodes.
     fetches: Fetches,
     retained_reads: RetainedReads,
+    retained_scans: delivery::retained::ScanQueue,
     releases: delayed::Releases,
     integrations: Integrations,
     new_sessions: NewSessions,
@@ -276,6 +277,7 @@ impl Hub {
         // After a pause of the process, no request may be answered under the old lease.
         self.check_lease();
         self.workers.limit_turn(requests, self.stop == StopPhase::Stopping);
+        delivery::retained::continue_scans(self);
         self.handle_requests(requests)?;
         feeds::send_unlogged(self);
         barriers::start_requested(self);

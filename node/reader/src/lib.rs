@@ -39,6 +39,7 @@ use cleaner::Cleaner;
 use fetch_channel::FetchChannel;
 use record_reader::{Found, RecordReader, required_end};
 use remote_reads::RemoteReads;
+use retained::RecentRows;
 
 pub use history::HistoryReader;
 pub use index::{Index, is_complete};
@@ -51,6 +52,7 @@ pub struct LogReader {
     local: RecordReader,
     remote: RemoteReads,
     cleaner: Cleaner,
+    recent_rows: RecentRows,
     channel: FetchChannel,
     inbox: Arc<Mailbox<ReadRequest>>,
     /// Requests that wait until a damaged entry is repaired or given up, by its group and index.
@@ -78,6 +80,7 @@ impl LogReader {
         Self {
             local: RecordReader::new(access.reader.clone(), Arc::clone(&access.shared.cleaned)),
             cleaner: Cleaner::default(),
+            recent_rows: RecentRows::default(),
             remote: RemoteReads::default(),
             channel: FetchChannel::open(access, FetchKind::Records, &inbox),
             inbox,
@@ -116,6 +119,9 @@ impl LogReader {
     pub fn turn(&mut self, requests: &mut Vec<ReadRequest>) -> Result<(), ReadError> {
         let events = self.channel.take_events();
         let busy = !requests.is_empty() || !events.is_empty();
+        if !busy {
+            self.recent_rows = RecentRows::default();
+        }
         for event in events {
             match event {
                 FetchEvent::Asked(id, partition, question) => {
@@ -131,7 +137,7 @@ impl LogReader {
                 FetchEvent::ReadRetained(number, found) => {
                     self.channel.send(FetchRequest::RetainedRead(
                         number,
-                        retained::read(&self.local.reader, &found)?,
+                        retained::read(&self.local.reader, &mut self.recent_rows, &found)?,
                     ));
                 }
             }

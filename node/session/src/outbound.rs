@@ -9,7 +9,7 @@
 //! ```
 //! Only a durable session has Committing and Releasing. Each ends when the session group has committed it.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::num::NonZeroU16;
 
 use holdfast_codec::PacketId;
@@ -102,9 +102,13 @@ impl Outbound {
                 outbound.resend.push_back(number);
             }
         }
-        for owed in &record.retained_replays {
+        let mut later_filters = BTreeSet::new();
+        for owed in record.retained_replays.iter().rev() {
             outbound.last_replay = outbound.last_replay.max(owed.number);
-            outbound.retained_replays.push_back(RetainedReplay::from_record(owed));
+            // The record keeps a replaced round until the rounds before it are finished.
+            if !owed.log.is_empty() || later_filters.insert(&owed.filter) {
+                outbound.retained_replays.push_front(RetainedReplay::from_record(owed));
+            }
         }
         outbound
     }
@@ -400,6 +404,17 @@ impl Outbound {
         let stays = |replay: &RetainedReplay| replay.log.is_none() || *replay.filter != *filter;
         self.retained_replays.retain(stays);
         self.replays_after_suback.retain(|(_, replay)| stays(replay));
+    }
+
+    /// New rounds of retained messages replace the unsent rest of those that earlier connections have begun for their filters.
+    #[doc(hidden)]
+    pub fn drop_resumed_rounds(&mut self, new: &[RetainedReplay]) {
+        let is_resumed = |replay: &RetainedReplay| replay.log.is_none() && replay.barrier.is_none();
+        if self.retained_replays.iter().any(is_resumed) {
+            let filters: BTreeSet<_> =
+                new.iter().filter(|new| new.log.is_none()).map(|new| &new.filter).collect();
+            self.retained_replays.retain(|old| !(is_resumed(old) && filters.contains(&old.filter)));
+        }
     }
 
     /// These subscriptions, which are sorted, get no more retained messages.

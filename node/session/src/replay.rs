@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use holdfast_codec::Qos;
 use holdfast_node_base::logged_message::HistoryPosition;
 use holdfast_node_channel::history::HistoryCursor;
 use holdfast_node_channel::sys_topics::reads_sys_topics;
@@ -34,6 +35,9 @@ pub struct RetainedReplay {
     /// Whether a live message to one of its topics has passed it.
     #[doc(hidden)]
     pub is_passed: bool,
+    /// `Some`: the next page is not read until the client has room for a message of this QoS.
+    #[doc(hidden)]
+    pub paused_for: Option<Qos>,
 }
 
 /// Progress of a replay of the log.
@@ -65,6 +69,7 @@ impl RetainedReplay {
             newer: Default::default(),
             barrier: None,
             is_passed: false,
+            paused_for: None,
         }
     }
 
@@ -89,6 +94,7 @@ impl RetainedReplay {
             newer: Default::default(),
             barrier: None,
             is_passed: false,
+            paused_for: None,
         }
     }
 
@@ -107,6 +113,15 @@ impl RetainedReplay {
             && self.barrier.is_some()
             && self.next == Some(RetainedPosition::default())
             && !reads_sys_topics(&self.filter)
+    }
+
+    /// Drops the last message of the page, which is read again with the next one.
+    #[doc(hidden)]
+    pub fn unload_last(&mut self) {
+        if let Some(hit) = self.hits.pop_back() {
+            self.next =
+                Some(RetainedPosition { partition: hit.partition.get(), topic: topic_of(&hit).to_owned() });
+        }
     }
 
     /// Whether all messages are sent.

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
-use holdfast_node_base::topic::Trie;
 use foldhash::fast::RandomState;
+use holdfast_node_base::topic::Trie;
 
 use super::Subscription;
 
@@ -75,7 +75,9 @@ impl Subscriptions {
     /// Number of the subscriptions.
     #[doc(hidden)]
     pub fn count(&self) -> usize {
-        self.table.as_ref().map_or_else(|| self.places.iter().flatten().count(), |table| table.by_filter.len())
+        self.table
+            .as_ref()
+            .map_or_else(|| self.places.iter().flatten().count(), |table| table.by_filter.len())
     }
 
     /// Adds a subscription whose filter is new. Returns its index.
@@ -190,14 +192,19 @@ mod tests {
         let shared = Subscription { filter_at: "$share/g/".len(), ..subscription("$share/g/kelp/#", 0) };
         all.add(shared);
         for number in 0..3 * TABLE_FROM {
-            let filter = [format!("kelp/{number}/#"), format!("+/{}", number - number % 3), format!("kelp/{}", number / 3)];
+            let filter = [
+                format!("kelp/{number}/#"),
+                format!("+/{}", number - number % 3),
+                format!("kelp/{}", number / 3),
+            ];
             let place = all.add(subscription(&filter[number % 3], 1));
             if number % 5 == 4 {
                 all.remove(place - 1);
             }
             for topic in ["kelp/0", "kelp/3", "kelp/30", "kelp/3/a", "$SYS/3"] {
                 let plain = all.iter().flatten().filter(|one| !one.is_shared());
-                let expected: Vec<_> = plain.filter(|one| one.matches(topic)).map(|one| &one.filter).collect();
+                let expected: Vec<_> =
+                    plain.filter(|one| one.matches(topic)).map(|one| &one.filter).collect();
                 assert_eq!(Vec::from_iter(all.matching(topic).map(|one| &one.filter)), expected);
             }
             assert_eq!(all.count(), all.iter().flatten().count());

@@ -16,6 +16,11 @@ const OUTSTANDING_MEMORY_DIVISOR: u64 = 64;
 /// Range of a worker's part of them.
 const OUTSTANDING_BYTES_MIN: usize = 1024 * 1024;
 const OUTSTANDING_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Output buffers and payloads of up to 1 MiB get this part of `memory_max`, and at least so many bytes.
+const OUTPUTS_MEMORY_DIVISOR: u64 = 8;
+const OUTPUTS_BYTES_MIN: usize = 16 * 1024 * 1024;
+/// A smaller message is copied for each receiver, which is cheaper than a write of its own.
+const SHARED_PAYLOAD_BYTES_MIN: usize = 32 * 1024;
 
 pub(super) fn settings(config: &Config) -> Settings {
     let mqtt = &config.mqtt;
@@ -39,6 +44,8 @@ pub(super) fn settings(config: &Config) -> Settings {
         out_bytes_max: mqtt.outgoing_bytes_max,
         queued_qos0_bytes_max: if mqtt.queues_qos0 { mqtt.outgoing_node_bytes / 2 } else { 0 },
         large_outputs_bytes_max: mqtt.outgoing_node_bytes / 2,
+        outputs_bytes_max: outputs_bytes_max(config),
+        shared_payload_bytes_min: SHARED_PAYLOAD_BYTES_MIN,
         unfinished_bytes_max: mqtt.incoming_node_bytes / config.workers,
         connections_max: mqtt.connections_max.unwrap_or(usize::MAX),
         retained_available: mqtt.retained_available,
@@ -57,6 +64,10 @@ pub(super) fn settings(config: &Config) -> Settings {
         events: config.events,
         fault: config.fault,
     }
+}
+
+fn outputs_bytes_max(config: &Config) -> usize {
+    usize::try_from(config.memory_max / OUTPUTS_MEMORY_DIVISOR).unwrap_or(usize::MAX).max(OUTPUTS_BYTES_MIN)
 }
 
 /// Bytes of unsettled publishes at which every PUBLISH of a worker waits.

@@ -134,10 +134,12 @@ impl Index {
         });
         let before = block.rows.len();
         for entry in tail.entries_from(from).take_while(|entry| entry.base.get() < end) {
-            for (offset, record, bytes) in records_from(entry, from).take_while(|(offset, ..)| *offset < end) {
+            for (offset, record, bytes) in records_from(entry, from).take_while(|(offset, ..)| *offset < end)
+            {
                 *looked += 1;
                 let offset = (offset - key.first) as u32;
-                let start = u32::try_from(entry.payload.len() - bytes.len()).expect("an entry is below 4 GiB");
+                let start =
+                    u32::try_from(entry.payload.len() - bytes.len()).expect("an entry is below 4 GiB");
                 block.rows.extend(key.shape.hash(record.topic).map(|hash| Row { hash, offset, start }));
             }
         }

@@ -121,10 +121,12 @@ mod tests {
         for _ in 0..8 {
             let base = tails.next(0) + pick(seed, tails.next(0), 3);
             let count = [1, 2, 30, 700][pick(seed, base, 4) as usize];
-            let topics: Vec<_> = (base..base + count).map(|at| name(at ^ seed, &["a", "b", "", "$c", "d"])).collect();
+            let topics: Vec<_> =
+                (base..base + count).map(|at| name(at ^ seed, &["a", "b", "", "$c", "d"])).collect();
             let records = PackedRecords::from_iter(topics.iter().map(|topic| Record::sample(topic, b"x")));
             let payload = records.into_payload().into();
-            let entry = Entry::excerpt(PARTITION.group(), Offset::new(base), count as u32, Stamp::new(0), payload);
+            let entry =
+                Entry::excerpt(PARTITION.group(), Offset::new(base), count as u32, Stamp::new(0), payload);
             tails.skip_unmatched(PARTITION, base);
             tails.push(PARTITION, Arc::new(entry));
         }
@@ -142,7 +144,9 @@ mod tests {
             loop {
                 records.skip_to(entry, search.seek(tails, 0, records.offset()));
                 let Some((offset, record, _)) = records.next() else { break };
-                found.extend(filters.iter().any(|filter| matches_filter(filter, record.topic)).then_some(offset));
+                found.extend(
+                    filters.iter().any(|filter| matches_filter(filter, record.topic)).then_some(offset),
+                );
             }
             from = records.offset();
         }

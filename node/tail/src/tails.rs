@@ -46,7 +46,15 @@ pub enum TailRead<'a> {
 impl Tails {
     /// Empty tails that keep at most `bytes_max` together.
     pub fn new(partitions: usize, bytes_max: u64) -> Self {
-        let mut tails = Self { partitions: Vec::new(), bytes: 0, bytes_max, evict: 0, index: Index::new(bytes_max / INDEX_DIVISOR).into(), looked: Cell::new(0), passed_bytes: 0 };
+        let mut tails = Self {
+            partitions: Vec::new(),
+            bytes: 0,
+            bytes_max,
+            evict: 0,
+            index: Index::new(bytes_max / INDEX_DIVISOR).into(),
+            looked: Cell::new(0),
+            passed_bytes: 0,
+        };
         tails.partitions.resize_with(partitions, Tail::default);
         tails
     }

@@ -1,5 +1,6 @@
 //! Retained messages for a subscription, in pages of limited size: from local replicas, else from the leaders.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,7 +23,9 @@ use crate::worker_queues::WorkerQueues;
 const ANSWER_BYTES: usize = 256 * 1024;
 /// Topics that are compared for one page, about a millisecond of the hub.
 const LOOKED_MAX: usize = 2_048;
-/// The same two limits for a prefetched page. A session has up to 64 of them.
+/// Topics that are compared in one turn, about. Further scans wait for the next one.
+const TURN_LOOKED_MAX: usize = 4 * LOOKED_MAX;
+/// The limits of bytes and topics for a prefetched page. A session has up to 64 of them.
 const PREFETCH_BYTES: usize = ANSWER_BYTES / 64;
 const PREFETCH_LOOKED_MAX: usize = LOOKED_MAX / 64;
 /// Partitions whose leaders are asked at once. They share a page.
@@ -53,6 +56,9 @@ pub(crate) struct ScanQuery {
     /// As [`RetainedScan::is_prefetch`]. A node of feature level 6 ignores it.
     #[prost(bool, tag = "6")]
     is_prefetch: bool,
+    /// As [`RetainedScan::bytes_max`]. A node of feature level 15 neither sets nor reads it.
+    #[prost(uint64, optional, tag = "7")]
+    bytes_max: Option<u64>,
 }
 
 /// Retained messages of one partition.
@@ -88,6 +94,7 @@ impl ScanQuery {
             hits_max: hits_max as u64,
             includes_replaced: scan.includes_replaced,
             is_prefetch: scan.is_prefetch,
+            bytes_max: Some(scan.bytes_max as u64),
         }
     }
 
@@ -106,10 +113,12 @@ impl ScanQuery {
             now,
         };
         let scanned = state.scan(&self.filter, &self.from, bounds);
+        page.looked += scanned.looked;
+        let bytes_max = self.bytes_max.unwrap_or(u64::MAX).clamp(1, ANSWER_BYTES as u64) as usize;
         for hit in scanned.hits {
             let Some(version) = state.version_below(hit.retained, below) else { continue };
             let bytes = page.bytes + version.bytes as usize;
-            if page.bytes >= ANSWER_BYTES || self.is_prefetch && bytes > PREFETCH_BYTES {
+            if page.bytes >= bytes_max || self.is_prefetch && bytes > PREFETCH_BYTES {
                 return Some(hit.topic.to_owned());
             }
             page.bytes = bytes;
@@ -124,6 +133,8 @@ struct IndexPage {
     found: Vec<IndexHit>,
     /// Of their records.
     bytes: usize,
+    /// Topics that were compared.
+    looked: usize,
 }
 
 impl QueryKind for ScanQuery {
@@ -160,8 +171,33 @@ pub(crate) fn is_at_statistics(scan: &RetainedScan) -> bool {
     reads_sys_topics(&scan.filter) && is_past_states()
 }
 
-/// Sends the next page of the retained messages that a filter matches to the worker, now or when leaders have answered.
+/// The scans that wait for a turn of the hub.
+#[derive(Debug, Default)]
+pub(crate) struct ScanQueue {
+    waiting: VecDeque<RetainedScan>,
+    /// Topics that were compared in this turn.
+    looked: usize,
+}
+
+/// Begins a turn with the scans that the last one has left.
+pub(crate) fn continue_scans(hub: &mut Hub) {
+    hub.retained_scans.looked = 0;
+    while hub.retained_scans.looked < TURN_LOOKED_MAX
+        && let Some(scan) = hub.retained_scans.waiting.pop_front()
+    {
+        send_page(hub, scan);
+    }
+    if !hub.retained_scans.waiting.is_empty() {
+        hub.workers.wake_hub();
+    }
+}
+
+/// Sends the next page of the retained messages that a filter matches to the worker: now, in a later turn, or when leaders have answered.
 pub(crate) fn send_page(hub: &mut Hub, scan: RetainedScan) {
+    if hub.retained_scans.looked >= TURN_LOOKED_MAX {
+        hub.retained_scans.waiting.push_back(scan);
+        return hub.workers.wake_hub();
+    }
     let (route, mut page, mut next) = (&hub.groups.route, IndexPage::default(), None);
     let covers = route.covers(&scan.filter);
     let rest = (scan.after.partition..route.partitions()).map(Partition::new);
@@ -171,6 +207,7 @@ pub(crate) fn send_page(hub: &mut Hub, scan: RetainedScan) {
             && below(&scan, *partition) <= Some(hub.groups.machines.next_offsets[partition.index()])
     };
     while next.is_none()
+        && page.looked < LOOKED_MAX
         && let Some(partition) = rest.next_if(is_here)
     {
         let query = ScanQuery::new(&scan, partition, scan.hits_max.saturating_sub(page.found.len()));
@@ -178,7 +215,8 @@ pub(crate) fn send_page(hub: &mut Hub, scan: RetainedScan) {
             .run(partition, &hub.groups, hub.clock.now().group, &mut page)
             .map(|topic| RetainedPosition { partition: partition.get(), topic });
     }
-    if next.is_none() && page.found.is_empty() && rest.peek().is_some() {
+    hub.retained_scans.looked += page.looked;
+    if next.is_none() && page.found.is_empty() && rest.peek().is_some_and(|next| !is_here(next)) {
         // A partition that did not fit its share of the last page gets a whole one.
         let count = if scan.after.topic.is_empty() { PARTITIONS_AHEAD } else { 1 };
         let asked = rest.by_ref().take(count).collect();

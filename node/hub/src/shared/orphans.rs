@@ -76,7 +76,9 @@ fn check_page(hub: &mut Hub, group: GroupId) {
     let questions = questions.collect();
     ask_each(hub, questions, move |hub, sessions: Vec<MemberSession>| {
         for ((member, incarnation), session) in members.into_iter().zip(sessions) {
-            if session.subscribed != Some(incarnation) && hub.shares.orphans.0.get_mut(&group).is_some_and(|check| check.found(&member)) {
+            if session.subscribed != Some(incarnation)
+                && hub.shares.orphans.0.get_mut(&group).is_some_and(|check| check.found(&member))
+            {
                 let (share, client_id, at) = member;
                 hub.push_op(group, Kind::ShareLeave(ShareLeave { share, client_id, at }), OnApplied::Nothing);
             }

@@ -339,3 +339,27 @@ fn finished_messages_behind_an_unfinished_one_leave_no_memory() {
     assert_eq!(outbound.finish(forgotten, 0).map(|flight| flight.offset), Some(0));
     assert_eq!(outbound.in_flight(), 0);
 }
+
+#[test]
+fn a_new_round_of_retained_messages_replaces_those_of_earlier_connections() {
+    let owed = |filter: &str, number| PendingRetained { filter: filter.into(), number, ..Default::default() };
+    let retained_replays = vec![owed("a/#", 1), owed("b/#", 2), owed("c/#", 3), owed("b/#", 4)];
+    let mut outbound = Outbound::resume(10, &Window { retained_replays, ..Window::default() });
+    let numbers =
+        |outbound: &Outbound| Vec::from_iter(outbound.retained_replays.iter().map(|round| round.number));
+    assert_eq!(numbers(&outbound), [1, 3, 4]);
+
+    let round = |number| RetainedReplay {
+        barrier: Some(Default::default()),
+        ..RetainedReplay::new("a/#".into(), Default::default(), number)
+    };
+    for number in [5, 6] {
+        outbound.drop_resumed_rounds(&[round(number)]);
+        outbound.retained_replays.push_back(round(number));
+    }
+    assert_eq!(
+        numbers(&outbound),
+        [3, 4, 5, 6],
+        "each SUBSCRIBE of one connection gets its round [MQTT-3.8.4-4]"
+    );
+}

@@ -22,6 +22,9 @@ pub struct Page<'a> {
     pub hits: Vec<Match<'a>>,
     /// Position at which the scan continues; `None` at the end.
     pub next: Option<String>,
+    /// Number of the topics that were compared.
+    #[doc(hidden)]
+    pub looked: usize,
 }
 
 /// Result of one step of a scan.
@@ -62,21 +65,22 @@ impl PartitionState {
         let seek = |from: &str| self.retained.range::<str, _>((Bound::Included(from), Bound::Unbounded));
         let mut rest = if from.is_empty() { seek(&range.first()) } else { seek(from) };
         for left in (0..bounds.looked_max).rev() {
-            let Some((topic, retained)) = rest.next() else { return Page { hits, next: None } };
+            let looked = bounds.looked_max - left;
+            let Some((topic, retained)) = rest.next() else { return Page { hits, next: None, looked } };
             if !matches_filter(filter, topic) {
                 match range.seek(topic) {
                     Some(next) if left > 0 => rest = seek(&next),
-                    next => return Page { hits, next },
+                    next => return Page { hits, next, looked },
                 }
                 continue;
             }
             let is_hit = bounds.admit(retained);
             hits.extend(is_hit.then_some(Match { topic, retained }));
             if left == 0 || is_hit && hits.len() == bounds.hits_max {
-                return Page { hits, next: Some(after_topic(topic)) };
+                return Page { hits, next: Some(after_topic(topic)), looked };
             }
         }
-        Page { hits, next: Some(from.to_owned()) }
+        Page { hits, next: Some(from.to_owned()), looked: 0 }
     }
 
     /// Compares the first retained message at or after `from`. `range` belongs to `filter`.

@@ -6,7 +6,6 @@ use std::ops::Bound;
 
 use prost::Message;
 
-use super::share::Membership;
 use super::boots::SweepRow;
 use super::group::Sessions;
 use super::key;
@@ -98,11 +97,7 @@ impl Sessions {
                 row if row.window.share == text()? => self.shares.load(text()?, row),
                 _ => return Err(invalid()),
             },
-            b'm' => {
-                let (share, client_id) = text()?.split_once('\0').ok_or_else(invalid)?;
-                let member = Membership::decode(value).map_err(damaged)?;
-                self.shares.load_member(share, client_id, member).ok_or_else(invalid)?;
-            }
+            b'm' => self.shares.load_member(text()?, value).ok_or_else(invalid)?,
             b'u' => self.previous_owners.load(text()?, PreviousOwners::decode(value).map_err(damaged)?),
             b'c' => {
                 let node = u64::from_be_bytes(rest.try_into().map_err(|_| invalid())?);

@@ -64,8 +64,10 @@ impl Shares {
         self.shares.insert(name.to_owned(), Share { members: row.members, window: row.window });
     }
 
-    /// Adds the row of a member. `None`: its shared subscription, whose row comes first, does not exist.
-    pub(super) fn load_member(&mut self, name: &str, client_id: &str, member: Membership) -> Option<()> {
+    /// Adds the row of a member. `None`: it is damaged, or its shared subscription, whose row comes first, does not exist.
+    pub(super) fn load_member(&mut self, key: &str, value: &[u8]) -> Option<()> {
+        let (name, client_id) = key.split_once('\0')?;
+        let member = prost::Message::decode(value).ok()?;
         self.shares.get_mut(name)?.members.insert(client_id.to_owned(), member);
         Some(())
     }
@@ -135,7 +137,12 @@ impl Shares {
 }
 
 /// Drops the assignments of a session that has ended, and stores the row of the shared subscription if it has changed.
-fn put_without(share: &mut Share, name: &str, has_ended: impl Fn(&Assignment) -> bool, changes: &mut Changes) {
+fn put_without(
+    share: &mut Share,
+    name: &str,
+    has_ended: impl Fn(&Assignment) -> bool,
+    changes: &mut Changes,
+) {
     let before = share.window.assignments.len();
     // A QoS 2 message bound to a session that ends is not offered to another. MQTT 5.0, 4.8.2.
     if !share.window.has_dead_letters {

@@ -483,7 +483,7 @@ impl Worker {
             }
         }
         for key in self.delivery.check_budgets(&mut self.conns) {
-            let reason = "it is not reading a large message, and other clients need the buffer space (mqtt.outgoing_node_bytes)";
+            let reason = "it is not reading a large message, and other clients need the buffer space (mqtt.outgoing_node_bytes, memory_max)";
             refusals::limit(&mut self.conns, key, reason);
             self.close(key, Close::ByBroker(ReasonCode::QuotaExceeded));
         }

@@ -235,11 +235,13 @@ fn with_rows_of_their_own_a_join_or_a_window_does_not_write_the_other_members() 
     for number in 0..30 {
         world.apply(1, join(&format!("member-{number}"), 1, &[5]));
     }
-    let window = |has_member_rows| ShareWindow { share: SHARE.into(), has_member_rows, ..ShareWindow::default() };
+    let window =
+        |has_member_rows| ShareWindow { share: SHARE.into(), has_member_rows, ..ShareWindow::default() };
     let mut written = |kind: Kind| {
         let mut changes = Changes::default();
         assert_eq!(world.machine.apply(2, &kind, &mut changes), Outcome::Done);
-        let bytes: usize = changes.rows.iter().map(|(key, row)| key.len() + row.as_ref().map_or(0, Vec::len)).sum();
+        let bytes: usize =
+            changes.rows.iter().map(|(key, row)| key.len() + row.as_ref().map_or(0, Vec::len)).sum();
         world.keep(changes);
         bytes
     };

@@ -18,7 +18,7 @@ impl Conn {
     /// Records what is new in the output.
     #[inline]
     pub(crate) fn capture_output(&mut self, time: u64) {
-        if self.tap.as_mut().is_some_and(|tap| !tap.record_output(&self.output, time)) {
+        if self.tap.as_mut().is_some_and(|tap| !tap.record_output(&self.output, &self.memory, time)) {
             self.tap = None;
         }
     }
@@ -28,6 +28,7 @@ impl Conn {
     pub(crate) fn consume_output(&mut self, bytes: usize, time: u64) {
         self.capture_output(time);
         self.output.drain(..bytes);
+        self.memory.consume(bytes);
         self.written = 0;
         if let Some(tap) = &mut self.tap {
             tap.seen_bytes = self.output.len();

@@ -8,11 +8,13 @@ use holdfast_codec::{Limits, Version, decode_fixed_header};
 use holdfast_node_access::{ClientCertificate, Mechanism, SecurityContext};
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_channel::sockets::{Permit, Sockets};
+use holdfast_node_context::environment::Environment;
 use holdfast_node_session::{IntegrationClient, Session};
 use holdfast_node_state::session::op::Attach;
 
 use super::connection_index::Followed;
 use super::delivery_cutoff::DeliveryCutoff;
+use super::output_memory::OutputMemory;
 use super::tap::Tap;
 use holdfast_node_authentication::Attempt;
 
@@ -258,7 +260,7 @@ pub enum List {
     Paused = 8,
     /// Connections with QoS 0 messages that wait behind their output.
     Queued = 16,
-    /// Connections with a large message in their output.
+    /// Connections with a shared payload in their output.
     LargeOutput = 32,
     /// Connections that wait until the node has room for a large message.
     AwaitsRoom = 64,
@@ -307,6 +309,8 @@ pub struct Conn {
     pub output_max: usize,
     /// Number of bytes of `output` that are written.
     pub written: usize,
+    /// The shared payloads between the bytes of `output`, and its part of the node's budget.
+    pub(crate) memory: OutputMemory,
     /// Messages that were put into `output`. The number wraps.
     pub delivered: u32,
     /// `None`: there is no session, or it has topic aliases or a rate limit.
@@ -342,6 +346,7 @@ impl Conn {
             output: Vec::new(),
             output_max,
             written: 0,
+            memory: OutputMemory::default(),
             delivered: 0,
             direct: None,
             input: Vec::new(),
@@ -382,13 +387,40 @@ impl Conn {
     /// Bytes that wait for the socket.
     #[inline]
     pub fn unwritten(&self) -> usize {
+        self.buffered() + self.memory.shared_bytes()
+    }
+
+    /// Those of them that are in `output`.
+    #[inline]
+    fn buffered(&self) -> usize {
         self.output.len() - self.written
     }
 
-    /// Whether a further message has to wait.
+    /// Whether bytes of a shared payload are among them.
     #[inline]
-    pub(crate) fn is_output_full(&self, bytes_max: usize) -> bool {
-        self.unwritten() >= bytes_max || self.listed.has(List::Queued)
+    #[doc(hidden)]
+    pub fn has_shared_output(&self) -> bool {
+        self.memory.shared_bytes() > 0
+    }
+
+    /// The first of them that lie in one piece.
+    #[inline]
+    #[doc(hidden)]
+    pub fn next_output(&self) -> &[u8] {
+        self.memory.next(&self.output, self.written)
+    }
+
+    /// The socket has accepted so many bytes of [`Conn::next_output`].
+    #[inline]
+    #[doc(hidden)]
+    pub fn advance_output(&mut self, bytes: usize) {
+        self.memory.advance(&mut self.written, bytes);
+    }
+
+    /// Whether a further message has to wait.
+    #[inline(always)]
+    pub(crate) fn is_output_full(&mut self, env: &Environment) -> bool {
+        self.listed.has(List::Queued) || self.memory.is_full(self.buffered(), env)
     }
 
     /// Whether no CONNECT has come yet.
@@ -452,7 +484,7 @@ impl Conn {
     /// Whether the client does not read its answers: messages stop earlier, so the rest of the output are answers.
     #[inline]
     pub fn output_blocked(&self) -> bool {
-        self.unwritten() > 2 * self.output_max
+        self.buffered() > 2 * self.output_max
     }
 }
 

@@ -181,7 +181,7 @@ impl Connections {
             keep_alive: &conn.keep_alive,
             output: Output {
                 bytes: &mut conn.output,
-                bytes_max: &mut conn.output_max,
+                memory: &mut conn.memory,
                 delivered: &mut conn.delivered,
                 written: conn.written,
             },

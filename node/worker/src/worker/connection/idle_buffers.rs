@@ -26,8 +26,9 @@ impl IdleBuffers {
             self.due -= 1;
             let Some(slot) = self.slots.pop_front() else { return };
             let Some(conn) = conns.get_mut(slot as usize) else { continue };
-            if conn.output.is_empty() {
+            if conn.output.is_empty() && !conn.has_shared_output() {
                 conn.output = Vec::new();
+                conn.memory = Default::default();
                 conn.session().into_iter().for_each(|session| session.inbound.free_memory());
                 if !conn.session().is_some_and(|session| session.outbound.free_memory()) {
                     conn.listed.leave(List::Buffered);

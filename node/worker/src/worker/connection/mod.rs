@@ -6,6 +6,7 @@ pub(crate) mod open;
 mod work_lists;
 mod idle_buffers;
 pub(crate) mod conn;
+mod output_memory;
 mod tap;
 mod connection_index;
 mod slots;

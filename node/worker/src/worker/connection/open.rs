@@ -6,6 +6,7 @@ use holdfast_node_context::environment::Environment;
 use holdfast_node_session::Session;
 
 use super::conn::{KeepAlive, List, Listed, Peer};
+use super::output_memory::OutputMemory;
 use super::totals::ClusterTotals;
 use super::work_lists::WorkLists;
 
@@ -25,16 +26,16 @@ pub(crate) struct OpenConnection<'a> {
 /// The output of a connection. [`super::conn::Conn`] describes the fields.
 pub(crate) struct Output<'a> {
     pub(crate) bytes: &'a mut Vec<u8>,
-    pub(crate) bytes_max: &'a mut usize,
+    pub(crate) memory: &'a mut OutputMemory,
     pub(crate) delivered: &'a mut u32,
     pub(super) written: usize,
 }
 
 impl Output<'_> {
-    /// Bytes that wait for the socket.
+    /// Whether a further message has to wait for the socket.
     #[inline(always)]
-    pub(crate) fn unwritten(&self) -> usize {
-        self.bytes.len() - self.written
+    pub(crate) fn is_full(&mut self, env: &Environment) -> bool {
+        self.memory.is_full(self.bytes.len() - self.written, env)
     }
 }
 
@@ -42,13 +43,13 @@ impl OpenConnection<'_> {
     /// A copy of the borrows, for a rare call on the path of every message. The original then needs no place in memory.
     #[inline(always)]
     pub(crate) fn reborrow(&mut self) -> OpenConnection<'_> {
-        let Output { bytes, bytes_max, delivered, written } = &mut self.output;
+        let Output { bytes, memory, delivered, written } = &mut self.output;
         OpenConnection {
             key: self.key,
             session: self.session,
             peer: self.peer,
             keep_alive: self.keep_alive,
-            output: Output { bytes, bytes_max, delivered, written: *written },
+            output: Output { bytes, memory, delivered, written: *written },
             listed: self.listed,
             env: self.env,
             lists: self.lists,

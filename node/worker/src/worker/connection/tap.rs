@@ -8,6 +8,8 @@ use holdfast_codec::{Limits, Packet, Side, Version, Violation, decode};
 use holdfast_node_channel::capture::{CaptureWriter, PacketDirection, PacketSummary, RecordedPacket};
 use holdfast_node_channel::packet_summary::summarize;
 
+use super::output_memory::OutputMemory;
+
 /// Bytes of a payload that are kept.
 const PAYLOAD_BYTES_MAX: usize = 256;
 
@@ -24,8 +26,9 @@ pub(crate) struct Tap {
 impl Tap {
     /// Records the packets that were appended to the output since the last call.
     #[cold]
-    pub(super) fn record_output(&mut self, output: &[u8], time: u64) -> bool {
-        let mut rest = output.get(self.seen_bytes..).unwrap_or_default();
+    pub(super) fn record_output(&mut self, output: &[u8], memory: &OutputMemory, time: u64) -> bool {
+        let new = memory.joined(output, self.seen_bytes);
+        let mut rest = &new[..];
         self.seen_bytes = output.len();
         loop {
             match decode(rest, self.version, Side::Client, &Limits::WIDEST) {

@@ -187,7 +187,8 @@ fn dispatch_in_turn(
     dispatcher.set_router_terms(Arc::clone(terms));
     let context =
         &mut ShareContext { env: &mut conns.env, tails: &delivery.tails, order: &mut delivery.order };
-    for at in matches.receivers.iter().filter_map(Target::share).filter(|at| shares.binary_search(at).is_ok()) {
+    for at in matches.receivers.iter().filter_map(Target::share).filter(|at| shares.binary_search(at).is_ok())
+    {
         dispatcher.dispatch(context, at, message);
     }
 }

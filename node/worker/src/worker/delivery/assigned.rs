@@ -18,7 +18,7 @@ use holdfast_node_tail::Tails;
 use holdfast_node_tail::origin::{LogPosition, LogRecord, Origin};
 
 use super::catch_up::CatchUp;
-use super::large_outputs::content_bytes;
+use super::encoded::EncodedMessage;
 use super::sender::SendClass;
 use super::session_reader::follows_unwritten;
 use super::{Delivery, Offer};
@@ -284,8 +284,9 @@ fn resend_withdrawn(
     if outbound.by_id(packet_id).is_some() {
         return None;
     }
+    let message = &mut EncodedMessage::new(record, None);
     if outbound.has_unwritten_flight()
-        || sender.room(SendClass::Lossless, Qos::AtLeastOnce, content_bytes(record)).is_err()
+        || sender.room(SendClass::Lossless, Qos::AtLeastOnce, message, Some(&from.entry.payload)).is_err()
     {
         return Some(Offer::Full);
     }

@@ -14,6 +14,7 @@ use holdfast_node_tail::origin::LogPosition;
 
 use super::Delivery;
 use super::session_reader::SessionReader;
+use crate::worker::connection::conn::List;
 use crate::worker::connection::connections::Connections;
 use crate::worker::order::{Backlog, Merge, Stop, Unread};
 
@@ -240,6 +241,9 @@ pub(super) fn read_lags(conns: &mut Connections, delivery: &mut Delivery, slot: 
         .session_at(slot)
         .filter(|session| session.outbound.holds_qos0 || !session.outbound.lags.is_empty());
     let Some(merge) = session.map(|session| merge_of(session, slot)) else { return true };
+    if awaits_room(conns, slot) {
+        return false;
+    }
     let all_bytes = delivery.backlogs.bytes;
     let (stop, budget, is_stalled) = with_backlog(conns, delivery, slot, |own, reader| {
         let has_memory = all_bytes <= BYTES_SPARING && all_bytes - own.backlog.bytes() <= OTHERS_BYTES_MAX;
@@ -253,6 +257,10 @@ pub(super) fn read_lags(conns: &mut Connections, delivery: &mut Delivery, slot: 
         }
         (stop, reader.budget, is_stalled)
     });
+    if awaits_room(conns, slot) {
+        // Its message would else be in memory outside the budget that it waits for.
+        delivery.backlogs.rewind(conns, conns.key_at(slot));
+    }
     if is_stalled {
         conns.window_stalled(slot);
     } else {
@@ -265,6 +273,10 @@ pub(super) fn read_lags(conns: &mut Connections, delivery: &mut Delivery, slot: 
         Stop::Full | Stop::Idle => {}
     }
     matches!(stop, Stop::Idle | Stop::Blocked)
+}
+
+fn awaits_room(conns: &mut Connections, slot: u32) -> bool {
+    conns.at(slot).is_some_and(|conn| conn.listed.has(List::AwaitsRoom))
 }
 
 /// Keeps a QoS 0 message for a session that may lack earlier ones of its connection. Returns whether it has.
@@ -341,8 +353,8 @@ mod tests {
     use holdfast_codec::{Qos, SubscribeOptions, TopicFilter, Version};
     use holdfast_log::{Entry, Offset, Stamp};
     use holdfast_node_base::message::{PackedRecords, Record};
-    use holdfast_node_channel::ReadRequest;
     use holdfast_node_base::routing::Partition;
+    use holdfast_node_channel::ReadRequest;
     use holdfast_node_session::Subscription;
 
     use super::*;
@@ -401,7 +413,10 @@ mod tests {
             let filter = filter(number);
             let filter = TopicFilter::parse(&filter, &conns.env.settings.limits).unwrap();
             let new = Subscription::new(&filter, SubscribeOptions::new(Qos::AtLeastOnce), None);
-            conns.open_session(key).subscriptions.add(Subscription { starts: Some(Default::default()), ..new });
+            conns
+                .open_session(key)
+                .subscriptions
+                .add(Subscription { starts: Some(Default::default()), ..new });
             conns.start_lag(key.slot, 0, 0);
             conns.schedule_catch_up(key.slot);
             keys.push(key);

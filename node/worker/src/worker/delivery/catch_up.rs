@@ -6,7 +6,6 @@ use holdfast_node_base::offsets::messages_between;
 use holdfast_node_channel::{ConnectionKey, ReadAnswer};
 use holdfast_node_context::close::Close;
 
-use crate::worker::order::turn_records;
 use super::Delivery;
 use super::backlogs::read_lags;
 use super::broadcasts::{self};
@@ -14,6 +13,7 @@ use super::integration_queue::count_lost;
 use super::resend::send_resends;
 use super::retained_replay::replay_retained;
 use crate::worker::connection::connections::Connections;
+use crate::worker::order::turn_records;
 use crate::worker::reports::client_events::add_drops;
 use crate::worker::reports::{drop_samples, refusals};
 

@@ -4,7 +4,7 @@ use holdfast_codec::{PacketKind, Qos};
 use holdfast_node_channel::ConnectionKey;
 
 use super::encoded::{ClientForm, EncodedMessage, PublishForm};
-use super::large_outputs::{LARGE_BYTES, content_bytes};
+use super::large_outputs::is_shared;
 use crate::worker::connection::conn::List;
 use crate::worker::connection::connections::Connections;
 use crate::worker::matching::receiver::Receiver;
@@ -21,8 +21,8 @@ pub(super) fn write_direct(
 ) -> bool {
     let record = message.record();
     let Some((conn, client, env)) = conns.direct_receiver(receiver.slot) else { return false };
-    let is_plain = receiver.ids.is_empty() && content_bytes(record) <= LARGE_BYTES;
-    if !is_plain || conn.is_output_full(env.settings.out_bytes_max) {
+    let is_plain = receiver.ids.is_empty() && !is_shared(record, env);
+    if !is_plain || conn.is_output_full(env) {
         return false;
     }
     let form = PublishForm {

@@ -3,12 +3,16 @@
 
 use std::num::NonZeroU16;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use holdfast_codec::{PacketId, PublishHead, Qos, Version, encode_publish, publish_len};
 use holdfast_node_access::AuthorizedDelivery;
 use holdfast_node_base::message::Record;
 use holdfast_node_channel::byte_count::{ByteCount, Charge};
+use holdfast_node_channel::shared_payloads::SharedPayload;
 use prefetch_index::prefetch_index;
+
+use crate::worker::connection::open::Output;
 
 /// Packets of a message that are encoded straight into their outputs. So few do not repay the allocation of a shape.
 const UNCACHED_PACKETS: usize = 4;
@@ -30,6 +34,14 @@ struct SharedEncodings {
     shapes: Vec<Shape>,
     /// The copy for the receivers that queue it.
     record: Option<Rc<SharedRecord>>,
+    content: SharedContent,
+}
+
+/// What is known of the content of a message that is not copied for each receiver.
+#[derive(Debug, Default)]
+pub(super) struct SharedContent {
+    pub(super) hash: Option<u64>,
+    pub(super) payload: Option<Arc<SharedPayload>>,
 }
 
 /// A record that waits in the queues of some receivers.
@@ -105,6 +117,10 @@ impl<'a> EncodedMessage<'a> {
         self.expiry
     }
 
+    pub(super) fn content(&mut self) -> &mut SharedContent {
+        &mut self.shared.get_or_insert_default().content
+    }
+
     /// The message as queues keep it. It is copied and counted once.
     pub(super) fn shared_record(&mut self, count: &ByteCount) -> Rc<SharedRecord> {
         Rc::clone(self.shared.get_or_insert_default().record.get_or_insert_with(|| {
@@ -132,6 +148,26 @@ impl<'a> EncodedMessage<'a> {
             || publish_len(client.version, &head, self.record.payload.len()) <= client.packet_max as usize;
         if fits {
             encode_publish(out, client.version, head, self.record.payload);
+        }
+        fits
+    }
+
+    /// As [`EncodedMessage::write`], but properties and payload stay where they are.
+    #[cold]
+    pub(super) fn write_shared(
+        &self,
+        output: &mut Output<'_>,
+        payload: &Arc<SharedPayload>,
+        form: PublishForm<'_>,
+        client: ClientForm<'_>,
+    ) -> bool {
+        let head = head(self.record, self.expiry, form, client);
+        let fits =
+            publish_len(client.version, &head, self.record.payload.len()) <= client.packet_max as usize;
+        if fits {
+            head.encode_start(output.bytes, client.version, self.record.payload.len());
+            let start = if client.version == Version::V5 { 0 } else { payload.payload_at() };
+            output.memory.push(output.bytes.len(), Arc::clone(payload), start);
         }
         fits
     }

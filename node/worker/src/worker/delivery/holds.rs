@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::Record;
 use holdfast_node_channel::RetainedScan;
+use holdfast_node_context::environment::Environment;
 use holdfast_node_session::Session;
 use holdfast_node_tail::origin::{LogPosition, Origin};
 
@@ -20,6 +21,10 @@ const WAIT_MAX: u64 = 5_000;
 /// Messages in the pages of all sessions of a worker, and in one page at least.
 const WORKER_HITS: usize = 16_384;
 const PAGE_HITS_MIN: usize = 64;
+/// The pages of a node take this part of the budget for outputs, besides it. The range of one page follows. Unit: bytes.
+const PAGES_DIVISOR: usize = 8;
+const PAGE_BYTES_MIN: usize = 16 << 10;
+const PAGE_BYTES_MAX: usize = 256 << 10;
 
 /// By slot: the monotonic time since which a session with a replay waits for the cluster, ms.
 #[derive(Debug, Default)]
@@ -38,6 +43,12 @@ impl Holds {
     /// Messages of a page. Large pages are faster, but each session has one in memory.
     pub(super) fn page_hits(&self) -> usize {
         (WORKER_HITS / self.0.len().max(1)).clamp(PAGE_HITS_MIN, RetainedScan::HITS_MAX)
+    }
+
+    /// The same in bytes. A page ends with the message that reaches them.
+    pub(super) fn page_bytes(&self, env: &Environment) -> usize {
+        let worker_bytes = env.settings.outputs_bytes_max / PAGES_DIVISOR / env.context.workers as usize;
+        (worker_bytes / self.0.len().max(1)).clamp(PAGE_BYTES_MIN, PAGE_BYTES_MAX)
     }
 }
 
@@ -74,7 +85,8 @@ pub(crate) fn check_holds(delivery: &mut Delivery, conns: &mut Connections) {
         };
         delivery.queues.release_overdue(*slot, clocks);
         let outbound = &mut session.outbound;
-        let has_page = outbound.retained_replays.front().is_some_and(|replay| !replay.hits.is_empty());
+        let first = outbound.retained_replays.front();
+        let has_page = first.is_some_and(|replay| !replay.hits.is_empty() || replay.paused_for.is_some());
         let resend = outbound.resend.front().copied().and_then(|number| outbound.get(number));
         if has_page
             && resend.is_none_or(|flight| flight.source.is_some())

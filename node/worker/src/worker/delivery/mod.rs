@@ -25,6 +25,8 @@ mod qos0_queues;
 mod large_outputs;
 mod encoded;
 #[cfg(test)]
+mod download_tests;
+#[cfg(test)]
 mod tests;
 
 use std::sync::Arc;

@@ -5,7 +5,6 @@ use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::ConnectionKey;
 
 use super::Delivery;
-use super::large_outputs::LARGE_BYTES;
 use super::qos0_queues::QueuedMessage;
 use super::sender::{Blocked, SendClass, SendOptions, SendOutcome, SessionSender};
 use crate::worker::connection::conn::List;
@@ -28,15 +27,26 @@ impl Delivery {
 
     fn resume_large(&mut self, conns: &mut Connections) {
         while let Some(slot) = self.large.take_admitted(conns) {
-            self.queues.ready.push(slot);
-            conns.schedule_catch_up(slot);
+            self.resume(conns, slot);
         }
+    }
+
+    /// A connection has waited for the budget of the node, and may go on.
+    fn resume(&mut self, conns: &mut Connections, slot: u32) {
+        self.queues.ready.push(slot);
+        conns.schedule_catch_up(slot);
     }
 
     /// Lets the slowest readers give way. Returns those that have to be closed for that.
     pub(crate) fn check_budgets(&mut self, conns: &mut Connections) -> Vec<ConnectionKey> {
         self.queues.drop_old(conns);
         self.resume_large(conns);
+        if !self.large.begin_check(conns.env.now.monotonic) {
+            return Vec::new();
+        }
+        for slot in self.large.take_found(conns) {
+            self.resume(conns, slot);
+        }
         self.large.stalled(conns)
     }
 
@@ -53,10 +63,7 @@ impl Delivery {
             {
                 // A replay may be next.
                 sender.open.schedule_catch_up();
-                if self.queues.pop(conns, slot).is_some_and(|message| message.record.len() > LARGE_BYTES) {
-                    // It may have been dropped after all.
-                    self.large.release_if_small(conns, slot);
-                }
+                self.queues.pop(conns, slot);
             }
         }
     }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use holdfast_codec::ReasonCode;
+use holdfast_codec::{Qos, ReasonCode};
 use holdfast_log::Entry;
 use holdfast_node_base::logged_message::LoggedMessage;
 use holdfast_node_base::message::records;
@@ -16,10 +16,11 @@ use holdfast_node_context::awaited::Awaited;
 use holdfast_node_session::{Source, Step};
 
 use super::Delivery;
+use super::encoded::EncodedMessage;
 use super::integration_queue::count_lost;
-use super::large_outputs::{LARGE_BYTES, content_bytes};
 use super::log_replay::with_position;
 use super::sender::{SendClass, SessionSender};
+use super::stored::bytes_of;
 use crate::worker::connection::conn::List;
 use crate::worker::connection::connections::Connections;
 
@@ -92,6 +93,7 @@ pub(crate) fn resends_read(
             below,
             after: RetainedPosition::default(),
             hits_max: 1,
+            bytes_max: usize::MAX,
             is_prefetch: false,
             includes_replaced: false,
         };
@@ -152,11 +154,11 @@ pub(super) fn send_resends(conns: &mut Connections, delivery: &mut Delivery, slo
             sender.open.session.outbound.resend.pop_front();
             continue;
         };
-        let Some(source) = &flight.source else { return false };
-        let bytes = large_content_bytes(source, flight.offset);
-        let packet_id = flight.packet_id;
-        let qos = flight.qos();
-        if sender.room(SendClass::Resend, qos, bytes).is_err() {
+        let Some(source) = flight.source.take() else { return false };
+        let (packet_id, offset, qos) = (flight.packet_id, flight.offset, flight.qos());
+        let has_room = has_room_for(&mut sender, &source, offset, qos);
+        sender.open.session.outbound.get(number).expect("just seen").source = Some(source);
+        if !has_room {
             return false;
         }
         sender.open.session.outbound.resend.pop_front();
@@ -165,10 +167,16 @@ pub(super) fn send_resends(conns: &mut Connections, delivery: &mut Delivery, slo
     true
 }
 
-/// The size of the message of a flight; 0 if it is surely not large, which saves a walk through its entry.
-fn large_content_bytes(source: &Source, offset: u64) -> usize {
-    match source {
-        Source::Entry(entry) if entry.payload.len() <= LARGE_BYTES => 0,
-        _ => source.record(offset).as_ref().map_or(0, content_bytes),
-    }
+/// Whether the message of a flight may be sent again now.
+fn has_room_for(sender: &mut SessionSender<'_>, source: &Source, offset: u64, qos: Qos) -> bool {
+    let bytes = bytes_of(source);
+    // A small entry has no shared payload, which saves a walk through it.
+    let may_be_shared = bytes.len() >= sender.open.env.settings.shared_payload_bytes_min;
+    let room = match may_be_shared.then(|| source.record(offset)).flatten() {
+        Some(record) => {
+            sender.room(SendClass::Resend, qos, &mut EncodedMessage::new(&record, None), Some(bytes))
+        }
+        None => sender.room_of_client(SendClass::Resend, qos),
+    };
+    room.is_ok()
 }

@@ -1,12 +1,13 @@
 //! Retained messages for new subscriptions. The hub sends them a page at a time, and only as the session has room. MQTT
 //! 5.0, 3.3.1.3.
 
+use holdfast_codec::Qos;
 use holdfast_node_base::logged_message::HistoryPosition;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::topic::matches_filter;
 use holdfast_node_channel::{Request, RetainedHit, RetainedPage, RetainedScan};
 use holdfast_node_context::awaited::Awaited;
-use holdfast_node_session::{Lag, Session};
+use holdfast_node_session::{Lag, Session, Subscription};
 
 use super::Delivery;
 use super::holds::replays_changed;
@@ -14,6 +15,7 @@ use super::log_replay::request_log_page;
 use super::resend::resend_retained;
 use super::sender::{Blocked, SendClass, SendOptions, SessionSender};
 use super::stored::Stored;
+use crate::worker::connection::conn::List;
 use crate::worker::connection::connections::Connections;
 
 /// Messages of a prefetched page. All of them together have as many as the page of the first replay.
@@ -24,6 +26,7 @@ pub(super) fn replay_retained(conns: &mut Connections, delivery: &mut Delivery, 
     if delivery.unconfirmed.holds_up_replay(conns, slot) {
         return;
     }
+    let page = PageSize { hits: delivery.holds.page_hits(), bytes: delivery.holds.page_bytes(&conns.env) };
     while let Some(mut sender) = delivery.sender(conns, slot) {
         let session = &mut *sender.open.session;
         let Some(replay) = session.outbound.retained_replays.front() else { return };
@@ -33,7 +36,7 @@ pub(super) fn replay_retained(conns: &mut Connections, delivery: &mut Delivery, 
         }
         if let Some(hit) = replay.hits.front().cloned() {
             if awaits_earlier(session, &hit) || send_hit(&mut sender, &hit).is_err() {
-                return;
+                return unload_large(sender.open.session, page.bytes);
             }
             if let Some(replay) = sender.open.session.outbound.retained_replays.front_mut() {
                 replay.hits.pop_front();
@@ -52,10 +55,51 @@ pub(super) fn replay_retained(conns: &mut Connections, delivery: &mut Delivery, 
             replays_changed(delivery, conns, slot);
         } else if replay.log.is_some() {
             return request_log_page(conns, slot);
+        } else if replay.requested.is_some() || !stays_paused(&mut sender) {
+            return request_pages(conns, slot, page);
         } else {
-            return request_pages(conns, slot, delivery.holds.page_hits());
+            return;
         }
     }
+}
+
+/// Limits of a page.
+#[derive(Clone, Copy, Debug)]
+struct PageSize {
+    hits: usize,
+    bytes: usize,
+}
+
+/// Drops a message that is larger than a page, while the session has to wait. It would be in memory outside all budgets.
+fn unload_large(session: &mut Session, page_bytes: usize) {
+    let is_waiting_for_earlier = |hit: &RetainedHit| awaits_earlier(session, hit);
+    let Some(replay) = session.outbound.retained_replays.front() else { return };
+    let Some(last) = replay.hits.back().filter(|last| last.record.len() > page_bytes) else { return };
+    if replay.log.is_some() || session.client.integration.is_some() || is_waiting_for_earlier(last) {
+        return;
+    }
+    let granted = session.subscription(&replay.filter).map_or(Qos::AtMostOnce, Subscription::qos);
+    let qos = Record::decode(&last.record).map_or(granted, |(record, _)| record.qos.min(granted));
+    let replay = session.outbound.retained_replays.front_mut().expect("just seen");
+    replay.unload_last();
+    replay.paused_for = Some(qos);
+}
+
+/// Whether the next page of the first replay has to wait for room. The session is woken when it has some.
+fn stays_paused(sender: &mut SessionSender<'_>) -> bool {
+    let paused_for =
+        sender.open.session.outbound.retained_replays.front().and_then(|replay| replay.paused_for);
+    let stays = match paused_for {
+        Some(qos) => {
+            sender.open.listed.has(List::AwaitsRoom)
+                || sender.room_of_client(SendClass::Lossless, qos).is_err()
+        }
+        None => sender.open.output.is_full(sender.open.env),
+    };
+    if let Some(replay) = sender.open.session.outbound.retained_replays.front_mut() {
+        replay.paused_for = stays.then(|| paused_for.unwrap_or(Qos::AtMostOnce));
+    }
+    stays
 }
 
 /// Whether the session has still to get a message that may be an older value of the topic.
@@ -73,18 +117,18 @@ fn awaits_earlier(session: &Session, hit: &RetainedHit) -> bool {
 
 /// Asks for the next page of the first replay, and for a small first page of those behind it. So a SUBSCRIBE with many filters
 /// does not take a round trip for each.
-fn request_pages(conns: &mut Connections, slot: u32, hits_max: usize) {
-    request_page(conns, slot, 0, hits_max);
-    for place in 1..=hits_max / PREFETCH_HITS {
+fn request_pages(conns: &mut Connections, slot: u32, page: PageSize) {
+    request_page(conns, slot, 0, page);
+    for place in 1..=page.hits / PREFETCH_HITS {
         let Some(session) = conns.session_at(slot) else { return };
         let Some(replay) = session.outbound.retained_replays.get(place) else { return };
         if replay.may_prefetch() {
-            request_page(conns, slot, place, PREFETCH_HITS);
+            request_page(conns, slot, place, PageSize { hits: PREFETCH_HITS, ..page });
         }
     }
 }
 
-fn request_page(conns: &mut Connections, slot: u32, place: usize, hits_max: usize) {
+fn request_page(conns: &mut Connections, slot: u32, place: usize, page: PageSize) {
     let tag = Awaited::ReplayPage { number: conns.env.next_request() }.tag();
     let from = conns.env.reply_to(conns.key_at(slot), tag);
     let partitions = conns.env.context.route.partitions();
@@ -97,7 +141,8 @@ fn request_page(conns: &mut Connections, slot: u32, place: usize, hits_max: usiz
         filter: replay.filter.to_string(),
         below: replay.below.to_dense(partitions),
         after,
-        hits_max,
+        hits_max: page.hits,
+        bytes_max: page.bytes,
         // A value that was replaced since the barrier must not follow its successor.
         includes_replaced: replay.barrier.is_some() && !replay.is_passed && !session.outbound.is_overtaken,
         is_prefetch: place > 0,

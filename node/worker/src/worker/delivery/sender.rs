@@ -7,6 +7,7 @@
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use holdfast_codec::{AckKind, PacketId, Qos, ReasonCode, SubscribeOptions, encode_ack};
 use holdfast_node_access::AuthorizedDelivery;
 use holdfast_node_base::fault::Fault;
@@ -18,11 +19,11 @@ use holdfast_node_tail::origin::LogPosition;
 
 use super::encoded::{ClientForm, EncodedMessage, PublishForm};
 use super::integration_queue;
-use super::large_outputs::{LARGE_BYTES, LargeOutputs, content_bytes};
+use super::large_outputs::{LargeOutputs, content_bytes, is_shared};
 use super::qos0_queues::Qos0Queues;
-use super::stored::Stored;
+use super::stored::{Stored, bytes_of};
 use crate::worker::connection::conn::List;
-use crate::worker::connection::open::OpenConnection;
+use crate::worker::connection::open::{OpenConnection, Output};
 use crate::worker::matching::receiver::{Receiver, receiver_of_record, receiver_of_retained};
 use crate::worker::reports::client_events::count_drop;
 use crate::worker::shared::{Finished, MemberSide};
@@ -87,9 +88,33 @@ pub(super) struct SendOptions<'a> {
 }
 
 impl SessionSender<'_> {
-    /// The only check of room. A session whose message can wait is woken when the obstacle has gone.
+    /// The only check of room. A session whose message can wait is woken when the obstacle has gone. `source` is the memory in
+    /// which a stored message lies.
     #[inline(always)]
-    pub(super) fn room(&mut self, class: SendClass, qos: Qos, content_bytes: usize) -> Result<(), Blocked> {
+    pub(super) fn room(
+        &mut self,
+        class: SendClass,
+        qos: Qos,
+        message: &mut EncodedMessage<'_>,
+        source: Option<&Bytes>,
+    ) -> Result<(), Blocked> {
+        self.room_of_client(class, qos)?;
+        // Last, because a message that fails it begins to wait.
+        if self.shares(message.record()) && !self.large.admit(&mut self.open.reborrow(), message, source) {
+            return Err(Blocked::LargeBudget);
+        }
+        Ok(())
+    }
+
+    /// Whether this session would write a message from a shared payload.
+    #[inline(always)]
+    fn shares(&mut self, record: &Record<'_>) -> bool {
+        is_shared(record, self.open.env) && self.open.session.client.feed().is_none()
+    }
+
+    /// The part of [`SessionSender::room`] that does not depend on the content of the message.
+    #[inline(always)]
+    pub(super) fn room_of_client(&mut self, class: SendClass, qos: Qos) -> Result<(), Blocked> {
         let open = &mut self.open;
         // Asked first, because a window adapts only if it knows that it was full.
         let has_window = match class {
@@ -100,7 +125,7 @@ impl SessionSender<'_> {
             // An integration has no socket and no rate limit.
             return if has_window { Ok(()) } else { Err(Blocked::Window) };
         }
-        let is_output_full = open.output.unwritten() >= open.env.settings.out_bytes_max;
+        let is_output_full = open.output.is_full(open.env);
         match class {
             SendClass::Lossless | SendClass::Lossy => {
                 if !open.is_within_rate_limits() {
@@ -121,14 +146,7 @@ impl SessionSender<'_> {
             }
             SendClass::Queued { .. } | SendClass::Resend => {}
         }
-        if !has_window {
-            return Err(Blocked::Window);
-        }
-        // Last, because it reserves the bytes.
-        if !self.large.admit(open, content_bytes) {
-            return Err(Blocked::LargeBudget);
-        }
-        Ok(())
+        if has_window { Ok(()) } else { Err(Blocked::Window) }
     }
 
     /// A message that has waited since the group time `stamp`. `None`: it has expired [MQTT-3.3.2-5], which is counted.
@@ -164,17 +182,23 @@ impl SessionSender<'_> {
             _ if stored.is_none() => Qos::AtMostOnce,
             _ => qos_max.min(record.qos),
         };
-        self.room(class, qos, content_bytes(record))?;
+        let source = stored.map(Stored::bytes);
+        self.room(class, qos, message, source)?;
         let mut form = PublishForm { qos, retain, dup: false, ids, packet_id: None, authorized };
         if let Some(stored) = stored
             && qos > Qos::AtMostOnce
         {
             let Some(packet_id) = self.start_flight(record, qos, stored, options) else {
+                if self.shares(record) {
+                    let open = self.open.reborrow();
+                    let payload = self.large.payload(&open, message, source);
+                    self.large.reserve(&open, payload);
+                }
                 return Ok(SendOutcome::Sent);
             };
             form.packet_id = Some(packet_id);
         }
-        Ok(self.emit(message, form, class, || stored.map_or(0, Stored::stamp)))
+        Ok(self.emit(message, form, class, source, || stored.map_or(0, Stored::stamp)))
     }
 
     /// Takes a message into flight. Returns its identifier if the PUBLISH may follow at once.
@@ -276,7 +300,7 @@ impl SessionSender<'_> {
         let Some(mut message) = message else { return self.discard_flight(packet_id) };
         let form =
             PublishForm { qos, retain, dup, ids: &ids, packet_id: PacketId::new(packet_id), authorized };
-        self.emit(&mut message, form, class, || source.stamp());
+        self.emit(&mut message, form, class, Some(bytes_of(&source)), || source.stamp());
     }
 
     /// Hands a message to the socket or the integration, and counts it. `stamp` gives the time at which it was stored.
@@ -286,6 +310,7 @@ impl SessionSender<'_> {
         message: &mut EncodedMessage<'_>,
         form: PublishForm<'_>,
         class: SendClass,
+        source: Option<&Bytes>,
         stamp: impl FnOnce() -> u64,
     ) -> SendOutcome {
         let open = &mut self.open;
@@ -296,7 +321,13 @@ impl SessionSender<'_> {
             return SendOutcome::Sent;
         }
         let before = open.output.bytes.len();
-        if !write_publish(open, message, form) {
+        let shared_bytes = if is_shared(message.record(), open.env) {
+            write_shared(&mut open.reborrow(), self.large, message, form, source)
+        } else {
+            write_publish(open, message, |message, output, client| message.write(output.bytes, form, client))
+                .then_some(0)
+        };
+        let Some(shared_bytes) = shared_bytes else {
             let mut sender = SessionSender {
                 open: open.reborrow(),
                 large: self.large,
@@ -305,14 +336,11 @@ impl SessionSender<'_> {
             };
             sender.discard_too_large(message.record().topic, form.packet_id);
             return SendOutcome::Discarded;
-        }
+        };
         *open.output.delivered = open.output.delivered.wrapping_add(1);
-        open.env.counters.message_out(form.qos, open.output.bytes.len() - before);
+        open.env.counters.message_out(form.qos, open.output.bytes.len() - before + shared_bytes);
         if !matches!(class, SendClass::Queued { is_charged: true }) {
             open.charge_rate_limits();
-        }
-        if content_bytes(message.record()) > LARGE_BYTES {
-            self.large.count(&mut open.reborrow(), 0);
         }
         open.mark_output();
         SendOutcome::Sent
@@ -407,12 +435,35 @@ impl SessionSender<'_> {
     }
 }
 
-/// Appends a PUBLISH with the topic as this client knows it. Returns false if it is larger than the client accepts.
+/// Appends a PUBLISH whose payload is shared. Returns the bytes that are not in the buffer; `None`: it is larger than the client accepts.
+#[cold]
+fn write_shared(
+    open: &mut OpenConnection<'_>,
+    large: &mut LargeOutputs,
+    message: &mut EncodedMessage<'_>,
+    form: PublishForm<'_>,
+    source: Option<&Bytes>,
+) -> Option<usize> {
+    if message.record().payload.len() > open.session.packet_max as usize {
+        return None;
+    }
+    let payload = large.payload(open, message, source);
+    let before = open.output.memory.shared_bytes();
+    if !write_publish(open, message, |message, output, client| {
+        message.write_shared(output, &payload, form, client)
+    }) {
+        return None;
+    }
+    large.began(open);
+    Some(open.output.memory.shared_bytes() - before)
+}
+
+/// Appends a PUBLISH with the topic as this client knows it. Returns false if it is larger than the client accepts, as `write` does.
 #[inline(always)]
 fn write_publish(
     open: &mut OpenConnection<'_>,
     message: &mut EncodedMessage<'_>,
-    form: PublishForm<'_>,
+    write: impl Fn(&mut EncodedMessage<'_>, &mut Output<'_>, ClientForm<'_>) -> bool,
 ) -> bool {
     let session = &mut *open.session;
     let topic = message.record().topic;
@@ -424,27 +475,26 @@ fn write_publish(
         packet_max: session.packet_max,
     };
     if let Some(aliases) = &mut session.aliases.outgoing
-        && write_with_alias(open.output.bytes, aliases, message, form, client)
+        && write_with_alias(aliases, topic, client, |client| write(message, &mut open.output, client))
     {
         return true;
     }
     // The three bytes of an alias may be all that was too much.
-    message.write(open.output.bytes, form, client)
+    write(message, &mut open.output, client)
 }
 
 /// Appends a PUBLISH with a Topic Alias, if there is one for the topic and the packet fits. MQTT 5.0, 3.3.2.3.4.
 #[inline]
 fn write_with_alias(
-    output: &mut Vec<u8>,
     aliases: &mut AliasesOut,
-    message: &mut EncodedMessage<'_>,
-    form: PublishForm<'_>,
+    topic: &str,
     client: ClientForm<'_>,
+    write: impl FnOnce(ClientForm<'_>) -> bool,
 ) -> bool {
-    let topic = client.topic.unwrap_or(message.record().topic);
+    let topic = client.topic.unwrap_or(topic);
     let Some((alias, is_known)) = aliases.peek(topic) else { return false };
     let client = ClientForm { topic: Some(if is_known { "" } else { topic }), alias: Some(alias), ..client };
-    let is_written = message.write(output, form, client);
+    let is_written = write(client);
     if is_written && !is_known {
         aliases.insert(topic, alias);
     }

@@ -10,8 +10,8 @@ use holdfast_node_channel::ReadRequest;
 use holdfast_node_context::awaited::Awaited;
 use holdfast_node_context::environment::Environment;
 use holdfast_node_session::{Lag, Session};
-use holdfast_node_tail::{FilterKey, TailRead, Tails};
 use holdfast_node_tail::origin::{LogPosition, Origin};
+use holdfast_node_tail::{FilterKey, TailRead, Tails};
 
 use super::holds::held_from;
 use super::shared_reads::{Plan, ReadKey};
@@ -114,7 +114,8 @@ impl BacklogReader for SessionReader<'_> {
     fn wants(&mut self, record: &Record<'_>) -> bool {
         let (ignores_filters, session) =
             (Fault::IgnoreFilter.is_in(self.conns.env.settings.fault), self.session());
-        session.reads(record) && (ignores_filters || session.subscriptions.matching(record.topic).next().is_some())
+        session.reads(record)
+            && (ignores_filters || session.subscriptions.matching(record.topic).next().is_some())
     }
 
     #[inline]

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use holdfast_node_channel::RetainedHit;
 use holdfast_node_session::Source;
 use holdfast_node_tail::origin::{LogPosition, LogRecord};
@@ -16,7 +17,7 @@ pub(super) enum Stored<'a> {
     Replayed(&'a RetainedHit),
 }
 
-impl Stored<'_> {
+impl<'a> Stored<'a> {
     #[inline]
     pub(super) fn position(self) -> LogPosition {
         match self {
@@ -33,11 +34,27 @@ impl Stored<'_> {
         }
     }
 
+    /// The memory in which the message lies.
+    pub(super) fn bytes(self) -> &'a Bytes {
+        match self {
+            Self::Log(from) => &from.entry.payload,
+            Self::Retained(hit) | Self::Replayed(hit) => &hit.record,
+        }
+    }
+
     /// The message as a flight keeps it while its PUBLISH waits.
     pub(super) fn to_source(self) -> Source {
         match self {
             Self::Log(from) => Source::Entry(Arc::clone(from.entry)),
             Self::Retained(hit) | Self::Replayed(hit) => Source::Retained(Box::new(hit.clone())),
         }
+    }
+}
+
+/// As [`Stored::bytes`], for the message of a flight.
+pub(super) fn bytes_of(source: &Source) -> &Bytes {
+    match source {
+        Source::Entry(entry) => &entry.payload,
+        Source::Retained(hit) => &hit.record,
     }
 }

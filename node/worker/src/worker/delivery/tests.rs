@@ -6,7 +6,7 @@ use holdfast_node_access::{FileAccess, Policy, Principal, SecurityContext, parse
 use holdfast_node_base::logged_message::HistoryPosition;
 use holdfast_node_base::message::{EntryFlags, Record, assemble};
 use holdfast_node_base::routing::Partition;
-use holdfast_node_channel::{Assign, AssignedMessage, RetainedHit};
+use holdfast_node_channel::{Assign, AssignedMessage, Request, RetainedHit, RetainedPage};
 use holdfast_node_session::{
     DeliveryWindow, Outbound, RetainedReplay, Session, SessionClient, Source, Subscription,
 };
@@ -58,11 +58,18 @@ struct Fixture {
     conns: Connections,
     delivery: Delivery,
     key: ConnectionKey,
+    /// What a scan of the retained messages finds.
+    retained: Option<RetainedHit>,
+}
+
+fn settings() -> Settings {
+    Settings { shared_payload_bytes_min: 32 << 10, ..Settings::default() }
 }
 
 impl Fixture {
     fn new(filter: &str) -> Self {
         let mut conns = Connections::sample();
+        conns.env.settings = Arc::new(settings());
         let mut delivery = Delivery::new(&conns.env);
         let key = conns.add_client("diver", Version::V5, 0);
         let filter = TopicFilter::parse(filter, &conns.env.settings.limits).unwrap();
@@ -73,7 +80,7 @@ impl Fixture {
             Subscription { starts: Some(Positions::default()), ..new },
         );
         delivery.tails.start(&[0; 4]);
-        Self { conns, delivery, key }
+        Self { conns, delivery, key, retained: None }
     }
 
     fn session(&mut self) -> &mut Session {
@@ -108,6 +115,7 @@ impl Fixture {
                     record: bytes.into(),
                 });
                 replay.next = None;
+                self.retained = replay.hits.front().cloned();
                 replay.log = (path == Path::Replay)
                     .then(|| HistoryPosition { time: 0, partition: 0, offset: 0 }.into());
                 self.session().outbound.retained_replays.push_back(replay);
@@ -173,7 +181,7 @@ impl Fixture {
 
     /// Removes an obstacle, with only the wake-up that belongs to it.
     fn clear(&mut self, obstacle: Obstacle) {
-        *self.settings() = Settings::default();
+        *self.settings() = settings();
         self.session().outbound.window = DeliveryWindow::new(10);
         self.conns.env.now.monotonic += 2_000;
         match obstacle {
@@ -187,7 +195,22 @@ impl Fixture {
     fn end_turn(&mut self) -> Vec<u8> {
         self.delivery.send_queued(&mut self.conns);
         CatchUp::default().end_turn(&mut self.conns, &mut self.delivery);
-        std::mem::take(&mut self.conns.get(self.key).unwrap().output)
+        // A large retained message that had to wait is read again.
+        let scans =
+            self.conns.env.out.requests.extract_if(.., |request| matches!(request, Request::Retained(_)));
+        if let (Some(Request::Retained(scan)), Some(hit)) = (scans.last(), self.retained.clone()) {
+            let page = RetainedPage { connection: self.key, tag: scan.from.tag, hits: vec![hit], next: None };
+            retained_page(&mut self.conns, &mut self.delivery, page);
+            CatchUp::default().end_turn(&mut self.conns, &mut self.delivery);
+        }
+        let mut output = Vec::new();
+        let conn = self.conns.get(self.key).unwrap();
+        while conn.unwritten() > 0 {
+            output.extend_from_slice(conn.next_output());
+            conn.advance_output(conn.next_output().len());
+        }
+        self.conns.written(self.key.slot);
+        output
     }
 }
 

@@ -131,12 +131,7 @@ pub(crate) fn receiver_of_record(
 
 /// A session as the receiver of a retained message, to which neither starts nor No Local apply.
 pub(crate) fn receiver_of_retained(session: &Session, slot: u32, topic: &str) -> Option<Receiver> {
-    merge_all(
-        session,
-        slot,
-        topic,
-        session.subscriptions.matching(topic),
-    )
+    merge_all(session, slot, topic, session.subscriptions.matching(topic))
 }
 
 #[inline(always)]

@@ -16,13 +16,13 @@ use holdfast_node_session::{Head, Lag};
 use holdfast_node_tail::origin::{LogPosition, LogRecord, Origin};
 use holdfast_node_tail::{TailRead, Tails};
 
-use super::scan::{NextEntry, Scan};
 use super::WAIT_MAX;
 use super::live::{LiveOrder, Source};
 use super::loaded::{Condition, Loaded, index_of};
 use super::pages::Pages;
 use super::read_ahead::{Purpose, ReadAhead, ReadAheads};
 use super::reader::{BacklogReader, Merge, Stop};
+use super::scan::{NextEntry, Scan};
 
 /// Bytes of the loaded records of one reader. Beyond them the oldest no longer waits.
 const LOADED_BYTES_MAX: usize = 16 << 20;
@@ -297,7 +297,12 @@ impl Backlog {
                 match paged.as_ref().map_or_else(|| reader.tail(&lag), TailRead::Entry) {
                     TailRead::Entry(entry) => {
                         let entry = Arc::clone(entry);
-                        return Some(NextEntry { entry, partition: lag.partition, from: lag.next, is_in_tail: paged.is_none() });
+                        return Some(NextEntry {
+                            entry,
+                            partition: lag.partition,
+                            from: lag.next,
+                            is_in_tail: paged.is_none(),
+                        });
                     }
                     TailRead::End => Head::End,
                     TailRead::Missing => {
@@ -337,7 +342,13 @@ impl Backlog {
     }
 
     /// Offers or loads the records of the next entry of a lag. Returns false if the reader has no room.
-    fn read_entry(&mut self, reader: &mut impl BacklogReader, scan: &mut Scan, merge: Merge, at: usize) -> bool {
+    fn read_entry(
+        &mut self,
+        reader: &mut impl BacklogReader,
+        scan: &mut Scan,
+        merge: Merge,
+        at: usize,
+    ) -> bool {
         let Some(next) = self.next_entry(reader, at) else { return true };
         let NextEntry { partition, ref entry, .. } = next;
         let (end, env) = (reader.held_from(partition).min(entry.end().get()), reader.worker().0);

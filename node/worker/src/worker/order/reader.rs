@@ -4,8 +4,8 @@ use holdfast_node_base::message::Record;
 use holdfast_node_context::environment::Environment;
 use holdfast_node_order::Key;
 use holdfast_node_session::Lag;
-use holdfast_node_tail::{FilterKey, TailRead, Tails};
 use holdfast_node_tail::origin::{LogPosition, Origin};
+use holdfast_node_tail::{FilterKey, TailRead, Tails};
 
 use super::live::LiveOrder;
 

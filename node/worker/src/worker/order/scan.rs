@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use holdfast_node_context::environment::Environment;
 use holdfast_log::Entry;
 use holdfast_node_base::message::Record;
+use holdfast_node_context::environment::Environment;
 use holdfast_node_session::Head;
 use holdfast_node_tail::TailSearch;
 use holdfast_node_tail::origin::{OffsetRecords, records_from};
@@ -58,7 +58,11 @@ impl Scan {
     }
 
     #[inline]
-    pub(super) fn records<'a>(&mut self, reader: &impl BacklogReader, next: &'a NextEntry) -> EntryRecords<'a> {
+    pub(super) fn records<'a>(
+        &mut self,
+        reader: &impl BacklogReader,
+        next: &'a NextEntry,
+    ) -> EntryRecords<'a> {
         let uses_index = next.is_in_tail && self.search.is_started(next.partition);
         if !uses_index {
             return EntryRecords { next, records: records_from(&next.entry, next.from), uses_index };

@@ -343,6 +343,7 @@ fn put_in_place(
     }
     let left = commit(conns, key, records, &replays);
     let outbound = &mut conns.open_session(key.connection).outbound;
+    outbound.drop_resumed_rounds(&replays);
     outbound.replays_after_suback.extend(replays.into_iter().map(|replay| (key.number, replay)));
     hold_newer_messages(conns, delivery, key.connection.slot);
     Stage::Commits { left, accepted: false, added, joining }

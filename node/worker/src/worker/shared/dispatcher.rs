@@ -5,7 +5,6 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use slab::Slab;
 use holdfast_log::GroupId;
 use holdfast_node_base::metrics::{count_ack_timeouts, count_shared_dead_letters};
 use holdfast_node_base::routing::Partition;
@@ -18,12 +17,13 @@ use holdfast_node_state::session::op::ShareWindow;
 use holdfast_node_state::session::record::Owner;
 use holdfast_node_tail::Tails;
 use holdfast_node_tail::origin::{LogPosition, Message, Origin};
+use slab::Slab;
 
-use super::work_list::WorkList;
-use super::idle_commits::IdleCommits;
 use super::context::ShareContext;
+use super::idle_commits::IdleCommits;
 use super::membership::MemberFinished;
 use super::subscription::{DispatcherTerm, SharedSubscription};
+use super::work_list::WorkList;
 use super::{MemberEvent, row};
 use crate::worker::matching::subscription_index::Subscriber;
 use crate::worker::matching::subscriptions::LocalSubscriptions;
@@ -81,12 +81,12 @@ impl Dispatcher {
         count_shared_dead_letters(0);
         Self {
             shares: Slab::new(),
-numbers: BTreeMap::new(),
+            numbers: BTreeMap::new(),
             names: HashMap::new(),
             last_number: 0,
             to_read: WorkList::default(),
-changed: WorkList::default(),
-active: WorkList::default(),
+            changed: WorkList::default(),
+            active: WorkList::default(),
             blocked: BTreeSet::new(),
             last_commit: 0,
             after_commit: HashMap::new(),
@@ -472,7 +472,8 @@ active: WorkList::default(),
         if !events.is_empty() {
             self.last_commit += 1;
             (tag, share.awaited_commit) = (self.last_commit, self.last_commit);
-            self.after_commit.insert(tag, OpenCommit { group: share.group, share: share.first_number, events });
+            self.after_commit
+                .insert(tag, OpenCommit { group: share.group, share: share.first_number, events });
         }
         let flush = ShareFlush { worker: env.context.worker, boot: env.context.boot, tag, window };
         env.out.requests.push(Request::ShareWindow(Box::new(flush)));

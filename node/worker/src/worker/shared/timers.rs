@@ -39,13 +39,18 @@ impl SharedSubscription {
     /// Whether neither its timers nor a commit have anything to do, until something happens to it.
     pub(super) fn is_at_rest(&mut self) -> bool {
         let is_committed = !self.dirty && self.after_commit.is_empty() && self.awaited_commit == 0;
-        let has_unfinished = !self.held.is_empty() || !self.free.is_empty() || !self.waiting_qos0.queue.is_empty();
+        let has_unfinished =
+            !self.held.is_empty() || !self.free.is_empty() || !self.waiting_qos0.queue.is_empty();
         let needs_pass = self.free.has_failures || !self.free.waiting_keys.is_empty();
         let is_reporting = self.slowest.is_some() || self.report.slow_member.is_some();
         // Without members a backlog waits in the log.
         let is_reading = self.cursor.lags.iter().any(|lag| lag.reading || !self.members.is_empty());
         is_committed
-            && !(has_unfinished || needs_pass || is_reporting || is_reading || self.cursor.backlog().has_qos0())
+            && !(has_unfinished
+                || needs_pass
+                || is_reporting
+                || is_reading
+                || self.cursor.backlog().has_qos0())
             && self.members.iter().all(|member| member.trial_until.is_none())
     }
 
