@@ -8,8 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use holdfast_node::admin::{self, BrokerHandle, Hosts, HttpAccess, LiveReaders, Setup};
-use holdfast_node::channel::{Event, Mailbox, Request};
+use holdfast_node::admin::{self, BrokerHandle, Hosts, HttpAccess, LiveReaders, PublishedMessage, Setup};
+use holdfast_node::channel::{
+    ConnectionKey, Event, Mailbox, ReplyTo, Request, RetainedPosition, RetainedScan,
+};
 use holdfast_node::clock::Clock;
 use holdfast_node::cluster::link::SingleNodeNet;
 use holdfast_node::cluster::{FORMAT, Identity};
@@ -327,4 +329,57 @@ fn every(address: SocketAddr, path: &str) -> Vec<serde_json::Value> {
 fn get(address: SocketAddr, path: &str) -> String {
     let mut answer = ureq::get(format!("http://{address}{path}")).call().expect("a page");
     answer.body_mut().read_to_string().expect("a text")
+}
+
+#[test]
+fn searches_of_the_retained_topics_take_turns_and_find_everything() {
+    const TOPICS: u64 = 6_000;
+    const SEARCHES: u32 = 20;
+    let mut bench = Bench::new(0);
+    for number in 0..TOPICS {
+        let topic = format!("site/{number}/{}", if number % 1_000 == 0 { "alarm" } else { "state" });
+        let (payload, properties) = (b"x".to_vec(), Vec::new());
+        let message = PublishedMessage {
+            topic,
+            payload,
+            qos: 1,
+            retain: true,
+            expiry: None,
+            properties,
+            is_silent: false,
+        };
+        let reply = tokio::sync::oneshot::channel().0;
+        bench.requests.push(Request::Query(admin::Query::Publish { message: Box::new(message), reply }));
+    }
+    (0..20).for_each(|_| _ = bench.turn());
+    let search = |slot, after| {
+        let from = ReplyTo { worker: 0, connection: ConnectionKey { slot, generation: 1 }, tag: 0 };
+        Request::Retained(Box::new(RetainedScan {
+            from,
+            filter: "site/+/alarm".to_owned(),
+            below: Vec::new(),
+            after,
+            hits_max: RetainedScan::HITS_MAX,
+            bytes_max: usize::MAX,
+            includes_replaced: false,
+            is_prefetch: false,
+        }))
+    };
+    bench.requests.extend((0..SEARCHES).map(|slot| search(slot, RetainedPosition::default())));
+    let (mut open, mut hits, mut turns) = (SEARCHES, 0, 0);
+    while open > 0 && turns < 1_000 {
+        bench.hub.turn(&mut bench.requests).expect("it goes on");
+        turns += 1;
+        let mut events = Vec::new();
+        bench.worker.take(&mut events);
+        for event in events {
+            let Event::Retained(page) = event else { continue };
+            hits += page.hits.len();
+            open -= u32::from(page.next.is_none());
+            bench.requests.extend(page.next.map(|next| search(page.connection.slot, next)));
+        }
+    }
+    assert_eq!((open, hits), (0, 6 * SEARCHES as usize));
+    let topics_per_turn = TOPICS * u64::from(SEARCHES) / turns;
+    assert!(topics_per_turn < 12_000, "{topics_per_turn}");
 }

@@ -392,10 +392,13 @@ impl Dispatcher {
         let context = &mut ShareContext { env, tails, order };
         if is_due {
             self.committed_at = now;
-            self.check_timers(context, is_round);
+            self.check_timers(context);
         }
         self.read_on(context);
         while let Some(at) = self.changed.pop() {
+            if let Some(share) = self.shares.get_mut(at).filter(|_| is_round) {
+                share.free_stalled_backlog();
+            }
             self.commit_if_needed(env, tails, at, is_due);
         }
         for _ in 0..env.step {
@@ -408,14 +411,10 @@ impl Dispatcher {
         }
     }
 
-    /// `frees_memory`: those that stand still give back what they have read.
-    fn check_timers(&mut self, context: &mut ShareContext<'_>, frees_memory: bool) {
+    fn check_timers(&mut self, context: &mut ShareContext<'_>) {
         for _ in 0..self.active.len() {
             let Some(at) = self.active.pop() else { return };
             let Some(share) = self.shares.get_mut(at) else { continue };
-            if frees_memory {
-                share.free_stalled_backlog();
-            }
             if share.check_timers(context) {
                 self.to_read.insert(at);
             }
