@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use holdfast_log::store::GarbageCollection;
 
+/// Time from the cuts of a round to the look at their garbage. They are written by then, and the files are measured again.
+const CHECK_DELAY: Duration = Duration::from_millis(1_500);
 /// Time over which the writes to the log are compared. It exceeds the time from a last message to the last cut that follows.
 const WINDOW: Duration = Duration::from_secs(60);
 /// A node is quiet if it writes at most these bytes in a window.
@@ -49,9 +51,21 @@ pub(super) struct GarbageSchedule {
     peak_bytes: u64,
     /// The sample at the last collection. `None`: the store may have garbage from before the start.
     collected: Option<StoreSample>,
+    /// Time of the next look at the garbage. `None`: after the next cuts.
+    check_at: Option<Duration>,
 }
 
 impl GarbageSchedule {
+    /// A round of retention has begun. It does not put off a pending look, because rounds may be closer than the delay.
+    pub(super) fn round_began(&mut self, now: Duration) {
+        self.check_at.get_or_insert(now + CHECK_DELAY);
+    }
+
+    /// Whether it is time to add a sample.
+    pub(super) fn take_due_check(&mut self, now: Duration) -> bool {
+        self.check_at.take_if(|at| *at <= now).is_some()
+    }
+
     /// Adds a sample. Returns the collection that is due.
     pub(super) fn add_sample(&mut self, sample: StoreSample) -> Option<GarbageCollection> {
         self.samples.push_back(sample);
@@ -141,5 +155,15 @@ mod tests {
             assert!(collections(u64::MAX, 0, |_| rate).is_empty());
         }
         assert_eq!(collections(256 * MIB, 0, |_| MIB)[..3], [60, 110, 160]);
+    }
+
+    #[test]
+    fn rounds_in_quick_succession_do_not_put_off_the_look_at_the_garbage() {
+        let mut schedule = GarbageSchedule::default();
+        let looks = (0..30).map(Duration::from_secs).filter(|now| {
+            schedule.round_began(*now);
+            schedule.take_due_check(*now)
+        });
+        assert_eq!(looks.count(), 10);
     }
 }

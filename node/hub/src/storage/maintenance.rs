@@ -45,8 +45,6 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 const SWEEP_STEP: u32 = 256;
 /// The same for all groups that a node leads.
 const SWEPT_MAX: u32 = 2_048;
-/// Time from the cuts of a round to the look at their garbage. They are written by then, and the files are measured again.
-const GARBAGE_CHECK_DELAY: Duration = Duration::from_millis(1_500);
 
 /// Maintenance of one node.
 #[derive(Debug)]
@@ -68,8 +66,6 @@ pub(crate) struct Maintenance {
     counting_turns: u32,
     deadlines_at: Duration,
     garbage: GarbageSchedule,
-    /// Time of the next look at the garbage. `None`: after the next cuts.
-    garbage_check_at: Option<Duration>,
     /// A flush is running.
     flushing: bool,
     pub(crate) flush_on_thread: bool,
@@ -108,7 +104,6 @@ impl Maintenance {
             counting_turns: 0,
             deadlines_at: Duration::ZERO,
             garbage: GarbageSchedule::default(),
-            garbage_check_at: None,
             flushing: false,
             sweep_step: SWEEP_STEP,
             flush_on_thread,
@@ -163,7 +158,7 @@ impl Maintenance {
             self.backlogs.retain(|group, _| groups.leads(*group));
             if self.retention.tick(now.monotonic, groups) {
                 actions.push(MaintenanceAction::CleanUp);
-                self.garbage_check_at = Some(now.monotonic + GARBAGE_CHECK_DELAY);
+                self.garbage.round_began(now.monotonic);
             }
         }
         self.count_backlog(now.monotonic, groups);
@@ -292,7 +287,7 @@ impl Maintenance {
 
     /// Lets the next flush collect the garbage of the store, if that is due.
     pub(crate) fn check_garbage(&mut self, now: Duration, groups: &mut Groups) {
-        if self.flushing || self.garbage_check_at.take_if(|at| *at <= now).is_none() {
+        if self.flushing || !self.garbage.take_due_check(now) {
             return;
         }
         let usage = self.space.usage();
