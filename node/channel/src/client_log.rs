@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::hash::BuildHasher;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use foldhash::fast::RandomState;
 use prost::Message;
@@ -20,6 +20,8 @@ const REFUSED_BYTES: usize = 4 << 20;
 
 /// Memory for the ids of publishers.
 const PUBLISHERS_BYTES: usize = 4 << 20;
+/// Bytes of all rings, with the one for the events of earlier processes. With less memory they shrink in proportion.
+const TOTAL_BYTES: usize = 2 * ACCEPTED_BYTES + REFUSED_BYTES + PUBLISHERS_BYTES;
 /// Events of one kind that wait for the disk. Further ones are only in memory.
 const UNSAVED_MAX: usize = 2_000;
 
@@ -132,6 +134,8 @@ pub struct ClientLog {
     publishers: Mutex<Ring>,
     /// Events that are not on disk yet: those of accepted clients, and refusals.
     unsaved: [Mutex<Vec<(String, ClientLogEvent)>>; 2],
+    /// The rings have this part of their full sizes, in 1,024ths. Unset: all of it.
+    scale: OnceLock<usize>,
 }
 
 /// Encoded events, the oldest first.
@@ -140,9 +144,30 @@ struct Ring {
     /// Hash of the client id and length of each event.
     index: VecDeque<(u64, usize)>,
     bytes: VecDeque<u8>,
+    /// Number of all events that were ever added, and their bytes. The ring has touched no more memory than that.
+    added_events: usize,
+    added_bytes: usize,
 }
 
 impl ClientLog {
+    /// Limits the memory of the rings. Called once, before the first event.
+    #[doc(hidden)]
+    pub fn set_bytes_max(&self, bytes_max: usize) {
+        self.scale.get_or_init(|| bytes_max.min(TOTAL_BYTES) / (TOTAL_BYTES / 1_024));
+    }
+
+    /// Memory of the rings.
+    #[doc(hidden)]
+    pub fn bytes(&self) -> usize {
+        let rings = [&self.accepted, &self.refused, &self.restored, &self.publishers];
+        rings.into_iter().map(|ring| lock(ring).touched_bytes()).sum()
+    }
+
+    /// The size of a ring on this node.
+    fn scaled(&self, full_bytes: usize) -> usize {
+        self.scale.get().map_or(full_bytes, |scale| full_bytes / 1_024 * scale)
+    }
+
     /// Adds an event. The oldest ones give way.
     pub fn add(&self, client_id: &str, mut event: ClientLogEvent) {
         for text in [&mut event.filter, &mut event.providers].into_iter().flatten() {
@@ -161,10 +186,10 @@ impl ClientLog {
 
     fn push(&self, ring: &Mutex<Ring>, bytes_max: usize, client_id: &str, mut event: ClientLogEvent) {
         if let Some(publisher) = event.publisher.take() {
-            lock(&self.publishers).push(publisher, client_id.as_bytes(), PUBLISHERS_BYTES);
+            lock(&self.publishers).push(publisher, client_id.as_bytes(), self.scaled(PUBLISHERS_BYTES));
         }
         let (hash, bytes) = (self.hasher.hash_one(client_id), event.encode_to_vec());
-        lock(ring).push(hash, &bytes, bytes_max);
+        lock(ring).push(hash, &bytes, self.scaled(bytes_max));
     }
 
     /// Adds an event of an earlier process.
@@ -207,13 +232,20 @@ impl Ring {
             let Some((_, length)) = self.index.pop_front() else { return };
             self.bytes.drain(..length);
         }
-        if self.index.len() == events_max / 64 {
+        if self.index.len() == events_max / 64 || self.bytes.len() + event.len() > bytes_max / 4 {
             // One allocation of the final size: no worker copies megabytes later, and unused pages cost nothing.
             self.index.reserve_exact(events_max - self.index.len());
             self.bytes.reserve_exact(bytes_max - self.bytes.len());
         }
         self.index.push_back((hash, event.len()));
         self.bytes.extend(event);
+        self.added_events += 1;
+        self.added_bytes += event.len();
+    }
+
+    fn touched_bytes(&self) -> usize {
+        let index_bytes = self.added_events.min(self.index.capacity()) * size_of::<(u64, usize)>();
+        index_bytes + self.added_bytes.min(self.bytes.capacity())
     }
 
     fn find(&self, hash: u64) -> Vec<ClientLogEvent> {
@@ -266,5 +298,22 @@ mod tests {
         assert_eq!(times("pump"), [2]);
         assert_eq!(times("stranger"), (19_950..20_000).rev().collect::<Vec<_>>());
         assert!(log.refused.lock().unwrap().bytes.capacity() < REFUSED_BYTES);
+    }
+
+    #[test]
+    fn all_rings_together_stay_within_their_memory() {
+        const BYTES_MAX: usize = 2 << 20;
+        let log = ClientLog::default();
+        log.set_bytes_max(BYTES_MAX);
+        let client_id = "x".repeat(3_000);
+        for time in 0..50_000 {
+            let filter = Some("x".repeat(100));
+            let event = ClientLogEvent { time, filter, ..ClientLogEvent::default() };
+            log.restore("pump", event.clone());
+            log.add("pump", ClientLogEvent { kind: ClientLogKind::Refused.into(), ..event.clone() });
+            log.add(&client_id, ClientLogEvent { publisher: Some(time), ..event });
+        }
+        assert!((BYTES_MAX * 9 / 10..=BYTES_MAX).contains(&log.bytes()), "{}", log.bytes());
+        assert_eq!(log.of(&client_id)[0].time, 49_999);
     }
 }

@@ -5,7 +5,7 @@
 //! and a node that has seen a higher term drops it.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use holdfast_log::GroupId;
 use holdfast_node_access::logins::Logins;
@@ -32,6 +32,8 @@ use crate::slow_readers::SlowReaders;
 
 /// Maximum number of bytes of QoS 0 messages that wait for the hub, or for a worker if they come from other nodes.
 const QOS0_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Client events, topic rates and verified secrets each get this part of `memory_max`.
+const TABLE_MEMORY_DIVISOR: u64 = 32;
 
 /// Leader of a partition (this node, another one, or unknown) and its term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -125,6 +127,8 @@ pub struct SharedState {
     /// Whether new state is refused.
     #[doc(hidden)]
     pub memory: MemoryPressure,
+    /// See [`SharedState::table_bytes_max`].
+    table_bytes_max: OnceLock<usize>,
     storage_refusal: RwLock<Option<String>>,
     /// By partition: whether full disks leave it no majority with room.
     full: Box<[AtomicBool]>,
@@ -228,6 +232,7 @@ impl SharedState {
             liveness: Liveness::default(),
             time: Arc::default(),
             memory: MemoryPressure::default(),
+            table_bytes_max: OnceLock::new(),
             storage_refusal: RwLock::default(),
             full: route.all_partitions().map(|_| AtomicBool::new(false)).collect(),
             retained_usages: RetainedUsages::default(),
@@ -245,6 +250,21 @@ impl SharedState {
             large_waiting: ByteCount::default(),
             publish_load: PublishLoad::new(workers),
         }
+    }
+
+    /// Gives client events, topic rates and verified secrets their shares of `memory_max`. Called before the threads start.
+    #[doc(hidden)]
+    pub fn set_memory_max(&self, memory_max: u64) {
+        let share = || usize::try_from(memory_max / TABLE_MEMORY_DIVISOR).unwrap_or(usize::MAX);
+        let bytes_max = *self.table_bytes_max.get_or_init(share);
+        self.client_log.set_bytes_max(bytes_max);
+        self.logins.set_verified_bytes_max(bytes_max);
+    }
+
+    /// The size of one such share.
+    #[doc(hidden)]
+    pub fn table_bytes_max(&self) -> usize {
+        self.table_bytes_max.get().copied().unwrap_or(usize::MAX)
     }
 
     /// The limit of the storage because of which messages are refused, in words. `None`: they are not, or it is unknown.

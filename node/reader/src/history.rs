@@ -13,6 +13,7 @@ use futures_util::future::{LocalBoxFuture, try_join_all};
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
 use holdfast_node_base::clock::Clock;
 use holdfast_node_base::cluster_time::{date_of, group_time, stamp_of};
+use holdfast_node_base::metrics::set_memory_bytes;
 use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_channel::history::{
@@ -79,7 +80,8 @@ impl HistoryReader {
         if let Err(error) = rustix::process::setpriority_process(None, NICE) {
             tracing::debug!(%error, "cannot lower the priority of the thread that reads the history");
         }
-        let (mut requests, mut topics) = (Vec::new(), TopicRates::default());
+        let mut requests = Vec::new();
+        let mut topics = TopicRates::with_bytes_max(self.shared.table_bytes_max());
         let mut open = FuturesUnordered::new();
         let waker = Waker::from(Arc::new(WakeReader(Arc::clone(&self.inbox))));
         let (mut unindexed, mut round_at) = (VecDeque::new(), Duration::ZERO);
@@ -107,7 +109,10 @@ impl HistoryReader {
     /// Answers a request about `topics`, which clients of this node publish to. Returns the work for any other request.
     fn start(&self, request: HistoryRequest, topics: &mut TopicRates) -> Option<LocalBoxFuture<'_, ()>> {
         match request {
-            HistoryRequest::Counted(batch) => topics.add(batch),
+            HistoryRequest::Counted(batch) => {
+                topics.add(batch);
+                set_memory_bytes("topic_rates", topics.bytes() as u64);
+            }
             HistoryRequest::Topics(question, reply) => reply(Ok(topics.levels(&question))),
             HistoryRequest::Arriving(filters, reply) => reply(Ok(topics.arriving(&filters))),
             other => return Some(Box::pin(self.read_log(other))),

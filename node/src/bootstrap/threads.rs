@@ -164,6 +164,7 @@ impl NodeChannels {
             access: Arc::new(access),
             sys_interval: config.mqtt.sys_interval,
         })?;
+        opened.shared.set_memory_max(config.memory_max);
         if !config.storage.is_commit_interval_set {
             opened.hub.adapt_commit_interval();
         }

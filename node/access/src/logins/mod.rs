@@ -134,6 +134,18 @@ impl Logins {
         lock(&self.verified).len()
     }
 
+    /// Limits the memory of the verified secrets.
+    #[doc(hidden)]
+    pub fn set_verified_bytes_max(&self, bytes_max: usize) {
+        lock(&self.verified).set_bytes_max(bytes_max);
+    }
+
+    /// Memory of the verified secrets.
+    #[doc(hidden)]
+    pub fn verified_bytes(&self) -> usize {
+        lock(&self.verified).bytes()
+    }
+
     /// Digests that were added since the last call, one after the other.
     pub fn take_new_digests(&self) -> Vec<u8> {
         lock(&self.verified).take_new()

@@ -12,26 +12,50 @@ pub const DIGEST_BYTES: usize = 16;
 /// Digest of a verified secret, under a key of the cluster.
 pub type Digest = [u8; DIGEST_BYTES];
 
-/// Digests of one half of the cache.
+/// Digests of one half of the cache, where memory allows it.
 const HALF_MAX: usize = 500_000;
 /// Time after which a half is dropped that has not become full. Unit: ms.
 const HALF_TIME: u64 = 12 * 60 * 60 * 1_000;
 /// New digests that wait to be sent to other nodes. Further ones are not sent.
 const NEW_MAX: usize = 65_536;
+/// Bytes of a slot of a hash table, with its control byte. The slots are a power of two, and an eighth of them stays free.
+const SLOT_BYTES: usize = DIGEST_BYTES + 1;
+/// Digests of a half for each one that may wait to be sent.
+const NEW_DIVISOR: usize = 4;
 
 type Half = HashSet<Digest, RandomState>;
 
 /// The cache. When the younger half is full or old, the older one is dropped, and with it what was not used since.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct VerifiedSecrets {
     young: Half,
     old: Half,
     /// Wall time at which the younger half began, ms.
     began: u64,
     new: Vec<u8>,
+    /// Digests of one half.
+    half_max: usize,
+}
+
+impl Default for VerifiedSecrets {
+    fn default() -> Self {
+        Self { young: Half::default(), old: Half::default(), began: 0, new: Vec::new(), half_max: HALF_MAX }
+    }
 }
 
 impl VerifiedSecrets {
+    /// Limits the memory of the cache.
+    pub(super) fn set_bytes_max(&mut self, bytes_max: usize) {
+        let slots_max = bytes_max / (2 * SLOT_BYTES + DIGEST_BYTES / NEW_DIVISOR);
+        let slots = 1 << slots_max.max(8).ilog2();
+        self.half_max = HALF_MAX.min(slots / 8 * 7);
+    }
+
+    /// Bytes that it has allocated.
+    pub(super) fn bytes(&self) -> usize {
+        (self.young.capacity() + self.old.capacity()) / 7 * 8 * SLOT_BYTES + self.new.capacity()
+    }
+
     pub(super) fn contains(&mut self, digest: &Digest, now: u64) -> bool {
         self.turn(now);
         if self.young.contains(digest) {
@@ -46,7 +70,8 @@ impl VerifiedSecrets {
 
     pub(super) fn add(&mut self, digest: Digest, now: u64) {
         self.turn(now);
-        if self.young.insert(digest) && self.new.len() < NEW_MAX * DIGEST_BYTES {
+        let new_max = NEW_MAX.min(self.half_max / NEW_DIVISOR);
+        if self.young.insert(digest) && self.new.len() < new_max * DIGEST_BYTES {
             self.new.extend_from_slice(&digest);
         }
     }
@@ -68,7 +93,7 @@ impl VerifiedSecrets {
     }
 
     fn turn(&mut self, now: u64) {
-        if self.young.len() >= HALF_MAX || now > self.began + HALF_TIME {
+        if self.young.len() >= self.half_max || now > self.began + HALF_TIME {
             self.old = std::mem::take(&mut self.young);
             self.began = now;
         }
@@ -109,5 +134,19 @@ mod tests {
         assert!(
             cache.contains(&1_199_999_u128.to_be_bytes(), 1) && !cache.contains(&0_u128.to_be_bytes(), 1)
         );
+    }
+
+    #[test]
+    fn the_cache_stays_within_its_memory() {
+        for bytes_max in [2 << 20, 38 << 16, 3 << 20] {
+            let mut cache = VerifiedSecrets::default();
+            cache.set_bytes_max(bytes_max);
+            let sizes = (0..200_000_u128).map(|number| {
+                cache.add(number.to_be_bytes(), 1);
+                cache.bytes()
+            });
+            let peak = sizes.max().unwrap();
+            assert!((bytes_max / 2..=bytes_max).contains(&peak), "{peak} of {bytes_max}");
+        }
     }
 }

@@ -224,6 +224,11 @@ pub struct Levels {
     pub rocksdb_compaction_bytes: u64,
 }
 
+/// Sets the bytes of one part of the memory.
+pub fn set_memory_bytes(part: &'static str, bytes: u64) {
+    gauge!("holdfast_memory_bytes", "part" => part).set(bytes as f64);
+}
+
 /// Sets the gauges of the whole node.
 pub fn set_levels(levels: &Levels) {
     let part = |name: &'static str, label: &'static str, state: &'static str, value: u64| {
@@ -236,9 +241,9 @@ pub fn set_levels(levels: &Levels) {
     part("holdfast_rocksdb_bytes", "part", "memtable", levels.rocksdb_memtable_bytes);
     part("holdfast_rocksdb_bytes", "part", "table", levels.rocksdb_table_bytes);
     part("holdfast_rocksdb_bytes", "part", "compaction_pending", levels.rocksdb_compaction_bytes);
-    part("holdfast_memory_bytes", "part", "tail_cache", levels.tail_cache_bytes);
-    part("holdfast_memory_bytes", "part", "memtables", levels.rocksdb_memtable_bytes);
-    part("holdfast_memory_bytes", "part", "block_cache", levels.block_cache_bytes);
+    set_memory_bytes("tail_cache", levels.tail_cache_bytes);
+    set_memory_bytes("memtables", levels.rocksdb_memtable_bytes);
+    set_memory_bytes("block_cache", levels.block_cache_bytes);
     let set = |name: &'static str, value: u64| gauge!(name).set(value as f64);
     set("holdfast_subscriptions", levels.subscriptions);
     set("holdfast_retained_messages", levels.retained);

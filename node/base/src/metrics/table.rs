@@ -368,7 +368,7 @@ pub const METRICS: &[Metric] = &[
     bytes(
         "holdfast_memory_bytes",
         Sort::Gauge,
-        "Memory limited by storage.memory, by part (tail_cache, memtables, block_cache).",
+        "Memory by part (tail_cache, memtables, block_cache, client_events, topic_rates, verified_secrets).",
     ),
     bytes(
         "holdfast_rocksdb_bytes",

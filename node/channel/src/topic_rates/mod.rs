@@ -22,10 +22,10 @@ const NAMES_MAX: usize = 16 << 20;
 const IDLE_MAX: u64 = 360;
 /// Topics of one step of work. The thread answers questions between two steps.
 const STEP_TOPICS: usize = 1_024;
-/// Counts of topics that may wait for such steps.
-const PENDING_MAX: usize = 2 * TOPICS_MAX;
 /// Bytes of a payload that are kept.
 const VALUE_BYTES: usize = 128;
+/// Memory of a topic beside its name: an entry of a tree whose nodes are two thirds full, and the longest value.
+const TOPIC_BYTES: usize = size_of::<(Box<str>, TopicRate)>() * 3 / 2 + VALUE_BYTES;
 /// Levels of an answer that is ordered by rate.
 const RANKED_MAX: usize = 1_000;
 /// Bytes of names after which such an answer has no more levels than its page.
@@ -216,6 +216,8 @@ pub struct TopicRates {
     /// Counts of workers that are not added yet, with the numbers of their intervals.
     pending: VecDeque<(u64, hash_map::IntoIter<Box<str>, TopicCount>)>,
     sweep: Option<Sweep>,
+    /// Memory from which on further topics count as others. `None`: only the fixed limits apply.
+    bytes_max: Option<usize>,
 }
 
 /// A walk over all topics that removes those without messages.
@@ -347,6 +349,18 @@ impl<'a> FirstLevels<'a> {
 }
 
 impl TopicRates {
+    /// No topics yet, and this much memory for them.
+    #[doc(hidden)]
+    pub fn with_bytes_max(bytes_max: usize) -> Self {
+        Self { bytes_max: Some(bytes_max), ..Self::default() }
+    }
+
+    /// An estimate of the memory of the topics.
+    #[doc(hidden)]
+    pub fn bytes(&self) -> usize {
+        self.topics.len() * TOPIC_BYTES + self.names
+    }
+
     /// Takes the counts of a worker. Each worker sends them once a second, also if nothing came. The counts of many topics
     /// are added by later calls of [`TopicRates::apply_pending`].
     pub fn add(&mut self, batch: TopicBatch) {
@@ -364,8 +378,9 @@ impl TopicRates {
         }
         self.others.add(batch.others, self.interval);
         self.pending.push_back((self.interval, batch.topics.into_iter()));
+        let topics_max = self.bytes_max.map_or(TOPICS_MAX, |bytes| TOPICS_MAX.min(bytes / TOPIC_BYTES));
         while self.apply_pending()
-            && self.pending.iter().map(|(_, counts)| counts.len()).sum::<usize>() > PENDING_MAX
+            && self.pending.iter().map(|(_, counts)| counts.len()).sum::<usize>() > 2 * topics_max
         {}
     }
 
@@ -399,7 +414,8 @@ impl TopicRates {
     }
 
     fn is_full(&self) -> bool {
-        self.topics.len() >= TOPICS_MAX || self.names >= NAMES_MAX
+        let lacks_memory = self.bytes_max.is_some_and(|bytes_max| self.bytes() >= bytes_max);
+        self.topics.len() >= TOPICS_MAX || self.names >= NAMES_MAX || lacks_memory
     }
 
     /// Makes one step of a sweep. Returns the rest of it.

@@ -86,3 +86,14 @@ fn levels_add_up_what_is_below_them() {
     (4..=IDLE_MAX + 4).for_each(|interval| rates.add(batch(interval, &[])));
     assert!(rates.topics.is_empty());
 }
+
+#[test]
+fn topics_beyond_the_memory_count_as_others() {
+    let mut rates = TopicRates::with_bytes_max(1_000 * (TOPIC_BYTES + 4));
+    let many: Vec<String> = (1_000..6_000).map(|number| number.to_string()).collect();
+    rates.add(batch(1, &many.iter().map(|topic| (topic.as_str(), 1)).collect::<Vec<_>>()));
+    assert!(rates.pending.iter().map(|(_, counts)| counts.len()).sum::<usize>() < 2_100);
+    while rates.apply_pending() {}
+    let answer = rates.levels(&TopicsQuestion::default());
+    assert_eq!((answer.count, answer.others.messages), (1_000, 4_000));
+}

@@ -3,7 +3,7 @@
 use holdfast_cluster::placement::MemberState;
 use holdfast_log::GroupStatus;
 use holdfast_node_base::metrics::{
-    ClusterGauges, Levels, PartitionLevels, set_cluster_gauges, set_levels, set_partition, set_peer,
+    ClusterGauges, Levels, PartitionLevels, set_cluster_gauges, set_levels, set_memory_bytes, set_partition, set_peer,
     set_retention,
 };
 use holdfast_node_base::routing::Partition;
@@ -46,6 +46,8 @@ pub(crate) fn update_gauges(view: &ClusterView<'_>, maintenance: &Maintenance) -
         rocksdb_table_bytes: log.table_bytes + state.table_bytes,
         rocksdb_compaction_bytes: log.pending_compaction_bytes + state.pending_compaction_bytes,
     });
+    set_memory_bytes("client_events", groups.leaders.shared().client_log.bytes() as u64);
+    set_memory_bytes("verified_secrets", groups.leaders.shared().logins.verified_bytes() as u64);
     let led =
         || groups.led().filter_map(|(group, _)| Some(&groups.retention[Partition::of_group(group)?.index()]));
     set_retention(

@@ -204,3 +204,36 @@ fn the_trace_is_json_on_request() {
         assert!(line.starts_with('{'), "{line}");
     }
 }
+
+#[test]
+fn client_events_and_topic_rates_keep_to_their_share_of_the_memory() {
+    const SHARE: u64 = (256 << 20) / 32;
+    let (_home, node) = node("memory_max = \"256MiB\"\nworkers = 1\n");
+    let part = |name: &str| common::metric(&node, &format!("holdfast_memory_bytes{{part=\"{name}\"}}"));
+    let mut client = node.clean(5, "pump");
+
+    // The names have 12 MB, and each message is counted.
+    let message = |number: usize| Message::new(&format!("{number:04000}"), 1, b"");
+    client.store_all((0..3_000).map(message), 50);
+    eventually("the topic rates are full", || part("topic_rates") >= SHARE);
+
+    // Each filter is an event of 270 bytes, which makes 8 MB. A ring has less than half of the share.
+    let filters: Vec<String> = (0..10).map(|number| format!("{number:0256}")).collect();
+    let mut body = vec![0, 1, 0];
+    for filter in &filters {
+        body.extend([&[1, 0], filter.as_bytes(), &[0]].concat());
+    }
+    let subscribe = wire::packet(0x82, &body);
+    for _ in 0..3_000 {
+        client.send(&subscribe);
+        client.expect(wire::SUBACK);
+    }
+    client.send(&Message::new("last", 0, b"x").retained().bytes(5));
+    eventually("the gauges are those of the end", || {
+        common::metric(&node, "holdfast_retained_messages") == 1
+    });
+    eventually("the events are counted", || part("client_events") > SHARE / 4);
+    assert!(part("client_events") < SHARE / 2, "{}", part("client_events"));
+    assert!(part("topic_rates") < SHARE + 5_000, "{}", part("topic_rates"));
+    assert!(get(&node, "/metrics").contains("holdfast_memory_bytes{part=\"verified_secrets\"} 0"));
+}
