@@ -65,7 +65,7 @@ pub use provider::{
     ServiceSettings, Shown, TokenPlace, TokenSettings, Tokens, check_secret_name, is_private_key,
 };
 #[doc(hidden)]
-pub use provider::{Database, DatabaseUrl, is_claim_verified, parse_jwk};
+pub use provider::{DEFAULT_PROVIDER, Database, DatabaseUrl, is_claim_verified, parse_jwk};
 pub use quotas::{Quotas, subscription_bytes};
 pub use role::{Role, Rule, Verdict};
 pub use role_document::{KafkaGroups, Partial, PatternsDocument, RoleDocument, RoleFault, RuleDocument};

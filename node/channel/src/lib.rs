@@ -32,6 +32,7 @@ mod slow_readers;
 pub mod share_policy;
 pub mod refused_deliveries;
 pub mod view;
+mod removed_series;
 pub mod demand;
 pub mod client_log;
 pub mod packet_summary;
@@ -49,6 +50,7 @@ pub use fetch::{Fetch, FetchEvent, FetchId, FetchKind, FetchRequest};
 pub use gather::{Gather, ReadConnections, ReadSubscriptions, SubscriptionFilter};
 pub use log_access::LogAccess;
 pub use mailbox::{Mailbox, Wake};
+pub use removed_series::end_removed_series;
 pub use request::{
     BatchOrder, DeliveryProgress, DrainId, FeedReader, FilterChange, FlushResult, PublishBatch, Qos0Batch,
     Refused, Released, ReplyTo, Request, RetainedPosition, RetainedScan, ShareFlush,

@@ -41,7 +41,7 @@ pub use settings::{
 };
 
 /// Name of the provider that verifies passwords of stored credentials if no provider is stored.
-const DEFAULT_NAME: &str = "basic";
+pub const DEFAULT_PROVIDER: &str = "basic";
 
 /// Reason for the answer of a provider, for operators.
 pub type Reason = Cow<'static, str>;
@@ -129,7 +129,7 @@ impl Provider {
     /// The provider that is in use while none is stored: passwords of stored credentials.
     pub(crate) fn stored_passwords() -> Self {
         Self {
-            name: DEFAULT_NAME.into(),
+            name: DEFAULT_PROVIDER.into(),
             version: 0,
             secrets: Box::default(),
             edition: 0,
@@ -175,7 +175,7 @@ impl Provider {
 
     /// Whether a listener means it by this name. `basic` is also the provider for passwords that is stored with the first other one.
     pub(crate) fn is_called(&self, name: &str) -> bool {
-        *self.name == *name || name == DEFAULT_NAME && &*self.name == "basic-implied"
+        *self.name == *name || name == DEFAULT_PROVIDER && &*self.name == "basic-implied"
     }
 
     /// Changes with its settings and with the secrets that it uses. Clients that an earlier edition has admitted must

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use metrics::{counter, histogram};
+use metrics::histogram;
+
+use super::named::SeriesOwner;
 
 /// Counts an answer of a provider: `success`, `failure`, `skipped` or `unavailable`.
 pub fn count_provider_answer(provider: &str, result: &'static str) {
-    counter!("holdfast_auth_total", "provider" => provider.to_owned(), "result" => result).increment(1);
+    SeriesOwner::Provider.counter(provider, "holdfast_auth_total", Some(("result", result))).increment(1);
 }
 
 /// Records the time from a CONNECT until its client was accepted or refused.

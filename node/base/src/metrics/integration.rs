@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
+use metrics::{Counter, Gauge, Histogram};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
+
+use super::named::SeriesOwner;
 
 /// The end of a message in an integration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -83,20 +85,20 @@ pub struct IntegrationMetrics {
 impl IntegrationMetrics {
     /// Registers the series of the integration with this name.
     pub fn new(name: &str) -> Self {
-        let own = [("integration", name.to_owned())];
-        let with = |label: &'static str, value: &str| [own[0].clone(), (label, value.to_owned())];
+        let counter = |metric, label| SeriesOwner::Integration.counter(name, metric, label);
+        let gauge = |metric, label| SeriesOwner::Integration.gauge(name, metric, label);
         Self {
             messages: MessageResult::NAMES
-                .map(|result| counter!("holdfast_integration_messages_total", &with("result", result))),
+                .map(|result| counter("holdfast_integration_messages_total", Some(("result", result)))),
             requests: RequestOutcome::NAMES
-                .map(|outcome| counter!("holdfast_integration_requests_total", &with("outcome", outcome))),
-            outputs: counter!("holdfast_integration_outputs_total", &own),
-            when_errors: counter!("holdfast_integration_when_errors_total", &own),
-            request_seconds: histogram!("holdfast_integration_request_seconds", &own),
+                .map(|outcome| counter("holdfast_integration_requests_total", Some(("outcome", outcome)))),
+            outputs: counter("holdfast_integration_outputs_total", None),
+            when_errors: counter("holdfast_integration_when_errors_total", None),
+            request_seconds: SeriesOwner::Integration.histogram(name, "holdfast_integration_request_seconds"),
             states: IntegrationState::NAMES
-                .map(|state| gauge!("holdfast_integration_state", &with("state", state))),
-            lag_messages: gauge!("holdfast_integration_lag_messages", &own),
-            lag_seconds: gauge!("holdfast_integration_lag_seconds", &own),
+                .map(|state| gauge("holdfast_integration_state", Some(("state", state)))),
+            lag_messages: gauge("holdfast_integration_lag_messages", None),
+            lag_seconds: gauge("holdfast_integration_lag_seconds", None),
         }
     }
 

@@ -6,7 +6,8 @@ use std::sync::{Mutex, PoisonError};
 
 use metrics::{counter, gauge};
 
-use super::table::{Sort, find};
+use super::named::SeriesOwner;
+use super::table::find;
 
 const GROUP_SERIES: [&str; 3] =
     ["holdfast_kafka_group_behind", "holdfast_kafka_group_age_seconds", "holdfast_kafka_group_lost_total"];
@@ -46,10 +47,10 @@ pub fn count_error(error: &'static str) {
 
 /// Counts what a fetch has got of a view, and the removed offsets that it has passed.
 pub fn count_fetched(view: &str, records: u64, bytes: u64, skipped: u64) {
-    let labels = [("view", view.to_owned())];
-    counter!("holdfast_kafka_records_total", &labels).increment(records);
-    counter!("holdfast_kafka_bytes_total", &labels).increment(bytes);
-    counter!("holdfast_kafka_skipped_offsets_total", &labels).increment(skipped);
+    let counter = |metric| SeriesOwner::View.counter(view, metric, None);
+    counter("holdfast_kafka_records_total").increment(records);
+    counter("holdfast_kafka_bytes_total").increment(bytes);
+    counter("holdfast_kafka_skipped_offsets_total").increment(skipped);
 }
 
 pub(super) fn render(text: &mut String) {
@@ -57,12 +58,11 @@ pub(super) fn render(text: &mut String) {
     for (at, name) in
         GROUP_SERIES.into_iter().enumerate().filter(|_| lags.values().any(|lags| !lags.is_empty()))
     {
-        let sort = if find(name).sort == Sort::Counter { "counter" } else { "gauge" };
-        // A string takes all text.
-        let _ = writeln!(text, "# HELP {name} {}\n# TYPE {name} {sort}", find(name).help);
+        find(name).render_head(text);
         for GroupLag { group, view, behind, age_seconds, lost } in lags.values().flatten() {
             let (group, value) =
                 (group.replace('\\', r"\\").replace('"', "\\\""), [behind, age_seconds, lost][at]);
+            // A string takes all text.
             let _ = writeln!(text, "{name}{{group=\"{group}\",view=\"{view}\"}} {value}");
         }
     }

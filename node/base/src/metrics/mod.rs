@@ -2,7 +2,8 @@
 //!
 //! Frequent counters are plain numbers that a worker owns and publishes in batches ([`Counters`]). Latencies are
 //! histograms ([`Latencies`]). Gauges are set once a second ([`set_levels`], [`set_partition`]). Client ids and
-//! topics are never labels. Values that are recorded before [`Metrics::install`] are dropped.
+//! topics are never labels. Values that are recorded before [`Metrics::install`] are dropped, except in the series of a
+//! [`SeriesOwner`].
 
 use std::time::Duration;
 
@@ -25,6 +26,7 @@ pub mod delayed;
 mod process;
 pub mod topic_rules;
 
+mod named;
 mod table;
 
 pub use activity::Activity;
@@ -44,6 +46,7 @@ pub use health::{
 };
 pub use integration::{IntegrationMetrics, IntegrationState, MessageResult, RequestOutcome};
 pub use links::{LinkMeter, LinkReport};
+pub use named::{SeriesOwner, retain_series};
 #[doc(hidden)]
 pub use process::{cpu_seconds, resident_bytes};
 pub use table::{METRICS, Metric, Sort};
@@ -85,6 +88,7 @@ impl Metrics {
     /// All series in the text format of Prometheus, with the current figures of the process.
     pub fn render(&self) -> String {
         let mut text = without_ended(&self.handle.render());
+        named::render(&mut text);
         kafka::render(&mut text);
         process::render(&mut text);
         text

@@ -26,6 +26,19 @@ pub struct Metric {
     pub help: &'static str,
 }
 
+impl Metric {
+    /// Appends the lines that precede its values in the text format of Prometheus.
+    pub(super) fn render_head(&self, text: &mut String) {
+        let Self { name, help, .. } = self;
+        let sort = match self.sort {
+            Sort::Counter => "counter",
+            Sort::Gauge => "gauge",
+            Sort::Histogram => "histogram",
+        };
+        text.push_str(&format!("# HELP {name} {help}\n# TYPE {name} {sort}\n"));
+    }
+}
+
 const fn metric(name: &'static str, sort: Sort, unit: Unit, help: &'static str) -> Metric {
     Metric { name, sort, unit, help }
 }

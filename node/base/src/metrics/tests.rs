@@ -183,6 +183,46 @@ fn the_series_of_a_removed_node_and_of_a_moved_partition_end() {
     );
 }
 
+#[test]
+fn the_series_of_an_integration_have_the_lines_that_the_recorder_would_write() {
+    let times = [0, 2, 3, 60_000].map(Duration::from_millis);
+    let text = scrape(|| {
+        let integration = IntegrationMetrics::new("a\"b");
+        integration.set(Some(IntegrationState::Paused), 1 << 40, 0);
+        for time in times {
+            integration.request(RequestOutcome::Refused, time);
+            metrics::histogram!("recorded_request_seconds", "integration" => "a\"b").record(time);
+        }
+        gauge!("recorded_lag_messages", "integration" => "a\"b").set((1_u64 << 40) as f64);
+        gauge!("recorded_state", "integration" => "a\"b", "state" => "paused").set(1);
+        metrics::counter!("recorded_requests_total", "integration" => "a\"b", "outcome" => "refused")
+            .increment(4);
+    });
+    let recorded: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("recorded_")).collect();
+    assert_eq!(recorded.len(), BUCKETS.len() + 6);
+    for line in recorded {
+        assert!(text.contains(&format!("\nholdfast_integration_{line}\n")), "{line} is not in\n{text}");
+    }
+}
+
+#[test]
+fn the_series_of_a_removed_owner_end_with_its_last_handle_and_begin_again_at_0() {
+    let count = || scrape(|| {}).matches("=\"gone\"").count();
+    let integration = IntegrationMetrics::new("gone");
+    let of_integration = count();
+    topic_rules::count_refusal("gone");
+    kafka::count_fetched("gone", 1, 1, 0);
+    count_provider_answer("gone", "success");
+    assert_eq!(count(), of_integration + 5);
+    retain_series(|_, name| name != "gone");
+    assert_eq!(count(), of_integration);
+    drop(integration);
+    retain_series(|_, name| name != "gone");
+    assert_eq!(count(), 0);
+    let text = scrape(|| topic_rules::count_refusal("gone"));
+    assert!(text.contains("holdfast_topic_rule_refused_total{rule=\"gone\"} 1\n"));
+}
+
 fn set_health() {
     forget_peer(NodeId::new(3));
     CatchUpMeter::default().publish();

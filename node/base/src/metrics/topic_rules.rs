@@ -1,8 +1,8 @@
 //! Series of topic rules.
 
-use metrics::counter;
+use super::named::SeriesOwner;
 
 /// Counts a message that the rule with this name has refused.
 pub fn count_refusal(rule: &str) {
-    counter!("holdfast_topic_rule_refused_total", "rule" => rule.to_owned()).increment(1);
+    SeriesOwner::TopicRule.counter(rule, "holdfast_topic_rule_refused_total", None).increment(1);
 }

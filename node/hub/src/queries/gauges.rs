@@ -3,8 +3,8 @@
 use holdfast_cluster::placement::MemberState;
 use holdfast_log::GroupStatus;
 use holdfast_node_base::metrics::{
-    ClusterGauges, Levels, PartitionLevels, set_cluster_gauges, set_levels, set_memory_bytes, set_partition, set_peer,
-    set_retention,
+    ClusterGauges, Levels, PartitionLevels, set_cluster_gauges, set_levels, set_memory_bytes, set_partition,
+    set_peer, set_retention,
 };
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::cleaning::RetentionReport;
@@ -56,6 +56,7 @@ pub(crate) fn update_gauges(view: &ClusterView<'_>, maintenance: &Maintenance) -
         led().map(RetentionReport::hard_limit_ratio).fold(0.0, f64::max),
     );
     set_cluster_gauges(&gauges(view));
+    holdfast_node_channel::end_removed_series(groups.meta().access());
     crate::delayed::set_gauges(groups, view.now.group);
     view.peers.figures().iter().for_each(set_peer);
     Ok(())
