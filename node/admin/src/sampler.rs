@@ -110,6 +110,7 @@ async fn sample(api: &Arc<ApiState>) -> Result<u64, Problem> {
             tokio::spawn(crate::kafka::sample_groups(Arc::clone(api)));
             tokio::spawn(crate::shared::sample_health(Arc::clone(api)));
             tokio::spawn(crate::access::unusable_providers::sample(Arc::clone(api)));
+            tokio::spawn(crate::accounts::expired::delete_old(Arc::clone(api)));
             tokio::spawn(sample_connections(Arc::clone(api), sample.time));
             tokio::spawn(sample_clients(Arc::clone(api), Arc::clone(&sample)));
         }

@@ -7,6 +7,7 @@ mod oidc;
 mod received_groups;
 mod administrators;
 mod tokens;
+pub(crate) mod expired;
 mod login;
 mod audit;
 pub(crate) mod first_admin;

@@ -14,6 +14,7 @@ use holdfast_node_state::access::{AccessChange, AccessKind, Author};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::expired::make_room_for_token;
 use crate::auth::changes::document_change;
 use crate::auth::requester::{ADMINISTERED, TOPIC_TOKEN_PREFIX, TokenDocument, token_id};
 use crate::auth::routes::Routes;
@@ -128,6 +129,7 @@ async fn create(
         return Err(Problem::new(StatusCode::CONFLICT, detail).with_code("no_administrator"));
     }
     check_topic_roles(&api, &topic_roles).await?;
+    make_room_for_token(&api).await?;
     let secret =
         generate_secret().map_err(|_| Problem::unavailable("the system's random number generator failed"))?;
     let digest = SecretDigest::of(&secret);

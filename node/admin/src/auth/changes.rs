@@ -105,10 +105,38 @@ impl From<AccessError> for Problem {
             AccessError::Refused(AccessOutcome::LastAdministrator) => {
                 conflict("last_admin", "nobody else has the role `admin`; create another administrator first")
             }
-            AccessError::Refused(refused) => {
-                conflict("full", &format!("the cluster refuses it: {refused:?}"))
+            AccessError::Refused(AccessOutcome::Full(kind)) => {
+                let detail = format!(
+                    "a cluster stores at most {} {}; remove some first",
+                    kind.rows_max(),
+                    plural(kind)
+                );
+                conflict("full", &detail)
             }
+            AccessError::Refused(AccessOutcome::Applied(_)) => Self::new(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                "the change was applied, but reported as refused",
+            ),
         }
+    }
+}
+
+/// The rows of a kind, as docs/limits.md calls them.
+fn plural(kind: AccessKind) -> &'static str {
+    match kind {
+        AccessKind::Setting => "stored settings",
+        AccessKind::Provider => "authentication providers",
+        AccessKind::Role => "roles",
+        AccessKind::CertificateRule => "certificate rules",
+        AccessKind::Block => "blocks",
+        AccessKind::Administrator => "administrators",
+        AccessKind::Token => "API tokens",
+        AccessKind::Login => "logins",
+        AccessKind::Credential => "users",
+        AccessKind::Integration => "integrations",
+        AccessKind::View => "Kafka views",
+        AccessKind::SharePolicy => "policies of shared subscriptions",
+        AccessKind::TopicRule => "topic rules",
     }
 }
 
@@ -133,6 +161,19 @@ mod tests {
             (header::IF_NONE_MATCH, "\"7\""),
         ] {
             assert_eq!(expected(name.clone(), value), None, "{name}: {value}");
+        }
+    }
+
+    #[test]
+    fn a_full_table_names_its_limit_and_the_manual_lists_it() {
+        let page = include_str!("../../../../docs/limits.md").replace(',', "");
+        let kinds = (0..).map_while(|number| AccessKind::try_from(number).ok());
+        // Only Holdfast writes settings, and users have no limit.
+        for kind in kinds.filter(|kind| !matches!(kind, AccessKind::Setting | AccessKind::Credential)) {
+            let problem = Problem::from(AccessError::Refused(AccessOutcome::Full(kind)));
+            assert_eq!(problem.code(), Some("full"));
+            assert!(problem.detail().contains(&format!("at most {} {};", kind.rows_max(), plural(kind))));
+            assert!(page.contains(&format!("| {} | {} |", plural(kind), kind.rows_max())), "{kind:?}");
         }
     }
 }

@@ -1,17 +1,25 @@
 //! Who is let in, from which address and over which connection. The simulated broker has the real rows.
 
 use std::net::SocketAddr;
+use std::ops::Bound;
 use std::sync::Mutex;
 
 use axum::http::StatusCode;
 use holdfast_node_api::rights::AdminRole;
 use holdfast_node_api::secret::{OPERATOR_KEY_FILE, SecretDigest, write_operator_key};
+use holdfast_node_base::cluster_time::{self, DAY_MS};
+use holdfast_node_base::routing::Routing;
+use holdfast_node_channel::delayed::DelayedList;
 use holdfast_node_channel::query::AccessDocument;
 use holdfast_node_channel::query::access_answer::AccessAnswer;
+use holdfast_node_channel::query::delayed::DelayedQuery;
+use holdfast_node_channel::query::status::NodeSample;
+use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_state::access::{AccessChange, AccessKind, AccessOutcome, AccessTable, OperationTime};
 use holdfast_node_state::changes::Changes;
 
 use super::*;
+use crate::accounts::expired::delete_old;
 use crate::auth::changes::{document_change, first_administrator};
 use crate::auth::requester::{AdministratorDocument, Requester, Shown};
 use crate::http::peer::Peer;
@@ -20,9 +28,9 @@ use crate::http::problem::Problem;
 const HERE: &str = "127.0.0.1:5";
 const ELSEWHERE: &str = "10.1.2.3:5";
 
-/// A broker that knows only the rows of access control.
+/// A broker that knows only the rows of access control, and whether a delayed message waits.
 #[derive(Default)]
-struct Rows(Mutex<(AccessTable, u64)>);
+struct Rows(Mutex<(AccessTable, u64)>, AtomicBool);
 
 impl Rows {
     fn answer(&self, query: Query) {
@@ -37,6 +45,24 @@ impl Rows {
                     document: row.document.clone(),
                 });
                 drop(reply.send(row));
+            }
+            Query::AccessRows { kind, reply, .. } => {
+                let rows = table.rows_of(kind, Bound::Unbounded).map(|(name, row)| AccessDocument {
+                    name: name.to_owned(),
+                    version: row.version,
+                    changed: Time(row.changed),
+                    document: row.document.clone(),
+                });
+                drop(reply.send(Page { items: rows.collect(), next: None }));
+            }
+            Query::Status(StatusQuery::Shared { reply }) => {
+                let shared = SharedState::new(Routing::new(1, 1), 1, true);
+                shared.allows_message_rules.store(true, Ordering::Release);
+                drop(reply.send(Arc::new(shared)));
+            }
+            Query::Delayed(DelayedQuery::List(_, reply)) => {
+                let next = self.1.load(Ordering::Acquire).then(String::new);
+                drop(reply.send(vec![DelayedList { items: Vec::new(), next }]));
             }
             Query::ChangeAccess { op, reply, .. } => {
                 *version += 1;
@@ -125,5 +151,36 @@ fn the_key_of_the_operator_has_all_rights_and_a_damaged_row_has_none() {
         setup.change(None, vec![damaged]).await.expect("stored");
         let problem = setup.requester(Some(Shown::Token(other)), peer, false).await.expect_err("damaged");
         assert_eq!(problem.status(), StatusCode::UNAUTHORIZED);
+    });
+}
+
+#[test]
+fn tokens_and_logins_are_deleted_a_day_after_they_expire_unless_a_delayed_message_may_need_them() {
+    run(async {
+        let rows = Arc::new(Rows::default());
+        let broker = Arc::clone(&rows);
+        let api = Arc::new(setup(Box::new(move |query| broker.answer(query))));
+        let now = cluster_time::date();
+        let sample = NodeSample { time: now, is_serving: true, cluster: cluster(), ..NodeSample::default() };
+        api.monitor.state().sample = Arc::new(sample);
+        let stored = [
+            (AccessKind::Token, "endless", json!({ "expires": null })),
+            (AccessKind::Token, "old", json!({ "expires": now - 2 * DAY_MS })),
+            (AccessKind::Token, "recent", json!({ "expires": now - DAY_MS / 2 })),
+            (AccessKind::Token, "topics", json!({ "expires": now - 49 * DAY_MS, "topic_roles": ["a"] })),
+            (AccessKind::Token, "topics-old", json!({ "expires": now - 52 * DAY_MS, "topic_roles": ["a"] })),
+            (AccessKind::Login, "login-old", json!({ "expires": now - 2 * DAY_MS })),
+            (AccessKind::Login, "login", json!({ "expires": now + DAY_MS })),
+        ];
+        let changes = stored.iter().map(|(kind, name, document)| document_change(*kind, name, document));
+        api.change(None, changes.collect()).await.expect("stored");
+        for (is_delayed, expected) in [(true, "endless recent topics login"), (false, "endless recent login")]
+        {
+            rows.1.store(is_delayed, Ordering::Release);
+            delete_old(Arc::clone(&api)).await.expect("it answers");
+            let table = &rows.0.lock().expect("no panic holds it").0;
+            let left = stored.iter().filter(|(kind, name, _)| table.get(*kind, name).is_some());
+            assert_eq!(left.map(|(_, name, _)| *name).collect::<Vec<_>>().join(" "), expected);
+        }
     });
 }
