@@ -30,6 +30,7 @@ pub mod memory_pressure;
 pub mod retained_usage;
 mod slow_readers;
 pub mod share_policy;
+pub mod share_limit;
 pub mod refused_deliveries;
 pub mod view;
 mod removed_series;

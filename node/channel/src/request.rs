@@ -358,7 +358,7 @@ pub struct ShareFlush {
 /// Reason why a batch was not appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refused {
-    /// The disk or the quota is full.
+    /// The disk, the quota or the table of shared subscriptions is full.
     Full,
 }
 

@@ -27,6 +27,7 @@ use crate::publish_load::PublishLoad;
 use crate::reconnects::Reconnects;
 use crate::refused_deliveries::RefusedDeliveries;
 use crate::retained_usage::RetainedUsages;
+use crate::share_limit::ShareLimit;
 use crate::share_policy::SharePolicyCell;
 use crate::slow_readers::SlowReaders;
 
@@ -141,6 +142,9 @@ pub struct SharedState {
     /// The policies of shared subscriptions.
     #[doc(hidden)]
     pub share_policies: SharePolicyCell,
+    /// The limit of the number of shared subscriptions.
+    #[doc(hidden)]
+    pub share_limit: ShareLimit,
     /// The topic rules in force.
     #[doc(hidden)]
     pub topic_rules: TopicRuleCell,
@@ -214,6 +218,7 @@ impl SharedState {
             terms: route.all_session_groups().map(|_| AtomicU64::new(0)).collect(),
             terms_changed: AtomicU64::new(0),
             share_policies: SharePolicyCell::default(),
+            share_limit: ShareLimit::default(),
             topic_rules: TopicRuleCell::default(),
             refused_deliveries: RefusedDeliveries::default(),
             workers: (0..workers).map(|_| WorkerState::default()).collect(),

@@ -149,6 +149,7 @@ impl Hub {
                 self.workers.reply(from, Err(Refused::Full));
             }
             Kind::Attach(attach) => takeover::connect(self, Box::new(attach), false),
+            Kind::ShareJoin(join) => crate::sessions::share_limit::propose_join(self, from, group, join),
             Kind::Subscribe(op) if op.owed.iter().any(|replay| !replay.log.is_empty()) => {
                 let tag = OnApplied::Replay(from, crate::storage::log_bounds::replays_of(&op));
                 self.push_op(group, Kind::Subscribe(op), tag);

@@ -273,3 +273,26 @@ fn a_new_subscription_misses_nothing_while_the_log_is_read_for_the_others() {
     }
     assert_eq!(came, [b"waits".to_vec(), b"late".to_vec()]);
 }
+
+#[test]
+fn at_the_limit_of_shared_subscriptions_a_client_can_join_one_but_create_none() {
+    let mut fixture = Fixture::open(&Arc::new(MemoryStore::new()), 1);
+    fixture.opened.shared.share_limit.set(2);
+    let first = fixture.connect(Connect::durable("first"));
+    let second = fixture.connect(Connect::durable("second"));
+    let mut now = 0;
+    let mut reason_for = |fixture: &mut Fixture, client, packet: Vec<u8>| {
+        let mut answers = fixture.send(client, &packet);
+        now += 500;
+        fixture.wait_until(now);
+        answers.extend(fixture.received(client));
+        *answers[0].body.last().expect("a reason")
+    };
+    let subscribe = |name: &str| wire::subscribe(5, 1, &format!("$share/crew/{name}"), 1);
+    let unsubscribe = |name: &str| wire::unsubscribe(5, 1, &format!("$share/crew/{name}"));
+    assert_eq!(["a", "b", "c"].map(|name| reason_for(&mut fixture, first, subscribe(name))), [1, 1, 0x97]);
+    assert_eq!(["a", "c"].map(|name| reason_for(&mut fixture, second, subscribe(name))), [1, 0x97]);
+    assert_eq!(reason_for(&mut fixture, first, unsubscribe("c")), 0x11, "nothing of it has stayed");
+    assert_eq!(reason_for(&mut fixture, first, unsubscribe("b")), 0);
+    assert_eq!(reason_for(&mut fixture, second, subscribe("c")), 1);
+}

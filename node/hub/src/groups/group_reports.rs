@@ -46,6 +46,9 @@ pub(crate) struct GroupReport {
     /// Of a partition that keeps a list of them.
     #[prost(message, optional, tag = "13")]
     pub(crate) gaps: Option<OffsetGaps>,
+    /// Shared subscriptions of a session group. 0 if the leader's version does not report them.
+    #[prost(uint64, tag = "14")]
+    pub(crate) shares: u64,
 }
 
 /// One replica of a group.
@@ -96,6 +99,7 @@ impl GroupReport {
             replica_term: None,
             retention: None,
             gaps: None,
+            shares: 0,
         }
     }
 

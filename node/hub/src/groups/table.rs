@@ -351,7 +351,17 @@ impl Groups {
         if !self.has_figures(group) {
             return self.reports.get(group).cloned();
         }
-        Some(GroupReport::new(&self.engine.status(group)?, self.stored_in(group), self.lost_entries(group)))
+        let report =
+            GroupReport::new(&self.engine.status(group)?, self.stored_in(group), self.lost_entries(group));
+        Some(GroupReport { shares: self.shares_in(group), ..report })
+    }
+
+    /// Number of shared subscriptions in a group, as old as [`Groups::figures`].
+    pub(crate) fn shares_in(&self, group: GroupId) -> u64 {
+        if self.is_session_group(group) && self.has_figures(group) {
+            return self.machines.sessions_of(group).share_count();
+        }
+        self.reports.get(group).map_or(0, |report| report.shares)
     }
 
     /// The reports of the groups that this node leads, for the other nodes.

@@ -2,6 +2,7 @@
 
 pub(crate) mod takeover_driver;
 pub(crate) mod watermarks;
+pub(crate) mod share_limit;
 pub(crate) mod session_questions;
 mod connect_checks;
 pub(crate) mod succession;

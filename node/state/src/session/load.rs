@@ -247,6 +247,12 @@ impl Sessions {
         self.shares.get(name)
     }
 
+    /// Number of shared subscriptions.
+    #[doc(hidden)]
+    pub fn share_count(&self) -> u64 {
+        self.shares.count() as u64
+    }
+
     /// All shared subscriptions.
     pub fn shares(&self) -> impl Iterator<Item = (&str, &Share)> {
         self.shares.iter()

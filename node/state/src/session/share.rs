@@ -53,6 +53,11 @@ impl Shares {
         self.shares.iter().map(|(name, share)| (name.as_str(), share))
     }
 
+    /// Number of shared subscriptions.
+    pub(super) fn count(&self) -> usize {
+        self.shares.len()
+    }
+
     /// The shared subscriptions behind this name, in order.
     pub(super) fn after(&self, name: &str) -> impl Iterator<Item = (&str, &Share)> {
         let shares = self.shares.range::<str, _>((Bound::Excluded(name), Bound::Unbounded));

@@ -175,6 +175,15 @@ pub(crate) fn ask_one<T: DeserializeOwned>(
     ask_about(hub, [name], question, |hub, mut answers| then(hub, answers.remove(0)));
 }
 
+/// Asks whether a shared subscription exists. `then` gets `false` also if the leader does not answer.
+pub(crate) fn ask_has_share(hub: &mut Hub, name: String, then: impl FnOnce(&mut Hub, bool) + Send + 'static) {
+    let group = hub.groups.route.session_group(&name);
+    let query = SessionDocuments { json: json(&[SessionQuestion::HasShare(name)]) };
+    leader_queries::ask(hub, group, &query, ANSWER_MAX, |hub, answer| {
+        then(hub, answer.is_some_and(|answer| answer.json == json(&[true])));
+    });
+}
+
 /// Like [`ask_each`], with the same question for all session groups.
 pub(crate) fn ask_all_groups<T: DeserializeOwned>(
     hub: &mut Hub,
