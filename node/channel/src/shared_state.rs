@@ -5,7 +5,7 @@
 //! and a node that has seen a higher term drops it.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use holdfast_log::GroupId;
 use holdfast_node_access::logins::Logins;
@@ -27,12 +27,15 @@ use crate::publish_load::PublishLoad;
 use crate::reconnects::Reconnects;
 use crate::refused_deliveries::RefusedDeliveries;
 use crate::retained_usage::RetainedUsages;
+use crate::share_limit::ShareLimit;
 use crate::share_policy::SharePolicyCell;
 use crate::shared_payloads::SharedPayloads;
 use crate::slow_readers::SlowReaders;
 
 /// Maximum number of bytes of QoS 0 messages that wait for the hub, or for a worker if they come from other nodes.
 const QOS0_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Client events, topic rates and verified secrets each get this part of `memory_max`.
+const TABLE_MEMORY_DIVISOR: u64 = 32;
 
 /// Leader of a partition (this node, another one, or unknown) and its term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -126,6 +129,8 @@ pub struct SharedState {
     /// Whether new state is refused.
     #[doc(hidden)]
     pub memory: MemoryPressure,
+    /// See [`SharedState::table_bytes_max`].
+    table_bytes_max: OnceLock<usize>,
     storage_refusal: RwLock<Option<String>>,
     /// By partition: whether full disks leave it no majority with room.
     full: Box<[AtomicBool]>,
@@ -138,6 +143,9 @@ pub struct SharedState {
     /// The policies of shared subscriptions.
     #[doc(hidden)]
     pub share_policies: SharePolicyCell,
+    /// The limit of the number of shared subscriptions.
+    #[doc(hidden)]
+    pub share_limit: ShareLimit,
     /// The topic rules in force.
     #[doc(hidden)]
     pub topic_rules: TopicRuleCell,
@@ -220,6 +228,7 @@ impl SharedState {
             terms: route.all_session_groups().map(|_| AtomicU64::new(0)).collect(),
             terms_changed: AtomicU64::new(0),
             share_policies: SharePolicyCell::default(),
+            share_limit: ShareLimit::default(),
             topic_rules: TopicRuleCell::default(),
             refused_deliveries: RefusedDeliveries::default(),
             workers: (0..workers).map(|_| WorkerState::default()).collect(),
@@ -238,6 +247,7 @@ impl SharedState {
             liveness: Liveness::default(),
             time: Arc::default(),
             memory: MemoryPressure::default(),
+            table_bytes_max: OnceLock::new(),
             storage_refusal: RwLock::default(),
             full: route.all_partitions().map(|_| AtomicBool::new(false)).collect(),
             retained_usages: RetainedUsages::default(),
@@ -258,6 +268,21 @@ impl SharedState {
             outputs_waiting: ByteCount::default(),
             publish_load: PublishLoad::new(workers),
         }
+    }
+
+    /// Gives client events, topic rates and verified secrets their shares of `memory_max`. Called before the threads start.
+    #[doc(hidden)]
+    pub fn set_memory_max(&self, memory_max: u64) {
+        let share = || usize::try_from(memory_max / TABLE_MEMORY_DIVISOR).unwrap_or(usize::MAX);
+        let bytes_max = *self.table_bytes_max.get_or_init(share);
+        self.client_log.set_bytes_max(bytes_max);
+        self.logins.set_verified_bytes_max(bytes_max);
+    }
+
+    /// The size of one such share.
+    #[doc(hidden)]
+    pub fn table_bytes_max(&self) -> usize {
+        self.table_bytes_max.get().copied().unwrap_or(usize::MAX)
     }
 
     /// The limit of the storage because of which messages are refused, in words. `None`: they are not, or it is unknown.

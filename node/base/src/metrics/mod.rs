@@ -2,7 +2,8 @@
 //!
 //! Frequent counters are plain numbers that a worker owns and publishes in batches ([`Counters`]). Latencies are
 //! histograms ([`Latencies`]). Gauges are set once a second ([`set_levels`], [`set_partition`]). Client ids and
-//! topics are never labels. Values that are recorded before [`Metrics::install`] are dropped.
+//! topics are never labels. Values that are recorded before [`Metrics::install`] are dropped, except in the series of a
+//! [`SeriesOwner`].
 
 use std::time::Duration;
 
@@ -25,6 +26,7 @@ pub mod delayed;
 mod process;
 pub mod topic_rules;
 
+mod named;
 mod table;
 
 pub use activity::Activity;
@@ -44,6 +46,7 @@ pub use health::{
 };
 pub use integration::{IntegrationMetrics, IntegrationState, MessageResult, RequestOutcome};
 pub use links::{LinkMeter, LinkReport};
+pub use named::{SeriesOwner, retain_series};
 #[doc(hidden)]
 pub use process::{cpu_seconds, resident_bytes};
 pub use table::{METRICS, Metric, Sort};
@@ -85,6 +88,7 @@ impl Metrics {
     /// All series in the text format of Prometheus, with the current figures of the process.
     pub fn render(&self) -> String {
         let mut text = without_ended(&self.handle.render());
+        named::render(&mut text);
         kafka::render(&mut text);
         process::render(&mut text);
         text
@@ -224,6 +228,11 @@ pub struct Levels {
     pub rocksdb_compaction_bytes: u64,
 }
 
+/// Sets the bytes of one part of the memory.
+pub fn set_memory_bytes(part: &'static str, bytes: u64) {
+    gauge!("holdfast_memory_bytes", "part" => part).set(bytes as f64);
+}
+
 /// Sets the gauges of the whole node.
 pub fn set_levels(levels: &Levels) {
     let part = |name: &'static str, label: &'static str, state: &'static str, value: u64| {
@@ -236,9 +245,9 @@ pub fn set_levels(levels: &Levels) {
     part("holdfast_rocksdb_bytes", "part", "memtable", levels.rocksdb_memtable_bytes);
     part("holdfast_rocksdb_bytes", "part", "table", levels.rocksdb_table_bytes);
     part("holdfast_rocksdb_bytes", "part", "compaction_pending", levels.rocksdb_compaction_bytes);
-    part("holdfast_memory_bytes", "part", "tail_cache", levels.tail_cache_bytes);
-    part("holdfast_memory_bytes", "part", "memtables", levels.rocksdb_memtable_bytes);
-    part("holdfast_memory_bytes", "part", "block_cache", levels.block_cache_bytes);
+    set_memory_bytes("tail_cache", levels.tail_cache_bytes);
+    set_memory_bytes("memtables", levels.rocksdb_memtable_bytes);
+    set_memory_bytes("block_cache", levels.block_cache_bytes);
     let set = |name: &'static str, value: u64| gauge!(name).set(value as f64);
     set("holdfast_subscriptions", levels.subscriptions);
     set("holdfast_retained_messages", levels.retained);
