@@ -279,7 +279,13 @@ impl SharedState {
         self.logins.set_verified_bytes_max(bytes_max);
     }
 
-    /// The size of one such share.
+    /// Bytes of the messages that wait for sockets, as far as the budgets of the node count them.
+    #[doc(hidden)]
+    pub fn output_bytes(&self) -> usize {
+        self.outputs.get() + self.large_outputs.get() + self.queued_qos0.get()
+    }
+
+    /// The part of `memory_max` that [`SharedState::set_memory_max`] gives each table.
     #[doc(hidden)]
     pub fn table_bytes_max(&self) -> usize {
         self.table_bytes_max.get().copied().unwrap_or(usize::MAX)

@@ -12,8 +12,8 @@ use crate::layered::Sink;
 use crate::{Driver, Socket, tcp_probes};
 
 /// Connections with a shared payload that write in one turn, and the bytes after which one stops.
-const TURN_DOWNLOADS: usize = 64;
-const TURN_BYTES: usize = 256 << 10;
+const TURN_DOWNLOADS: usize = 32;
+const TURN_BYTES: usize = 128 << 10;
 /// Bytes of a shared payload that are encoded at a time. The connection keeps those that its socket does not accept.
 const ENCODED_BYTES: usize = 16 << 10;
 

@@ -47,8 +47,8 @@ struct Row {
     hash: u32,
     /// Counts from the first offset of the block.
     offset: u32,
-    /// As [`Candidate::start`].
-    start: u32,
+    /// As [`Candidate::rest_bytes`].
+    rest_bytes: u32,
 }
 
 /// The records within some offsets that may match a reader's filters.
@@ -138,9 +138,8 @@ impl Index {
             {
                 *looked += 1;
                 let offset = (offset - key.first) as u32;
-                let start =
-                    u32::try_from(entry.payload.len() - bytes.len()).expect("an entry is below 4 GiB");
-                block.rows.extend(key.shape.hash(record.topic).map(|hash| Row { hash, offset, start }));
+                let rest_bytes = u32::try_from(bytes.len()).expect("an entry is below 4 GiB");
+                block.rows.extend(key.shape.hash(record.topic).map(|hash| Row { hash, offset, rest_bytes }));
             }
         }
         // The stable sort merges the old rows in linear time.
@@ -153,10 +152,11 @@ impl Index {
 impl Block {
     /// The records with a hash, from an offset on. `first` is the first offset of the block.
     fn candidates(&self, first: u64, hash: u32, from: u64) -> impl Iterator<Item = Candidate> {
-        let lowest = Row { hash, offset: (from - first) as u32, start: 0 };
+        let lowest = Row { hash, offset: (from - first) as u32, rest_bytes: 0 };
         let rows = &self.rows[self.rows.partition_point(|row| *row < lowest)..];
-        rows.iter()
-            .take_while(move |row| row.hash == hash)
-            .map(move |row| Candidate { offset: first + u64::from(row.offset), start: Some(row.start) })
+        rows.iter().take_while(move |row| row.hash == hash).map(move |row| Candidate {
+            offset: first + u64::from(row.offset),
+            rest_bytes: Some(row.rest_bytes),
+        })
     }
 }

@@ -79,8 +79,8 @@ pub struct OffsetRecords<'a> {
 #[derive(Clone, Copy, Debug)]
 pub struct Candidate {
     pub(crate) offset: u64,
-    /// Index of the record's first byte in its entry; `None`: it is not known.
-    pub(crate) start: Option<u32>,
+    /// Bytes of this record and the later ones of its entry; `None`: they are not known.
+    pub(crate) rest_bytes: Option<u32>,
 }
 
 impl<'a> OffsetRecords<'a> {
@@ -92,13 +92,13 @@ impl<'a> OffsetRecords<'a> {
 
     /// Goes on at a later place. `entry` is the one of these records.
     pub fn skip_to(&mut self, entry: &'a Entry, candidate: Candidate) {
-        let Candidate { offset, start } = candidate;
+        let Candidate { offset, rest_bytes } = candidate;
         if offset <= self.offset {
             return;
         }
-        self.rest = match start {
+        self.rest = match rest_bytes {
             _ if offset >= entry.end().get() => &[],
-            Some(start) => &entry.payload[start as usize..],
+            Some(bytes) => &self.rest[self.rest.len() - bytes as usize..],
             None => records_from(entry, offset).rest,
         };
         self.offset = offset;

@@ -69,7 +69,7 @@ impl TailSearch {
     /// The tail must have all records for the reader from `from` on.
     pub fn seek(&mut self, tails: &Tails, partition: u16, from: u64) -> Candidate {
         let (Some(keys), Some(found)) = (&self.keys, self.found.get_mut(&partition)) else {
-            return Candidate { offset: from, start: None };
+            return Candidate { offset: from, rest_bytes: None };
         };
         if !found.offsets.contains(&from) {
             *found = tails.find(partition, from, keys);
@@ -77,10 +77,10 @@ impl TailSearch {
         if found.offsets.is_empty() {
             // The index has nothing here, and each further question would cost a lookup.
             self.found.remove(&partition);
-            return Candidate { offset: from, start: None };
+            return Candidate { offset: from, rest_bytes: None };
         }
         let at = found.candidates.partition_point(|candidate| candidate.offset < from);
-        found.candidates.get(at).copied().unwrap_or(Candidate { offset: found.offsets.end, start: None })
+        found.candidates.get(at).copied().unwrap_or(Candidate { offset: found.offsets.end, rest_bytes: None })
     }
 }
 
@@ -97,7 +97,7 @@ mod tests {
     use std::sync::Arc;
 
     use holdfast_log::{Entry, Offset, Stamp};
-    use holdfast_node_base::message::{PackedRecords, Record};
+    use holdfast_node_base::message::{Dependencies, PackedRecords, Record, append_dependencies};
     use holdfast_node_base::routing::{Partition, hash};
     use holdfast_node_base::topic::matches_filter;
 
@@ -124,7 +124,10 @@ mod tests {
             let topics: Vec<_> =
                 (base..base + count).map(|at| name(at ^ seed, &["a", "b", "", "$c", "d"])).collect();
             let records = PackedRecords::from_iter(topics.iter().map(|topic| Record::sample(topic, b"x")));
-            let payload = records.into_payload().into();
+            let mut payload = records.into_payload();
+            // They follow the records. Nothing here decodes them.
+            append_dependencies(&mut payload, Dependencies(&[0; 8][..base as usize % 2 * 8]));
+            let payload = payload.into();
             let entry =
                 Entry::excerpt(PARTITION.group(), Offset::new(base), count as u32, Stamp::new(0), payload);
             tails.skip_unmatched(PARTITION, base);

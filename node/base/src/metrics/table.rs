@@ -381,7 +381,7 @@ pub const METRICS: &[Metric] = &[
     bytes(
         "holdfast_memory_bytes",
         Sort::Gauge,
-        "Memory by part (tail_cache, memtables, block_cache, client_events, topic_rates, verified_secrets).",
+        "Memory by part (tail_cache, memtables, block_cache, outputs, client_events, topic_rates, verified_secrets).",
     ),
     bytes(
         "holdfast_rocksdb_bytes",

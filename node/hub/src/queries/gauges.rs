@@ -46,6 +46,7 @@ pub(crate) fn update_gauges(view: &ClusterView<'_>, maintenance: &Maintenance) -
         rocksdb_table_bytes: log.table_bytes + state.table_bytes,
         rocksdb_compaction_bytes: log.pending_compaction_bytes + state.pending_compaction_bytes,
     });
+    set_memory_bytes("outputs", groups.leaders.shared().output_bytes() as u64);
     set_memory_bytes("client_events", groups.leaders.shared().client_log.bytes() as u64);
     set_memory_bytes("verified_secrets", groups.leaders.shared().logins.verified_bytes() as u64);
     let led =

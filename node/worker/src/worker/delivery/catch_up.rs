@@ -17,6 +17,9 @@ use crate::worker::order::turn_records;
 use crate::worker::reports::client_events::add_drops;
 use crate::worker::reports::{drop_samples, refusals};
 
+/// Bytes of shared payloads after which a turn ends.
+const TURN_COMPARED_BYTES: u64 = 16 << 20;
+
 /// Sessions that catch up, and assigned messages that wait for their entries.
 #[derive(Debug, Default)]
 pub(crate) struct CatchUp {
@@ -28,8 +31,9 @@ impl CatchUp {
     /// End of turn: every listed session reads on. Those that have more to read are listed again.
     pub(crate) fn end_turn(&mut self, conns: &mut Connections, delivery: &mut Delivery) {
         let looked_max = delivery.tails.looked() + turn_records(&conns.env);
+        let compared_max = delivery.large.compared_bytes + TURN_COMPARED_BYTES;
         for _ in 0..conns.catching_up().min(conns.env.step.div_ceil(2)) {
-            if delivery.tails.looked() >= looked_max {
+            if delivery.tails.looked() >= looked_max || delivery.large.compared_bytes >= compared_max {
                 return;
             }
             let Some(slot) = conns.next_catching_up() else { return };

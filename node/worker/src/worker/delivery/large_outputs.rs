@@ -76,6 +76,8 @@ pub(super) struct LargeOutputs {
     reserved: BTreeMap<u32, Reservation>,
     recent: VecDeque<RecentSource>,
     checked_at: u64,
+    /// Bytes of the messages that were looked up by their content so far. It measures that work.
+    pub(super) compared_bytes: u64,
 }
 
 #[derive(Debug)]
@@ -178,6 +180,7 @@ impl LargeOutputs {
         if let Some(known) = message.content().payload.clone().or_else(recent) {
             return Some(known);
         }
+        self.compared_bytes += content_bytes(record) as u64;
         let found = env.context.shared.payloads.find(hash_of(message, env), record)?;
         self.remember(message, source, &found);
         Some(found)
