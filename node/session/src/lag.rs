@@ -17,9 +17,6 @@ pub struct Lag {
     /// Messages below this offset have waited for the retained ones of a new subscription.
     #[doc(hidden)]
     pub held_to: u64,
-    /// Whether it began with a resume or a gap, and not with a message. Then few records may match, and an index is cheaper than the tail.
-    #[doc(hidden)]
-    pub prefers_index: bool,
     /// What comes next for the reader.
     #[doc(hidden)]
     pub head: Head,
@@ -66,7 +63,6 @@ impl Lag {
             requested_to: u64::MAX,
             fed_from: 0,
             held_to: 0,
-            prefers_index: false,
             head: Head::Unknown,
             loaded: 0,
             is_overdue: false,

@@ -25,6 +25,8 @@ const ANSWER_BYTES: usize = 256 * 1024;
 const LOOKED_MAX: usize = 2_048;
 /// Topics that are compared in one turn, about. Further scans wait for the next one.
 const TURN_LOOKED_MAX: usize = 4 * LOOKED_MAX;
+/// Scans that wait at most. Beyond them a turn takes longer, which slows down those who ask.
+const WAITING_MAX: usize = 16_384;
 /// The limits of bytes and topics for a prefetched page. A session has up to 64 of them.
 const PREFETCH_BYTES: usize = ANSWER_BYTES / 64;
 const PREFETCH_LOOKED_MAX: usize = LOOKED_MAX / 64;
@@ -179,10 +181,16 @@ pub(crate) struct ScanQueue {
     looked: usize,
 }
 
+impl ScanQueue {
+    fn has_room_in_turn(&self) -> bool {
+        self.looked < TURN_LOOKED_MAX || self.waiting.len() >= WAITING_MAX
+    }
+}
+
 /// Begins a turn with the scans that the last one has left.
 pub(crate) fn continue_scans(hub: &mut Hub) {
     hub.retained_scans.looked = 0;
-    while hub.retained_scans.looked < TURN_LOOKED_MAX
+    while hub.retained_scans.has_room_in_turn()
         && let Some(scan) = hub.retained_scans.waiting.pop_front()
     {
         send_page(hub, scan);
@@ -194,7 +202,7 @@ pub(crate) fn continue_scans(hub: &mut Hub) {
 
 /// Sends the next page of the retained messages that a filter matches to the worker: now, in a later turn, or when leaders have answered.
 pub(crate) fn send_page(hub: &mut Hub, scan: RetainedScan) {
-    if hub.retained_scans.looked >= TURN_LOOKED_MAX {
+    if !hub.retained_scans.has_room_in_turn() {
         hub.retained_scans.waiting.push_back(scan);
         return hub.workers.wake_hub();
     }

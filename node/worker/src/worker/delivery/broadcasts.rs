@@ -226,11 +226,6 @@ fn start_lag(
     let follows = conns.session_at(slot).is_some_and(|session| !session.outbound.is_lagging(partition));
     if follows && reads(conns, slot, Partition::new(partition)) {
         backlogs::start_lag(conns, delivery, slot, LagStart::Gap(LogPosition { partition, offset }));
-        conns
-            .session_at(slot)
-            .and_then(|session| session.outbound.lag(partition))
-            .into_iter()
-            .for_each(|lag| lag.prefers_index = true);
         conns.schedule_catch_up(slot);
     }
 }

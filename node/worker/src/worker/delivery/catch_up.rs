@@ -42,7 +42,7 @@ impl CatchUp {
         }
     }
 
-    /// As [`log_read`]. A session that has used the index reads the rest of the tail at once, while that is short.
+    /// As [`log_read`]. The session reads on at once, so that its page does not wait in memory.
     pub(crate) fn log_read(
         &mut self,
         conns: &mut Connections,
@@ -51,14 +51,6 @@ impl CatchUp {
         answer: &ReadAnswer,
     ) -> Result<(), Close> {
         log_read(conns, delivery, key, answer)?;
-        let lag = conns
-            .open_session(key)
-            .outbound
-            .lag(answer.partition.get())
-            .filter(|lag| answer.through >= lag.fed_from);
-        if let Some(lag) = lag {
-            lag.prefers_index = false;
-        }
         self.catch_up(conns, delivery, key.slot);
         Ok(())
     }

@@ -191,7 +191,6 @@ fn start_lags(
     }
     for lag in &mut conns.open_session(key).outbound.lags {
         lag.fed_from = delivery.tails.next(lag.partition);
-        lag.prefers_index = true;
         lag.is_resumed = true;
     }
 }

@@ -23,10 +23,6 @@ use crate::worker::order::{BacklogReader, LiveOrder, ReadAhead};
 /// Messages that one session gets in one turn at most, so that the other sessions get their share.
 const TURN_MESSAGES_MAX: usize = 512;
 
-/// Records that a resumed session looks through in the tail. If it has missed more, and its worker has many
-/// subscriptions, the index of the log reader is cheaper.
-const MISSED_MAX: u64 = 16;
-
 pub(super) struct SessionReader<'a> {
     conns: &'a mut Connections,
     delivery: &'a mut Delivery,
@@ -74,11 +70,7 @@ impl BacklogReader for SessionReader<'_> {
     }
 
     fn tail(&mut self, lag: &Lag) -> TailRead<'_> {
-        let Delivery { tails, subscriptions, .. } = &*self.delivery;
-        let uses_index = lag.prefers_index
-            && lag.next + MISSED_MAX < tails.next(lag.partition)
-            && subscriptions.len() > self.conns.env.step;
-        match if uses_index { TailRead::Missing } else { tails.read(lag) } {
+        match self.delivery.tails.read(lag) {
             TailRead::Missing if !reads(self.conns, self.slot, Partition::new(lag.partition)) => {
                 TailRead::End
             }

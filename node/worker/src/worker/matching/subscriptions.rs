@@ -35,10 +35,6 @@ impl LocalSubscriptions {
         self.index.is_empty()
     }
 
-    pub(crate) fn len(&self) -> usize {
-        self.index.len()
-    }
-
     /// Whether one of them gets the QoS 0 messages that are not in the log.
     pub(crate) fn wants_qos0(&self) -> bool {
         self.index.len() > self.of_integrations.len()
