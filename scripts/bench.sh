@@ -24,6 +24,7 @@ Without a name: the codec, matching, and all workloads beside mosquitto (--round
   retained   a million retained topics, and 10 GB of retained payloads (--only many)
   rules      the rules for messages (HOLDFAST_BASE_BIN names an earlier build to compare with)
   scale      what the same work costs on 3 and 9 nodes (--nodes 3,6,9, --quick)
+  sizes      whether cost follows the traffic or the size of the fleet (--list, --only shares/rest, --nodes 1, --quick)
 TEXT
 }
 
@@ -79,7 +80,7 @@ at-size | kafka | rules)
     ;;
 console) shift && set -- program open_pages "$@" ;;
 fleet | links | moves | scale) set -- "$CARGO_TARGET_DIR/release/holdfast-chaos" "$@" ;;
-postgres) shift && set -- program postgres "$@" ;;
+postgres | sizes) set -- program "$@" ;;
 retained) shift && set -- python3 node/tests/bench/retained_topics.py "$CARGO_TARGET_DIR/release/holdfast" "$@" ;;
 *)
     echo "bench: there is no benchmark \"$name\"" >&2
