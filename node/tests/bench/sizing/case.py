@@ -136,7 +136,6 @@ def _new_run(case: Case, size: int, node_count: int, wait_seconds: float) -> Ite
         contextlib.closing(Bystander(cluster.nodes)) as bystander,
         contextlib.closing(Swarm(cluster.nodes, wait_seconds)) as swarm,
     ):
-        swarm.connect([swarm.publisher])
         yield Run(size, cluster.nodes, swarm, bystander)
 
 
@@ -152,6 +151,7 @@ def run_events(case: Case, events: list[str], size: int, node_count: int, wait_s
     while remaining := events[len(results) :]:
         with _new_run(case, size, node_count, wait_seconds) as run:
             try:
+                run.swarm.connect([run.swarm.publisher])
                 prepared = case.prepare(run)
             except (Incomplete, OSError) as error:
                 return results | {event: _record_failure(Figures(), f"the set-up failed: {error}") for event in remaining}

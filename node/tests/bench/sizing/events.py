@@ -17,7 +17,6 @@ BURST_MESSAGES = 40
 BURST_INTERVAL_SECONDS = 0.02
 # Topics that steady traffic uses. The smallest fleets have as many.
 STEADY_TOPICS = 10
-REST_SECONDS = 2
 # Messages for each topic of a fleet that returns or lags.
 MISSED_MESSAGES = 4
 NOT_AUTHORIZED = 0x87
@@ -52,13 +51,11 @@ def foreign(fleet: Fleet) -> None:
 
 
 def rest(fleet: Fleet) -> None:
-    """The costs are counted without the bystanders, whose messages would end the rest."""
     run = fleet.run
     run.settle()
-    with run.watch():
-        run.swarm.idle(REST_SECONDS)
-    with run.count_costs(Growth.SAME):
-        run.swarm.idle(REST_SECONDS)
+    with run.count_costs(Growth.SAME), run.watch():
+        run.swarm.idle(fleet.rest_seconds)
+    run.figures.notes.append(f"{run.figures.total_cpu_seconds / fleet.rest_seconds:.1%} of a core")
     _check_delivery(fleet)
 
 

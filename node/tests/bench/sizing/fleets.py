@@ -1,5 +1,6 @@
 """The sizes: each function fills new nodes with `run.size` of something, and says how messages reach it."""
 
+import dataclasses
 from dataclasses import dataclass, field
 
 from access_api import put
@@ -13,6 +14,7 @@ FEW = 20
 BATCH = 2_000
 # Topics of a fleet that get messages, at most. It keeps the largest sizes short.
 TOPICS_MAX = 10_000
+RETENTION_ROUND_SECONDS = 10
 Rule = dict[str, str]
 
 
@@ -28,6 +30,11 @@ class Fleet:
     # The rules of the role that all clients have.
     rules: list[Rule] = field(default_factory=lambda: [{"allow": "both", "topic": "#"}])
     large_message_bytes: int = 100_000
+    rest_seconds: int = 2
+
+    def with_long_rest(self) -> "Fleet":
+        """The rest includes a round of retention, in which the hub also checks the members of all shares."""
+        return dataclasses.replace(self, rest_seconds=RETENTION_ROUND_SECONDS)
 
 
 def new_devices(count: int, pattern: str, name: str = "device") -> list[Device]:
@@ -66,7 +73,7 @@ def absent_sessions(run: Run) -> Fleet:
     for first in range(0, run.size, BATCH):
         run.swarm.join(absent[first : first + BATCH])
         run.swarm.leave(absent[first : first + BATCH])
-    return _few_devices(run)
+    return _few_devices(run).with_long_rest()
 
 
 def filters_of_a_session(run: Run) -> Fleet:
@@ -84,11 +91,11 @@ def leading_wildcards(run: Run) -> Fleet:
 
 
 def shares(run: Run) -> Fleet:
-    return _backends(run, "$share/backend/device/{}/down")
+    return _backends(run, "$share/backend/device/{}/down").with_long_rest()
 
 
 def members(run: Run) -> Fleet:
-    return _join(run, new_devices(run.size, "$share/crew/device/+/down"), command_topics(run.size))
+    return _join(run, new_devices(run.size, "$share/crew/device/+/down"), command_topics(run.size)).with_long_rest()
 
 
 def rules(run: Run) -> Fleet:
