@@ -9,7 +9,7 @@ cd "$(dirname "$0")/.."
 # Housekeeping has its true periods here.
 export HOLDFAST_HOUSEKEEPING_SPEED=1
 beside_sim="tooling rust clients without-replicas interop differential"
-all="sim $beside_sim upgrade fuzz"
+all="sim $beside_sim soak upgrade fuzz"
 
 run_step() {
     case $1 in
@@ -41,6 +41,7 @@ run_step() {
         scripts/differential.sh "seed=$seed" --scripts 8000 &&
             scripts/differential.sh "seed=$((seed + 100))" --scripts 2000 --nodes 3
         ;;
+    soak) scripts/clients.sh program node/tests/bench/soak.py --seconds "${SOAK_SECONDS:-360}" ;;
     upgrade) scripts/upgrade-test.sh ;;
     fuzz) scripts/tools.sh fuzz && scripts/fuzz.sh "${FUZZ_SECONDS:-20}" ;;
     esac
@@ -81,7 +82,7 @@ trap 'rm -f "$results"' EXIT
 cargo nextest run --workspace --no-run
 if [ -z "$steps" ]; then
     TEST_LONG_RESULTS=$results scripts/with-background.sh "scripts/test-long.sh $seed sim" "scripts/test-long.sh $seed $beside_sim"
-    steps="upgrade fuzz"
+    steps="soak upgrade fuzz"
 fi
 # shellcheck disable=SC2086 # the steps are words
 run_steps $steps

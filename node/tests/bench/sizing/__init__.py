@@ -1,5 +1,6 @@
 """The parts of the programs sizes.py and soak.py. Each module uses only those below it.
 
+levels, waves                the soak
 crossing, known, firmware    the cases
 events, fleets               what happens, and what exists
 report                       the limits, and the table

@@ -72,15 +72,19 @@ class Client:
     def publish(self, topic: str, payload: bytes, qos: int = 1, retain: bool = False) -> None:
         self.output += mqtt.publish(topic, payload, qos, self._start_request() if qos else None, version=5, retain=retain)
 
-    def leave(self, ends_session: bool = False) -> None:
+    def leave(self, expiry_seconds: int | None) -> None:
         self.is_leaving = True
-        self.output += mqtt.packet(0xE0, b"\0" + mqtt.block(5, b"\x11\0\0\0\0") if ends_session else b"")
+        properties = b"" if expiry_seconds is None else struct.pack(">BI", 0x11, expiry_seconds)
+        self.output += mqtt.packet(0xE0, b"\0" + mqtt.block(5, properties))
 
     def hold_acks(self) -> None:
         self._held_acks = bytearray()
 
     def release_acks(self) -> None:
         self.output += self._held_acks or b""
+        self._held_acks = None
+
+    def drop_held_acks(self) -> None:
         self._held_acks = None
 
     def receive(self, data: bytes) -> None:

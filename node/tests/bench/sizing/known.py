@@ -45,7 +45,7 @@ def _resume_subscribe_leave(run: Run, devices: list[Device]) -> None:
             swarm.wait(lambda batch=batch: all(len(device.received) == 10 for device in batch), "the missed messages")
             swarm.leave(batch)
     swarm.resume(devices)
-    swarm.leave(devices, ends_sessions=True)
+    swarm.leave(devices, expiry_seconds=0)
 
 
 def resume_subscribe_leave(run: Run) -> None:

@@ -77,9 +77,10 @@ class Swarm:
         self.connect(devices)
         self.subscribe(devices)
 
-    def leave(self, devices: list[Device], ends_sessions: bool = False) -> None:
+    def leave(self, devices: list[Device], expiry_seconds: int | None = None) -> None:
+        """Disconnects the devices. `expiry_seconds` replaces the Session Expiry Interval of an hour."""
         for device in devices:
-            self[device].leave(ends_sessions)
+            self[device].leave(expiry_seconds)
         self._wait_for_each(devices, lambda device: device not in self._connections, "the end of the connection")
 
     def cut(self, device: Device) -> None:
@@ -113,9 +114,12 @@ class Swarm:
 
     def publish(self, topics: Iterable[str], size: int = 100, receivers: int = 1, retain: bool = False) -> list[int]:
         serials = [self.start_publish(topic, size, receivers, retain) for topic in topics]
+        self.wait_for_pubacks()
+        return serials
+
+    def wait_for_pubacks(self) -> None:
         publisher = self[self.publisher]
         self.wait(lambda: not publisher.responses_due, "PUBACK")
-        return serials
 
     def wait_for_deliveries(self) -> None:
         self.wait(lambda: not self.ledger.due, "all messages")
