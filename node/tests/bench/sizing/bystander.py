@@ -22,9 +22,10 @@ from .usage import Thread, ThreadClocks, memory_bytes
 
 SAMPLE_SECONDS = 0.004
 SAMPLES_PER_MEMORY_READING = 5
-# The bystanders of a node publish when one of its threads has used this much since their last message. So they cost a fixed
-# share of the work that they watch, however long it takes.
+# The bystanders of a node publish when one of its threads has used this much since their last message, and within so many
+# samples. So they cost a share of the work that they watch, and leave a node at rest alone.
 PROBE_CPU_SECONDS = 0.005
+PROBE_SAMPLES = 25
 RESPONSE_SECONDS = 120
 TOPICS = 64
 
@@ -126,6 +127,8 @@ def _watch(commands: Connection, pids: list[int], probes: list[Probe], clocks: T
         for node in () if is_stopping else busy_nodes:
             _send_requests(probes, node, f"bystander/{sample % TOPICS}")
             probed_at |= {thread: seconds for thread, seconds in now.items() if thread.node == node}
+        if sample % PROBE_SAMPLES == 0:
+            probed_at = now
         select.select([], [], [], SAMPLE_SECONDS)
     return seen
 

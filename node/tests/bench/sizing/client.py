@@ -51,6 +51,8 @@ class Client:
         self.responses_due = 1
         self.has_session = False
         self.payload_bytes = 0
+        # If set, it decodes nothing, and all bytes count as payload.
+        self.only_counts_bytes = False
         self.disconnect_reason: int | None = None
         self.is_leaving = False
         self._held_acks: bytearray | None = None
@@ -88,6 +90,9 @@ class Client:
         self._held_acks = None
 
     def receive(self, data: bytes) -> None:
+        if self.only_counts_bytes:
+            self.payload_bytes += len(data)
+            return
         view = memoryview(self._input + data if self._input else data)
         while view:
             used = self._continue_download(self._download, view) if self._download else self._take_packet(view)

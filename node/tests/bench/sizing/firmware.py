@@ -126,7 +126,7 @@ def whole_fleet(run: Run) -> None:
     before = memory_bytes(run.pids[0])
     with run.count_costs(Growth.EACH), run.watch(), _slow_download(run, devices, 2 * SLOW_SECONDS):
         pass
-    each = (memory_bytes(run.pids[0]) - before) / run.size
+    each = (run.empty_memory_bytes + run.figures.memory_bytes - before) / run.size
     run.figures.notes.append(f"{each / 1024:,.0f} KiB for each device")
     run.require(each <= DEVICE_BYTES_MAX, f"each device added more than {DEVICE_BYTES_MAX // 1024} KiB")
     if not run.figures.misses:

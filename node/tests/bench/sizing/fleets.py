@@ -14,6 +14,7 @@ FEW = 20
 BATCH = 2_000
 # Topics of a fleet that get messages, at most. It keeps the largest sizes short.
 TOPICS_MAX = 10_000
+RETAINED_NAMES = 1_000
 RETENTION_ROUND_SECONDS = 10
 Rule = dict[str, str]
 
@@ -113,9 +114,9 @@ def rules(run: Run) -> Fleet:
     return fleet
 
 
-def store_retained(run: Run, names: int) -> list[int]:
+def store_retained(run: Run, topics_per_site: int) -> list[int]:
     """Stores `run.size` retained topics `site/SITE/NAME`. Returns their serial numbers, site after site."""
-    topics = (f"site/{number // names}/name-{number % names}" for number in range(run.size))
+    topics = (f"site/{number // topics_per_site}/name-{number % RETAINED_NAMES}" for number in range(run.size))
     return run.swarm.publish(topics, receivers=0, retain=True)
 
 

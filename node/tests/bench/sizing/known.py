@@ -8,7 +8,6 @@ from . import events, fleets
 from .case import Case, Growth, Run
 from .client import Device
 
-RETAINED_NAMES = 1_000
 FLOOD_MESSAGES = 40_000
 ROUND_MESSAGES = 300
 ROUND_WINDOW = 10
@@ -69,24 +68,27 @@ def backlog_of_a_gateway(run: Run) -> None:
 
 def retained_by_name(run: Run) -> None:
     """Each client asks for one name at all sites. No prefix narrows that down, so it concerns each retained topic."""
-    serials = fleets.store_retained(run, RETAINED_NAMES)
+    serials = fleets.store_retained(run, topics_per_site=1)
     clients = fleets.new_devices(fleets.FEW, "site/+/name-{}")
     run.swarm.connect(clients)
     for name in range(len(clients)):
-        run.swarm.ledger.expect(serials[name::RETAINED_NAMES])
+        run.swarm.ledger.expect(serials[name :: fleets.RETAINED_NAMES])
     with run.measure(Growth.EACH):
         run.swarm.subscribe(clients)
 
 
-def flood_of_qos0(run: Run) -> None:
-    """One publisher floods `run.size` subscribers. Only two of them read, because Python could not keep up with all."""
+def flood_of_qos0(run: Run, read_rate: int | None = None) -> None:
+    """One publisher floods `run.size` subscribers. Two decode the messages. Python could not keep up with more."""
     swarm = run.swarm
     readers = [Device(f"reader-{number}", is_durable=False) for number in range(2)]
-    others = [Device(f"device-{number}", node=number, is_durable=False, read_rate=0) for number in range(len(readers), run.size)]
+    others = [Device(f"device-{number}", node=number, is_durable=False, read_rate=read_rate) for number in range(2, run.size)]
     swarm.connect(readers + others)
     swarm.subscribe(readers + others, ["flood"], qos=0)
     swarm.subscribe(readers, ["end"])
-    swarm.throttle(others)
+    for device in others:
+        swarm[device].only_counts_bytes = True
+    if read_rate is not None:
+        swarm.throttle(others)
     payloads = [swarm.ledger.new_payload(100)[1] for _ in range(FLOOD_MESSAGES)]
     with run.measure(Growth.EACH, also_connects=True):
         for payload in payloads:
@@ -97,6 +99,8 @@ def flood_of_qos0(run: Run) -> None:
     # QoS 0 may be dropped, but then the case would measure too little.
     least = min(len(reader.received) for reader in readers)
     run.require(least > FLOOD_MESSAGES // 2, f"a fast reader got only {least:,} of {FLOOD_MESSAGES:,} messages")
+    if read_rate is None:
+        run.require(all(swarm[device].payload_bytes for device in others), "a subscriber got nothing")
 
 
 def rounds_of_retained(run: Run) -> None:
@@ -137,7 +141,8 @@ CASES = [
     _case("gateway-backlog", "filters", (30, 300, 3_000), backlog_of_a_gateway),
     _case("retained-by-name", "retained topics", (3_000, 30_000), retained_by_name),
     _case("silent-shares", "shares", (200, 2_000, 20_000), lambda run: events.rest(fleets.shares(run))),
-    _case("members-return", "members", (100, 1_000), lambda run: events.all_return(fleets.members(run), messages=1)),
+    _case("members-return", "members", (300, 3_000), lambda run: events.all_return(fleets.members(run), messages=1)),
     _case("qos0-flood", "subscribers", (100, 1_000), flood_of_qos0),
+    _case("qos0-flood-unread", "subscribers", (100, 1_000), lambda run: flood_of_qos0(run, read_rate=0)),
     _case("retained-rounds", "broken links", (1, 10), rounds_of_retained),
 ]
