@@ -20,6 +20,8 @@ from .usage import memory_bytes, thread_seconds, written_bytes
 QUIET_SHARE = 0.1
 QUIET_INTERVAL_SECONDS = 0.1
 QUIET_INTERVALS_MAX = 15
+# The helpers of the tests report a refused request with an assertion.
+FAILURES = (Incomplete, OSError, AssertionError)
 
 
 class Growth(enum.IntEnum):
@@ -153,13 +155,13 @@ def run_events(case: Case, events: list[str], size: int, node_count: int, wait_s
             try:
                 run.swarm.connect([run.swarm.publisher])
                 prepared = case.prepare(run)
-            except (Incomplete, OSError) as error:
+            except FAILURES as error:
                 return results | {event: _record_failure(Figures(), f"the set-up failed: {error}") for event in remaining}
             for event in remaining:
                 run.figures = results[event] = Figures()
                 try:
                     case.events[event](prepared)
-                except (Incomplete, OSError) as error:
+                except FAILURES as error:
                     _record_failure(run.figures, f"not completed: {error}")
                     break
                 assert run.figures.cpu_seconds, f"{case.group}/{event} has measured nothing"

@@ -46,16 +46,21 @@ def return_behind_others(run: Run) -> None:
     known.return_behind_foreign_messages(run, device_count=100)
 
 
+def return_behind_others_on_disk(run: Run) -> None:
+    """A node has to read each record once to learn whether it is owed, so this concerns each of them."""
+    known.return_behind_foreign_messages(run, device_count=100, growth=Growth.EACH)
+
+
 CONNECTED = (100, 1_000, 10_000)
 STORED = (1_000, 10_000, 100_000)
-# Up to `mqtt.subscriptions_max`, and the most rules of a role. Tables and indexes begin between 10 and 100.
-LISTED = (10, 100, 1_000, 10_000)
+SMALL_CACHES = 'storage.memory = "32MiB"\n'
 
 CASES = [
     # A worker changes how it reads backlogs at 1,024 subscriptions. That is between 1,000 and 10,000 on one node and on three.
     _cross("sessions", "sessions", CONNECTED, fleets.sessions),
     _cross("absent", "absent sessions", STORED, fleets.absent_sessions, without="large"),
-    _cross("filters", "filters of a session", LISTED, fleets.filters_of_a_session),
+    # A session gets a table at 64 filters. The last size is the default of `mqtt.subscriptions_max`.
+    _cross("filters", "filters of a session", (10, 100, 1_000, 10_000), fleets.filters_of_a_session, without="large"),
     _cross("wildcards", "sessions with a wildcard", CONNECTED, fleets.wildcard_sessions, without="large"),
     _cross("leading-wildcards", "filters", STORED, fleets.leading_wildcards, without="large"),
     _cross("shares", "shares", STORED, fleets.shares, without="large"),
@@ -68,8 +73,9 @@ CASES = [
     Case("missed", "missed records", STORED, {"own": return_to_own_backlog}),
     Case("missed", "foreign records", STORED, {"others": return_behind_others}),
     # With these small caches, 1,000 records are still in memory, and most of 100,000 are not.
-    Case("missed", "foreign records", STORED, {"others-uncached": return_behind_others}, config='storage.memory = "32MiB"\n'),
-    _cross("rules", "rules of a role", LISTED, fleets.rules),
+    Case("missed", "foreign records", STORED, {"others-uncached": return_behind_others_on_disk}, config=SMALL_CACHES),
+    # A role gets an index above 32 rules. Its limit of 64 KiB has no room for 10,000.
+    _cross("rules", "rules of a role", (10, 100, 1_000), fleets.rules),
     # The backlogs of a worker get smaller pages from 16 MiB on.
     _cross("slow-readers", "slow readers", (10, 100, 1_000), fleets.slow_readers),
 ]

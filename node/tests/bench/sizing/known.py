@@ -17,7 +17,7 @@ def return_with_wildcards(run: Run) -> None:
     events.all_return(fleets.wildcard_sessions(run), messages=20)
 
 
-def return_behind_foreign_messages(run: Run, device_count: int = 600) -> None:
+def return_behind_foreign_messages(run: Run, device_count: int = 600, growth: Growth = Growth.SAME) -> None:
     """The devices get the same messages at each size. Those lie evenly among `run.size` messages that are not for them."""
     swarm = run.swarm
     devices = fleets.new_devices(device_count, "device/{}/#")
@@ -27,7 +27,7 @@ def return_behind_foreign_messages(run: Run, device_count: int = 600) -> None:
     for first in range(rounds):
         swarm.publish((f"other/{number % 1_000}/up" for number in range(first, run.size, rounds)), receivers=0)
         swarm.publish(fleets.command_topics(device_count))
-    with run.measure(Growth.SAME):
+    with run.measure(growth):
         swarm.resume(devices)
 
 
