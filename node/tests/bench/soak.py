@@ -9,11 +9,11 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from access_api import administer
+from access_api import administer, bearer
 from broker import Broker, call, until
 from http_target import HttpTarget
+from sizing.case import FAILURES
 from sizing.fleets import FEW, new_devices
-from sizing.ledger import Incomplete
 from sizing.levels import Sample, levels_of, take_sample
 from sizing.nodes import raise_file_limit, running_cluster
 from sizing.swarm import Swarm
@@ -30,7 +30,7 @@ retention.node_bytes = "16MiB"
 """
 WAVE_SECONDS = 5
 WAVES_PER_RESTART = 4
-WAIT_SECONDS = 90
+WAIT_SECONDS = 60
 
 
 def restart(nodes: list[Broker], headers: dict[str, str], number: int) -> None:
@@ -55,7 +55,9 @@ def soak(node_count: int, restarts: bool, waves: int) -> list[Sample]:
     samples: list[Sample] = []
     with running_cluster(node_count, CONFIG) as cluster, HttpTarget() as target:
         nodes = cluster.nodes
-        headers = administer(nodes[0])
+        # The operator's key is valid for one start of one node, and a token for all.
+        token = Api(nodes[0], administer(nodes[0]))("POST", "tokens", {"name": "soak", "role": "admin"})
+        headers = bearer(token["token"])
         with contextlib.closing(Swarm(nodes, WAIT_SECONDS)) as swarm:
             absent = new_devices(FEW, "seldom/{}/#", "absent")
             swarm.join(absent)
@@ -93,7 +95,7 @@ def main() -> int:
         start = f"| {count} | {'yes' if restarts else 'no'} |"
         try:
             levels = levels_of(result.result())
-        except Incomplete as error:
+        except FAILURES as error:
             print(f"{start} - | - | - | MISS: not completed: {error} |")
             has_passed = False
             continue

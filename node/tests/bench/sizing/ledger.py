@@ -8,6 +8,8 @@ from collections.abc import Iterable
 
 # The start of each payload: its serial number, and the CRC-32 of the rest.
 HEAD = struct.Struct(">QI")
+# All ledgers share the numbers, because a durable session can get a message of an earlier ledger again.
+SERIALS = itertools.count(1)
 
 
 class Incomplete(Exception):
@@ -20,12 +22,11 @@ class Ledger:
         self.due: dict[int, int] = {}
         # Messages that have arrived, also repeated ones.
         self.deliveries = 0
-        self._serials = itertools.count(1)
         self._random = random.Random(1)
 
     def new_payload(self, size: int) -> tuple[int, bytes]:
         """A serial number and its payload, which cannot be compressed."""
-        serial = next(self._serials)
+        serial = next(SERIALS)
         rest = self._random.randbytes(size - HEAD.size)
         return serial, HEAD.pack(serial, zlib.crc32(rest)) + rest
 

@@ -11,9 +11,10 @@ from .swarm import Swarm
 
 DEVICES = 200
 TOKENS = 2
-# Messages to the subscriber that has one message unacknowledged, and their size.
-STEADY_MESSAGES = 3_000
-STEADY_BYTES = 500
+# Messages to the subscriber that has one message unacknowledged, and their size. With so many, a leak of 90 bytes for each
+# exceeds the tolerance of a short soak.
+STEADY_MESSAGES = 10_000
+STEADY_BYTES = 100
 
 
 class Api:
@@ -31,11 +32,14 @@ class Api:
 
 
 def connect_stuck_subscriber(swarm: Swarm) -> None:
-    """It never acknowledges its first message, as after an exception in its handler, and acknowledges all later ones."""
+    """It never acknowledges one message, as after an exception in its handler, and acknowledges all later ones."""
     stuck = Device("stuck", ["steady/#"])
     swarm.join([stuck])
+    # What is left from before a restart comes first, and is acknowledged.
+    swarm.publish(["steady/resumed"])
+    swarm.wait_for_deliveries()
     swarm[stuck].hold_acks()
-    swarm.publish(["steady/first"])
+    swarm.publish(["steady/unacknowledged"])
     swarm.wait_for_deliveries()
     swarm[stuck].drop_held_acks()
 
