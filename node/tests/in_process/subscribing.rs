@@ -75,6 +75,8 @@ impl Fixture {
             self.opened.hub.turn(&mut out.requests).expect("nothing fails");
             let mut events = Vec::new();
             self.events.take(&mut events);
+            // A dispatcher answers its members like those of any other worker.
+            events.append(&mut out.peers[0]);
             if quiet && events.is_empty() {
                 return;
             }

@@ -34,8 +34,11 @@ def _store_image(run: Run, size: int, chunks: int = 1) -> list[int]:
 
 
 @contextlib.contextmanager
-def _slow_download(run: Run, devices: list[Device], seconds: float) -> Iterator[None]:
-    """Runs a block while the devices download, and then requires that each of them gets bytes in the following seconds."""
+def _slow_download(run: Run, devices: list[Device], seconds: float, *, take_turns: bool = False) -> Iterator[None]:
+    """Runs a block while the devices download, and then requires that each of them gets bytes in the following seconds.
+
+    Devices whose images do not fit the memory together `take_turns`. Then only some have to get bytes.
+    """
     swarm = run.swarm
     clients = [swarm[device] for device in devices]
     swarm.throttle(devices)
@@ -46,7 +49,7 @@ def _slow_download(run: Run, devices: list[Device], seconds: float) -> Iterator[
     before = [client.payload_bytes for client in clients]
     swarm.idle(seconds / 2)
     starved = sum(client.payload_bytes == count for client, count in zip(clients, before, strict=True))
-    run.require(not starved, f"{starved:,} devices got no byte in {seconds / 2:.0f} s")
+    run.require(starved < len(clients) if take_turns else not starved, f"{starved:,} devices got no byte in {seconds / 2:.0f} s")
 
 
 def _finish_download(run: Run, devices: list[Device], message_count: int) -> None:
@@ -63,10 +66,10 @@ def _finish_download(run: Run, devices: list[Device], message_count: int) -> Non
     run.require(not swarm.lost, swarm.describe_losses())
 
 
-def _download_within_limit(run: Run, devices: list[Device], message_count: int) -> None:
+def _download_within_limit(run: Run, devices: list[Device], message_count: int, *, take_turns: bool = False) -> None:
     run.settle()
     with run.count_costs(Growth.EACH), run.watch():
-        with _slow_download(run, devices, SLOW_SECONDS):
+        with _slow_download(run, devices, SLOW_SECONDS, take_turns=take_turns):
             newcomer, reason = attempt(run.nodes[0], "newcomer", durable=True)
             newcomer.close()
             run.require(reason == 0, f"a new durable session was refused with {reason:#x}")
@@ -90,7 +93,7 @@ def different_images(run: Run) -> None:
     for device in devices:
         device.filters = [f"firmware/{device.client_id}"]
         run.swarm.publish(device.filters, 1_000_000, receivers=0, retain=True)
-    _download_within_limit(run, devices, 1)
+    _download_within_limit(run, devices, 1, take_turns=True)
 
 
 def beside_a_camera(run: Run) -> None:

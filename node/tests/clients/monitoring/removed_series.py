@@ -4,8 +4,8 @@ import pytest
 from access_api import attempt, enter, put, store
 from broker import call, until
 from http_target import HttpTarget
-from integration_api import Integration
-from kafka_clients import by_confluent, kafka_cluster, put_view
+from integration_api import Integration, running
+from kafka_clients import LISTENER, by_confluent, put_view
 
 pytestmark = pytest.mark.usefixtures("holdfast_only")
 PATHS = {"integration": "integrations", "rule": "access/topic_rules", "view": "kafka/views", "provider": "access/providers"}
@@ -18,7 +18,7 @@ def labels(node, name):
 
 
 def test_series_end_with_what_they_are_named_after(tmp_path):
-    with kafka_cluster(tmp_path, 1, 1) as [node], HttpTarget() as target:
+    with running(tmp_path, LISTENER) as node, HttpTarget() as target:
         pump = enter(node, "pump")
         for name in ("gone", "kept"):
             put_view(node, name, "t/#")
