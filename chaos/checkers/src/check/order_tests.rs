@@ -216,6 +216,20 @@ fn a_member_that_leaves_excuses_qos_0_and_its_own_qos_2_but_not_qos_1() {
 }
 
 #[test]
+fn an_absent_member_excuses_its_qos_2_at_another_one_only_if_it_has_come_and_gone_again() {
+    let of = |earlier, before, between| {
+        let parts = [sent(7, &[earlier, A2]), before, got(1, &[A2]), between, got(1, &[earlier])];
+        shared_violations(ShareKey::Publisher, &parts)
+    };
+    let twice = || [closed(2), closed(2)].concat();
+    assert_eq!(of(QOS2, closed(2), twice()), 0);
+    assert_eq!(
+        [of(QOS2, closed(2), closed(2)), of(QOS2, vec![], twice()), of(A1, closed(2), twice())],
+        [1; 3]
+    );
+}
+
+#[test]
 fn a_new_dispatcher_keeps_the_order_within_a_topic() {
     let of = |group, later| {
         let led = vec![EventKind::Led { node: 0, group, term: 2, holds: Vec::new() }];

@@ -107,9 +107,14 @@ impl Group<'_> {
         qos(earlier.message) == 2
             && changes.members.iter().any(|(&subscriber, times)| {
                 let got = EventKind::Delivered { subscriber, message: earlier.message, retained: false };
+                // It may also return, and give the message back by leaving again before that is sent.
+                let while_passed = times.iter().filter(|at| (later.at..=earlier.at).contains(*at));
+                let has_come_and_gone = while_passed.count() >= 2;
+                let was_absent = times.iter().any(|at| (earlier.sent_at..later.at).contains(at));
                 self.history.subscribers[usize::from(subscriber)].qos == 2
                     && pair.spans_any(times)
-                    && self.history.events.iter().any(|event| event.kind == got)
+                    && (was_absent && has_come_and_gone
+                        || self.history.events.iter().any(|event| event.kind == got))
             })
     }
 
