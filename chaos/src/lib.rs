@@ -10,7 +10,6 @@ pub mod storm;
 pub mod failover;
 pub mod bench;
 pub mod kill;
-pub mod load;
 mod workload;
 mod report;
 pub mod verdict;
@@ -19,10 +18,12 @@ mod rows;
 pub mod broker;
 mod http;
 mod http_sink;
-pub mod process;
 #[doc(hidden)]
 pub mod children;
 mod wait;
 
 pub use holdfast_chaos_checkers::{check, history};
+pub use holdfast_chaos_load as load;
+#[doc(inline)]
+pub use holdfast_chaos_load::process;
 pub use holdfast_chaos_net::{client, endpoint, proxy, seed, transport, wire};

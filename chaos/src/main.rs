@@ -36,7 +36,7 @@ enum Command {
     Kill(KillArgs),
     /// Compare holdfast with mosquitto over a table of workloads; prints a Markdown table
     Bench(BenchArgs),
-    /// Measure the costs of the same work on clusters of different sizes; prints a Markdown table
+    /// Measure costs and capacity with different numbers of nodes and workers; prints Markdown tables
     Scale(ScaleArgs),
     /// Measure acknowledgements while a node joins, is drained or dies; prints a Markdown table
     Moves(MovesArgs),

@@ -5,11 +5,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
+use holdfast_chaos_load::{Figures, LoadArgs};
 use holdfast_node::admin::{self, ApiArgs, ApiClient};
 use holdfast_node::passwd::{self, Change};
 
 use super::metrics;
-use crate::load::{Figures, LoadArgs};
 use crate::process;
 use crate::wait::wait_until;
 

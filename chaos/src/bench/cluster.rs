@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use holdfast_chaos_load::{self as load, Figures, LoadArgs};
 use holdfast_node::admin::ApiArgs;
 
 use super::metrics::metric;
@@ -12,7 +13,6 @@ use super::table::{Setup, Workload};
 use super::{BenchArgs, TIMEOUT};
 use crate::cluster::{Cluster, ClusterConfig, Node};
 use crate::http;
-use crate::load::{self, Figures, LoadArgs};
 use crate::seed::Seed;
 
 /// Time for which a load runs before it is measured.
@@ -41,15 +41,22 @@ pub(super) fn measure(
 
 /// Starts nodes with default settings below `directory`, and waits until their leaders are balanced.
 pub(super) fn start_balanced(binary: &Path, nodes: u16, directory: Option<PathBuf>) -> io::Result<Cluster> {
-    let config = ClusterConfig { directory, ..ClusterConfig::new(binary.to_owned(), usize::from(nodes)) };
-    let cluster = Cluster::local(&config, &mut Seed::new(1))?;
+    start_configured(&ClusterConfig {
+        directory,
+        ..ClusterConfig::new(binary.to_owned(), usize::from(nodes))
+    })
+}
+
+/// The same with other settings.
+pub(super) fn start_configured(config: &ClusterConfig) -> io::Result<Cluster> {
+    let cluster = Cluster::local(config, &mut Seed::new(1))?;
     cluster.start_all(TIMEOUT)?;
     wait_for_balanced_leaders(&cluster)?;
     Ok(cluster)
 }
 
 /// Lets a load for the first of `nodes` use and measure all of them.
-fn spread_load(load: LoadArgs, nodes: &[Node]) -> LoadArgs {
+pub(super) fn spread_load(load: LoadArgs, nodes: &[Node]) -> LoadArgs {
     let also = nodes.iter().skip(1).map(|node| node.mqtt().address).collect();
     LoadArgs { also, pid: nodes.iter().filter_map(Node::pid).collect(), ..load }
 }

@@ -1,7 +1,8 @@
 //! The workloads of real fleets and real disks: many clients that seldom send, and syncs that take milliseconds.
 
+use holdfast_chaos_load::{LoadArgs, Workload as LoadKind};
+
 use super::table::{Figure, Setup, Workload, higher, lower};
-use crate::load::{LoadArgs, Workload as LoadKind};
 
 const FLEET: &[Figure] = &[
     higher("messages_per_second", "messages/s"),

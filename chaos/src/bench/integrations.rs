@@ -5,6 +5,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
+use holdfast_chaos_load::{self as load, Figures, LoadArgs};
 use holdfast_node::admin::{ApiClient, IntegrationCommand};
 use serde_json::{Value, json};
 
@@ -13,7 +14,6 @@ use super::{BenchArgs, TIMEOUT};
 use crate::broker::{Broker, Instance, Launcher};
 use crate::http;
 use crate::http_sink::HttpSink;
-use crate::load::{self, Figures, LoadArgs};
 use crate::wait::wait_until;
 
 /// Name of the measured integration, and of its Kafka topic.

@@ -2,6 +2,8 @@
 //!
 //! The clusters of all trials run at the same time and get their loads in turns, because the speed of a shared machine changes within a minute.
 
+use holdfast_chaos_load::LoadArgs;
+
 use std::io;
 use std::time::{Duration, Instant};
 
@@ -9,7 +11,6 @@ use super::cluster::{WARMUP, during_load, pairs_load};
 use super::median_of;
 use super::metrics::total;
 use crate::cluster::{Cluster, Node};
-use crate::load::LoadArgs;
 use crate::process;
 
 /// Messages per second of the load. The machine is never its limit.

@@ -10,11 +10,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use holdfast_chaos_load::{Figures, LoadArgs};
 use serde_json::{Map, Value};
 
 use crate::broker::{self, Instance, find_holdfast};
 use crate::endpoint::ClientArgs;
-use crate::load::{Figures, LoadArgs};
 pub use access::memory;
 pub use links::LinksArgs;
 pub use moves::MovesArgs;
@@ -24,6 +24,8 @@ use table::{Better, Setup, TABLE, Workload};
 mod links;
 mod moves;
 mod scale;
+mod capacity;
+mod plot;
 mod message_costs;
 mod fleet_table;
 mod topics_table;

@@ -7,15 +7,16 @@ use std::iter;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use clap::Args;
+use clap::{Args, ValueEnum};
+use holdfast_chaos_load::{DurableClients, LoadArgs, store_backlog};
 
+use super::capacity::{Capacity, Load};
 use super::cluster::{pairs_load, start_balanced, wait_for_balanced_leaders};
 use super::message_costs::{self, MessageCosts, RATE, Trial};
 use super::metrics::updated_total;
 use super::{TIMEOUT, number};
 use crate::broker::find_holdfast;
 use crate::cluster::{Cluster, Node};
-use crate::load::{DurableClients, LoadArgs, store_backlog};
 use crate::process;
 use crate::wait::wait_for;
 
@@ -54,18 +55,67 @@ pub struct ScaleArgs {
     /// Parent of the data directories, which are removed after each run
     #[arg(long)]
     pub dir: Option<PathBuf>,
+    /// Run only one of the two parts
+    #[arg(long, value_enum)]
+    #[doc(hidden)]
+    pub only: Option<Part>,
+    /// Capacity: numbers of workers on one node; there may be more than cores
+    #[arg(long, value_delimiter = ',', default_value = "2,8,32", value_parser = clap::value_parser!(u16).range(1..=64))]
+    #[doc(hidden)]
+    pub workers: Vec<u16>,
+    /// Capacity: the loads
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "pairs,share,broadcast,resumes")]
+    #[doc(hidden)]
+    pub loads: Vec<Load>,
+    /// Capacity: write capacity-cores.svg and capacity-nodes.svg into this directory
+    #[arg(long, value_name = "DIR")]
+    #[doc(hidden)]
+    pub plots: Option<PathBuf>,
+}
+
+/// A part of the report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Part {
+    /// Disk, memory and CPU time of the same work
+    Costs,
+    /// CPU time of each kind of thread at full load, and the capacity that follows
+    Capacity,
 }
 
 /// Label and value of each figure.
 type Rows = Vec<(String, f64)>;
 
 impl ScaleArgs {
-    /// Measures each size and returns a Markdown table. Its ratio is the last size to the first.
+    /// Measures each size and returns Markdown tables. The ratio of a cost is the last size to the first.
     ///
     /// # Errors
     /// [`io::Error`] if a cluster does not start, a load fails, or a session is lost. The caller prints it and exits with 1.
     pub fn run(&self) -> io::Result<String> {
         process::raise_open_files();
+        let mut parts = Vec::new();
+        if self.only != Some(Part::Capacity) {
+            parts.push(self.costs()?);
+        }
+        if self.only != Some(Part::Costs) {
+            parts.push(self.capacity()?);
+        }
+        Ok(parts.join("\n"))
+    }
+
+    fn capacity(&self) -> io::Result<String> {
+        let capacity = Capacity {
+            binary: find_holdfast(self.holdfast.as_deref())?,
+            directory: self.dir.clone(),
+            loads: &self.loads,
+            workers: &self.workers,
+            nodes: &self.nodes,
+            duration: Duration::from_secs(if self.quick { self.duration.min(2) } else { self.duration }),
+            sessions: self.count(self.sessions as usize),
+        };
+        capacity.run(self.plots.as_deref())
+    }
+
+    fn costs(&self) -> io::Result<String> {
         let (mut columns, comparison) = self.message_costs()?;
         for (nodes, rows) in self.nodes.iter().zip(&mut columns) {
             rows.extend(self.measure_alone(*nodes)?);

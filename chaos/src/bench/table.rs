@@ -1,6 +1,7 @@
 //! Table of the compared workloads and of the figures shown for each.
 
-use crate::load::{LoadArgs, Workload as LoadKind};
+use holdfast_chaos_load::{LoadArgs, Workload as LoadKind};
+
 use crate::transport::Transport;
 
 /// A workload; one row of the report for each of its figures.
@@ -59,7 +60,7 @@ impl Setup {
 }
 
 pub(super) struct Figure {
-    /// Name of the figure in [`crate::load::Figures`].
+    /// Name of the figure in [`holdfast_chaos_load::Figures`].
     pub(super) key: &'static str,
     pub(super) label: &'static str,
     pub(super) better: Better,

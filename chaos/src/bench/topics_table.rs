@@ -1,7 +1,8 @@
 //! Workloads whose publishers use many topics in turn, so that the broker has to keep their order across partitions.
 
+use holdfast_chaos_load::{LoadArgs, Workload as LoadKind};
+
 use super::table::{BACKLOG, STEADY, STEADY_ON_DISK, Setup, Workload, windowed};
-use crate::load::{LoadArgs, Workload as LoadKind};
 
 /// Topics of each publisher.
 const TOPICS: u32 = 64;

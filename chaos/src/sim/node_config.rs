@@ -82,6 +82,7 @@ fn draw_worker_settings(seed: &mut Seed, fault: Option<Fault>) -> Settings {
         outstanding_bytes_max: [4_096, 1 << 20][seed.below(2) as usize],
         tail_bytes_max: 32 << 20,
         share_window: [1, 4, 64][seed.below(3) as usize],
+        share_window_max: 16,
         shared_strategies: Default::default(),
         listeners: Vec::new(),
         close_refused_3x: false,

@@ -93,7 +93,7 @@ pub struct Range<'a> {
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GarbageCollection {
-    /// Bytes of the entries that are not deleted.
+    /// Bytes of the entries that are not deleted, before compression.
     pub live_bytes: u64,
     /// Bytes by which rewritten blob files and state may enlarge the store for a moment.
     pub growth_bytes_max: u64,

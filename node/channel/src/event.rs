@@ -12,10 +12,13 @@ use holdfast_node_state::session::op::ShareWindow;
 use holdfast_node_state::session::record::Owner;
 use holdfast_node_state::session::{Attached, Outcome};
 
+use crate::arrivals::{Arrivals, SelectedRecords};
+use crate::byte_count::Charge;
 use crate::history::{HistoryPage, HistoryQuery, Watch};
 use crate::query::status::SlowConsumerSearch;
 use crate::query::subscription::SubscriptionRequest;
 use crate::retained_hit::RetainedHit;
+use crate::share_runs::{AssignRun, ShareDoneRun};
 use crate::sockets::Permit;
 use crate::sys_topics::Value;
 use crate::{
@@ -53,6 +56,9 @@ pub enum Event {
     Entry(Partition, Arc<Entry>),
     /// The next records of a partition that match the interest of this node.
     Selected(Arc<SelectedRecords>),
+    /// Several of those two kinds. The hub sends only this one.
+    #[doc(hidden)]
+    Arrivals(Arc<Arrivals>),
     /// The worker receives the feeds of the partitions from now on. Contains the next offset of each.
     FeedStarted(Arc<[u64]>),
     /// The oldest `count` outstanding records of the worker in a partition were committed or refused.
@@ -215,6 +221,12 @@ pub enum Event {
     ShareWindowCommitted(u64),
     /// A message of a shared subscription for a connection of this worker.
     Assign(Box<Assign>),
+    /// Several such messages.
+    #[doc(hidden)]
+    AssignRun(Box<AssignRun>),
+    /// A member has acknowledged several messages.
+    #[doc(hidden)]
+    ShareDoneRun(Box<ShareDoneRun>),
     /// A member has finished a message of a shared subscription.
     ShareMessageDone {
         /// `$share/name/filter`.
@@ -282,21 +294,6 @@ pub enum Event {
     Stop,
 }
 
-/// The records in a range of offsets that match the interest of this node.
-#[derive(Debug)]
-pub struct SelectedRecords {
-    /// The partition.
-    pub partition: Partition,
-    /// Whether the feed begins here. Otherwise offsets between the last range and this one have to be read from the log.
-    pub is_first: bool,
-    /// First offset of the range.
-    pub from: u64,
-    /// First offset after the range.
-    pub through: u64,
-    /// The records, in the order of their offsets.
-    pub entries: Vec<Arc<Entry>>,
-}
-
 /// A page of the retained messages for a subscription.
 #[derive(Debug)]
 pub struct RetainedPage {
@@ -308,6 +305,9 @@ pub struct RetainedPage {
     pub hits: Vec<RetainedHit>,
     /// Position of the next page; `None`: this is the last one.
     pub next: Option<RetainedPosition>,
+    /// Counts a large message until the worker has sent it or set it aside.
+    #[doc(hidden)]
+    pub charge: Option<Arc<Charge>>,
 }
 
 /// Request of a worker to read entries of the log.

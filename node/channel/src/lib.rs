@@ -2,11 +2,14 @@
 
 mod log_access;
 mod event;
+pub mod arrivals;
 mod feed;
 mod access;
 mod request;
 mod fetch;
 mod share;
+pub mod share_runs;
+mod assign;
 mod gather;
 mod tally;
 mod secret_check;
@@ -26,6 +29,7 @@ pub mod cleaning;
 pub mod shared_payloads;
 pub mod byte_count;
 pub mod publish_load;
+pub mod delays;
 pub mod liveness;
 pub mod memory_pressure;
 pub mod retained_usage;
@@ -43,9 +47,10 @@ pub mod reconnects;
 pub mod sockets;
 
 pub use access::{AccessChanged, CountClosed};
+pub use arrivals::SelectedRecords;
+pub use assign::{Assign, AssignedMessage};
 pub use event::{
     Accepted, Event, Qos0Pause, ReadAnswer, ReadRequest, ReplayPage, ReplayRequest, RetainedPage,
-    SelectedRecords,
 };
 pub use feed::{FeedEvent, FeedMessage, FeedRequest, OpenedFeed};
 pub use fetch::{Fetch, FetchEvent, FetchId, FetchKind, FetchRequest};
@@ -61,9 +66,8 @@ pub use retained_hit::{IndexHit, RecordLocation, RetainedHit};
 pub use secret_check::{Secret, SecretCheck, SecretResult, TokenCheck};
 pub use service_call::{ServiceCall, ServiceQuestion};
 pub use share::{
-    Assign, AssignedMessage, Departure, MembersRequest, MessageOutcome, ShareAssign, ShareDoneRecorded,
-    ShareHeld, ShareJoined, ShareMember, ShareMemberGone, ShareMessage, ShareMessageDone, ShareMessageKind,
-    ShareReset,
+    Departure, MembersRequest, MessageOutcome, ShareAssign, ShareDoneRecorded, ShareHeld, ShareJoined,
+    ShareMember, ShareMemberGone, ShareMessage, ShareMessageDone, ShareMessageKind, ShareReset,
 };
 pub use tally::{CountSubscribers, Tally};
 

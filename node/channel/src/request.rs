@@ -9,6 +9,7 @@ use holdfast_node_access::FileAccess;
 use holdfast_node_base::message::PackedRecords;
 use holdfast_node_base::message::{Path, PathMasks, PathPoint};
 use holdfast_node_base::routing::{Cover, Partition};
+use holdfast_node_sieve::TopicHashes;
 use holdfast_node_state::session::op::Detach;
 use holdfast_node_state::session::op::{Attach, Kind, ShareWindow};
 use holdfast_node_state::session::record::{Owner, Positions, Window};
@@ -302,7 +303,7 @@ pub struct RetainedScan {
     pub includes_replaced: bool,
     /// Whether the page is for a replay that waits behind others. Then it is small, and ends before a large message.
     pub is_prefetch: bool,
-    /// Bytes of messages after which the page ends. The hub has a limit of its own.
+    /// Bytes of messages after which the page ends.
     #[doc(hidden)]
     pub bytes_max: usize,
 }
@@ -310,6 +311,9 @@ pub struct RetainedScan {
 impl RetainedScan {
     /// The highest [`RetainedScan::hits_max`].
     pub const HITS_MAX: usize = 1_024;
+    /// The highest [`RetainedScan::bytes_max`].
+    #[doc(hidden)]
+    pub const BYTES_MAX: usize = 256 << 10;
 }
 
 /// Position in a scan of retained messages: partitions in order, topics in byte order within each.
@@ -385,6 +389,9 @@ pub struct Qos0Batch {
     /// What orders them behind the earlier messages of their connections.
     #[doc(hidden)]
     pub order: BatchOrder,
+    /// The hashes of their topics, which the workers share.
+    #[doc(hidden)]
+    pub hashes: Arc<TopicHashes>,
 }
 
 /// The dependencies of a [`Qos0Batch`].

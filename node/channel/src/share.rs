@@ -16,20 +16,16 @@
 //! term are ignored. Between two nodes, messages arrive in order or are lost with the connection. Then the dispatcher
 //! removes the members of the other node, and requests them again.
 
-use std::sync::Arc;
-
-use holdfast_log::{Entry, GroupId};
 use holdfast_node_base::message::Excerpt;
-use holdfast_node_base::routing::Partition;
 use holdfast_node_state::session::record::{Owner, Position};
 
-use crate::ConnectionKey;
+use crate::share_runs::{ShareAssignRun, ShareDoneRun};
 
 /// A message about a shared subscription.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ShareMessage {
     /// Content. `None`: a kind of a later version, which is ignored.
-    #[prost(oneof = "ShareMessageKind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
+    #[prost(oneof = "ShareMessageKind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     pub kind: Option<ShareMessageKind>,
 }
 
@@ -63,6 +59,14 @@ pub enum ShareMessageKind {
     /// To the dispatcher: an operator lets it continue elsewhere.
     #[prost(message, tag = "9")]
     Reset(ShareReset),
+    /// To a member: several messages. From feature level 16.
+    #[prost(message, tag = "10")]
+    #[doc(hidden)]
+    AssignRun(ShareAssignRun),
+    /// To the dispatcher: a member has acknowledged several messages. From feature level 16.
+    #[prost(message, tag = "11")]
+    #[doc(hidden)]
+    DoneRun(ShareDoneRun),
 }
 
 /// Where a shared subscription continues.
@@ -135,6 +139,10 @@ pub struct ShareMember {
     #[prost(uint32, tag = "13")]
     #[doc(hidden)]
     pub mount_bytes: u32,
+    /// The number up to which `capacity` grows while it acknowledges quickly. At or below `capacity` that is fixed.
+    #[prost(uint32, tag = "14")]
+    #[doc(hidden)]
+    pub capacity_max: u32,
 }
 
 /// An unfinished message of a member.
@@ -342,49 +350,4 @@ pub struct ShareDoneRecorded {
     #[doc(hidden)]
     #[prost(fixed64, optional, tag = "4")]
     pub share_hash: Option<u64>,
-}
-
-/// A message of a shared subscription for one member, in its worker.
-#[derive(Debug)]
-pub struct Assign {
-    /// The member's connection.
-    pub connection: ConnectionKey,
-    /// `$share/name/filter`.
-    pub share: Arc<str>,
-    /// Its session group.
-    pub group: GroupId,
-    /// Term of the dispatcher.
-    pub term: u64,
-    /// Subscription options byte of the member.
-    pub options: u32,
-    /// Subscription Identifier, 0: none.
-    pub id: u32,
-    /// The message.
-    pub body: AssignedMessage,
-    /// Whether the member has to keep the order of the assignments across partitions and QoS.
-    #[doc(hidden)]
-    pub is_keyed: bool,
-}
-
-/// Location of an assigned message.
-#[derive(Debug)]
-pub enum AssignedMessage {
-    /// In the log.
-    Log {
-        /// Partition.
-        partition: Partition,
-        /// Offset.
-        offset: u64,
-        /// Entry that contains it; `None` until it is read.
-        entry: Option<Arc<Entry>>,
-        /// Whether the log reader was asked for the entry.
-        reading: bool,
-    },
-    /// A QoS 0 message that is not in the log.
-    Qos0 {
-        /// The record.
-        record: Vec<u8>,
-        /// Group time of its arrival, ms.
-        stamp: u64,
-    },
 }

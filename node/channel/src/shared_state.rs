@@ -20,6 +20,7 @@ use crate::byte_count::ByteCount;
 use crate::capture::Captures;
 use crate::cleaning::CleanedLog;
 use crate::client_log::ClientLog;
+use crate::delays::Delays;
 use crate::demand::SharedDemand;
 use crate::liveness::Liveness;
 use crate::memory_pressure::MemoryPressure;
@@ -194,6 +195,12 @@ pub struct SharedState {
     /// Messages that wait for room among them.
     #[doc(hidden)]
     pub outputs_waiting: ByteCount,
+    /// The waits for room in either budget.
+    #[doc(hidden)]
+    pub output_delays: Delays,
+    /// The waits of messages that the workers have got and not delivered.
+    #[doc(hidden)]
+    pub delivery_delays: Delays,
     /// Unsettled publishes of the workers.
     #[doc(hidden)]
     pub publish_load: PublishLoad,
@@ -266,6 +273,8 @@ impl SharedState {
             payloads: SharedPayloads::default(),
             outputs: ByteCount::default(),
             outputs_waiting: ByteCount::default(),
+            output_delays: Delays::new(workers),
+            delivery_delays: Delays::new(workers),
             publish_load: PublishLoad::new(workers),
         }
     }

@@ -378,6 +378,9 @@ pub struct Mqtt {
     pub inflight_default: u16,
     /// Maximum number of unfinished messages of one shared subscription at one member.
     pub shared_inflight_max: u16,
+    /// Whether that is given. If not, the window of a quick member grows beyond it.
+    #[doc(hidden)]
+    pub is_shared_inflight_max_set: bool,
     /// Whether the subscriptions at QoS 0 of a durable session get the messages that were published while it was offline.
     pub queue_qos0_subscriptions: bool,
     /// Maximum length of a client id, in bytes.

@@ -76,6 +76,9 @@ pub struct Settings {
     pub tail_bytes_max: u64,
     /// Messages of a shared subscription that one member may have at a time.
     pub share_window: u32,
+    /// The number up to which that grows for a quick member; 0: it is fixed.
+    #[doc(hidden)]
+    pub share_window_max: u32,
     /// Names of the listeners, by their numbers.
     pub listeners: Vec<String>,
     /// Whether a client before MQTT 5.0 is disconnected when it publishes to a topic that it may not.
@@ -132,6 +135,7 @@ impl Default for Settings {
             outstanding_bytes_max: 1 << 20,
             tail_bytes_max: 32 << 20,
             share_window: 64,
+            share_window_max: 0,
             listeners: Vec::new(),
             close_refused_3x: false,
             events: EventKinds::default(),

@@ -28,10 +28,6 @@ pub(crate) async fn run(driver: Rc<Driver>) {
         channels.inbox.take(&mut batch);
         begin_turn(&driver);
         for event in batch.drain(..) {
-            // The mailbox bounds the bytes of QoS 0, but not its work, which grows with the receivers.
-            if matches!(event, Event::Qos0(_)) {
-                yield_if_due(&driver, &mut slice_end).await;
-            }
             match event {
                 Event::Accepted(accepted) => driver.accept(accepted),
                 Event::DrainInput { connection, by } => driver.drain_input(connection, by),

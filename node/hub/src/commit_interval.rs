@@ -68,6 +68,11 @@ impl CommitInterval {
         self.held.is_empty()
     }
 
+    /// The time at which the held publishes have to be proposed. `None`: there are none.
+    pub(crate) fn due_at(&self) -> Option<Duration> {
+        (!self.is_empty()).then_some(self.ends_at)
+    }
+
     /// The rest of the current interval.
     pub(crate) fn left(&self, now: Duration) -> Duration {
         self.ends_at.saturating_sub(now)

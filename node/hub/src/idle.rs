@@ -24,7 +24,7 @@ impl IdleTimer {
     pub(crate) fn wait(&mut self, hub: &mut Hub, requests: &mut Vec<Request>) {
         let now = hub.clock.monotonic();
         let timeout = hub.timeout();
-        if now >= self.active_at + IDLE_AFTER && timeout == TICK && may_sleep(hub) {
+        if now >= self.active_at + IDLE_AFTER && hub.agenda.has_only_tick() && may_sleep(hub) {
             sleep(hub, now, requests);
         } else {
             hub.workers.wait(now, timeout, requests);

@@ -236,6 +236,7 @@ pub fn open(config: HubConfig) -> Result<OpenedHub, OpenError> {
         kafka: KafkaRelay::default(),
         fetches: Fetches::new(config.seed),
         retained_reads: RetainedReads::default(),
+        agenda: Default::default(),
         retained_scans: Default::default(),
         releases: Default::default(),
         integrations: Integrations::default(),

@@ -41,6 +41,7 @@ impl Hub {
     /// Handles the requests of a turn, and the publishes that are due.
     pub(crate) fn handle_requests(&mut self, requests: &mut Vec<Request>) -> Result<(), HubError> {
         for request in requests.drain(..) {
+            self.agenda.note_request(&request);
             for batch in
                 self.workers.interval.release_before(&mut self.lockstep, &request, || self.clock.monotonic())
             {
@@ -257,6 +258,7 @@ impl Hub {
     pub(crate) fn receive_from_peers(&mut self) -> Result<(), HubError> {
         let mut incoming = self.peers.receive(self.clock.monotonic());
         for one in incoming.drain(..) {
+            self.agenda.note_incoming(&one);
             match one {
                 Incoming::Frame { from, frame } => self.receive_frame(from, frame)?,
                 Incoming::Up { node, .. } => self.peer_connected(node),
@@ -342,6 +344,7 @@ impl Hub {
             Frame::App(bytes) => match peer_message::decode(bytes) {
                 Ok(AppFrame::Message(message)) => self.receive_peer_message(from, message),
                 Ok(AppFrame::Bulk(bulk)) => {
+                    self.agenda.note_control_input();
                     self.peers.traffic.raft(bulk.kind(), Direction::In, bulk.encoded_len());
                     self.groups.engine.step_bulk(bulk)?;
                 }
@@ -371,6 +374,7 @@ impl Hub {
     }
 
     fn receive_peer_message(&mut self, from: NodeId, message: PeerMessageKind) {
+        self.agenda.note_peer_message(&message);
         match message {
             PeerMessageKind::NodeStatus(status) => self.receive_status(from, *status),
             PeerMessageKind::NodeHeartbeat(heartbeat) => {
@@ -472,6 +476,7 @@ impl Hub {
     }
 
     fn receive_share_message(&mut self, from: NodeId, message: ShareMessageKind) {
+        self.agenda.note_share_message(&message);
         match message {
             ShareMessageKind::RequestMembers(request) => {
                 self.shares.request_members(from, request, &self.groups)
@@ -480,12 +485,16 @@ impl Hub {
             | ShareMessageKind::Member(_)
             | ShareMessageKind::Reset(_)
             | ShareMessageKind::Gone(_)
-            | ShareMessageKind::Done(_) => {
+            | ShareMessageKind::Done(_)
+            | ShareMessageKind::DoneRun(_) => {
                 if let Some(serving) = &mut self.serving {
                     serving.dispatchers.receive(from, message, &self.groups, &mut self.workers);
                 }
             }
-            ShareMessageKind::Joined(_) | ShareMessageKind::Assign(_) | ShareMessageKind::DoneRecorded(_) => {
+            ShareMessageKind::Joined(_)
+            | ShareMessageKind::Assign(_)
+            | ShareMessageKind::AssignRun(_)
+            | ShareMessageKind::DoneRecorded(_) => {
                 if let Some((owner, event)) = member_event(message, self.groups.route)
                     && self.is_of_this_boot(owner)
                     && self.workers.numbers().contains(&owner.worker)

@@ -1,5 +1,6 @@
 //! Queues between the hub and the workers: the requests of the workers, and the events of the current turn for them.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,6 +8,7 @@ use std::time::Duration;
 use holdfast_log::Entry;
 use holdfast_node_base::message::{Path, PathPoint};
 use holdfast_node_base::routing::{Partition, dispatcher};
+use holdfast_node_channel::arrivals::{Arrivals, Piece};
 use holdfast_node_channel::history::Watch;
 use holdfast_node_channel::{
     CountSubscribers, Event, Mailbox, Refused, ReplyTo, Request, SelectedRecords, Tally,
@@ -19,6 +21,8 @@ use crate::commit_interval::CommitInterval;
 
 /// Requests that one turn handles. Each changed filter counts as one.
 const TURN_REQUESTS_MAX: usize = 2_048;
+/// Records after which a list of arrivals ends. A worker delivers one without a break.
+const ARRIVALS_RECORDS: usize = 1_024;
 
 /// All queues of one hub.
 #[derive(Debug)]
@@ -28,6 +32,10 @@ pub(crate) struct WorkerQueues {
     queues: Vec<WorkerQueue>,
     /// Requests that earlier turns have left, as they were taken from the inbox.
     backlog: VecDeque<std::vec::IntoIter<Request>>,
+    /// The stored records since the last other event. All workers that get the feeds will share them.
+    arrivals: Arrivals,
+    /// Whether [`WorkerQueues::wake_hub`] was called.
+    is_woken: Cell<bool>,
     /// The Kafka thread, which has the number after the last worker.
     pub(crate) kafka: Option<Arc<Mailbox<Event>>>,
 }
@@ -55,6 +63,8 @@ impl WorkerQueues {
             inbox,
             interval: CommitInterval::default(),
             backlog: VecDeque::new(),
+            arrivals: Arrivals::default(),
+            is_woken: Cell::new(false),
             kafka: None,
             queues: workers.into_iter().map(WorkerQueue::new).collect(),
         }
@@ -67,7 +77,13 @@ impl WorkerQueues {
 
     /// Lets the next turn of the hub begin at once.
     pub(crate) fn wake_hub(&self) {
+        self.is_woken.set(true);
         self.inbox.wake_reader();
+    }
+
+    /// Whether a part of the hub has asked for this turn.
+    pub(crate) fn take_wake_up(&self) -> bool {
+        self.is_woken.take()
     }
 
     /// Waits for requests, for at most `timeout`. During a commit interval, those that can wait for its end do so.
@@ -122,6 +138,7 @@ impl WorkerQueues {
 
     /// Queues an event for a worker.
     pub(crate) fn send(&mut self, worker: u32, event: Event) {
+        self.send_arrivals();
         match self.queues.get_mut(worker as usize) {
             Some(queue) => queue.events.push(event),
             None => self.send_to_kafka(event),
@@ -137,6 +154,7 @@ impl WorkerQueues {
 
     /// Queues an event for every worker.
     pub(crate) fn send_to_all(&mut self, event: impl Fn() -> Event) {
+        self.send_arrivals();
         for queue in &mut self.queues {
             queue.events.push(event());
         }
@@ -150,21 +168,35 @@ impl WorkerQueues {
 
     /// Queues a committed entry for the workers that get all of them.
     pub(crate) fn send_entry(&mut self, partition: Partition, entry: &Arc<Entry>) {
-        for queue in self.queues.iter_mut().filter(|queue| queue.receives_entries) {
-            queue.events.push(Event::Entry(partition, Arc::clone(entry)));
-        }
+        self.add_piece(Piece::Entry(partition, Arc::clone(entry)));
     }
 
     /// Queues records of a feed for the workers that get the feeds.
     pub(crate) fn send_selected(&mut self, records: SelectedRecords) {
-        let records = Arc::new(records);
+        self.add_piece(Piece::Selected(Arc::new(records)));
+    }
+
+    fn add_piece(&mut self, piece: Piece) {
+        self.arrivals.push(piece);
+        if self.arrivals.record_count() >= ARRIVALS_RECORDS {
+            self.send_arrivals();
+        }
+    }
+
+    /// Queues the stored records so far. No other event may pass them.
+    fn send_arrivals(&mut self) {
+        if self.arrivals.pieces().is_empty() {
+            return;
+        }
+        let arrivals = Arc::new(std::mem::take(&mut self.arrivals));
         for queue in self.queues.iter_mut().filter(|queue| queue.receives_entries) {
-            queue.events.push(Event::Selected(Arc::clone(&records)));
+            queue.events.push(Event::Arrivals(Arc::clone(&arrivals)));
         }
     }
 
     /// Queues points of paths for the workers that get the feeds.
     pub(crate) fn send_reached(&mut self, points: &Arc<[(Path, PathPoint)]>) {
+        self.send_arrivals();
         for queue in self.queues.iter_mut().filter(|queue| queue.receives_entries) {
             queue.events.push(Event::PathsReached(Arc::clone(points)));
         }
@@ -177,6 +209,7 @@ impl WorkerQueues {
 
     /// Begins to send the feeds to a worker. `next` are the next offsets of the partitions.
     pub(crate) fn start_entries(&mut self, worker: u32, next: impl IntoIterator<Item = u64>) {
+        self.send_arrivals();
         let queue = &mut self.queues[worker as usize];
         if !queue.receives_entries {
             queue.receives_entries = true;
@@ -211,6 +244,7 @@ impl WorkerQueues {
     /// Informs the workers of the boot epoch that they serve under. `None`: the node does not serve, and they close
     /// their connections.
     pub(crate) fn boot_changed(&mut self, boot: Option<u64>) {
+        self.send_arrivals();
         self.send_to_kafka(Event::Boot(boot.unwrap_or(0)));
         for queue in &mut self.queues {
             queue.settled.retain(|event| matches!(event, Event::Qos0Routed(_)));
@@ -222,6 +256,7 @@ impl WorkerQueues {
 
     /// Sends the events of this turn, and wakes each worker at most once.
     pub(crate) fn flush(&mut self) {
+        self.send_arrivals();
         let were_empty: SmallVec<[bool; 64]> =
             self.queues.iter_mut().map(|queue| queue.mailbox.append(&mut queue.events)).collect();
         for (queue, was_empty) in self.queues.iter_mut().zip(were_empty) {

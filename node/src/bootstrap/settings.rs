@@ -5,6 +5,8 @@ use holdfast_node_config::{Config, Fsync, HTTP_LISTENER};
 use holdfast_node_hub::{PlacementSettings, StorageLimits};
 use holdfast_node_worker::worker::Settings;
 
+/// Messages up to which the window of a quick member grows, unless `mqtt.shared_inflight_max` is set.
+const SHARE_WINDOW_MAX: u32 = 1_024;
 /// Chunks that `cluster.move_rate` allows in a second, at least. With larger chunks a receiver would give up waiting for them.
 const CHUNKS_PER_SECOND_MIN: u64 = 16;
 /// Bytes of a chunk. The hub installs one without a pause, and it may have 5,000 rows.
@@ -59,6 +61,7 @@ pub(super) fn settings(config: &Config) -> Settings {
         outstanding_bytes_max: outstanding_bytes_max(config),
         tail_bytes_max: config.storage.memory.worker_tail as u64,
         share_window: u32::from(mqtt.shared_inflight_max),
+        share_window_max: if mqtt.is_shared_inflight_max_set { 0 } else { SHARE_WINDOW_MAX },
         listeners: listeners.chain([HTTP_LISTENER.to_owned()]).collect(),
         close_refused_3x: config.access.close_refused_3x,
         events: config.events,

@@ -5,7 +5,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use crate::filter_key::{FilterKey, Shape};
+use holdfast_node_sieve::{FilterKey, Shape};
+
 use crate::origin::{Candidate, records_from};
 use crate::tail::Tail;
 

@@ -10,8 +10,7 @@ mod tails;
 mod index;
 mod tail;
 pub mod origin;
-mod filter_key;
 
-pub use filter_key::FilterKey;
+pub use holdfast_node_sieve::FilterKey;
 pub use search::TailSearch;
 pub use tails::{TailRead, Tails};

@@ -83,6 +83,14 @@ pub struct Candidate {
     pub(crate) rest_bytes: Option<u32>,
 }
 
+impl Candidate {
+    /// The record at an offset, which has so many bytes with the later ones of its entry.
+    #[inline]
+    pub fn at(offset: u64, rest_bytes: u32) -> Self {
+        Self { offset, rest_bytes: Some(rest_bytes) }
+    }
+}
+
 impl<'a> OffsetRecords<'a> {
     /// The offset of the next record. After a skip it may lie behind the entry.
     #[inline]
@@ -91,6 +99,7 @@ impl<'a> OffsetRecords<'a> {
     }
 
     /// Goes on at a later place. `entry` is the one of these records.
+    #[inline]
     pub fn skip_to(&mut self, entry: &'a Entry, candidate: Candidate) {
         let Candidate { offset, rest_bytes } = candidate;
         if offset <= self.offset {

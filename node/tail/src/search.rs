@@ -4,7 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::filter_key::FilterKey;
+use holdfast_node_sieve::FilterKey;
+
 use crate::index::Found;
 use crate::origin::Candidate;
 use crate::tails::Tails;

@@ -1,13 +1,16 @@
 //! The entries of all partitions, within one limit of bytes.
 
 use std::cell::{Cell, RefCell};
+use std::ops::Range;
 use std::sync::Arc;
 
 use holdfast_log::Entry;
 use holdfast_node_base::routing::Partition;
+use holdfast_node_channel::SelectedRecords;
+use holdfast_node_channel::arrivals::Piece;
 use holdfast_node_session::Lag;
+use holdfast_node_sieve::FilterKey;
 
-use crate::filter_key::FilterKey;
 use crate::index::{Found, Index};
 use crate::origin::LogPosition;
 use crate::tail::Tail;
@@ -73,7 +76,7 @@ impl Tails {
     pub fn restart(&mut self, partition: Partition, next: u64) {
         self.index.get_mut().evict(partition.get(), u64::MAX);
         let old = std::mem::replace(&mut self.partitions[partition.index()], Tail::at(next));
-        self.bytes -= old.entries.iter().map(|(_, entry)| memory(entry)).sum::<u64>();
+        self.bytes -= old.pieces.iter().map(|(_, piece)| memory(piece)).sum::<u64>();
     }
 
     /// No further record below `next` has matched the interest of this node.
@@ -105,15 +108,29 @@ impl Tails {
 
     /// Adds the next entry of a partition.
     pub fn push(&mut self, partition: Partition, entry: Arc<Entry>) {
-        self.bytes += memory(&entry);
-        self.passed_bytes += entry.bytes();
+        self.push_piece(partition, entry.base.get()..entry.end().get(), Piece::Entry(partition, entry));
+    }
+
+    /// Adds the records of a feed in one piece, however scattered they are. No other record of their range has matched.
+    pub fn push_selected(&mut self, records: &Arc<SelectedRecords>) {
+        if let Some((first, last)) = records.entries.first().zip(records.entries.last()) {
+            let offsets = first.base.get()..last.end().get();
+            self.skip_unmatched(records.partition, offsets.start);
+            self.push_piece(records.partition, offsets, Piece::Selected(Arc::clone(records)));
+        }
+        self.skip_unmatched(records.partition, records.through);
+    }
+
+    fn push_piece(&mut self, partition: Partition, offsets: Range<u64>, piece: Piece) {
+        self.bytes += memory(&piece);
+        self.passed_bytes += piece.bytes();
         let tail = &mut self.partitions[partition.index()];
-        debug_assert_eq!(tail.next, entry.base.get(), "entries come without gaps");
-        tail.next = entry.end().get();
-        tail.entries.push_back((tail.next, entry));
+        debug_assert_eq!(tail.next, offsets.start, "entries come without gaps");
+        tail.next = offsets.end;
+        tail.pieces.push_back((tail.next, piece));
         while self.bytes > self.bytes_max {
             self.evict = (self.evict + 1) % self.partitions.len();
-            if let Some((end, old)) = self.partitions[self.evict].entries.pop_front() {
+            if let Some((end, old)) = self.partitions[self.evict].pieces.pop_front() {
                 self.bytes -= memory(&old);
                 let first = std::mem::replace(&mut self.partitions[self.evict].first, end);
                 if Index::ends_block(first, end) {
@@ -174,14 +191,15 @@ impl Tails {
     }
 }
 
-/// Bytes that an entry takes. The excerpt of one small record is less than its fields.
-fn memory(entry: &Entry) -> u64 {
-    entry.bytes() + size_of::<Entry>() as u64
+/// Bytes that a piece takes. The excerpt of one small record is less than its fields.
+fn memory(piece: &Piece) -> u64 {
+    piece.bytes() + (piece.entries().len() * size_of::<Entry>()) as u64
 }
 
 #[cfg(test)]
 mod tests {
     use holdfast_log::{Offset, Stamp};
+    use holdfast_node_channel::arrivals::EntrySummary;
 
     use super::*;
 
@@ -212,8 +230,22 @@ mod tests {
     }
 
     #[test]
+    fn scattered_records_of_a_feed_are_one_piece_and_are_found_by_their_offsets() {
+        let mut tails = Tails::new(1, u64::MAX);
+        let entries = [3, 5, 8].map(entry).to_vec();
+        let summary = EntrySummary::of(&entries);
+        let records =
+            SelectedRecords { partition: PARTITION, is_first: true, from: 0, through: 10, entries, summary };
+        tails.push_selected(&Arc::new(records));
+        assert_eq!((tails.tail(0).pieces.len(), tails.next(0)), (1, 10));
+        assert_eq!([4, 5, 9].map(|offset| tails.entry(0, offset)), [None, Some(&entry(5)), None]);
+        assert_eq!((read(&tails, 6, 0), read(&tails, 9, 0)), (TailRead::Entry(&entry(8)), TailRead::End));
+        assert_eq!(tails.tail(0).entries_from(4).count(), 2);
+    }
+
+    #[test]
     fn an_evicted_record_is_not_taken_for_one_that_did_not_match() {
-        let mut tails = Tails::new(1, memory(&entry(0)));
+        let mut tails = Tails::new(1, memory(&Piece::Entry(PARTITION, entry(0))));
         for offset in [3, 7] {
             tails.skip_unmatched(PARTITION, offset);
             tails.push(PARTITION, entry(offset));

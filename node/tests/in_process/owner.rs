@@ -107,7 +107,8 @@ impl Fixture {
                     }
                     Request::Retained(scan) => {
                         let (connection, tag) = (scan.from.connection, scan.from.tag);
-                        let page = RetainedPage { connection, tag, hits: Vec::new(), next: None };
+                        let page =
+                            RetainedPage { connection, tag, hits: Vec::new(), next: None, charge: None };
                         self.worker.event(Event::Retained(Box::new(page)));
                     }
                     Request::Released(released) => {
@@ -133,6 +134,7 @@ impl Fixture {
         let (partition, bytes) = (Partition::new(0), bytes.into());
         let terms = Arc::default();
         self.worker.event(Event::Qos0(Qos0Batch {
+            hashes: Default::default(),
             order: Default::default(),
             partition,
             lead: LeaderView::SINGLE_NODE,

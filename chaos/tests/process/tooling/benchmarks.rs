@@ -37,6 +37,10 @@ fn costs_of_a_cluster_are_measured_and_the_sessions_of_a_killed_node_return() {
         messages: 100_000,
         quick: true,
         dir: None,
+        only: None,
+        workers: vec![2],
+        loads: Vec::new(),
+        plots: None,
     };
     let table = args.run().expect("all loads complete");
     for row in
@@ -46,6 +50,25 @@ fn costs_of_a_cluster_are_measured_and_the_sessions_of_a_killed_node_return() {
             table.lines().any(|line| line.contains(row) && line.ends_with("| 1.00 |")),
             "{row}:\n{table}"
         );
+    }
+}
+
+#[test]
+fn the_capacity_of_each_load_is_derived_and_plotted() {
+    let plots = tempfile::tempdir().expect("a directory");
+    let output = Command::new(env!("CARGO_BIN_EXE_holdfast-chaos"))
+        .args(["scale", "--only", "capacity", "--quick", "--nodes", "3", "--workers", "2", "--duration", "1"])
+        .arg("--holdfast")
+        .arg(binary::holdfast())
+        .arg("--plots")
+        .arg(plots.path())
+        .output()
+        .expect("the program can be started");
+    let table = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{table}{}", String::from_utf8_lossy(&output.stderr));
+    let plot = std::fs::read_to_string(plots.path().join("capacity-nodes.svg")).expect("the plot exists");
+    for load in ["pairs", "one shared subscription", "broadcast", "resumes"] {
+        assert!(table.contains(&format!("| {load} | 3 | 2 |")) && plot.contains(load), "{load}:\n{table}");
     }
 }
 

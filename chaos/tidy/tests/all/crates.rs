@@ -7,17 +7,20 @@ use crate::source::{manifest, members, none, rust};
 /// Each crate, by the last name of its folder, and the crates right below it. It may also use what these may use.
 const BELOW: &[(&str, &[&str])] = &[
     ("tidy", &[]),
-    ("chaos", &["checkers", "net"]),
+    ("chaos", &["checkers", "load"]),
+    ("load", &["net"]),
     ("net", &[]),
     ("checkers", &["node"]),
     ("node", &["admin", "cli", "hub", "driver", "kafka"]),
     ("admin", &["runner", "config"]),
     ("cli", &["import", "config"]),
     ("import", &["state", "api", "integration"]),
-    ("hub", &["takeover", "time"]),
+    ("hub", &["feed", "takeover", "time"]),
+    ("feed", &["channel"]),
     ("takeover", &["channel"]),
     ("driver", &["worker", "transport"]),
-    ("worker", &["authentication", "context", "tail", "order"]),
+    ("worker", &["authentication", "backlog"]),
+    ("backlog", &["context", "tail", "order"]),
     ("context", &["channel"]),
     ("tail", &["session"]),
     ("session", &["channel"]),
@@ -26,7 +29,7 @@ const BELOW: &[(&str, &[&str])] = &[
     ("transport", &["channel"]),
     ("reader", &["channel"]),
     ("runner", &["channel"]),
-    ("channel", &["state", "api", "ingress"]),
+    ("channel", &["state", "api", "ingress", "sieve"]),
     ("ingress", &["integration"]),
     ("integration", &["access"]),
     ("config", &["access"]),
@@ -35,6 +38,7 @@ const BELOW: &[(&str, &[&str])] = &[
     ("state", &["base"]),
     ("time", &["base"]),
     ("order", &["base"]),
+    ("sieve", &["base"]),
     ("base", &["codec", "cluster"]),
     ("cluster", &["log"]),
     ("log", &[]),
@@ -57,7 +61,8 @@ fn may_use(user: &str, dependency: &str) -> bool {
         (_, "rocksdb" | "raft") => user == "log",
         ("codec" | "log", "tokio") => false,
         // The checkers see the broker as other programs do.
-        ("chaos", "holdfast-chaos-checkers" | "holdfast-chaos-net") => true,
+        ("chaos", "holdfast-chaos-checkers" | "holdfast-chaos-load")
+        | ("chaos" | "load", "holdfast-chaos-net") => true,
         ("chaos" | "checkers", ours) if ours.starts_with("holdfast-") => {
             matches!(ours, "holdfast-node" | "holdfast-codec")
         }

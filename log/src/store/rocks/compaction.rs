@@ -71,7 +71,7 @@ impl RocksStore {
         self.without_automatic_blob_gc(|cutoff| {
             self.flush_log_spaces()?;
             let table_bytes = self.log_table_bytes()?;
-            let garbage_bytes = (table_bytes + self.blob_files()?.bytes).saturating_sub(request.live_bytes);
+            let garbage_bytes = self.estimate_garbage(deleted, table_bytes, request.live_bytes)?;
             // Of a large log, only the upper levels and the tables at the cuts are rewritten.
             let is_worthwhile = garbage_bytes * REWRITE_FACTOR >= table_bytes.min(AUTOMATIC_TABLE_BYTES_MAX);
             if is_worthwhile || request.is_urgent {
@@ -79,6 +79,26 @@ impl RocksStore {
             }
             self.collect_blob_garbage(cutoff, request)
         })
+    }
+
+    /// Bytes of the files that belong to deleted entries. It is the higher of two estimates, each of which may be far too low.
+    fn estimate_garbage(
+        &self,
+        deleted: &[Range<'_>],
+        table_bytes: u64,
+        live_bytes: u64,
+    ) -> Result<u64, StoreError> {
+        let file_bytes = table_bytes + self.blob_files()?.bytes;
+        // This misses what compression has saved, because `live_bytes` counts plain entries.
+        let by_size = file_bytes.saturating_sub(live_bytes);
+        let in_tables = |range: &Range<'_>| {
+            let (db, cf) = self.db(range.space);
+            db.get_approximate_sizes_cf(cf, &[rocksdb::Range::new(range.from, range.to)]).iter().sum::<u64>()
+        };
+        // This misses large blobs among small entries. RocksDB counts only whole blocks.
+        let deleted_bytes = deleted.iter().map(in_tables).sum::<u64>() + options::BLOCK_BYTES as u64;
+        let deleted_part = (deleted_bytes as f64 / table_bytes.max(1) as f64).min(1.0);
+        Ok(by_size.max((file_bytes as f64 * deleted_part) as u64))
     }
 
     /// Rewrites the oldest blob files if much of them is deleted. Returns `false` if a step is left.
@@ -89,8 +109,11 @@ impl RocksStore {
             return Ok(true);
         }
         let files = self.list_blob_files()?;
-        let tolerated_bytes =
-            if request.is_full { 0 } else { request.live_bytes / TOLERATED_GARBAGE_DIVISOR };
+        let blobs = self.blob_files()?;
+        // The garbage is compressed, so it is compared with the files and not with the plain entries.
+        let live_bytes =
+            request.live_bytes.min(table_bytes + blobs.bytes.saturating_sub(blobs.garbage_bytes));
+        let tolerated_bytes = if request.is_full { 0 } else { live_bytes / TOLERATED_GARBAGE_DIVISOR };
         let garbage_bytes_min = tolerated_bytes.max(table_bytes / REWRITE_FACTOR);
         let wanted = blob_files::worth_rewriting(&files, garbage_bytes_min);
         let step = blob_files::fitting(wanted, STEP_BYTES_MAX);

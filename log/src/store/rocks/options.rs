@@ -11,6 +11,9 @@ use super::super::Space;
 /// remembers that place and need not search.
 const INSERT_HINTS: &str = "memtable_insert_with_hint_prefix_extractor=fixed:5";
 
+/// Size of a block of a table before compression.
+pub(super) const BLOCK_BYTES: usize = 16 * 1024;
+
 /// Settings of the two databases. Unit: bytes, unless stated otherwise.
 #[derive(Clone, Debug)]
 pub struct RocksConfig {
@@ -114,8 +117,9 @@ pub(super) fn log_spaces(config: &RocksConfig, cache: &Cache) -> Vec<ColumnFamil
     entry.set_level_zero_stop_writes_trigger(96);
     entry.set_max_bytes_for_level_base(1024 * MIB as u64);
     entry.set_target_file_size_base(config.log_memtable_bytes as u64);
-    // Payloads are opaque and often compressed already; whoever packs entries may compress them once.
-    entry.set_compression_type(DBCompressionType::None);
+    // Flushes do the work, so no commit waits for it. Each file names its compression, so older ones stay readable.
+    entry.set_compression_type(DBCompressionType::Lz4);
+    entry.set_blob_compression_type(DBCompressionType::Lz4);
     limit_compactions(&mut entry, config);
     let mut meta = space(parsed(INSERT_HINTS), cache);
     meta.set_write_buffer_size(config.log_memtable_bytes.min(8 * MIB));
@@ -180,7 +184,7 @@ fn paced(step_bytes: u64) -> Options {
 fn space(mut options: Options, cache: &Cache) -> Options {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(cache);
-    table.set_block_size(16 * 1024);
+    table.set_block_size(BLOCK_BYTES);
     table.set_format_version(6);
     options.set_block_based_table_factory(&table);
     options

@@ -2,6 +2,16 @@
 
 use super::*;
 
+/// Bytes that do not compress.
+fn noise(seed: u8, bytes: usize) -> Vec<u8> {
+    let mut state = u64::from(seed);
+    let next = |_| {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (state >> 56) as u8
+    };
+    (0..bytes).map(next).collect()
+}
+
 #[test]
 fn a_table_that_ends_with_the_first_kept_entry_is_not_deleted() {
     let dir = tempfile::tempdir().unwrap();
@@ -21,7 +31,7 @@ fn a_compaction_frees_the_deleted_part_of_the_newest_blob_file() {
     let dir = tempfile::tempdir().unwrap();
     let store = RocksStore::open(dir.path(), &RocksConfig::default()).unwrap();
     let (db, cf) = store.db(Space::Entry);
-    (0..10).for_each(|index| db.put_cf(cf, [index], [7; 10_000]).unwrap());
+    (0..10).for_each(|index| db.put_cf(cf, [index], noise(index, 10_000)).unwrap());
     db.flush_cf(cf).unwrap();
     db.delete_range_cf(cf, [0], [8]).unwrap();
     assert!(store.compact(Range { space: Space::Entry, from: &[0], to: &[8] }).unwrap());
@@ -36,7 +46,7 @@ fn blob_files_are_rewritten_only_while_much_of_them_is_deleted() {
     let (db, cf) = store.db(Space::Entry);
     // Each of four files has entries of four groups.
     for index in 0..4 {
-        (0..4).for_each(|group| db.put_cf(cf, [group, index], [7; 10_000]).unwrap());
+        (0..4).for_each(|group| db.put_cf(cf, [group, index], noise(index, 10_000)).unwrap());
         db.flush_cf(cf).unwrap();
     }
     let mut options = rocksdb::CompactOptions::default();
@@ -76,7 +86,7 @@ fn a_flush_of_the_log_frees_its_memtables_and_keeps_the_entries() {
     let dir = tempfile::tempdir().unwrap();
     let store = RocksStore::open(dir.path(), &RocksConfig::default()).unwrap();
     let (db, cf) = store.db(Space::Entry);
-    (0..200).for_each(|index| db.put_cf(cf, [index], [7; 10_000]).unwrap());
+    (0..200).for_each(|index| db.put_cf(cf, [index], noise(index, 10_000)).unwrap());
     let megabytes = || store.figures().unwrap()[0].memtable_bytes >> 20;
     assert!(megabytes() > 0);
     store.flush_log().unwrap();
@@ -115,7 +125,7 @@ fn a_garbage_collection_frees_deleted_entries_and_the_next_one_rewrites_nothing(
         let store = RocksStore::open(dir.path(), &RocksConfig::default()).unwrap();
         let (db, cf) = store.db(Space::Entry);
         for first in [0, 50, 100] {
-            (first..first + 50).for_each(|index| db.put_cf(cf, [index], vec![7; entry_bytes]).unwrap());
+            (first..first + 50).for_each(|index| db.put_cf(cf, [index], noise(index, entry_bytes)).unwrap());
             db.flush_cf(cf).unwrap();
         }
         let newest_blob = files(&store, "log", &["blob"]).pop_last();
@@ -137,11 +147,43 @@ fn a_garbage_collection_frees_deleted_entries_and_the_next_one_rewrites_nothing(
 }
 
 #[test]
+fn entries_are_compressed_and_their_garbage_is_collected_although_the_files_are_smaller_than_the_live_entries()
+ {
+    for entry_bytes in [1_000, 20_000] {
+        let dir = tempfile::tempdir().unwrap();
+        let store = RocksStore::open(dir.path(), &RocksConfig::default()).unwrap();
+        let (db, cf) = store.db(Space::Entry);
+        let key = |index: u32| index.to_be_bytes();
+        for index in 0..2_000 {
+            db.put_cf(cf, key(index), noise(index as u8, entry_bytes / 10).repeat(10)).unwrap();
+        }
+        db.flush_cf(cf).unwrap();
+        let stored = || {
+            files(&store, "log", &["blob", "sst"])
+                .iter()
+                .map(|path| path.metadata().unwrap().len())
+                .sum::<u64>()
+        };
+        let before = stored();
+        let live_bytes = 1_000 * entry_bytes as u64;
+        assert!(before < live_bytes / 2, "{before}");
+        db.delete_range_cf(cf, key(0), key(1_000)).unwrap();
+        let deleted = [Range { space: Space::Entry, from: &key(0), to: &key(1_000) }];
+        assert!(store.collect_garbage(&deleted, collection(live_bytes)).unwrap());
+        db.wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
+        assert!(stored() < before / 10 * 6, "{} of {before}", stored());
+        assert_eq!(store.get(Space::Entry, &key(1_999)).unwrap().unwrap().len(), entry_bytes);
+    }
+}
+
+#[test]
 fn only_a_full_node_rewrites_a_file_for_garbage_that_is_a_small_part_of_its_log() {
     let dir = tempfile::tempdir().unwrap();
     let store = RocksStore::open(dir.path(), &RocksConfig::default()).unwrap();
     let (db, cf) = store.db(Space::Entry);
-    (0..50).for_each(|index| db.put_cf(cf, [index], [7; 10_000]).unwrap());
+    (0..50).for_each(|index| db.put_cf(cf, [index], noise(index, 10_000)).unwrap());
+    db.flush_cf(cf).unwrap();
+    db.put_cf(cf, [50], noise(50, 4_000_000)).unwrap();
     db.flush_cf(cf).unwrap();
     db.delete_range_cf(cf, [0], [15]).unwrap();
     let before = files(&store, "log", &["blob"]);

@@ -50,7 +50,9 @@ mod tests {
             (dir.path().join("log"), || RocksStore::open(dir.path(), &RocksConfig::default()).unwrap());
         let store = open();
         let (db, cf) = store.db(Space::Entry);
-        db.put_cf(cf, [1], [7; 10_000]).unwrap();
+        // These bytes do not compress.
+        let value: Vec<u8> = (0..2_500_u32).flat_map(|n| n.wrapping_mul(0x9E37_79B9).to_le_bytes()).collect();
+        db.put_cf(cf, [1], value).unwrap();
         db.flush_cf(cf).unwrap();
         drop(store);
         let used = list(&log);

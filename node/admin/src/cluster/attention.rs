@@ -9,6 +9,7 @@ use holdfast_node_api::format::{counted, duration, number};
 use holdfast_node_base::cluster_time;
 use holdfast_node_base::metrics::{Activity, Count};
 
+use super::delay_findings::delay_findings;
 use crate::monitor::{ClientLoss, ClusterStep, MonitorState, Subject};
 
 const MINUTE: u64 = 60_000;
@@ -35,6 +36,7 @@ pub(crate) fn needs_attention(cluster: &Cluster, state: &MonitorState) -> Vec<Fi
     findings.extend(cluster.nodes.iter().filter_map(|node| certificate(node.id, state)));
     findings.extend(integrations(cluster, state));
     findings.extend(minutes.first().into_iter().flat_map(refusals));
+    findings.extend(cluster.nodes.iter().flat_map(|node| delay_findings(node.id, &node.load)));
     findings.extend(dropped(&minutes));
     findings.extend(slow.into_iter().filter_map(|client| slow_consumer(client, state)).take(CLIENTS_MAX));
     findings.extend(growing_backlog(state, &findings));

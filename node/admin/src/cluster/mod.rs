@@ -10,6 +10,7 @@ mod health;
 mod attention;
 mod integration_backlogs;
 mod retention;
+mod delay_findings;
 mod placement_findings;
 mod replication_findings;
 mod events;

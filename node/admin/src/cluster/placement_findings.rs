@@ -49,7 +49,8 @@ pub(crate) fn placement_findings(cluster: &Cluster) -> Vec<Finding> {
 }
 
 fn unrouted_filters(count: u64) -> Option<Finding> {
-    const WARNED_FROM: u64 = 100_000;
+    // Each leader then has about 300 MB of them.
+    const WARNED_FROM: u64 = 10_000_000;
     let detail = format!("{count} filters with wildcards read all partitions, and every leader keeps them.");
     let advice = "Let devices subscribe to whole topics, or create the cluster with routing_rules for them.";
     (count >= WARNED_FROM).then(|| finding("unrouted_filters", Level::Warn, detail, advice))
@@ -133,7 +134,7 @@ mod tests {
 
     #[test]
     fn a_wide_filter_for_each_device_is_a_finding() {
-        assert!(unrouted_filters(99_999).is_none());
-        assert!(unrouted_filters(100_000).unwrap().advice.contains("routing_rules"));
+        assert!(unrouted_filters(9_999_999).is_none());
+        assert!(unrouted_filters(10_000_000).unwrap().advice.contains("routing_rules"));
     }
 }

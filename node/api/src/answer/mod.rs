@@ -126,6 +126,12 @@ pub struct NodeLoad {
     /// Distinct topic filters of the node's clients that read all partitions. A single node reports 0.
     #[serde(default)]
     pub wide_filters: Option<u64>,
+    /// Milliseconds for which the oldest message has waited that the node has got and not delivered.
+    #[serde(default)]
+    pub delivery_delay_ms: Option<u64>,
+    /// Milliseconds for which the oldest large message has waited for buffer space.
+    #[serde(default)]
+    pub output_delay_ms: Option<u64>,
 }
 
 /// One node.

@@ -47,12 +47,32 @@ impl<T> ShardedTable<T> {
         self.shards.get(shard_of(hash)).unwrap_or(&self.small).find(hash, is_it)
     }
 
-    /// The same, to change it.
+    /// All entries with this hash, and perhaps others.
+    #[inline]
+    pub fn candidates(&self, hash: u64) -> impl Iterator<Item = &T> {
+        self.shards.get(shard_of(hash)).unwrap_or(&self.small).iter_hash(hash)
+    }
+
+    /// Removes entries from one part of the table, and frees its spare memory. Successive steps reach all parts in turn.
+    pub fn retain_step(
+        &mut self,
+        step: usize,
+        mut stays: impl FnMut(&T) -> bool,
+        hash_of: impl Fn(&T) -> u64,
+    ) {
+        let table = self.shards.get_mut(step % SHARDS).unwrap_or(&mut self.small);
+        let before = table.len();
+        table.retain(|entry| stays(entry));
+        self.len -= before - table.len();
+        table.shrink_to(2 * table.len(), hash_of);
+    }
+
+    /// As [`ShardedTable::find`], to change it.
     pub fn find_mut(&mut self, hash: u64, is_it: impl FnMut(&T) -> bool) -> Option<&mut T> {
         self.table_mut(hash).find_mut(hash, is_it)
     }
 
-    /// The same, and removes it.
+    /// As [`ShardedTable::find`], and removes it.
     pub fn remove(&mut self, hash: u64, is_it: impl FnMut(&T) -> bool) -> Option<T> {
         let (entry, _) = self.table_mut(hash).find_entry(hash, is_it).ok()?.remove();
         self.len -= 1;

@@ -194,6 +194,7 @@ fn mqtt(layers: &Layers, memory_max: u64) -> Option<Mqtt> {
         inflight_max: short(layers.number("mqtt.inflight_max")?),
         inflight_default: short(layers.number("mqtt.inflight_default")?),
         shared_inflight_max: short(layers.number("mqtt.shared_inflight_max")?),
+        is_shared_inflight_max_set: layers.origin("mqtt.shared_inflight_max") != Origin::Default,
         queue_qos0_subscriptions: layers.switch("mqtt.queue_qos0_subscriptions")?,
         client_id_bytes_max: wide(layers.number("mqtt.client_id_bytes_max")?),
         topic_levels_max: wide(layers.number("mqtt.topic_levels_max")?),
@@ -332,7 +333,7 @@ fn ignores_local_replicas(sources: &Sources, mistakes: &mut Mistakes) -> bool {
     text == "1"
 }
 
-/// Beyond it a round of retention would begin before the garbage of the last one is collected.
+/// The speed of the tests. No higher one has been tried.
 const HOUSEKEEPING_SPEED_MAX: u32 = 5;
 
 fn housekeeping_speed(sources: &Sources, mistakes: &mut Mistakes) -> NonZeroU32 {

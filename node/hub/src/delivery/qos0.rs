@@ -16,10 +16,10 @@ use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::BatchOrder;
 use holdfast_node_channel::shared_state::{LeaderView, SharedState};
 use holdfast_node_channel::{Event, Qos0Batch};
+use holdfast_node_feed::message::PathMark;
 
 use crate::groups::leaders::Leaders;
 use crate::groups::table::Groups;
-use crate::peers::feed_message::PathMark;
 use crate::peers::link::Peers;
 use crate::peers::peer_message::{self, GroupTerm, PeerMessageKind};
 use crate::worker_queues::WorkerQueues;
@@ -140,7 +140,16 @@ impl Qos0Exchange {
                 self.received_terms = (Some(terms), all);
             }
             let (lead, terms) = (LeaderView::remote(term), Arc::clone(&self.received_terms.1));
-            return Some(Qos0Batch { partition, lead, count, bytes, stamp, terms, order });
+            return Some(Qos0Batch {
+                partition,
+                lead,
+                count,
+                bytes,
+                stamp,
+                terms,
+                order,
+                hashes: Arc::default(),
+            });
         }
         let (lead, changes) = (LeaderView::local(term), Some(self.shared.terms_changed()));
         if groups.leaders.lead(partition.group()) != lead {
@@ -158,6 +167,7 @@ impl Qos0Exchange {
             stamp: now,
             terms: Arc::clone(&self.own_terms.1),
             order,
+            hashes: Arc::default(),
         })
     }
 
@@ -321,6 +331,7 @@ mod tests {
                 bytes: "x".into(),
                 stamp: 0,
                 terms: Arc::default(),
+                hashes: Arc::default(),
             };
             qos0.defer(batch, after, DEFERRED_MAX * count);
         }

@@ -12,6 +12,7 @@ use holdfast_node_channel::sys_topics::reads_sys_topics;
 use holdfast_node_channel::{Event, IndexHit, RetainedHit, RetainedPage, RetainedPosition, RetainedScan};
 use holdfast_node_state::partition::Bounds;
 
+use super::large_pages::{LARGE_BYTES, LargeHit, LargePages};
 use super::retained_reads::{self, RetainedQuery};
 use super::shared_pages::{PageKey, copy};
 use crate::Hub;
@@ -20,11 +21,11 @@ use crate::peers::leader_queries::{self, QueryKind};
 use crate::worker_queues::WorkerQueues;
 
 /// Bytes of messages after which a page or the answer of a partition ends.
-const ANSWER_BYTES: usize = 256 * 1024;
+const ANSWER_BYTES: usize = RetainedScan::BYTES_MAX;
 /// Topics that are compared for one page, about a millisecond of the hub.
 const LOOKED_MAX: usize = 2_048;
 /// Topics that are compared in one turn, about. Further scans wait for the next one.
-const TURN_LOOKED_MAX: usize = 4 * LOOKED_MAX;
+const TURN_LOOKED_MAX: usize = 2 * LOOKED_MAX;
 /// Scans that wait at most. Beyond them a turn takes longer, which slows down those who ask.
 const WAITING_MAX: usize = 16_384;
 /// The limits of bytes and topics for a prefetched page. A session has up to 64 of them.
@@ -34,6 +35,8 @@ const PREFETCH_LOOKED_MAX: usize = LOOKED_MAX / 64;
 const PARTITIONS_AHEAD: usize = 8;
 /// Time after which leaders are asked anew, if this node still serves.
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// Interval between two looks at whether the workers have taken large messages.
+const LARGE_POLL: Duration = Duration::from_millis(2);
 /// Stands for the statistics of `$SYS` in a position. They follow the states of bridges, which are in a real partition.
 const STATISTICS: Partition = Partition::new(u16::MAX - 1);
 
@@ -124,6 +127,10 @@ impl ScanQuery {
                 return Some(hit.topic.to_owned());
             }
             page.bytes = bytes;
+            if page.bytes >= bytes_max && version.bytes as usize > LARGE_BYTES {
+                page.large =
+                    Some(LargeHit { partition, offset: version.offset, bytes: version.bytes as usize });
+            }
             page.found.push(retained_reads::locate(partition, &hit, version.offset, fault));
         }
         scanned.next
@@ -137,6 +144,8 @@ struct IndexPage {
     bytes: usize,
     /// Topics that were compared.
     looked: usize,
+    /// Its last message, if that is large.
+    large: Option<LargeHit>,
 }
 
 impl QueryKind for ScanQuery {
@@ -177,11 +186,19 @@ pub(crate) fn is_at_statistics(scan: &RetainedScan) -> bool {
 #[derive(Debug, Default)]
 pub(crate) struct ScanQueue {
     waiting: VecDeque<RetainedScan>,
+    large: LargePages,
+    /// Those whose next page has a large message that found no room.
+    waiting_for_room: VecDeque<RetainedScan>,
     /// Topics that were compared in this turn.
     looked: usize,
 }
 
 impl ScanQueue {
+    /// The monotonic time of the next look at the scans that wait for room. `None`: there are none.
+    pub(crate) fn due_at(&self, now: Duration) -> Option<Duration> {
+        (!self.waiting_for_room.is_empty()).then_some(now + LARGE_POLL)
+    }
+
     fn has_room_in_turn(&self) -> bool {
         self.looked < TURN_LOOKED_MAX || self.waiting.len() >= WAITING_MAX
     }
@@ -190,6 +207,12 @@ impl ScanQueue {
 /// Begins a turn with the scans that the last one has left.
 pub(crate) fn continue_scans(hub: &mut Hub) {
     hub.retained_scans.looked = 0;
+    while hub.retained_scans.large.has_room()
+        && hub.retained_scans.has_room_in_turn()
+        && let Some(scan) = hub.retained_scans.waiting_for_room.pop_front()
+    {
+        send_page(hub, scan);
+    }
     while hub.retained_scans.has_room_in_turn()
         && let Some(scan) = hub.retained_scans.waiting.pop_front()
     {
@@ -230,12 +253,19 @@ pub(crate) fn send_page(hub: &mut Hub, scan: RetainedScan) {
         let asked = rest.by_ref().take(count).collect();
         return ask_leaders(hub, scan, asked, rest.next());
     }
+    let charge = page.large.and_then(|hit| hub.retained_scans.large.admit(hit));
+    if page.large.is_some() && charge.is_none() {
+        return hub.retained_scans.waiting_for_room.push_back(scan);
+    }
     let (following, boot) = (rest.next(), hub.boot());
     retained_reads::read(hub, page.found, move |hub, hits| match hits {
         _ if hub.boot() != boot => {}
-        Some(hits) => {
-            finish(&mut hub.workers, &scan, RetainedPage { hits, next, ..empty_page(&scan) }, following)
-        }
+        Some(hits) => finish(
+            &mut hub.workers,
+            &scan,
+            RetainedPage { hits, next, charge, ..empty_page(&scan) },
+            following,
+        ),
         None => send_page(hub, scan),
     });
 }
@@ -287,7 +317,13 @@ fn ask_leaders(hub: &mut Hub, scan: RetainedScan, asked: Vec<Partition>, followi
 }
 
 fn empty_page(scan: &RetainedScan) -> RetainedPage {
-    RetainedPage { connection: scan.from.connection, tag: scan.from.tag, hits: Vec::new(), next: None }
+    RetainedPage {
+        connection: scan.from.connection,
+        tag: scan.from.tag,
+        hits: Vec::new(),
+        next: None,
+        charge: None,
+    }
 }
 
 fn append(page: &mut RetainedPage, partition: Partition, answer: ScanAnswer) {

@@ -33,7 +33,13 @@ pub(crate) struct SharedPages {
 
 /// A page for another connection.
 pub(super) fn copy(page: &RetainedPage, to: ReplyTo) -> RetainedPage {
-    RetainedPage { connection: to.connection, tag: to.tag, hits: page.hits.clone(), next: page.next.clone() }
+    RetainedPage {
+        connection: to.connection,
+        tag: to.tag,
+        hits: page.hits.clone(),
+        next: page.next.clone(),
+        charge: None,
+    }
 }
 
 impl SharedPages {

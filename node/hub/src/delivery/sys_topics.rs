@@ -71,7 +71,7 @@ impl SysTopicsPublisher {
     pub(crate) fn page(&mut self, scan: &RetainedScan, now: Now, groups: &Groups) -> RetainedPage {
         let (connection, tag) = (scan.from.connection, scan.from.tag);
         if !self.topics.enabled() {
-            return RetainedPage { connection, tag, hits: Vec::new(), next: None };
+            return RetainedPage { connection, tag, hits: Vec::new(), next: None, charge: None };
         }
         let recent = self.topics.values(now.monotonic);
         let values = recent.unwrap_or_else(|| self.topics.compute(&groups.stored(), now.monotonic));
@@ -89,6 +89,6 @@ impl SysTopicsPublisher {
         });
         let next =
             next.map(|topic| RetainedPosition { partition: scan.after.partition, topic: topic.to_owned() });
-        RetainedPage { connection, tag, hits: hits.collect(), next }
+        RetainedPage { connection, tag, hits: hits.collect(), next, charge: None }
     }
 }

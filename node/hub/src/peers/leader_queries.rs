@@ -178,6 +178,11 @@ impl LeaderQueries {
         let sent = SentQueries::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) / 2);
         Self { sent, received: ReceivedQueries::default(), await_retained: BTreeMap::new() }
     }
+
+    /// Whether no query is open in either direction.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.sent.sets.is_empty() && self.sent.finished.is_empty() && self.received.rounds.is_empty()
+    }
 }
 
 /// Queries of this node that have no answer yet. `T` is returned with the answers.

@@ -4,7 +4,6 @@ pub(crate) mod link;
 pub(crate) mod lanes;
 pub(crate) mod peer_message;
 pub(crate) mod fetch_message;
-pub(crate) mod feed_message;
 pub(crate) mod leader_queries;
 pub(crate) mod result_queue;
 mod silence;

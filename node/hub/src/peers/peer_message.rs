@@ -73,7 +73,7 @@ pub(crate) enum PeerMessageKind {
     Qos0Batches(Qos0Batches),
     /// Interest and feeds.
     #[prost(message, tag = "11")]
-    Feed(super::feed_message::FeedMessage),
+    Feed(holdfast_node_feed::message::FeedMessage),
     /// Messages between members and dispatchers of shared subscriptions.
     #[prost(message, tag = "8")]
     ShareMessages(ShareMessages),
@@ -212,6 +212,12 @@ pub(crate) struct NodeFigures {
     /// The parts of `stored_bytes`, and their limits. `None`: its version does not report them.
     #[prost(message, optional, tag = "16")]
     pub(crate) storage: Option<StorageReport>,
+    /// Age of the oldest message that one of its workers has got and not delivered, ms.
+    #[prost(uint64, optional, tag = "17")]
+    pub(crate) delivery_delay_ms: Option<u64>,
+    /// Age of the oldest message that waits for room in its budgets for outputs, ms.
+    #[prost(uint64, optional, tag = "18")]
+    pub(crate) output_delay_ms: Option<u64>,
 }
 
 /// [`NodeStorage`] between nodes.
@@ -289,7 +295,7 @@ pub(crate) struct Qos0Batches {
     pub(crate) batches: Vec<Qos0Batch>,
     /// Rounds that are complete with these batches: of the sender for its router, or of any node through the sender.
     #[prost(message, repeated, tag = "2")]
-    pub(crate) marks: Vec<super::feed_message::PathMark>,
+    pub(crate) marks: Vec<holdfast_node_feed::message::PathMark>,
 }
 
 /// QoS 0 messages of one partition.

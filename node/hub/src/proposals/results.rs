@@ -82,12 +82,16 @@ fn complete(hub: &mut Hub, group: GroupId, tag: OnCommit, body: &Body, outcomes:
             }
         }
         (OnCommit::Ops(tags), Body::Command(bytes)) => {
+            hub.agenda.note_control_input();
             let ops = Ops::decode(&**bytes).expect("this node has encoded them").ops;
             for (ordinal, (op, tag)) in ops.into_iter().filter_map(|op| op.kind).zip(tags).enumerate() {
                 let outcome = outcomes.map_or(Outcome::Done, |entry| entry.outcome(ordinal));
                 hub.op_applied(group, &op, outcome, tag);
             }
         }
-        (tag, _) => hub.command_applied(Some(tag)),
+        (tag, _) => {
+            hub.agenda.note_control_input();
+            hub.command_applied(Some(tag));
+        }
     }
 }

@@ -210,6 +210,8 @@ impl ClusterView<'_> {
             storage: Some(self.maintenance.space.report(&self.maintenance.limits).into()),
             started: self.started(),
             wide_filters: Some(self.wide_filters as u64),
+            delivery_delay_ms: Some(self.shared.delivery_delays.longest()),
+            output_delay_ms: Some(self.shared.output_delays.longest()),
             partition_bytes_max: own_partition_bytes_max(self.groups, &self.maintenance.space),
             // A replica that has moved counts as gone, also while a backup delays its deletion.
             low_bytes: self.maintenance.space.low_bytes().map(|low| low + self.groups.removed_bytes()),
@@ -359,6 +361,8 @@ impl ClusterView<'_> {
         let load = figures.map_or_else(NodeLoad::default, |figures| NodeLoad {
             clients: Some(figures.clients),
             wide_filters: figures.wide_filters,
+            delivery_delay_ms: figures.delivery_delay_ms,
+            output_delay_ms: figures.output_delay_ms,
             disk_bytes: Some(figures.disk_bytes),
             disk_free_bytes: Some(figures.disk_free_bytes),
             stored_bytes: Some(figures.stored_bytes),

@@ -110,9 +110,14 @@ impl OutboxProgress {
         Some(first.max(self.not_before))
     }
 
-    /// Starts the lifecycle events that wait, if they are due.
-    pub(crate) fn start_events(&mut self, now: Duration, groups: &Groups, proposals: &mut ProposalQueue) {
+    /// A turn begins at this monotonic time.
+    pub(crate) fn begin_turn(&mut self, now: Duration) {
         self.now = now;
+    }
+
+    /// Starts the lifecycle events that wait, if they are due.
+    pub(crate) fn start_events(&mut self, groups: &Groups, proposals: &mut ProposalQueue) {
+        let now = self.now;
         if self.events_due_at().is_some_and(|due| due <= now) {
             self.not_before = now + EVENTS_INTERVAL;
             self.rule_work = 0;

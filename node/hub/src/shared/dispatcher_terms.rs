@@ -116,11 +116,18 @@ impl DispatcherTerms {
                 }
             }
             ShareMessageKind::Done(done) => self.message_done(done, groups, workers),
+            ShareMessageKind::DoneRun(run) => {
+                self.start_share(&run.share, run.term, groups, workers);
+                if self.dispatches(groups.route.session_group(&run.share), run.term) {
+                    workers.send(dispatcher(&run.share, workers.len()), Event::ShareDoneRun(Box::new(run)));
+                }
+            }
             ShareMessageKind::Reset(reset) => self.reset(reset, groups, workers),
             // Messages to members and requests to their nodes.
             ShareMessageKind::RequestMembers(_)
             | ShareMessageKind::Joined(_)
             | ShareMessageKind::Assign(_)
+            | ShareMessageKind::AssignRun(_)
             | ShareMessageKind::DoneRecorded(_) => {}
         }
     }

@@ -11,6 +11,7 @@ use holdfast_cluster::link::{Frame, Lane, SendError};
 use holdfast_log::{GroupId, NodeId};
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::routing::Routing;
+use holdfast_node_channel::share_runs::{AssignRun, ShareAssignRun};
 use holdfast_node_channel::{
     Assign, AssignedMessage, ConnectionKey, Event, MembersRequest, ShareAssign, ShareMessage,
     ShareMessageKind,
@@ -64,12 +65,13 @@ impl ShareExchange {
         if !peers.is_up(to) {
             return;
         }
-        if let ShareMessageKind::Assign(ShareAssign { qos0_record: Some(_), is_keyed: false, .. }) = &message
-        {
+        if is_unordered_qos0(&message) {
+            let count = if let ShareMessageKind::AssignRun(run) = &message { run.encoded.count } else { 1 };
             let messages = vec![ShareMessage { kind: Some(message) }];
             let frame = Frame::App(PeerMessageKind::ShareMessages(ShareMessages { messages }).into_bytes());
-            // A QoS 0 message that finds no room is dropped, and the link counts it.
-            let _ = peers.net().send(to, Lane::Qos0, &frame);
+            if peers.net().send(to, Lane::Qos0, &frame).is_err() {
+                Dropped::QueueFull.add(count);
+            }
             return;
         }
         self.outgoing.entry(to).or_default().push(message);
@@ -132,20 +134,36 @@ impl ShareExchange {
     }
 }
 
+/// Whether a message assigns QoS 0 that may pass stored messages.
+fn is_unordered_qos0(message: &ShareMessageKind) -> bool {
+    match message {
+        ShareMessageKind::Assign(assign) => assign.qos0_record.is_some() && !assign.is_keyed,
+        ShareMessageKind::AssignRun(run) => run.terms.is_qos0 && !run.terms.is_keyed,
+        _ => false,
+    }
+}
+
 fn record_bytes(message: &ShareMessageKind) -> usize {
+    if let ShareMessageKind::AssignRun(run) = message {
+        return run.encoded.records.len();
+    }
     let ShareMessageKind::Assign(ShareAssign { excerpt, qos0_record, .. }) = message else { return 0 };
     excerpt.as_ref().map_or(0, |excerpt| excerpt.payload.len()) + qos0_record.as_ref().map_or(0, Vec::len)
 }
 
 impl Outgoing {
     fn push(&mut self, mut message: ShareMessageKind) {
-        if let ShareMessageKind::Assign(assign) = &mut message
-            && self.record_bytes >= RECORD_BYTES_MAX
-        {
-            if assign.qos0_record.is_some() {
+        match &mut message {
+            _ if self.record_bytes < RECORD_BYTES_MAX => {}
+            ShareMessageKind::Assign(assign) if assign.qos0_record.is_some() => {
                 return Dropped::QueueFull.add(1);
             }
-            assign.excerpt = None;
+            ShareMessageKind::Assign(assign) => assign.excerpt = None,
+            ShareMessageKind::AssignRun(run) if run.terms.is_qos0 => {
+                return Dropped::QueueFull.add(run.encoded.count);
+            }
+            ShareMessageKind::AssignRun(run) => run.encoded.records = Vec::new(),
+            _ => {}
         }
         self.record_bytes += record_bytes(&message);
         self.messages.push_back(ShareMessage { kind: Some(message) });
@@ -178,6 +196,13 @@ pub(crate) fn member_event(message: ShareMessageKind, route: Routing) -> Option<
             Some((joined.owner, Event::ShareJoined { connection, share: joined.share.as_str().into() }))
         }
         ShareMessageKind::Assign(assign) => Some((assign.owner, Event::Assign(assigned(assign, route)?))),
+        ShareMessageKind::AssignRun(ShareAssignRun { owner, share, terms, encoded }) => {
+            let connection = ConnectionKey::from_number(owner.connection);
+            let group = route.session_group(&share);
+            let run =
+                AssignRun { connection, share: share.into(), group, terms, stored: Vec::new(), encoded };
+            Some((owner, Event::AssignRun(Box::new(run))))
+        }
         ShareMessageKind::DoneRecorded(recorded) => {
             let connection = ConnectionKey::from_number(recorded.owner.connection);
             let done = (u16::try_from(recorded.partition).unwrap_or(u16::MAX), recorded.offset);
@@ -189,6 +214,7 @@ pub(crate) fn member_event(message: ShareMessageKind, route: Routing) -> Option<
         | ShareMessageKind::Member(_)
         | ShareMessageKind::Gone(_)
         | ShareMessageKind::Done(_)
+        | ShareMessageKind::DoneRun(_)
         | ShareMessageKind::Reset(_) => None,
     }
 }

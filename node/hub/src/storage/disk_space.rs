@@ -83,7 +83,7 @@ pub(crate) struct DiskUsage {
     pub(crate) total: u64,
     /// The part of `used` that is derived state.
     pub(crate) state: u64,
-    /// The part of `used` that is entries of partitions.
+    /// The entries of partitions, before compression.
     pub(crate) messages: u64,
 }
 
@@ -130,6 +130,8 @@ impl DiskSpace {
     /// The contents and the limits of the store, as of the last look.
     pub(crate) fn report(&self, limits: &StorageLimits) -> NodeStorage {
         let DiskUsage { used, state, messages, .. } = self.usage;
+        // Compressed entries take less than their plain bytes.
+        let messages = messages.min(used.saturating_sub(state));
         NodeStorage {
             message_bytes: messages,
             state_bytes: state,
@@ -155,11 +157,15 @@ impl DiskSpace {
         self.unchecked_bytes += bytes as u64;
     }
 
+    /// Whether so much was written since the last look that the next one cannot wait.
+    pub(crate) fn has_written_much(&self, limits: &StorageLimits) -> bool {
+        self.unchecked_bytes > limits.reserve_bytes.clamp(CHECK_BYTES / 32, CHECK_BYTES) / 8
+    }
+
     /// Whether the disk has to be looked at: at intervals, and earlier if much was written. A fast publisher fills the
     /// reserve in less than a second.
     pub(crate) fn is_check_due(&mut self, now: Duration, limits: &StorageLimits) -> bool {
-        let many = limits.reserve_bytes.clamp(CHECK_BYTES / 32, CHECK_BYTES) / 8;
-        let due = now >= self.checked_at || self.unchecked_bytes > many;
+        let due = now >= self.checked_at || self.has_written_much(limits);
         if due {
             self.checked_at = now + CHECK_INTERVAL;
             self.unchecked_bytes = 0;

@@ -31,7 +31,7 @@ pub(super) struct StoreSample {
     pub(super) log_written: u64,
     /// Written to the state since the start.
     pub(super) state_written: u64,
-    /// Entries that are not cut.
+    /// Entries that are not cut, before compression.
     pub(super) live: u64,
     /// All files.
     pub(super) used: u64,
@@ -40,6 +40,14 @@ pub(super) struct StoreSample {
     pub(super) is_full: bool,
     /// Whether the last collection has left a part of its work.
     pub(super) has_garbage_left: bool,
+}
+
+impl StoreSample {
+    /// The most that so many plain bytes of cut entries can take of the files, if they compress like the live ones.
+    fn stored_size(&self, cut_bytes: u64) -> u64 {
+        let part = cut_bytes as f64 / (cut_bytes + self.live).max(1) as f64;
+        cut_bytes.min((self.used as f64 * part) as u64)
+    }
 }
 
 /// The recent writes of this node.
@@ -79,12 +87,14 @@ impl GarbageSchedule {
             && recent_bytes <= QUIET_BYTES.max(self.peak_bytes / QUIET_DIVISOR);
         let is_short = sample.used > sample.available / 100 * SHORT_PERCENT;
 
-        let garbage_bytes_max = sample.used.saturating_sub(sample.live);
-        let last = self.collected.unwrap_or(StoreSample { live: sample.used, ..sample });
+        // The files are compressed by an unknown factor, so at the start any part of them may be garbage.
+        let last = self.collected.unwrap_or(StoreSample { live: sample.live + sample.used, ..sample });
         let log_bytes = sample.log_written - last.log_written;
         let state_bytes = sample.state_written - last.state_written;
-        let cut_bytes = (last.live + log_bytes).saturating_sub(sample.live).min(garbage_bytes_max);
-        let has_changed = (log_bytes + state_bytes + cut_bytes).min(garbage_bytes_max) >= CHANGED_BYTES_MIN;
+        let plain_cut_bytes = (last.live + log_bytes).saturating_sub(sample.live);
+        // What was cut may compress worse than the rest. A full node cannot afford to underrate it.
+        let cut_bytes = if sample.is_full { plain_cut_bytes } else { sample.stored_size(plain_cut_bytes) };
+        let has_changed = (log_bytes + state_bytes + cut_bytes).min(sample.used) >= CHANGED_BYTES_MIN;
         let has_cut_much = cut_bytes > sample.available / SHORT_CUT_DIVISOR;
         // A few small deletions of retained messages may free much.
         let may_have_deleted_state = state_bytes > 0 && last.at + WINDOW <= sample.at;
@@ -146,7 +156,30 @@ mod tests {
     #[test]
     fn garbage_from_before_the_start_is_collected() {
         assert_eq!(collections(u64::MAX, 500 * MIB, |_| 0), [70]);
-        assert!(collections(u64::MAX, MIB, |_| 0).is_empty());
+    }
+
+    #[test]
+    fn a_full_node_collects_images_that_were_cut_beside_much_compressed_text() {
+        let mut schedule = GarbageSchedule::default();
+        let full =
+            StoreSample { used: 128 * MIB, available: 128 * MIB, is_full: true, ..StoreSample::default() };
+        schedule.add_sample(StoreSample { live: 748 * MIB, ..full });
+        let after_cut = StoreSample { at: Duration::from_secs(1), live: 708 * MIB, ..full };
+        assert!(schedule.add_sample(after_cut).is_some_and(|collection| collection.is_urgent));
+    }
+
+    #[test]
+    fn cuts_are_collected_although_the_compressed_files_are_smaller_than_the_live_entries() {
+        let mut schedule = GarbageSchedule::default();
+        let mut is_collected = |second, live| {
+            let at = Duration::from_secs(second);
+            let sample =
+                StoreSample { at, live, used: 90 * MIB, available: 100 * MIB, ..StoreSample::default() };
+            schedule.add_sample(sample).is_some_and(|collection| collection.is_urgent)
+        };
+        assert!(is_collected(0, 900 * MIB), "there may be garbage from before the start");
+        assert!(!is_collected(1, 890 * MIB), "these entries take a megabyte");
+        assert!(is_collected(2, 500 * MIB));
     }
 
     #[test]

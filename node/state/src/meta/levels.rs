@@ -25,6 +25,9 @@ pub const LEVEL: u32 = 16;
 /// Feature level from which a query may name the node that answers it.
 pub const NODE_QUERIES_LEVEL: u32 = 16;
 
+/// Feature level from which a feed has the records of an entry in one piece.
+pub const SPARSE_EXCERPTS_LEVEL: u32 = 16;
+
 /// Feature level from which a partition lists the offsets that recoveries have skipped.
 pub const OFFSET_GAPS_LEVEL: u32 = 16;
 

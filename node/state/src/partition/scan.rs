@@ -60,6 +60,9 @@ impl Bounds {
 impl PartitionState {
     /// Scans from the position `from`, which need not be a topic; empty: from the start.
     pub fn scan(&self, filter: &str, from: &str, bounds: Bounds) -> Page<'_> {
+        if self.retained.is_empty() {
+            return Page { hits: Vec::new(), next: None, looked: 1 };
+        }
         let range = FilterRange::new(filter);
         let mut hits = Vec::new();
         let seek = |from: &str| self.retained.range::<str, _>((Bound::Included(from), Bound::Unbounded));

@@ -60,6 +60,8 @@ def resume_subscribe_leave(run: Run) -> None:
 def backlog_of_a_gateway(run: Run) -> None:
     gateway = [Device("gateway", [f"device/{number}/#" for number in range(run.size)])]
     run.swarm.join(gateway)
+    # The searches for retained messages, which follow the SUBACK, are no part of the backlog.
+    run.settle()
     run.swarm.leave(gateway)
     run.swarm.publish(f"device/{number % run.size}/down" for number in range(3_000))
     with run.measure(Growth.SAME):

@@ -1,5 +1,6 @@
 """Readers that must write before they release the log, when their own backlog has filled the disk."""
 
+import base64
 import concurrent.futures
 import random
 import time
@@ -16,7 +17,8 @@ pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(400)
 MIB = 1 << 20
 LIMIT = 12 * MIB
 SMALL = "workers = 1\npartitions = 4\nsession_groups = 2\n"
-PAYLOAD = b'{"copies": [1, 2, 3, 4], "text": "%s"}' % (b"x" * (128 << 10))
+# The log is compressed, so the text is random.
+PAYLOAD = b'{"copies": [1, 2, 3, 4], "text": "%s"}' % base64.b64encode(random.Random(1).randbytes(96 << 10))
 COUNT = LIMIT // len(PAYLOAD) + 1
 # Any full disk takes 16 MiB of dead letters and replies. The rest of the backlog must still fill it.
 LARGE_COUNT = COUNT + 16 * MIB // len(PAYLOAD)

@@ -1,6 +1,7 @@
 //! A full disk: new messages are refused with 0x97, reading still works, and messages are accepted again when there is
 //! space.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -14,13 +15,21 @@ use crate::common::{self, Home, Node, PATIENCE, eventually, get, metric, request
 const QUOTA_EXCEEDED: u8 = 0x97;
 const SMALL: &str = "[storage]\nbytes_max = \"4MiB\"\nreserve_bytes = 0\n";
 
+/// Bytes that the log cannot compress. Each seed gives other ones.
+fn noise(seed: usize, bytes: usize) -> Vec<u8> {
+    let word =
+        |place: usize| BuildHasherDefault::<DefaultHasher>::new().hash_one((seed, place)).to_le_bytes();
+    (0..bytes / 8).flat_map(word).collect()
+}
+
 /// Publishes until it is refused; how many were taken.
 fn fill(client: &mut Client, topic: &str) -> usize {
+    let payload = noise(0, 16 * 1024);
     let mut taken = 0;
     let until = Instant::now() + PATIENCE;
     loop {
         assert!(Instant::now() < until, "{taken} were taken and none refused");
-        match client.try_store(topic, &[7; 16 * 1024]) {
+        match client.try_store(topic, &payload) {
             0 | 0x10 => taken += 1,
             QUOTA_EXCEEDED => return taken,
             reason => panic!("{reason:#x}"),
@@ -89,8 +98,9 @@ fn retention_frees_a_full_disk_when_the_backlog_is_gone() {
     home.configure("[storage]\nmemtable_bytes = \"8MiB\"\n");
     let node = home.start();
     node.durable(5, "absent").0.subscribe("kept/#", 1);
+    let payloads: Vec<_> = (0..64).map(|seed| noise(seed, 16 * 1024)).collect();
     let message =
-        |number: usize| Message::new(["kept/a", "kept/b", "kept/c"][number % 3], 1, &[7; 16 * 1024]);
+        |number: usize| Message::new(["kept/a", "kept/b", "kept/c"][number % 3], 1, &payloads[number % 64]);
     node.clean(5, "publisher").store_all((0..3_000).map(message), 20);
     node.kill();
     home.configure("[storage]\nbytes_max = \"24MiB\"\nreserve_bytes = 0\n");
@@ -199,9 +209,9 @@ fn a_disk_that_takes_nothing_ends_the_node_with_1_and_loses_nothing_acknowledged
     std::fs::write(&ballast, vec![1; 724 * 1024 * 1024]).expect("there is room");
     let mut publisher = node.clean(5, "publisher");
     let mut acknowledged = 0_u32;
+    let mut payload = noise(0, 64 * 1024);
     loop {
-        let mut payload = acknowledged.to_be_bytes().to_vec();
-        payload.resize(64 * 1024, 3);
+        payload[..4].copy_from_slice(&acknowledged.to_be_bytes());
         publisher.send_to_closed(&Message::new("kept", 1, &payload).id(1).bytes(5));
         match publisher.receive(PATIENCE) {
             Received::Packet(packet) if packet.kind() == wire::PUBACK => acknowledged += 1,

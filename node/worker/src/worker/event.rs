@@ -3,14 +3,15 @@
 use std::sync::Arc;
 
 use holdfast_codec::ReasonCode;
-use holdfast_log::{Entry, GroupId};
+use holdfast_log::GroupId;
 use holdfast_node_base::metrics::{Connect, count_ack_timeouts};
 use holdfast_node_base::routing::Partition;
+use holdfast_node_channel::arrivals::{Arrivals, Piece};
 use holdfast_node_channel::{
     ConnectionKey, Departure, Event, FeedEvent, Qos0Pause, ReadAnswer, Refused, ReplayPage, Request,
-    SelectedRecords,
 };
 use holdfast_node_context::awaited::Awaited;
+use holdfast_node_sieve::Place;
 use holdfast_node_state::partition::OwnedRetained;
 use holdfast_node_state::session::op::{Detach, Kind};
 use holdfast_node_state::session::{Attached, Outcome};
@@ -19,6 +20,7 @@ use super::connect::{handshake, held_connacks};
 use super::delivery::arrivals;
 use super::delivery::broadcasts;
 use super::delivery::check_holds;
+use super::delivery::event_backlog::{EVENT_WORK, is_answer};
 use super::publish::ended_publishers::intents_stale;
 use super::publish::paused_results::PublishResult;
 use super::publish::publisher::SettleAction;
@@ -36,9 +38,44 @@ impl Worker {
         if let Some(change) = &mut self.walks.boot_change {
             return change.deferred.push(event);
         }
+        if matches!(event, Event::Boot(_) | Event::Stop) {
+            // No later answer may pass these two, so nothing waits behind them.
+            while self.handle_waiting_event() {
+                // In a spent turn each step would deliver a single record of its batch.
+                self.delivery.events.work = 0;
+            }
+            self.handle(self.now.monotonic, event);
+        } else if let Some(event) = self.delivery.events.admit(event, &self.conns.env) {
+            self.handle(self.now.monotonic, event);
+        }
+    }
+
+    /// End of turn: handles one event that has waited, and more as far as the turn has work left.
+    pub(super) fn continue_events(&mut self) {
+        while self.handle_waiting_event() && !self.delivery.events.is_turn_spent(&self.conns.env) {}
+    }
+
+    /// Returns whether there was one.
+    fn handle_waiting_event(&mut self) -> bool {
+        let Some((since, event)) = self.delivery.events.pop() else { return false };
+        self.handle(since, event);
+        true
+    }
+
+    /// Handles an event that came at the monotonic time `since`.
+    fn handle(&mut self, since: u64, event: Event) {
+        if !is_answer(&event) {
+            self.delivery.events.work += EVENT_WORK;
+        }
         match event {
             Event::BarrierPassed { .. } | Event::BarrierDelayed { .. } | Event::BarrierFailed { .. } => {
                 self.delivery.order.push_barrier(event)
+            }
+            Event::Qos0(batch) => {
+                let (_, conns, mut qos0) = self.publishing();
+                if let Some(rest) = qos0.receive(conns, &batch) {
+                    self.delivery.events.put_back(since, rest);
+                }
             }
             event => self.dispatch(event),
         }
@@ -65,8 +102,9 @@ impl Worker {
         let (conns, delivery) = (&mut self.conns, &mut self.delivery);
         let (env, tails, subscriptions) = (&mut conns.env, &delivery.tails, &mut delivery.subscriptions);
         match event {
-            Event::Entry(partition, entry) => self.receive_entry(partition, entry),
-            Event::Selected(records) => self.receive_selected(&records),
+            Event::Entry(partition, entry) => self.receive_piece(&Piece::Entry(partition, entry), None),
+            Event::Selected(records) => self.receive_piece(&Piece::Selected(records), None),
+            Event::Arrivals(arrivals) => self.receive_arrivals(&arrivals),
             Event::FeedStarted(next) => delivery.tails.start(&next),
             Event::Settled { partition, count, refused } => {
                 self.publishes_settled(PublishResult { partition, count, refused })
@@ -87,15 +125,11 @@ impl Worker {
             Event::ReportDelivery { boot } => self.cursors.report_requested(conns, delivery, boot),
             Event::Boot(boot) => self.boot_changed(boot),
             Event::GroupStale(group) => self.group_stale(group),
-            Event::Retained(page) => delivery::retained_page(conns, delivery, *page),
+            Event::Retained(page) => self.catch_up.retained_page(conns, delivery, *page),
             Event::CloseConnection { connection, taken_over } => self.close_by_hub(connection, taken_over),
             Event::DrainInput { connection, by } => self.closing.drain_input(conns, connection, by),
             Event::Read(answer) => self.log_read(&answer),
             Event::Replay(answer) => self.receive_replay(*answer),
-            Event::Qos0(batch) => {
-                let (_, conns, mut qos0) = self.publishing();
-                qos0.receive(conns, &batch);
-            }
             Event::Qos0Routed(bytes) => self.qos0.routed(bytes),
             Event::Qos0Pause(pause) => self.follow_pause(pause),
             Event::PathsReached(points) => {
@@ -158,6 +192,12 @@ impl Worker {
             Event::ShareReset(reset) => dispatcher.reset(env, tails, &reset),
             Event::ShareWindowCommitted(tag) => dispatcher.window_committed(env, tag),
             Event::Assign(assign) => self.catch_up.receive_assignment(conns, delivery, assign),
+            Event::AssignRun(run) => {
+                for assign in run.into_assignments(conns.env.context.route) {
+                    self.catch_up.receive_assignment(conns, delivery, assign);
+                }
+            }
+            Event::ShareDoneRun(run) => dispatcher.member_acknowledged(env, &run),
             Event::ShareMessageDone { share, client_id, done, notify, outcome } => {
                 let notify = notify.map(|owner| *owner);
                 dispatcher.member_finished(
@@ -198,13 +238,22 @@ impl Worker {
         }
     }
 
-    fn receive_entry(&mut self, partition: Partition, entry: Arc<Entry>) {
-        arrivals::receive_entry(&mut self.conns, &mut self.delivery, &mut self.dispatcher, partition, entry);
-        self.catch_up.entries_arrived(&mut self.conns);
+    fn receive_arrivals(&mut self, arrivals: &Arrivals) {
+        let is_worthwhile = arrivals::is_sifted(&self.conns.env, arrivals.record_count());
+        let mut passed = Vec::new();
+        for (piece, records) in arrivals.pieces() {
+            // Each piece is sifted by itself, because the one before may have let subscriptions begin.
+            let sieve = self.delivery.subscriptions.sieve().filter(|_| is_worthwhile);
+            let is_sifted = sieve.is_some_and(|sieve| {
+                sieve.sift(&arrivals.hashes, arrivals.sources(), records.clone(), &mut passed)
+            });
+            self.receive_piece(piece, is_sifted.then_some(&passed));
+            self.release_ordered();
+        }
     }
 
-    fn receive_selected(&mut self, records: &SelectedRecords) {
-        arrivals::receive_selected(&mut self.conns, &mut self.delivery, &mut self.dispatcher, records);
+    fn receive_piece(&mut self, piece: &Piece, passed: Option<&[Place]>) {
+        arrivals::receive_piece(&mut self.conns, &mut self.delivery, &mut self.dispatcher, piece, passed);
         self.catch_up.entries_arrived(&mut self.conns);
     }
 
@@ -487,6 +536,7 @@ impl Worker {
             refusals::limit(&mut self.conns, key, reason);
             self.close(key, Close::ByBroker(ReasonCode::QuotaExceeded));
         }
+        self.delivery.report_delays(&self.conns.env);
         self.close_overdue_members();
         check_holds(&mut self.delivery, &mut self.conns);
         self.delivery.order.tick(self.now.monotonic);

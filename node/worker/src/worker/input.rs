@@ -13,7 +13,7 @@ use super::connect::authentication::ConnectStep;
 use super::connect::{handshake, rate_limit};
 use super::connection::conn::{AcceptedConnect, List};
 use super::delivery::{broadcasts, take_direct_pubacks};
-use super::publish::back_pressure::{Allowance, NextPublish};
+use super::publish::back_pressure::{Allowance, NextPublish, is_logged};
 use super::publish::client_topics::{checked_filters, with_filters};
 use super::publish::publisher::Publisher;
 use super::publish::{qos2_inbound, retained_limits};
@@ -193,7 +193,7 @@ impl Worker {
 
     #[inline(never)]
     fn admit_by_budget(&mut self, next: NextPublish<'_>, allowed_bytes: &mut usize) -> bool {
-        let free_bytes = self.free_publish_bytes();
+        let free_bytes = self.free_publish_bytes(is_logged(next.publish));
         let Publisher { back_pressure, budget, .. } = &mut self.publisher;
         let Some(following) = back_pressure.admit(budget, &mut self.conns, next, free_bytes) else {
             return false;

@@ -20,7 +20,6 @@ mod requests;
 mod cursors;
 mod delivery;
 mod shared;
-mod order;
 mod matching;
 mod reports;
 mod connection;
@@ -46,6 +45,7 @@ use connect::held_connacks::{self, HeldConnacks};
 use connect::rate_limit::DelayedConnects;
 use connection::connections::Connections;
 use connection::wheel::Wheel;
+use connection::write_turns::WriteTurns;
 use cursors::Cursors;
 use delivery::{CatchUp, Delivery};
 use integration::IntegrationSessions;
@@ -83,6 +83,7 @@ pub struct Worker {
     closing: ClosingConnections,
     integrations: IntegrationSessions,
     wheel: Wheel,
+    writes: WriteTurns,
     walks: walks::Walks,
 }
 
@@ -107,6 +108,7 @@ impl Worker {
             closing: ClosingConnections::default(),
             integrations: IntegrationSessions::default(),
             wheel: Wheel::default(),
+            writes: WriteTurns::default(),
             walks: walks::Walks::default(),
             conns: Connections::new(env),
         }
@@ -117,9 +119,11 @@ impl Worker {
         self.conns.get(key)
     }
 
-    /// Swaps the slots of connections with output, or which are to be closed, into `into`, which must be empty.
+    /// Swaps the slots of connections with output, or which are to be closed, into `into`, which must be empty. Of very many,
+    /// some are left for the next turns.
     pub fn take_dirty(&mut self, into: &mut Vec<u32>) {
         self.conns.take_output(into);
+        self.writes.limit(&mut self.conns, into);
         self.held_connacks.keep_back(&mut self.conns, into);
         self.conns.capture_outputs(into);
     }
@@ -150,17 +154,18 @@ impl Worker {
         self.conns.mark_output(key.slot);
     }
 
-    /// Whether every PUBLISH has to wait now: too many bytes are not settled, or have not reached another worker.
+    /// Whether publishers have to wait now: too many bytes are not settled, or have not reached another worker.
     pub fn must_pause_publishers(&self) -> bool {
-        self.free_publish_bytes().is_none()
+        self.free_publish_bytes(false).is_none()
     }
 
-    /// Bytes that are left below that hard bound.
-    fn free_publish_bytes(&self) -> Option<usize> {
+    /// Bytes that are left below that hard bound. A flood of QoS 0 stops its own publishers before those of stored messages.
+    fn free_publish_bytes(&self, is_logged: bool) -> Option<usize> {
         let env = &self.conns.env;
         let most = env.settings.outstanding_bytes_max;
         let used = self.publisher.budget.bounded_bytes(most) + self.qos0.unrouted_bytes();
-        most.checked_sub(used).filter(|_| !env.context.shared.is_any_above(most))
+        let qos0_bytes_max = if is_logged { most.saturating_mul(2) } else { most };
+        most.checked_sub(used).filter(|_| !env.context.shared.is_any_above(qos0_bytes_max))
     }
 
     /// Whether the worker is stopping and has neither connections nor requests left.
@@ -172,6 +177,8 @@ impl Worker {
     /// Whether the next turn has work that waits for nothing.
     pub fn has_more(&self) -> bool {
         self.conns.catching_up() > 0
+            || !self.delivery.events.is_empty()
+            || self.writes.has_more()
             || self.publisher.back_pressure.resumed.len() >= self.conns.env.step
             || self.publisher.rule_pauses.has_more()
             || self.dispatcher.has_more()
@@ -207,10 +214,12 @@ impl Worker {
         }
         self.delivery.subscriptions.send_filter_changes(&mut self.conns.env);
         self.qos0.confirm_pause(&mut self.conns.env);
+        self.delivery.events.work = 0;
         std::mem::swap(&mut self.conns.env.out, outgoing);
     }
 
     fn finish_work(&mut self) {
+        self.continue_events();
         walks::step(self);
         for key in self.conns.take_unanswerable() {
             self.close(key, Close::ByBroker(ReasonCode::PacketTooLarge));
@@ -250,7 +259,7 @@ impl Worker {
     /// Gives the hub all messages so far in one piece, so that it knows what each depends on.
     fn send_messages(&mut self) {
         self.publisher.send_batches(&mut self.conns.env);
-        self.qos0.flush(&mut self.conns.env, &self.dispatcher);
+        self.qos0.flush(&mut self.conns.env, &self.dispatcher, &mut self.delivery.events);
     }
 
     /// Whether a shared subscription will try a message again later, so that a simulation has to wait for it.

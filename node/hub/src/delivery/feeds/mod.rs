@@ -13,10 +13,6 @@
 pub(crate) mod rounds;
 pub(crate) mod path_progress;
 pub(crate) mod pausing;
-mod sink;
-mod source;
-#[cfg(test)]
-mod tests;
 
 use std::collections::BTreeSet;
 use std::collections::VecDeque;
@@ -32,19 +28,22 @@ use holdfast_node_base::metrics::{Direction, Dropped};
 use holdfast_node_base::routing::{Cover, Partition, Routing};
 use holdfast_node_channel::shared_state::{SharedState, Unwanted};
 use holdfast_node_channel::{FilterChange, Qos0Batch};
+use holdfast_node_feed::message::{
+    ChangeKind, FeedBatch, FeedBatches, FeedMessage, FeedMessageKind, InterestUpdate,
+};
+use holdfast_node_feed::{
+    FeedSink, FeedSources, LocalInterest, PartitionLeader, PartitionLogs, RemoteInterest,
+};
+use holdfast_node_state::meta::SPARSE_EXCERPTS_LEVEL;
 
-use super::interest::{LocalInterest, PartitionLeader, RemoteInterest};
 use super::pauses::{PauseRequests, PausedGroups};
 use super::qos0::{Qos0Exchange, count_dropped};
 use crate::Hub;
 use crate::groups::table::Groups;
-use crate::peers::feed_message::{FeedBatch, FeedBatches, FeedMessage, FeedMessageKind, InterestUpdate};
 use crate::peers::link::Peers;
 use crate::peers::peer_message::{self, PeerMessageKind};
 use crate::stop_phase::StopPhase;
 use crate::worker_queues::WorkerQueues;
-use sink::FeedSink;
-use source::{FeedSources, PartitionLogs};
 
 /// Interval between two checks of the sources of all partitions. A replica may have been added or removed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -84,7 +83,7 @@ impl PartitionFeeds {
         let version = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16;
         Self {
             local: LocalInterest::new(route.partitions(), version),
-            remote: RemoteInterest::default(),
+            remote: RemoteInterest::new(seed),
             updates: VecDeque::new(),
             turn_changes: 0,
             sinks: route.all_partitions().map(FeedSink::new).collect(),
@@ -207,15 +206,26 @@ impl PartitionFeeds {
 
     fn receive_update(&mut self, from: NodeId, update: InterestUpdate, groups: &Groups) {
         let mut changed = BTreeSet::new();
+        let mut wide_addition = None;
         for change in update.changes {
             let partition = change.partition.and_then(|number| groups.route.numbered(number));
             let Some(kind) = change.kind.filter(|_| partition.is_some() == change.partition.is_some()) else {
                 continue;
             };
-            if self.remote.apply(from, partition, &kind) {
-                self.sources.apply(from, partition, &kind, groups);
-                changed.insert(partition);
+            if !self.remote.apply(from, partition, &kind) {
+                continue;
             }
+            changed.insert(partition);
+            if partition.is_none() && matches!(kind, ChangeKind::Add(_) | ChangeKind::Remove(_)) {
+                // Each of these would visit all feeds, and one visit has the same effect.
+                wide_addition =
+                    Some(kind).filter(|kind| matches!(kind, ChangeKind::Add(_))).or(wide_addition);
+            } else {
+                self.sources.apply(from, partition, &kind, groups);
+            }
+        }
+        if let Some(kind) = wide_addition {
+            self.sources.apply(from, None, &kind, groups);
         }
         if let Some(version) = update.version {
             self.remote.set_version(from, version);
@@ -353,16 +363,24 @@ pub(crate) fn receive_qos0(hub: &mut Hub, from: NodeId, frame: peer_message::Qos
     }
 }
 
-/// Sends QoS 0 messages and changes of interest. They wait for no commit.
-pub(crate) fn send_unlogged(hub: &mut Hub) {
+/// Sends the QoS 0 messages of this turn. They wait for no commit.
+pub(crate) fn route_qos0(hub: &mut Hub) {
     let Hub { feeds, groups, peers, workers, clock, serving, .. } = hub;
     let mut proposals = serving.as_mut().map(|serving| &mut serving.proposals);
     if let Some(proposals) = proposals.as_mut().filter(|_| !feeds.round.is_empty()) {
         rounds::add_dependencies(&mut feeds.round, proposals, clock.now());
     }
     rounds::finish(feeds, proposals, groups, peers, workers);
-    let now = clock.monotonic();
     feeds.qos0.flush(peers);
+}
+
+/// Applies the filters of other nodes, chooses the sources of the feeds, and reports the filters of this node.
+pub(crate) fn exchange_interest(hub: &mut Hub) {
+    let Hub { feeds, groups, peers, workers, clock, .. } = hub;
+    let now = clock.monotonic();
+    if groups.meta().level() >= SPARSE_EXCERPTS_LEVEL {
+        feeds.sources.allow_sparse_excerpts();
+    }
     feeds.apply_updates(groups);
     feeds.turn_changes = 0;
     if feeds.remote.remove_cleared() || !feeds.updates.is_empty() {
@@ -405,9 +423,11 @@ pub(crate) fn send_batches(hub: &mut Hub) {
     if has_more || got_room || !feeds.changed.is_empty() {
         workers.wake_hub();
     }
-    path_progress::answer_nodes(feeds, groups, peers, now);
-    path_progress::answer_workers(feeds, groups, peers, workers, now);
-    path_progress::ask_nodes(feeds, groups, peers, now);
+    if !feeds.paths.is_idle() {
+        path_progress::answer_nodes(feeds, groups, peers, now);
+        path_progress::answer_workers(feeds, groups, peers, workers, now);
+        path_progress::ask_nodes(feeds, groups, peers, now);
+    }
     if !feeds.paused.is_idle() {
         // The workers end before the hub hands its last leaders over.
         feeds.paused.set_workers(if *stop == StopPhase::Stopping { 0 } else { workers.len() });

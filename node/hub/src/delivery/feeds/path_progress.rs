@@ -11,10 +11,10 @@ use holdfast_log::{BootEpoch, NodeId};
 use holdfast_node_base::message::{Path, PathPoint, Via};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::Event;
+use holdfast_node_feed::message::{FeedMessageKind, PathMark, PathMarks};
 
 use super::{PartitionFeeds, send};
 use crate::groups::table::Groups;
-use crate::peers::feed_message::{FeedMessageKind, PathMark, PathMarks};
 use crate::peers::link::Peers;
 use crate::worker_queues::WorkerQueues;
 
@@ -78,6 +78,14 @@ impl Question {
 }
 
 impl PathProgress {
+    /// Whether nobody waits for a path.
+    pub(super) fn is_idle(&self) -> bool {
+        self.early.is_empty()
+            && self.of_workers.is_empty()
+            && self.of_nodes.is_empty()
+            && self.skipped.is_empty()
+    }
+
     /// All batches of a round have come, behind so many deferred ones.
     pub(super) fn round_ended(&mut self, path: Path, point: PathPoint, after: u64, is_awaited: bool) {
         raise(&mut self.rounds, path, point);

@@ -11,11 +11,11 @@ use holdfast_log::{GroupId, NodeId, ReplicaId, Term};
 use holdfast_node_base::routing::{META, Partition, Routing};
 use holdfast_node_channel::Event;
 use holdfast_node_channel::shared_state::LeaderView;
+use holdfast_node_feed::message::{FeedMessageKind, PauseRequest, Successors};
 
 use super::{PartitionFeeds, send};
 use crate::delivery::pauses::RequestStep;
 use crate::groups::table::Groups;
-use crate::peers::feed_message::{FeedMessageKind, PauseRequest, Successors};
 use crate::peers::link::Peers;
 use crate::worker_queues::WorkerQueues;
 

@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use holdfast_log::{GroupId, NodeId};
-
-use crate::peers::feed_message::PauseRequest;
+use holdfast_node_feed::message::PauseRequest;
 
 /// Time for both answers of all nodes. After it the transfer begins without them.
 const ANSWERS_MAX: Duration = Duration::from_millis(500);

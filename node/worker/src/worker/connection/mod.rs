@@ -1,5 +1,6 @@
 //! The connections of a worker, with their buffers, timers and work lists.
 
+pub(crate) mod write_turns;
 mod capture;
 pub(crate) mod connections;
 pub(crate) mod open;

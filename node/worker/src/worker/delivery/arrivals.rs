@@ -4,39 +4,70 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use holdfast_log::Entry;
+use holdfast_node_backlog::receiver::{Matches, Target};
+use holdfast_node_backlog::{Arrival, LiveRecord, Source};
 use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::SelectedRecords;
-use holdfast_node_tail::origin::{LogPosition, LogRecord, Message, Origin, records_from};
+use holdfast_node_channel::arrivals::Piece;
+use holdfast_node_context::environment::Environment;
+use holdfast_node_sieve::Place;
+use holdfast_node_tail::origin::{Candidate, LogPosition, LogRecord, Message, Origin, records_from};
 
 use super::{Audience, Delivery, broadcasts};
 use crate::worker::connection::connections::Connections;
-use crate::worker::matching::receiver::{Matches, Target};
-use crate::worker::order::{Arrival, LiveRecord, Source};
 use crate::worker::shared::{Dispatcher, ShareContext};
 
-/// Handles the next entry of a local partition.
-pub(crate) fn receive_entry(
+/// Steps of a worker for which a batch needs one record to be sifted. A few records are matched as fast.
+const STEP_PER_SIFTED_RECORD: usize = 128;
+
+/// Whether a batch with so many records is sifted before it is matched.
+#[inline]
+pub(crate) fn is_sifted(env: &Environment, records: usize) -> bool {
+    env.context.workers > 1 && records >= env.step / STEP_PER_SIFTED_RECORD
+}
+
+/// Delivers the next records of a partition to the readers that follow its tail, and adds them to the tail.
+///
+/// `passed` are the only records that may have receivers; `None`: any may.
+pub(crate) fn receive_piece(
     conns: &mut Connections,
     delivery: &mut Delivery,
     dispatcher: &mut Dispatcher,
-    partition: Partition,
-    entry: Arc<Entry>,
+    piece: &Piece,
+    passed: Option<&[Place]>,
 ) {
-    let proposer = entry.proposer;
-    add_entry(conns, delivery, dispatcher, partition, entry);
-    delivery.order.entry_arrived(partition.get(), proposer);
+    match piece {
+        Piece::Entry(partition, entry) => {
+            deliver_entries(conns, delivery, dispatcher, *partition, piece.entries(), passed);
+            delivery.tails.push(*partition, Arc::clone(entry));
+            delivery.order.entry_arrived(partition.get(), entry.proposer);
+        }
+        Piece::Selected(records) => {
+            let partition = records.partition;
+            follow_gap(conns, delivery, dispatcher, records);
+            deliver_entries(conns, delivery, dispatcher, partition, piece.entries(), passed);
+            delivery.tails.push_selected(records);
+            records
+                .summary
+                .proposers
+                .iter()
+                .for_each(|proposer| delivery.order.entry_arrived(partition.get(), *proposer));
+        }
+    }
+    delivery.backlogs.wake_blocked(conns);
+    dispatcher.wake_blocked();
 }
 
-/// Handles the records of a feed. If it has skipped offsets, all readers of the partition lag from there.
-pub(crate) fn receive_selected(
+/// If a feed has skipped offsets, all readers of the partition lag from there.
+fn follow_gap(
     conns: &mut Connections,
     delivery: &mut Delivery,
     dispatcher: &mut Dispatcher,
     records: &SelectedRecords,
 ) {
-    let SelectedRecords { partition, is_first, from, through, ref entries } = *records;
+    let SelectedRecords { partition, is_first, from, .. } = *records;
     let next = delivery.tails.next(partition.get());
     if from > next {
         if !is_first {
@@ -45,63 +76,109 @@ pub(crate) fn receive_selected(
         }
         delivery.tails.restart(partition, from);
     }
-    for entry in entries {
-        delivery.tails.skip_unmatched(partition, entry.base.get());
-        add_entry(conns, delivery, dispatcher, partition, Arc::clone(entry));
-    }
-    delivery.tails.skip_unmatched(partition, through);
-    // Only now, because several may be parts of one entry.
-    entries.iter().for_each(|entry| delivery.order.entry_arrived(partition.get(), entry.proposer));
 }
 
-/// Delivers an entry to the readers that follow the tail, and adds it to the tail.
-fn add_entry(
+fn deliver_entries(
     conns: &mut Connections,
     delivery: &mut Delivery,
     dispatcher: &mut Dispatcher,
     partition: Partition,
-    entry: Arc<Entry>,
+    entries: &[Arc<Entry>],
+    passed: Option<&[Place]>,
 ) {
-    if !delivery.subscriptions.is_empty() {
-        let (stamp, mut arrival) = (entry.stamp.get(), None);
-        for (offset, record, bytes) in records_from(&entry, 0) {
-            let Some(expiry) = conns.env.expiry_left(&record, stamp) else {
-                conns.env.counters.dropped_some(Dropped::Expired, u32::from(!record.is_copy()));
-                continue;
-            };
-            let position = *delivery.arriving.insert(LogPosition::new(partition.get(), offset));
-            let message = Message {
-                record: &record,
-                expiry,
-                origin: Origin::Log(LogRecord { position, entry: &entry }),
-            };
-            if delivery.order.passes(&record) || record.is_copy() {
-                delivery.deliver(conns, dispatcher, message);
-            } else {
-                let arrival = arrival
-                    .get_or_insert_with(|| Arrival::new(Source::Log(partition.get(), Arc::clone(&entry))));
-                deliver_or_hold(conns, delivery, dispatcher, arrival, message, bytes);
-            }
-        }
-        delivery.arriving = None;
+    if delivery.subscriptions.is_empty() {
+        return;
     }
-    delivery.tails.push(partition, entry);
-    delivery.backlogs.wake_blocked(conns);
-    dispatcher.wake_blocked();
+    let Some(passed) = passed else {
+        for entry in entries {
+            deliver_records(conns, delivery, dispatcher, partition, entry, records_from(entry, 0));
+        }
+        return;
+    };
+    for places in passed.chunk_by(|one, next| one.source == next.source) {
+        let entry = &entries[places[0].source as usize];
+        let mut walk = records_from(entry, 0);
+        let records = places.iter().filter_map(|place| {
+            walk.skip_to(entry, Candidate::at(entry.base.get() + u64::from(place.nth), place.rest_bytes));
+            walk.next()
+        });
+        deliver_records(conns, delivery, dispatcher, partition, entry, records);
+    }
 }
 
-/// Handles QoS 0 records.
+/// `records` are of `entry`, each with its offset and the bytes that begin with it.
+#[inline(always)]
+fn deliver_records<'a>(
+    conns: &mut Connections,
+    delivery: &mut Delivery,
+    dispatcher: &mut Dispatcher,
+    partition: Partition,
+    entry: &Arc<Entry>,
+    records: impl Iterator<Item = (u64, Record<'a>, &'a [u8])>,
+) {
+    let mut arrival = None;
+    for (offset, record, bytes) in records {
+        let Some(expiry) = conns.env.expiry_left(&record, entry.stamp.get()) else {
+            count_expired(conns, delivery, &record);
+            continue;
+        };
+        let position = *delivery.arriving.insert(LogPosition::new(partition.get(), offset));
+        let message = Message { record: &record, expiry, origin: Origin::Log(LogRecord { position, entry }) };
+        if delivery.order.passes(&record) || record.is_copy() {
+            delivery.deliver(conns, dispatcher, message);
+        } else {
+            let arrival =
+                arrival.get_or_insert_with(|| Arrival::new(Source::Log(partition.get(), Arc::clone(entry))));
+            deliver_or_hold(conns, delivery, dispatcher, arrival, message, bytes);
+        }
+    }
+    delivery.arriving = None;
+}
+
+/// An expired record counts as dropped only where it has a receiver.
+#[cold]
+fn count_expired(conns: &mut Connections, delivery: &mut Delivery, record: &Record<'_>) {
+    let matches = delivery.subscriptions.receivers(record.topic, conns);
+    let has_receiver = !matches.receivers.is_empty() || matches.broadcast.is_some();
+    conns.env.counters.dropped_some(Dropped::Expired, u32::from(has_receiver && !record.is_copy()));
+}
+
+/// The records of a batch of QoS 0 that are left for a later turn.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Undelivered {
+    /// Number of the records before them.
+    pub(crate) after: u32,
+    pub(crate) bytes: usize,
+}
+
+/// Delivers QoS 0 records: at least one, and then for as long as the turn has work left. `passed` as for [`receive_piece`].
 pub(crate) fn receive_qos0(
     conns: &mut Connections,
     delivery: &mut Delivery,
     dispatcher: &mut Dispatcher,
     source: &Source,
-) {
-    let Source::Qos0 { stamp, ref terms, .. } = *source else { return };
+    passed: Option<&[Place]>,
+) -> Undelivered {
+    let Source::Qos0 { stamp, ref terms, .. } = *source else { return Undelivered::default() };
     let own_terms = dispatcher.set_router_terms(Arc::clone(terms));
-    let (mut rest, mut topic, mut arrival) = (source.bytes(), "", None);
-    // The bytes of another node may be anything.
-    while let Some((record, more)) = Record::decode_after(rest, topic) {
+    let all = source.bytes();
+    let mut places = passed.map(<[Place]>::iter);
+    let mut left = Undelivered { after: 0, bytes: all.len() };
+    let mut topic = "";
+    let mut arrival = None;
+    while left.after == 0 || !delivery.events.is_turn_spent(&conns.env) {
+        if let Some(places) = &mut places {
+            left = places.next().map_or_else(Undelivered::default, |place| Undelivered {
+                after: place.nth,
+                bytes: place.rest_bytes as usize,
+            });
+        }
+        let rest = &all[all.len() - left.bytes..];
+        // The bytes of another node may be anything.
+        let Some((record, more)) = Record::decode_after(rest, topic) else {
+            left.bytes = 0;
+            break;
+        };
         if let Some(expiry) = conns.env.expiry_left(&record, stamp) {
             let message = Message { record: &record, expiry, origin: Origin::Qos0 { stamp } };
             if delivery.order.passes(&record) {
@@ -111,9 +188,11 @@ pub(crate) fn receive_qos0(
                 deliver_or_hold(conns, delivery, dispatcher, arrival, message, rest);
             }
         }
-        (rest, topic) = (more, record.topic);
+        left = Undelivered { after: left.after + 1, bytes: more.len() };
+        topic = record.topic;
     }
     dispatcher.set_router_terms(own_terms);
+    left
 }
 
 fn deliver_or_hold(

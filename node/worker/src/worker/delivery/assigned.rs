@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use holdfast_codec::{Qos, SubscribeOptions};
 use holdfast_log::Entry;
+use holdfast_node_backlog::receiver::Receiver;
 use holdfast_node_base::message::{Record, Records, records};
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::routing::Partition;
@@ -13,17 +14,16 @@ use holdfast_node_channel::{
     Assign, AssignedMessage, ConnectionKey, MessageOutcome, ReadAnswer, ReadRequest,
 };
 use holdfast_node_context::awaited::Awaited;
-use holdfast_node_session::{Flight, Session, Source};
+use holdfast_node_session::{Flight, Source};
 use holdfast_node_tail::Tails;
 use holdfast_node_tail::origin::{LogPosition, LogRecord, Origin};
 
-use super::catch_up::CatchUp;
+use super::catch_up::{CatchUp, RecordPlace};
 use super::encoded::EncodedMessage;
 use super::sender::SendClass;
 use super::session_reader::follows_unwritten;
 use super::{Delivery, Offer};
 use crate::worker::connection::connections::Connections;
-use crate::worker::matching::receiver::Receiver;
 use crate::worker::reports::client_events::count_drop;
 use crate::worker::shared::Finished;
 
@@ -58,7 +58,7 @@ impl CatchUp {
             return delivery.members.reject(&mut conns.env, &assign);
         };
         // Assigned again because it had not arrived. The end of one is recorded, and that of a second one is not.
-        if position(&assign.body).is_some_and(|position| has_assigned(session, &assign.share, position)) {
+        if delivery.members.received.is_repeat(key, session, &assign) {
             return;
         }
         if let AssignedMessage::Log { entry, .. } = &mut assign.body
@@ -114,7 +114,8 @@ impl CatchUp {
             };
             if let Availability::Here = available {
                 if !(assign.is_keyed && is_key_blocked) {
-                    room = send_assignment(conns, delivery, slot, &assign) == Offer::Done;
+                    room = send_assignment(conns, delivery, slot, &assign, &mut self.last_assigned)
+                        == Offer::Done;
                     if room {
                         continue;
                     }
@@ -213,14 +214,35 @@ pub(crate) fn assigned_read(
     conns.schedule_catch_up(key.slot);
 }
 
-fn send_assignment(conns: &mut Connections, delivery: &mut Delivery, slot: u32, assign: &Assign) -> Offer {
+/// The records of an entry from an offset on. The search begins at the `last` place if it can, and leaves the new one there.
+fn records_at<'a>(entry: &'a Arc<Entry>, offset: u64, last: &mut Option<RecordPlace>) -> Records<'a> {
+    let all = records(&entry.payload).rest();
+    last.take_if(|last| !Arc::ptr_eq(&last.entry, entry) || last.offset > offset);
+    let place = last.get_or_insert_with(|| RecordPlace {
+        entry: Arc::clone(entry),
+        offset: entry.base.get(),
+        rest_bytes: all.len(),
+    });
+    let mut walk = Records::bare(&all[all.len() - place.rest_bytes..]);
+    walk.skip_records(offset - place.offset);
+    place.offset = offset;
+    place.rest_bytes = walk.rest().len();
+    walk
+}
+
+fn send_assignment(
+    conns: &mut Connections,
+    delivery: &mut Delivery,
+    slot: u32,
+    assign: &Assign,
+    last: &mut Option<RecordPlace>,
+) -> Offer {
     let Ok(options) = SubscribeOptions::from_u8(u8::try_from(assign.options).unwrap_or(0)) else {
         return Offer::Done;
     };
     let (mut found, origin) = match &assign.body {
         AssignedMessage::Log { partition, offset, entry: Some(entry), .. } => {
-            let mut walk = records(&entry.payload);
-            walk.skip_records(offset - entry.base.get());
+            let walk = records_at(entry, *offset, last);
             let position = LogPosition::new(partition.get(), *offset);
             (walk, Origin::Log(LogRecord { position, entry }))
         }
@@ -302,15 +324,4 @@ fn position(body: &AssignedMessage) -> Option<LogPosition> {
         AssignedMessage::Log { partition, offset, .. } => Some(LogPosition::new(partition.get(), *offset)),
         AssignedMessage::Qos0 { .. } => None,
     }
-}
-
-/// Whether a session has this message of a shared subscription already, in flight or waiting for room.
-fn has_assigned(session: &Session, share: &str, assigned: LogPosition) -> bool {
-    let outbound = &session.outbound;
-    let is = |flight: &Flight| {
-        LogPosition::new(flight.partition, flight.offset) == assigned
-            && flight.share.as_deref() == Some(share)
-    };
-    outbound.assigned.iter().any(|assign| position(&assign.body) == Some(assigned) && *assign.share == *share)
-        || outbound.flights().any(is)
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use holdfast_node_backlog::{Backlog, Merge, Stop, Unread};
 use holdfast_node_base::message::{Awaits, Record};
 use holdfast_node_channel::{ConnectionKey, ReadAnswer};
 use holdfast_node_integration::settings::OrderBy;
@@ -16,7 +17,6 @@ use super::Delivery;
 use super::session_reader::SessionReader;
 use crate::worker::connection::conn::List;
 use crate::worker::connection::connections::Connections;
-use crate::worker::order::{Backlog, Merge, Stop, Unread};
 
 /// Bytes of all backlogs above which pages are small, and sessions that stand still keep none.
 const BYTES_SPARING: usize = 16 << 20;

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use holdfast_log::Entry;
+use holdfast_node_backlog::receiver::{SlotSet, receiver_of_record};
 use holdfast_node_base::message::Record;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{ConnectionKey, Event};
@@ -19,7 +20,6 @@ use super::backlogs::{self, LagStart};
 use super::encoded::EncodedMessage;
 use super::session_reader::reads;
 use crate::worker::connection::connections::Connections;
-use crate::worker::matching::receiver::{SlotSet, receiver_of_record};
 
 /// Unfinished broadcasts, and their bytes. Beyond either the oldest is finished in one turn, which slows the publishers down.
 const OPEN_MAX: usize = 256;
@@ -187,6 +187,7 @@ fn deliver_pending_to_all(
         };
         let slots: Vec<u32> = slots.iter().copied().filter(lacks).collect();
         lacked += slots.len();
+        delivery.events.work += slots.len();
         let content = Rc::clone(&broadcast.content);
         give(conns, delivery, &content, &slots);
     }
@@ -244,6 +245,7 @@ pub(crate) fn session_of(event: &Event) -> Option<ConnectionKey> {
         Event::Replay(page) => Some(page.connection),
         Event::Read(answer) => answer.connection,
         Event::Assign(assign) => Some(assign.connection),
+        Event::AssignRun(run) => Some(run.connection),
         _ => None,
     }
 }

@@ -1,9 +1,13 @@
 //! Sessions that lag. They read the log from their position on, first from the worker's tail and then from the disk, as
 //! far as they have room.
 
+use std::sync::Arc;
+
+use holdfast_log::Entry;
+use holdfast_node_backlog::turn_records;
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::offsets::messages_between;
-use holdfast_node_channel::{ConnectionKey, ReadAnswer};
+use holdfast_node_channel::{ConnectionKey, ReadAnswer, RetainedPage};
 use holdfast_node_context::close::Close;
 
 use super::Delivery;
@@ -11,25 +15,37 @@ use super::backlogs::read_lags;
 use super::broadcasts::{self};
 use super::integration_queue::count_lost;
 use super::resend::send_resends;
-use super::retained_replay::replay_retained;
+use super::retained_replay::{replay_retained, retained_page};
 use crate::worker::connection::connections::Connections;
-use crate::worker::order::turn_records;
 use crate::worker::reports::client_events::add_drops;
 use crate::worker::reports::{drop_samples, refusals};
 
 /// Bytes of shared payloads after which a turn ends.
 const TURN_COMPARED_BYTES: u64 = 16 << 20;
+/// Bytes of them that take as long as the copy of a small message.
+const BYTES_PER_WORK: u64 = 512;
+
+/// A record of an entry, by its offset and the bytes from it on.
+#[derive(Debug)]
+pub(super) struct RecordPlace {
+    pub(super) entry: Arc<Entry>,
+    pub(super) offset: u64,
+    pub(super) rest_bytes: usize,
+}
 
 /// Sessions that catch up, and assigned messages that wait for their entries.
 #[derive(Debug, Default)]
 pub(crate) struct CatchUp {
     /// Slots of connections with assigned messages whose entries have not arrived here.
     pub(super) awaiting_entries: Vec<u32>,
+    /// The place of the last assigned message of this turn. The next one mostly lies a little further in the same entry.
+    pub(super) last_assigned: Option<RecordPlace>,
 }
 
 impl CatchUp {
     /// End of turn: every listed session reads on. Those that have more to read are listed again.
     pub(crate) fn end_turn(&mut self, conns: &mut Connections, delivery: &mut Delivery) {
+        self.last_assigned = None;
         let looked_max = delivery.tails.looked() + turn_records(&conns.env);
         let compared_max = delivery.large.compared_bytes + TURN_COMPARED_BYTES;
         for _ in 0..conns.catching_up().min(conns.env.step.div_ceil(2)) {
@@ -53,6 +69,24 @@ impl CatchUp {
         log_read(conns, delivery, key, answer)?;
         self.catch_up(conns, delivery, key.slot);
         Ok(())
+    }
+
+    /// As [`retained_page`]. A large message is sent or set aside at once, because the hub then reads the next one.
+    pub(crate) fn retained_page(
+        &mut self,
+        conns: &mut Connections,
+        delivery: &mut Delivery,
+        mut page: RetainedPage,
+    ) {
+        let key = page.connection;
+        let charge = page.charge.take();
+        let compared_before = delivery.large.compared_bytes;
+        retained_page(conns, delivery, page);
+        if charge.is_some() && conns.session(key).is_some() {
+            self.catch_up(conns, delivery, key.slot);
+            delivery.events.work +=
+                ((delivery.large.compared_bytes - compared_before) / BYTES_PER_WORK) as usize;
+        }
     }
 
     fn catch_up(&mut self, conns: &mut Connections, delivery: &mut Delivery, slot: u32) {

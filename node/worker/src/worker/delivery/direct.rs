@@ -1,13 +1,13 @@
 //! Fast paths for a client without limits, aliases or replays. They leave all but the plainest case to the general paths.
 
 use holdfast_codec::{PacketKind, Qos};
+use holdfast_node_backlog::receiver::Receiver;
 use holdfast_node_channel::ConnectionKey;
 
 use super::encoded::{ClientForm, EncodedMessage, PublishForm};
 use super::large_outputs::is_shared;
 use crate::worker::connection::conn::List;
 use crate::worker::connection::connections::Connections;
-use crate::worker::matching::receiver::Receiver;
 
 /// Fixed header of a PUBACK without reason and properties, in all versions. MQTT 5.0, 3.4.2.1.
 const PUBACK_HEADER: [u8; 2] = [0x40, 2];

@@ -4,6 +4,7 @@ use holdfast_codec::{Limits, Packet, Side, SubscribeOptions, TopicFilter, Versio
 use holdfast_log::{Entry, Offset, Stamp};
 use holdfast_node_base::message::{EntryFlags, Record, assemble};
 use holdfast_node_base::routing::Partition;
+use holdfast_node_channel::arrivals::Piece;
 use holdfast_node_session::Subscription;
 
 use super::*;
@@ -53,12 +54,12 @@ impl Fleet {
         let base = Offset::new(self.delivery.tails.next(0));
         let payload = assemble(EntryFlags::default(), &bytes).into();
         let entry = Arc::new(Entry::excerpt(partition.group(), base, 1, Stamp::new(50_000), payload));
-        arrivals::receive_entry(
+        arrivals::receive_piece(
             &mut self.conns,
             &mut self.delivery,
             &mut Dispatcher::new(1),
-            partition,
-            entry,
+            &Piece::Entry(partition, entry),
+            None,
         );
     }
 

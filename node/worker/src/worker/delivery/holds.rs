@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_node_backlog::receiver::Receiver;
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::Record;
 use holdfast_node_channel::RetainedScan;
@@ -14,17 +15,15 @@ use holdfast_node_tail::origin::{LogPosition, Origin};
 
 use super::Delivery;
 use crate::worker::connection::connections::Connections;
-use crate::worker::matching::receiver::Receiver;
 
 /// Time without an answer of the cluster after which live messages go on. Unit: ms.
 const WAIT_MAX: u64 = 5_000;
 /// Messages in the pages of all sessions of a worker, and in one page at least.
 const WORKER_HITS: usize = 16_384;
 const PAGE_HITS_MIN: usize = 64;
-/// The pages of a node take this part of the budget for outputs, besides it. The range of one page follows. Unit: bytes.
+/// The pages of a node take this part of the budget for outputs, besides it. A page has at least the bytes that follow. Unit: bytes.
 const PAGES_DIVISOR: usize = 8;
 const PAGE_BYTES_MIN: usize = 16 << 10;
-const PAGE_BYTES_MAX: usize = 256 << 10;
 
 /// By slot: the monotonic time since which a session with a replay waits for the cluster, ms.
 #[derive(Debug, Default)]
@@ -48,7 +47,7 @@ impl Holds {
     /// The same in bytes. A page ends with the message that reaches them.
     pub(super) fn page_bytes(&self, env: &Environment) -> usize {
         let worker_bytes = env.settings.outputs_bytes_max / PAGES_DIVISOR / env.context.workers as usize;
-        (worker_bytes / self.0.len().max(1)).clamp(PAGE_BYTES_MIN, PAGE_BYTES_MAX)
+        (worker_bytes / self.0.len().max(1)).clamp(PAGE_BYTES_MIN, RetainedScan::BYTES_MAX)
     }
 }
 

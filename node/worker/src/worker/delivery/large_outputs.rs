@@ -93,6 +93,7 @@ struct WaitingMessage {
     key: ConnectionKey,
     bytes: usize,
     hash: u64,
+    since: u64,
     _charge: Charge,
 }
 
@@ -162,7 +163,13 @@ impl LargeOutputs {
         open.listed.enter(List::AwaitsRoom);
         let hash = hash_of(message, open.env);
         let _charge = budget.waiting(open.env).charge(bytes);
-        self.waiting[budget as usize].push_back(WaitingMessage { key: open.key, bytes, hash, _charge });
+        self.waiting[budget as usize].push_back(WaitingMessage {
+            key: open.key,
+            bytes,
+            hash,
+            since: open.env.now.monotonic,
+            _charge,
+        });
         false
     }
 
@@ -250,6 +257,11 @@ impl LargeOutputs {
             conn.listed.leave(List::LargeOutput);
             self.writers.remove(&slot);
         }
+    }
+
+    /// The time since which the oldest message waits for room.
+    pub(super) fn waits_since(&self) -> Option<u64> {
+        self.waiting.iter().filter_map(VecDeque::front).map(|first| first.since).min()
     }
 
     /// The connection ends.

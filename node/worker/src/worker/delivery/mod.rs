@@ -24,14 +24,19 @@ mod integration_queue;
 mod qos0_queues;
 mod large_outputs;
 mod encoded;
+pub(crate) mod event_backlog;
 #[cfg(test)]
 mod download_tests;
+#[cfg(test)]
+mod flood_tests;
 #[cfg(test)]
 mod tests;
 
 use std::sync::Arc;
 
 use holdfast_codec::Qos;
+use holdfast_node_backlog::receiver::{Matches, Receiver, Target, receiver_of_record};
+use holdfast_node_backlog::{LiveOrder, Merge, WAIT_MAX};
 use holdfast_node_base::message::Awaits;
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::ConnectionKey;
@@ -41,13 +46,12 @@ use holdfast_node_tail::Tails;
 use holdfast_node_tail::origin::{LogPosition, LogRecord, Message, Origin};
 
 use super::connection::connections::Connections;
-use super::matching::receiver::{Matches, Receiver, Target, receiver_of_record};
 use super::matching::subscriptions::LocalSubscriptions;
 use super::matching::watchers::Watchers;
-use super::order::{LiveOrder, Merge, WAIT_MAX};
 use super::reports::client_events::count_drop;
 use super::shared::{Dispatcher, MemberSide, ShareContext};
 use encoded::EncodedMessage;
+use event_backlog::{EventBacklog, QUEUEING_WORK};
 use holds::Holds;
 use large_outputs::LargeOutputs;
 use qos0_queues::Qos0Queues;
@@ -61,7 +65,6 @@ pub(crate) use holds::{check_holds, replays_changed};
 pub(crate) use log_replay::{hold_newer_messages, log_page, positions};
 pub(crate) use resend::resends_read;
 pub(crate) use restore::{begin_restore, can_restore_without, confirm_partitions, finish_restore};
-pub(crate) use retained_replay::retained_page;
 
 /// Delivery to the sessions of one worker.
 pub(crate) struct Delivery {
@@ -77,6 +80,7 @@ pub(crate) struct Delivery {
     pub(crate) shared_reads: shared_reads::SharedReads,
     /// Offsets of the last barrier, in both forms.
     last_starts: (Arc<[u64]>, Positions),
+    pub(crate) events: EventBacklog,
     pub(crate) order: LiveOrder,
     pub(crate) backlogs: backlogs::Backlogs,
     /// The record of an entry that is being delivered. The tail does not have the entry yet.
@@ -119,6 +123,7 @@ impl Delivery {
             broadcasts: Default::default(),
             shared_reads: Default::default(),
             last_starts: Default::default(),
+            events: EventBacklog::default(),
             order: LiveOrder::default(),
             backlogs: Default::default(),
             arriving: None,
@@ -203,6 +208,7 @@ impl Delivery {
                 broadcasts::deliver_pending(conns, self, slot);
             }
         }
+        self.events.work += 1 + receivers.len();
         let mut encoded = EncodedMessage::new(message.record, message.expiry);
         for target in receivers.iter() {
             if audience != Audience::All
@@ -382,7 +388,10 @@ impl Delivery {
                 count_drop(&mut sender.open.reborrow(), Dropped::Limited, record.topic)
             }
             Err(_) if waits_in_log(&sender, receiver, origin) => return Offer::Full,
-            Err(_) => self.queues.push(conns, receiver, message, origin),
+            Err(_) => {
+                self.events.work += QUEUEING_WORK;
+                self.queues.push(conns, receiver, message, origin);
+            }
         }
         Offer::Done
     }

@@ -3,6 +3,7 @@
 use holdfast_codec::Qos;
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::ConnectionKey;
+use holdfast_node_context::environment::Environment;
 
 use super::Delivery;
 use super::qos0_queues::QueuedMessage;
@@ -48,6 +49,13 @@ impl Delivery {
             self.resume(conns, slot);
         }
         self.large.stalled(conns)
+    }
+
+    /// Tells the hub how long the oldest event and the oldest large message have waited.
+    pub(crate) fn report_delays(&self, env: &Environment) {
+        let (shared, worker) = (&env.context.shared, env.context.worker);
+        shared.delivery_delays.set(worker, self.events.since(), env.now.monotonic);
+        shared.output_delays.set(worker, self.large.waits_since(), env.now.monotonic);
     }
 
     pub(crate) fn has_ready_queues(&self) -> bool {

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
+use holdfast_node_backlog::receiver::Receiver;
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::byte_count::Charge;
 use holdfast_node_context::environment::Now;
@@ -16,7 +17,6 @@ use super::encoded::{EncodedMessage, SharedRecord};
 use crate::worker::connection::conn::List;
 use crate::worker::connection::connections::Connections;
 use crate::worker::connection::open::OpenConnection;
-use crate::worker::matching::receiver::Receiver;
 use crate::worker::reports::client_events::message_dropped;
 
 /// Limits of one queue. Further messages are dropped, so that a reader that is always too slow does not get ever older ones.

@@ -151,7 +151,7 @@ fn request_page(conns: &mut Connections, slot: u32, place: usize, page: PageSize
 }
 
 /// A page of retained messages has arrived.
-pub(crate) fn retained_page(conns: &mut Connections, delivery: &mut Delivery, page: RetainedPage) {
+pub(super) fn retained_page(conns: &mut Connections, delivery: &mut Delivery, page: RetainedPage) {
     if let Some(Awaited::RetainedResend { packet_id }) = Awaited::from_tag(page.tag) {
         return resend_retained(conns, delivery, &page, packet_id);
     }

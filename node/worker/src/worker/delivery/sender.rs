@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_codec::{AckKind, PacketId, Qos, ReasonCode, SubscribeOptions, encode_ack};
 use holdfast_node_access::AuthorizedDelivery;
+use holdfast_node_backlog::receiver::{Receiver, receiver_of_record, receiver_of_retained};
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::{Dropped, MessageResult};
@@ -24,7 +25,6 @@ use super::qos0_queues::Qos0Queues;
 use super::stored::{Stored, bytes_of};
 use crate::worker::connection::conn::List;
 use crate::worker::connection::open::{OpenConnection, Output};
-use crate::worker::matching::receiver::{Receiver, receiver_of_record, receiver_of_retained};
 use crate::worker::reports::client_events::count_drop;
 use crate::worker::shared::{Finished, MemberSide};
 

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use holdfast_codec::Qos;
+use holdfast_node_backlog::receiver::{Receiver, receiver_of_record};
+use holdfast_node_backlog::{BacklogReader, LiveOrder, ReadAhead};
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::routing::{Cover, Partition};
@@ -17,8 +19,6 @@ use super::holds::held_from;
 use super::shared_reads::{Plan, ReadKey};
 use super::{Delivery, Offer};
 use crate::worker::connection::connections::Connections;
-use crate::worker::matching::receiver::{Receiver, receiver_of_record};
-use crate::worker::order::{BacklogReader, LiveOrder, ReadAhead};
 
 /// Messages that one session gets in one turn at most, so that the other sessions get their share.
 const TURN_MESSAGES_MAX: usize = 512;

@@ -6,6 +6,7 @@ use holdfast_node_access::{FileAccess, Policy, Principal, SecurityContext, parse
 use holdfast_node_base::logged_message::HistoryPosition;
 use holdfast_node_base::message::{EntryFlags, Record, assemble};
 use holdfast_node_base::routing::Partition;
+use holdfast_node_channel::arrivals::Piece;
 use holdfast_node_channel::{Assign, AssignedMessage, Request, RetainedHit, RetainedPage};
 use holdfast_node_session::{
     DeliveryWindow, Outbound, RetainedReplay, Session, SessionClient, Source, Subscription,
@@ -99,9 +100,13 @@ impl Fixture {
         let entry = Arc::new(Entry::excerpt(PARTITION.group(), Offset::new(0), 1, Stamp::new(NOW), payload));
         let dispatcher = &mut Dispatcher::new(1);
         match path {
-            Path::Live => {
-                arrivals::receive_entry(&mut self.conns, &mut self.delivery, dispatcher, PARTITION, entry)
-            }
+            Path::Live => arrivals::receive_piece(
+                &mut self.conns,
+                &mut self.delivery,
+                dispatcher,
+                &Piece::Entry(PARTITION, entry),
+                None,
+            ),
             Path::Backlog => {
                 self.delivery.tails.push(PARTITION, entry);
                 self.conns.start_lag(self.key.slot, 0, 0);
@@ -199,8 +204,14 @@ impl Fixture {
         let scans =
             self.conns.env.out.requests.extract_if(.., |request| matches!(request, Request::Retained(_)));
         if let (Some(Request::Retained(scan)), Some(hit)) = (scans.last(), self.retained.clone()) {
-            let page = RetainedPage { connection: self.key, tag: scan.from.tag, hits: vec![hit], next: None };
-            retained_page(&mut self.conns, &mut self.delivery, page);
+            let page = RetainedPage {
+                connection: self.key,
+                tag: scan.from.tag,
+                hits: vec![hit],
+                next: None,
+                charge: None,
+            };
+            retained_replay::retained_page(&mut self.conns, &mut self.delivery, page);
             CatchUp::default().end_turn(&mut self.conns, &mut self.delivery);
         }
         let mut output = Vec::new();

@@ -4,9 +4,9 @@
 
 use std::rc::Rc;
 
+use holdfast_node_backlog::receiver::{Matches, Target};
 use holdfast_node_base::topic::{Trie, is_same};
 
-use super::receiver::{Matches, Target};
 use crate::worker::connection::connections::Connections;
 
 /// Misses of the cache between two attempts to take the prefix of the missed topic as that of a fan-in.

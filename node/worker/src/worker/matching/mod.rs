@@ -4,5 +4,4 @@ pub(crate) mod watchers;
 pub(crate) mod subscriptions;
 pub(crate) mod subscription_index;
 pub(crate) mod fan_in;
-pub(crate) mod receiver;
 pub(crate) mod filter_counts;

@@ -2,12 +2,13 @@
 
 use std::rc::Rc;
 
+use holdfast_node_backlog::receiver::{Matches, Receiver, SlotSet, Target};
 use holdfast_node_base::routing::hash;
 use holdfast_node_base::topic::{Trie, is_same};
 use holdfast_node_channel::sys_topics::reads_sys_topics;
+use holdfast_node_sieve::Sieve;
 
 use super::fan_in::FanIn;
-use super::receiver::{Matches, Receiver, SlotSet, Target};
 use crate::worker::connection::connections::Connections;
 
 /// Topics whose receivers are kept; a power of two.
@@ -64,6 +65,7 @@ impl Subscriber {
 #[derive(Default)]
 pub(crate) struct SubscriptionIndex {
     trie: Trie<u64>,
+    pub(super) sieve: Sieve,
     /// Subscriptions that can match `$SYS` topics.
     sys_topics: usize,
     cache: Vec<Option<Cached>>,
@@ -100,11 +102,17 @@ impl SubscriptionIndex {
     pub(crate) fn insert(&mut self, filter: &str, subscriber: Subscriber) {
         let added = self.trie.insert(filter, subscriber.pack());
         self.sys_topics += usize::from(added && reads_sys_topics(filter));
+        if added {
+            self.sieve.insert(filter);
+        }
     }
 
     pub(crate) fn remove(&mut self, filter: &str, subscriber: Subscriber) {
         let removed = self.trie.remove(filter, &subscriber.pack());
         self.sys_topics -= usize::from(removed && reads_sys_topics(filter));
+        if removed {
+            self.sieve.remove(filter);
+        }
     }
 
     /// The options of a subscription have changed: receivers that were cached are no longer right.

@@ -7,14 +7,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use holdfast_node_backlog::receiver::Matches;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{ConnectionKey, FeedReader, Request};
 use holdfast_node_context::environment::Environment;
 use holdfast_node_session::Subscription;
+use holdfast_node_sieve::Sieve;
 use holdfast_node_tail::read_partitions::ReadPartitions;
 
 use super::filter_counts::FilterCounts;
-use super::receiver::Matches;
 use super::subscription_index::{Subscriber, SubscriptionIndex};
 use crate::worker::connection::connections::Connections;
 
@@ -48,6 +49,11 @@ impl LocalSubscriptions {
     /// The receivers of messages to `topic`.
     pub(crate) fn receivers(&mut self, topic: &str, conns: &mut Connections) -> Matches {
         self.index.receivers(topic, conns)
+    }
+
+    /// The keys of their filters. `None`: there are no subscriptions.
+    pub(crate) fn sieve(&self) -> Option<&Sieve> {
+        (!self.is_empty()).then_some(&self.index.sieve)
     }
 
     /// Rises whenever the receivers of a topic may change.

@@ -22,6 +22,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_node_backlog::Source;
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::message::{Awaits, PathMasks};
@@ -37,8 +38,8 @@ use holdfast_node_tail::origin::{Message, Origin};
 
 use crate::worker::connection::connections::Connections;
 use crate::worker::delivery::Delivery;
-use crate::worker::delivery::arrivals;
-use crate::worker::order::Source;
+use crate::worker::delivery::arrivals::{self, Undelivered};
+use crate::worker::delivery::event_backlog::EventBacklog;
 use crate::worker::shared::Dispatcher;
 
 /// Bytes of records that leave together, unless one record is larger.
@@ -53,6 +54,10 @@ pub(crate) struct Qos0Router {
     filled: Vec<Partition>,
     /// Batches for the hub. Those of a turn leave together, because they may depend on each other.
     sealed: Vec<Request>,
+    /// Batches that this worker delivers in a later turn, as it would those of another worker.
+    own: Vec<Qos0Batch>,
+    /// Whether the buffers or `own` have such records. The later ones of the turn must not pass them.
+    has_own_records: bool,
     /// Bytes that were ever left to the hub for delivery here, and those of them that the workers have got.
     hub_bytes: u64,
     routed_bytes: u64,
@@ -153,13 +158,19 @@ impl Qos0Path<'_> {
     }
 
     fn deliver_and_share(&mut self, conns: &mut Connections, record: &Record<'_>, to: Destination) {
-        if others_subscribe(&conns.env, to) {
+        let wants_qos0 = self.delivery.subscriptions.wants_qos0();
+        if wants_qos0 && !self.router.has_own_records && self.delivery.events.is_behind(&conns.env) {
+            // This worker has delivered the buffered records already.
+            self.router.seal_all(&mut conns.env, self.dispatcher);
+            self.router.has_own_records = true;
+        }
+        if self.router.has_own_records || others_subscribe(&conns.env, to) {
             self.router
                 .buffers(&mut conns.env, self.dispatcher, to)
                 .direct
                 .push(record, PathMasks::default());
         }
-        if !self.delivery.subscriptions.wants_qos0() {
+        if !wants_qos0 || self.router.has_own_records {
             return;
         }
         let buffer = &mut self.router.buffers[to.partition.index()];
@@ -173,7 +184,8 @@ impl Qos0Path<'_> {
                 stamp: conns.env.now.group_time(),
                 terms,
             };
-            return arrivals::receive_qos0(conns, self.delivery, self.dispatcher, &source);
+            arrivals::receive_qos0(conns, self.delivery, self.dispatcher, &source, None);
+            return;
         }
         let origin = Origin::Qos0 { stamp: conns.env.now.group_time() };
         let times = if Fault::LiveTwice.is_in(conns.env.settings.fault) { 2 } else { 1 };
@@ -182,22 +194,42 @@ impl Qos0Path<'_> {
         }
     }
 
-    /// Delivers records that another worker or another node routed or sent.
-    pub(crate) fn receive(&mut self, conns: &mut Connections, batch: &Qos0Batch) {
-        let env = &mut conns.env;
-        env.context.shared.remove_qos0_bytes(env.context.worker, batch.bytes.len());
+    /// Delivers records that another worker or another node routed or sent. Returns those that are left for a later turn.
+    pub(crate) fn receive(&mut self, conns: &mut Connections, batch: &Qos0Batch) -> Option<Qos0Batch> {
         let buffer = &mut self.router.buffers[batch.partition.index()];
-        if batch.lead.term() < buffer.last_term {
-            return env.counters.dropped_some(Dropped::LeaderMoved, batch.count);
-        }
-        buffer.last_term = batch.lead.term();
-        let Qos0Batch { bytes: records, stamp, terms, order, .. } = batch.clone();
-        arrivals::receive_qos0(
-            conns,
-            self.delivery,
-            self.dispatcher,
-            &Source::Qos0 { records, dependencies: order.dependencies, stamp, terms },
-        );
+        let left = if batch.lead.term() < buffer.last_term {
+            conns.env.counters.dropped_some(Dropped::LeaderMoved, batch.count);
+            Undelivered::default()
+        } else {
+            buffer.last_term = batch.lead.term();
+            self.deliver_batch(conns, batch)
+        };
+        let delivered_bytes = batch.bytes.len() - left.bytes;
+        conns.env.context.shared.remove_qos0_bytes(conns.env.context.worker, delivered_bytes);
+        (left.bytes > 0).then(|| Qos0Batch {
+            count: batch.count.saturating_sub(left.after),
+            bytes: batch.bytes.slice(delivered_bytes..),
+            hashes: Arc::default(),
+            ..batch.clone()
+        })
+    }
+
+    fn deliver_batch(&mut self, conns: &mut Connections, batch: &Qos0Batch) -> Undelivered {
+        let mut passed = Vec::new();
+        // With two workers nobody shares the hashes of the other one's batch.
+        let is_worthwhile = arrivals::is_sifted(&conns.env, batch.count as usize)
+            && (conns.env.context.workers > 2 || !batch.lead.is_local());
+        let sieve = self.delivery.subscriptions.sieve().filter(|_| is_worthwhile);
+        let sources = std::iter::once((0, &batch.bytes[..]));
+        let is_sifted =
+            sieve.is_some_and(|sieve| sieve.sift(&batch.hashes, sources, 0..usize::MAX, &mut passed));
+        let source = Source::Qos0 {
+            records: batch.bytes.clone(),
+            dependencies: batch.order.dependencies.clone(),
+            stamp: batch.stamp,
+            terms: Arc::clone(&batch.terms),
+        };
+        arrivals::receive_qos0(conns, self.delivery, self.dispatcher, &source, is_sifted.then_some(&passed))
     }
 
     /// Delivers new values of the `$SYS` topics to the sessions of this worker, and to the members of the shared
@@ -225,6 +257,8 @@ impl Qos0Router {
             filled: Vec::new(),
             terms_seen: None,
             sealed: Vec::new(),
+            own: Vec::new(),
+            has_own_records: false,
             hub_bytes: 0,
             routed_bytes: 0,
             pause: Arc::default(),
@@ -327,8 +361,15 @@ impl Qos0Router {
     }
 
     /// End of turn: sends all buffered records.
-    pub(crate) fn flush(&mut self, env: &mut Environment, dispatcher: &Dispatcher) {
+    pub(crate) fn flush(
+        &mut self,
+        env: &mut Environment,
+        dispatcher: &Dispatcher,
+        events: &mut EventBacklog,
+    ) {
         self.seal_all(env, dispatcher);
+        self.own.drain(..).for_each(|batch| events.push(Event::Qos0(batch), env));
+        self.has_own_records = false;
         env.out.requests.append(&mut self.sealed);
     }
 
@@ -353,6 +394,7 @@ impl Qos0Router {
                     stamp: env.now.group_time(),
                     terms,
                     order,
+                    hashes: Arc::default(),
                 }
             })
         });
@@ -370,6 +412,10 @@ impl Qos0Router {
                 shared.add_qos0_bytes(worker, batch.bytes.len());
                 env.out.peers[worker as usize].push(Event::Qos0(batch.clone()));
             }
+        }
+        if routed_here && self.has_own_records {
+            shared.add_qos0_bytes(context.worker, batch.bytes.len());
+            self.own.push(batch.clone());
         }
         if !routed_here || shared.has_remote_interest(*partition, *lead) {
             if shared.try_add_hub_bytes(batch.bytes.len()) {
@@ -412,7 +458,7 @@ mod tests {
             publisher.deferring.extend(path.router.set_pause(Arc::new(pause)));
             publisher.continue_deferred(conns, &mut path);
             publisher.send_batches(&mut conns.env);
-            path.router.flush(&mut conns.env, path.dispatcher);
+            path.router.flush(&mut conns.env, path.dispatcher, &mut path.delivery.events);
             path.router.confirm_pause(&mut conns.env);
             std::mem::take(&mut conns.env.out.requests)
         };
@@ -446,6 +492,7 @@ mod tests {
                 bytes: Bytes::new(),
                 stamp: 0,
                 terms: Arc::default(),
+                hashes: Arc::default(),
             };
             let mut path =
                 Qos0Path { router: &mut router, delivery: &mut delivery, dispatcher: &mut dispatcher };

@@ -1,5 +1,6 @@
 //! Sessions that follow changed users, rules and credentials.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -106,12 +107,12 @@ fn follow(
     let before = readable_shares(session);
     change(session).map_err(refused)?;
     let after = readable_shares(session);
-    for share in before.iter().filter(|share| !after.contains(share)) {
+    for share in before.difference(&after) {
         delivery.members.deny(conns, key, share);
         requests.member_known(conns, delivery, key, share);
     }
     let stays_out = Fault::MemberStaysOut.is_in(conns.env.settings.fault);
-    for share in after.iter().filter(|share| !before.contains(share) && !stays_out) {
+    for share in after.difference(&before).filter(|_| !stays_out) {
         delivery.members.register(conns, key, share);
     }
     Ok(())
@@ -131,7 +132,7 @@ fn refused(_refusal: AccessRefusal) -> Close {
 }
 
 /// Shared subscriptions of which the client may read all messages.
-fn readable_shares(session: &Session) -> Vec<Arc<str>> {
+fn readable_shares(session: &Session) -> BTreeSet<Arc<str>> {
     let shared = session.subscriptions.iter().flatten().filter(|subscription| subscription.is_shared());
     let readable = shared.filter(|subscription| session.client.may_subscribe(subscription));
     readable.map(|subscription| Arc::clone(&subscription.filter)).collect()

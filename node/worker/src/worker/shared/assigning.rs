@@ -1,13 +1,14 @@
 //! The assignment of one message to a member of a shared subscription.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_codec::Qos;
+use holdfast_node_backlog::WAIT_MAX;
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::{Excerpt, Record};
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::routing::Partition;
+use holdfast_node_channel::share_runs::RunTerms;
 use holdfast_node_channel::{Assign, AssignedMessage, ConnectionKey};
 use holdfast_node_context::environment::Environment;
 use holdfast_node_state::session::record::Owner;
@@ -15,9 +16,10 @@ use holdfast_node_tail::origin::LogRecord;
 
 use super::MemberEvent;
 use super::buckets::Choice;
+use super::held::HeldMessages;
+use super::runs::{OpenRun, RunHeader};
 use super::subscription::SharedSubscription;
 use super::unfinished::{HeldBy, Qos0Message, Unfinished};
-use crate::worker::order::WAIT_MAX;
 
 /// Bytes of QoS 0 that wait behind a commit, or behind free messages. More is dropped.
 const QUEUED_QOS0_BYTES_MAX: usize = 16 << 20;
@@ -48,6 +50,11 @@ impl SharedSubscription {
             None => self.members.choose_for_qos0(),
         };
         let Some(chosen) = chosen else { return env.counters.dropped(Dropped::Disconnected) };
+        if !self.must_follow_commit()
+            && let Some((OpenRun::Encoded(run), _)) = self.open_run(env, chosen, true)
+        {
+            return run.push_record(record, stamp);
+        }
         let mut bytes = Vec::new();
         record.encode(&mut bytes);
         if let Some(buckets) = self.buckets.as_mut().filter(|_| self.awaited_commit > 0) {
@@ -60,9 +67,35 @@ impl SharedSubscription {
         self.send_in_order(env, to, event);
     }
 
-    /// Sends an assignment. With a key it stays behind those that wait for a commit.
+    /// Whether a new assignment has to stay behind those that wait for a commit, because it has a key.
+    fn must_follow_commit(&self) -> bool {
+        self.buckets.is_some() && (self.awaited_commit > 0 || !self.after_commit.is_empty())
+    }
+
+    /// The run for the next message to the member at an index. `None`: it has to be sent alone.
+    #[inline]
+    fn open_run<'e>(
+        &mut self,
+        env: &'e mut Environment,
+        member: usize,
+        is_qos0: bool,
+    ) -> Option<(OpenRun<'e>, RunTerms)> {
+        let member = self.members.get_mut(member);
+        let terms = RunTerms {
+            term: self.term.term,
+            options: u32::from(member.options.to_u8()),
+            id: member.id,
+            is_keyed: self.buckets.is_some(),
+            is_qos0,
+            has_records: member.needs_records,
+        };
+        let header = RunHeader { to: member.owner, share: &self.name, group: self.group, terms };
+        Some((header.open(env, &mut member.last_run)?, terms))
+    }
+
+    /// Sends an assignment alone.
     fn send_in_order(&mut self, env: &mut Environment, to: Owner, event: MemberEvent) {
-        if self.buckets.is_some() && (self.awaited_commit > 0 || !self.after_commit.is_empty()) {
+        if self.must_follow_commit() {
             self.after_commit.push((to, event));
         } else {
             event.send(env, to);
@@ -115,8 +148,11 @@ impl SharedSubscription {
 
     /// The member to which a key belongs. `None`: there is none, or the key is moving.
     pub(super) fn member_of(&mut self, env: &Environment, key: u64) -> Option<usize> {
-        let held =
-            if Fault::MoveHeldBucket.is_in(env.settings.fault) { &BTreeMap::new() } else { &self.held };
+        let held = if Fault::MoveHeldBucket.is_in(env.settings.fault) {
+            &HeldMessages::default()
+        } else {
+            &self.held
+        };
         match self.buckets.as_mut()?.choose(key, &self.members, held)? {
             Choice::Member(at) => Some(at),
             Choice::Moving(_) => None,
@@ -140,10 +176,6 @@ impl SharedSubscription {
         from: LogRecord<'_>,
         mut message: Unfinished,
     ) {
-        let member = self.members.get(chosen);
-        let excerpt = (member.needs_records && member.owner.node != env.context.node)
-            .then(|| Excerpt::of_one(record, from.position.offset, from.entry.stamp.get()));
-        let (to, event) = self.assign(chosen, logged(from), excerpt);
         if Fault::ShareTwice.is_in(env.settings.fault)
             && let Some(other) = self.members.after(chosen)
         {
@@ -153,17 +185,59 @@ impl SharedSubscription {
         self.dirty = true;
         let member = self.members.get_mut(chosen);
         let qos = member.options.qos.min(record.qos);
+        let bound = qos == Qos::ExactlyOnce;
         if qos > Qos::AtMostOnce {
             member.hold(env.now.monotonic);
-            let bound = qos == Qos::ExactlyOnce;
             // If it comes back, its key should not have to wait for a read.
             message.entry = (message.key.is_some() && !bound).then(|| Arc::clone(from.entry));
-            self.held.insert(from.position, HeldBy { session: member.session.clone(), bound, message });
-            if bound {
-                return self.after_commit.push((to, event));
-            }
+            let session = member.session.clone();
+            self.hold(from.position, HeldBy { session, bound, message });
         }
-        self.send_in_order(env, to, event);
+        if bound || self.must_follow_commit() || !self.add_to_run(env, chosen, record, from) {
+            self.send_alone(env, chosen, record, from, bound);
+        }
+    }
+
+    /// Returns false if the member takes no runs.
+    #[inline]
+    fn add_to_run(
+        &mut self,
+        env: &mut Environment,
+        member: usize,
+        record: &Record<'_>,
+        from: LogRecord<'_>,
+    ) -> bool {
+        match self.open_run(env, member, false) {
+            Some((OpenRun::Stored(run), _)) => run.push(logged(from)),
+            Some((OpenRun::Encoded(run), terms)) => {
+                run.positions.push(from.position.into());
+                if terms.has_records {
+                    run.push_record(record, from.entry.stamp.get());
+                }
+            }
+            None => return false,
+        }
+        true
+    }
+
+    /// A message that is `bound` to its member's session leaves when that is committed.
+    fn send_alone(
+        &mut self,
+        env: &mut Environment,
+        chosen: usize,
+        record: &Record<'_>,
+        from: LogRecord<'_>,
+        bound: bool,
+    ) {
+        let member = self.members.get(chosen);
+        let excerpt = (member.needs_records && member.owner.node != env.context.node)
+            .then(|| Excerpt::of_one(record, from.position.offset, from.entry.stamp.get()));
+        let (to, event) = self.assign(chosen, logged(from), excerpt);
+        if bound {
+            self.after_commit.push((to, event));
+        } else {
+            self.send_in_order(env, to, event);
+        }
     }
 
     fn assign(&self, member: usize, body: AssignedMessage, excerpt: Option<Excerpt>) -> (Owner, MemberEvent) {

@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use holdfast_node_base::message::Record;
 use holdfast_node_base::strategy::SharedStrategy;
-use holdfast_node_tail::origin::LogPosition;
 use siphasher::sip::SipHasher13;
 
+use super::held::HeldMessages;
 use super::members::Members;
 use super::unfinished::HeldBy;
 
@@ -72,12 +72,7 @@ impl Buckets {
     }
 
     /// `None`: there is no member.
-    pub(super) fn choose(
-        &mut self,
-        key: u64,
-        members: &Members,
-        held: &BTreeMap<LogPosition, HeldBy>,
-    ) -> Option<Choice> {
+    pub(super) fn choose(&mut self, key: u64, members: &Members, held: &HeldMessages) -> Option<Choice> {
         let bucket = bucket_of(key);
         let version = Some(members.version());
         let connected =
@@ -101,13 +96,7 @@ impl Buckets {
     }
 
     /// Whether a message may go to the member at an index, although its bucket may belong to another one.
-    pub(super) fn admit_at(
-        &mut self,
-        key: u64,
-        at: usize,
-        members: &Members,
-        held: &BTreeMap<LogPosition, HeldBy>,
-    ) -> bool {
+    pub(super) fn admit_at(&mut self, key: u64, at: usize, members: &Members, held: &HeldMessages) -> bool {
         let bucket = bucket_of(key);
         // The next message of the bucket has to look for this one.
         self.holders.entry(bucket).and_modify(|holder| holder.version = None);
@@ -116,13 +105,8 @@ impl Buckets {
 }
 
 /// Whether a connected member other than that at an index may have an unfinished message of a bucket.
-fn is_held_elsewhere(
-    bucket: u16,
-    at: usize,
-    members: &Members,
-    held: &BTreeMap<LogPosition, HeldBy>,
-) -> bool {
+fn is_held_elsewhere(bucket: u16, at: usize, members: &Members, held: &HeldMessages) -> bool {
     // A message of an earlier dispatcher may have any key, until its record is read.
-    let mut unfinished = held.values().filter(|by| by.message.key.is_none_or(|key| bucket_of(key) == bucket));
-    unfinished.any(|by| members.named(&by.session.client_id).is_some_and(|other| other != at))
+    let is_of_bucket = |by: &HeldBy| by.message.key.is_none_or(|key| bucket_of(key) == bucket);
+    held.any(|by| is_of_bucket(by) && members.named(&by.session.client_id).is_some_and(|other| other != at))
 }

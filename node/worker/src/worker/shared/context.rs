@@ -1,9 +1,8 @@
 //! What a shared subscription borrows of its worker.
 
+use holdfast_node_backlog::LiveOrder;
 use holdfast_node_context::environment::Environment;
 use holdfast_node_tail::Tails;
-
-use crate::worker::order::LiveOrder;
 
 /// The parts of a worker that a dispatcher reads from.
 pub(crate) struct ShareContext<'a> {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_node_backlog::Backlog;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_session::Lag;
 use holdfast_node_state::session::order::Ahead;
@@ -9,8 +10,6 @@ use holdfast_node_state::session::position;
 use holdfast_node_state::session::record::Position;
 use holdfast_node_tail::Tails;
 use holdfast_node_tail::origin::LogPosition;
-
-use crate::worker::order::Backlog;
 
 /// The next offset in each partition, and exceptions from it.
 #[derive(Debug)]

@@ -6,10 +6,13 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use holdfast_log::GroupId;
+use holdfast_node_backlog::{LiveOrder, Stop, turn_records};
 use holdfast_node_base::metrics::{count_ack_timeouts, count_shared_dead_letters};
 use holdfast_node_base::routing::Partition;
+use holdfast_node_channel::share_runs::ShareDoneRun;
 use holdfast_node_channel::{
-    AssignedMessage, FeedReader, ReadAnswer, Request, ShareFlush, ShareMember, ShareMemberGone, ShareReset,
+    AssignedMessage, FeedReader, MessageOutcome, ReadAnswer, Request, ShareFlush, ShareMember,
+    ShareMemberGone, ShareReset,
 };
 use holdfast_node_context::awaited::Awaited;
 use holdfast_node_context::environment::Environment;
@@ -27,7 +30,6 @@ use super::work_list::WorkList;
 use super::{MemberEvent, row};
 use crate::worker::matching::subscription_index::Subscriber;
 use crate::worker::matching::subscriptions::LocalSubscriptions;
-use crate::worker::order::{LiveOrder, Stop, turn_records};
 
 /// Milliseconds between commits of a window that no member waits for.
 const COMMIT_INTERVAL: u64 = 100;
@@ -337,6 +339,19 @@ impl Dispatcher {
             // The shared subscription is gone, and messages that were bound to sessions are gone with it.
             MemberEvent::done_recorded(share, finished.position).send(env, owner);
         }
+    }
+
+    /// A member has acknowledged messages.
+    pub(crate) fn member_acknowledged(&mut self, env: &mut Environment, run: &ShareDoneRun) {
+        let Some((at, share)) = self.find(&run.share) else { return };
+        for position in run.positions.iter().map(LogPosition::from) {
+            let outcome = MessageOutcome::Acknowledged;
+            share.message_finished(
+                env,
+                MemberFinished { client_id: &run.client_id, position, outcome, notify: None },
+            );
+        }
+        self.schedule_read(at);
     }
 
     /// A message matches the shared subscription at this index.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use holdfast_codec::{Qos, SubscribeOptions};
 use holdfast_log::GroupId;
@@ -16,12 +17,15 @@ use holdfast_node_channel::{
 use holdfast_node_context::awaited::Awaited;
 use holdfast_node_context::close::Close;
 use holdfast_node_context::environment::Environment;
+use holdfast_node_context::settings::Settings;
 use holdfast_node_session::{Flight, Outbound, Session, Step, Subscription};
 use holdfast_node_state::session::op::{Kind, RequestNumber, ShareJoin};
 use holdfast_node_state::session::record::Positions;
 use holdfast_node_tail::origin::LogPosition;
 
+use super::received::ReceivedAssignments;
 use super::row;
+use super::runs;
 use crate::worker::connection::conn::Phase;
 use crate::worker::connection::connections::Connections;
 use crate::worker::connection::open::OpenConnection;
@@ -37,6 +41,7 @@ pub(crate) struct MemberSide {
     lacked_partition: bool,
     /// The QoS 1 flights that resumed sessions have given back to their dispatchers.
     withdrawn: BTreeMap<ConnectionKey, Vec<Flight>>,
+    pub(crate) received: ReceivedAssignments,
     /// Members that were closed for their permissions, until their last windows are committed.
     pub(super) closed: BTreeMap<ConnectionKey, ClosedMember>,
 }
@@ -83,6 +88,7 @@ impl MemberSide {
             registering: BTreeSet::new(),
             lacked_partition: false,
             withdrawn: BTreeMap::new(),
+            received: ReceivedAssignments::default(),
             closed: BTreeMap::new(),
         }
     }
@@ -111,14 +117,15 @@ impl MemberSide {
     /// Reports a member and the messages that it holds to the dispatcher, if one is known.
     pub(crate) fn register(&mut self, conns: &mut Connections, key: ConnectionKey, share: &Arc<str>) {
         let Some(KnownDispatcher { node, term }) = self.dispatcher_of(&conns.env, share) else { return };
-        let (owner, share_window) = (conns.env.owner(key), conns.env.settings.share_window);
+        let owner = conns.env.owner(key);
+        let Settings { share_window, share_window_max, .. } = *conns.env.settings;
         let needs_records = lacks_partition(&conns.env);
         let Some(session) = conns.session(key) else { return };
         let Some(subscription) = session.subscription(share) else { return };
         // A client that may not read all messages takes none. It is reported all the same, and leaves at once: only so its
         // dispatcher learns which of the messages that are bound to its session it has never got.
         let is_denied = !session.client.may_subscribe(subscription);
-        let window = share_window.min(u32::from(session.outbound.window.unshrunk_size()));
+        let of_client = |size: u16| if is_denied { 0 } else { u32::from(size) };
         let member = ShareMember {
             share: share.to_string(),
             client_id: session.client_id.to_string(),
@@ -126,7 +133,9 @@ impl MemberSide {
             owner,
             options: u32::from(subscription.options.to_u8()),
             id: subscription.id.unwrap_or(0),
-            capacity: if is_denied { 0 } else { window },
+            capacity: share_window.min(of_client(session.outbound.window.unshrunk_size())),
+            // An adaptive window of the session grows too, and that is not reported.
+            capacity_max: share_window_max.min(of_client(session.outbound.window.max())),
             held: held_messages(&session.outbound, share),
             term,
             epoch: session.epoch,
@@ -233,6 +242,7 @@ impl MemberSide {
 
     /// A connection ends. It leaves its shared subscriptions, and those whose messages it has kept after an UNSUBSCRIBE.
     pub(crate) fn connection_closed(&mut self, conns: &mut Connections, key: ConnectionKey, close: Close) {
+        self.received.remove(key);
         if !conns.index.members.contains(&key.slot) {
             return;
         }
@@ -318,9 +328,19 @@ impl MemberSide {
     pub(crate) fn finished(&self, open: &mut OpenConnection<'_>, finished: Finished) {
         let Finished { share, position, exactly_once, outcome } = finished;
         let Some(KnownDispatcher { node, term }) = self.dispatcher_of(open.env, &share) else { return };
-        let client_id = Arc::clone(&open.session.client_id);
+        let client_id = &open.session.client_id;
         let env = &mut *open.env;
-        if node == env.context.node && !exactly_once && self.registering.is_empty() {
+        let is_direct = node == env.context.node && !exactly_once && self.registering.is_empty();
+        if outcome == MessageOutcome::Acknowledged && !exactly_once {
+            let done = runs::Done { share: &share, client_id, term, position };
+            if is_direct {
+                return done.send_to_worker(env);
+            } else if env.context.shared.allows_level_16.load(Ordering::Acquire) {
+                return done.send_to_node(env, node);
+            }
+        }
+        if is_direct {
+            let client_id = Arc::clone(client_id);
             let worker = dispatcher(&share, env.context.workers as usize);
             let event =
                 Event::ShareMessageDone { share, client_id, done: position.into(), notify: None, outcome };

@@ -8,6 +8,8 @@ use holdfast_codec::{Qos, SubscribeOptions};
 use holdfast_node_channel::ShareMember;
 use holdfast_node_state::session::record::Owner;
 
+use super::window::MemberWindow;
+
 /// Time without an acknowledgement after which other keys no longer wait for a member. Unit: ms.
 const STALLED_AFTER: u64 = 500;
 /// The same for a message that needs a member to itself.
@@ -40,8 +42,9 @@ pub(super) struct Member {
     pub(super) options: SubscribeOptions,
     /// Subscription Identifier; 0: none.
     pub(super) id: u32,
-    /// Messages that it may hold at a time.
-    capacity: u32,
+    pub(super) window: MemberWindow,
+    /// Index of its last run in the batch of a turn.
+    pub(super) last_run: usize,
     /// Messages that it holds.
     pub(super) holds: u32,
     /// As [`ShareMember::needs_records`].
@@ -68,7 +71,8 @@ impl Member {
             epoch: joined.epoch,
             options: SubscribeOptions::new(Qos::AtLeastOnce),
             id: 0,
-            capacity: 0,
+            window: MemberWindow::default(),
+            last_run: usize::MAX,
             holds: 0,
             needs_records: false,
             state: MemberState::Subscribed,
@@ -86,7 +90,9 @@ impl Member {
     pub(super) fn update(&mut self, joined: &ShareMember) {
         let options = u8::try_from(joined.options).ok().and_then(|bits| SubscribeOptions::from_u8(bits).ok());
         self.options = options.unwrap_or(self.options);
-        (self.id, self.capacity, self.needs_records) = (joined.id, joined.capacity, joined.needs_records);
+        self.id = joined.id;
+        self.window = MemberWindow::new(joined.capacity, joined.capacity_max);
+        self.needs_records = joined.needs_records;
     }
 
     pub(super) fn is_subscribed(&self) -> bool {
@@ -94,7 +100,10 @@ impl Member {
     }
 
     pub(super) fn has_room(&self) -> bool {
-        self.holds < self.capacity && self.is_subscribed() && self.trial_until.is_none() && !self.is_reserved
+        self.holds < self.window.size()
+            && self.is_subscribed()
+            && self.trial_until.is_none()
+            && !self.is_reserved
     }
 
     /// Time for which it has held messages and acknowledged none, ms.
@@ -110,6 +119,7 @@ impl Member {
     pub(super) fn hold(&mut self, now: u64) {
         if self.holds == 0 {
             self.progress_at = now;
+            self.window.begin_work(now);
         }
         self.holds += 1;
     }
@@ -183,8 +193,16 @@ impl Members {
         &mut self.all[at]
     }
 
-    pub(super) fn position(&self, is: impl Fn(&Member) -> bool) -> Option<usize> {
-        self.all.iter().position(is)
+    /// The member with this connection. The client id is empty if the connection had ended before a message reached it.
+    pub(super) fn of_connection(&self, client_id: &str, owner: Owner) -> Option<usize> {
+        if client_id.is_empty() {
+            return self.all.iter().position(|member| member.owner == owner);
+        }
+        self.named(client_id).filter(|at| self.all[*at].owner == owner)
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.all.len()
     }
 
     pub(super) fn version(&self) -> u64 {

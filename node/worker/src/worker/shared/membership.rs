@@ -12,6 +12,7 @@ use holdfast_node_tail::Tails;
 use holdfast_node_tail::origin::LogPosition;
 
 use super::failures::Return;
+use super::held::HeldMessages;
 use super::members::{BoundSession, Member, MemberState};
 use super::subscription::SharedSubscription;
 use super::unfinished::{HeldBy, Unfinished};
@@ -54,26 +55,36 @@ impl SharedSubscription {
                 return true;
             }
             self.members.remove(at);
+            self.take_back_unreported(env, joined);
+        } else if self.bound_clients.contains(&*joined.client_id) {
+            self.take_back_unreported(env, joined);
         }
         self.add_member(env, joined, tails);
         true
     }
 
-    /// Adds a member with the messages that it holds. Messages that were assigned to it and have not arrived are free
-    /// again, those of QoS 2 for its session alone.
-    fn add_member(&mut self, env: &mut Environment, joined: &ShareMember, tails: &Tails) {
-        let mut member = Member::new(joined);
+    /// Messages that were assigned to a client and have not arrived are free again, those of QoS 2 for its session alone.
+    ///
+    /// It looks at all unfinished messages, so it is left out for a client that can have none.
+    fn take_back_unreported(&mut self, env: &mut Environment, joined: &ShareMember) {
         let client_id = &*joined.client_id;
         self.end_bound(env, |session| {
             &*session.client_id == client_id && session.incarnation < joined.incarnation
         });
         let reported: BTreeSet<LogPosition> = joined.held.iter().map(position_of).collect();
-        let lost = self.held.extract_if(.., |position, by| {
-            &*by.session.client_id == client_id && !reported.contains(position)
-        });
+        let lost = self
+            .held
+            .take_all(|position, by| &*by.session.client_id == client_id && !reported.contains(&position));
         for (position, by) in lost {
-            self.free.insert(position, by.bound.then(|| member.session.clone()), by.message);
+            let session = BoundSession { incarnation: joined.incarnation, ..by.session };
+            self.free.insert(position, by.bound.then_some(session), by.message);
         }
+    }
+
+    /// Adds a member with the messages that it reports.
+    fn add_member(&mut self, env: &mut Environment, joined: &ShareMember, tails: &Tails) {
+        let mut member = Member::new(joined);
+        let client_id = &*joined.client_id;
         for held in &joined.held {
             self.claim(&member.session, held, env.now.group_time(), tails);
             if held.recording {
@@ -86,7 +97,12 @@ impl SharedSubscription {
                 self.message_finished(env, finished);
             }
         }
-        let holds = self.held.values().filter(|by| &*by.session.client_id == client_id).count();
+        let reported: BTreeSet<LogPosition> = joined.held.iter().map(position_of).collect();
+        let holds = reported
+            .iter()
+            .filter_map(|position| self.held.get(*position))
+            .filter(|by| &*by.session.client_id == client_id)
+            .count();
         member.holds = u32::try_from(holds).unwrap_or(u32::MAX);
         member.progress_at = env.now.monotonic;
         self.members.push(member);
@@ -96,7 +112,7 @@ impl SharedSubscription {
     /// A member reports that it holds a message: no other member gets it. `now` is group time.
     fn claim(&mut self, session: &BoundSession, held: &ShareHeld, now: u64, tails: &Tails) {
         let position = position_of(held);
-        if self.held.contains_key(&position) {
+        if self.held.get(position).is_some() {
             return;
         }
         let message = if self.free.get_mut(position).is_some() {
@@ -106,8 +122,7 @@ impl SharedSubscription {
             self.cursor.add_assigned(position, tails).then(|| self.next_message(now))
         };
         if let Some(message) = message {
-            self.held
-                .insert(position, HeldBy { session: session.clone(), bound: held.exactly_once, message });
+            self.hold(position, HeldBy { session: session.clone(), bound: held.exactly_once, message });
             self.lacks_keys = true;
         }
     }
@@ -124,10 +139,10 @@ impl SharedSubscription {
     /// A connection takes no more messages. Returns false if that changes nothing.
     pub(super) fn member_gone(&mut self, env: &mut Environment, gone: &ShareMemberGone) -> bool {
         let has_returns = self.take_back_at_most_once(env, gone);
-        let Some(at) = self.members.position(|member| member.owner == gone.owner) else { return has_returns };
+        let Some(at) = self.members.of_connection(&gone.client_id, gone.owner) else { return has_returns };
         let is_its = |by: &HeldBy| *by.session.client_id == *gone.client_id;
         for position in gone.unsent.iter().map(position_of) {
-            for (position, by) in self.held.extract_if(position..=position, |_, by| is_its(by)) {
+            if let Some(by) = self.held.take_if(position, is_its) {
                 self.free.insert(position, None, by.message);
                 self.members.get_mut(at).release(env.now.monotonic);
             }
@@ -150,9 +165,16 @@ impl SharedSubscription {
             Departure::TimedOut => self.count_returns(gone, FailureCause::AckTimeout, env.now.monotonic),
         }
         if Fault::LoseShared.is_in(env.settings.fault) {
-            self.held.retain(|_, by| by.bound || !is_its(by));
+            self.held.take_all(|_, by| !by.bound && is_its(by));
         }
-        let member = self.members.remove(at);
+        let mut member = self.members.remove(at);
+        // Mostly it names all that it holds, which saves the search for the rest.
+        for position in gone.sent.iter().map(position_of) {
+            if let Some(by) = self.held.take_if(position, |by| !by.bound && is_its(by)) {
+                self.free.insert(position, None, by.message);
+                member.release(env.now.monotonic);
+            }
+        }
         self.release_messages(env, &member);
         true
     }
@@ -164,7 +186,7 @@ impl SharedSubscription {
             // Such a member has no window, so it may give back a whole backlog.
             if self.free.is_full() {
                 env.counters.dropped(Dropped::NotAuthorized);
-            } else if !self.held.contains_key(&position) && !self.free.contains(position) {
+            } else if self.held.get(position).is_none() && !self.free.contains(position) {
                 let message = self.next_message(env.now.group_time());
                 self.free.insert(position, None, message);
                 self.dirty = true;
@@ -183,8 +205,7 @@ impl SharedSubscription {
         // While it is connected, it gives back those that are under way when they arrive.
         if gone.departure() != Departure::Unsubscribed {
             let kept: BTreeSet<LogPosition> = gone.kept.iter().map(position_of).collect();
-            let unsent =
-                self.held.extract_if(.., |position, by| is_its(&by.session) && !kept.contains(position));
+            let unsent = self.held.take_all(|position, by| is_its(&by.session) && !kept.contains(&position));
             for (position, by) in unsent {
                 self.free.insert(position, None, by.message);
             }
@@ -194,7 +215,7 @@ impl SharedSubscription {
     /// Notes the failure of the messages that a member had got.
     fn count_returns(&mut self, gone: &ShareMemberGone, cause: FailureCause, now: u64) {
         for position in gone.sent.iter().map(position_of) {
-            let Some(by) = self.held.get_mut(&position).filter(|by| *by.session.client_id == *gone.client_id)
+            let Some(by) = self.held.get_mut(position).filter(|by| *by.session.client_id == *gone.client_id)
             else {
                 continue;
             };
@@ -212,11 +233,15 @@ impl SharedSubscription {
             Some(at) if !self.members.get(at).is_subscribed() => {
                 return self.members.set_state(at, MemberState::Left);
             }
-            Some(at) => drop(self.members.remove(at)),
-            None => {}
+            Some(at) => {
+                let member = self.members.remove(at);
+                self.free_held(&member);
+            }
+            None => self.dirty = true,
         }
-        self.free_held(client_id);
-        self.end_bound(env, |session| &*session.client_id == client_id);
+        if self.bound_clients.remove(client_id) {
+            self.end_bound(env, |session| &*session.client_id == client_id);
+        }
     }
 
     /// The last membership has ended. Only the messages that become dead letters stay.
@@ -225,7 +250,7 @@ impl SharedSubscription {
         self.end_bound(env, |session| {
             members.iter().all(|member| member.is_subscribed() || member.session != *session)
         });
-        self.held.clear();
+        self.held = HeldMessages::default();
         let unfinished = self.free.iter().filter(|free| !free.message.is_given_up()).count();
         if unfinished > 0 {
             env.counters.dropped_some(Dropped::SessionEnded, u32::try_from(unfinished).unwrap_or(u32::MAX));
@@ -245,18 +270,12 @@ impl SharedSubscription {
 
     pub(super) fn message_finished(&mut self, env: &mut Environment, finished: MemberFinished<'_>) {
         let MemberFinished { client_id, position, outcome, notify } = finished;
-        let message = if self.held.get(&position).is_some_and(|by| &*by.session.client_id == client_id) {
-            if let Some(at) = self.members.named(client_id) {
-                let member = self.members.get_mut(at);
-                member.release(env.now.monotonic);
-                member.has_succeeded |= outcome == MessageOutcome::Acknowledged;
-                if member.holds == 0 && !member.is_subscribed() {
-                    self.members.remove(at);
-                }
+        let message = match self.held.take_if(position, |by| &*by.session.client_id == client_id) {
+            Some(held) => {
+                self.release_one(client_id, outcome, env.now.monotonic);
+                Some(held.message)
             }
-            self.held.remove(&position).map(|by| by.message)
-        } else {
-            self.take_free(position, client_id)
+            None => self.take_free(position, client_id),
         };
         match (outcome, message) {
             (MessageOutcome::Acknowledged, _) => self.outcomes.succeeded(),
@@ -273,28 +292,46 @@ impl SharedSubscription {
         }
     }
 
+    /// A client holds one message less.
+    fn release_one(&mut self, client_id: &str, outcome: MessageOutcome, now: u64) {
+        let Some(at) = self.members.named(client_id) else { return };
+        let member_count = self.members.count();
+        let member = self.members.get_mut(at);
+        member.release(now);
+        if outcome == MessageOutcome::Acknowledged {
+            member.has_succeeded = true;
+            member.window.count_acknowledgement(now, member_count);
+        }
+        if member.holds == 0 && !member.is_subscribed() {
+            self.members.remove(at);
+        }
+    }
+
     /// Takes back what a removed member held. QoS 2 stays bound to its session [MQTT-4.8.2-4], while that is a member.
     fn release_messages(&mut self, env: &mut Environment, member: &Member) {
-        self.free_held(&member.session.client_id);
+        self.free_held(member);
         if member.state == MemberState::Left {
             self.end_bound(env, |session| *session == member.session);
         }
     }
 
-    /// Frees the messages of QoS 1 that a client holds.
-    fn free_held(&mut self, client_id: &str) {
+    /// Frees the messages of QoS 1 that a removed member holds.
+    fn free_held(&mut self, member: &Member) {
+        self.dirty = true;
+        if member.holds == 0 {
+            return;
+        }
         for (position, by) in
-            self.held.extract_if(.., |_, by| !by.bound && &*by.session.client_id == client_id)
+            self.held.take_all(|_, by| !by.bound && by.session.client_id == member.session.client_id)
         {
             self.free.insert(position, None, by.message);
         }
-        self.dirty = true;
     }
 
     /// No other member gets the messages that are bound to sessions that have ended [MQTT-4.8.2-5]. With a policy they become dead
     /// letters.
     fn end_bound(&mut self, env: &mut Environment, has_ended: impl Fn(&BoundSession) -> bool) {
-        for (position, by) in self.held.extract_if(.., |_, by| by.bound && has_ended(&by.session)) {
+        for (position, by) in self.held.take_all(|_, by| by.bound && has_ended(&by.session)) {
             self.free.insert(position, Some(by.session), by.message);
         }
         let has_dead_letters = self.policy.is_some();
@@ -359,7 +396,7 @@ mod tests {
         let gone = ShareMemberGone { client_id: "diver".into(), owner, ..ShareMemberGone::default() };
         assert!(share.member_gone(env, &gone) && !share.member_gone(env, &gone));
         assert_eq!(share.free.get_mut(LogPosition::new(0, 1)).unwrap().to, None);
-        assert!(share.held.get(&LogPosition::new(0, 2)).is_some_and(|by| by.bound));
+        assert!(share.held.get(LogPosition::new(0, 2)).is_some_and(|by| by.bound));
     }
 
     /// A shared subscription with these messages bound to one member, and the departure of that without the permission.

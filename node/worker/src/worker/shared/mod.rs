@@ -11,9 +11,12 @@
 
 mod context;
 mod cursor;
+mod window;
+mod runs;
 mod members;
 mod failures;
 mod unfinished;
+mod held;
 mod buckets;
 mod dead_letters;
 mod subscription;
@@ -25,6 +28,7 @@ mod reading;
 mod work_list;
 mod idle_commits;
 mod dispatcher;
+mod received;
 mod member_side;
 mod denials;
 mod deadlines;

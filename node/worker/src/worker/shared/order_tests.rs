@@ -2,6 +2,7 @@
 
 use holdfast_codec::{Qos, SubscribeOptions, TopicFilter, Version};
 use holdfast_log::{Entry, Offset, Stamp};
+use holdfast_node_backlog::{LiveOrder, WAIT_MAX};
 use holdfast_node_base::message::{Awaits, EntryFlags, Order, Record, assemble};
 use holdfast_node_base::strategy::SharedStrategy;
 use holdfast_node_channel::ShareMember;
@@ -15,7 +16,6 @@ use super::subscription::{DispatcherTerm, SharedSubscription};
 use super::unfinished::{HeldBy, Unfinished};
 use super::*;
 use crate::worker::connection::connections::Connections;
-use crate::worker::order::{LiveOrder, WAIT_MAX};
 
 /// A shared subscription with a key, and two members without room.
 fn sticky_share() -> (SharedSubscription, Connections, Tails) {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use holdfast_node_backlog::{Backlog, BacklogReader, LiveOrder, Merge, Stop};
 use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::routing::Partition;
@@ -15,7 +16,6 @@ use holdfast_node_tail::{FilterKey, TailRead, Tails};
 
 use super::context::ShareContext;
 use super::subscription::SharedSubscription;
-use crate::worker::order::{Backlog, BacklogReader, LiveOrder, Merge, Stop};
 
 /// A shared subscription as the reader of its backlog.
 struct ShareReader<'a, 'b> {

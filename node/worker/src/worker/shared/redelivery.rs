@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use foldhash::fast::RandomState;
 use holdfast_log::Entry;
+use holdfast_node_backlog::LiveOrder;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{ReadAnswer, ReadRequest};
@@ -19,7 +20,6 @@ use super::context::ShareContext;
 use super::failures::Probe;
 use super::subscription::SharedSubscription;
 use super::unfinished::{FreeMessage, Qos0Message, Unfinished};
-use crate::worker::order::LiveOrder;
 
 /// Records that one pass asks the log reader for.
 const READS_MAX: usize = 128;
@@ -100,7 +100,7 @@ impl SharedSubscription {
             if self.free.remove(position).is_some() {
                 env.count_claimed_gap(partition, offset..offset + 1);
                 self.dirty = true;
-            } else if let Some(by) = self.held.get_mut(&position) {
+            } else if let Some(by) = self.held.get_mut(position) {
                 // Its key is lost with it. Any other one ends the search.
                 by.message.key = self.buckets.as_ref().map(|_| 0);
             }
@@ -109,7 +109,7 @@ impl SharedSubscription {
         for entry in &answer.entries {
             for (offset, record, _) in records_from(entry, 0) {
                 let position = LogPosition::new(partition, offset);
-                if let Some(by) = self.held.get_mut(&position) {
+                if let Some(by) = self.held.get_mut(position) {
                     describe(&mut by.message, &record, entry, self.buckets.as_ref());
                 } else if let Some(FreeMessage { message, .. }) = self.free.get_mut(position) {
                     // Thousands may be read only for their keys.
@@ -130,8 +130,8 @@ impl Pass<'_> {
         }
         let mut held = std::mem::take(&mut self.share.held);
         self.share.lacks_keys = false;
-        for (position, by) in &mut held {
-            self.share.lacks_keys |= !self.find_key(*position, &mut by.message);
+        for (position, by) in held.by_position_mut() {
+            self.share.lacks_keys |= !self.find_key(position, &mut by.message);
         }
         self.share.held = held;
     }

@@ -1,6 +1,6 @@
 //! A shared subscription as its dispatcher keeps it: which messages are assigned to which member, and which are free.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -20,6 +20,7 @@ use super::buckets::Buckets;
 use super::cursor::ShareCursor;
 use super::dead_letters::DeadLetters;
 use super::failures::{Failure, Outcomes};
+use super::held::HeldMessages;
 use super::members::{BoundSession, Members};
 use super::unfinished::{FreeMessages, HeldBy, Unfinished, WaitingQos0};
 use crate::worker::connection::delivery_cutoff::DeliveryCutoff;
@@ -51,7 +52,9 @@ pub(super) struct SharedSubscription {
     pub(super) members: Members,
     pub(super) cursor: ShareCursor,
     /// Messages that are assigned to a member and not finished.
-    pub(super) held: BTreeMap<LogPosition, HeldBy>,
+    pub(super) held: HeldMessages,
+    /// The clients to whose sessions a message may be bound. Any other client holds messages only while it is a member.
+    pub(super) bound_clients: BTreeSet<Arc<str>>,
     /// Messages that have come back, or whose key has to wait.
     pub(super) free: FreeMessages,
     pub(super) waiting_qos0: WaitingQos0,
@@ -103,7 +106,8 @@ impl SharedSubscription {
             qos0_cutoff: DeliveryCutoff::now(env.now),
             members: Members::default(),
             cursor,
-            held: BTreeMap::new(),
+            held: HeldMessages::default(),
+            bound_clients: BTreeSet::new(),
             free: FreeMessages::default(),
             waiting_qos0: WaitingQos0::default(),
             last_message: 0,
@@ -152,8 +156,17 @@ impl SharedSubscription {
         } else {
             let client_id = assignment.client_id.as_str().into();
             let session = BoundSession { client_id, incarnation: assignment.incarnation };
-            self.held.insert(position, HeldBy { session, bound: true, message });
+            self.hold(position, HeldBy { session, bound: true, message });
         }
+    }
+
+    /// Notes that a session has a message.
+    #[inline]
+    pub(super) fn hold(&mut self, position: LogPosition, by: HeldBy) {
+        if by.bound && !self.bound_clients.contains(&by.session.client_id) {
+            self.bound_clients.insert(Arc::clone(&by.session.client_id));
+        }
+        self.held.insert(position, by);
     }
 
     /// Numbers a message that was stored at this group time.
@@ -169,7 +182,7 @@ impl SharedSubscription {
         if strategy != self.buckets.as_ref().map_or(SharedStrategy::RoundRobin, |buckets| buckets.strategy) {
             self.buckets = Buckets::new(strategy);
             self.cursor.rewind();
-            self.held.values_mut().for_each(|by| by.message.key = None);
+            self.held.by_position_mut().into_iter().for_each(|(_, by)| by.message.key = None);
             self.free.iter_mut().for_each(|free| free.message.key = None);
             self.free.checked_for = None;
             self.lacks_keys = true;
@@ -201,8 +214,9 @@ impl SharedSubscription {
         self.cursor.stay_in(unfed, tails);
         self.free.retain(|free| free.to.is_some() || free.message.is_given_up() || is_kept(&free.position));
         self.requested.clear();
-        for position in self.held.keys().chain(self.free.iter().map(|free| &free.position)) {
-            self.cursor.add_assigned(*position, tails);
+        let held = self.held.by_position().into_iter().map(|(position, _)| position);
+        for position in held.chain(self.free.iter().map(|free| free.position)) {
+            self.cursor.add_assigned(position, tails);
         }
         self.dirty = true;
     }
@@ -230,8 +244,12 @@ impl SharedSubscription {
         let mut ahead = Vec::new();
         let next =
             self.cursor.commit(partitions(env.context.route, filter_of(&self.name)), tails, &mut ahead);
-        let held =
-            self.held.iter().map(|(position, by)| (*position, by.bound.then_some(&by.session), &by.message));
+        self.held.shrink();
+        let held = self
+            .held
+            .by_position()
+            .into_iter()
+            .map(|(position, by)| (position, by.bound.then_some(&by.session), &by.message));
         let free = self.free.iter().map(|free| (free.position, free.to.as_ref(), &free.message));
         let has_details = env.context.shared.share_policies.are_allowed();
         let mut assignments = Vec::with_capacity(self.held.len() + self.free.len());
@@ -251,6 +269,9 @@ impl SharedSubscription {
         }
         self.report.oldest_stamp = (!assignments.is_empty()).then_some(oldest_stamp);
         self.report.free = self.free.len() as u64;
+        if assignments.is_empty() {
+            self.bound_clients.clear();
+        }
         self.dirty = false;
         self.committed_at = env.now.monotonic;
         let allows_level_16 = env.context.shared.allows_level_16.load(Ordering::Acquire);
@@ -278,7 +299,7 @@ impl SharedSubscription {
         self.after_commit.iter().any(|(_, event)| match event {
             MemberEvent::Assign(assign, _) if assign.is_keyed => match assign.body {
                 AssignedMessage::Log { partition, offset, .. } => {
-                    self.held.get(&LogPosition::new(partition.get(), offset)).is_some_and(|by| by.bound)
+                    self.held.get(LogPosition::new(partition.get(), offset)).is_some_and(|by| by.bound)
                 }
                 AssignedMessage::Qos0 { .. } => false,
             },

@@ -60,7 +60,12 @@ impl Node {
     /// Ends a turn, and counts the messages that it assigns.
     fn assignments(&mut self) -> usize {
         let (_, events) = self.flush();
-        events.iter().filter(|event| matches!(event, Event::Assign(_))).count()
+        let route = self.shared.route;
+        let count = |event| match event {
+            Event::AssignRun(run) => run.into_assignments(route).count(),
+            event => usize::from(matches!(event, Event::Assign(_))),
+        };
+        events.into_iter().map(count).sum()
     }
 
     fn set_strategy(&mut self, strategy: SharedStrategy) {
@@ -112,6 +117,7 @@ fn member() -> ShareMember {
         options: u32::from(SubscribeOptions::new(Qos::ExactlyOnce).to_u8()),
         id: 0,
         capacity: 10,
+        capacity_max: 0,
         held: Vec::new(),
         term: TERM,
         epoch: 5,
@@ -177,9 +183,9 @@ fn a_qos_0_message_is_assigned_by_the_dispatcher_that_its_router_names_unless_it
             bytes,
             stamp,
             terms: terms.into(),
+            hashes: Arc::default(),
         }));
-        let (_, events) = node.flush();
-        events.iter().any(|event| matches!(event, Event::Assign(_)))
+        node.assignments() == 1
     };
     assert!(!assigns(start - 1, &[]), "the previous dispatcher assigned it");
     assert!(assigns(start, &[]));
@@ -222,6 +228,7 @@ fn a_waiting_qos_0_message_is_assigned_once_although_the_strategy_changes() {
             bytes: bytes.into(),
             stamp: node.worker.now.group_time(),
             terms: [TERM].into(),
+            hashes: Arc::default(),
         }));
         let at_arrival = node.assignments();
         node.set_strategy(after);
@@ -270,6 +277,8 @@ fn silent_shared_subscriptions_come_to_rest_and_follow_the_log_at_its_pace() {
         let Worker { dispatcher, conns, delivery, .. } = &mut node.worker;
         dispatcher.feeds_complete(&conns.env, &delivery.tails, number + 1, &[]);
         node.worker.event(Event::ShareMember(Box::new(ShareMember { share, ..member() })));
+        // All begin in one turn, which has no work for so many events.
+        node.worker.delivery.events.work = 0;
     }
     let mut commits_after = |ms, records| {
         let tails = &mut node.worker.delivery.tails;
@@ -285,4 +294,40 @@ fn silent_shared_subscriptions_come_to_rest_and_follow_the_log_at_its_pace() {
     assert_eq!(commits_after(5_000, 25_600), (164, 0));
     assert_eq!(commits_after(5_000, 1_000_000), (1_000, 0));
     assert_eq!(commits_after(5_000, 0), (0, 0));
+}
+
+#[test]
+fn the_messages_of_a_turn_leave_in_one_run_for_each_member_once_all_nodes_know_runs() {
+    for (allows_runs, expected) in [(false, 20), (true, 2)] {
+        let mut node = Node::new();
+        node.shared.allows_level_16.store(allows_runs, std::sync::atomic::Ordering::Release);
+        node.worker.event(Event::ShareStarted(Box::new(ShareWindow {
+            share: SHARE.into(),
+            ..ShareWindow::default()
+        })));
+        node.worker.event(Event::ShareFed(1));
+        for (number, client_id) in (2..).zip(["diver", "pilot"]) {
+            let owner = Owner { node: number, ..OWNER };
+            node.worker.event(Event::ShareMember(Box::new(ShareMember {
+                client_id: client_id.into(),
+                owner,
+                ..member()
+            })));
+        }
+        node.end_turn();
+        let mut payload = vec![EntryFlags::default().get()];
+        (0..20)
+            .for_each(|_| Record { qos: Qos::AtLeastOnce, ..Record::sample("a", b"x") }.encode(&mut payload));
+        let partition = node.shared.route.partition("a");
+        let entry = Entry::excerpt(partition.group(), Offset::new(9), 20, Stamp::new(50_000), payload.into());
+        node.worker.event(Event::Entry(partition, Arc::new(entry)));
+        let sizes = node.end_turn().requests.into_iter().filter_map(|request| match request {
+            Request::ShareMessage { message, .. } => match *message {
+                ShareMessageKind::AssignRun(run) => Some(run.encoded.positions.iter().len()),
+                other => matches!(other, ShareMessageKind::Assign(_)).then_some(1),
+            },
+            _ => None,
+        });
+        assert_eq!(sizes.collect::<Vec<_>>(), vec![20 / expected; expected]);
+    }
 }

@@ -43,7 +43,7 @@ impl Allowance {
 }
 
 #[inline(always)]
-fn is_logged(publish: &Publish<'_>) -> bool {
+pub(crate) fn is_logged(publish: &Publish<'_>) -> bool {
     publish.qos > Qos::AtMostOnce || publish.retain
 }
 
