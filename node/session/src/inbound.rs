@@ -340,10 +340,13 @@ impl Inbound {
 
     /// The token a record carries to its partition.
     pub fn token(&self, incarnation: u64, token: u64) -> Token {
+        // A stored message is settled, and its partition takes its token for a repeat. If it counted until its PUBREL, a client
+        // that never sends one would make the partitions keep all later tokens.
         let lowest_open = self
             .qos2
             .iter()
             .flat_map(|qos2| qos2.open.values())
+            .filter(|once| !once.stored)
             .map(|once| once.token)
             .min()
             .unwrap_or(token);

@@ -8,6 +8,7 @@ pub(crate) mod sequence;
 pub(crate) mod wire;
 
 use std::cell::{Cell, RefCell};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -401,4 +402,11 @@ pub(crate) fn holdfast(args: &[&str]) -> (i32, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_holdfast")).args(args).output().expect("it runs");
     let text = [output.stdout, output.stderr].concat();
     (output.status.code().expect("not killed"), String::from_utf8_lossy(&text).into_owned())
+}
+
+/// Bytes that the log cannot compress. Each seed gives other ones.
+pub(crate) fn noise(seed: usize, bytes: usize) -> Vec<u8> {
+    let word =
+        |place: usize| BuildHasherDefault::<DefaultHasher>::new().hash_one((seed, place)).to_le_bytes();
+    (0..bytes / 8).flat_map(word).collect()
 }

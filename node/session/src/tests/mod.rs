@@ -263,16 +263,13 @@ fn a_token_says_which_are_still_open() {
         lowest_open
     };
     let mut inbound = resumed(&[], 0);
-    for (packet_id, token) in [(10, 1), (11, 2), (12, 3)] {
-        let number = proposed(&mut inbound, packet_id, 0, token);
-        inbound.settle(number, ReasonCode::Success);
-        assert_eq!(lowest(&inbound, token), 1);
-    }
-    inbound.released(11);
-    assert_eq!(lowest(&inbound, 3), 1, "a stored one is open until its PUBREL");
-    inbound.released(10);
-    assert_eq!(lowest(&inbound, 3), 3);
-    inbound.released(12);
+    let numbers =
+        [(10, 1), (11, 2), (12, 3)].map(|(packet_id, token)| proposed(&mut inbound, packet_id, 0, token));
+    inbound.settle(numbers[1], ReasonCode::Success);
+    assert_eq!(lowest(&inbound, 3), 1, "the first one may be proposed again");
+    inbound.settle(numbers[0], ReasonCode::Success);
+    assert_eq!(lowest(&inbound, 3), 3, "a stored one holds nothing back, even without its PUBREL");
+    inbound.settle(numbers[2], ReasonCode::Success);
     assert_eq!(lowest(&inbound, 4), 4);
 }
 

@@ -139,11 +139,15 @@ impl PartitionState {
         if !flags.stateful() {
             return;
         }
+        let mut incarnations = Vec::new();
         for (offset, record) in (base..).zip(records(payload)) {
             if let Some(token) = record.token {
                 match DelayKey::of_token(token) {
                     Some(key) => self.delayed.finish(key, &record, changes),
-                    None => self.tokens.apply(token, changes),
+                    None => {
+                        self.tokens.apply(token);
+                        incarnations.push(token.incarnation);
+                    }
                 }
             }
             self.delayed.store(offset, stamp, &record, changes);
@@ -154,6 +158,10 @@ impl PartitionState {
                 }
             }
         }
+        // A row has all open tokens of its incarnation, so it is written once for the entry.
+        incarnations.sort_unstable();
+        incarnations.dedup();
+        incarnations.into_iter().for_each(|incarnation| self.tokens.save(incarnation, changes));
     }
 
     /// An offset above all retained QoS 0 records. `None`: no record was applied since the state was loaded.

@@ -29,16 +29,22 @@ impl Tokens {
             .is_some_and(|set| token.token < set.lowest_open || set.applied.contains(&token.token))
     }
 
-    pub(super) fn apply(&mut self, token: Token, changes: &mut Changes) {
+    /// Adds a token in memory. [`Tokens::save`] has to follow.
+    pub(super) fn apply(&mut self, token: Token) {
         let set = self.sets.entry(token.incarnation).or_default();
         set.lowest_open = set.lowest_open.max(token.lowest_open);
         set.applied.insert(token.token);
         while set.applied.first().is_some_and(|first| *first < set.lowest_open) {
             set.applied.pop_first();
         }
+    }
+
+    /// Writes the row of an incarnation.
+    pub(super) fn save(&self, incarnation: u64, changes: &mut Changes) {
+        let set = &self.sets[&incarnation];
         let mut row = set.lowest_open.to_le_bytes().to_vec();
         row.extend(set.applied.iter().flat_map(|token| token.to_le_bytes()));
-        changes.put_bytes(tokens_key(token.incarnation), row);
+        changes.put_bytes(tokens_key(incarnation), row);
     }
 
     /// Removes the tokens of an ended session or generation, whose owners can propose none of them again.

@@ -3,6 +3,7 @@
 import concurrent.futures
 import contextlib
 import os
+import random
 import socket
 import subprocess
 
@@ -198,7 +199,7 @@ def test_a_session_outlasts_a_month_but_holds_no_low_disk_after_a_week(tmp_path,
         speak(4, client_id, node, clean=False).subscribe("t", 1).send(b"\xe0\0").expect_closed()
         publisher = enter(node, "")
         for number in range(40):
-            publisher.publish("t", f"{client_id} {number}".encode().ljust(100_000))
+            publisher.publish("t", f"{client_id} {number} ".encode() + random.Random(number).randbytes(100_000))
 
     with running(tmp_path, 'partitions = 1\nsession_groups = 1\nretention.bytes = "1MiB"\n') as node:
         leave_with_backlog("month")
@@ -206,6 +207,6 @@ def test_a_session_outlasts_a_month_but_holds_no_low_disk_after_a_week(tmp_path,
         leave_with_backlog("days")
         restart_after(node, 30, 'storage.bytes_max = "300MiB"\nstorage.low = 1\n')
         until(first_offset)
-        assert speak(4, "days", node, clean=False).message().payload.strip() == b"days 0"
+        assert speak(4, "days", node, clean=False).message().payload.startswith(b"days 0 ")
         assert speak(4, "month", node, clean=False).connack[0] == 1
         until(lambda: dropped(node, "retention_gap") == 40)

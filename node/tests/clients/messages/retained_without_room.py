@@ -1,5 +1,7 @@
 """A QoS 0 message that cannot be retained is delivered, and the older value of its topic is deleted."""
 
+import random
+
 import pytest
 import raw as mqtt
 from access_api import enter, metric, store
@@ -108,7 +110,7 @@ def test_a_node_with_a_full_index_delivers_it(tmp_path):
 def test_none_is_lost_and_no_old_value_stays_when_the_disk_fills_under_load(tmp_path):
     with running(tmp_path, GROUPS + 'storage = {bytes_max = "4MiB", reserve_bytes = 0}\n') as node:
         publisher, reader = enter(node, ""), enter(node, "").subscribe("t")
-        payloads = [bytes([number]) * 10_000 for number in range(100)]
+        payloads = [bytes([number]) + random.Random(number).randbytes(9_999) for number in range(100)]
 
         def send_burst():
             publisher.send(b"".join(mqtt.publish("t", payload, version=5, retain=True) for payload in payloads))

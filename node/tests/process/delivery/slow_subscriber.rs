@@ -179,7 +179,7 @@ fn an_idle_node_frees_its_caches_and_late_readers_get_everything_from_the_disk()
     let (mut slow, mut member) = (node.clean(5, "slow"), node.clean(5, "member"));
     slow.subscribe("t", 1);
     member.subscribe("$share/workers/t", 1);
-    let payload = |number: usize| format!("{number:01024}").into_bytes();
+    let payload = |number: usize| common::noise(number, 1_024);
     node.clean(5, "publisher").store_all((0..COUNT).map(|number| Message::new("t", 1, &payload(number))), 50);
 
     let cached = |part: &str| common::metric(&node, &format!("holdfast_memory_bytes{{part=\"{part}\"}}"));

@@ -215,7 +215,8 @@ fn damage_message(home: &Home, number: usize) {
     for path in files(&home.data().join("log"), ".blob") {
         let mut bytes = std::fs::read(&path).expect("read");
         if let Some(at) = bytes.windows(start.len()).position(|window| window == start) {
-            bytes[at + 100] ^= 0x55;
+            // The rest of the message is compressed to a few bytes.
+            bytes[at + 3] ^= 0x55;
             return std::fs::write(path, bytes).expect("written");
         }
     }

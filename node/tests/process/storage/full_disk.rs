@@ -1,7 +1,6 @@
 //! A full disk: new messages are refused with 0x97, reading still works, and messages are accepted again when there is
 //! space.
 
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -10,17 +9,10 @@ use wire::Message;
 
 use crate::common::client::{Client, Received};
 use crate::common::cluster::{Cluster, leaders};
-use crate::common::{self, Home, Node, PATIENCE, eventually, get, metric, request, wire};
+use crate::common::{self, Home, Node, PATIENCE, eventually, get, metric, noise, request, wire};
 
 const QUOTA_EXCEEDED: u8 = 0x97;
 const SMALL: &str = "[storage]\nbytes_max = \"4MiB\"\nreserve_bytes = 0\n";
-
-/// Bytes that the log cannot compress. Each seed gives other ones.
-fn noise(seed: usize, bytes: usize) -> Vec<u8> {
-    let word =
-        |place: usize| BuildHasherDefault::<DefaultHasher>::new().hash_one((seed, place)).to_le_bytes();
-    (0..bytes / 8).flat_map(word).collect()
-}
 
 /// Publishes until it is refused; how many were taken.
 fn fill(client: &mut Client, topic: &str) -> usize {

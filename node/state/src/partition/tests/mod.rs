@@ -187,6 +187,18 @@ fn settled_tokens_cost_nothing() {
 }
 
 #[test]
+fn an_entry_writes_one_row_of_tokens_for_each_publisher() {
+    let mut payload = vec![EntryFlags::STATEFUL.get()];
+    for number in 1..=100 {
+        let token = Some(token(1 + number % 2, number, 1));
+        Record { retain: false, token, ..retained("a", b"1") }.encode(&mut payload);
+    }
+    let mut changes = Changes::default();
+    PartitionState::default().apply(0, 0, &payload, &mut changes);
+    assert_eq!(changes.rows.len(), 2);
+}
+
+#[test]
 fn an_entry_that_is_not_flagged_is_not_walked() {
     let mut machine = PartitionState::default();
     let mut payload = vec![EntryFlags::default().get()];
