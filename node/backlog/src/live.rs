@@ -296,7 +296,7 @@ impl LiveOrder {
 
     /// The next record whose turn it is. It counts as waiting until it is removed.
     #[inline]
-    pub fn next(&mut self) -> Option<(Ticket, LiveRecord)> {
+    pub fn next_ready(&mut self) -> Option<(Ticket, LiveRecord)> {
         let ticket = self.reorder.next(|_, (_, wait)| wait.is_over())?;
         Some((ticket, self.reorder.get(ticket)?.0.clone()))
     }

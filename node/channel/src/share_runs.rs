@@ -196,8 +196,11 @@ mod tests {
 
     use super::*;
 
-    /// The offset of each message that the member gets, with its group time and payload if it has them.
-    fn decoded(encoded: EncodedRun, is_qos0: bool) -> Vec<(u64, Option<(u64, Vec<u8>)>)> {
+    /// The offset of a message, with its group time and payload if it has them.
+    type Decoded = (u64, Option<(u64, Vec<u8>)>);
+
+    /// The messages that the member gets.
+    fn decoded(encoded: EncodedRun, is_qos0: bool) -> Vec<Decoded> {
         let run = AssignRun {
             connection: ConnectionKey::from_number(1),
             share: "$share/crew/a".into(),

@@ -196,8 +196,7 @@ pub fn open(config: HubConfig) -> Result<OpenedHub, OpenError> {
     let groups = open_groups(&config, Leaders::new(node, Arc::clone(&shared)), route)?;
     // Group time continues from the last stamp in the log, whatever the clock says now.
     let last = groups.statuses().map(|status| status.stamp.get()).max().unwrap_or(0);
-    let now = config.clock.monotonic();
-    let offsets = groups.meta().date_offsets();
+    let (now, offsets) = (config.clock.monotonic(), groups.meta().date_offsets());
     let clock = HubClock::new(node, config.clock, Arc::clone(&shared.time), last, offsets, config.lease);
     let mut lease = BootLease::new(config.lease, single_node, config.seed);
     lease.cluster.load(groups.meta(), now);

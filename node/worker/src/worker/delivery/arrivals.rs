@@ -229,7 +229,7 @@ fn waiting_shares(dispatcher: &Dispatcher, matches: &Matches, origin: Origin<'_>
 pub(crate) fn release(conns: &mut Connections, delivery: &mut Delivery, dispatcher: &mut Dispatcher) {
     while delivery.order.begin_pass() {
         let own_terms = Arc::clone(dispatcher.router_terms());
-        while let Some((ticket, mut waiting)) = delivery.order.next() {
+        while let Some((ticket, mut waiting)) = delivery.order.next_ready() {
             let version = delivery.subscriptions.version();
             let receivers = waiting.receivers.take().filter(|_| waiting.version == version);
             let (record, origin) = waiting.decode();
