@@ -24,6 +24,8 @@ pub(super) struct OrderObserver {
     connections: Vec<ConnectionRef>,
     /// By client: the number of its CONNECTs since the last one without an answer.
     unanswered: BTreeMap<usize, u32>,
+    /// By client: the connection that got its session last.
+    last_opened: BTreeMap<usize, u64>,
     /// Offset up to which the log was read, by partition.
     read_up_to: BTreeMap<u16, u64>,
     /// Waits that all workers have given up.
@@ -41,6 +43,15 @@ impl OrderObserver {
     /// A client leaves before its CONNACK. That CONNECT may still take a later connection over.
     pub(super) fn left_unanswered(&mut self, client: usize) {
         self.unanswered.insert(client, 0);
+    }
+
+    /// A connection has got its session. If a later connection had it before, this late CONNECT has taken that one over.
+    pub(super) fn opened(&mut self, connection: u64, socket: &Socket, recorder: &mut Recorder) {
+        if let Some(later) =
+            self.last_opened.insert(socket.client, connection).filter(|last| *last > connection)
+        {
+            recorder.order(OrderEvent::Superseded { connection: later });
+        }
     }
 
     /// A node no longer serves a connection. It counts as taken over if a CONNECT without an answer came just before it, or if

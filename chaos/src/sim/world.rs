@@ -390,6 +390,7 @@ impl World {
             match epoch {
                 Some(epoch) => {
                     self.owners.opened(client, Owner { host, connection, epoch }, &mut self.recorder);
+                    self.order.opened(connection, &self.sockets[&connection], &mut self.recorder);
                 }
                 None => {
                     self.owners.closed(client, connection, &mut self.recorder);

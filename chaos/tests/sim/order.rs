@@ -37,6 +37,13 @@ fn bursts_keep_their_order_under_faults_with_further_seeds() {
 }
 
 #[test]
+fn a_will_need_not_wait_if_an_abandoned_connect_takes_its_connection_over() {
+    let sim = Sim { scenario: Scenario::OrderFaults, steps: 10_000, ..Sim::new(9_315_024, 5) };
+    let violations = sim.run().violations;
+    assert!(violations.is_empty(), "{}\n{}", sim.rerun_command(), violations.join("\n"));
+}
+
+#[test]
 fn forgotten_sessions_get_their_messages_from_cleaned_logs_with_further_seeds() {
     keeps_promises(Scenario::Forgotten);
 }
