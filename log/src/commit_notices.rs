@@ -50,8 +50,8 @@ struct Follower {
 }
 
 impl CommitNotices {
-    /// Removes the notices that no follower waits for, and the responses to notices. It has to see all outgoing messages, in order. `awaits` says whether a
-    /// node waits for the commit of an entry; every node waits for Raft's own entries.
+    /// Removes the notices that no follower waits for, and the responses to notices. It has to see all outgoing messages, in order.
+    /// `awaits` says whether a node waits for the commit of an entry; every node waits for Raft's own entries.
     pub fn drop_unawaited(
         &mut self,
         messages: &mut Vec<Message>,

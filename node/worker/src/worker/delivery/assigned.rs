@@ -27,7 +27,8 @@ use crate::worker::connection::connections::Connections;
 use crate::worker::reports::client_events::count_drop;
 use crate::worker::shared::Finished;
 
-/// Waiting messages of a session that keep their records in memory. Only a member at QoS 0 gets more; it reads them again.
+/// Waiting messages of a session that keep their records in memory. Further ones are read again. A member gets so many at QoS 0,
+/// or when its window for a shared subscription has outgrown that of its session.
 const IN_MEMORY_MAX: usize = 256;
 /// Messages of one partition that are read at once.
 const READ_MAX: usize = 64;
