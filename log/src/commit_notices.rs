@@ -1,8 +1,7 @@
 //! Commit notices: appends without entries, which tell a follower a new commit index.
 //!
 //! A follower that waits for none of the committed entries needs no notice. The next append or heartbeat has the index too.
-//! Raft permits the loss of any message, so a notice that is left out only delays that follower. The response to a notice tells
-//! the leader nothing new, so it is left out too.
+//! Raft permits the loss of any message, so a notice that is left out only delays that follower.
 
 use std::collections::BTreeMap;
 
@@ -16,25 +15,6 @@ use crate::message::Message;
 #[derive(Debug, Default)]
 pub struct CommitNotices {
     followers: BTreeMap<(GroupId, NodeId), Follower>,
-    /// The last response of each replica of this node that has accepted an append.
-    responses: BTreeMap<GroupId, Response>,
-}
-
-#[derive(Clone, Copy, Debug, Default)]
-struct Response {
-    term: u64,
-    index: u64,
-    commit: u64,
-}
-
-impl Response {
-    /// Notes the next response, and returns whether it has to be sent. A probe repeats its commit index, so it gets an answer.
-    fn note(&mut self, response: &eraftpb::Message) -> bool {
-        let next = Self { term: response.term, index: response.index, commit: response.commit };
-        let last = std::mem::replace(self, if response.reject { Self::default() } else { next });
-        let answers_notice = next.term == last.term && next.index == last.index && next.commit > last.commit;
-        response.reject || !answers_notice
-    }
 }
 
 /// The appends to one follower in one term.
@@ -50,8 +30,8 @@ struct Follower {
 }
 
 impl CommitNotices {
-    /// Removes the notices that no follower waits for, and the responses to notices. It has to see all outgoing messages, in order.
-    /// `awaits` says whether a node waits for the commit of an entry; every node waits for Raft's own entries.
+    /// Removes the notices that no follower waits for. It has to see all outgoing messages, in order. `awaits` says whether a
+    /// node waits for the commit of an entry; every node waits for Raft's own entries.
     pub fn drop_unawaited(
         &mut self,
         messages: &mut Vec<Message>,
@@ -59,9 +39,6 @@ impl CommitNotices {
     ) {
         messages.retain(|message| {
             let (Some(node), raft) = (message.node(), message.raft()) else { return true };
-            if raft.get_msg_type() == MessageType::MsgAppendResponse {
-                return self.responses.entry(message.group()).or_default().note(raft);
-            }
             if raft.get_msg_type() != MessageType::MsgAppend {
                 return true;
             }
@@ -196,19 +173,5 @@ mod tests {
         leader.begin_term();
         leader.append(Some(OTHER));
         assert!(!leader.commit(3));
-    }
-
-    #[test]
-    fn a_follower_responds_to_entries_and_probes_but_not_to_a_notice() {
-        let mut last = Response::default();
-        let mut is_sent = |term, index, commit, reject| {
-            last.note(&eraftpb::Message { term, index, commit, reject, ..Default::default() })
-        };
-        assert!(is_sent(1, 5, 4, false), "an entry");
-        assert!(!is_sent(1, 5, 5, false), "its notice");
-        assert!(is_sent(1, 5, 5, false), "a probe, because the first response was lost");
-        assert!(is_sent(1, 7, 6, false));
-        assert!(is_sent(2, 7, 7, false), "another leader");
-        assert!(is_sent(2, 7, 8, true) && is_sent(2, 7, 9, false));
     }
 }

@@ -42,6 +42,7 @@ impl BulkPublish {
                 topics: &self.topics[index % self.topics.len()],
                 first_every: self.first_every,
                 payload: args.payload as usize,
+                is_random: args.random_payload,
                 qos,
                 retain: self.retain,
                 inflight_max: u64::from(args.inflight.min(u32::from(*limit))),

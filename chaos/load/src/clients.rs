@@ -1,6 +1,6 @@
 //! Clients of a load: connects them, a limited number at a time, and waits for each CONNACK and SUBACK.
 
-use holdfast_chaos_net::wire::{self, Connect, Level, Packet};
+use holdfast_chaos_net::wire::{self, Ack, Connect, Level, Packet};
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -77,6 +77,16 @@ impl ConnectHandler<'_> {
 
 impl Handler for ConnectHandler<'_> {
     fn on_packet(&mut self, connection: usize, packet: Packet<'_>, out: &mut Vec<u8>) {
+        // Another run with the same name may be publishing already.
+        match packet {
+            Packet::Publish { qos: 0, .. } => return,
+            Packet::Publish { qos: 1, packet_id, .. } => return wire::ack(out, Ack::Puback, packet_id),
+            Packet::Publish { packet_id, .. } => return wire::ack(out, Ack::Pubrec, packet_id),
+            Packet::Ack { kind: Ack::Pubrel, packet_id, .. } => {
+                return wire::ack(out, Ack::Pubcomp, packet_id);
+            }
+            _ => {}
+        }
         let Some(client) = connection.checked_sub(self.first) else { return };
         match packet {
             Packet::Connack { code: 0, receive_maximum, session_present, .. } => {

@@ -1,5 +1,6 @@
 //! Flow control and statistics of publishers and subscribers.
 
+use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::time::Instant;
 
@@ -54,6 +55,16 @@ struct Template {
     payload_at: usize,
 }
 
+/// Fills bytes by xorshift, which LZ4 cannot compress. `state` is not 0.
+fn fill_with_noise(bytes: &mut [u8], state: &mut u64) {
+    for word in bytes.as_chunks_mut::<8>().0 {
+        *state ^= *state << 13;
+        *state ^= *state >> 7;
+        *state ^= *state << 17;
+        *word = state.to_le_bytes();
+    }
+}
+
 /// State of one publisher.
 pub(crate) struct Source {
     group: usize,
@@ -69,6 +80,8 @@ pub(crate) struct Source {
     next: u64,
     /// Messages left to send.
     left: u64,
+    /// State of the generator of random payloads. `None`: they are all the same.
+    noise: Option<u64>,
 }
 
 /// Settings of one publisher.
@@ -76,6 +89,7 @@ pub(crate) struct Sending<'a> {
     pub(crate) topics: &'a [String],
     pub(crate) first_every: u64,
     pub(crate) payload: usize,
+    pub(crate) is_random: bool,
     pub(crate) qos: u8,
     pub(crate) retain: bool,
     pub(crate) inflight_max: u64,
@@ -102,6 +116,7 @@ impl Source {
             packet_id: 0,
             next: 0,
             left: sending.count,
+            noise: sending.is_random.then(|| RandomState::new().hash_one(group) | 1),
         }
     }
 
@@ -124,13 +139,16 @@ impl Source {
         let start = out.len();
         out.extend_from_slice(&template.bytes);
         let at = start + template.payload_at;
+        let packet_id_at = start + template.packet_id_at;
+        if let Some(state) = &mut self.noise {
+            fill_with_noise(&mut out[at..], state);
+        }
         // Only a message that removes a retained one has an empty payload, and so no timestamp.
         if let Some(stamp) = out.get_mut(at..at + 8) {
             stamp.copy_from_slice(&now.to_be_bytes());
         }
         if qos > 0 {
-            let at = start + template.packet_id_at;
-            out[at..at + 2].copy_from_slice(&packet_id);
+            out[packet_id_at..packet_id_at + 2].copy_from_slice(&packet_id);
         }
     }
 }

@@ -93,6 +93,9 @@ pub struct LoadArgs {
     /// Payload size in bytes; the first eight bytes are a timestamp
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(8..=1_000_000))]
     pub payload: u32,
+    /// Fill payloads with random bytes, which the log cannot compress
+    #[arg(long)]
+    pub random_payload: bool,
     /// Maximum unacknowledged messages per publisher at QoS 1 and 2
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=60_000))]
     pub inflight: u32,
@@ -167,6 +170,7 @@ impl LoadArgs {
             subscribers: None,
             qos: 0,
             payload: 100,
+            random_payload: false,
             inflight: 100,
             window: None,
             duration: 10.0,

@@ -54,6 +54,7 @@ pub(crate) fn run(args: &LoadArgs, is_done: &dyn Fn() -> bool) -> io::Result<Fig
             topics: &participants.topics[index],
             first_every: 0,
             payload: args.payload as usize,
+            is_random: args.random_payload,
             qos: args.qos,
             retain: false,
             inflight_max: u64::from(args.inflight.min(u32::from(*limit))),

@@ -8,11 +8,14 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use holdfast_chaos_load::{Figures, LoadArgs, Workload};
+use holdfast_node::admin::ApiClient;
+use serde_json::json;
 
 use super::cluster::{WARMUP, spread_load, start_configured};
 use super::number;
 use super::plot::{Line, Plot};
-use crate::cluster::ClusterConfig;
+use crate::cluster::{ClusterConfig, Node};
+use crate::wait::wait_until;
 
 /// Workers of each node while the nodes vary.
 const NODE_WORKERS: u16 = 2;
@@ -23,6 +26,9 @@ const PAIRS: u32 = 128;
 const DEVICES_PER_PAIR: u32 = 50;
 const SHARE_PUBLISHERS: u32 = 54;
 const SHARE_MEMBERS: usize = 18;
+/// The most that a policy accepts.
+const DISPATCHERS_MAX: u16 = 16;
+const LEVEL_WAIT: Duration = Duration::from_secs(10);
 const BROADCAST_SUBSCRIBERS: u32 = 576;
 /// The kinds of threads that the table has, by the first word of their names.
 const KINDS: [&str; 4] = ["worker", "hub", "link", "log"];
@@ -57,6 +63,8 @@ pub(super) struct Capacity<'a> {
     pub(super) nodes: &'a [u16],
     pub(super) duration: Duration,
     pub(super) sessions: usize,
+    /// Of the shared subscription. `None`: one for each node.
+    pub(super) dispatchers: Option<u16>,
 }
 
 /// One load on one set-up.
@@ -105,6 +113,18 @@ impl Measurement {
     }
 }
 
+/// Gives the shared subscription of the load several dispatchers.
+fn set_dispatchers(node: &Node, count: u16) -> io::Result<()> {
+    let api = node.api().ok_or(io::ErrorKind::Unsupported)?;
+    let policy = json!({ "strategy": "round_robin", "dispatchers": count });
+    let put = || ApiClient::new(api)?.put("/api/v1/shared_policies/load", &policy);
+    // A new cluster may not have raised its feature level yet.
+    if !wait_until(LEVEL_WAIT, || put().is_ok()) {
+        put().map_err(|error| io::Error::other(format!("cannot set {count} dispatchers: {error}")))?;
+    }
+    Ok(())
+}
+
 impl Capacity<'_> {
     /// Returns a Markdown table, and writes the plots into a directory.
     pub(super) fn run(&self, plots: Option<&Path>) -> io::Result<String> {
@@ -146,6 +166,10 @@ impl Capacity<'_> {
             environment: vec![("HOLDFAST_WORKERS".to_owned(), set_up.workers.to_string())],
             ..ClusterConfig::new(self.binary.clone(), set_up.nodes.into())
         })?;
+        let dispatchers = self.dispatchers.unwrap_or(set_up.nodes.min(DISPATCHERS_MAX));
+        if load == Load::Share && dispatchers > 1 {
+            set_dispatchers(&cluster.nodes()[0], dispatchers)?;
+        }
         let first = LoadArgs::new(Workload::P2p, cluster.nodes()[0].mqtt().address, 0);
         let figures = spread_load(self.arguments(load, set_up, first), cluster.nodes()).measure()?;
         match (figures.get("lost_deliveries"), figures.get("each_busiest_thread_us")) {

@@ -67,6 +67,10 @@ pub struct ScaleArgs {
     #[arg(long, value_enum, value_delimiter = ',', default_value = "pairs,share,broadcast,resumes")]
     #[doc(hidden)]
     pub loads: Vec<Load>,
+    /// Capacity: dispatchers of the shared subscription [default: one for each node]
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=16))]
+    #[doc(hidden)]
+    pub dispatchers: Option<u16>,
     /// Capacity: write capacity-cores.svg and capacity-nodes.svg into this directory
     #[arg(long, value_name = "DIR")]
     #[doc(hidden)]
@@ -111,6 +115,7 @@ impl ScaleArgs {
             nodes: &self.nodes,
             duration: Duration::from_secs(if self.quick { self.duration.min(2) } else { self.duration }),
             sessions: self.count(self.sessions as usize),
+            dispatchers: self.dispatchers,
         };
         capacity.run(self.plots.as_deref())
     }

@@ -83,6 +83,8 @@ fn draw_worker_settings(seed: &mut Seed, fault: Option<Fault>) -> Settings {
         tail_bytes_max: 32 << 20,
         share_window: [1, 4, 64][seed.below(3) as usize],
         share_window_max: 16,
+        // From a copy of the stream, so that it changes no other draw.
+        share_dispatchers: [1, 1, 2, 4][seed.clone().below(4) as usize],
         shared_strategies: Default::default(),
         listeners: Vec::new(),
         close_refused_3x: false,

@@ -2,6 +2,7 @@
 
 pub mod logged_message;
 pub mod routing;
+pub mod share_shard;
 pub mod clock;
 pub mod fault;
 pub mod housekeeping;

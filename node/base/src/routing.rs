@@ -7,6 +7,7 @@ use std::sync::{Mutex, PoisonError};
 
 use holdfast_log::GroupId;
 
+use crate::share_shard::split_shard;
 use crate::topic::{RoutingRules, SHARED_DEAD_LETTERS, bridge_state, is_reserved, sparkplug};
 
 /// Number of hash slots. Slots, not partitions, are what a topic hashes to, so that a partition can later
@@ -149,6 +150,14 @@ impl Routing {
         self.partition_of_slot(self.topic_slot(topic))
     }
 
+    /// The session group of a shared subscription, or of one of its shards. The shards lie in consecutive groups.
+    #[doc(hidden)]
+    pub fn share_group(self, name: &str) -> GroupId {
+        let (number, subscription) = split_shard(name);
+        let slot = u32::from(Self::slot(subscription)).wrapping_add(number);
+        GroupId::new(SESSION_BASE + slot % u32::from(self.session_groups))
+    }
+
     /// The session group of a client id, or of `$share/name/filter` for a shared subscription.
     pub fn session_group(self, name: &str) -> GroupId {
         GroupId::new(SESSION_BASE + u32::from(Self::slot(name) % self.session_groups))
@@ -231,7 +240,9 @@ impl Cover {
 /// Number of the worker that dispatches a shared subscription on a node with this number of workers.
 pub fn dispatcher(share: &str, workers: usize) -> u32 {
     let workers = u64::try_from(workers).expect("a handful");
-    u32::try_from(hash(share.as_bytes()) % workers).expect("below the number of workers")
+    let (number, subscription) = split_shard(share);
+    let first = hash(subscription.as_bytes()) % workers;
+    u32::try_from((first + u64::from(number)) % workers).expect("below the number of workers")
 }
 
 /// A stable 64-bit hash, eight bytes per step; its top 12 bits are the slot. It is not secure against chosen

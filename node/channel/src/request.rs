@@ -254,6 +254,9 @@ pub struct FilterChange {
     pub filter: Arc<str>,
     /// Whether the worker uses it.
     pub wanted: bool,
+    /// The only partition in which it is used. `None`: all that it covers.
+    #[doc(hidden)]
+    pub partition: Option<Partition>,
 }
 
 /// Result of a flush on another thread.

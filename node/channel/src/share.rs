@@ -204,6 +204,10 @@ pub struct ShareMemberGone {
     #[prost(message, repeated, tag = "9")]
     #[doc(hidden)]
     pub kept: Vec<ShareHeld>,
+    /// Whether it has also got messages of another shard, and not acknowledged them.
+    #[prost(bool, tag = "10")]
+    #[doc(hidden)]
+    pub holds_other_shard: bool,
 }
 
 /// Why a member takes no more messages.
@@ -332,6 +336,10 @@ pub struct ShareAssign {
     #[prost(bool, tag = "11")]
     #[doc(hidden)]
     pub is_keyed: bool,
+    /// As [`Assign::alone_ms`].
+    #[prost(uint32, tag = "12")]
+    #[doc(hidden)]
+    pub alone_ms: u32,
 }
 
 /// The end of a QoS 2 message is recorded.

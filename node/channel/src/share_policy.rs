@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use holdfast_node_base::characters::is_disallowed;
+use holdfast_node_base::share_shard::{SHARDS_MAX, subscription_of};
 use holdfast_node_base::strategy::SharedStrategy;
 use holdfast_node_base::units::duration;
 use holdfast_node_state::access::{AccessKind, AccessTable};
@@ -37,6 +38,11 @@ pub struct SharePolicyDocument {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(example = "1h")]
     pub warn_after: Option<String>,
+    /// Threads that share the work of assigning messages. It applies to subscriptions that are created from now on. More than one needs the
+    /// strategy `round_robin` or `hash_topic`. If omitted, there is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 1, maximum = 16)]
+    pub dispatchers: Option<u32>,
 }
 
 /// A policy whose settings are checked.
@@ -50,6 +56,8 @@ pub struct SharePolicy {
     pub strategy: Option<SharedStrategy>,
     /// `warn_after`.
     pub warn_after_ms: Option<u64>,
+    /// `dispatchers`.
+    pub dispatchers: Option<u32>,
 }
 
 /// Checks a Share Name [MQTT-4.8.2-2].
@@ -71,8 +79,13 @@ pub fn check_share_name(name: &str) -> Result<(), String> {
 ///
 /// The name alone does not say where a mount point ends, because a client may write `:` too.
 pub fn share_names(share: &str, mount_bytes: u32) -> impl Iterator<Item = &str> {
-    let name = share.split('/').nth(1);
+    let name = subscription_of(share).split('/').nth(1);
     name.into_iter().chain(name.filter(|_| mount_bytes > 0).and_then(|name| name.get(mount_bytes as usize..)))
+}
+
+/// Whether a strategy keeps the order of each publisher, which takes a single dispatcher.
+pub fn is_by_publisher(strategy: SharedStrategy) -> bool {
+    !matches!(strategy, SharedStrategy::RoundRobin | SharedStrategy::HashTopic)
 }
 
 impl SharePolicy {
@@ -93,6 +106,18 @@ impl SharePolicy {
         if document.attempts_max.is_some_and(|attempts| !(1..=ATTEMPTS_MAX).contains(&attempts)) {
             return Err(format!("attempts_max: expected a number from 1 to {ATTEMPTS_MAX}"));
         }
+        if document.dispatchers.is_some_and(|count| !(1..=SHARDS_MAX).contains(&count)) {
+            return Err(format!("dispatchers: expected a number from 1 to {SHARDS_MAX}"));
+        }
+        let strategy = document.strategy.as_deref().map(named).transpose()?;
+        // Without one the settings of a node would choose, and they may change.
+        if document.dispatchers > Some(1) && strategy.is_none_or(is_by_publisher) {
+            return Err(
+                "dispatchers: more than one needs the strategy round_robin or hash_topic, because the \
+                        messages of a publisher are spread over all of them"
+                    .to_owned(),
+            );
+        }
         Ok(Self {
             ack_timeout_ms: document
                 .ack_timeout
@@ -100,7 +125,8 @@ impl SharePolicy {
                 .map(|text| millis("ack_timeout", text))
                 .transpose()?,
             attempts_max: document.attempts_max,
-            strategy: document.strategy.as_deref().map(named).transpose()?,
+            strategy,
+            dispatchers: document.dispatchers,
             warn_after_ms: document
                 .warn_after
                 .as_deref()
@@ -125,6 +151,11 @@ impl SharePolicies {
     /// The policy of `$share/name/filter`: that of the first of its [`share_names`] that has one.
     pub fn of(&self, share: &str, mount_bytes: u32) -> Option<&SharePolicy> {
         share_names(share, mount_bytes).find_map(|name| self.0.get(name))
+    }
+
+    /// The dispatchers that `$share/name/filter` gets if it is created now. `None`: no policy names them.
+    pub fn dispatchers_of(&self, share: &str, mount_bytes: u32) -> Option<u32> {
+        self.of(share, mount_bytes)?.dispatchers
     }
 
     /// Whether any has a deadline.
@@ -168,6 +199,29 @@ impl SharePolicyCell {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn several_dispatchers_need_a_strategy_whose_key_stays_in_one_partition() {
+        let is_valid = |(dispatchers, strategy): (u32, Option<&str>)| {
+            let strategy = strategy.map(str::to_owned);
+            SharePolicy::new(&SharePolicyDocument {
+                dispatchers: Some(dispatchers),
+                strategy,
+                ..Default::default()
+            })
+            .is_ok()
+        };
+        assert_eq!(
+            [(1, None), (1, Some("sticky")), (2, Some("round_robin")), (16, Some("hash_topic"))]
+                .map(is_valid),
+            [true; 4]
+        );
+        assert_eq!(
+            [(0, None), (2, None), (2, Some("sticky")), (2, Some("hash_clientid")), (17, Some("hash_topic"))]
+                .map(is_valid),
+            [false; 5]
+        );
+    }
 
     #[test]
     fn a_tenant_has_its_own_policy_or_that_of_the_name_that_it_wrote() {

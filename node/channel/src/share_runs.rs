@@ -185,6 +185,7 @@ impl AssignRun {
                 id,
                 body,
                 is_keyed,
+                alone_ms: 0,
             })
         })
     }

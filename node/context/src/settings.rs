@@ -79,6 +79,9 @@ pub struct Settings {
     /// The number up to which that grows for a quick member; 0: it is fixed.
     #[doc(hidden)]
     pub share_window_max: u32,
+    /// Dispatchers of a shared subscription whose policy names none. Only simulations have more than one.
+    #[doc(hidden)]
+    pub share_dispatchers: u32,
     /// Names of the listeners, by their numbers.
     pub listeners: Vec<String>,
     /// Whether a client before MQTT 5.0 is disconnected when it publishes to a topic that it may not.
@@ -136,6 +139,7 @@ impl Default for Settings {
             tail_bytes_max: 32 << 20,
             share_window: 64,
             share_window_max: 0,
+            share_dispatchers: 1,
             listeners: Vec::new(),
             close_refused_3x: false,
             events: EventKinds::default(),

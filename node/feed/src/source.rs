@@ -161,7 +161,7 @@ impl FeedSources {
     /// Passes an applied entry to the feeds that have come up to it and have room.
     pub fn entry_applied(&mut self, partition: Partition, entry: &Entry, interest: &mut RemoteInterest) {
         let Some(feeds) = self.feeds.get_mut(&partition).filter(|feeds| !feeds.is_empty()) else { return };
-        self.selection.select(entry, interest, feeds.keys().copied());
+        self.selection.select(partition, entry, interest, feeds.keys().copied());
         for (node, feed) in feeds {
             let selected = self.selection.take(*node, entry);
             if feed.next >= entry.end().get() {
@@ -226,7 +226,7 @@ impl FeedSources {
                 }
                 for entry in entries {
                     read += entry.bytes();
-                    self.selection.select(&entry, interest, std::iter::once(node));
+                    self.selection.select(partition, &entry, interest, std::iter::once(node));
                     feed.advance(&entry, self.selection.take(node, &entry), version, queue);
                 }
             }
@@ -322,7 +322,13 @@ impl Selection {
     /// Selects the records of an entry for the `fed` nodes, which are sorted. Each record is matched once.
     ///
     /// The caller has to take the records of each of these nodes.
-    fn select(&mut self, entry: &Entry, interest: &mut RemoteInterest, fed: impl Iterator<Item = NodeId>) {
+    fn select(
+        &mut self,
+        partition: Partition,
+        entry: &Entry,
+        interest: &mut RemoteInterest,
+        fed: impl Iterator<Item = NodeId>,
+    ) {
         self.fed.clear();
         self.fed.extend(fed);
         if self.builders.len() < self.fed.len() {
@@ -333,7 +339,7 @@ impl Selection {
             let rest = walk.rest();
             let Some(record) = walk.next() else { return };
             let bytes = &rest[..rest.len() - walk.rest().len()];
-            for node in interest.interested_nodes(record.topic) {
+            for node in interest.interested_nodes(partition, record.topic) {
                 if let Ok(at) = self.fed.binary_search(node) {
                     self.builders[at].push(entry, number, &record, bytes);
                 }

@@ -68,7 +68,8 @@ impl Scenario {
     }
 
     fn change(&mut self, filter: &str, wanted: bool) {
-        self.local.change(FilterChange { filter: filter.into(), wanted }, Cover::One(PARTITION));
+        self.local
+            .change(FilterChange { filter: filter.into(), wanted, partition: None }, Cover::One(PARTITION));
         self.sink.follow_leader(&mut self.local);
     }
 

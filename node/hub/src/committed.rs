@@ -21,6 +21,7 @@ use crate::proposals::on_commit::{OnApplied, OnCommit};
 use crate::queries::subscription_changes;
 use crate::serving::Serving;
 use crate::sessions::takeover_driver as takeover;
+use crate::shared::shards;
 use crate::{Hub, clock_jumps, credentials};
 
 impl Hub {
@@ -153,6 +154,11 @@ impl Hub {
 
     /// Handles a session operation that this node proposed.
     pub(crate) fn op_applied(&mut self, group: GroupId, op: &Kind, outcome: Outcome, tag: OnApplied) {
+        if let (Kind::ShareJoin(request), Outcome::ShardJoined(joined)) = (op, &outcome)
+            && let Some(next) = shards::next_join(request, joined)
+        {
+            return self.push_op(self.groups.route.share_group(&next.share), Kind::ShareJoin(next), tag);
+        }
         match (tag, outcome) {
             (OnApplied::Access(reply), Outcome::Access(outcome)) => {
                 self.access_changed(group, outcome, reply)
@@ -180,7 +186,9 @@ impl Hub {
             }
             (tag @ OnApplied::Subscription(_), Outcome::Subscription(_, Some(join))) => {
                 // If this node fails now, the client joins when it connects.
-                self.push_op(self.groups.route.session_group(&join.share), Kind::ShareJoin(*join), tag);
+                let dispatchers = self.shared.share_policies.get().dispatchers_of(&join.share, 0);
+                let join = join.with_shards(dispatchers.unwrap_or(1));
+                self.push_op(self.groups.route.share_group(&join.share), Kind::ShareJoin(join), tag);
             }
             (OnApplied::Subscription(reply), Outcome::Subscription(outcome, None)) => {
                 let _ = reply.send(outcome);

@@ -74,7 +74,7 @@ impl Serving {
     pub(crate) fn propose_share_window(&mut self, flush: ShareFlush, groups: &Groups) {
         let ShareFlush { worker, boot, tag, window } = flush;
         if self.boot == boot && self.dispatchers.accepts(&window, groups) {
-            let group = groups.route.session_group(&window.share);
+            let group = groups.route.share_group(&window.share);
             let on_applied = OnApplied::ShareFlush { worker, tag };
             self.proposals.push_op(group, Kind::ShareWindow(window), on_applied);
         }

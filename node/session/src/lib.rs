@@ -28,6 +28,7 @@ use holdfast_codec::{PacketKind, Qos, SubscribeOptions, TopicFilter, Version};
 use holdfast_log::GroupId;
 use holdfast_node_base::message::ExtensionFields;
 use holdfast_node_base::message::Record;
+use holdfast_node_base::share_shard::subscription_of;
 use holdfast_node_base::topic::matches_filter;
 use holdfast_node_state::session::record::{self, Positions};
 
@@ -206,10 +207,11 @@ impl Session {
         self.lifetime.is_durable()
     }
 
-    /// Whether it has this shared subscription, and the permission for all its messages.
+    /// Whether it has the shared subscription of this shard, and the permission for all its messages.
     #[doc(hidden)]
     pub fn may_read_share(&self, share: &str) -> bool {
-        self.subscription(share).is_some_and(|subscription| self.client.may_subscribe(subscription))
+        self.subscription(subscription_of(share))
+            .is_some_and(|subscription| self.client.may_subscribe(subscription))
     }
 
     /// Whether the packet that begins with this byte must wait, because an earlier packet of the client has not taken

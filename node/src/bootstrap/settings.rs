@@ -62,6 +62,7 @@ pub(super) fn settings(config: &Config) -> Settings {
         tail_bytes_max: config.storage.memory.worker_tail as u64,
         share_window: u32::from(mqtt.shared_inflight_max),
         share_window_max: if mqtt.is_shared_inflight_max_set { 0 } else { SHARE_WINDOW_MAX },
+        share_dispatchers: 1,
         listeners: listeners.chain([HTTP_LISTENER.to_owned()]).collect(),
         close_refused_3x: config.access.close_refused_3x,
         events: config.events,

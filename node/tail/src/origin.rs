@@ -7,7 +7,7 @@ use holdfast_node_base::message::Record;
 use holdfast_node_base::message::records;
 
 /// A position in the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogPosition {
     /// Number of the partition.
     pub partition: u16,

@@ -40,6 +40,7 @@ fn costs_of_a_cluster_are_measured_and_the_sessions_of_a_killed_node_return() {
         only: None,
         workers: vec![2],
         loads: Vec::new(),
+        dispatchers: None,
         plots: None,
     };
     let table = args.run().expect("all loads complete");

@@ -5,19 +5,17 @@ use std::collections::BTreeSet;
 use axum::extract::State;
 use axum::http::{Method, StatusCode};
 use axum::{Extension, Json};
-use holdfast_node_api::page::{PageAnswer, PageQuery};
+use holdfast_node_api::page::PageAnswer;
 use holdfast_node_api::rights::{ADMIN, Least};
 use holdfast_node_base::topic::SHARED_DEAD_LETTERS;
-use holdfast_node_channel::query::Query;
 use holdfast_node_channel::share_policy::check_share_name;
 use holdfast_node_integration::dead_letter::encode_shared_retry;
 use holdfast_node_state::access::{AuditedAction, Author};
 
-use super::subscriptions::full_name;
+use super::subscriptions::{full_name, subscriptions_of};
 use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Id, Shared, Url, checked, checked_body, checked_id};
-use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::messages::dead_letters::{DeadLetterQuery, ListedLetter, Retried, Retry};
 use crate::openapi::Operation;
@@ -76,7 +74,7 @@ async fn retry(
     let name = checked_id(id)?;
     check_share_name(&name).map_err(Problem::bad_request)?;
     let range = checked_body(body)?.range()?;
-    let subscriptions = subscriptions_of(&api, &name).await?;
+    let subscriptions: BTreeSet<_> = subscriptions_of(&api, &name).await?.iter().map(full_name).collect();
     if subscriptions.is_empty() {
         let detail = format!("no shared subscription has the share name \"{name}\"; start a member first");
         return Err(Problem::new(StatusCode::NOT_FOUND, detail));
@@ -87,20 +85,4 @@ async fn retry(
         subscriptions.contains(&subscription).then_some(record)
     });
     retried.await.map(Json)
-}
-
-/// The shared subscriptions with a share name.
-async fn subscriptions_of(api: &ApiState, name: &str) -> Result<BTreeSet<String>, Problem> {
-    let prefix = format!("$share/{name}/");
-    let mut found = BTreeSet::new();
-    let mut after = Some(prefix.clone());
-    while after.as_ref().is_some_and(|last| last.starts_with(&prefix)) {
-        let page = api
-            .page(PageQuery { limit: 100, after }, |page, reply| Query::SharedSubscriptions { page, reply })
-            .await?
-            .unwrap_or_default();
-        found.extend(page.items.iter().filter(|share| share.share == name).map(full_name));
-        after = page.next;
-    }
-    Ok(found)
 }

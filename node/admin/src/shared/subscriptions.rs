@@ -5,6 +5,7 @@ use axum::http::{Method, StatusCode};
 use axum::{Extension, Json};
 use holdfast_node_api::answer::SharedSubscription;
 use holdfast_node_api::page::PageAnswer;
+use holdfast_node_api::page::PageQuery;
 use holdfast_node_api::rights::{OPERATOR, VIEWER};
 use holdfast_node_base::cluster_time;
 use holdfast_node_base::logged_message::HistoryPosition;
@@ -104,4 +105,20 @@ pub(crate) async fn reset_offsets(api: &ApiState, to: &str) -> Result<Option<Vec
         return Err(Problem::bad_request(detail.to_owned()));
     };
     api.read(|reply| HistoryRequest::Offsets(after, reply)).await.map(Some)
+}
+
+/// The shared subscriptions with a share name.
+pub(super) async fn subscriptions_of(api: &ApiState, name: &str) -> Result<Vec<SharedSubscription>, Problem> {
+    let prefix = format!("$share/{name}/");
+    let mut found = Vec::new();
+    let mut after = Some(prefix.clone());
+    while after.as_ref().is_some_and(|last| last.starts_with(&prefix)) {
+        let page = api
+            .page(PageQuery { limit: 100, after }, |page, reply| Query::SharedSubscriptions { page, reply })
+            .await?
+            .unwrap_or_default();
+        found.extend(page.items.into_iter().filter(|share| share.share == name));
+        after = page.next;
+    }
+    Ok(found)
 }

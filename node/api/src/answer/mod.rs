@@ -412,6 +412,38 @@ pub struct SharedSubscription {
     #[schema(ignore, value_type = Vec<u64>)]
     #[doc(hidden)]
     pub unread: Vec<(u16, std::ops::Range<u64>)>,
+    /// Threads that assign its messages. `node` is that of the first.
+    #[serde(default = "one_dispatcher")]
+    #[doc(hidden)]
+    pub dispatchers: u32,
+    /// The names of its shards behind the first. They only travel between nodes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(ignore)]
+    #[doc(hidden)]
+    pub further_shards: Vec<String>,
+}
+
+fn one_dispatcher() -> u32 {
+    1
+}
+
+impl SharedSubscription {
+    /// Adds the progress of a further shard.
+    #[doc(hidden)]
+    pub fn add_shard(&mut self, shard: Self) {
+        self.unacknowledged += shard.unacknowledged;
+        self.behind += shard.behind;
+        self.waiting += shard.waiting;
+        self.oldest_waiting_seconds = self.oldest_waiting_seconds.max(shard.oldest_waiting_seconds);
+        self.failing += shard.failing;
+        let failing = self.failing_message.into_iter().chain(shard.failing_message);
+        self.failing_message = failing.max_by_key(|message| message.returns);
+        self.slow_member = self.slow_member.take().or(shard.slow_member);
+        self.dead_letters += shard.dead_letters;
+        let ages = self.last_dead_letter_seconds.into_iter().chain(shard.last_dead_letter_seconds);
+        self.last_dead_letter_seconds = ages.min();
+        self.unread.extend(shard.unread);
+    }
 }
 
 /// A message that keeps coming back from the members of a shared subscription.

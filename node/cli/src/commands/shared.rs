@@ -13,7 +13,7 @@ use super::dead_letters;
 use crate::client::{ApiClient, CallError};
 use crate::times::past;
 
-const SUBSCRIPTION: [&str; 9] = [
+const SUBSCRIPTION: [&str; 10] = [
     "share",
     "filter",
     "node",
@@ -23,8 +23,9 @@ const SUBSCRIPTION: [&str; 9] = [
     "connected_count",
     "oldest_waiting_seconds",
     "dead_letters",
+    "dispatchers",
 ];
-const POLICY: [&str; 5] = ["name", "ack_timeout", "attempts_max", "strategy", "warn_after"];
+const POLICY: [&str; 6] = ["name", "ack_timeout", "attempts_max", "strategy", "warn_after", "dispatchers"];
 
 /// Commands for shared subscriptions.
 #[derive(Debug, Subcommand)]
@@ -60,6 +61,9 @@ pub enum SharedCommand {
         /// Warn when a message has waited for this long [default: 10m, or 30s without a connected member]
         #[arg(long, value_name = "DURATION")]
         warn_after: Option<String>,
+        /// Threads that assign the messages of each subscription that is created from now on [default: 1]
+        #[arg(long, value_name = "N")]
+        dispatchers: Option<u32>,
     },
     /// Lists the policies
     Policies,
@@ -117,10 +121,16 @@ impl SharedCommand {
                 api.send(Method::POST, &path, Some(&json!({ "to": to })))?;
                 format!("{share} continues at {to}")
             }
-            Self::Set { name, ack_timeout, attempts_max, strategy, warn_after } => {
-                let policy = json!({ "ack_timeout": ack_timeout, "attempts_max": attempts_max, "strategy": strategy, "warn_after": warn_after });
+            Self::Set { name, ack_timeout, attempts_max, strategy, warn_after, dispatchers } => {
+                let mut policy = json!({ "ack_timeout": ack_timeout, "attempts_max": attempts_max, "strategy": strategy, "warn_after": warn_after });
+                let mut done = format!("the policy of {name} is set");
+                // A node of an earlier release refuses the field.
+                if let Some(count) = dispatchers {
+                    policy["dispatchers"] = json!(count);
+                    done.push_str("; a subscription that exists keeps its number of dispatchers");
+                }
                 let answer = api.send(Method::PUT, &policy_path(name), Some(&policy))?;
-                pending(&answer, &format!("the policy of {name} is set"))
+                pending(&answer, &done)
             }
             Self::Policies => table(&api.pages("/api/v1/shared_policies", usize::MAX)?, &POLICY),
             Self::Unset { name } => {

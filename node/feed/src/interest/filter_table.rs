@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hasher;
 
 use holdfast_log::NodeId;
+use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::{ShardedTable, Trie};
 use siphasher::sip128::{Hasher128, SipHasher13};
 
@@ -43,6 +44,8 @@ pub(super) struct FilterTable {
 #[derive(Debug)]
 struct FilterSet {
     node: NodeId,
+    /// The only partition in which its filters match. `None`: all.
+    partition: Option<Partition>,
     /// The number of its rows of each shape.
     shapes: BTreeMap<Shape, usize>,
     /// Its filters in the trie.
@@ -146,11 +149,11 @@ impl FilterTable {
     }
 
     /// Begins an empty set.
-    pub(super) fn add_set(&mut self, node: NodeId) -> SetId {
+    pub(super) fn add_set(&mut self, node: NodeId, partition: Option<Partition>) -> SetId {
         self.last_set = self.last_set.wrapping_add(1);
         self.sets.insert(
             SetId(self.last_set),
-            FilterSet { node, shapes: BTreeMap::new(), texts: BTreeSet::new() },
+            FilterSet { node, partition, shapes: BTreeMap::new(), texts: BTreeSet::new() },
         );
         SetId(self.last_set)
     }
@@ -231,8 +234,8 @@ impl FilterTable {
         self.dropped_rows > 0 || !self.dropped_texts.is_empty()
     }
 
-    /// Appends the node of each filter that matches a topic.
-    pub(super) fn matches(&mut self, topic: &str, nodes: &mut Vec<NodeId>) {
+    /// Appends the node of each filter that matches a topic of a partition.
+    pub(super) fn matches(&mut self, partition: Partition, topic: &str, nodes: &mut Vec<NodeId>) {
         for digest in self.shapes.keys().filter_map(|shape| shape.digest(topic, self.seed)) {
             let rows = self.rows.candidates(digest.place());
             self.found.extend(rows.filter(|row| row.digest == digest).map(|row| row.set));
@@ -240,7 +243,10 @@ impl FilterTable {
         if !self.trie.is_empty() {
             self.trie.matches(topic, &mut self.found);
         }
-        nodes.extend(self.found.drain(..).filter_map(|id| Some(self.sets.get(&id)?.node)));
+        let sets = self.found.drain(..).filter_map(|id| self.sets.get(&id));
+        nodes.extend(
+            sets.filter(|set| set.partition.is_none_or(|only| only == partition)).map(|set| set.node),
+        );
     }
 }
 
@@ -265,7 +271,7 @@ mod tests {
     #[test]
     fn the_table_matches_as_the_texts_do_while_filters_repeat_and_sets_are_dropped() {
         let mut table = FilterTable::new(7);
-        let mut sets = [0, 1, 2].map(|node| (table.add_set(NodeId::new(node)), BTreeSet::new()));
+        let mut sets = [0, 1, 2].map(|node| (table.add_set(NodeId::new(node), None), BTreeSet::new()));
         let mut most_in_trie = 0;
         for seed in 0..3_000 {
             let node = pick(seed, 10, 3);
@@ -275,7 +281,7 @@ mod tests {
             match pick(seed, 12, 60) {
                 0 => {
                     table.drop_set(*id);
-                    sets[node] = (table.add_set(NodeId::new(node as u64)), BTreeSet::new());
+                    sets[node] = (table.add_set(NodeId::new(node as u64), None), BTreeSet::new());
                 }
                 1 => drop(table.remove_dropped()),
                 2..30 => {
@@ -290,7 +296,7 @@ mod tests {
             most_in_trie = most_in_trie.max(table.trie.len());
             let topic = name(seed + 9_000, &["a", "b", "", "$c"]);
             let mut nodes = Vec::new();
-            table.matches(&topic, &mut nodes);
+            table.matches(Partition::new(0), &topic, &mut nodes);
             for (node, (id, texts)) in (0..).zip(&sets) {
                 let is_matched = texts.iter().any(|filter| matches_filter(filter, &topic));
                 assert_eq!(nodes.contains(&NodeId::new(node)), is_matched, "{topic} at step {seed}");
@@ -303,7 +309,7 @@ mod tests {
     #[test]
     fn a_fleet_takes_sixteen_bytes_for_each_filter_and_no_text_and_leaves_in_steps() {
         let mut table = FilterTable::new(7);
-        let set = table.add_set(NodeId::new(1));
+        let set = table.add_set(NodeId::new(1), None);
         (0..20_000).for_each(|device| table.insert(set, &format!("device/{device}/#")));
         assert_eq!((table.rows.len(), size_of::<Row>(), table.trie.len()), (20_000, 16, 0));
         table.drop_set(set);

@@ -135,7 +135,7 @@ impl LocalInterest {
 
     /// Adds or removes a filter of a worker. Returns whether it is the first or the last one with this cover.
     pub fn change(&mut self, change: FilterChange, cover: Cover) -> bool {
-        let FilterChange { filter, wanted } = change;
+        let FilterChange { filter, wanted, .. } = change;
         let (partition, filters) = match cover {
             Cover::None => return false,
             Cover::One(partition) => (Some(partition), &mut self.narrow[partition.index()]),

@@ -120,7 +120,8 @@ impl RemoteInterest {
         let Some(interest) = self.nodes.get_mut(&node) else { return false };
         match (kind, partition) {
             (ChangeKind::Add(filter), _) => {
-                let set = *interest.filters.entry(partition).or_insert_with(|| self.table.add_set(node));
+                let set =
+                    *interest.filters.entry(partition).or_insert_with(|| self.table.add_set(node, partition));
                 self.table.insert(set, filter);
             }
             (ChangeKind::Remove(filter), _) => {
@@ -192,7 +193,7 @@ impl RemoteInterest {
         // The bytes come from another node: damaged records are not forwarded.
         while let Some((record, rest)) = Record::decode(&batch[end..]) {
             let start = std::mem::replace(&mut end, batch.len() - rest.len());
-            for node in self.interested_nodes(record.topic) {
+            for node in self.interested_nodes(partition, record.topic) {
                 if let Ok(at) = selections.binary_search_by_key(node, |(node, _)| *node) {
                     selections[at].1.add(start..end, batch);
                 }
@@ -209,8 +210,8 @@ impl RemoteInterest {
         selected.filter(|selected| selected.count > 0).collect()
     }
 
-    /// Nodes with a filter that matches this topic, each once.
-    pub fn interested_nodes(&mut self, topic: &str) -> &[NodeId] {
+    /// Nodes with a filter that matches this topic, each once. `partition` is that of the topic.
+    pub fn interested_nodes(&mut self, partition: Partition, topic: &str) -> &[NodeId] {
         if self.cache.is_empty() {
             self.cache.resize_with(CACHE_ENTRIES, CachedNodes::default);
         }
@@ -220,7 +221,7 @@ impl RemoteInterest {
             cached.version = version;
             topic.clone_into(&mut cached.topic);
             cached.nodes.clear();
-            self.table.matches(topic, &mut cached.nodes);
+            self.table.matches(partition, topic, &mut cached.nodes);
             cached.nodes.sort_unstable();
             cached.nodes.dedup();
         }

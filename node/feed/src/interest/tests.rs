@@ -43,7 +43,7 @@ impl Exchange {
 
     fn change(&mut self, filter: &str, wanted: bool) {
         let cover = if filter.contains('+') { Cover::All } else { Cover::One(FIRST) };
-        self.local.change(FilterChange { filter: filter.into(), wanted }, cover);
+        self.local.change(FilterChange { filter: filter.into(), wanted, partition: None }, cover);
     }
 
     /// Sends at most `room` messages. Returns whether the leader of the first partition has all filters.
@@ -77,7 +77,7 @@ impl Exchange {
 
     /// Whether each node has a filter for the topic.
     fn holders(&mut self, topic: &str) -> [bool; 3] {
-        self.leaders.each_mut().map(|leader| leader.interested_nodes(topic) == [HERE])
+        self.leaders.each_mut().map(|leader| leader.interested_nodes(FIRST, topic) == [HERE])
     }
 }
 
@@ -203,6 +203,6 @@ fn many_filters_reach_a_leader_in_steps_and_survive_the_removal_of_their_old_cop
     while leader.remove_cleared() {}
     assert!(leader.is_complete(HERE, FIRST, TERM + 2));
     assert!(
-        (0..9_000).all(|number| leader.interested_nodes(&number.to_string()).is_empty() == (number == 8_999))
+        (0..9_000).all(|number| leader.interested_nodes(FIRST, &number.to_string()).is_empty() == (number == 8_999))
     );
 }

@@ -20,9 +20,8 @@ use holdfast_node_state::session::record::{Owner, Position};
 use tokio::sync::oneshot::Sender;
 
 use crate::Hub;
-use crate::sessions::session_questions::{
-    RecordedSession, SessionQuestion, ask_about, ask_each, ask_one, is_allowed,
-};
+use crate::sessions::session_questions::{RecordedSession, SessionQuestion, ask_about, ask_each, is_allowed};
+use crate::shared::shards;
 use crate::storage::log_bounds;
 
 /// Answers a query, or passes it on to leaders or workers.
@@ -39,10 +38,15 @@ pub(crate) fn answer_status(hub: &mut Hub, query: StatusQuery) {
                 add_rights(hub, found.into_iter().flatten().collect(), topic, reply);
             });
         }
-        StatusQuery::Share { share, message, reply } => {
-            let question = |share| SessionQuestion::ShareDelivery(share, message);
-            ask_one(hub, share, question, |_, state| reply.send(state).unwrap_or(()));
-        }
+        StatusQuery::Share { share, message, reply } => shards::ask_names(hub, share, move |hub, names| {
+            let route = hub.groups.route;
+            let question =
+                |name: String| (route.share_group(&name), SessionQuestion::ShareDelivery(name, message));
+            // Only the shard that reads the partition knows the message.
+            ask_each(hub, names.into_iter().map(question).collect(), |_, states: Vec<Option<_>>| {
+                reply.send(states.into_iter().flatten().next()).unwrap_or(());
+            });
+        }),
         StatusQuery::SlowConsumers(search) => {
             for worker in hub.workers.numbers().filter(|_| shared.totals().unrecorded_subscriptions() > 0) {
                 hub.workers.send_now(worker, Event::SlowConsumers(search.clone()));
@@ -152,8 +156,8 @@ pub(crate) fn reset_share(
     mut next: Vec<Position>,
     reply: Sender<ResetOutcome>,
 ) {
-    ask_one(hub, share.clone(), SessionQuestion::HasShare, move |hub, exists: bool| {
-        if !exists {
+    shards::ask_names(hub, share, move |hub, names| {
+        if names.is_empty() {
             return reply.send(ResetOutcome::Unknown).unwrap_or(());
         }
         log_bounds::read(hub, &next.clone(), move |hub, bounds| {
@@ -163,10 +167,14 @@ pub(crate) fn reset_share(
                 at_log_start.extend((at.next <= start).then_some(at.partition));
                 at.next = at.next.max(start);
             }
-            let Some(leader) = hub.groups.leaders.leader(hub.groups.route.session_group(&share)) else {
+            let leader = |name: &String| hub.groups.leaders.leader(hub.groups.route.share_group(name));
+            let Some(leaders) = names.iter().map(leader).collect::<Option<Vec<_>>>() else {
                 return reply.send(ResetOutcome::NoDispatcher).unwrap_or(());
             };
-            hub.send_share_message(leader, ShareMessageKind::Reset(ShareReset { share, next, at_log_start }));
+            for (share, leader) in names.into_iter().zip(leaders) {
+                let reset = ShareReset { share, next: next.clone(), at_log_start: at_log_start.clone() };
+                hub.send_share_message(leader, ShareMessageKind::Reset(reset));
+            }
             let _ = reply.send(ResetOutcome::Sent);
         });
     });

@@ -171,7 +171,7 @@ impl OutboxProgress {
                     }
                 }
                 Some(Task::LeaveShare(leave)) => {
-                    let to = groups.route.session_group(&leave.share);
+                    let to = groups.route.share_group(&leave.share);
                     let op = ShareLeave {
                         share: leave.share.clone(),
                         client_id: entry.client_id.clone(),

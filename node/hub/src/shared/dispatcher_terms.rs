@@ -110,7 +110,7 @@ impl DispatcherTerms {
             }
             ShareMessageKind::Member(member) => self.add_member(from, member, groups, workers),
             ShareMessageKind::Gone(gone) => {
-                if self.dispatches(groups.route.session_group(&gone.share), gone.term) {
+                if self.dispatches(groups.route.share_group(&gone.share), gone.term) {
                     let dispatcher = dispatcher(&gone.share, workers.len());
                     workers.send(dispatcher, Event::ShareMemberGone(Box::new(gone)));
                 }
@@ -118,7 +118,7 @@ impl DispatcherTerms {
             ShareMessageKind::Done(done) => self.message_done(done, groups, workers),
             ShareMessageKind::DoneRun(run) => {
                 self.start_share(&run.share, run.term, groups, workers);
-                if self.dispatches(groups.route.session_group(&run.share), run.term) {
+                if self.dispatches(groups.route.share_group(&run.share), run.term) {
                     workers.send(dispatcher(&run.share, workers.len()), Event::ShareDoneRun(Box::new(run)));
                 }
             }
@@ -134,7 +134,7 @@ impl DispatcherTerms {
 
     /// Adds a member if its membership is committed. Otherwise it is ignored.
     fn add_member(&mut self, from: NodeId, member: ShareMember, groups: &Groups, workers: &mut WorkerQueues) {
-        let group = groups.route.session_group(&member.share);
+        let group = groups.route.share_group(&member.share);
         if member.owner.node != from.get() || !self.dispatches(group, member.term) {
             return;
         }
@@ -150,7 +150,7 @@ impl DispatcherTerms {
     fn message_done(&mut self, done: ShareMessageDone, groups: &Groups, workers: &mut WorkerQueues) {
         // The first message of a member may be about a message that an earlier dispatcher assigned.
         self.start_share(&done.share, done.term, groups, workers);
-        if self.dispatches(groups.route.session_group(&done.share), done.term) {
+        if self.dispatches(groups.route.share_group(&done.share), done.term) {
             let event = Event::ShareMessageDone {
                 share: done.share.as_str().into(),
                 client_id: done.client_id.as_str().into(),
@@ -164,7 +164,7 @@ impl DispatcherTerms {
 
     /// Passes an operator's reset to the dispatcher, if it is here.
     fn reset(&mut self, reset: ShareReset, groups: &Groups, workers: &mut WorkerQueues) {
-        let group = groups.route.session_group(&reset.share);
+        let group = groups.route.share_group(&reset.share);
         if let Some(term) = self.terms.get(&group).map(|current| current.term) {
             self.start_share(&reset.share, term, groups, workers);
             let dispatcher = dispatcher(&reset.share, workers.len());
@@ -174,7 +174,7 @@ impl DispatcherTerms {
 
     /// Gives the dispatcher of a shared subscription the committed window, once in a term.
     fn start_share(&mut self, name: &str, term: u64, groups: &Groups, workers: &mut WorkerQueues) {
-        let group = groups.route.session_group(name);
+        let group = groups.route.share_group(name);
         let current = self.terms.get_mut(&group).filter(|current| current.term == term);
         let Some(current) = current.filter(|current| !current.started.contains(name)) else { return };
         let Some(share) = groups.machines.sessions_of(group).share(name) else { return };
@@ -211,12 +211,12 @@ impl DispatcherTerms {
 
     /// Whether a window is of the current term of its dispatcher.
     pub(crate) fn accepts(&self, window: &ShareWindow, groups: &Groups) -> bool {
-        self.dispatches(groups.route.session_group(&window.share), window.term)
+        self.dispatches(groups.route.share_group(&window.share), window.term)
     }
 
     /// Informs the dispatcher that a member has left a shared subscription, or that the subscription has no members.
     pub(crate) fn member_left(&mut self, op: &ShareLeave, groups: &Groups, workers: &mut WorkerQueues) {
-        let group = groups.route.session_group(&op.share);
+        let group = groups.route.share_group(&op.share);
         let Some(term) = self.terms.get_mut(&group) else { return };
         let share = op.share.clone();
         let event = if groups.machines.sessions_of(group).share(&share).is_none() {

@@ -198,7 +198,7 @@ pub(crate) fn member_event(message: ShareMessageKind, route: Routing) -> Option<
         ShareMessageKind::Assign(assign) => Some((assign.owner, Event::Assign(assigned(assign, route)?))),
         ShareMessageKind::AssignRun(ShareAssignRun { owner, share, terms, encoded }) => {
             let connection = ConnectionKey::from_number(owner.connection);
-            let group = route.session_group(&share);
+            let group = route.share_group(&share);
             let run =
                 AssignRun { connection, share: share.into(), group, terms, stored: Vec::new(), encoded };
             Some((owner, Event::AssignRun(Box::new(run))))
@@ -231,12 +231,13 @@ fn assigned(assign: ShareAssign, route: Routing) -> Option<Box<Assign>> {
     };
     Some(Box::new(Assign {
         connection: ConnectionKey::from_number(assign.owner.connection),
-        group: route.session_group(&assign.share),
+        group: route.share_group(&assign.share),
         share: assign.share.into(),
         term: assign.term,
         options: assign.options,
         id: assign.id,
         is_keyed: assign.is_keyed,
+        alone_ms: assign.alone_ms,
         body,
     }))
 }

@@ -3,3 +3,4 @@
 pub(crate) mod dispatcher_terms;
 pub(crate) mod exchange;
 pub(crate) mod orphans;
+pub(crate) mod shards;

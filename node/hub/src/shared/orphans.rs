@@ -1,10 +1,12 @@
 //! Removes members of shared subscriptions whose session has no matching subscription: a join may be committed after the
 //! leave that followed it. The leader of the shared subscription asks the leaders of the sessions, a page at a time.
+//! A further shard asks the first one instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use holdfast_log::GroupId;
+use holdfast_node_base::share_shard::{is_further_shard, subscription_of};
 use holdfast_node_state::session::op::{Kind, RequestNumber, ShareLeave};
 
 use crate::Hub;
@@ -71,14 +73,26 @@ fn check_page(hub: &mut Hub, group: GroupId) {
         check.after = (last_share, last_id);
     }
     let questions = members.iter().cloned().map(|((share, client_id, _), _)| {
-        (hub.groups.route.session_group(&client_id), SessionQuestion::Member { share, client_id })
+        let route = hub.groups.route;
+        if is_further_shard(&share) {
+            (
+                route.share_group(subscription_of(&share)),
+                SessionQuestion::ShardMember { shard: share, client_id },
+            )
+        } else {
+            (route.session_group(&client_id), SessionQuestion::Member { share, client_id })
+        }
     });
     let questions = questions.collect();
     ask_each(hub, questions, move |hub, sessions: Vec<MemberSession>| {
         for ((member, incarnation), session) in members.into_iter().zip(sessions) {
-            if session.subscribed != Some(incarnation)
-                && hub.shares.orphans.0.get_mut(&group).is_some_and(|check| check.found(&member))
-            {
+            // A newer session of the client is about to join the further shards, and keeps their backlog.
+            let is_member = if is_further_shard(&member.0) {
+                session.subscribed.is_some()
+            } else {
+                session.subscribed == Some(incarnation)
+            };
+            if !is_member && hub.shares.orphans.0.get_mut(&group).is_some_and(|check| check.found(&member)) {
                 let (share, client_id, at) = member;
                 hub.push_op(group, Kind::ShareLeave(ShareLeave { share, client_id, at }), OnApplied::Nothing);
             }

@@ -33,7 +33,7 @@ pub(super) struct ClaimIndex {
     /// By partition and offset.
     flights: BTreeMap<(u32, u64), ClaimId>,
     /// By name, and by whether it is shared. It is built when a record for one recipient needs it.
-    recipients: Option<HashMap<(String, bool), ClaimId, RandomState>>,
+    recipients: Option<HashMap<(String, bool), Vec<ClaimId>, RandomState>>,
     /// Devices that left together have equal positions, and share them.
     last_positions: Positions,
     /// Estimated memory, in bytes.
@@ -152,41 +152,44 @@ impl ClaimIndex {
     }
 
     fn find_subscribers(&mut self, offset: u64, record: &Record<'_>) {
-        let recipient = self.recipient_of(record);
-        if record.is_copy() && recipient.is_none() {
+        let recipients = self.recipients_of(record);
+        if record.is_copy() && recipients.is_empty() {
             return;
         }
         self.trie.matches(record.topic, &mut self.matching);
         for filter in self.matching.drain(..) {
             let all = &self.subscribers[filter as usize][..];
-            let candidates = match recipient {
-                Some(claim) => {
-                    let first = all.partition_point(|subscriber| subscriber.claim < claim);
-                    &all[first..all.partition_point(|subscriber| subscriber.claim <= claim)]
-                }
-                None if all.len() <= HOLDERS_MAX => all,
-                None => {
+            let is_owed = |subscriber: &&Subscriber| subscriber.is_owed(self.partition, offset, record);
+            for claim in &recipients {
+                let first = all.partition_point(|subscriber| subscriber.claim < *claim);
+                let own = all[first..].iter().take_while(|subscriber| subscriber.claim == *claim);
+                self.owed_to.extend(own.filter(is_owed).map(|subscriber| subscriber.claim));
+            }
+            let candidates = match all.len() {
+                _ if !recipients.is_empty() => continue,
+                ..=HOLDERS_MAX => all,
+                _ => {
                     self.furthest_behind.entry(filter).or_insert_with(|| furthest_behind(all, self.partition))
                 }
             };
-            let owed =
-                candidates.iter().filter(|subscriber| subscriber.is_owed(self.partition, offset, record));
+            let owed = candidates.iter().filter(is_owed);
             self.owed_to.extend(owed.map(|subscriber| subscriber.claim));
         }
     }
 
-    /// The only session that finds an imported record, or the only shared subscription that finds a retry.
-    fn recipient_of(&mut self, record: &Record<'_>) -> Option<ClaimId> {
-        let extension = Some(record.extension).filter(|extension| extension.is_queued())?;
-        let share = extension.retried_share();
-        let name = share.or(extension.client_id())?;
+    /// The only session that finds an imported record, or the shards of the only shared subscription that finds a retry.
+    fn recipients_of(&mut self, record: &Record<'_>) -> Vec<ClaimId> {
+        let extension = Some(record.extension).filter(|extension| extension.is_queued());
+        let share = extension.and_then(|extension| extension.retried_share());
+        let Some(name) = share.or_else(|| extension?.client_id()) else { return Vec::new() };
         let recipients = self.recipients.get_or_insert_with(|| {
-            (0..)
-                .zip(&self.holders)
-                .map(|(claim, holder)| ((holder.name.clone(), holder.is_shared), claim))
-                .collect()
+            let mut by_name: HashMap<_, Vec<ClaimId>, _> = HashMap::default();
+            for (claim, holder) in (0..).zip(&self.holders) {
+                by_name.entry((holder.name.clone(), holder.is_shared)).or_default().push(claim);
+            }
+            by_name
         });
-        recipients.get(&(name.to_owned(), share.is_some())).copied()
+        recipients.get(&(name.to_owned(), share.is_some())).cloned().unwrap_or_default()
     }
 }
 

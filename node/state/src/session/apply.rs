@@ -4,6 +4,8 @@
 //! out the tasks of the outbox. Invariant: the owner of a session has its highest committed epoch; an operation of a
 //! lower epoch changes nothing.
 
+use holdfast_node_base::share_shard::is_further_shard;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -13,6 +15,7 @@ use super::offset_vectors::put_row;
 use super::op::{
     Attach, ChangeSubscription, Detach, Kind, RequestNumber, Subscribe, SubscriptionOutcome, Unsubscribe,
 };
+use super::op::{ShareJoin, ShareLeave};
 use super::outbox::{ForgetTokens, LeaveShare, Task};
 use super::outcome::Outcome;
 use super::previous_owners::EndedSession;
@@ -89,8 +92,8 @@ impl Sessions {
                 Outcome::Done
             }
             Kind::ConsumerGroups(op) => done_or_stale(self.consumer_groups.apply(op, changes)),
-            Kind::ShareJoin(op) => done_or_stale(self.shares.join(op, changes)),
-            Kind::ShareLeave(op) => done_or_stale(self.shares.leave(op, changes)),
+            Kind::ShareJoin(op) => self.join_share(op, changes),
+            Kind::ShareLeave(op) => self.leave_share(op, changes),
             Kind::ShareWindow(op) => done_or_stale(self.shares.set_window(op, changes)),
             Kind::OwnerReleased(op) => self.owner_released(&op.client_id, op.epoch, changes),
             Kind::ProducerFenced(producer) => self.previous_owners.fence(*producer, changes),
@@ -332,6 +335,31 @@ impl Sessions {
         for share in left.into_iter().filter(|filter| filter.starts_with("$share/")) {
             self.add_task(id, Task::LeaveShare(LeaveShare { share, at }), changes);
         }
+    }
+
+    fn join_share(&mut self, op: &ShareJoin, changes: &mut Changes) -> Outcome {
+        if !self.shares.join(op, changes) {
+            return Outcome::Stale;
+        }
+        let shards = self.shares.get(&op.share).and_then(|share| share.window.shards);
+        if shards.is_none() {
+            return Outcome::Done;
+        }
+        Outcome::ShardJoined(Box::new(ShareJoin { starts: Vec::new(), shards, ..op.clone() }))
+    }
+
+    /// A member that leaves the first shard leaves the others through the outbox: its session does not know them.
+    fn leave_share(&mut self, op: &ShareLeave, changes: &mut Changes) -> Outcome {
+        let shards = self.shares.get(&op.share).and_then(|share| share.window.shards);
+        if !self.shares.leave(op, changes) {
+            return Outcome::Stale;
+        }
+        if let Some(shards) = shards.filter(|_| !is_further_shard(&op.share)) {
+            for share in shards.names(&op.share).skip(1) {
+                self.add_task(&op.client_id, Task::LeaveShare(LeaveShare { share, at: op.at }), changes);
+            }
+        }
+        Outcome::Done
     }
 
     /// Replaces the window of a session.

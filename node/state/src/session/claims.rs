@@ -3,6 +3,7 @@
 
 use holdfast_codec::{Qos, SubscribeOptions};
 use holdfast_node_base::routing::Routing;
+use holdfast_node_base::share_shard::subscription_of;
 
 use super::floors::{SESSION_POSITIONS, replayed_partitions, unread_positions};
 use super::group::Sessions;
@@ -145,6 +146,7 @@ impl ClaimSearch<'_> {
     }
 
     fn of_share(&self, name: &str, share: &Share) -> Claim {
+        let name = subscription_of(name);
         let filter = ClaimedFilter {
             filter: name.splitn(3, '/').last().unwrap_or_default().to_owned(),
             from: self.cleaned(share.window.next.iter().copied()),

@@ -37,7 +37,7 @@ pub struct EntryOutcomes {
 #[derive(Clone, PartialEq, prost::Message)]
 struct StoredOutcome {
     /// `None`: stale.
-    #[prost(oneof = "StoredKind", tags = "1, 2, 3")]
+    #[prost(oneof = "StoredKind", tags = "1, 2, 3, 6")]
     kind: Option<StoredKind>,
     #[prost(message, optional, tag = "4")]
     owner: Option<Owner>,
@@ -55,6 +55,8 @@ enum StoredKind {
     /// JSON of an `AccessOutcome`.
     #[prost(string, tag = "3")]
     Access(String),
+    #[prost(message, tag = "6")]
+    ShardJoined(()),
 }
 
 impl StoredOutcome {
@@ -68,6 +70,9 @@ impl StoredOutcome {
             Outcome::Subscription(outcome, join) => {
                 Self { join: join.clone(), ..of(StoredKind::Subscription(json(outcome))) }
             }
+            Outcome::ShardJoined(join) => {
+                Self { join: Some(join.clone()), ..of(StoredKind::ShardJoined(())) }
+            }
             Outcome::Access(outcome) => of(StoredKind::Access(json(outcome))),
         })
     }
@@ -79,6 +84,7 @@ impl StoredOutcome {
             StoredKind::Subscription(json) => {
                 Outcome::Subscription(serde_json::from_str(json).ok()?, self.join.clone())
             }
+            StoredKind::ShardJoined(()) => Outcome::ShardJoined(self.join.clone()?),
             StoredKind::Access(json) => Outcome::Access(serde_json::from_str(json).ok()?),
         })
     }

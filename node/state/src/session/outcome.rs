@@ -24,6 +24,9 @@ pub enum Outcome {
     Subscription(SubscriptionOutcome, Option<Box<ShareJoin>>),
     /// Credentials were changed, or not.
     Access(AccessOutcome),
+    /// A member has joined one shard of a divided subscription: the operation without its starts, with the shards that there are.
+    #[doc(hidden)]
+    ShardJoined(Box<ShareJoin>),
 }
 
 /// Answer to a CONNECT.

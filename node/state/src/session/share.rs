@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
+use holdfast_node_base::share_shard::{Shard, is_further_shard};
+
 use super::key;
 use super::op::{Assignment, RequestNumber, ShareJoin, ShareLeave, ShareWindow};
 use crate::changes::Changes;
@@ -53,9 +55,10 @@ impl Shares {
         self.shares.iter().map(|(name, share)| (name.as_str(), share))
     }
 
-    /// Number of shared subscriptions.
+    /// Number of shared subscriptions. One with several shards counts in the group of the first.
     pub(super) fn count(&self) -> usize {
-        self.shares.len()
+        // The names of further shards sort before all others.
+        self.shares.len() - self.shares.keys().take_while(|name| is_further_shard(name)).count()
     }
 
     /// The shared subscriptions behind this name, in order.
@@ -80,11 +83,13 @@ impl Shares {
     /// Adds a member. The first one creates the shared subscription. Returns `false` if a later request of the client
     /// was applied before.
     pub(super) fn join(&mut self, op: &ShareJoin, changes: &mut Changes) -> bool {
+        let shard = Shard::new(&op.share, op.shards);
         let share = self.shares.entry(op.share.clone()).or_insert_with(|| Share {
             members: BTreeMap::new(),
             window: ShareWindow {
                 share: op.share.clone(),
-                next: op.starts.clone(),
+                next: op.starts.iter().copied().filter(|start| shard.reads(start.partition)).collect(),
+                shards: op.shards,
                 ..ShareWindow::default()
             },
         });
@@ -125,6 +130,7 @@ impl Shares {
     pub(super) fn set_window(&mut self, op: &ShareWindow, changes: &mut Changes) -> bool {
         let Some(share) = self.shares.get_mut(&op.share) else { return false };
         let old = std::mem::replace(&mut share.window, ShareWindow { changes_only: false, ..op.clone() });
+        share.window.shards = old.shards;
         share.window.has_member_rows |= old.has_member_rows;
         if share.window.has_member_rows && !old.has_member_rows {
             for (client_id, member) in &share.members {

@@ -46,6 +46,7 @@ pub(super) fn client_ops(
         incarnation: record.core.incarnation,
         starts: op.starts.iter().collect(),
         at: RequestNumber { epoch, number },
+        shards: None,
     });
     let replays = &record.window.retained_replays;
     let is_owed = replays.iter().any(|replay| replay.filter == filter && replay.log.is_empty());

@@ -247,6 +247,89 @@ def test_a_refusal_is_counted_and_traced_for_a_plain_subscriber(cluster, name, q
     assert "refused it with the reason code 0x99" in call(first, "GET", f"clients/{name}/trace?topic={name}")[1]["sentence"]
 
 
+def divide(queue, *options):
+    queue.command("set", queue.share, "--dispatchers", "3", "--strategy", "round_robin", *options)
+
+
+def test_several_dispatchers_deliver_each_job_once_and_look_like_one_subscription(cluster, queue):
+    divide(queue)
+    queue.join(0).send(b"\xe0\0").end()
+    backlog = queue.publish(range(40))
+    status = until(queue.status, lambda status: status["waiting"] == 40)
+    assert (status["dispatchers"], status["member_count"], status["behind"] >= 40) == (3, 1, True)
+    listed = call(cluster.nodes[2], "GET", "shared_subscriptions")[1]["items"]
+    assert [share["filter"] for share in listed if queue.name in share["filter"]] == [f"{queue.name}/#"]
+    queue.start(1, 2)
+    queue.await_done(backlog)
+    until(queue.status, lambda status: status["waiting"] + status["unacknowledged"] == 0)
+    publisher = enter(cluster.nodes[1], "")
+    for number in range(40, 60):
+        publisher.publish(f"{queue.name}/{number}", str(number).encode())
+    until(lambda: len(queue.done) >= 60)
+    assert sorted(map(int, queue.done)) == list(range(60))
+    queue.command("reset", queue.filter, "first")
+    until(lambda: collections.Counter(queue.done), lambda counts: set(counts.values()) == {2})
+
+
+def test_several_dispatchers_share_one_window_of_a_member_and_deliver_qos_0(cluster, queue):
+    divide(queue)
+    member = queue.join(1)
+    queue.publish(range(200))
+    assert until(queue.status, lambda status: status["unacknowledged"] >= 64)["unacknowledged"] == 64
+    assert len({member.message().payload for _ in range(64)}) == 64
+    publisher = enter(cluster.nodes[2], "")
+    for number in range(20):
+        publisher.publish(f"{queue.name}/{number}", b"live %d" % number, 0)
+    assert {member.message().payload for _ in range(20)} == {b"live %d" % number for number in range(20)}
+    member.nothing()
+
+
+def test_with_several_dispatchers_only_the_job_that_crashes_its_readers_is_a_dead_letter(queue):
+    divide(queue, "--attempts-max", "2")
+    queue.start(0, 1)
+    others = queue.publish(["crash", *range(30)])[1:]
+    [letter] = until(lambda: others.extend(queue.publish(range(len(others), len(others) + 6))) or queue.dead_letters())
+    assert (letter["topic"], letter["subscription"]) == (f"{queue.name}/crash", queue.filter)
+    queue.await_done(others)
+    attempts = len(queue.attempts(b"crash"))
+    queue.command("retry", queue.share)
+    until(lambda: len(queue.attempts(b"crash")) > attempts)
+
+
+def test_with_several_dispatchers_a_member_gets_jobs_that_came_back_one_at_a_time(queue):
+    divide(queue, "--attempts-max", "9")
+    member = queue.join(0)
+    jobs = queue.publish(range(12))
+    for _ in jobs:
+        member.message()
+    member.close()
+    member = attempt(queue.nodes[1], f"{queue.name}-0", durable=True)[0]
+    again = []
+    for _ in jobs:
+        job = member.message()
+        member.nothing().acknowledge(mqtt.PUBACK, job.packet_id)
+        again.append(job.payload)
+    assert sorted(again) == sorted(jobs)
+
+
+def test_a_subscription_keeps_its_dispatchers_until_its_last_member_leaves(cluster, queue):
+    divide(queue)
+    member = queue.join(0)
+    status, problem = call(cluster.nodes[1], "PUT", f"shared_policies/{queue.share}", {"strategy": "sticky"})
+    assert status == 409 and "3 dispatchers" in problem["detail"]
+    queue.command("unset", queue.share)
+    other = queue.join(1)
+    assert queue.status()["dispatchers"] == 3
+    for client in (member, other):
+        client.send(mqtt.unsubscribe(queue.filter, version=5)).expect(mqtt.UNSUBACK)
+    until(lambda: queue.name not in queue.command("list"))
+    queue.publish(range(9))
+    member.subscribe(queue.filter, 1)
+    assert queue.status()["dispatchers"] == 1
+    jobs = queue.publish(range(9, 18))
+    assert {member.message().payload for _ in jobs} == set(jobs)
+
+
 @pytest.mark.parametrize(
     ("job", "reason", "strategy"), [("crash", "disconnected", "round_robin"), ("hang", "ack_timeout", "hash_topic")]
 )
@@ -464,6 +547,8 @@ def test_reading_a_dead_letter_needs_the_permission_for_its_original_topic(own):
         ("a", {"attempts_max": 0}, "attempts_max"),
         ("a", {"strategy": "random"}, "hash_topic"),
         ("a", {"attempts": 3}, "attempts"),
+        ("a", {"dispatchers": 2}, "round_robin or hash_topic"),
+        ("a", {"dispatchers": 17, "strategy": "round_robin"}, "1 to 16"),
     ],
 )
 def test_a_wrong_policy_is_refused_with_its_cause(cluster, share, policy, cause):

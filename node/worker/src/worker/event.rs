@@ -6,6 +6,7 @@ use holdfast_codec::ReasonCode;
 use holdfast_log::GroupId;
 use holdfast_node_base::metrics::{Connect, count_ack_timeouts};
 use holdfast_node_base::routing::Partition;
+use holdfast_node_base::share_shard::subscription_of;
 use holdfast_node_channel::arrivals::{Arrivals, Piece};
 use holdfast_node_channel::{
     ConnectionKey, Departure, Event, FeedEvent, Qos0Pause, ReadAnswer, Refused, ReplayPage, Request,
@@ -207,9 +208,10 @@ impl Worker {
                 );
             }
             Event::ShareJoined { connection, share } => {
-                delivery.members.registered(connection, &share);
-                self.requests.member_known(conns, delivery, connection, &share);
-                held_connacks::release_if_ready(conns, delivery, connection);
+                if delivery.members.registered(connection, &share) {
+                    self.requests.member_known(conns, delivery, connection, subscription_of(&share));
+                    held_connacks::release_if_ready(conns, delivery, connection);
+                }
             }
             Event::ShareDoneRecorded { connection, done, share_hash } => {
                 delivery.share_done_recorded(conns, connection, done.into(), share_hash);
@@ -370,6 +372,9 @@ impl Worker {
             // The session has a newer owner, so this connection may do nothing more.
             self.close(key, Close::ByBroker(ReasonCode::SessionTakenOver));
             return intents_stale(&mut self.publisher, &mut self.conns, key);
+        }
+        if let Ok(Outcome::ShardJoined(joined)) = &outcome {
+            self.delivery.members.shards.finish_join(key, joined);
         }
         match awaited {
             Awaited::Intents => {
@@ -538,6 +543,7 @@ impl Worker {
         }
         self.delivery.report_delays(&self.conns.env);
         self.close_overdue_members();
+        self.delivery.members.trials.connections().for_each(|key| self.conns.schedule_catch_up(key.slot));
         check_holds(&mut self.delivery, &mut self.conns);
         self.delivery.order.tick(self.now.monotonic);
         self.release_ordered();

@@ -106,7 +106,7 @@ impl PartitionFeeds {
     /// Adds and removes filters of a worker.
     pub(crate) fn change_filters(&mut self, changes: Vec<FilterChange>, route: Routing) {
         for change in changes {
-            let cover = route.covers(&change.filter);
+            let cover = change.partition.map_or_else(|| route.covers(&change.filter), Cover::One);
             if !self.local.change(change, cover) {
                 continue;
             }
@@ -154,7 +154,7 @@ impl PartitionFeeds {
     pub(crate) fn may_want(&mut self, node: NodeId, partition: Partition, entry: &Entry) -> bool {
         !self.remote.is_complete(node, partition, entry.term.get())
             || records(&entry.payload)
-                .any(|record| self.remote.interested_nodes(record.topic).contains(&node))
+                .any(|record| self.remote.interested_nodes(partition, record.topic).contains(&node))
     }
 
     /// Lets the feed to a node report its offset in this turn: a subscription waits for it.

@@ -122,11 +122,33 @@ fn shared_subscriptions(hub: &mut Hub, page: &PageQuery, reply: Sender<Page<Shar
             items.push(share);
             last = Some(name);
         }
-        ask_each(hub, questions, move |_, sessions: Vec<MemberSession>| {
+        ask_each(hub, questions, move |hub, sessions: Vec<MemberSession>| {
             for (member, session) in items.iter_mut().flat_map(|share| &mut share.members).zip(sessions) {
                 (member.node, member.unacknowledged) = (session.node, session.unacknowledged);
             }
-            drop(reply.send(Page { items, next }));
+            add_further_shards(hub, Page { items, next }, reply);
         });
+    });
+}
+
+/// Completes the progress of the shared subscriptions that have several shards.
+fn add_further_shards(
+    hub: &mut Hub,
+    mut page: Page<SharedSubscription>,
+    reply: Sender<Page<SharedSubscription>>,
+) {
+    let mut owners = Vec::new();
+    let mut questions = Vec::new();
+    for (at, share) in page.items.iter_mut().enumerate() {
+        for shard in std::mem::take(&mut share.further_shards) {
+            owners.push(at);
+            questions.push((hub.groups.route.share_group(&shard), SessionQuestion::ShardProgress(shard)));
+        }
+    }
+    ask_each(hub, questions, move |_, shards: Vec<Option<SharedSubscription>>| {
+        for (at, shard) in owners.into_iter().zip(shards) {
+            page.items[at].add_shard(shard.unwrap_or_default());
+        }
+        drop(reply.send(page));
     });
 }

@@ -59,6 +59,12 @@ pub(crate) enum SessionQuestion {
     ShareDelivery(String, HistoryPosition),
     /// `MemberSession`: the session of a member of a shared subscription.
     Member { share: String, client_id: String },
+    /// `Vec<String>`: the shards of a shared subscription; none if it does not exist. From feature level 16 on, like the next two.
+    ShardNames(String),
+    /// `Option<SharedSubscription>`: the progress of one shard.
+    ShardProgress(String),
+    /// `MemberSession`: the membership in the first shard, for a member of a further one.
+    ShardMember { shard: String, client_id: String },
 }
 
 /// A JSON list of questions to one group, or of their answers.
@@ -113,6 +119,13 @@ fn answer(question: SessionQuestion, group: GroupId, hub: &Hub) -> String {
         SessionQuestion::HasShare(name) => json(&sessions.share(&name).is_some()),
         SessionQuestion::ShareDelivery(name, message) => {
             json(&sessions.share(&name).and_then(|share| trace::share(share, message)))
+        }
+        SessionQuestion::ShardNames(name) => json(&shares::shard_names(sessions, &name)),
+        SessionQuestion::ShardProgress(name) => {
+            json(&sessions.share(&name).map(|shard| shares::progress(shard, groups, &groups.ends())))
+        }
+        SessionQuestion::ShardMember { shard, client_id } => {
+            json(&shares::first_shard_member(sessions, &shard, &client_id))
         }
         SessionQuestion::Member { share, client_id } => {
             json(&sessions.get(&client_id).map(|record| shares::member(record, &share)).unwrap_or_default())

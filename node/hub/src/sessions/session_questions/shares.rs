@@ -3,10 +3,10 @@
 use holdfast_node_api::answer::{FailingMessage, ShareMemberView, SharedSubscription};
 use holdfast_node_api::page::{Page, PageQuery};
 use holdfast_node_base::cluster_time::group_time;
+use holdfast_node_base::share_shard::{BEHIND_FURTHER_SHARDS, subscription_of};
 use holdfast_node_channel::share_policy::share_names;
-use holdfast_node_state::session::Sessions;
-use holdfast_node_state::session::op::ShareWindow;
 use holdfast_node_state::session::record::SessionRecord;
+use holdfast_node_state::session::{Sessions, Share};
 use serde::{Deserialize, Serialize};
 
 use crate::groups::table::Groups;
@@ -27,7 +27,11 @@ pub(crate) struct MemberSession {
 
 /// Describes the session of a member of `share`.
 pub(super) fn member(record: &SessionRecord, share: &str) -> MemberSession {
-    let flights = record.window.flights.iter().filter(|flight| flight.share.as_deref() == Some(share));
+    let flights = record
+        .window
+        .flights
+        .iter()
+        .filter(|flight| flight.share.as_deref().map(subscription_of) == Some(share));
     MemberSession {
         subscribed: record
             .subscriptions
@@ -39,7 +43,24 @@ pub(super) fn member(record: &SessionRecord, share: &str) -> MemberSession {
     }
 }
 
-/// Shared subscriptions in the order of their names.
+/// The names of the shards of `$share/name/filter`, in their order.
+pub(super) fn shard_names(sessions: &Sessions, name: &str) -> Vec<String> {
+    match sessions.share(name).filter(|_| subscription_of(name) == name).map(|share| share.window.shards) {
+        Some(Some(shards)) => shards.names(name).collect(),
+        Some(None) => vec![name.to_owned()],
+        None => Vec::new(),
+    }
+}
+
+/// Describes a client as a member of the first shard, if that still has this further one.
+pub(super) fn first_shard_member(sessions: &Sessions, shard: &str, client_id: &str) -> MemberSession {
+    let name = subscription_of(shard);
+    let first = sessions.share(name).filter(|_| shard_names(sessions, name).iter().any(|one| one == shard));
+    let subscribed = first.and_then(|first| first.members.get(client_id)).map(|member| member.incarnation);
+    MemberSession { subscribed, ..MemberSession::default() }
+}
+
+/// Shared subscriptions in the order of their names, each with the progress of its first shard.
 pub(super) fn page(
     sessions: &Sessions,
     page: &PageQuery,
@@ -47,7 +68,8 @@ pub(super) fn page(
     groups: &Groups,
 ) -> Page<(String, SharedSubscription)> {
     let (mut items, mut looked, mut last, ends) = (Vec::new(), 0, None, groups.ends());
-    for (name, share) in sessions.shares_after(page.after.as_deref().unwrap_or_default()) {
+    let after = page.after.as_deref().unwrap_or_default().max(BEHIND_FURTHER_SHARDS);
+    for (name, share) in sessions.shares_after(after) {
         if items.len() == page.limit || looked > looked_max {
             return Page { items, next: last };
         }
@@ -63,9 +85,9 @@ pub(super) fn page(
                 .map(|client_id| ShareMemberView { client_id, node: None, unacknowledged: None })
                 .collect(),
             member_count: share.members.len() as u64,
-
-            behind: share.stored_lag(&groups.log_starts, &ends),
-            ..progress(&share.window, &ends)
+            dispatchers: share.window.shards.map_or(1, |shards| shards.count),
+            further_shards: shard_names(sessions, name).split_off(1),
+            ..progress(share, groups, &ends)
         };
         items.push((name.to_owned(), view));
         last = Some(name.to_owned());
@@ -74,7 +96,8 @@ pub(super) fn page(
 }
 
 /// What the committed window says about the messages. `ends` are the next offsets of the partitions.
-fn progress(window: &ShareWindow, ends: &[u64]) -> SharedSubscription {
+pub(super) fn progress(share: &Share, groups: &Groups, ends: &[u64]) -> SharedSubscription {
+    let window = &share.window;
     let report = window.report.as_deref().cloned().unwrap_or_default();
     let age = |stamp: u64| group_time().saturating_sub(stamp) / 1_000;
     let failures = window.assignments.iter().filter_map(|assignment| {
@@ -91,6 +114,7 @@ fn progress(window: &ShareWindow, ends: &[u64]) -> SharedSubscription {
     SharedSubscription {
         plain_share: share_names(&window.share, report.mount_bytes).nth(1).map(str::to_owned),
         unacknowledged: (window.assignments.len() as u64).saturating_sub(report.free),
+        behind: share.stored_lag(&groups.log_starts, ends),
         waiting: report.free,
         oldest_waiting_seconds: report.oldest_stamp.filter(|_| !window.assignments.is_empty()).map(age),
         failing: failures.clone().count() as u64,

@@ -7,6 +7,9 @@ pub use super::watermarks::Watermark;
 pub use share_window::{Assignment, FailedDelivery, FailureCause, ShareReport, ShareWindow};
 pub use subscription_change::{ChangeSubscription, SubscriptionChange, SubscriptionOutcome};
 
+use holdfast_node_base::routing::hash;
+use holdfast_node_base::share_shard::Shards;
+
 use super::consumer_groups::ConsumerGroupsOp;
 use super::order::WillOrder;
 use super::record::{
@@ -428,6 +431,22 @@ pub struct ShareJoin {
     /// The request of the client.
     #[prost(message, required, tag = "5")]
     pub at: RequestNumber,
+    /// How the shared subscription is divided if this is its first member. From feature level 16 on.
+    #[prost(message, optional, tag = "6")]
+    #[doc(hidden)]
+    pub shards: Option<Shards>,
+}
+
+impl ShareJoin {
+    /// Asks for this number of shards, as far as the filter has partitions for them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_shards(self, count: u32) -> Self {
+        let count = count.min(u32::try_from(self.starts.len()).unwrap_or(u32::MAX));
+        let request = format!("{}/{}/{}", self.at.epoch, self.at.number, self.client_id);
+        let shards = (count > 1).then(|| Shards { count, generation: hash(request.as_bytes()) });
+        Self { shards, ..self }
+    }
 }
 
 /// A member leaves.

@@ -1,5 +1,7 @@
 //! The operation with which a dispatcher commits its progress.
 
+use holdfast_node_base::share_shard::Shards;
+
 use crate::session::order::Ahead;
 use crate::session::record::Position;
 
@@ -36,6 +38,10 @@ pub struct ShareWindow {
     #[prost(bool, tag = "9")]
     #[doc(hidden)]
     pub has_member_rows: bool,
+    /// How the shared subscription is divided. Its first member sets it. From feature level 16 on.
+    #[prost(message, optional, tag = "10")]
+    #[doc(hidden)]
+    pub shards: Option<Shards>,
 }
 
 /// A message of a shared subscription that is not finished.

@@ -113,7 +113,14 @@ fn operation(machine: &Sessions, (what, who, x, y): Step) -> Option<Kind> {
         16 => Kind::OutboxDone(OutboxDone { number: machine.outbox().lowest_open().unwrap_or(0) }),
         17 if x > 200 => Kind::Forget(Forget { client_id }),
         17 | 18 => Kind::Watermark(some_watermark(x, y)),
-        19 => Kind::ShareJoin(ShareJoin { share, client_id, incarnation, starts: positions(&[1, 2]), at }),
+        19 => Kind::ShareJoin(ShareJoin {
+            share,
+            client_id,
+            incarnation,
+            starts: positions(&[1, 2]),
+            at,
+            shards: None,
+        }),
         20 => Kind::ShareLeave(ShareLeave { share, client_id, at }),
         21 => {
             let assignment = Assignment { offset: y.into(), client_id, incarnation, ..Assignment::default() };

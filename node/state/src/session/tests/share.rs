@@ -16,7 +16,14 @@ fn join(client_id: &str, epoch: u64, starts: &[u64]) -> ShareJoin {
 
 /// A join by a session of this incarnation.
 fn join_at(client_id: &str, (incarnation, at): (u64, RequestNumber), starts: &[u64]) -> ShareJoin {
-    ShareJoin { share: SHARE.into(), client_id: client_id.into(), incarnation, starts: positions(starts), at }
+    ShareJoin {
+        share: SHARE.into(),
+        client_id: client_id.into(),
+        incarnation,
+        starts: positions(starts),
+        at,
+        shards: None,
+    }
 }
 
 fn leave(client_id: &str, epoch: u64) -> ShareLeave {
@@ -133,6 +140,30 @@ fn a_session_that_ends_leaves_its_shared_subscriptions_through_the_outbox() {
     let task =
         |share: &str| Task::LeaveShare(outbox::LeaveShare { share: share.into(), at: at(epoch, u64::MAX) });
     assert_eq!(left, [task("$share/g/a"), task("$share/g/b")]);
+}
+
+#[test]
+fn the_first_member_fixes_the_shards_and_a_member_leaves_the_further_ones_through_the_outbox() {
+    let mut world = World::new();
+    let first = join("a", 1, &[5, 6, 7, 8]).with_shards(3);
+    let shards = first.shards.unwrap();
+    world.apply(1, first);
+    let Outcome::ShardJoined(joined) = world.apply(2, join("b", 2, &[9; 4]).with_shards(1)) else { panic!() };
+    assert_eq!(joined.shards, Some(shards));
+    let second = shards.name(SHARE, 1);
+    world.apply(3, ShareJoin { share: second.clone(), shards: Some(shards), ..join("a", 1, &[5, 6, 7, 8]) });
+    let next =
+        |name| world.machine.share(name).unwrap().window.next.iter().map(|at| at.next).collect::<Vec<_>>();
+    assert_eq!([SHARE, &second].map(next), [vec![5, 8], vec![6]]);
+    assert_eq!(world.machine.share_count(), 1);
+    world.apply(4, ShareLeave { share: second, ..leave("a", 1) });
+    world.apply(5, leave("a", 1));
+    let left: Vec<_> =
+        world.machine.outbox().entries_after(0).map(|(_, entry)| entry.task.clone().unwrap()).collect();
+    let task = |number| {
+        Task::LeaveShare(outbox::LeaveShare { share: shards.name(SHARE, number), at: at(1, u64::MAX) })
+    };
+    assert_eq!(left, [task(1), task(2)]);
 }
 
 fn floors(world: &World) -> Vec<u64> {

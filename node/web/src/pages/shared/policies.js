@@ -9,7 +9,7 @@ import { Field } from 'ui/forms.js';
 import { State } from 'ui/states.js';
 import { Title } from 'ui/title.js';
 
-/** @typedef {{name?: string, ack_timeout?: string, attempts_max?: number, strategy?: string, warn_after?: string}} Policy */
+/** @typedef {{name?: string, ack_timeout?: string, attempts_max?: number, strategy?: string, warn_after?: string, dispatchers?: number}} Policy */
 
 const STRATEGIES = [
   ['', 'As in the settings of the nodes'],
@@ -48,6 +48,7 @@ const read = (values) => ({
   attempts_max: values.attempts ? Number(values.attempts) : undefined,
   strategy: values.strategy || undefined,
   warn_after: values.warning.trim() || undefined,
+  dispatchers: values.dispatchers ? Number(values.dispatchers) : undefined,
 });
 
 /** @param {{stored: Policy}} props */
@@ -59,6 +60,15 @@ function Editor(props) {
       name="deadline"
       initial=${stored.ack_timeout}
       hint="Such as 5m. A member that takes longer to acknowledge its oldest message is disconnected."
+    />
+    <${Field}
+      label="Dispatchers"
+      name="dispatchers"
+      type="number"
+      min="1"
+      max="16"
+      initial=${stored.dispatchers}
+      hint="Threads that assign the messages. A subscription that exists keeps its number. More than one needs round_robin or hash_topic."
     />
     <${Field}
       label="Attempts"

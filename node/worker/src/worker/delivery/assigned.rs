@@ -25,7 +25,7 @@ use super::session_reader::follows_unwritten;
 use super::{Delivery, Offer};
 use crate::worker::connection::connections::Connections;
 use crate::worker::reports::client_events::count_drop;
-use crate::worker::shared::Finished;
+use crate::worker::shared::{Finished, position_of_assigned};
 
 /// Waiting messages of a session that keep their records in memory. Further ones are read again. A member gets so many at QoS 0,
 /// or when its window for a shared subscription has outgrown that of its session.
@@ -52,6 +52,7 @@ impl CatchUp {
         mut assign: Box<Assign>,
     ) {
         let key = assign.connection;
+        let now = conns.env.now.monotonic;
         if !delivery.members.accepts(&assign) {
             return;
         }
@@ -67,6 +68,7 @@ impl CatchUp {
         {
             *entry = None;
         }
+        delivery.members.trials.add(&assign, now);
         session.outbound.assigned.push_back(assign);
         if session.outbound.assigned.len() == 1 {
             self.send_assigned(conns, delivery, key.slot);
@@ -96,10 +98,20 @@ impl CatchUp {
         let mut room = true;
         // Whether an earlier message of a subscription with a key is not here.
         let mut is_key_blocked = false;
+        delivery.members.end_trials(conns, slot);
         while room {
             let Some(session) = conns.session_at(slot) else { break };
+            let outbound = &session.outbound;
+            if outbound
+                .assigned
+                .get(at)
+                .is_some_and(|assign| delivery.members.trials.holds_back(assign, outbound))
+            {
+                at += 1;
+                continue;
+            }
             let Some(mut assign) = session.outbound.assigned.remove(at) else { break };
-            let position = position(&assign.body);
+            let position = position_of_assigned(&assign);
             let available = match position {
                 Some(position) if blocked.contains(&position.partition) => {
                     let has_room = missing.get(&position.partition).is_some_and(|read| read.len() < READ_MAX);
@@ -318,11 +330,4 @@ fn resend_withdrawn(
         .sender_of(conns, key)?
         .resume_flight(Flight { source: Some(Source::Entry(Arc::clone(from.entry))), ..flight });
     Some(Offer::Done)
-}
-
-fn position(body: &AssignedMessage) -> Option<LogPosition> {
-    match body {
-        AssignedMessage::Log { partition, offset, .. } => Some(LogPosition::new(partition.get(), *offset)),
-        AssignedMessage::Qos0 { .. } => None,
-    }
 }

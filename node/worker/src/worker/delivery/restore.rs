@@ -24,7 +24,6 @@ use super::log_replay::hold_newer_messages;
 use super::resend::{request_resends, resend_pubrels};
 use crate::worker::connection::connections::Connections;
 use crate::worker::connection::open::OpenConnection;
-use crate::worker::shared;
 
 /// The CONNECT of a durable session is committed. Its subscriptions are announced, and the hub is asked for the next
 /// offset of each partition that it reads.
@@ -121,7 +120,7 @@ pub(crate) fn finish_restore(
             let filter = Arc::clone(&subscription.filter);
             let starts = starts_of_share(&subscription, starts, open);
             delivery.subscriptions.put(conns, key, subscription);
-            shared::rejoin(conns, key, &filter, &starts);
+            delivery.members.rejoin(conns, key, &filter, &starts);
             continue;
         }
         let covers = route.covers(subscription.plain());

@@ -145,6 +145,7 @@ impl Fixture {
                     options: 1,
                     id: 7,
                     is_keyed: false,
+                    alone_ms: 0,
                     body,
                 };
                 self.session().outbound.assigned.push_back(Box::new(assign));

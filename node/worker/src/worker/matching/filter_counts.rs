@@ -5,6 +5,7 @@ use std::hash::BuildHasher;
 use std::sync::Arc;
 
 use foldhash::fast::RandomState;
+use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::ShardedTable;
 use holdfast_node_channel::FilterChange;
 
@@ -36,7 +37,7 @@ impl FilterCounts {
             .insert_unique(FilterCount { hash, filter: Arc::clone(&filter), subscriptions: 1 }, |one| {
                 one.hash
             });
-        self.unsent.push(FilterChange { filter, wanted: true });
+        self.unsent.push(FilterChange { filter, wanted: true, partition: None });
     }
 
     pub(crate) fn remove(&mut self, filter: &str) {
@@ -46,8 +47,21 @@ impl FilterCounts {
         if count.subscriptions == 0
             && let Some(FilterCount { filter, .. }) = self.filters.remove(hash, is_it)
         {
-            self.unsent.push(FilterChange { filter, wanted: false });
+            self.unsent.push(FilterChange { filter, wanted: false, partition: None });
         }
+    }
+
+    /// Adds or removes a filter in some partitions only. The hub counts these.
+    pub(crate) fn change_in(
+        &mut self,
+        partitions: impl Iterator<Item = Partition>,
+        filter: &str,
+        wanted: bool,
+    ) {
+        let filter: Arc<str> = filter.into();
+        let change =
+            |partition| FilterChange { filter: Arc::clone(&filter), wanted, partition: Some(partition) };
+        self.unsent.extend(partitions.map(change));
     }
 
     /// Takes the changes since the last call.

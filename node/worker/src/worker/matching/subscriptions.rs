@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use holdfast_node_backlog::receiver::Matches;
 use holdfast_node_base::routing::Partition;
+use holdfast_node_base::share_shard::Shard;
 use holdfast_node_channel::{ConnectionKey, FeedReader, Request};
 use holdfast_node_context::environment::Environment;
 use holdfast_node_session::Subscription;
@@ -148,10 +149,26 @@ impl LocalSubscriptions {
     }
 
     /// Adds a shared subscription that this worker dispatches, or a watcher.
-    pub(crate) fn add_dispatched(&mut self, env: &Environment, filter: &str, subscriber: Subscriber) {
+    pub(crate) fn add_dispatched(
+        &mut self,
+        env: &Environment,
+        filter: &str,
+        shard: Shard,
+        subscriber: Subscriber,
+    ) {
         self.index.insert(filter, subscriber);
-        if reports_filters(env) {
-            self.filters.add(filter);
+        self.report_dispatched(env, filter, shard, true);
+    }
+
+    /// One of several shards reports its filter only in its own partitions, so that its node gets no other messages.
+    fn report_dispatched(&mut self, env: &Environment, filter: &str, shard: Shard, wanted: bool) {
+        let partitions =
+            env.context.route.all_partitions().filter(|partition| shard.reads(partition.get().into()));
+        match (shard.is_only(), wanted) {
+            _ if !reports_filters(env) => {}
+            (true, true) => self.filters.add(filter),
+            (true, false) => self.filters.remove(filter),
+            (false, _) => self.filters.change_in(partitions, filter, wanted),
         }
         self.publish_flags(env);
     }
@@ -164,12 +181,15 @@ impl LocalSubscriptions {
     }
 
     /// Reverses [`LocalSubscriptions::add_dispatched`].
-    pub(crate) fn remove_dispatched(&mut self, env: &Environment, filter: &str, subscriber: Subscriber) {
+    pub(crate) fn remove_dispatched(
+        &mut self,
+        env: &Environment,
+        filter: &str,
+        shard: Shard,
+        subscriber: Subscriber,
+    ) {
         self.index.remove(filter, subscriber);
-        if reports_filters(env) {
-            self.filters.remove(filter);
-        }
-        self.publish_flags(env);
+        self.report_dispatched(env, filter, shard, false);
     }
 
     /// Tells the other threads of the node whether this worker wants QoS 0 messages and `$SYS` topics.

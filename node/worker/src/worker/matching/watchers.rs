@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use holdfast_node_base::logged_message::HistoryPosition;
 use holdfast_node_base::message::Record;
+use holdfast_node_base::share_shard::Shard;
 use holdfast_node_channel::FeedReader;
 use holdfast_node_channel::history::{Watch, WatchedMessage};
 use holdfast_node_context::environment::Environment;
@@ -49,7 +50,7 @@ impl Watchers {
             self.places.push(None);
             self.places.len() - 1
         });
-        subscriptions.add_dispatched(env, &watch.filter.topics, Subscriber::Watcher(at));
+        subscriptions.add_dispatched(env, &watch.filter.topics, Shard::ONLY, Subscriber::Watcher(at));
         if let Some(started) = watch.started.take() {
             subscriptions.await_feeds(env, &watch.filter.topics, FeedReader::Watcher(started));
         }
@@ -60,7 +61,12 @@ impl Watchers {
     pub(crate) fn remove(&mut self, env: &Environment, subscriptions: &mut LocalSubscriptions, all: bool) {
         for (at, place) in self.places.iter_mut().enumerate() {
             if let Some(gone) = place.take_if(|watcher| all || watcher.watch.feed.is_closed()) {
-                subscriptions.remove_dispatched(env, &gone.watch.filter.topics, Subscriber::Watcher(at));
+                subscriptions.remove_dispatched(
+                    env,
+                    &gone.watch.filter.topics,
+                    Shard::ONLY,
+                    Subscriber::Watcher(at),
+                );
             }
         }
     }

@@ -40,7 +40,6 @@ use super::connection::connections::Connections;
 use super::delivery::Delivery;
 use super::delivery::replays_changed;
 use super::reports::client_events;
-use super::shared;
 use joining::{Join, PendingJoins};
 
 pub(crate) use operator::change_subscription;
@@ -218,7 +217,7 @@ impl Requests {
                 let shares = joining.iter().map(|share| Arc::clone(&share.filter)).collect();
                 request.stage = Stage::Joins { left: joining.len(), added, shares };
                 for share in &joining {
-                    shared::join(conns, key.connection, share, key.number, key.awaited());
+                    delivery.members.join(conns, key.connection, share, key.number, key.awaited());
                 }
                 return;
             }

@@ -122,7 +122,7 @@ impl SharedSubscription {
         }
         let message = Unfinished { key, ..self.next_message(from.entry.stamp.get()) };
         match chosen {
-            Some(chosen) => self.assign_to(env, chosen, record, from, message),
+            Some(chosen) => self.assign_to(env, chosen, record, from, message, None),
             None => self.free.set_aside(from.position, message),
         }
         self.dirty = true;
@@ -167,7 +167,7 @@ impl SharedSubscription {
             .is_none_or(|(buckets, key)| buckets.admit_at(key, at, &self.members, &self.held))
     }
 
-    /// Assigns a logged message to the member at an index.
+    /// Assigns a logged message to the member at an index, which tries it alone until the monotonic time `alone_until`.
     pub(super) fn assign_to(
         &mut self,
         env: &mut Environment,
@@ -175,6 +175,7 @@ impl SharedSubscription {
         record: &Record<'_>,
         from: LogRecord<'_>,
         mut message: Unfinished,
+        alone_until: Option<u64>,
     ) {
         if Fault::ShareTwice.is_in(env.settings.fault)
             && let Some(other) = self.members.after(chosen)
@@ -193,8 +194,21 @@ impl SharedSubscription {
             let session = member.session.clone();
             self.hold(from.position, HeldBy { session, bound, message });
         }
-        if bound || self.must_follow_commit() || !self.add_to_run(env, chosen, record, from) {
-            self.send_alone(env, chosen, record, from, bound);
+        // Only the member's node can keep the messages of other shards away.
+        let alone_until = alone_until.filter(|_| !self.shard.is_only() && qos > Qos::AtMostOnce);
+        let fits_run = !bound && alone_until.is_none() && !self.must_follow_commit();
+        if fits_run && self.add_to_run(env, chosen, record, from) {
+            return;
+        }
+        let (to, mut event) = self.single_assignment(env, chosen, record, from);
+        if let (Some(until), MemberEvent::Assign(assign, _)) = (alone_until, &mut event) {
+            assign.alone_ms = u32::try_from(until.saturating_sub(env.now.monotonic)).unwrap_or(u32::MAX);
+        }
+        // A message that is bound to its member's session leaves when that is committed.
+        if bound {
+            self.after_commit.push((to, event));
+        } else {
+            self.send_in_order(env, to, event);
         }
     }
 
@@ -220,24 +234,18 @@ impl SharedSubscription {
         true
     }
 
-    /// A message that is `bound` to its member's session leaves when that is committed.
-    fn send_alone(
-        &mut self,
-        env: &mut Environment,
+    /// The assignment of a logged message that is not part of a run.
+    fn single_assignment(
+        &self,
+        env: &Environment,
         chosen: usize,
         record: &Record<'_>,
         from: LogRecord<'_>,
-        bound: bool,
-    ) {
+    ) -> (Owner, MemberEvent) {
         let member = self.members.get(chosen);
         let excerpt = (member.needs_records && member.owner.node != env.context.node)
             .then(|| Excerpt::of_one(record, from.position.offset, from.entry.stamp.get()));
-        let (to, event) = self.assign(chosen, logged(from), excerpt);
-        if bound {
-            self.after_commit.push((to, event));
-        } else {
-            self.send_in_order(env, to, event);
-        }
+        self.assign(chosen, logged(from), excerpt)
     }
 
     fn assign(&self, member: usize, body: AssignedMessage, excerpt: Option<Excerpt>) -> (Owner, MemberEvent) {
@@ -250,6 +258,7 @@ impl SharedSubscription {
             options: u32::from(member.options.to_u8()),
             id: member.id,
             is_keyed: self.buckets.is_some(),
+            alone_ms: 0,
             body,
         };
         (member.owner, MemberEvent::Assign(Box::new(assign), excerpt))

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use holdfast_node_base::message::Record;
 use holdfast_node_base::strategy::SharedStrategy;
+use holdfast_node_channel::share_policy::is_by_publisher;
 use siphasher::sip::SipHasher13;
 
 use super::held::HeldMessages;
@@ -63,7 +64,7 @@ impl Buckets {
     }
 
     pub(super) fn is_by_publisher(&self) -> bool {
-        self.strategy != SharedStrategy::HashTopic
+        is_by_publisher(self.strategy)
     }
 
     /// The hash of the ordering key of a message.

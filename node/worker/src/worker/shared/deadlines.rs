@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use holdfast_node_base::share_shard::subscription_of;
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_tail::origin::LogPosition;
 
@@ -54,7 +55,7 @@ impl AckDeadlines {
                 let Some(timeout) = policy.and_then(|policy| policy.ack_timeout_ms) else {
                     continue;
                 };
-                self.oldest.entry((key, Arc::clone(share))).or_insert_with_key(|membership| {
+                self.oldest.entry((key, subscription_of(share).into())).or_insert_with_key(|membership| {
                     let position = LogPosition::new(flight.partition, flight.offset);
                     let age = before
                         .get(membership)

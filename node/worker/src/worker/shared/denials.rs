@@ -25,7 +25,14 @@ const COMMIT_WAIT_MAX: u64 = 3_000;
 
 impl MemberSide {
     /// The client of a member has lost the permission, and stays connected. It keeps only its flights of QoS 2.
-    pub(crate) fn deny(&self, conns: &mut Connections, key: ConnectionKey, share: &Arc<str>) {
+    pub(crate) fn deny(&self, conns: &mut Connections, key: ConnectionKey, subscription: &Arc<str>) {
+        let Some(session) = conns.session(key) else { return };
+        for share in self.shards_in_use(key, session, subscription) {
+            self.deny_in_shard(conns, key, &share);
+        }
+    }
+
+    pub(super) fn deny_in_shard(&self, conns: &mut Connections, key: ConnectionKey, share: &Arc<str>) {
         let Some(mut open) = conns.open_at(key.slot) else { return };
         let assigned = std::mem::take(&mut open.session.outbound.assigned);
         let mut unsent = Vec::new();
@@ -63,7 +70,7 @@ impl MemberSide {
         let Some(share) = self.give_back_flight(&mut open, packet_id) else { return };
         // The permission may be back by now.
         if open.session.may_read_share(&share) {
-            self.register(conns, key, &share);
+            self.register_in_shard(conns, key, &share);
         }
     }
 
@@ -88,7 +95,7 @@ impl MemberSide {
 
     /// A connection is closed for its permissions. Its client may never return, so its session keeps only what was sent.
     pub(super) fn leave_denied(&mut self, conns: &mut Connections, key: ConnectionKey, share: &Arc<str>) {
-        self.deny(conns, key, share);
+        self.deny_in_shard(conns, key, share);
         let Some(open) = conns.open_at(key.slot) else { return };
         let flights = || flights_of(open.session, share);
         let gone = ShareMemberGone {

@@ -165,10 +165,10 @@ impl Dispatcher {
             return;
         }
         self.last_number += 1;
-        let term = self.terms[row(env.context.route.session_group(&window.share))];
+        let term = self.terms[row(env.context.route.share_group(&window.share))];
         let mut share = SharedSubscription::new(window, term, self.last_number, env, tails);
         let at = self.shares.vacant_key();
-        subscriptions.add_dispatched(env, share.filter(), Subscriber::Share(at));
+        subscriptions.add_dispatched(env, share.filter(), share.shard, Subscriber::Share(at));
         subscriptions.await_feeds(env, share.filter(), FeedReader::Share(share.number));
         share.cursor.awaits_feeds = Some(share.number);
         // A single node routes QoS 0 without the hub.
@@ -207,7 +207,9 @@ impl Dispatcher {
     /// The feed of a partition has skipped the offsets from `next` on: its shared subscriptions read them from the log.
     pub(crate) fn start_lags(&mut self, env: &Environment, partition: Partition, next: u64) {
         for (at, share) in &mut self.shares {
-            if env.context.route.covers(share.filter()).contains(partition) {
+            if share.shard.reads(partition.get().into())
+                && env.context.route.covers(share.filter()).contains(partition)
+            {
                 share.cursor.start_lag(partition.get(), next);
                 self.to_read.insert(at);
             }
@@ -222,7 +224,7 @@ impl Dispatcher {
         name: &str,
     ) {
         let Some((at, share)) = self.find(name) else { return };
-        subscriptions.remove_dispatched(env, share.filter(), Subscriber::Share(at));
+        subscriptions.remove_dispatched(env, share.filter(), share.shard, Subscriber::Share(at));
         share.last_member_left(env);
         self.names.remove(name);
     }
@@ -239,7 +241,7 @@ impl Dispatcher {
     fn drop_share(&mut self, env: &Environment, subscriptions: &mut LocalSubscriptions, at: usize) {
         let share = self.take(at);
         if !share.is_removed {
-            subscriptions.remove_dispatched(env, share.filter(), Subscriber::Share(at));
+            subscriptions.remove_dispatched(env, share.filter(), share.shard, Subscriber::Share(at));
             self.names.remove(&share.name);
         }
     }
@@ -267,7 +269,7 @@ impl Dispatcher {
 
     /// A member has joined, has joined again, or was asked to report itself.
     pub(crate) fn member_joined(&mut self, env: &mut Environment, tails: &Tails, joined: &ShareMember) {
-        let group = env.context.route.session_group(&joined.share);
+        let group = env.context.route.share_group(&joined.share);
         if self.terms[row(group)].term != joined.term {
             return;
         }
@@ -357,6 +359,10 @@ impl Dispatcher {
     /// A message matches the shared subscription at this index.
     pub(crate) fn dispatch(&mut self, context: &mut ShareContext<'_>, at: u32, message: Message<'_>) {
         let Some(share) = self.shares.get_mut(at as usize) else { return };
+        // Other subscribers of this node may have brought it the messages of all shards.
+        if !share.is_in_shard(context.env.context.route, message) {
+            return;
+        }
         let must_read = match message.origin {
             Origin::Qos0 { stamp } => {
                 let routed_term = self.router_terms.get(row(share.group)).copied();

@@ -9,23 +9,23 @@ use holdfast_log::GroupId;
 use holdfast_node_base::message::records;
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::routing::dispatcher;
+use holdfast_node_base::share_shard::subscription_of;
 use holdfast_node_base::strategy::SharedStrategy;
 use holdfast_node_channel::{
     Assign, AssignedMessage, ConnectionKey, Departure, Event, MembersRequest, MessageOutcome, Request,
     ShareHeld, ShareMember, ShareMemberGone, ShareMessageDone, ShareMessageKind,
 };
-use holdfast_node_context::awaited::Awaited;
 use holdfast_node_context::close::Close;
 use holdfast_node_context::environment::Environment;
 use holdfast_node_context::settings::Settings;
-use holdfast_node_session::{Flight, Outbound, Session, Step, Subscription};
-use holdfast_node_state::session::op::{Kind, RequestNumber, ShareJoin};
-use holdfast_node_state::session::record::Positions;
+use holdfast_node_session::{Flight, Outbound, Session, Step};
 use holdfast_node_tail::origin::LogPosition;
 
+use super::joined_shards::JoinedShards;
 use super::received::ReceivedAssignments;
 use super::row;
 use super::runs;
+use super::shard_trials::ShardTrials;
 use crate::worker::connection::conn::Phase;
 use crate::worker::connection::connections::Connections;
 use crate::worker::connection::open::OpenConnection;
@@ -42,6 +42,8 @@ pub(crate) struct MemberSide {
     /// The QoS 1 flights that resumed sessions have given back to their dispatchers.
     withdrawn: BTreeMap<ConnectionKey, Vec<Flight>>,
     pub(crate) received: ReceivedAssignments,
+    pub(crate) shards: JoinedShards,
+    pub(crate) trials: ShardTrials,
     /// Members that were closed for their permissions, until their last windows are committed.
     pub(super) closed: BTreeMap<ConnectionKey, ClosedMember>,
 }
@@ -89,12 +91,14 @@ impl MemberSide {
             lacked_partition: false,
             withdrawn: BTreeMap::new(),
             received: ReceivedAssignments::default(),
+            shards: JoinedShards::default(),
+            trials: ShardTrials::default(),
             closed: BTreeMap::new(),
         }
     }
 
     fn dispatcher_of(&self, env: &Environment, share: &str) -> Option<KnownDispatcher> {
-        self.dispatchers[row(env.context.route.session_group(share))]
+        self.dispatchers[row(env.context.route.share_group(share))]
     }
 
     /// Whether a message was assigned by the dispatcher that is known now.
@@ -114,14 +118,45 @@ impl MemberSide {
         self.dispatchers[row(assign.group)].is_none_or(|known| assign.term >= known.term)
     }
 
-    /// Reports a member and the messages that it holds to the dispatcher, if one is known.
-    pub(crate) fn register(&mut self, conns: &mut Connections, key: ConnectionKey, share: &Arc<str>) {
+    /// Reports a member to all dispatchers of a shared subscription.
+    pub(crate) fn register(&mut self, conns: &mut Connections, key: ConnectionKey, subscription: &Arc<str>) {
+        self.shards.await_confirmations(key, subscription);
+        for share in self.shards.names(key, subscription) {
+            self.register_in_shard(conns, key, &share);
+        }
+    }
+
+    /// The shards that a session has joined.
+    fn shards_of(&self, key: ConnectionKey, session: &Session) -> impl Iterator<Item = Arc<str>> {
+        shares_of(session).flat_map(move |subscription| self.shards.names(key, subscription))
+    }
+
+    /// The shards of a subscription that a session has joined, or of which it has messages.
+    pub(super) fn shards_in_use(
+        &self,
+        key: ConnectionKey,
+        session: &Session,
+        subscription: &Arc<str>,
+    ) -> BTreeSet<Arc<str>> {
+        let of_messages =
+            shares_of_messages(&session.outbound).filter(|share| subscription_of(share) == &**subscription);
+        of_messages.cloned().chain(self.shards.names(key, subscription)).collect()
+    }
+
+    /// Reports a member and the messages that it holds to one dispatcher, if that is known.
+    pub(super) fn register_in_shard(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        share: &Arc<str>,
+    ) {
+        let Some(shard) = self.shards.shard(key, share) else { return };
         let Some(KnownDispatcher { node, term }) = self.dispatcher_of(&conns.env, share) else { return };
         let owner = conns.env.owner(key);
         let Settings { share_window, share_window_max, .. } = *conns.env.settings;
         let needs_records = lacks_partition(&conns.env);
         let Some(session) = conns.session(key) else { return };
-        let Some(subscription) = session.subscription(share) else { return };
+        let Some(subscription) = session.subscription(subscription_of(share)) else { return };
         // A client that may not read all messages takes none. It is reported all the same, and leaves at once: only so its
         // dispatcher learns which of the messages that are bound to its session it has never got.
         let is_denied = !session.client.may_subscribe(subscription);
@@ -133,9 +168,9 @@ impl MemberSide {
             owner,
             options: u32::from(subscription.options.to_u8()),
             id: subscription.id.unwrap_or(0),
-            capacity: share_window.min(of_client(session.outbound.window.unshrunk_size())),
+            capacity: shard.part_of(share_window.min(of_client(session.outbound.window.unshrunk_size()))),
             // An adaptive window of the session grows too, and that is not reported.
-            capacity_max: share_window_max.min(of_client(session.outbound.window.max())),
+            capacity_max: shard.part_of(share_window_max.min(of_client(session.outbound.window.max()))),
             held: held_messages(&session.outbound, share),
             term,
             epoch: session.epoch,
@@ -146,7 +181,7 @@ impl MemberSide {
         self.registering.insert((key, Arc::clone(share)));
         send(&mut conns.env, node, ShareMessageKind::Member(member));
         if is_denied {
-            self.deny(conns, key, share);
+            self.deny_in_shard(conns, key, share);
         }
     }
 
@@ -159,16 +194,17 @@ impl MemberSide {
         let mut members: Vec<(ConnectionKey, Arc<str>)> = Vec::new();
         for (key, conn) in conns.members() {
             let Phase::Open(session) = &conn.phase else { continue };
-            members.extend(shares_of(session).map(|share| (key, Arc::clone(share))));
+            members.extend(self.shards_of(key, session).map(|share| (key, share)));
         }
         for (key, share) in members {
-            self.register(conns, key, &share);
+            self.register_in_shard(conns, key, &share);
         }
     }
 
-    /// The dispatcher knows a member.
-    pub(crate) fn registered(&mut self, key: ConnectionKey, share: &Arc<str>) {
+    /// A dispatcher knows a member. Returns whether all dispatchers of the subscription do.
+    pub(crate) fn registered(&mut self, key: ConnectionKey, share: &Arc<str>) -> bool {
         self.registering.remove(&(key, Arc::clone(share)));
+        self.shards.confirm(key, share)
     }
 
     /// Nodes dispatch the shared subscriptions of session groups from now on, and ask for all members here. One walk over
@@ -184,19 +220,23 @@ impl MemberSide {
             }
         }
         let route = conns.env.context.route;
-        let is_of_group = |share: &Arc<str>| accepted.contains_key(&route.session_group(share));
+        let is_of_group = |share: &Arc<str>| accepted.contains_key(&route.share_group(share));
         self.registering.retain(|(_, share)| !is_of_group(share));
         let mut members: Vec<(ConnectionKey, Arc<str>)> = Vec::new();
         let mut recording: Vec<(ConnectionKey, Finished)> = Vec::new();
         for (key, conn) in conns.members() {
             let Phase::Open(session) = &conn.phase else { continue };
-            let shares = shares_of(session).filter(|share| is_of_group(share));
-            members.extend(shares.map(|share| (key, Arc::clone(share))));
-            let left = recording_after_unsubscribe(session).filter(|finished| is_of_group(&finished.share));
+            members.extend(self.shards_of(key, session).filter(is_of_group).map(|share| (key, share)));
+            // A member reports its own with its other messages.
+            let is_member = |share: &str| {
+                session.place_of(subscription_of(share)).is_some() && self.shards.shard(key, share).is_some()
+            };
+            let left = unrecorded(session)
+                .filter(|finished| is_of_group(&finished.share) && !is_member(&finished.share));
             recording.extend(left.map(|finished| (key, finished)));
         }
         for (key, share) in members {
-            self.register(conns, key, &share);
+            self.register_in_shard(conns, key, &share);
         }
         for (key, finished) in recording {
             if let Some(mut open) = conns.open_at(key.slot) {
@@ -208,6 +248,20 @@ impl MemberSide {
 
     /// A connection leaves a shared subscription. Assigned messages that wait for room go back to the dispatcher.
     pub(crate) fn leave(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        subscription: &Arc<str>,
+        departure: Departure,
+    ) {
+        let Some(session) = conns.session(key) else { return };
+        for share in self.shards_in_use(key, session, subscription) {
+            self.leave_shard(conns, key, &share, departure);
+        }
+        self.shards.remove(key, subscription);
+    }
+
+    fn leave_shard(
         &mut self,
         conns: &mut Connections,
         key: ConnectionKey,
@@ -223,6 +277,12 @@ impl MemberSide {
         session.outbound.assigned.retain(|assign| assign.share != *share);
         let flights = session.outbound.flights().filter(|flight| flight.share.as_ref() == Some(share));
         let sent = flights.filter(|flight| flight.awaits_client()).map(held).collect();
+        let is_other_shard =
+            |other: &Arc<str>| other != share && subscription_of(other) == subscription_of(share);
+        let holds_other_shard = session
+            .outbound
+            .flights()
+            .any(|flight| flight.awaits_client() && flight.share.as_ref().is_some_and(is_other_shard));
         let client_id = session.client_id.to_string();
         conns
             .env
@@ -234,6 +294,7 @@ impl MemberSide {
             owner,
             unsent,
             sent,
+            holds_other_shard,
             departure: departure.into(),
             ..ShareMemberGone::default()
         };
@@ -243,21 +304,21 @@ impl MemberSide {
     /// A connection ends. It leaves its shared subscriptions, and those whose messages it has kept after an UNSUBSCRIBE.
     pub(crate) fn connection_closed(&mut self, conns: &mut Connections, key: ConnectionKey, close: Close) {
         self.received.remove(key);
+        self.trials.remove_connection(key);
         if !conns.index.members.contains(&key.slot) {
             return;
         }
         self.withdrawn.remove(&key);
         let session = &*conns.open_session(key);
-        let of_flights = session.outbound.flights().filter_map(|flight| flight.share.as_ref());
-        let of_assigned = session.outbound.assigned.iter().map(|assign| &assign.share);
-        let shares: BTreeSet<Arc<str>> =
-            shares_of(session).chain(of_flights).chain(of_assigned).cloned().collect();
+        let of_messages = shares_of_messages(&session.outbound).cloned();
+        let shares: BTreeSet<Arc<str>> = self.shards_of(key, session).chain(of_messages).collect();
+        self.shards.remove_connection(key);
         for share in &shares {
             if close.is_denial() {
                 self.registering.remove(&(key, Arc::clone(share)));
                 self.leave_denied(conns, key, share);
             } else {
-                self.leave(conns, key, share, close.departure());
+                self.leave_shard(conns, key, share, close.departure());
             }
         }
     }
@@ -278,6 +339,16 @@ impl MemberSide {
         }
     }
 
+    /// Forgets the trials of a session that are over.
+    #[inline]
+    pub(crate) fn end_trials(&mut self, conns: &mut Connections, slot: u32) {
+        if self.trials.connections().next().is_some()
+            && let Some(open) = conns.open_at(slot)
+        {
+            self.trials.remove_ended(open.key, &open.session.outbound, open.env.now.monotonic);
+        }
+    }
+
     /// Takes the QoS 1 messages of its shared subscriptions out of a resumed session. Their dispatchers have taken them back, and
     /// decide who gets them when. MQTT 5.0, 4.8.2.
     pub(crate) fn withdraw_flights(&mut self, conns: &mut Connections, key: ConnectionKey) {
@@ -286,7 +357,9 @@ impl MemberSide {
         // QoS 2 is sent again at once. With a key it must not pass earlier messages, so those stay too.
         let mut followed_by_qos2 = BTreeSet::new();
         for flight in session.outbound.flights().rev().filter(|flight| flight.step == Step::Published) {
-            let Some(share) = flight.share.as_ref().filter(|share| session.place_of(share).is_some()) else {
+            let Some(share) =
+                flight.share.as_ref().filter(|share| session.place_of(subscription_of(share)).is_some())
+            else {
                 continue;
             };
             if flight.exactly_once {
@@ -365,6 +438,12 @@ fn shares_of(session: &Session) -> impl Iterator<Item = &Arc<str>> {
     session.subscriptions.iter().flatten().filter(|one| one.is_shared()).map(|one| &one.filter)
 }
 
+/// The shard of each unfinished message of a shared subscription.
+fn shares_of_messages(outbound: &Outbound) -> impl Iterator<Item = &Arc<str>> {
+    let of_flights = outbound.flights().filter_map(|flight| flight.share.as_ref());
+    of_flights.chain(outbound.assigned.iter().map(|assign| &assign.share))
+}
+
 /// Whether any partition is not local. The replicas of such a node learn late of commits that match none of its filters.
 fn lacks_partition(env: &Environment) -> bool {
     env.context.route.all_partitions().any(|partition| !env.context.shared.is_local(partition.group()))
@@ -374,42 +453,11 @@ fn send(env: &mut Environment, node: u64, kind: ShareMessageKind) {
     env.out.requests.push(Request::ShareMessage { to: node, message: Box::new(kind) });
 }
 
-/// Commits the membership of a session, which has the subscription already. `number` is that of the SUBSCRIBE, 0 for a
-/// resumed session.
-pub(crate) fn join(
-    conns: &mut Connections,
-    key: ConnectionKey,
-    subscription: &Subscription,
-    number: u64,
-    awaited: Awaited,
-) {
-    let route = conns.env.context.route;
-    let starts = subscription.starts.iter().flat_map(Positions::iter).collect();
-    let session = conns.open_session(key);
-    let op = Kind::ShareJoin(ShareJoin {
-        share: subscription.filter.to_string(),
-        client_id: session.client_id.to_string(),
-        incarnation: session.incarnation,
-        starts,
-        at: RequestNumber { epoch: session.epoch, number },
-    });
-    conns.env.send_session_op(key, awaited, route.session_group(&subscription.filter), op);
-}
-
-/// Commits the membership of a resumed session again: the last owner may have been interrupted before it was committed.
-pub(crate) fn rejoin(conns: &mut Connections, key: ConnectionKey, share: &str, starts: &Positions) {
-    let session = conns.open_session(key);
-    let Some(at) = session.place_of(share) else { return };
-    let Some(mut subscription) = session.subscriptions[at].clone() else { return };
-    subscription.starts = Some(starts.covered(conns.env.context.route.covers(subscription.plain())));
-    join(conns, key, &subscription, 0, Awaited::Rejoin { subscription: at });
-}
-
-/// Finished QoS 2 messages of shared subscriptions that the session no longer has, and whose end is not recorded.
-fn recording_after_unsubscribe(session: &Session) -> impl Iterator<Item = Finished> {
+/// Finished QoS 2 messages of shared subscriptions whose end is not recorded.
+fn unrecorded(session: &Session) -> impl Iterator<Item = Finished> {
     session.outbound.flights().filter_map(|flight| {
         let outcome = flight.unrecorded_outcome()?;
-        let share = flight.share.as_ref().filter(|share| session.place_of(share).is_none())?;
+        let share = flight.share.as_ref()?;
         let position = LogPosition::new(flight.partition, flight.offset);
         Some(Finished { share: Arc::clone(share), position, exactly_once: true, outcome })
     })
@@ -456,6 +504,8 @@ pub(super) fn is_at_most_once(assign: &Assign) -> bool {
 #[cfg(test)]
 mod tests {
     use holdfast_codec::Version;
+    use holdfast_node_session::Subscription;
+    use holdfast_node_state::session::record::Positions;
 
     use super::*;
 

@@ -214,13 +214,13 @@ impl SharedSubscription {
 
     /// Notes the failure of the messages that a member had got.
     fn count_returns(&mut self, gone: &ShareMemberGone, cause: FailureCause, now: u64) {
+        let was_alone = gone.sent.len() == 1 && !gone.holds_other_shard;
         for position in gone.sent.iter().map(position_of) {
             let Some(by) = self.held.get_mut(position).filter(|by| *by.session.client_id == *gone.client_id)
             else {
                 continue;
             };
-            let returned =
-                Return { position, member: &gone.client_id, cause, was_alone: gone.sent.len() == 1, at: now };
+            let returned = Return { position, member: &gone.client_id, cause, was_alone, at: now };
             // QoS 2 has to be completed, however often it fails [MQTT-4.8.2-4].
             let policy = self.policy.as_ref().filter(|_| !by.bound);
             self.outcomes.failed(by.message.failure.get_or_insert_default(), returned, policy);

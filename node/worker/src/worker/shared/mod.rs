@@ -6,6 +6,8 @@
 //! message of QoS 1 is free again when its member's connection ends. One of QoS 2 stays bound to its member's session:
 //! the binding is committed before the message is sent, and its end is committed before the member forgets it.
 //!
+//! A subscription with several dispatchers is divided into shards. To a dispatcher each is a shared subscription with fewer partitions.
+//!
 //! Invariant: the state of a dispatcher begins with the committed window and the messages that the members report, and
 //! ends with the term. It assigns nothing until all nodes have reported their members, or have had time to.
 
@@ -29,7 +31,10 @@ mod work_list;
 mod idle_commits;
 mod dispatcher;
 mod received;
+mod shard_trials;
+mod joined_shards;
 mod member_side;
+mod joins;
 mod denials;
 mod deadlines;
 
@@ -55,8 +60,9 @@ pub(crate) use context::ShareContext;
 pub(crate) use deadlines::AckDeadlines;
 pub(crate) use denials::{commit_last_window, return_unwritten};
 pub(crate) use dispatcher::Dispatcher;
-pub(crate) use member_side::{Finished, MemberSide, join, rejoin};
+pub(crate) use member_side::{Finished, MemberSide};
 pub(crate) use membership::MemberFinished;
+pub(crate) use received::position_of_assigned;
 
 /// A message of a dispatcher to a member.
 #[derive(Debug)]
@@ -128,6 +134,7 @@ fn for_other_node(assign: Assign, owner: Owner, excerpt: Option<Excerpt>) -> Sha
         term,
         excerpt,
         is_keyed: assign.is_keyed,
+        alone_ms: assign.alone_ms,
     }
 }
 

@@ -93,7 +93,7 @@ impl SharedSubscription {
         from: LogRecord<'_>,
     ) -> bool {
         let position = from.position;
-        if !record.is_for_share(&self.name)
+        if !record.is_for_share(self.subscription())
             || !self.cursor.follows_tail(position.partition)
             || self.cursor.is_assigned_already(position)
             || self.cursor.backlog().is_ahead(position)
@@ -165,7 +165,7 @@ impl BacklogReader for ShareReader<'_, '_> {
     }
 
     fn wants(&mut self, record: &Record<'_>) -> bool {
-        record.is_for_share(&self.share.name) && matches_filter(self.share.filter(), record.topic)
+        record.is_for_share(self.share.subscription()) && matches_filter(self.share.filter(), record.topic)
     }
 
     fn offer(&mut self, record: &Record<'_>, origin: Origin<'_>) -> bool {

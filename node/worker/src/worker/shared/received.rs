@@ -5,17 +5,15 @@ use std::collections::{BTreeMap, HashSet};
 use foldhash::fast::RandomState;
 use holdfast_node_channel::{Assign, AssignedMessage, ConnectionKey};
 use holdfast_node_session::{Outbound, Session};
+use holdfast_node_tail::origin::LogPosition;
 
 /// Unfinished messages of a session up to which all of them are compared.
 const COMPARED_MAX: usize = 32;
 
-/// Partition and offset.
-type Position = (u16, u64);
-
 /// For each session with many unfinished messages: their positions, and those of some finished ones.
 #[derive(Debug, Default)]
 pub(crate) struct ReceivedAssignments {
-    positions: BTreeMap<ConnectionKey, HashSet<Position, RandomState>>,
+    positions: BTreeMap<ConnectionKey, HashSet<LogPosition, RandomState>>,
     /// Unfinished messages that were looked at so far. It measures the work.
     looked: usize,
 }
@@ -23,7 +21,7 @@ pub(crate) struct ReceivedAssignments {
 impl ReceivedAssignments {
     /// Whether the session has this message of this shared subscription, in flight or waiting for room. It has to see each one.
     pub(crate) fn is_repeat(&mut self, key: ConnectionKey, session: &Session, assign: &Assign) -> bool {
-        let Some(new) = position(assign) else { return false };
+        let Some(new) = position_of_assigned(assign) else { return false };
         let outbound = &session.outbound;
         let count = outbound.in_flight() + outbound.assigned.len();
         if count <= COMPARED_MAX {
@@ -49,19 +47,19 @@ impl ReceivedAssignments {
     }
 }
 
-fn position(assign: &Assign) -> Option<Position> {
+/// `None`: the message is not in the log.
+pub(crate) fn position_of_assigned(assign: &Assign) -> Option<LogPosition> {
     let AssignedMessage::Log { partition, offset, .. } = assign.body else { return None };
-    Some((partition.get(), offset))
+    Some(LogPosition::new(partition.get(), offset))
 }
 
 /// The stored messages of shared subscriptions that a session has not finished, each with its subscription.
-fn unfinished(outbound: &Outbound) -> impl Iterator<Item = (Position, &str)> {
-    let waiting = outbound.assigned.iter().filter_map(|assign| Some((position(assign)?, &*assign.share)));
-    waiting.chain(
-        outbound
-            .flights()
-            .filter_map(|flight| Some(((flight.partition, flight.offset), flight.share.as_deref()?))),
-    )
+pub(super) fn unfinished(outbound: &Outbound) -> impl Iterator<Item = (LogPosition, &str)> {
+    let waiting =
+        outbound.assigned.iter().filter_map(|assign| Some((position_of_assigned(assign)?, &*assign.share)));
+    waiting.chain(outbound.flights().filter_map(|flight| {
+        Some((LogPosition::new(flight.partition, flight.offset), flight.share.as_deref()?))
+    }))
 }
 
 #[cfg(test)]
@@ -87,6 +85,7 @@ mod tests {
             id: 0,
             body: AssignedMessage::Log { partition: Partition::new(0), offset, entry: None, reading: false },
             is_keyed: false,
+            alone_ms: 0,
         };
         let mut received = ReceivedAssignments::default();
         for offset in 0..20_000 {

@@ -9,6 +9,7 @@ use holdfast_log::Entry;
 use holdfast_node_backlog::LiveOrder;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::routing::Partition;
+use holdfast_node_base::share_shard::subscription_of;
 use holdfast_node_channel::{ReadAnswer, ReadRequest};
 use holdfast_node_context::awaited::Awaited;
 use holdfast_node_context::environment::Environment;
@@ -204,7 +205,7 @@ impl Pass<'_> {
         };
         let message = Unfinished { stamp: entry.stamp.get(), ..std::mem::take(&mut free.message) };
         let from = LogRecord { position: free.position, entry: &entry };
-        self.share.assign_to(self.env, chosen, &record_at(&entry, free.position), from, message);
+        self.share.assign_to(self.env, chosen, &record_at(&entry, free.position), from, message, alone_until);
         if let Some((_, failing)) = probe {
             self.share.outcomes.probe = Some(Probe::Sent(failing));
         }
@@ -258,7 +259,7 @@ impl Pass<'_> {
         let share = &mut *self.share;
         let is_stored = share.dead_letters.store(
             self.env,
-            &share.name,
+            subscription_of(&share.name),
             &record_at(&entry, free.position),
             from,
             &failure.committed,

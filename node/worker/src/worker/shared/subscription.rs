@@ -6,14 +6,17 @@ use std::sync::atomic::Ordering;
 
 use holdfast_log::GroupId;
 use holdfast_node_base::routing::{Partition, Routing};
+use holdfast_node_base::share_shard::{Shard, subscription_of};
 use holdfast_node_base::strategy::SharedStrategy;
 use holdfast_node_channel::share_policy::SharePolicy;
+use holdfast_node_channel::share_policy::is_by_publisher;
 use holdfast_node_channel::{AssignedMessage, ShareReset};
 use holdfast_node_context::environment::Environment;
 use holdfast_node_state::session::op::{Assignment, ShareReport, ShareWindow};
 use holdfast_node_state::session::record::Owner;
 use holdfast_node_tail::Tails;
 use holdfast_node_tail::origin::LogPosition;
+use holdfast_node_tail::origin::Message;
 
 use super::MemberEvent;
 use super::buckets::Buckets;
@@ -37,8 +40,11 @@ pub(super) struct DispatcherTerm {
 /// A shared subscription that this worker dispatches.
 #[derive(Debug)]
 pub(super) struct SharedSubscription {
-    /// `$share/name/filter`.
+    /// `$share/name/filter`, or the name of one of its shards.
     pub(super) name: Arc<str>,
+    /// Index in `name` at which `$share/name/filter` begins.
+    subscription_at: usize,
+    pub(super) shard: Shard,
     pub(super) group: GroupId,
     pub(super) term: DispatcherTerm,
     /// Number that no other shared subscription of this worker has had.
@@ -95,10 +101,13 @@ impl SharedSubscription {
     ) -> Self {
         let name: Arc<str> = window.share.as_str().into();
         let route = env.context.route;
-        let cursor = ShareCursor::new(&window.next, partitions(route, filter_of(&name)), tails);
+        let shard = Shard::new(&name, window.shards);
+        let cursor = ShareCursor::new(&window.next, partitions(route, &name, shard), tails);
         let mut share = Self {
-            group: route.session_group(&name),
+            group: route.share_group(&name),
+            subscription_at: name.len() - subscription_of(&name).len(),
             name,
+            shard,
             term,
             number,
             first_number: number,
@@ -178,7 +187,12 @@ impl SharedSubscription {
     /// Takes the present policy of its Share Name. Returns whether that has changed anything.
     pub(super) fn follow_policy(&mut self, env: &Environment) -> bool {
         let policy = env.context.shared.share_policies.get().of(&self.name, self.report.mount_bytes).copied();
-        let strategy = env.strategy_of(&self.name, self.report.mount_bytes);
+        let mut strategy = env.strategy_of(&self.name, self.report.mount_bytes);
+        // No shard sees all messages of a publisher. A policy cannot ask for that, but the settings can once it is removed.
+        if !self.shard.is_only() && is_by_publisher(strategy) {
+            tracing::warn!(subscription = ?self.subscription(), "a shared subscription with several dispatchers cannot keep the order of a publisher, so it uses hash_topic");
+            strategy = SharedStrategy::HashTopic;
+        }
         if strategy != self.buckets.as_ref().map_or(SharedStrategy::RoundRobin, |buckets| buckets.strategy) {
             self.buckets = Buckets::new(strategy);
             self.cursor.rewind();
@@ -201,6 +215,7 @@ impl SharedSubscription {
         let awaits_feeds = self.cursor.awaits_feeds;
         let unfed = std::mem::take(&mut self.cursor.unfed);
         let mut next = reset.next.clone();
+        next.retain(|start| self.shard.reads(start.partition));
         // A reset to the start of a log must not pass the owed messages that cleaning has kept below it.
         let mut log_starts = BTreeMap::new();
         for start in next.iter_mut().filter(|start| reset.at_log_start.contains(&start.partition)) {
@@ -209,7 +224,7 @@ impl SharedSubscription {
                 self.cursor.committed_in(start.partition).map_or(start.next, |own| own.min(start.next));
         }
         let is_kept = |free: &LogPosition| Some(&free.offset) < log_starts.get(&free.partition.into());
-        self.cursor = ShareCursor::new(&next, partitions(route, self.filter()), tails);
+        self.cursor = ShareCursor::new(&next, partitions(route, &self.name, self.shard), tails);
         self.cursor.awaits_feeds = awaits_feeds;
         self.cursor.stay_in(unfed, tails);
         self.free.retain(|free| free.to.is_some() || free.message.is_given_up() || is_kept(&free.position));
@@ -223,7 +238,7 @@ impl SharedSubscription {
 
     /// The feeds have the filter from their present offsets on, except those of the `open` partitions.
     pub(super) fn follow_feeds(&mut self, route: Routing, tails: &Tails, open: &[Partition]) {
-        let covered = || partitions(route, filter_of(&self.name));
+        let covered = || partitions(route, &self.name, self.shard);
         if self.cursor.awaits_feeds.is_some() {
             self.cursor.follow_feeds(covered(), tails);
             self.cursor.stay_in(covered().filter(|partition| open.contains(partition)).collect(), tails);
@@ -235,7 +250,21 @@ impl SharedSubscription {
 
     /// The filter without `$share/name/`.
     pub(super) fn filter(&self) -> &str {
-        filter_of(&self.name)
+        filter_of(self.subscription())
+    }
+
+    /// `$share/name/filter`.
+    #[inline]
+    pub(super) fn subscription(&self) -> &str {
+        &self.name[self.subscription_at..]
+    }
+
+    /// Whether a message is of one of its partitions.
+    #[inline]
+    pub(super) fn is_in_shard(&self, route: Routing, message: Message<'_>) -> bool {
+        let of_topic = || route.partition(message.record.topic).get();
+        self.shard.is_only()
+            || self.shard.reads(message.origin.position().map_or_else(of_topic, |at| at.partition).into())
     }
 
     /// The window as it is now, which is to be committed.
@@ -243,7 +272,7 @@ impl SharedSubscription {
         let changes_only = self.cursor.has_committed;
         let mut ahead = Vec::new();
         let next =
-            self.cursor.commit(partitions(env.context.route, filter_of(&self.name)), tails, &mut ahead);
+            self.cursor.commit(partitions(env.context.route, &self.name, self.shard), tails, &mut ahead);
         self.held.shrink();
         let held = self
             .held
@@ -285,6 +314,7 @@ impl SharedSubscription {
             ahead,
             has_dead_letters: self.policy.is_some(),
             has_member_rows: allows_level_16,
+            shards: None,
             report: has_details.then(|| Box::new(ShareReport { mount_bytes, ..self.report.clone() })),
         }
     }
@@ -308,9 +338,12 @@ impl SharedSubscription {
     }
 }
 
-fn partitions(route: Routing, filter: &str) -> impl Iterator<Item = Partition> {
-    let covers = route.covers(filter);
-    route.all_partitions().filter(move |partition| covers.contains(*partition))
+/// The partitions that the shard with this name reads.
+fn partitions(route: Routing, name: &str, shard: Shard) -> impl Iterator<Item = Partition> + use<> {
+    let covers = route.covers(filter_of(subscription_of(name)));
+    route
+        .all_partitions()
+        .filter(move |partition| covers.contains(*partition) && shard.reads(partition.get().into()))
 }
 
 /// The filter of `$share/name/filter`.
