@@ -232,13 +232,17 @@ need_browser() {
     apt_install chromium chromium-driver libnss3-tools
 }
 
-# Playwright drives the system's Chromium, axe checks accessibility, and nginx puts the console below a path.
+# Playwright drives the system's Chromium, axe checks accessibility, and nginx puts the console below a path and balances MQTT.
 need_console_tools() {
     need_browser
     if ! have nginx && [ ! -x /usr/sbin/nginx ]; then
         can_apt || refuse nginx
         apt_install nginx
         no_service nginx
+    fi
+    if [ ! -e /usr/lib/nginx/modules/ngx_stream_module.so ]; then
+        can_apt || refuse libnginx-mod-stream
+        apt_install libnginx-mod-stream
     fi
     wanted=$root/node/tests/console/requirements.txt
     if ! cmp -s "$wanted" "$tools/playwright/requirements.txt"; then

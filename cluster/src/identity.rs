@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use crate::shape::{ClusterShape, SealedPartitions};
+
 /// Version of the data directory's layout, written to each JSON file in it.
 pub const FORMAT: u32 = 3;
 
@@ -18,7 +20,7 @@ const REMOVED: &str = "REMOVED";
 /// Name of the marker file that exists while a recovery in place changes the directory.
 const RECOVERING: &str = "RECOVERING";
 
-/// Cluster and node that a data directory belongs to, with the numbers that never change.
+/// Cluster and node that a data directory belongs to, and the shape of that cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// Version of the layout.
@@ -29,11 +31,11 @@ pub struct Identity {
     pub node_id: u64,
     /// UUID of the node, drawn for this directory.
     pub node_uuid: String,
-    /// Number of partitions, set when the cluster was founded.
+    /// Number of partitions, with the sealed ones.
     pub partitions: u16,
-    /// Number of session groups, set when the cluster was founded.
+    /// Number of session groups.
     pub session_groups: u16,
-    /// Routing rules, sorted; set when the cluster was founded.
+    /// Routing rules, sorted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub routing_rules: Vec<String>,
     /// UUIDs of the cluster before each recovery, oldest first.
@@ -42,6 +44,10 @@ pub struct Identity {
     /// Numbers of the nodes that the last recovery of this directory has given up. The meta group may not know them all.
     #[serde(rename = "lost", default, skip_serializing_if = "Vec::is_empty")]
     pub lost_nodes: Vec<u64>,
+    /// The partitions that reshapes have sealed, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[doc(hidden)]
+    pub sealed: Vec<SealedPartitions>,
 }
 
 /// A member of the cluster: number, directory and address.
@@ -255,6 +261,18 @@ impl ClusterRecord {
         Ok(self)
     }
 
+    /// Writes the new shape of its cluster into the identity file of `dir`. The file is replaced atomically and synced.
+    ///
+    /// # Errors
+    /// [`IdentityError`] if the file cannot be read or written. The next start of the node tries again.
+    #[doc(hidden)]
+    pub fn write_shape(dir: &Path, shape: &ClusterShape) -> Result<(), IdentityError> {
+        let missing = || IdentityError::IdentityMissing { path: dir.to_owned() };
+        let mut record = Self::read(dir)?.ok_or_else(missing)?;
+        record.identity.set_shape(shape);
+        record.replace(dir)
+    }
+
     fn replace(&self, dir: &Path) -> Result<(), IdentityError> {
         replace_json(dir, FILE, self)
     }
@@ -391,6 +409,27 @@ impl Identity {
         }
     }
 
+    /// The shape of the cluster, as far as this directory knows it.
+    #[doc(hidden)]
+    pub fn shape(&self) -> ClusterShape {
+        ClusterShape {
+            partitions: self.partitions.into(),
+            session_groups: self.session_groups.into(),
+            routing_rules: self.routing_rules.clone(),
+            sealed: self.sealed.clone(),
+        }
+    }
+
+    /// Takes the shape that the meta group has committed.
+    #[doc(hidden)]
+    pub fn set_shape(&mut self, shape: &ClusterShape) {
+        let narrow = |number: u32| u16::try_from(number).expect("the meta group limits its groups");
+        self.partitions = narrow(shape.partitions);
+        self.session_groups = narrow(shape.session_groups);
+        self.routing_rules.clone_from(&shape.routing_rules);
+        self.sealed.clone_from(&shape.sealed);
+    }
+
     /// Draws a UUID for a cluster or a node.
     pub fn new_uuid() -> String {
         uuid::Uuid::new_v4().to_string()
@@ -412,6 +451,7 @@ mod tests {
             routing_rules: vec!["device/+".to_owned()],
             former_cluster_ids: Vec::new(),
             lost_nodes: Vec::new(),
+            sealed: Vec::new(),
         }
     }
 

@@ -13,6 +13,8 @@ pub mod placement;
 mod start_counter;
 mod identity;
 #[doc(hidden)]
+pub mod shape;
+#[doc(hidden)]
 pub mod files;
 #[doc(hidden)]
 pub mod time;

@@ -47,6 +47,7 @@ pub enum Kind {
     },
     /// The group was recovered after the loss of its majority, so entries before this one may be missing. Other groups
     /// may refer to them, so the derived state must not use their numbers again. The entry has no proposer.
+    /// A group that continues the numbers of others begins with it.
     Recovered {
         /// Amount by which counters advance. In a group with history, the base of the entry is as far above the
         /// end of the entry before it.

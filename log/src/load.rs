@@ -78,7 +78,7 @@ pub(crate) fn read_origin(store: &dyn Store, group: GroupId) -> Result<Option<Or
     value.map(|value| Origin::decode(&value).map_err(|error| damaged(group, error))).transpose()
 }
 
-fn check_new_group(spec: &GroupSpec) -> Result<(), &'static str> {
+pub(crate) fn check_new_group(spec: &GroupSpec) -> Result<(), &'static str> {
     let ids: BTreeSet<_> = spec.voters.iter().map(|(replica, _)| *replica).collect();
     match () {
         () if ids.contains(&ReplicaId::new(0)) => Err("0 is not a replica"),

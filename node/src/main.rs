@@ -19,6 +19,7 @@ use holdfast_node::passwd::{self, Change, PasswdError};
 use holdfast_node::version::{VERSION, commit};
 use holdfast_node::{backup, recover};
 use holdfast_node_cli::commands::access_import::{plan_mosquitto, plan_tbmq, store};
+use holdfast_node_cli::commands::rebalance::{empty_node, rebalance};
 use holdfast_node_cli::commands::status::{StatusLayout, check, status_in};
 use holdfast_node_cli::commands::{access::table, nodes::force_hand_over};
 use holdfast_node_cli::help::arrange;
@@ -78,12 +79,8 @@ fn run(command: Command) -> u8 {
         Command::Topics { args, api } => with_api(&api, |api| args.run(api)),
         Command::Publish { args, api } => with_api(&api, |api| args.run(api)),
         Command::Request { args, api } => with_api(&api, |api| args.run(api)),
-        Command::Drain { node, undo, wait, api } => with_report(&api, |api| {
-            if undo {
-                return admin::undrain(api, node);
-            }
-            admin::drain(api, node, Duration::from_secs(wait), &mut |line| print_line(line))
-        }),
+        Command::Drain { node, undo: true, api, .. } => with_report(&api, |api| admin::undrain(api, node)),
+        Command::Drain { node, rate, wait, api, .. } => drain(&api, node, rate, Duration::from_secs(wait)),
         Command::Placement(command) => change_placement(command),
         Command::Remove { node, force, wait, api } => with_report(&api, |api| {
             admin::remove(api, node, force, Duration::from_secs(wait), &mut |line| print_line(line))
@@ -324,6 +321,15 @@ fn change_password(file: &Path, name: &str, change: Change) -> u8 {
     }
 }
 
+fn drain(args: &ApiArgs, node: u64, rate: Option<u64>, wait: Duration) -> u8 {
+    with_report(args, |api| {
+        if let Some(rate) = rate {
+            empty_node(api, node, rate, &mut print_line)?;
+        }
+        admin::drain(api, node, wait, &mut print_line)
+    })
+}
+
 fn change_placement(command: PlacementCommand) -> u8 {
     match command {
         PlacementCommand::Replace { node, api } => with_api(&api, |api| admin::replace(api, node)),
@@ -332,6 +338,12 @@ fn change_placement(command: PlacementCommand) -> u8 {
         }
         PlacementCommand::Moves { action, api } => {
             with_api(&api, |api| admin::pause_moves(api, action == MovesAction::Pause))
+        }
+        PlacementCommand::Reshape { args, api: node } => {
+            with_api(&node, |api| args.run(api, &node, &mut print_line))
+        }
+        PlacementCommand::Rebalance { rate, api } => {
+            with_report(&api, |api| rebalance(api, rate, &mut print_line))
         }
     }
 }

@@ -24,6 +24,7 @@ pub(crate) fn meta_rows(record: &ClusterRecord, replicas: u32, key: ClusterKey, 
         key: Some(key),
         routing_rules: Vec::new(),
         slot_table: Routing::new(partitions, session_groups).slot_table(),
+        sealed: Vec::new(),
     };
     let (mut rows, mut meta) = (Rows::new(), Meta::default());
     for (version, op) in (0..).zip([&MetaKind::Found(founding)].into_iter().chain(more)) {

@@ -1,5 +1,7 @@
 //! `holdfast start`: runs a node until a signal or a failure ends it.
 
+use std::os::unix::process::CommandExt;
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -43,6 +45,7 @@ pub(crate) fn run(config: &Config) -> u8 {
             tracing::info!(target: PROGRAM, "stopped before the node served clients");
             exit_now(SUCCESS);
         }
+        Err(NodeError::Reshaped) => start_anew(&stopping),
         Err(error) => {
             let wrong = matches!(
                 error,
@@ -70,11 +73,11 @@ pub(crate) fn run(config: &Config) -> u8 {
     };
     log_ready(&node, config);
     report_state(ServiceState::Ready);
-    serve(node, &events)
+    serve(node, &events, &stopping)
 }
 
 /// Handles events until one ends the node. Returns the exit code.
-fn serve(node: Node, events: &std::sync::mpsc::Receiver<MainEvent>) -> u8 {
+fn serve(node: Node, events: &std::sync::mpsc::Receiver<MainEvent>, stopping: &AtomicBool) -> u8 {
     loop {
         match events.recv() {
             Ok(MainEvent::CheckFiles) => {
@@ -89,6 +92,10 @@ fn serve(node: Node, events: &std::sync::mpsc::Receiver<MainEvent>) -> u8 {
                 std::thread::park_timeout(CLOSE_TIME);
                 exit_now(FAILED);
             }
+            Ok(MainEvent::Failed(NodeError::Reshaped)) => {
+                node.close_store();
+                start_anew(stopping);
+            }
             Ok(MainEvent::Failed(error)) => {
                 tracing::error!(target: PROGRAM, "{}", chain(&error));
                 node.close_store();
@@ -100,9 +107,25 @@ fn serve(node: Node, events: &std::sync::mpsc::Receiver<MainEvent>) -> u8 {
     tracing::info!(target: PROGRAM, "stopping");
     report_state(ServiceState::Stopping);
     match node.stop() {
-        Ok(()) => SUCCESS,
+        Ok(()) | Err(NodeError::Reshaped) => SUCCESS,
         Err(error) => print_error(&chain(&error), FAILED),
     }
+}
+
+/// Replaces the program of this process by itself, because all threads size their tables by the shape of the cluster. The process
+/// id stays, so a service manager sees no restart.
+fn start_anew(stopping: &AtomicBool) -> ! {
+    if stopping.load(Ordering::Acquire) {
+        exit_now(SUCCESS);
+    }
+    tracing::info!(target: PROGRAM, "starting anew with the new shape of the cluster");
+    // If a package has replaced the file meanwhile, only this link leads to the program that runs.
+    let program =
+        std::env::current_exe().ok().filter(|path| path.exists()).unwrap_or_else(|| "/proc/self/exe".into());
+    let mut arguments = std::env::args_os();
+    let error = Command::new(program).arg0(arguments.next().unwrap_or_default()).args(arguments).exec();
+    tracing::error!(target: PROGRAM, "cannot start anew after a reshape: {error}; start this node again");
+    exit_now(FAILED)
 }
 
 /// Logs `ready` with the bound addresses. Kinds without listeners are left out.

@@ -1,10 +1,10 @@
 //! Course of a simulation in which no node, link or disk fails. Devices publish and leave, and in one scenario subscribers too.
 
-use super::Sim;
 use super::one_node::disconnect_client;
 use super::scenario::{PUBLISHERS_COUNT, Scenario};
 use super::several_nodes::step;
 use super::world::World;
+use super::{Sim, reshapes};
 
 /// Longest step, in microseconds.
 const STEP_MICROS_MAX: u64 = 200;
@@ -36,6 +36,9 @@ pub(super) fn run(world: &mut World, sim: &Sim) {
         if sim.scenario == Scenario::OrderReconnects && world.seed.below(leave_every) == 0 {
             let subscriber = world.seed.below((world.clients.len() - PUBLISHERS_COUNT) as u64) as usize;
             disconnect_client(world, PUBLISHERS_COUNT + subscriber);
+        }
+        if sim.scenario == Scenario::OrderReconnects {
+            reshapes::inject(world, sim.steps.into());
         }
         if let Some(network) = &world.network
             && world.seed.below(SLOW_LINK_EVERY) == 0

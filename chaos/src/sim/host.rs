@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use holdfast_node::cluster::shape::ClusterShape;
 use holdfast_node::config::Fault;
 use holdfast_node::log::{Offset, ReadError};
 use holdfast_node::shared_state::SharedState;
@@ -57,8 +58,8 @@ impl Host {
         let clock = Arc::new(SimClock::new(Arc::clone(time)));
         let ignores_syncs = Fault::NeverSync.is_in(config.fault);
         let disk = Arc::new(SimDisk::new(network.is_none().then(|| Arc::clone(time)), ignores_syncs));
-        let read_up_to = vec![0; usize::from(config.identity.partitions)];
-        let environment = NodeEnvironment { time: Arc::clone(time), clock, disk, network };
+        let environment =
+            NodeEnvironment { time: Arc::clone(time), clock, disk, network, shape: Arc::default() };
         let presence = if config.joins { Presence::Joining } else { Presence::Member };
         Host {
             environment,
@@ -68,7 +69,7 @@ impl Host {
             start_at: 0,
             full: false,
             frozen_until: 0,
-            read_up_to,
+            read_up_to: Vec::new(),
             is_stopping: false,
             processes: Vec::new(),
         }
@@ -82,7 +83,7 @@ impl Host {
         }
         let node = self.node.insert(Node::open(&self.config, &self.environment, seed)?);
         self.processes.extend(self.config.keeps_counts.then(|| Arc::clone(&node.shared)));
-        self.read_up_to.fill(0);
+        self.read_up_to = vec![0; node.route.partitions().into()];
         Ok(())
     }
 
@@ -103,6 +104,11 @@ impl Host {
         if let Some((network, node)) = &self.environment.network {
             network.ended(*node, self.environment.time.micros(), graceful);
         }
+    }
+
+    /// The shape with which the next process starts.
+    pub(super) fn shape(&self) -> ClusterShape {
+        self.environment.identity(&self.config).shape()
     }
 
     pub(super) fn lease_micros(&self) -> u64 {

@@ -26,6 +26,7 @@ mod one_node;
 mod several_nodes;
 mod operator;
 mod targeted_faults;
+mod reshapes;
 mod faults;
 mod rot;
 mod world;

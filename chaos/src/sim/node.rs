@@ -3,14 +3,16 @@
 //! The work is divided as in a real node: a worker ends its turn with batches that are sent one by one, and others may
 //! run between them.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use holdfast_node::channel::{Event, Mailbox, ReadRequest, Request};
 use holdfast_node::clock::Clock;
+use holdfast_node::cluster::Identity;
 use holdfast_node::cluster::link::{Net, SingleNodeNet};
-use holdfast_node::hub::{self, Hub, HubConfig};
+use holdfast_node::cluster::shape::ClusterShape;
+use holdfast_node::hub::{self, Hub, HubConfig, HubError, OpenError};
 use holdfast_node::kafka::{Service, ServiceConfig};
 use holdfast_node::log::{Reader, Store};
 use holdfast_node::log_reader::LogReader;
@@ -53,9 +55,36 @@ pub(super) struct NodeEnvironment {
     pub(super) disk: Arc<SimDisk>,
     /// The network and the index of the node; `None` on a single node.
     pub(super) network: Option<(Arc<SimNetwork>, usize)>,
+    /// The shape in the identity file. `None`: that of the settings.
+    pub(super) shape: Arc<Mutex<Option<ClusterShape>>>,
 }
 
+/// The error with which a process ends to start anew with another shape.
+pub(super) const RESHAPED: &str = "reshaped";
+
 impl NodeEnvironment {
+    /// The identity of the node, with the last shape that it has learnt.
+    pub(super) fn identity(&self, config: &NodeConfig) -> Identity {
+        let mut identity = config.identity.clone();
+        self.shape
+            .lock()
+            .expect("no panic under the lock")
+            .iter()
+            .for_each(|shape| identity.set_shape(shape));
+        identity
+    }
+
+    pub(super) fn set_shape(&self, shape: ClusterShape) {
+        *self.shape.lock().expect("no panic under the lock") = Some(shape);
+    }
+
+    /// Does what the process does when its hub ends, and describes the error.
+    fn hub_failed(&self, error: HubError) -> String {
+        let HubError::Reshaped(shape) = error else { return holdfast_node::bootstrap::chain(&error) };
+        self.set_shape(*shape);
+        RESHAPED.to_owned()
+    }
+
     fn net(&self) -> Box<dyn Net + Send> {
         match self.network.clone() {
             None => Box::new(SingleNodeNet),
@@ -138,7 +167,7 @@ impl Node {
         let inboxes: Vec<Arc<Mailbox<Event>>> =
             (0..config.workers).map(|_| Arc::new(Mailbox::blocking())).collect();
         let mut opened = hub::open(HubConfig {
-            identity: config.identity.clone(),
+            identity: environment.identity(config),
             store: Arc::clone(&environment.disk) as Arc<dyn Store>,
             log: config.log.clone(),
             seed,
@@ -164,7 +193,10 @@ impl Node {
             access: Arc::default(),
             sys_interval: SYS_INTERVAL,
         })
-        .map_err(|error| holdfast_node::bootstrap::chain(&error))?;
+        .map_err(|error| match error {
+            OpenError::Hub(error) => environment.hub_failed(error),
+            other => holdfast_node::bootstrap::chain(&other),
+        })?;
         let (route, reader, open) = (opened.route, opened.reader.clone(), opened.hub.serving());
         let reads = Arc::new(Mailbox::blocking());
         let stop = Arc::new(AtomicBool::new(false));
@@ -277,7 +309,7 @@ impl Node {
         self.writer.hub_turned(now, self.hub.serving().then(|| self.hub.renewal_due_at()));
         self.busy_until = now + self.environment.disk.take_sync_wait();
         self.open |= self.hub.serving();
-        turned.map(|()| true).map_err(|error| holdfast_node::bootstrap::chain(&error))
+        turned.map(|()| true).map_err(|error| self.environment.hub_failed(error))
     }
 
     /// Whether the log reader has requests.

@@ -16,7 +16,7 @@ use crate::seed::Seed;
 const TAIL_CACHE_AGE: Duration = Duration::from_secs(5);
 
 /// Sets of routing rules. With some of them, filters of the scenario that have wildcards cover one partition.
-const ROUTING_RULES: [&[&str]; 6] =
+pub(super) const ROUTING_RULES: [&[&str]; 6] =
     [&[], &[], &[], &["+"], &["kept", "plain/+", "will"], &["kept/+", "plain"]];
 
 /// Replicas of each group.
@@ -110,6 +110,7 @@ impl NodeConfig {
             routing_rules: rules.iter().map(ToString::to_string).collect(),
             former_cluster_ids: Vec::new(),
             lost_nodes: Vec::new(),
+            sealed: Vec::new(),
         };
         let log = holdfast_node::log::Config {
             tail_cache_bytes: [0, 4_096, 1 << 20][seed.below(3) as usize],

@@ -5,14 +5,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use holdfast_node::admin::{NodeAction, NodeRefusal, Query};
-use holdfast_node::cluster::founding::{JoinAnswer, JoinOutcome, JoinRequest};
+use holdfast_node::cluster::founding::{JoinAnswer, JoinGrant, JoinOutcome, JoinRequest};
 use holdfast_node::cluster::link::{Frame, Reply};
+use holdfast_node::cluster::shape::ClusterShape;
 use holdfast_node::routing::{META, Routing};
 use tokio::sync::oneshot;
 
 use super::Sim;
 use super::host::{Host, Presence};
 use super::node_config::REPLICAS;
+use super::reshapes::newest_shape;
 use super::rot::Rot;
 use super::world::World;
 use crate::rows;
@@ -133,10 +135,15 @@ impl Operator {
                 Some(identity.node_id),
                 "joining:7883".to_owned(),
             );
+            let file = Arc::clone(&world.hosts[host].environment.shape);
             let reply = Reply::new(move |frame| {
                 let Frame::App(answer) = frame else { return };
-                let outcome = JoinAnswer::outcome_of(&answer);
-                is_granted.fetch_or(matches!(outcome, Some(JoinOutcome::Joined(_))), Ordering::Relaxed);
+                let Some(JoinOutcome::Joined(grant)) = JoinAnswer::outcome_of(&answer) else { return };
+                if !is_granted.swap(true, Ordering::Relaxed) {
+                    let JoinGrant { partitions, session_groups, routing_rules, sealed, .. } = grant;
+                    let shape = ClusterShape { partitions, session_groups, routing_rules, sealed };
+                    file.lock().expect("no panic under the lock").get_or_insert(shape);
+                }
             });
             if let (Some(network), Some(asked)) = (&world.network, self.serving_host(world)) {
                 network.ask(asked, world.now(), request.encode(), reply);
@@ -171,10 +178,13 @@ impl Operator {
     }
 }
 
-/// The nodes whose disks have data of each session group and partition. `counts` selects the disks.
-fn holders(world: &World, counts: impl Fn(&Host) -> bool) -> impl Iterator<Item = (u32, Vec<usize>)> {
-    let identity = &world.hosts[0].config.identity;
-    let groups = Routing::new(identity.partitions, identity.session_groups).all_groups();
+/// The nodes whose disks have data of each session group and partition of a shape. `counts` selects the disks.
+fn holders(
+    world: &World,
+    shape: ClusterShape,
+    counts: impl Fn(&Host) -> bool,
+) -> impl Iterator<Item = (u32, Vec<usize>)> {
+    let groups = Routing::of_shape(&shape).expect("its rules are valid").all_groups();
     groups.filter(|group| *group != META).map(move |group| {
         // A replica has the commit index 0 until it has installed its first snapshot.
         let has_data =
@@ -187,7 +197,9 @@ fn holders(world: &World, counts: impl Fn(&Host) -> bool) -> impl Iterator<Item 
 /// Describes a group that is on fewer disks than it has replicas: one was deleted before its successor had the data.
 pub(super) fn find_missing_replica(world: &World) -> Option<String> {
     let wanted = REPLICAS.min(world.hosts.len());
-    let (group, nodes) = holders(world, |_| true).find(|(_, nodes)| nodes.len() < wanted)?;
+    // The founders of a later group may be down.
+    let first_shape = world.hosts[0].config.identity.shape();
+    let (group, nodes) = holders(world, first_shape, |_| true).find(|(_, nodes)| nodes.len() < wanted)?;
     Some(format!("group {group} is only on the nodes {nodes:?}"))
 }
 
@@ -198,6 +210,7 @@ pub(super) fn find_misplaced(world: &World) -> Option<String> {
         return Some(format!("node {} does not serve", host + 1));
     }
     let wanted = REPLICAS.min(world.hosts.len());
-    let (group, nodes) = holders(world, is_left).find(|(_, nodes)| nodes.len() != wanted)?;
+    let (group, nodes) =
+        holders(world, newest_shape(&world.hosts), is_left).find(|(_, nodes)| nodes.len() != wanted)?;
     Some(format!("group {group} is on the nodes {nodes:?}"))
 }

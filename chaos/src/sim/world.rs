@@ -11,12 +11,13 @@ use super::features::Features;
 use super::host::{Host, Presence};
 use super::isolation::Isolations;
 use super::net::{NetworkSettings, SimNetwork};
-use super::node::Node;
+use super::node::{Node, RESHAPED};
 use super::node_config::NodeConfig;
 use super::order_observer::OrderObserver;
 use super::owner::{Owner, Owners};
 use super::raft::{self, KnownCommits};
 use super::recorder::{ConnectionRef, Recorder};
+use super::reshapes::Reshapes;
 use super::scenario::Scenario;
 use super::socket::Socket;
 use super::worker_thread::Sockets;
@@ -78,6 +79,7 @@ pub(super) struct World {
     pub(super) owners: Owners,
     pub(super) conditions: Conditions,
     pub(super) isolations: Isolations,
+    pub(super) reshapes: Reshapes,
     known: KnownCommits,
     pub(super) order: OrderObserver,
     /// Failures that are no violations of a promise.
@@ -149,6 +151,7 @@ impl World {
             failures: Vec::new(),
             conditions: Conditions { scenario: sim.scenario, may_be_full, skewed },
             isolations: Isolations::default(),
+            reshapes: Reshapes::draw(sim),
             known: KnownCommits::default(),
             order: OrderObserver::default(),
             seed,
@@ -181,9 +184,11 @@ impl World {
         }
     }
 
-    /// A node has ended by itself, which is a failure unless its disk has failed.
+    /// A node has ended by itself, which is a failure unless its disk has failed or it has a new shape.
     pub(super) fn node_ended(&mut self, host: usize, error: &str) {
-        if !self.hosts[host].environment.disk.may_fail() {
+        if error == RESHAPED {
+            self.counts.add("starts with a new shape");
+        } else if !self.hosts[host].environment.disk.may_fail() {
             self.failures.push(format!("node {} ended by itself: {error}", host + 1));
         }
         self.crash(host);

@@ -13,6 +13,7 @@ use prost::Message as _;
 use super::FoundingRecord;
 use super::record::write_join_identity;
 use crate::link::{Frame, Incoming, Link};
+use crate::shape::SealedPartitions;
 use crate::{ClusterRecord, FORMAT, Identity, IdentityError, Member};
 
 /// Version of the join messages.
@@ -90,6 +91,10 @@ pub struct JoinGrant {
     /// UUIDs of the cluster before each recovery, oldest first.
     #[prost(string, repeated, tag = "8")]
     pub former_cluster_ids: Vec<String>,
+    /// The partitions that reshapes have sealed. `partitions` counts them too.
+    #[prost(message, repeated, tag = "9")]
+    #[doc(hidden)]
+    pub sealed: Vec<SealedPartitions>,
 }
 
 /// Reasons why joining failed.
@@ -329,6 +334,7 @@ impl JoinClient {
             routing_rules: grant.routing_rules,
             former_cluster_ids: grant.former_cluster_ids,
             lost_nodes: Vec::new(),
+            sealed: grant.sealed,
         };
         if !grant.members.iter().any(|member| member.node == grant.node) {
             return Err(invalid("member list"));

@@ -77,6 +77,7 @@ impl Proposal {
             routing_rules: self.routing_rules.clone(),
             former_cluster_ids: Vec::new(),
             lost_nodes: Vec::new(),
+            sealed: Vec::new(),
         };
         let (replicas, members) = (narrow(self.replicas), self.members.clone());
         Some(ClusterRecord { identity, replicas, members, joined: false })

@@ -1,6 +1,7 @@
 //! The engine: all groups of a node, with one synced write for all of them at a time.
 
 mod turn;
+mod founding;
 mod maintenance;
 mod node_heartbeats;
 mod transfers;

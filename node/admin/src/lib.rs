@@ -55,6 +55,7 @@ const STOP_MAX: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct HttpServer {
     address: SocketAddr,
+    balancers: Arc<monitor::balancers::Balancers>,
     stop: oneshot::Sender<()>,
     thread: JoinHandle<io::Result<()>>,
 }
@@ -68,6 +69,7 @@ pub fn open(listener: TcpListener, api: ApiState) -> io::Result<HttpServer> {
     let address = listener.local_addr()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (stop, stopped) = oneshot::channel();
+    let balancers = Arc::clone(&api.monitor.balancers);
     let serve = move || {
         let result = runtime.block_on(serve(listener, api, stopped));
         // A call to another server, or a disk that hangs, must not delay the stop.
@@ -75,13 +77,19 @@ pub fn open(listener: TcpListener, api: ApiState) -> io::Result<HttpServer> {
         result
     };
     let thread = std::thread::Builder::new().name("admin".into()).spawn(serve)?;
-    Ok(HttpServer { address, stop, thread })
+    Ok(HttpServer { address, balancers, stop, thread })
 }
 
 impl HttpServer {
     /// Local address of the listener.
     pub fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// Whether a load balancer that checks `/readyz` may still send clients.
+    #[doc(hidden)]
+    pub fn has_balancers(&self) -> bool {
+        self.balancers.sending(std::time::Instant::now()) > 0
     }
 
     /// Accepts no more requests, waits at most a second for the current ones, and ends the thread.

@@ -84,6 +84,9 @@ async fn answer(api: &ApiState, question: NodeQuestion) -> Result<Bytes, Problem
         NodeQuestion::UnusableProviders(planned) => {
             json(&unusable_providers::of_this_node(api, planned.as_deref()).await?)
         }
+        NodeQuestion::MoveClients(wanted) => {
+            json(&crate::cluster::client_moves::move_here(api, wanted).await?)
+        }
         NodeQuestion::IntegrationFiles => json(&local_files(api)),
         NodeQuestion::Subscribers(topics) => {
             json(&api.ask(|reply| Query::Subscribers { topics, reply }).await?)

@@ -17,6 +17,7 @@ use holdfast_node_tail::origin::{LogPosition, LogRecord, Origin};
 use holdfast_node_tail::{TailRead, Tails};
 
 use crate::WAIT_MAX;
+use crate::generations::first_waiting_partition;
 use crate::live::{LiveOrder, Source};
 use crate::loaded::{Condition, Loaded, index_of};
 use crate::pages::Pages;
@@ -51,6 +52,8 @@ pub struct Backlog {
     qos0: VecDeque<(Ticket, u64)>,
     /// Whether QoS 0 does not wait, because the reader is too far behind.
     is_overtaken: bool,
+    /// The first partition that waits for sealed ones, during a read.
+    first_waiting: Option<u16>,
 }
 
 impl Backlog {
@@ -157,7 +160,8 @@ impl Backlog {
             stamp,
             terms: Arc::default(),
         };
-        let was_held = tails.first().is_some_and(|tail| reader.held_from(tail.partition) < u64::MAX);
+        let was_held = first_waiting(reader).is_some()
+            || tails.first().is_some_and(|tail| reader.held_from(tail.partition) < u64::MAX);
         let run = self.loaded.new_run(source, Condition::Tails { tails, was_held });
         let now = reader.worker().0.now.monotonic;
         self.qos0.push_back((self.loaded.reorder.tickets().end, now));
@@ -222,15 +226,17 @@ impl Backlog {
     pub fn read(&mut self, reader: &mut impl BacklogReader, merge: Merge) -> Stop {
         let scan = &mut Scan::new(reader);
         let takes_turns = Fault::LagsTakeTurns.is_in(reader.worker().0.settings.fault);
+        self.first_waiting = first_waiting(reader);
         let lags = reader.state().0;
         lags.sort_by_key(|lag| lag.partition);
         for lag in lags {
             lag.is_overdue = lag.is_overdue && lag.reading || takes_turns;
-            lag.head = if lag.head >= Head::Held { Head::Unknown } else { lag.head };
+            lag.head =
+                if lag.head >= Head::Held || self.waits(lag.partition) { Head::Unknown } else { lag.head };
         }
         let mut pass_at = 0;
         loop {
-            if !self.find_heads(reader, scan) {
+            if !self.find_heads(reader, scan) || self.has_drained_generation(reader) {
                 return Stop::Yield;
             }
             let oldest = self
@@ -244,7 +250,13 @@ impl Backlog {
                 }
                 pass_at = loaded + (4 * self.loaded.reorder.publishers()).max(PASS_RECORDS) as u64;
             }
-            let Some(at) = oldest else { return self.finish(reader, merge) };
+            let Some(at) = oldest else {
+                return if self.has_drained_generation(reader) {
+                    Stop::Yield
+                } else {
+                    self.finish(reader, merge)
+                };
+            };
             if self.loaded.bytes() > BLOCKED_BYTES_MAX && self.loaded.awaits_paths() {
                 return Stop::Blocked;
             }
@@ -259,6 +271,18 @@ impl Backlog {
             // Records that are not loaded also bring the next pass nearer.
             pass_at = pass_at.saturating_sub(1);
         }
+    }
+
+    /// Whether a partition waits for sealed ones.
+    #[inline]
+    fn waits(&self, partition: u16) -> bool {
+        self.first_waiting.is_some_and(|first| partition >= first)
+    }
+
+    /// Whether partitions that have waited in this read may go on.
+    #[inline]
+    fn has_drained_generation(&self, reader: &mut impl BacklogReader) -> bool {
+        self.first_waiting.is_some() && self.first_waiting != first_waiting(reader)
     }
 
     /// The index of the lag whose entry is next. `None`: there is none, or a read has to show which it is.
@@ -293,7 +317,7 @@ impl Backlog {
             let (paged, lag) = (self.pages.entry(lag.partition, &mut lag.next), *lag);
             let head = if lag.reading {
                 return None;
-            } else if lag.next >= reader.held_from(lag.partition) {
+            } else if self.waits(lag.partition) || lag.next >= reader.held_from(lag.partition) {
                 Head::Held
             } else {
                 match paged.as_ref().map_or_else(|| reader.tail(&lag), TailRead::Entry) {
@@ -447,4 +471,10 @@ impl Backlog {
             Stop::Blocked
         }
     }
+}
+
+fn first_waiting(reader: &mut impl BacklogReader) -> Option<u16> {
+    let env = reader.worker().0;
+    let (route, fault) = (env.context.route, env.settings.fault);
+    Some(first_waiting_partition(route, fault, reader.state().0)).filter(|first| *first < u16::MAX)
 }

@@ -4,6 +4,7 @@
 //! partitions in a [`Backlog`]. Both sort with the crate `order`, and learn from it what has arrived.
 
 mod backlog;
+mod generations;
 mod scan;
 mod reader;
 mod loaded;
@@ -16,6 +17,7 @@ pub mod receiver;
 mod tests;
 
 pub use backlog::Backlog;
+pub use generations::first_waiting_partition;
 pub use holdfast_node_order::Unread;
 pub use live::{Arrival, LiveOrder, LiveRecord, Source};
 pub use read_ahead::ReadAhead;

@@ -118,10 +118,12 @@ pub fn receiver_of_record(
     let is_own_message = session.publisher == record.publisher;
     let gets_record = |subscription: &&Subscription| {
         let has_started = position.is_none_or(|position| {
-            subscription
-                .starts
-                .as_ref()
-                .is_some_and(|starts| position.offset >= starts.get(position.partition.into()).unwrap_or(0))
+            // It has no start in a sealed partition that it has drained, or that is older than it.
+            subscription.starts.as_ref().is_some_and(|starts| {
+                starts
+                    .get(position.partition.into())
+                    .map_or(starts.is_empty(), |start| position.offset >= start)
+            })
         });
         // [MQTT-3.8.3-3]
         let is_excluded = is_own_message && subscription.options.no_local;

@@ -109,11 +109,23 @@ pub enum Fault {
     DiscardDenied,
     /// A connected member that gets the permission back does not return to its shared subscription.
     MemberStaysOut,
+    /// A reader gets the messages of new partitions while it lags in sealed ones.
+    OpenBeforeSealed,
+    /// The window of a session leaves out the sealed partitions.
+    WindowDropsSealed,
+    /// A reshape gives subscriptions no start in the new partitions.
+    StartNotAdded,
+    /// A reshape forgets which incoming QoS 2 messages are stored.
+    IntentNotMarked,
+    /// A session that has moved to a new group also stays in its former one, with its will.
+    SessionKeptTwice,
+    /// A reshape leaves the retained messages behind.
+    RetainedNotMoved,
 }
 
 impl Fault {
     /// All faults with their names.
-    pub const ALL: [(&str, Fault); 52] = [
+    pub const ALL: [(&str, Fault); 58] = [
         ("ack-before-sync", Fault::AckBeforeSync),
         ("never-sync", Fault::NeverSync),
         ("forget-cursor", Fault::ForgetCursor),
@@ -166,6 +178,12 @@ impl Fault {
         ("cleaning-ignores-flights", Fault::CleaningIgnoresFlights),
         ("discard-denied", Fault::DiscardDenied),
         ("member-stays-out", Fault::MemberStaysOut),
+        ("open-before-sealed", Fault::OpenBeforeSealed),
+        ("window-drops-sealed", Fault::WindowDropsSealed),
+        ("start-not-added", Fault::StartNotAdded),
+        ("intent-not-marked", Fault::IntentNotMarked),
+        ("session-kept-twice", Fault::SessionKeptTwice),
+        ("retained-not-moved", Fault::RetainedNotMoved),
     ];
 
     /// The fault with this name.

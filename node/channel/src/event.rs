@@ -260,6 +260,9 @@ pub enum Event {
     CountSubscribers(CountSubscribers),
     /// Counts the connections that a change of access would close.
     CountClosed(Arc<crate::CountClosed>),
+    /// Sends clients to other nodes.
+    #[doc(hidden)]
+    MoveClients(Arc<crate::client_moves::MoveClients>),
     /// Answer to a request for the retained messages of an owner.
     OwnedRetained {
         /// The connection that has asked.

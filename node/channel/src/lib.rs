@@ -11,6 +11,7 @@ mod share;
 pub mod share_runs;
 mod assign;
 mod gather;
+pub mod client_moves;
 mod tally;
 mod secret_check;
 mod service_call;

@@ -174,6 +174,9 @@ pub struct SharedState {
     /// Group time at which the cluster has continued after a restore or a recovery, ms; 0: this process has seen none.
     #[doc(hidden)]
     pub recovered_at: AtomicU64,
+    /// Monotonic time until which new clients are refused, because a drain moves the others, ms.
+    #[doc(hidden)]
+    pub refuses_clients_until: AtomicU64,
     /// Whether a Kafka consumer waits for records. The hub clears it when it says that there are some.
     #[doc(hidden)]
     pub kafka_waits: AtomicBool,
@@ -266,6 +269,7 @@ impl SharedState {
             allows_level_16: AtomicBool::new(false),
             expects_dead_letters: AtomicBool::new(false),
             recovered_at: AtomicU64::new(0),
+            refuses_clients_until: AtomicU64::new(0),
             kafka_waits: AtomicBool::new(false),
             queued_qos0: ByteCount::default(),
             large_outputs: ByteCount::default(),

@@ -173,7 +173,15 @@ impl ApiClient {
         if preview["many"] != true {
             return Ok(());
         }
-        eprint!("This closes {} connections. Go on? [y/N] ", preview["connections"]);
+        self.ask_person(&format!("This closes {} connections. Go on?", preview["connections"]))
+    }
+
+    /// Asks the person at the terminal, if there is one.
+    pub(crate) fn ask_person(&self, question: &str) -> Result<(), CallError> {
+        if !self.asks {
+            return Ok(());
+        }
+        eprint!("{question} [y/N] ");
         let answer = std::io::stdin().lines().next().and_then(Result::ok).unwrap_or_default();
         matches!(&*answer.trim().to_lowercase(), "y" | "yes").then_some(()).ok_or(CallError::Declined)
     }

@@ -11,7 +11,10 @@ const GROUPS: [(&str, &str); 8] = [
     ("Kafka consumers", "view group"),
     ("Client access", "user role block provider cert-rule limits access passwd cert"),
     ("Administrators", "admin token audit"),
-    ("Nodes and data", "hand-over drain maintenance replace remove moves backup recover convert import"),
+    (
+        "Nodes and data",
+        "hand-over drain maintenance replace remove moves reshape rebalance backup recover convert import",
+    ),
     ("Other", "context completions man version"),
 ];
 
@@ -27,6 +30,8 @@ const EXAMPLES: &[&str] = &[
     "replace 3",
     "maintenance 3 --for 2h",
     "moves pause",
+    "reshape --nodes-expected 25 --dry-run",
+    "rebalance --rate 200",
     "remove 3",
     "backup --out backup",
     "recover --data-dir data",

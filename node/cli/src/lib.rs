@@ -162,6 +162,10 @@ pub enum Command {
         /// Make the node a full member again
         #[arg(long)]
         undo: bool,
+        /// First disconnect the clients at this rate per second; the node refuses new ones meanwhile
+        #[arg(long, value_name = "N", conflicts_with = "undo")]
+        #[arg(value_parser = clap::value_parser!(u64).range(1..=commands::rebalance::RATE_MAX))]
+        rate: Option<u64>,
         /// Maximum time to wait for completion
         #[arg(long, value_name = "TIME", value_parser = times::seconds, default_value = "5m")]
         wait: u64,

@@ -1,4 +1,4 @@
-//! Commands that decide when replicas move.
+//! Commands that decide where replicas and clients are, and when they move.
 
 use std::time::Duration;
 
@@ -6,6 +6,8 @@ use clap::{Subcommand, ValueEnum};
 use holdfast_node_base::units::duration;
 
 use crate::client::ApiArgs;
+use crate::commands::rebalance::RATE_MAX;
+use crate::commands::reshape::ReshapeArgs;
 
 /// A command about the placement of replicas.
 #[derive(Debug, Subcommand)]
@@ -38,6 +40,24 @@ pub enum PlacementCommand {
     Moves {
         /// The action
         action: MovesAction,
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Gives a running cluster more partitions or session groups, or other routing rules; all clients are disconnected once
+    Reshape {
+        /// The new shape
+        #[command(flatten)]
+        args: ReshapeArgs,
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Disconnects clients of the fuller nodes until all nodes have about the same number; Ctrl-C stops it
+    Rebalance {
+        /// Clients to disconnect per second
+        #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=RATE_MAX))]
+        rate: u64,
         /// The node whose API is used
         #[command(flatten)]
         api: ApiArgs,

@@ -56,7 +56,7 @@ pub struct StartArgs {
     /// Number of nodes that the cluster will grow to; used only at bootstrap [default: the number of seeds]
     #[arg(long, value_name = "N")]
     pub nodes_expected: Option<String>,
-    /// Partitions of the message log, fixed at bootstrap; the default is higher above 8 nodes [default: 16]
+    /// Partitions of the message log at bootstrap; the default is higher above 8 nodes [default: 16]
     #[arg(long, value_name = "N")]
     pub partitions: Option<String>,
     /// Replicas of all data, at most one per node, fixed at bootstrap [default: 3]

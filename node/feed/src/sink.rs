@@ -53,6 +53,11 @@ impl FeedSink {
         }
     }
 
+    /// A closed feed whose partition has no further message below `next`.
+    pub fn at(partition: Partition, next: u64) -> Self {
+        Self { next, complete_from: next, ..Self::new(partition) }
+    }
+
     /// Next offset for the workers.
     pub fn next(&self) -> u64 {
         self.next

@@ -1,17 +1,21 @@
 //! Stores the messages that belong to no connection, if disks and memory have room for their writer.
 
-use holdfast_node_base::message::Record;
+use std::collections::BTreeMap;
+
+use holdfast_node_base::message::{Generation, PackedRecords, Record, Token};
+use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_channel::query::append::{Append, Writer};
 use holdfast_node_channel::query::publish_outcome::{PublishOutcome, PublishReply};
 use holdfast_node_ingress::{Admitted, AdmittedEntry};
 
 use crate::Hub;
+use crate::proposals::publishes::find_stored_tokens;
 use crate::queries::list::find_missing;
 
 impl Hub {
     /// The receiver of the reply may have given up.
     pub(crate) fn append(&mut self, Append { entry, writer, reply }: Append) {
-        if self.serving.is_none() {
+        if self.serving.is_none() || self.is_paused() {
             let _ = reply.send(PublishOutcome::NotServing);
             return;
         }
@@ -35,12 +39,37 @@ impl Hub {
         }
         let must_exist =
             memory.is_index_full().then(|| retained.map(|record| record.topic.to_owned()).collect());
-        find_missing(self, must_exist.unwrap_or_default(), move |hub, missing| match &mut hub.serving {
-            Some(serving) if missing.is_empty() => {
-                serving.proposals.push_own_records(partition, records, reply)
+        find_missing(self, must_exist.unwrap_or_default(), move |hub, missing| {
+            if missing.is_empty() {
+                hub.propose_unless_sealed_has(partition, records, reply);
+            } else {
+                let _ = reply.send(PublishOutcome::Full);
             }
-            Some(_) => drop(reply.send(PublishOutcome::Full)),
-            None => drop(reply.send(PublishOutcome::NotServing)),
+        });
+    }
+
+    /// Leaves out the outputs of a republish integration that it has stored before a reshape. The new partition lacks their tokens.
+    fn propose_unless_sealed_has(
+        &mut self,
+        partition: Partition,
+        records: PackedRecords,
+        reply: PublishReply,
+    ) {
+        let tokens = former_tokens(self.groups.route, &records);
+        find_stored_tokens(self, tokens, move |hub, stored| {
+            let (Some(serving), Some(stored)) = (&mut hub.serving, stored) else {
+                let _ = reply.send(PublishOutcome::NotServing);
+                return;
+            };
+            let is_new =
+                |record: &Record<'_>| record.token.is_none_or(|token| !stored.contains(&token.identity()));
+            let records =
+                if stored.is_empty() { records } else { records.records().filter(is_new).collect() };
+            if records.count() == 0 {
+                let _ = reply.send(PublishOutcome::Stored);
+                return;
+            }
+            serving.proposals.push_own_records(partition, records, reply);
         });
     }
 
@@ -49,4 +78,19 @@ impl Hub {
         let entry = AdmittedEntry::new(self.groups.route, Admitted::of_broker(record));
         self.append(Append { entry, writer, reply });
     }
+}
+
+/// The tokens of outputs whose source message is in a sealed partition, by each partition that has had their topic since.
+fn former_tokens(route: Routing, records: &PackedRecords) -> BTreeMap<Partition, Vec<Token>> {
+    let mut tokens: BTreeMap<Partition, Vec<Token>> = BTreeMap::new();
+    if !route.has_sealed() {
+        return tokens;
+    }
+    for (topic, token) in records.records().filter_map(|record| Some((record.topic, record.token?))) {
+        let Some(source) = Generation::source_partition(token) else { continue };
+        for former in route.generations().skip(1).take_while(|former| source < former.partitions()) {
+            tokens.entry(former.partition(topic)).or_default().push(token);
+        }
+    }
+    tokens
 }

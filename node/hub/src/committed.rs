@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use holdfast_cluster::placement::MemberState;
 use holdfast_log::{Body, BootEpoch, CommittedEntry, Effects, GroupId, NodeId, Role, Term};
 use holdfast_node_base::routing::{META, Partition};
+use holdfast_node_channel::query::NodeRefusal;
 use holdfast_node_channel::{Event, MembersRequest, ShareMessageKind};
 use holdfast_node_state::access::AccessOutcome;
 use holdfast_node_state::meta::MetaOutcome;
@@ -117,7 +118,7 @@ impl Hub {
         Ok(())
     }
 
-    fn start_outbox(&mut self, group: GroupId) {
+    pub(crate) fn start_outbox(&mut self, group: GroupId) {
         if let Some(serving) = &mut self.serving {
             serving.start_outbox(group, &self.groups);
         }
@@ -256,6 +257,17 @@ impl Hub {
                 tracing::warn!(node, boot, "the lease of a node has expired");
                 self.close_boots_in_led_groups();
             }
+            MetaOutcome::StageChanged => {
+                match self.groups.meta().reshapes().stage() {
+                    Some(stage) => tracing::info!(?stage, "the cluster is being reshaped"),
+                    None => tracing::info!("the reshape is complete"),
+                }
+                self.stop_serving("the cluster is being reshaped");
+                self.lease.cluster.load(self.groups.meta(), now);
+            }
+            MetaOutcome::StageKept => {
+                answer = Err(NodeRefusal::Refused("another reshape has begun meanwhile".to_owned()));
+            }
             MetaOutcome::Recovered => {
                 tracing::warn!("the cluster continues after a recovery: the lost nodes are removed");
                 // Its entry was proposed before group time had settled, so it has the last old stamp of the meta group.
@@ -309,8 +321,8 @@ impl Hub {
     }
 
     fn close_boots_in_group(&mut self, group: GroupId) {
-        let Some(serving) = self.serving.as_mut().filter(|_| group != META && self.groups.leads(group))
-        else {
+        let is_due = group != META && self.groups.leads(group) && !self.groups.is_sealed(group);
+        let Some(serving) = self.serving.as_mut().filter(|_| is_due) else {
             return;
         };
         for (node, boot) in self.lease.cluster.to_close(group, self.groups.meta()) {
@@ -386,7 +398,9 @@ impl Hub {
         if Partition::of_group(group).is_none() {
             serving.outbox.restart(group);
             serving.start_outbox(group, &self.groups);
-            self.start_dispatching(group, term);
+            if serving.stage.is_none() {
+                self.start_dispatching(group, term);
+            }
         }
     }
 

@@ -11,6 +11,7 @@ mod open;
 mod idle;
 mod turn;
 mod requests;
+mod reshape;
 mod append;
 mod committed;
 mod clock_jumps;
@@ -118,6 +119,7 @@ pub struct Hub {
     releases: delayed::Releases,
     integrations: Integrations,
     new_sessions: NewSessions,
+    reshape: reshape::Reshape,
     lockstep: Lockstep,
     agenda: Agenda,
     /// What the other threads of this node read without a message.
@@ -144,6 +146,11 @@ impl Hub {
     /// The current boot epoch.
     fn boot(&self) -> Option<u64> {
         self.serving.as_ref().map(|serving| serving.boot)
+    }
+
+    /// Whether the last boot epoch was granted during a reshape, so that it serves nobody.
+    fn is_paused(&self) -> bool {
+        self.serving.as_ref().is_some_and(|serving| serving.stage.is_some())
     }
 
     /// Whether the owner is a connection of this node and boot.
@@ -271,7 +278,9 @@ impl Hub {
             return;
         }
         if let Some(ended) = self.serving.take() {
-            tracing::warn!(boot = ended.boot, "this node stops serving: {reason}");
+            if ended.stage.is_none() {
+                tracing::warn!(boot = ended.boot, "this node stops serving: {reason}");
+            }
             for group in ended.dispatchers.groups() {
                 self.workers.send_to_all(|| Event::DispatcherTerm(group, 0));
             }

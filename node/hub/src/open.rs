@@ -13,7 +13,7 @@ use holdfast_node_access::FileAccess;
 use holdfast_node_base::clock::Clock;
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::routing::{META, Partition, Routing};
-use holdfast_node_base::topic::{RoutingRuleError, RoutingRules};
+use holdfast_node_base::topic::RoutingRuleError;
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::sys_topics::SysTopics;
 use holdfast_node_channel::{Event, LogAccess, Mailbox, Request};
@@ -188,8 +188,7 @@ impl OpenedHub {
 /// [`OpenError`] if the data directory is damaged or belongs to another cluster or version. The caller ends the
 /// process.
 pub fn open(config: HubConfig) -> Result<OpenedHub, OpenError> {
-    let rules = RoutingRules::new(config.identity.routing_rules.clone())?;
-    let route = Routing::new(config.identity.partitions, config.identity.session_groups).with_rules(rules);
+    let route = Routing::of_shape(&config.identity.shape())?;
     let node = NodeId::new(config.identity.node_id);
     let (single_node, worker_count) = (config.members.is_empty(), config.workers.len());
     let shared = shared_state(&config, route);
@@ -240,6 +239,7 @@ pub fn open(config: HubConfig) -> Result<OpenedHub, OpenError> {
         releases: Default::default(),
         integrations: Integrations::default(),
         new_sessions: NewSessions::default(),
+        reshape: Default::default(),
         lockstep: Lockstep::new(config.commit_interval),
         shared: Arc::clone(&shared),
     };
@@ -252,7 +252,7 @@ pub fn open(config: HubConfig) -> Result<OpenedHub, OpenError> {
     }
     Ok(OpenedHub {
         reader: hub.groups.reader.clone(),
-        boot: hub.boot().unwrap_or(0),
+        boot: hub.boot().filter(|_| hub.serving()).unwrap_or(0),
         clock_offset: hub.clock.offset(),
         shared,
         serving: hub.lease.flag(),
@@ -284,7 +284,9 @@ fn open_groups(config: &HubConfig, leaders: Leaders, route: Routing) -> Result<G
         engine.track_lineage()?;
     }
     // Any other replica is opened when its leader reports it. A single node has no such reports.
-    let is_needed = |group: &GroupId| *group == META || config.members.is_empty();
+    // The groups that a reshape has added are founded in the first turns.
+    let is_whole = config.members.is_empty() && machines.meta.reshapes().last.changes == 0;
+    let is_needed = |group: &GroupId| *group == META || is_whole;
     for group in route.all_groups().filter(|group| is_needed(group) && !existing.contains(group)) {
         engine.open(placement.blank_spec(group, is_partition(group)))?;
     }
@@ -300,7 +302,8 @@ fn open_groups(config: &HubConfig, leaders: Leaders, route: Routing) -> Result<G
 fn serve_as_single_node(hub: &mut Hub) -> Result<(), OpenError> {
     let mut none = Vec::new();
     for _ in 0..TURNS_MAX {
-        if hub.serving() {
+        // A reshape may take any number of turns, and needs the other threads.
+        if hub.serving() || hub.is_paused() {
             return Ok(());
         }
         hub.turn(&mut none)?;

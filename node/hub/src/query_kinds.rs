@@ -46,6 +46,8 @@ const KINDS: &[(u32, Handler)] = &[
     kind::<crate::sessions::session_questions::SessionDocuments>(),
     kind::<crate::integrations::MeasureLog>(),
     kind::<DelayKeys>(),
+    // Reshapes.
+    kind::<crate::reshape::ReadProgress>(),
     // Access control.
     kind::<crate::credentials::ReadCredential>(),
     kind::<crate::credentials::FollowCredentials>(),

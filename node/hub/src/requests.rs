@@ -1,5 +1,7 @@
 //! Input of the hub: requests of the workers, queries of the admin API, and frames of other nodes.
 
+use std::sync::atomic::Ordering;
+
 use holdfast_cluster::founding::{JoinAnswer, JoinOutcome, JoinRequest};
 use holdfast_cluster::link::{Frame, Incoming, Proposed};
 use holdfast_log::{GroupId, Message, NodeId};
@@ -15,6 +17,7 @@ use holdfast_node_channel::{
 use holdfast_node_state::meta::{MetaKind, PlacementOp};
 use holdfast_node_state::session::op::Kind;
 use holdfast_node_time::ClockReport;
+use holdfast_node_time::millis;
 use tokio::sync::oneshot;
 
 use crate::access::quotas::QuotaView;
@@ -185,6 +188,9 @@ impl Hub {
                 let op = PlacementOp { paused: Some(paused), ..PlacementOp::default() };
                 self.propose_for_operator(placement_operation(op, self.groups.meta()), reply);
             }
+            Query::Reshape { plan, reply } => {
+                self.propose_for_operator(crate::reshape::first_operation(plan, self.groups.meta()), reply);
+            }
             Query::HandOver { reply } => {
                 leadership::begin_hand_over(self);
                 let _ = reply.send(());
@@ -194,7 +200,9 @@ impl Hub {
                 if matches!(query, BackupQuery::StandStill { .. }) {
                     self.groups.engine.sync_log()?;
                 }
-                let reads = self.serving.as_mut().map(|serving| &mut serving.reads);
+                // During a reshape the groups do not fit together.
+                let serving = self.serving.as_mut().filter(|serving| serving.stage.is_none());
+                let reads = serving.map(|serving| &mut serving.reads);
                 self.maintenance.backups.answer(query, reads, self.clock.monotonic(), &mut self.groups);
             }
             Query::Clients { .. }
@@ -219,6 +227,13 @@ impl Hub {
                 self.access.count_closed(&changes, self.groups.meta(), &mut self.workers, reply)
             }
             Query::Subscribers { topics, reply } => self.workers.count_subscribers(topics, reply),
+            Query::MoveClients { selection, refuse_for, reply } => {
+                if !refuse_for.is_zero() {
+                    let until = millis(self.clock.monotonic() + refuse_for);
+                    self.shared.refuses_clients_until.store(until, Ordering::Relaxed);
+                }
+                self.workers.move_clients(selection, reply);
+            }
             Query::Watch(watch) if self.lease.serving() => self.workers.watch(watch),
             Query::Watch(_) => {}
             Query::ChangeAccess { op, confirm, reply } => {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use holdfast_log::{Body, BootEpoch, GroupId};
 use holdfast_node_base::routing::META;
 use holdfast_node_channel::ShareFlush;
+use holdfast_node_state::meta::reshape::ReshapeStage;
 use holdfast_node_state::session::op::Kind;
 
 use crate::credentials::CredentialView;
@@ -24,6 +25,8 @@ use holdfast_node_takeover::Takeovers;
 pub(crate) struct Serving {
     /// The boot epoch, from 1.
     pub(crate) boot: u64,
+    /// The stage of a reshape in which it was granted. Such a boot never serves clients.
+    pub(crate) stage: Option<ReshapeStage>,
     pub(crate) credentials: CredentialView,
     pub(crate) proposals: ProposalQueue,
     pub(crate) watermarks: WatermarkCommits,
@@ -38,12 +41,16 @@ pub(crate) struct Serving {
 }
 
 impl Serving {
-    /// Begins the boot epoch, and proposes to close the earlier ones in every group.
+    /// Begins the boot epoch, and proposes to close the earlier ones in every group that is not sealed.
     pub(crate) fn new(boot: u64, lease: Duration, groups: &Groups, known: &KnownWatermarks) -> Self {
         let (node, route) = (groups.node, groups.route);
         let mut proposals = ProposalQueue::new(node, boot, route);
+        let stage = groups.meta().reshapes().stage();
+        if stage.is_some_and(|stage| stage != ReshapeStage::Drain) {
+            proposals.restrict_to_reshape();
+        }
         let mut closing = Vec::new();
-        for group in route.all_groups().filter(|group| *group != META) {
+        for group in route.all_groups().filter(|group| *group != META && !groups.is_sealed(*group)) {
             known.copy_before_close(group, node, &mut proposals);
             let body = Body::CloseBoot { node, boot: BootEpoch::new(boot - 1) };
             proposals.push(group, body, OnCommit::Nothing);
@@ -51,6 +58,7 @@ impl Serving {
         }
         Self {
             boot,
+            stage,
             credentials: CredentialView::new(lease),
             proposals,
             watermarks: WatermarkCommits::default(),

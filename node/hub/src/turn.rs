@@ -31,7 +31,7 @@ use crate::shared::orphans;
 use crate::stop_phase::StopPhase;
 use crate::storage::maintenance::{MaintenanceAction, propose_expired};
 use crate::storage::retention;
-use crate::{Hub, TICK, clock_jumps, credentials, delayed, integrations, query_kinds};
+use crate::{Hub, TICK, clock_jumps, credentials, delayed, integrations, query_kinds, reshape};
 
 /// Rounds of proposing and applying in one turn. The progress of one group may lead to proposals for others.
 const ROUNDS_MAX: usize = 64;
@@ -118,6 +118,8 @@ impl Hub {
             leadership::forget_absent_leaders(self);
         }
         self.sys_topics.publish_if_due(self.clock.now(), &self.groups, &mut self.workers);
+        // Before the replicas follow the reports: a founder must not open its replica blank.
+        reshape::found_groups(self)?;
         replicas::advance(self)?;
         self.propose_feature_level();
         for (group, role) in self.groups.resolved_leaders() {
@@ -153,6 +155,7 @@ impl Hub {
     /// The control parts that act on what this turn has applied.
     fn follow_commits(&mut self, start: Duration) {
         watermarks::advance(self);
+        reshape::advance(self);
         // Before the confirmations, because a change of an integration is in force only when its run has followed it.
         integrations::advance(self);
         self.kafka.send_topology(start, &self.groups, &self.peers, &self.workers);
@@ -182,7 +185,7 @@ impl Hub {
         self.count_turn(start);
         self.set_timers();
         if self.agenda.is_control_due() {
-            self.nodes.check_local_node(self.groups.meta(), self.serving.is_some())?;
+            self.nodes.check_local_node(&self.groups, self.serving.is_some())?;
         }
         Ok(())
     }
@@ -339,7 +342,9 @@ impl Hub {
                 }
             }
         }
-        retention::advance(self, now.monotonic);
+        if !self.groups.is_reshaping() {
+            retention::advance(self, now.monotonic);
+        }
         self.maintenance.check_garbage(now.monotonic, &mut self.groups);
         self.maintenance.flush_if_due(&mut self.groups, &self.workers)
     }

@@ -9,6 +9,7 @@ use holdfast_log::Entry;
 use holdfast_node_base::message::{Path, PathPoint};
 use holdfast_node_base::routing::{Partition, dispatcher};
 use holdfast_node_channel::arrivals::{Arrivals, Piece};
+use holdfast_node_channel::client_moves::{ClientSelection, MoveClients};
 use holdfast_node_channel::history::Watch;
 use holdfast_node_channel::{
     CountSubscribers, Event, Mailbox, Refused, ReplyTo, Request, SelectedRecords, Tally,
@@ -229,6 +230,16 @@ impl WorkerQueues {
         let tally = Arc::new(Tally::new(self.len(), topics.len(), |sums| drop(reply.send(sums))));
         let question = CountSubscribers { topics: topics.into(), tally };
         self.send_to_all(|| Event::CountSubscribers(question.clone()));
+    }
+
+    /// Lets the workers disconnect clients, and answers with their number.
+    pub(crate) fn move_clients(&mut self, selection: ClientSelection, reply: oneshot::Sender<u64>) {
+        let question = Arc::new(MoveClients {
+            selection: ClientSelection { count: selection.count.div_ceil(self.len() as u64), ..selection },
+            left: selection.count.into(),
+            tally: Tally::new(self.len(), 1, |sums| reply.send(sums[0]).unwrap_or_default()),
+        });
+        self.send_to_all(|| Event::MoveClients(Arc::clone(&question)));
     }
 
     /// Settles the oldest `count` records that the worker has outstanding for the partition.

@@ -39,6 +39,9 @@ pub struct Assignment {
     /// Number of partitions of the log.
     #[doc(hidden)]
     pub partitions: u16,
+    /// That number before each reshape, oldest first.
+    #[doc(hidden)]
+    pub former_partitions: Vec<u16>,
     /// Version of its row or of its role, whichever has changed last.
     #[doc(hidden)]
     pub version: u64,

@@ -70,6 +70,16 @@ pub struct TargetContext {
     /// Number of partitions of the log.
     #[doc(hidden)]
     pub partitions: u16,
+    /// That number before each reshape, oldest first.
+    #[doc(hidden)]
+    pub former_partitions: Vec<u16>,
+}
+
+impl TargetContext {
+    /// The number of partitions at the time when this one was open.
+    pub(crate) fn partitions_with(&self, partition: u16) -> u16 {
+        self.former_partitions.iter().copied().find(|count| partition < *count).unwrap_or(self.partitions)
+    }
 }
 
 /// Says whether this runner may start a request now.

@@ -118,7 +118,7 @@ impl Context {
 
     /// The session group that keeps a consumer group.
     pub(crate) fn session_group(&self, id: &str) -> GroupId {
-        self.config.route.session_group(&format!("$kafka/{id}"))
+        self.config.route.consumer_group(id)
     }
 
     /// Waits for a condition on boot and topology.

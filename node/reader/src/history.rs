@@ -13,6 +13,7 @@ use futures_util::future::{LocalBoxFuture, try_join_all};
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
 use holdfast_node_base::clock::Clock;
 use holdfast_node_base::cluster_time::{date_of, group_time, stamp_of};
+use holdfast_node_base::logged_message::LoggedMessage;
 use holdfast_node_base::metrics::set_memory_bytes;
 use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::{Partition, Routing};
@@ -130,13 +131,28 @@ impl HistoryReader {
                 reply(self.partitions.ask(partition, &MessageAt(offset)).await);
             }
             HistoryRequest::Last { topic, until, reply } => {
-                reply(self.partitions.ask(self.route.partition(&topic), &LastMessage { topic, until }).await);
+                reply(self.last_message(LastMessage { topic, until }).await);
             }
             HistoryRequest::Offsets(after, reply) => reply(self.ask_all(&FirstAfter(after)).await),
             HistoryRequest::Count(ranges, reply) => reply(self.count(ranges).await),
             HistoryRequest::Density(step, reply) => reply(self.density(step).await),
             HistoryRequest::Counted(_) | HistoryRequest::Topics(..) | HistoryRequest::Arriving(..) => {}
         }
+    }
+
+    /// Looks in the partition that the topic has had in each generation, the newest first.
+    async fn last_message(
+        &self,
+        question: LastMessage,
+    ) -> Result<(Option<LoggedMessage>, bool), HistoryError> {
+        for route in self.route.generations() {
+            let (found, is_complete) =
+                self.partitions.ask(route.partition(&question.topic), &question).await?;
+            if found.is_some() || !is_complete {
+                return Ok((found, is_complete));
+            }
+        }
+        Ok((None, true))
     }
 
     async fn ask_all<Q: Question>(&self, question: &Q) -> Result<Vec<Q::Answer>, HistoryError> {
@@ -193,7 +209,7 @@ impl HistoryReader {
             Ok::<_, HistoryError>((found, !question.offsets.is_empty()))
         };
         for MatchRange { filter: topics, offsets } in ranges {
-            let (covers, before) = (self.route.covers(&topics), found.len());
+            let (covers, before) = (self.route.stored_cover(&topics), found.len());
             let searches = offsets.into_iter().filter_map(|(number, offsets)| {
                 let partition = self.route.numbered(number.into()).filter(|one| covers.contains(*one))?;
                 Some(search(partition, FindMatches { topics: topics.clone(), offsets }))

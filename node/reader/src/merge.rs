@@ -90,7 +90,7 @@ impl Merge {
         reader: &Partitions,
         now: Duration,
     ) -> Result<Self, HistoryError> {
-        let covers = route.covers(&query.filter.topics);
+        let covers = route.stored_cover(&query.filter.topics);
         let start = async |partition: Partition| {
             let next = query.from.next.get(partition.index()).copied();
             if !covers.contains(partition) {

@@ -92,7 +92,8 @@ fn from_log(reader: &Reader, hit: &RetainedHit, last: &mut Option<Arc<Entry>>) -
     if last.as_ref().is_none_or(|entry| !(entry.base..entry.end()).contains(&offset)) {
         *last = reader.read(hit.partition.group(), offset, 1).ok()?.into_iter().next();
     }
-    let entry = last.as_ref()?;
+    // The offset of a message that a reshape has moved lies in a gap of the log.
+    let entry = last.as_ref().filter(|entry| entry.base <= offset)?;
     let mut walk = records(&entry.payload);
     walk.skip_records(hit.offset - entry.base.get());
     from_row(hit, &RetainedRow::encode(hit.offset, entry.stamp.get(), &walk.next()?).into())

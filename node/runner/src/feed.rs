@@ -43,6 +43,7 @@ pub(crate) fn target_context(run: &Run, epoch: u64) -> TargetContext {
         epoch,
         messages_max: assignment.settings.schedule.messages_max,
         partitions: assignment.partitions,
+        former_partitions: assignment.former_partitions.clone(),
     }
 }
 

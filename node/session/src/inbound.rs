@@ -208,8 +208,10 @@ impl Inbound {
         }
         for intent in &core.intents {
             let packet_id = short(intent.packet_id);
-            // Whether its record was appended is unknown, so a repeat proposes the same token again.
-            inbound.qos2().open.insert(packet_id, InboundQos2::new(intent.hash, intent.token));
+            // Only a reshape finds out whether its record was appended. Otherwise a repeat proposes the same token again.
+            let open =
+                InboundQos2 { stored: intent.is_stored, ..InboundQos2::new(intent.hash, intent.token) };
+            inbound.qos2().open.insert(packet_id, open);
         }
         inbound
     }

@@ -28,9 +28,10 @@ use holdfast_codec::{PacketKind, Qos, SubscribeOptions, TopicFilter, Version};
 use holdfast_log::GroupId;
 use holdfast_node_base::message::ExtensionFields;
 use holdfast_node_base::message::Record;
+use holdfast_node_base::routing::{Cover, Partition, Routing};
 use holdfast_node_base::share_shard::subscription_of;
 use holdfast_node_base::topic::matches_filter;
-use holdfast_node_state::session::record::{self, Positions};
+use holdfast_node_state::session::record::{self, Position, Positions};
 
 pub use alias::{AliasesIn, AliasesOut, TopicAliases};
 pub use client::RetainedCheck;
@@ -149,6 +150,27 @@ impl Subscription {
             starts,
             replayed_from: self.replayed_from.as_deref().unwrap_or_default().to_owned(),
         }
+    }
+
+    /// The sealed partitions in which it has starts. It has drained the others, or is newer than they are.
+    #[doc(hidden)]
+    pub fn sealed_partitions(&self, route: Routing) -> impl Iterator<Item = u16> {
+        let numbers = self.starts.iter().flat_map(Positions::iter).map(|start| start.partition);
+        numbers.take_while(move |number| route.is_sealed(*number)).map(|number| number as u16)
+    }
+
+    /// Moves its starts to the offsets of a barrier, and to the ends of its sealed partitions.
+    #[doc(hidden)]
+    pub fn skip_to(&mut self, barrier: &Positions, cover: Cover, route: Routing) {
+        let mut starts = barrier.covered(cover);
+        if self.sealed_partitions(route).next().is_some() {
+            let end = |number: u16| {
+                Some(Position { partition: number.into(), next: route.sealed_end(Partition::new(number))? })
+            };
+            let open = starts.iter().filter(|start| !route.is_sealed(start.partition));
+            starts = self.sealed_partitions(route).filter_map(end).chain(open).collect();
+        }
+        self.starts = Some(starts);
     }
 
     /// The filter without `$share/name/`.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use holdfast_codec::Qos;
 use holdfast_node_base::logged_message::HistoryPosition;
+use holdfast_node_base::routing::Routing;
 use holdfast_node_channel::history::HistoryCursor;
 use holdfast_node_channel::sys_topics::reads_sys_topics;
 use holdfast_node_channel::{RetainedHit, RetainedPosition};
@@ -103,6 +104,21 @@ impl RetainedReplay {
     pub fn held_from(&self, partition: u16) -> u64 {
         let partition = partition.into();
         self.below.get(partition).or_else(|| self.barrier.as_ref()?.get(partition)).unwrap_or(0)
+    }
+
+    /// The same, but a sealed partition that it does not read is not held: the replay may wait for later ones, and so for that.
+    #[doc(hidden)]
+    pub fn held_from_in(&self, route: Routing, partition: u16) -> u64 {
+        let is_free = route.is_sealed(partition) && self.below.get(partition.into()).is_none();
+        if is_free { u64::MAX } else { self.held_from(partition) }
+    }
+
+    /// Whether a message that a reshape has moved was published after the subscription, so that it comes from the log.
+    #[doc(hidden)]
+    pub fn is_newer(&self, route: Routing, hit: &RetainedHit) -> bool {
+        let (partition, offset) = route.origin(hit.partition, hit.offset);
+        partition != hit.partition
+            && self.below.get(partition.get().into()).is_some_and(|below| offset >= below)
     }
 
     /// Whether its first page is missing and may be read before its turn: the result is that of the barrier at any time.

@@ -42,6 +42,10 @@ pub enum BackupError {
     /// The nodes belong to different clusters.
     #[error("the named nodes belong to different clusters")]
     TwoClusters,
+    /// The parts of the copy do not fit together.
+    #[error("the cluster was reshaped during the backup; delete the copy, and try again")]
+    #[doc(hidden)]
+    Reshaped,
     /// A group is on other nodes.
     #[error("no named node has {group}, which is on the nodes {nodes:?}; name one of them in --other-http")]
     Elsewhere {
@@ -160,11 +164,12 @@ fn download_all(downloads: Vec<Download<'_>>, dir: &Path, copied: &Copied) -> Re
         if reader.header.node_id != node {
             return Err(BackupError::TwoNodes);
         }
-        if source
-            .replace(reader.header.clone())
-            .is_some_and(|last| last.cluster_id != reader.header.cluster_id)
-        {
-            return Err(BackupError::TwoClusters);
+        match source.replace(reader.header.clone()) {
+            Some(last) if last.cluster_id != reader.header.cluster_id => {
+                return Err(BackupError::TwoClusters);
+            }
+            Some(last) if last.shape() != reader.header.shape() => return Err(BackupError::Reshaped),
+            _ => {}
         }
         let writer = match &mut writer {
             Some(writer) => writer,

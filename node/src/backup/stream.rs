@@ -120,6 +120,7 @@ mod tests {
             routing_rules: vec!["device/+".to_owned()],
             former_cluster_ids: Vec::new(),
             lost_nodes: Vec::new(),
+            sealed: Vec::new(),
         };
         let records =
             [(Space::Meta, &b"a"[..], &b"1"[..]), (Space::Entry, b"b", b""), (Space::State, b"", b"3")];

@@ -55,22 +55,24 @@ impl Membership {
     /// Warns of settings that count only at the founding, if the cluster has others.
     pub(super) fn check_founding_settings(&self, config: &Config) {
         let Identity { partitions, session_groups, .. } = self.identity;
+        let sealed: usize = self.identity.sealed.iter().map(|one| one.ends.len()).sum();
+        let partitions = u32::from(partitions) - sealed as u32;
         let is_expected = config
             .settings
             .iter()
             .any(|one| one.key == "nodes_expected" && one.source != holdfast_node_config::Source::Default);
-        if is_expected
-            && (config.partitions > partitions.into() || config.session_groups > session_groups.into())
-        {
+        if is_expected && (config.partitions > partitions || config.session_groups > session_groups.into()) {
             tracing::warn!(
                 partitions,
                 session_groups,
-                "nodes_expected has no effect: the cluster was created with fewer groups"
+                "nodes_expected has no effect: the cluster has fewer groups; `holdfast reshape` adds some"
             );
         }
         let (set, founded) = (config.routing_rules.texts(), &self.identity.routing_rules);
         if !set.is_empty() && set != founded.as_slice() {
-            tracing::warn!("routing_rules has no effect: the cluster was created with {founded:?}");
+            tracing::warn!(
+                "routing_rules has no effect: the cluster has {founded:?}; `holdfast reshape` changes them"
+            );
         }
     }
 }
@@ -204,6 +206,7 @@ impl FormationContext<'_> {
                     routing_rules: config.routing_rules.texts().to_vec(),
                     former_cluster_ids: Vec::new(),
                     lost_nodes: Vec::new(),
+                    sealed: Vec::new(),
                 };
                 identity.create(&config.data_dir)?;
                 identity

@@ -35,6 +35,7 @@ use holdfast_node_base::clock::{Clock, SystemClock};
 use holdfast_node_base::housekeeping;
 use holdfast_node_base::metrics::Metrics;
 use holdfast_node_channel::history::HistoryRequest;
+use holdfast_node_channel::query::Query;
 use holdfast_node_channel::sockets::Sockets;
 use holdfast_node_channel::{Event, Mailbox, Request};
 use holdfast_node_config::{Config, ListenerKind};
@@ -225,6 +226,10 @@ pub enum NodeError {
     /// The node was stopped before it served.
     #[error("stopped before the node served clients")]
     Stopped,
+    /// The cluster has a new shape, which the data directory has now. This is no failure: the process has to start anew.
+    #[error("the cluster has been reshaped; start this node again")]
+    #[doc(hidden)]
+    Reshaped,
     /// The metrics recorder cannot be installed.
     #[error("cannot install the metrics: {0}")]
     Metrics(String),
@@ -408,10 +413,11 @@ impl Node {
     /// # Errors
     /// [`NodeError`] of a thread that has failed.
     pub fn stop(self) -> Result<(), NodeError> {
+        let grace = self.grace.saturating_sub(self.leave_balancers());
         self.listeners.close();
         drop(self.kafka);
         self.integrations.finish();
-        let mut left = self.grace.saturating_sub(hand_over(&self.hub, self.grace));
+        let mut left = grace.saturating_sub(hand_over(&self.hub, grace));
         for worker in &self.workers {
             worker.send_one(Event::Stop);
         }
@@ -430,6 +436,21 @@ impl Node {
         catchup.map_err(|_| NodeError::Panicked("catchup"))??;
         history.map_err(|_| NodeError::Panicked("history"))?;
         self.http_server.close().map_err(NodeError::Thread)
+    }
+
+    /// Lets `/readyz` fail, and serves on until the load balancers have noticed. Returns the time that this took.
+    fn leave_balancers(&self) -> Duration {
+        if !self.http_server.has_balancers() {
+            return Duration::ZERO;
+        }
+        tracing::info!("waiting until the load balancers have seen that this node is not ready");
+        self.hub.send_one(Request::Query(Query::HandOver { reply: tokio::sync::oneshot::channel().0 }));
+        // With the default settings of both, this is just enough for HAProxy.
+        let (began, time_max) = (Instant::now(), self.grace * 2 / 3);
+        while self.http_server.has_balancers() && began.elapsed() < time_max {
+            std::thread::park_timeout(Duration::from_millis(20));
+        }
+        began.elapsed()
     }
 
     /// Closes the listeners, and ends the threads that use the store, after one of them has failed. A process that ends while the

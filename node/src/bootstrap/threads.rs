@@ -6,8 +6,9 @@ use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use holdfast_cluster::Identity;
 use holdfast_cluster::rollback::refusal;
+use holdfast_cluster::shape::ClusterShape;
+use holdfast_cluster::{ClusterRecord, Identity};
 use holdfast_log::{ReadError, RocksStore, Store};
 use holdfast_node_access::FileAccess;
 use holdfast_node_authentication::Verifiers;
@@ -19,7 +20,7 @@ use holdfast_node_channel::{Event, Mailbox, ReadRequest, Request};
 use holdfast_node_config::Config;
 use holdfast_node_driver::transport::TransportConfig;
 use holdfast_node_driver::{self as driver, Channels, NotifyWake};
-use holdfast_node_hub::{self as hub, HubConfig, HubError, OpenedHub};
+use holdfast_node_hub::{self as hub, HubConfig, HubError, OpenError, OpenedHub};
 use holdfast_node_reader::{HistoryReader, LogReader};
 use holdfast_node_state::meta::{ClusterKey, LEVEL};
 use holdfast_node_worker::worker::{Worker, WorkerContext, WorkerCounters};
@@ -163,6 +164,10 @@ impl NodeChannels {
             lease: config.cluster.lease,
             access: Arc::new(access),
             sys_interval: config.mqtt.sys_interval,
+        })
+        .map_err(|error| match error {
+            OpenError::Hub(HubError::Reshaped(shape)) => adopt_shape(&config.data_dir, &shape),
+            other => other.into(),
         })?;
         opened.shared.set_memory_max(config.memory_max);
         if !config.storage.is_commit_interval_set {
@@ -271,8 +276,23 @@ impl NodeChannels {
     }
 }
 
+/// Writes the new shape of the cluster into the data directory. The node has to start again with it.
+fn adopt_shape(dir: &Path, shape: &ClusterShape) -> NodeError {
+    ClusterRecord::write_shape(dir, shape).map_or_else(NodeError::from, |()| NodeError::Reshaped)
+}
+
 /// Marks a directory that must not start again, and reports the error with which the hub has ended.
 fn hub_failed(error: HubError, dir: &Path, report: &Failed) -> NodeError {
+    if let HubError::Reshaped(shape) = &error {
+        let adopted = adopt_shape(dir, shape);
+        let ended = if matches!(adopted, NodeError::Reshaped) {
+            NodeError::Reshaped
+        } else {
+            NodeError::Ended(chain(&adopted))
+        };
+        report(ended);
+        return adopted;
+    }
     let marked = match &error {
         HubError::Removed { .. } => Identity::mark_removed(dir),
         HubError::Rollback(cause) => refusal::write(dir, cause.to_string()),

@@ -89,6 +89,7 @@ impl SessionGroup {
                 hash: Intent::unkeyed_hash(&record),
                 token,
                 partition: Some(queues.partitions.append(record).partition),
+                is_stored: false,
             }
         });
         self.apply(
@@ -238,6 +239,7 @@ fn single_node(route: Routing) -> ClusterRecord {
         routing_rules: Vec::new(),
         former_cluster_ids: Vec::new(),
         lost_nodes: Vec::new(),
+        sealed: Vec::new(),
     };
     ClusterRecord { identity, replicas: 0, members: Vec::new(), joined: false }
 }

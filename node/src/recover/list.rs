@@ -25,6 +25,13 @@ pub enum ListError {
     /// The lists belong to different clusters.
     #[error("the lists of nodes {0} and {1} belong to different clusters")]
     OtherCluster(u64, u64),
+    /// One of the nodes has missed a reshape.
+    #[error(
+        "the lists of nodes {0} and {1} have different groups, because one node has missed a reshape; \
+         name that node in --lost, or merge the directories with --other-dir"
+    )]
+    #[doc(hidden)]
+    OtherShape(u64, u64),
     /// A node has two lists.
     #[error("node {0} has two lists")]
     Repeated(u64),

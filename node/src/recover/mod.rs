@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use holdfast_cluster::founding::DirectoryState;
 use holdfast_cluster::rollback::refusal;
+use holdfast_cluster::shape::ClusterShape;
 use holdfast_cluster::{ClusterRecord, Identity, IdentityError};
 use holdfast_log::{
     Continuation, CopyError, GroupId, GroupReport, GroupWriter, KeptGroup, LogError, Members, NodeId,
@@ -187,7 +188,12 @@ pub fn merge(dirs: &[PathBuf], out: Option<&Path>) -> Result<RecoveryReport, Rec
     }
     let dates: Vec<Dates> = opened.iter().map(|one| Dates::read(&one.recovery)).collect();
     let (mut sources, mut rows) = (Vec::new(), Vec::new());
-    for group in Routing::new(first.partitions, first.session_groups).all_groups() {
+    // A directory that has missed a reshape lacks the new groups, and may still have the best replica of an old one.
+    let shapes = opened.iter().map(|one| one.record.identity.shape());
+    let shape = shapes.max_by_key(ClusterShape::groups).expect("there is a directory");
+    let mut newest = first.clone();
+    newest.set_shape(&shape);
+    for group in Routing::new(newest.partitions, newest.session_groups).all_groups() {
         let replicas = opened.iter().enumerate().rev().filter_map(|(at, one)| {
             let report =
                 one.recovery.reports().iter().find(|report| report.group == group && can_continue(report))?;
@@ -219,7 +225,9 @@ pub fn merge(dirs: &[PathBuf], out: Option<&Path>) -> Result<RecoveryReport, Rec
     }
     writer.finish()?;
     // The meta group is the first, and it knows the node of its directory.
-    separate_copy(out, sources[0].1.record.identity.clone(), Source::Merge)
+    let mut identity = sources[0].1.record.identity.clone();
+    identity.set_shape(&shape);
+    separate_copy(out, identity, Source::Merge)
 }
 
 /// Origin of the groups of a directory that continues alone.

@@ -117,8 +117,11 @@ fn cluster_ids(lists: &[&ReplicaList]) -> Result<Vec<String>, ListError> {
     let mut all = ids(newest);
     for list in lists {
         let (known, new): (Vec<_>, Vec<_>) = ids(list).into_iter().partition(|id| all.contains(id));
-        if known.is_empty() || groups(list) != groups(newest) {
+        if known.is_empty() {
             return Err(ListError::OtherCluster(list.member.node, newest.member.node));
+        }
+        if groups(list) != groups(newest) {
+            return Err(ListError::OtherShape(list.member.node, newest.member.node));
         }
         all.extend(new);
     }

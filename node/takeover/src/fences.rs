@@ -82,7 +82,8 @@ impl Fences {
         }
         let fence = self.coordinated.entry(producer).or_insert_with(|| {
             cx.actions.push(Action::Fence(producer));
-            CoordinatedFence { missing: cx.route.partitions(), requesters: BTreeSet::from([cx.own.node]) }
+            let missing = cx.route.partitions() - cx.route.first_open();
+            CoordinatedFence { missing, requesters: BTreeSet::from([cx.own.node]) }
         });
         fence.requesters.insert(requester);
     }

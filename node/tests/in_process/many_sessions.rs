@@ -61,6 +61,7 @@ impl Bench {
                 routing_rules: Vec::new(),
                 former_cluster_ids: Vec::new(),
                 lost_nodes: Vec::new(),
+                sealed: Vec::new(),
             },
             store: Arc::new(RocksStore::open(dir.path(), &RocksConfig::default()).expect("a store")),
             log: Config::default(),

@@ -182,6 +182,7 @@ pub(crate) fn plan(
             routing_rules: Vec::new(),
             former_cluster_ids: Vec::new(),
             lost_nodes: Vec::new(),
+            sealed: Vec::new(),
         },
         store: store.clone(),
         log: Config { mark_bytes: 512, ..Config::default() },

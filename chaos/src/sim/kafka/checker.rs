@@ -29,6 +29,8 @@ pub(super) struct Commit {
 pub(super) struct Checker {
     /// Of each partition the records of the view, and the highest end that a replica has had.
     pub(super) logs: BTreeMap<i32, (Records, u64)>,
+    /// The first offset of each partition. A reshape commits it for all groups.
+    starts: BTreeMap<i32, u64>,
     /// By group and partition.
     pub(super) commits: BTreeMap<(&'static str, i32), Vec<Commit>>,
     /// The offset at which a group was last told to continue, by group and partition.
@@ -40,7 +42,9 @@ pub(super) struct Checker {
 impl Checker {
     pub(super) fn read_log(&mut self, node: &Node) {
         for partition in node.route.all_partitions() {
-            let (known, end) = self.logs.entry(partition.get().into()).or_default();
+            let start = node.route.generation_of(partition).first_offset();
+            let (known, end) = self.logs.entry(partition.get().into()).or_insert((Records::new(), start));
+            self.starts.insert(partition.get().into(), start);
             for entry in node.reader.read(partition.group(), Offset::new(*end), 1 << 24).unwrap_or_default() {
                 let all = (entry.base.get()..).zip(records(&entry.payload));
                 let selected =
@@ -70,6 +74,7 @@ impl Checker {
     /// A group has been told where it continues.
     pub(super) fn check_offset(&mut self, key: (&'static str, i32), offset: Option<u64>, asked_at: u64) {
         self.resumed.insert(key, offset);
+        let offset = offset.filter(|offset| *offset == 0 || Some(offset) != self.starts.get(&key.1));
         let commits = self.commits.entry(key).or_default();
         let acknowledged =
             || commits.iter().filter(|commit| commit.acknowledged_at.is_some_and(|at| at < asked_at));

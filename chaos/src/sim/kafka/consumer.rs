@@ -45,6 +45,8 @@ pub(super) struct Consumer<'a> {
     group: &'static str,
     member_id: StrBytes,
     generation: i32,
+    /// Number of partitions when it joined.
+    known_partitions: usize,
     positions: BTreeMap<i32, u64>,
     /// The offsets behind its last records. As many clients do, it commits no marker.
     uncommitted: BTreeMap<i32, u64>,
@@ -61,6 +63,7 @@ impl<'a> Consumer<'a> {
             group,
             member_id: StrBytes::new(),
             generation: -1,
+            known_partitions: 0,
             positions: BTreeMap::new(),
             uncommitted: BTreeMap::new(),
         }
@@ -122,7 +125,8 @@ impl<'a> Consumer<'a> {
             joined.member_id
         };
         self.generation = (joined.error_code == 0).then_some(joined.generation_id)?;
-        let partitions = self.shared.checker.borrow().logs.len() as u8;
+        self.known_partitions = self.shared.checker.borrow().logs.len();
+        let partitions = self.known_partitions as u8;
         let assignments = (0..).zip(&joined.members).map(|(first, member)| {
             SyncGroupRequestAssignment::default()
                 .with_member_id(member.member_id.clone())
@@ -183,7 +187,10 @@ impl<'a> Consumer<'a> {
             ResponseError::UnknownMemberId,
         ]
         .map(|error| error.code());
-        loop {
+        let shared = self.shared;
+        let partitions = || shared.checker.borrow().logs.len();
+        // A consumer joins again when it finds more partitions.
+        while partitions() == self.known_partitions {
             // The second fetch may meet a replica that is behind the first.
             if self.fetch().await.and(self.fetch().await).is_none() {
                 self.pause().await;

@@ -11,7 +11,7 @@ mod world;
 mod parts;
 
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::thread::{self, Scope};
 use std::time::{Duration, Instant};
@@ -37,6 +37,8 @@ pub(super) const SETTINGS: [(&str, &str); 4] = [
     ("HOLDFAST_MQTT_DELAYED_PUBLISH", "true"),
     ("HOLDFAST_STORAGE_BYTES_MAX", "96MiB"),
 ];
+/// Reshapes of one storm. One that the faults do not allow until their end is left out.
+const RESHAPES: usize = 2;
 /// Pause after a backup that has failed.
 const BACKUP_RETRY: Duration = Duration::from_secs(5);
 /// Length of the new traffic of the restored node.
@@ -47,6 +49,8 @@ pub(super) struct Crossings {
     seed: Seed,
     /// Tells the operator that the faults are over.
     is_ending: AtomicBool,
+    /// Reshapes that have begun.
+    reshapes: AtomicUsize,
     /// Set when the operator has finished: the number of actions, and the backup.
     operator_result: Mutex<Option<io::Result<(u64, Backup)>>>,
 }
@@ -54,7 +58,13 @@ pub(super) struct Crossings {
 impl Crossings {
     pub(super) fn new(context: &StormContext<'_>, mut seed: Seed) -> io::Result<Self> {
         let world = World::create(context, &mut seed)?;
-        Ok(Self { world, seed, is_ending: AtomicBool::new(false), operator_result: Mutex::default() })
+        Ok(Self {
+            world,
+            seed,
+            is_ending: AtomicBool::new(false),
+            reshapes: AtomicUsize::new(0),
+            operator_result: Mutex::default(),
+        })
     }
 
     /// The parts that the seed has turned on, in words.
@@ -102,12 +112,20 @@ impl Crossings {
             Operator { world: &self.world, context, seed: Seed::new(!self.seed.clone().bits()) };
         let mut backup_at =
             Instant::now() + random_duration(&mut operator.seed, 0, duration.as_millis() as u64);
+        let mut reshape_times = [(); RESHAPES]
+            .map(|()| Instant::now() + random_duration(&mut operator.seed, 0, duration.as_millis() as u64))
+            .to_vec();
+        reshape_times.sort_unstable_by_key(|time| std::cmp::Reverse(*time));
         let mut backup = None;
         let mut actions = 0;
         while !self.is_ending.load(Ordering::SeqCst) && is_running(context) {
             if backup.is_none() && Instant::now() > backup_at {
                 backup = backup::take(&self.world, context).ok();
                 backup_at = Instant::now() + BACKUP_RETRY;
+            }
+            if reshape_times.last().is_some_and(|time| Instant::now() > *time) && operator.reshape() {
+                reshape_times.pop();
+                self.reshapes.fetch_add(1, Ordering::SeqCst);
             }
             actions += u64::from(operator.act()?);
             thread::sleep(random_duration(&mut operator.seed, 10, 100));
@@ -121,7 +139,12 @@ impl Crossings {
         self.is_ending.store(true, Ordering::SeqCst);
         loop {
             match &*self.operator_result.lock().unwrap_or_else(PoisonError::into_inner) {
-                Some(Ok((actions, _))) => return Ok(format!("the operator has acted {actions} times")),
+                Some(Ok((actions, _))) => {
+                    let reshapes = self.reshapes.load(Ordering::SeqCst);
+                    return Ok(format!(
+                        "the operator has acted {actions} times, and begun {reshapes} reshapes"
+                    ));
+                }
                 Some(Err(error)) => return Err(format!("operator: {error}")),
                 None => {}
             }

@@ -60,6 +60,23 @@ impl Operator<'_> {
         Ok(true)
     }
 
+    /// Asks any node for more groups and other routing rules. Returns whether the reshape has begun.
+    pub(super) fn reshape(&mut self) -> bool {
+        let node = self.context.random_node(&mut self.seed);
+        let Ok((200, text)) = api::send(self.context, node, "GET cluster", &Value::Null) else {
+            return false;
+        };
+        let cluster: Value = serde_json::from_str(&text).unwrap_or_default();
+        let count = |kind: &str| cluster[kind].as_array().map_or(0, Vec::len) as u64;
+        let open = count("partitions") - cluster["sealed_partitions"].as_u64().unwrap_or(0);
+        let shape = json!({
+            "partitions": open + 1 + self.seed.below(2),
+            "session_groups": count("session_groups") * (1 + self.seed.below(2)),
+            "routing_rules": self.pick(&[&[][..], &["+"], &["+/+"]]),
+        });
+        matches!(api::send(self.context, node, "POST cluster/reshape", &shape), Ok((200, _)))
+    }
+
     fn pick<'t, T>(&mut self, items: &'t [T]) -> Option<&'t T> {
         items.get(self.seed.below(items.len() as u64) as usize)
     }

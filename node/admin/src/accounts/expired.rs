@@ -115,7 +115,7 @@ async fn has_delayed_messages(api: &ApiState) -> Result<bool, Problem> {
         return Ok(false);
     }
     // A list without room for an item reads nothing, and says whether it would go on.
-    let queries = shared.route.all_partitions().map(|partition| (partition.group(), ListDelayed::default()));
+    let queries = shared.route.open_partitions().map(|partition| (partition.group(), ListDelayed::default()));
     let queries = queries.collect();
     let lists = api.ask(|reply| Query::Delayed(DelayedQuery::List(queries, reply))).await?;
     Ok(lists.iter().any(|list| list.next.is_some()))

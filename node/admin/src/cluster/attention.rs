@@ -43,6 +43,7 @@ pub(crate) fn needs_attention(cluster: &Cluster, state: &MonitorState) -> Vec<Fi
     findings.extend(state.shares.findings());
     findings.extend_from_slice(&state.reconnects);
     findings.extend(super::placement_findings::placement_findings(cluster));
+    findings.extend(state.client_balance.finding(state.sample.time));
     findings.extend(versions(cluster, state.sample.time));
     findings
 }
@@ -85,7 +86,7 @@ fn missing_copies(cluster: &Cluster) -> Option<Finding> {
         (one.replicas.iter().filter(|replica| !is_dead(replica.node)).count(), wanted)
     };
     let (left, wanted) =
-        cluster.partitions.iter().map(copies).filter(|(left, wanted)| left < wanted).min()?;
+        cluster.used_partitions().map(copies).filter(|(left, wanted)| left < wanted).min()?;
     let detail = format!("Partitions have {left} of {wanted} copies.");
     Some(Finding::warning(
         "copies_missing",

@@ -62,7 +62,7 @@ pub(crate) struct ClusterEventList {
 #[schema(as = ClusterEvent)]
 struct ShownEvent {
     #[schema(
-        pattern = "^(node_started|node_down|node_joining|node_draining|node_removed|disk_full|slow_consumer|leader_changed|mass_disconnect|access_changed|no_majority|clock_jumped|messages_removed)$"
+        pattern = "^(node_started|node_hand_over|node_stopped|node_down|node_joining|node_draining|node_removed|disk_full|slow_consumer|leader_changed|mass_disconnect|access_changed|no_majority|clock_jumped|messages_removed)$"
     )]
     kind: &'static str,
     level: Level,
@@ -189,6 +189,10 @@ impl ShownEvent {
             Subject::NodeStarted { node, version, .. } => {
                 of_node("node_started", Level::Plain, node, &format!("started with {version}"))
             }
+            Subject::HandOver(node) => {
+                of_node("node_hand_over", Level::Plain, node, "handed over before a stop")
+            }
+            Subject::NodeStopped(node) => of_node("node_stopped", Level::Plain, node, "was stopped"),
             Subject::NodeDown(node) => of_node("node_down", Level::Bad, node, &format!("{is} down")),
             Subject::NodeJoining(node) => {
                 of_node("node_joining", Level::Plain, node, &format!("{is} joining"))

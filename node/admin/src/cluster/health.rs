@@ -24,6 +24,7 @@ use crate::http::problem::Problem;
 use crate::monitor::{LostMajority, MonitorState};
 use crate::openapi::Operation;
 
+const RESHAPING: &str = "reshaping";
 const OTHERS_SERVE: &str = " The others serve everything.";
 
 /// Adds the routes of this module.
@@ -126,7 +127,7 @@ fn assess(
         };
         add(code, level, node.id.to_string(), detail);
     }
-    for partition in cluster.partitions.iter().filter(|partition| partition.lost_entries > 0) {
+    for partition in cluster.used_partitions().filter(|partition| partition.lost_entries > 0) {
         let (id, count) = (partition.id, partition.lost_entries);
         let detail =
             format!("Messages of partition {id} are lost: no node can read {count} entries of its log.");
@@ -135,6 +136,10 @@ fn assess(
     if cluster.fsync != "always" {
         let detail = "Messages are acknowledged before they are on disk (storage.fsync).";
         add("unsafe_fsync", Level::Warn, String::new(), detail.to_owned());
+    }
+    if cluster.reshape.is_some() {
+        let detail = "The cluster is being reshaped: no client can connect.".to_owned();
+        add(RESHAPING, Level::Bad, String::new(), detail);
     }
     findings.extend(attention);
     summarize(cluster, findings)
@@ -168,6 +173,10 @@ fn summarize(cluster: &Cluster, mut findings: Vec<Finding>) -> Health {
                 finding.advice.clear();
                 finding.detail = finding.detail.replace(OTHERS_SERVE, "");
             }
+            "not_serving" | "no_leader" | "mass_disconnect" if cluster.reshape.is_some() => {
+                finding.cause = Some(RESHAPING.to_owned());
+                finding.advice.clear();
+            }
             "copies_missing" if has_node_down => finding.cause = Some("node_down".to_owned()),
             "copies_missing" if has_node_catching_up => finding.cause = Some(CATCHING_UP.to_owned()),
             _ => {}
@@ -200,7 +209,7 @@ fn lost_majority(cluster: &Cluster) -> Option<Finding> {
 
 /// Subject and sentence for the partitions without a leader, and for the session groups without one.
 fn leaderless_groups(cluster: &Cluster) -> Vec<(String, String)> {
-    let partitions = cluster.partitions.iter().filter(|one| one.leader.is_none());
+    let partitions = cluster.used_partitions().filter(|one| one.leader.is_none());
     let session_groups = cluster.session_groups.iter().filter(|one| one.leader.is_none());
     let partitions: Vec<String> = partitions.map(|one| one.id.to_string()).collect();
     let session_groups: Vec<String> = session_groups.map(|one| one.id.to_string()).collect();
@@ -219,7 +228,7 @@ fn full_disk(cluster: &Cluster, node: &Node, backlogs: &[IntegrationBacklog]) ->
     let id = node.id;
     let refuses =
         |one: &Partition| one.refuses_messages && one.replicas.iter().any(|replica| replica.node == id);
-    let is_refusing = cluster.partitions.iter().any(refuses);
+    let is_refusing = cluster.open_partitions().iter().any(refuses);
     let at_bytes_max =
         node.load.storage.filter(|storage| storage.limit_reached == Some(StorageLimit::BytesMax));
     let detail = match (at_bytes_max.and_then(|storage| storage.limit()), is_refusing) {
@@ -258,6 +267,7 @@ fn advice(code: &str) -> &'static str {
         "disk_full" => "Free space on its disk, or remove absent sessions that hold messages back.",
         "memory_low" => "Remove sessions or retained messages, or add memory. Quotas of roles prevent it.",
         "node_down" => "Start it again, or replace it.",
+        RESHAPING => "It ends by itself while each group has a majority of its nodes.",
         "unsafe_fsync" => "A loss of power may lose acknowledged messages.",
         _ => "",
     }
@@ -289,7 +299,7 @@ fn reserve(cluster: &Cluster) -> String {
         let well = voters.iter().filter(|node| serving.contains(node)).count();
         well.saturating_sub(voters.len() / 2 + 1)
     };
-    let partitions = cluster.partitions.iter().map(|partition| &partition.replicas);
+    let partitions = cluster.used_partitions().map(|partition| &partition.replicas);
     let session_groups = cluster.session_groups.iter().map(|group| &group.replicas);
     // A lost leader is the first sign of a dead node, before its silence is long enough.
     let has_leaders = leaderless_groups(cluster).is_empty();

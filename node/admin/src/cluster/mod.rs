@@ -3,6 +3,8 @@
 use crate::auth::routes::Routes;
 
 mod probes;
+mod reshape;
+pub(crate) mod client_moves;
 mod nodes;
 mod settings;
 mod rates;
@@ -19,11 +21,13 @@ mod backup;
 /// Adds the routes of this folder.
 pub(crate) fn add(routes: &mut Routes) {
     backup::add(routes);
+    client_moves::add(routes);
     events::add(routes);
     health::add(routes);
     nodes::add(routes);
     probes::add(routes);
     rates::add(routes);
+    reshape::add(routes);
     retention::add(routes);
     settings::add(routes);
 }

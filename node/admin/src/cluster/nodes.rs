@@ -19,7 +19,7 @@ use crate::http::problem::Problem;
 use crate::integrations;
 use crate::openapi::Operation;
 
-type Number = Result<Path<u64>, PathRejection>;
+pub(super) type Number = Result<Path<u64>, PathRejection>;
 
 /// Adds the routes of this module.
 pub(super) fn add(routes: &mut Routes) {
@@ -119,13 +119,16 @@ pub(super) struct ClusterResponse {
     commits: BTreeMap<String, String>,
     /// The drain of each node in the state `draining`, by the number of the node.
     drains: BTreeMap<String, Drain>,
+    /// Load balancers that check /readyz of the responding node at a steady interval, and have not seen three failures in a row.
+    balancers: usize,
 }
 
 impl ClusterResponse {
     pub(super) fn new(api: &ApiState, cluster: Cluster) -> Self {
         let drain_of = |node| Drain::of(node, &cluster);
         let drains = cluster.nodes.iter().filter_map(|node| Some((node.id.to_string(), drain_of(node)?)));
-        Self { commits: api.monitor.commits.of_nodes(&cluster), drains: drains.collect(), cluster }
+        let balancers = api.monitor.balancers.sending(std::time::Instant::now());
+        Self { commits: api.monitor.commits.of_nodes(&cluster), drains: drains.collect(), balancers, cluster }
     }
 }
 
@@ -205,7 +208,7 @@ async fn run_action(api: &ApiState, node: Number, action: NodeAction) -> Result<
     accepted(api.ask(|reply| Query::Node { node, action, reply }).await?)
 }
 
-fn accepted(result: Result<(), NodeRefusal>) -> Result<StatusCode, Problem> {
+pub(super) fn accepted(result: Result<(), NodeRefusal>) -> Result<StatusCode, Problem> {
     match result {
         Ok(()) => Ok(StatusCode::ACCEPTED),
         Err(NodeRefusal::Unknown(node)) => {

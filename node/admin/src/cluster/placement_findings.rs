@@ -10,7 +10,7 @@ use holdfast_node_api::format::{counted, duration};
 pub(crate) fn placement_findings(cluster: &Cluster) -> Vec<Finding> {
     let mut findings = Vec::from_iter(moves(&cluster.moves));
     let nodes = cluster.nodes.iter().filter(|node| node.state != NodeState::Removed).count();
-    let (partitions, has_spare) = (cluster.partitions.len(), nodes > cluster.replicas as usize);
+    let (partitions, has_spare) = (cluster.open_partitions().len(), nodes > cluster.replicas as usize);
     findings.extend(cluster.nodes.iter().flat_map(|node| of_node(node, has_spare)));
     if has_spare && cluster.moves.replacement_blocked {
         let detail = "Too many nodes are down: none is replaced automatically.".to_owned();
@@ -29,20 +29,20 @@ pub(crate) fn placement_findings(cluster: &Cluster) -> Vec<Finding> {
         findings.push(finding("two_nodes", Level::Warn, detail, advice));
     }
     findings.extend(few_zones(cluster));
+    let remedy =
+        format!("`holdfast reshape --nodes-expected {nodes}` adds some, with one pause of the cluster.");
     if has_spare && partitions < 2 * nodes {
         let detail =
             format!("The cluster has {} for {nodes} nodes.", counted(partitions as u64, "partition"));
-        let advice =
-            "With fewer than two for each node the load is uneven. Their number is fixed at bootstrap.";
-        findings.push(finding("few_partitions", Level::Warn, detail, advice));
+        let advice = format!("With fewer than two for each node the load is uneven. {remedy}");
+        findings.push(finding("few_partitions", Level::Warn, detail, &advice));
     }
     let groups = cluster.session_groups.len();
     if has_spare && (1..nodes).contains(&groups) {
         let detail =
             format!("The cluster has {} for {nodes} nodes.", counted(groups as u64, "session group"));
-        let advice =
-            "A few nodes handle all connects. Their number is fixed at bootstrap (--nodes-expected).";
-        findings.push(finding("few_session_groups", Level::Warn, detail, advice));
+        let advice = format!("A few nodes handle all connects. {remedy}");
+        findings.push(finding("few_session_groups", Level::Warn, detail, &advice));
     }
     findings.extend(unrouted_filters(cluster.nodes.iter().filter_map(|node| node.load.wide_filters).sum()));
     findings
@@ -52,7 +52,7 @@ fn unrouted_filters(count: u64) -> Option<Finding> {
     // Each leader then has about 300 MB of them.
     const WARNED_FROM: u64 = 10_000_000;
     let detail = format!("{count} filters with wildcards read all partitions, and every leader keeps them.");
-    let advice = "Let devices subscribe to whole topics, or create the cluster with routing_rules for them.";
+    let advice = "Let devices subscribe to whole topics, or add rules for them, as in `holdfast reshape --routing-rules 'device/+'`.";
     (count >= WARNED_FROM).then(|| finding("unrouted_filters", Level::Warn, detail, advice))
 }
 
@@ -135,6 +135,6 @@ mod tests {
     #[test]
     fn a_wide_filter_for_each_device_is_a_finding() {
         assert!(unrouted_filters(9_999_999).is_none());
-        assert!(unrouted_filters(10_000_000).unwrap().advice.contains("routing_rules"));
+        assert!(unrouted_filters(10_000_000).unwrap().advice.contains("holdfast reshape --routing-rules"));
     }
 }

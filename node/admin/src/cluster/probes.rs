@@ -1,11 +1,12 @@
 //! Routes for probes and scrapers: liveness, readiness and metrics.
 
 use std::sync::Arc;
+use std::time::Instant;
 
-use axum::Json;
 use axum::extract::State;
-use axum::http::{Method, StatusCode, header};
+use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use holdfast_node_api::answer::{CatchUp, Reason};
 use holdfast_node_api::rights::{Least, METRICS};
 use holdfast_node_channel::query::Query;
@@ -14,6 +15,8 @@ use utoipa::ToSchema;
 
 use crate::auth::routes::Routes;
 use crate::context::input::Shared;
+use crate::context::state::ApiState;
+use crate::http::peer::Peer;
 use crate::http::problem::Problem;
 use crate::openapi::{Describe, Operation};
 
@@ -73,7 +76,17 @@ impl Describe for Ready {
     }
 }
 
-async fn readyz(State(api): Shared) -> Ready {
+async fn readyz(State(api): Shared, Extension(peer): Extension<Peer>, headers: HeaderMap) -> Ready {
+    let ready = readiness(&api).await;
+    // The clients of a single node have nowhere else to go.
+    if api.monitor.state().sample.cluster.nodes.len() > 1 {
+        let agent = headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default();
+        api.monitor.balancers.record(peer.address.ip(), agent, ready.ready, Instant::now());
+    }
+    ready
+}
+
+async fn readiness(api: &ApiState) -> Ready {
     if let Some(detail) = api.monitor.stall.beyond(api.monitor.stall.ready_max) {
         return Ready {
             ready: false,

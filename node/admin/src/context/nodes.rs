@@ -60,6 +60,8 @@ pub(crate) enum NodeQuestion {
     History(crate::monitor::HistoryQuestion),
     /// Connects and takeovers of one client id, or of those with the most.
     Reconnects(Option<String>),
+    /// Disconnect some of its clients.
+    MoveClients(ClientMove),
     /// Its recording of a client id, after an action.
     Capture { client_id: String, action: CaptureAction },
 }
@@ -74,6 +76,21 @@ pub(crate) enum CaptureAction {
     Stop { until: u64 },
     /// Return its packets, except the first ones of each node.
     Read { skipped: BTreeMap<u64, usize> },
+}
+
+/// Clients to disconnect.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ClientMove {
+    /// Their number.
+    #[schema(maximum = 10_000)]
+    pub(crate) count: u64,
+    /// Leave the clients alone that have been connected for fewer milliseconds.
+    #[serde(default)]
+    pub(crate) age_min_ms: u64,
+    /// Let the node refuse new clients, and report that it is not ready, for ten seconds.
+    #[serde(default)]
+    pub(crate) refuse_new: bool,
 }
 
 /// A request that would change access.

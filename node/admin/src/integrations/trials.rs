@@ -151,6 +151,7 @@ async fn prepare(
             epoch: 0,
             messages_max,
             partitions: cluster.partitions.len() as u16,
+            former_partitions: Vec::new(),
         },
     ))
 }

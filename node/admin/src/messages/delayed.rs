@@ -159,7 +159,7 @@ async fn read_part(
     }
     let cover = shared.route.covers(filter.unwrap_or("#"));
     let partitions: Vec<_> =
-        shared.route.all_partitions().filter(|partition| cover.contains(*partition)).collect();
+        shared.route.open_partitions().filter(|partition| cover.contains(*partition)).collect();
     // The index has only digests of topics, so a wildcard is matched here, against all messages.
     let wanted = if filter.is_some_and(is_wildcard) { READ_MESSAGES_MAX } else { page.limit as u64 };
     let query = |partition| ListDelayed {

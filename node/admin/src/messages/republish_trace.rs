@@ -54,6 +54,7 @@ pub(super) async fn republished(
         epoch: 0,
         messages_max: settings.schedule.messages_max,
         partitions: cluster.partitions.len() as u16,
+        former_partitions: Vec::new(),
     };
     match Renderer::new(republish, role.as_ref(), context, outbound).render(message, None) {
         Rendered::Outputs(outputs) => {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_node_api::answer::NodeState;
 use holdfast_node_base::cluster_time::{ClockJump, DAY_MS};
 use holdfast_node_channel::query::status::{LeaderChange, NodeSample};
-use holdfast_node_state::meta::DATABASES_LEVEL;
+use holdfast_node_state::meta::{DATABASES_LEVEL, RESHAPE_LEVEL};
 use serde::{Deserialize, Serialize};
 
 use super::connections::ConnectionCounts;
@@ -49,6 +49,9 @@ pub(crate) enum Subject {
     },
     /// Nodes know it from feature level 14.
     MessagesRemoved(RemovedMessages),
+    /// Nodes know these two from feature level 16.
+    HandOver(u64),
+    NodeStopped(u64),
     /// A node sees a group without a majority, because these nodes do not answer it.
     NoMajority {
         node: u64,
@@ -115,6 +118,11 @@ impl ClusterEvents {
         {
             self.observe(Subject::MassDisconnect, now, now);
         }
+        for node in cluster.nodes.iter().filter(|node| node.placement.unreachable) {
+            if before.contains(&Subject::HandOver(node.id)) {
+                self.observe_stop(sample, node.id);
+            }
+        }
         let own = cluster.nodes.iter().find(|node| node.id == cluster.node_id);
         if let Some((own, since)) = own.and_then(|own| Some((own, own.load.since?)))
             && self.sampled.is_none()
@@ -135,6 +143,13 @@ impl ClusterEvents {
             self.heard.insert(node.id, node.load.since.map(|_| now).or(heard.remove(&node.id).flatten()));
         }
         heard.into_keys().for_each(|node| self.observe(Subject::NodeRemoved(node), now, now));
+    }
+
+    /// Notes that a node has stopped in order. Its stop may fall between two samples of the others, so it notes that too.
+    pub(super) fn observe_stop(&mut self, sample: &NodeSample, node: u64) {
+        if sample.cluster.feature_level >= RESHAPE_LEVEL {
+            self.observe(Subject::NodeStopped(node), sample.time, sample.time);
+        }
     }
 
     fn sample_majority(&mut self, NodeSample { time: now, cluster, .. }: &NodeSample) {
@@ -202,6 +217,10 @@ fn states(sample: &NodeSample) -> BTreeSet<Subject> {
         sample.slow.iter().map(|one| Subject::SlowConsumer(one.client_id.clone())).collect();
     for node in &sample.cluster.nodes {
         states.extend(node.disk_full.then_some(Subject::DiskFull(node.id)));
+        let is_handing_over = node.placement.stopping && !node.placement.unreachable;
+        if is_handing_over && sample.cluster.feature_level >= RESHAPE_LEVEL {
+            states.insert(Subject::HandOver(node.id));
+        }
         states.extend(match node.state {
             NodeState::Dead => Some(Subject::NodeDown(node.id)),
             NodeState::Joining => Some(Subject::NodeJoining(node.id)),

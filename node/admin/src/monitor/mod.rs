@@ -8,6 +8,8 @@ mod access_changes;
 mod refused_logins;
 mod journal;
 mod clients;
+mod client_balance;
+pub(crate) mod balancers;
 pub(crate) mod backlogs;
 pub(crate) mod shares;
 mod commits;
@@ -52,6 +54,7 @@ pub struct Monitor {
     state: Mutex<MonitorState>,
     archive: Arc<tokio::sync::Mutex<archive::Archive>>,
     pub(crate) commits: commits::Commits,
+    pub(crate) balancers: Arc<balancers::Balancers>,
     /// Files with the certificates of this node.
     pub(crate) certificates: Vec<PathBuf>,
     /// Kind of each listener, by its name.
@@ -78,6 +81,7 @@ impl Monitor {
         Self {
             state: Mutex::default(),
             commits: Default::default(),
+            balancers: Arc::default(),
             consumer_groups: Default::default(),
             unusable_providers: Default::default(),
             archive: Arc::new(archive::Archive::new(config.data_dir.join("monitor")).into()),
@@ -138,7 +142,10 @@ impl Monitor {
             return;
         };
         let (records, now) = {
-            let state = self.state();
+            let state = &mut *self.state();
+            if is_last {
+                state.events.observe_stop(&state.sample, state.sample.cluster.node_id);
+            }
             (
                 archive.select(&state.rates, &state.events, state.sample.cluster.node_id, is_last),
                 state.sample.time,
@@ -202,6 +209,7 @@ pub(crate) struct MonitorState {
     pub(crate) rates: ClusterRates,
     pub(crate) events: ClusterEvents,
     pub(crate) clients: ClientRates,
+    pub(crate) client_balance: client_balance::ClientBalance,
     pub(crate) backlogs: backlogs::Backlogs,
     /// Findings about takeovers and reconnects.
     pub(crate) reconnects: Vec<Finding>,

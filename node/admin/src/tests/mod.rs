@@ -147,7 +147,8 @@ fn answer(query: Query, ready: bool) {
         }
         Query::Node { node: 3, reply, .. } => drop(reply.send(Err(NodeRefusal::NotServing))),
         Query::Node { node, reply, .. } => drop(reply.send(Err(NodeRefusal::Unknown(node)))),
-        Query::PauseMoves { reply, .. } => drop(reply.send(Ok(()))),
+        Query::PauseMoves { reply, .. } | Query::Reshape { reply, .. } => drop(reply.send(Ok(()))),
+        Query::MoveClients { reply, .. } => drop(reply.send(0)),
         Query::Clients { filter: ClientFilter { state, prefix, .. }, page, reply } => {
             let keep =
                 |id: &str| id.starts_with(&prefix) && state.is_none_or(|state| client(id).state == state);

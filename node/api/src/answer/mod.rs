@@ -9,12 +9,15 @@ use utoipa::ToSchema;
 mod drain;
 mod placement;
 mod replication;
+mod reshape;
 mod storage;
 mod time;
 
 pub use drain::Drain;
 pub use placement::{Moves, NodePlacement};
 pub use replication::{CatchUp, LinkProblem};
+#[doc(hidden)]
+pub use reshape::{ReshapeAnswer, ReshapeProgress, Shape};
 pub use storage::{NodeStorage, StorageLimit};
 pub use time::{Date, Time};
 
@@ -32,7 +35,7 @@ pub struct Cluster {
     /// Value of `storage.fsync`.
     #[schema(pattern = "^(always|unsafe-none)$")]
     pub fsync: String,
-    /// Routing rules, which were set when the cluster was created.
+    /// Routing rules of the partitions that take new messages.
     #[serde(default)]
     #[schema(required)]
     pub routing_rules: Vec<String>,
@@ -74,6 +77,32 @@ pub struct Cluster {
     #[serde(default)]
     #[schema(required)]
     pub link_problems: Vec<LinkProblem>,
+    /// Number of retained messages.
+    #[serde(default)]
+    #[schema(required)]
+    pub retained_messages: u64,
+    /// Number of the partitions that reshapes have sealed. They have the lowest ids, and take no new messages.
+    #[serde(default)]
+    #[schema(required)]
+    pub sealed_partitions: u32,
+    /// The reshape that is under way, otherwise `null`.
+    #[serde(default)]
+    #[schema(required)]
+    pub reshape: Option<ReshapeProgress>,
+}
+
+impl Cluster {
+    /// The partitions that take new messages.
+    #[doc(hidden)]
+    pub fn open_partitions(&self) -> &[Partition] {
+        self.partitions.get(self.sealed_partitions as usize..).unwrap_or_default()
+    }
+
+    /// The partitions without those that are sealed and empty.
+    #[doc(hidden)]
+    pub fn used_partitions(&self) -> impl Iterator<Item = &Partition> {
+        self.partitions.iter().filter(|one| one.id >= self.sealed_partitions || one.messages != Some(0))
+    }
 }
 
 /// Session counts of the cluster.

@@ -37,6 +37,12 @@ impl Generation {
         self.0
     }
 
+    /// The partition of the message whose output has this token. `None`: the token belongs to something else.
+    #[doc(hidden)]
+    pub fn source_partition(token: Token) -> Option<u16> {
+        Self::of(token.incarnation).map(|_| (token.incarnation & PARTITION_MASK) as u16)
+    }
+
     /// All incarnations that its tokens can have.
     pub fn incarnations(self) -> impl Iterator<Item = u64> {
         self.0..=self.0 | PARTITION_MASK

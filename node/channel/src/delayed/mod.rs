@@ -10,6 +10,7 @@ use std::sync::Once;
 pub use list::{DelayKeys, DelayedList, ListDelayed, ListedMessage};
 pub use release::{DueBatch, due_rows, set_gauges};
 pub use sender::{Credentials, DelayedSender, Permissions};
+pub use stored::locate;
 
 /// Tells the operator once that somebody seems to expect a delay.
 #[cold]

@@ -8,7 +8,7 @@ use holdfast_node_state::partition::delayed::{DelayHeader, DelayKey};
 use crate::retained_hit::{IndexHit, RecordLocation, RetainedHit};
 
 /// Asks for the row of a message.
-pub(super) fn locate(partition: Partition, key: DelayKey) -> IndexHit {
+pub fn locate(partition: Partition, key: DelayKey) -> IndexHit {
     IndexHit {
         hit: RetainedHit { partition, offset: key.offset, stamp: 0, record: Bytes::new() },
         location: RecordLocation::Row { key: key.row_key(), is_checked: true },

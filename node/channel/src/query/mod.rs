@@ -104,6 +104,24 @@ pub enum Query {
         /// Channel for the reply.
         reply: NodeReply,
     },
+    /// Disconnect clients of this node, so that they connect to others.
+    #[doc(hidden)]
+    MoveClients {
+        /// Which ones.
+        selection: crate::client_moves::ClientSelection,
+        /// Time from now for which the node refuses new clients, and is not ready.
+        refuse_for: std::time::Duration,
+        /// Channel for their number.
+        reply: oneshot::Sender<u64>,
+    },
+    /// Begin a reshape.
+    #[doc(hidden)]
+    Reshape {
+        /// The present shape, and the new one.
+        plan: holdfast_node_state::meta::reshape::ReshapePlan,
+        /// Channel for the reply.
+        reply: NodeReply,
+    },
     /// Give up all leaders, and report until the end of the process that this node is not ready.
     HandOver {
         /// Channel for the reply when it has begun.

@@ -16,6 +16,10 @@ pub mod groups;
 pub mod shared;
 pub mod integrations;
 mod dead_letters;
+#[doc(hidden)]
+pub mod reshape;
+#[doc(hidden)]
+pub mod rebalance;
 pub mod status;
 mod usage;
 pub mod nodes;

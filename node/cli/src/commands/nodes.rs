@@ -152,10 +152,35 @@ fn give_up_leaders(
     wait: Duration,
     report: &mut dyn FnMut(&str),
 ) -> Result<Option<String>, NodeActionError> {
+    let began = Instant::now();
     api.call(Method::POST, "/api/v1/cluster/hand-over")?;
-    watch(api, node, wait, report, |_, cluster| {
-        (!stop_check::has_leaders_to_give(cluster)).then(|| stop_check::outage(cluster))
-    })
+    watch(api, node, wait, report, |_, cluster| (!stop_check::has_leaders_to_give(cluster)).then_some(()))?;
+    wait_for_balancers(api, wait.saturating_sub(began.elapsed()), report)?;
+    Ok(stop_check::outage(&api.get("/api/v1/cluster")?))
+}
+
+/// Waits until no load balancer sends clients to the node. One that checks too seldom is only mentioned.
+fn wait_for_balancers(
+    api: &ApiClient,
+    wait: Duration,
+    report: &mut dyn FnMut(&str),
+) -> Result<(), CallError> {
+    let has_balancers = || {
+        let cluster: serde_json::Value = api.get("/api/v1/cluster")?;
+        Ok::<_, CallError>(cluster["balancers"].as_u64().is_some_and(|count| count > 0))
+    };
+    let end = Instant::now() + wait;
+    if has_balancers()? {
+        report("waiting until the load balancers have seen that the node is not ready");
+    }
+    while has_balancers()? {
+        if Instant::now() > end {
+            report("a load balancer may still send clients to the node; a longer --wait would cover it");
+            break;
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    Ok(())
 }
 
 /// Makes a drained node a full member again. Returns the result for the operator.

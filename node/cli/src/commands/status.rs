@@ -173,6 +173,9 @@ fn heading(cluster: &Cluster) -> String {
     if !cluster.routing_rules.is_empty() {
         let _ = write!(text, ", routing_rules = {:?}", cluster.routing_rules);
     }
+    if let Some(last) = cluster.sealed_partitions.checked_sub(1) {
+        let _ = write!(text, ", partitions up to {last} are sealed");
+    }
     if cluster.fsync != "always" {
         let _ = write!(text, ", storage.fsync = {}", cluster.fsync);
     }
@@ -181,6 +184,7 @@ fn heading(cluster: &Cluster) -> String {
 
 /// `commits` is an object with the known commits, by the number of the node.
 fn node_table(cluster: &Cluster, commits: &Value, layout: StatusLayout) -> String {
+    const AFTER_STATE: usize = 3;
     const AFTER_VERSION: usize = 7;
     let any_catches_up = cluster.nodes.iter().any(|node| node.catching_up.is_some());
     let mut head =
@@ -191,6 +195,8 @@ fn node_table(cluster: &Cluster, commits: &Value, layout: StatusLayout) -> Strin
     if has_commits {
         head.insert(commit_column, "commit");
     }
+    let clients_column = if layout == StatusLayout::Piped { head.len() } else { AFTER_STATE };
+    head.insert(clients_column, "clients");
     let nodes = cluster.nodes.iter().map(|node| {
         let counts = [node.leads, node.votes, node.replicas].map(|count| count.to_string());
         let mut row = vec![node.id.to_string(), node.address.clone(), name(node.state).to_owned()];
@@ -203,6 +209,10 @@ fn node_table(cluster: &Cluster, commits: &Value, layout: StatusLayout) -> Strin
         if has_commits {
             row.insert(commit_column, commits[node.id.to_string()].as_str().unwrap_or("-").to_owned());
         }
+        row.insert(
+            clients_column,
+            node.load.clients.map_or_else(|| "-".to_owned(), |count| count.to_string()),
+        );
         row
     });
     columns(&head, nodes.collect())
@@ -211,10 +221,14 @@ fn node_table(cluster: &Cluster, commits: &Value, layout: StatusLayout) -> Strin
 fn partition_summary(cluster: &Cluster) -> String {
     let partitions = &cluster.partitions;
     let stored = partitions.iter().map(stored_messages);
+    let sealed = match cluster.sealed_partitions {
+        0 => String::new(),
+        count => format!(" and {count} sealed"),
+    };
     format!(
-        "{} stored in {}; `holdfast status --partitions` lists the partitions\n",
+        "{} stored in {}{sealed}; `holdfast status --partitions` lists the partitions\n",
         counted(stored.sum(), "message"),
-        counted(partitions.len() as u64, "partition")
+        counted(cluster.open_partitions().len() as u64, "partition")
     )
 }
 

@@ -399,7 +399,14 @@ impl ListAudit {
         let key = |version: u64, stamp: u64| {
             format!("{:016x}{:04x}{:016x}", u64::MAX - stamp, group.get(), u64::MAX - version)
         };
-        let records = table.audit(u64::MAX).map(|(version, record)| (key(version, record.stamp), record));
+        // An empty record only keeps the version of credentials that a reshape has moved.
+        let is_real = |(_, record): &(u64, &AuditRecord)| {
+            record.author.is_some() || !record.changes.is_empty() || !record.actions.is_empty()
+        };
+        let records = table
+            .audit(u64::MAX)
+            .filter(is_real)
+            .map(|(version, record)| (key(version, record.stamp), record));
         let records = records.filter(|(key, _)| *key > self.after).take(checked_limit(self.limit));
         AuditRows { rows: records.map(|(key, record)| AuditRow { key, record: record.clone() }).collect() }
     }

@@ -291,7 +291,7 @@ pub(crate) fn start_requested(hub: &mut Hub) {
         return;
     }
     if std::mem::take(&mut barriers.is_wide) {
-        let asked = groups.route.all_partitions().filter(|partition| !groups.is_local(partition.group()));
+        let asked = groups.route.open_partitions().filter(|partition| !groups.is_local(partition.group()));
         barriers.paced_until = barriers.paced_until.max(now) + QUERY_INTERVAL * asked.count() as u32;
     }
     let mut by_goal: BTreeMap<Goal, Vec<_>> = BTreeMap::new();
@@ -308,9 +308,10 @@ fn start_round(hub: &mut Hub, goal: Goal, requests: Vec<(Waiter, Vec<Cover>)>) {
     for cover in requests.iter().flat_map(|(_, covers)| covers) {
         match cover {
             Cover::None => {}
+            Cover::One(partition) if hub.groups.route.is_sealed(partition.get()) => {}
             Cover::One(partition) => covered.extend([*partition]),
             Cover::All => {
-                covered.extend(hub.groups.route.all_partitions());
+                covered.extend(hub.groups.route.open_partitions());
                 break;
             }
         }

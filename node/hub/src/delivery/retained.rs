@@ -231,7 +231,7 @@ pub(crate) fn send_page(hub: &mut Hub, scan: RetainedScan) {
     }
     let (route, mut page, mut next) = (&hub.groups.route, IndexPage::default(), None);
     let covers = route.covers(&scan.filter);
-    let rest = (scan.after.partition..route.partitions()).map(Partition::new);
+    let rest = (scan.after.partition.max(route.first_open())..route.partitions()).map(Partition::new);
     let mut rest = rest.filter(|partition| covers.contains(*partition)).peekable();
     let is_here = |partition: &Partition| {
         hub.groups.is_local(partition.group())

@@ -1,6 +1,7 @@
 //! Errors that end the process: of the disk, or of a log that this version must not continue.
 
 use holdfast_cluster::rollback::RollbackError;
+use holdfast_cluster::shape::ClusterShape;
 use holdfast_log::{Fault, GroupId, LogError, Refusal, StoreError};
 
 use super::state_machines::StateMachineError;
@@ -21,6 +22,10 @@ pub enum HubError {
         /// Its routing rules.
         rules: Vec<String>,
     },
+    /// The cluster has another shape now. This is no failure: the caller writes it to the identity file, and opens the hub again.
+    #[error("the cluster has been reshaped; start this node again")]
+    #[doc(hidden)]
+    Reshaped(Box<ClusterShape>),
     /// The log engine failed. After a failed write or sync the content of the disk is unknown.
     #[error("the log engine failed")]
     Log(#[from] LogError),

@@ -127,7 +127,7 @@ impl Groups {
         if meta.founding().is_none_or(|founding| meta.count() <= founding.replicas as usize) {
             return true;
         }
-        let mut rows = self.route.all_partitions().filter_map(|partition| table.row(partition.group()));
+        let mut rows = self.route.open_partitions().filter_map(|partition| table.row(partition.group()));
         rows.all(|row| row.nodes().any(|target| target == node))
     }
 
@@ -139,6 +139,22 @@ impl Groups {
     /// Whether `group` is a session group of this cluster.
     pub(crate) fn is_session_group(&self, group: GroupId) -> bool {
         (1..=u32::from(self.route.session_groups())).contains(&group.get())
+    }
+
+    /// Whether `group` is a sealed partition. It takes no records, so boots and fences do not concern it.
+    pub(crate) fn is_sealed(&self, group: GroupId) -> bool {
+        Partition::of_group(group).is_some_and(|partition| self.route.is_sealed(partition.get()))
+    }
+
+    /// Whether this process routes by the shape that its replica of the meta group has.
+    pub(crate) fn has_current_shape(&self) -> bool {
+        let own = u32::from(self.route.partitions() + self.route.session_groups());
+        self.meta().founding().is_none_or(|founding| founding.groups() == own)
+    }
+
+    /// Whether a reshape is under way, as far as this node can tell.
+    pub(crate) fn is_reshaping(&self) -> bool {
+        self.meta().reshapes().stage().is_some() || !self.has_current_shape()
     }
 
     /// Appends a proposal at this node's leader, without the records that must not be in the log.
@@ -443,7 +459,10 @@ impl Groups {
             group if self.has_figures(group) => self.machines.next_offsets[partition.index()],
             group => self.reports.get(group).map_or(0, |report| report.next_offset),
         };
-        self.route.all_partitions().map(end).collect()
+        self.route
+            .all_partitions()
+            .map(|one| self.route.sealed_end(one).unwrap_or_else(|| end(one)))
+            .collect()
     }
 
     /// Totals of all groups, as old as [`Groups::figures`].

@@ -228,6 +228,7 @@ impl Supervisor {
             lease_end: Arc::clone(context.lease_end),
             created_at: own.row.created_at.clone(),
             partitions: groups.route.partitions(),
+            former_partitions: groups.route.former_partitions(),
             version: own.version.max(self.role_version.unwrap_or(0)),
             was_reconfigured: self.was_reconfigured,
         });
@@ -283,7 +284,7 @@ impl Supervisor {
         if let Some(own) = self.configuration.as_ref().filter(|own| own.settings.is_ok()) {
             let mut pending: Vec<(u32, u64)> = Vec::new();
             if configured < own.created {
-                pending.extend((0..).zip(own.row.starts.iter().copied()));
+                pending.extend(own.starts(groups.route).map(|start| (start.partition, start.next)));
             }
             for (_, command) in own.row.commands.range(configured..) {
                 if let CursorCommand::Seek(to) = command {
@@ -347,6 +348,15 @@ impl Configuration {
         Self { version: stored.version, created: stored.created, row, settings }
     }
 
+    /// The offset at which the integration begins in each partition. It gets all of those that are newer than its row.
+    fn starts(&self, route: Routing) -> impl Iterator<Item = Position> {
+        route.all_partitions().map(move |partition| {
+            let stored = self.row.starts.get(partition.index()).copied();
+            let next = stored.unwrap_or_else(|| route.generation_of(partition).first_offset());
+            Position { partition: partition.get().into(), next }
+        })
+    }
+
     /// The operation that applies this version to the session.
     fn operation(
         &self,
@@ -367,7 +377,16 @@ impl Configuration {
                 Cover::One(partition) => Some(u32::from(partition.get())),
                 Cover::All | Cover::None => None,
             };
-            ConfiguredFilter { filter: filter.to_owned(), options: u32::from(options.to_u8()), partition }
+            let cover = route.stored_cover(filter);
+            let sealed =
+                route.all_partitions().take(route.first_open().into()).filter(|one| cover.contains(*one));
+            let sealed = sealed.map(|one| one.get().into()).collect();
+            ConfiguredFilter {
+                filter: filter.to_owned(),
+                options: u32::from(options.to_u8()),
+                partition,
+                sealed,
+            }
         });
         let cursor_changes = self.row.commands.iter().map(|(&after, command)| match command {
             CursorCommand::Seek(to) => {
@@ -385,10 +404,7 @@ impl Configuration {
             created: self.created,
             replaces,
             subscriptions: subscriptions.collect(),
-            starts: (0..)
-                .zip(&self.row.starts)
-                .map(|(partition, &next)| Position { partition, next })
-                .collect(),
+            starts: self.starts(route).collect(),
             retained: settings.retained,
             cursor_changes: cursor_changes.collect(),
         }

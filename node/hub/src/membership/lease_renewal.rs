@@ -64,7 +64,7 @@ pub(crate) fn advance_lease(hub: &mut Hub) {
                 || hub.nodes.is_recovering(hub.groups.meta()))
             && hub.nodes.watermarks.is_loaded()
             && hub.groups.has_meta(),
-        may_serve: earlier_closed,
+        may_serve: earlier_closed && !hub.is_paused(),
         leads_meta: hub.groups.leads(META),
     };
     for action in hub.lease.advance(hub.clock.monotonic(), &view) {

@@ -141,6 +141,7 @@ impl ClusterNodes {
             key: Some(founding_key.clone()),
             routing_rules: own.routing_rules.clone(),
             slot_table: Routing::new(own.partitions, own.session_groups).slot_table(),
+            sealed: Vec::new(),
         })
     }
 
@@ -149,7 +150,8 @@ impl ClusterNodes {
     /// # Errors
     /// [`HubError`] if its number belongs to another directory, if it was removed, if the log is of another cluster,
     /// or if the cluster uses a routing or feature level that it does not know. The caller ends the process.
-    pub(crate) fn check_local_node(&mut self, meta: &Meta, has_boot: bool) -> Result<(), HubError> {
+    pub(crate) fn check_local_node(&mut self, groups: &Groups, has_boot: bool) -> Result<(), HubError> {
+        let meta = groups.meta();
         let own = &self.local.identity;
         let node = own.node_id;
         if let Some(uuid) = self.local.other_directory.take() {
@@ -166,9 +168,18 @@ impl ClusterNodes {
             let (found, wanted) = (founding.cluster_id.clone(), own.cluster_id.clone());
             return Err(HubError::OtherCluster { found, wanted });
         }
-        if let Some(founding) = meta.founding().filter(|_| !self.local.routing_checked) {
-            let table = Routing::new(own.partitions, own.session_groups).slot_table();
-            if founding.slot_table != table || founding.routing_rules != own.routing_rules {
+        let own_groups = u32::from(own.partitions + own.session_groups);
+        let was_reshaped = meta.reshapes().last.changes > 0;
+        if let Some(founding) =
+            meta.founding().filter(|founding| was_reshaped && founding.groups() > own_groups)
+        {
+            return Err(HubError::Reshaped(Box::new(founding.shape())));
+        }
+        // The meta group of a node that has joined or started lately may not have reached the last reshape.
+        let is_comparable = |founding: &&Founding| has_boot || founding.groups() >= own_groups;
+        if let Some(founding) = meta.founding().filter(|_| !self.local.routing_checked).filter(is_comparable)
+        {
+            if founding.slot_table != groups.route.slot_table() || founding.shape() != own.shape() {
                 let (version, rules) = (founding.slot_table.version, founding.routing_rules.clone());
                 return Err(HubError::OtherRouting { version, partitions: founding.partitions, rules });
             }
@@ -247,6 +258,7 @@ impl ClusterNodes {
                 members: members(meta),
                 routing_rules: founding.routing_rules.clone(),
                 former_cluster_ids: self.local.identity.former_cluster_ids.clone(),
+                sealed: founding.sealed.clone(),
             });
         }
         // An earlier proposal may have been lost with its boot epoch.

@@ -103,7 +103,8 @@ fn follow_report(hub: &mut Hub, group: GroupId) -> Result<(), HubError> {
             groups.engine.raise_log_start(group, Offset::new(report.first_offset));
             Ok(())
         }
-        (None, Some(member)) => {
+        // Until then this node does not know whether it is a founder of the group.
+        (None, Some(member)) if groups.has_current_shape() => {
             let voters = others.iter().map(|other| (other.replica, other.node)).collect();
             let history = Partition::of_group(group).is_some();
             match groups.engine.open(GroupSpec { id: group, history, replica: member.replica, voters }) {
@@ -172,7 +173,10 @@ pub(crate) fn should_be_local(groups: &Groups, group: GroupId, is_full: bool) ->
     };
     let (replica, report) = (status.replica, groups.reports.get(group));
     let has_caught_up = |report: &GroupReport| status.applied.get() >= report.committed;
-    status.replicas.iter().any(|one| one.replica == replica && votes(one.standing))
+    // Its readers pass no barrier, so the replica of a sealed partition has to have all messages.
+    let end = Partition::of_group(group).and_then(|partition| groups.route.sealed_end(partition));
+    end.is_none_or(|end| status.next_offset.get() >= end)
+        && status.replicas.iter().any(|one| one.replica == replica && votes(one.standing))
         && groups.meta().placement().row(group).is_none_or(|row| row.lists(replica))
         && !report.is_some_and(|report| report.has_removed(replica))
         && !(is_full && Partition::of_group(group).is_some())

@@ -6,7 +6,7 @@
 //! A refused QoS 0 message with RETAIN deletes the older retained message, and its worker delivers it when that is committed.
 //! The same query finds the topics that have one, so a topic that is published again and again costs the reserve one deletion.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;
 
 use holdfast_node_base::fault::Fault;
@@ -79,6 +79,32 @@ impl LeaderQuery for FindStored {
             .map(|partition| self.find(&hub.groups.machines.partitions[partition.index()]));
         found.unwrap_or_default()
     }
+}
+
+/// Asks partitions for tokens. `then` gets the identities of those that one of them has stored, or `None` if a leader is silent.
+pub(crate) fn find_stored_tokens(
+    hub: &mut Hub,
+    tokens: BTreeMap<Partition, Vec<Token>>,
+    then: impl FnOnce(&mut Hub, Option<HashSet<(u64, u64)>>) + Send + 'static,
+) {
+    if tokens.is_empty() {
+        return then(hub, Some(HashSet::new()));
+    }
+    let query = |(partition, tokens): (&Partition, &Vec<Token>)| {
+        let fields = tokens.iter().flat_map(|token| [token.incarnation, token.token, token.lowest_open]);
+        (partition.group(), FindStored { fields: fields.collect(), topics: Vec::new() })
+    };
+    let queries = tokens.iter().map(query).collect();
+    leader_queries::ask_all(hub, queries, TOKENS_TIMEOUT, move |hub, answers: Option<Vec<FoundStored>>| {
+        let stored = answers.map(|answers| {
+            let found = tokens
+                .into_values()
+                .zip(answers)
+                .flat_map(|(tokens, found)| tokens.into_iter().zip(found.stored));
+            found.filter(|(_, is_stored)| *is_stored).map(|(token, _)| token.identity()).collect()
+        });
+        then(hub, stored);
+    });
 }
 
 /// Proposes or refuses the publishes of a worker.

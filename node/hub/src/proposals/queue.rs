@@ -14,7 +14,7 @@ use holdfast_node_ingress::Admitted;
 use holdfast_node_state::meta::{MetaKind, MetaOp, PROBES_LEVEL};
 use holdfast_node_state::partition::{Command, CommandKind};
 use holdfast_node_state::producer::{HighestEpochs, ProducerEpoch};
-use holdfast_node_state::session::op::{Kind, Op, Ops, OutboxDone};
+use holdfast_node_state::session::op::{Kind, Op, Ops, OutboxDone, ReshapeOp, ReshapeStep};
 use holdfast_node_time::Now;
 use prost::Message;
 
@@ -58,6 +58,14 @@ pub(crate) struct ProposalQueue {
     expiries: BTreeMap<GroupId, u64>,
     /// Batches that an injected fault has acknowledged and not proposed.
     delayed_by_fault: Vec<PublishBatch>,
+    /// See [`ProposalQueue::restrict_to_reshape`].
+    is_restricted: bool,
+}
+
+/// A step of a reshape in one group.
+pub(crate) enum ReshapeEntry {
+    Partition(CommandKind),
+    Sessions(ReshapeStep),
 }
 
 /// An entry that is packed in this turn.
@@ -86,12 +94,37 @@ impl ProposalQueue {
             closed_boots: HighestEpochs::default(),
             expiries: BTreeMap::new(),
             delayed_by_fault: Vec::new(),
+            is_restricted: false,
         }
+    }
+
+    /// Drops all further proposals for partitions and session groups, except ends of boots and the steps of a reshape. Whoever
+    /// waits for one finds its channel closed.
+    pub(crate) fn restrict_to_reshape(&mut self) {
+        self.is_restricted = true;
     }
 
     /// Proposes an entry of its own.
     pub(crate) fn push(&mut self, group: GroupId, body: Body, on_commit: OnCommit) {
-        self.pending.push(group, body, on_commit);
+        if !self.is_restricted || group == META || matches!(body, Body::CloseBoot { .. }) {
+            self.pending.push(group, body, on_commit);
+        }
+    }
+
+    /// Proposes a step of a reshape. It is committed when [`ProposalQueue::completed_entries`] reaches the returned number.
+    pub(crate) fn push_reshape(&mut self, group: GroupId, step: ReshapeEntry) -> u64 {
+        let received = self.completed_entries(group);
+        let (bytes, on_commit) = match step {
+            ReshapeEntry::Partition(kind) => {
+                (Command { kind: Some(kind) }.encode_to_vec(), OnCommit::Nothing)
+            }
+            ReshapeEntry::Sessions(step) => {
+                let ops = vec![Kind::Reshape(ReshapeOp { step: Some(step) }).into()];
+                (Ops { ops, received }.encode_to_vec(), OnCommit::Ops(vec![OnApplied::Nothing]))
+            }
+        };
+        self.pending.push(group, Body::Command(bytes.into()), on_commit);
+        received + self.pending(group) as u64
     }
 
     /// Proposes an operation for the meta group.
@@ -106,7 +139,7 @@ impl ProposalQueue {
         for closed in boots.filter(|closed| closed.node != groups.node.get()) {
             if self.closed_boots.raise(closed) {
                 let (node, boot) = (NodeId::new(closed.node), BootEpoch::new(closed.boot));
-                for partition in groups.route.all_partitions() {
+                for partition in groups.route.open_partitions() {
                     self.push(partition.group(), Body::CloseBoot { node, boot }, OnCommit::Nothing);
                 }
             }
@@ -319,6 +352,10 @@ impl ProposalQueue {
 
     /// Gives the entries that were packed so far their sequences, and their dependencies, which include each other.
     pub(crate) fn number_entries(&mut self, now: Now) {
+        if self.is_restricted {
+            self.touched.drain(..).for_each(|partition| self.partitions[partition.index()].clear());
+            self.ops.clear();
+        }
         for partition in &self.touched {
             let open = self.pending(partition.group()) + self.partitions[partition.index()].len();
             self.paths.proposed(*partition, self.completed_entries(partition.group()) + open as u64);

@@ -1,10 +1,12 @@
 //! The cluster as this node sees it, for the admin API and the gauges.
 
+use std::sync::atomic::Ordering;
+
 use holdfast_cluster::placement::{MemberState, MemberView, is_majority};
 use holdfast_log::{GroupId, NodeId};
 use holdfast_node_api::answer::{
     CatchUp, Client, Cluster, Group, LinkProblem, Moves, NO_LEASE, Node, NodeLoad, NodePlacement, NodeState,
-    Partition as PartitionView, Reason, Replica, ReplicaState, SessionCounts, Time,
+    Partition as PartitionView, Reason, Replica, ReplicaState, ReshapeProgress, SessionCounts, Time,
 };
 use holdfast_node_base::metrics::CatchUpReport;
 use holdfast_node_base::offsets::messages_between;
@@ -138,13 +140,17 @@ impl ClusterView<'_> {
         if self.stopping {
             reasons.push(Reason { code: "stopping".into(), detail: "the node is stopping".into() });
         }
+        if millis(self.now.monotonic) < self.shared.refuses_clients_until.load(Ordering::Relaxed) {
+            let detail = "the node is moving its clients to other nodes".into();
+            reasons.push(Reason { code: "draining".into(), detail });
+        }
         if let Some(detail) = self.not_serving_reason() {
             reasons.push(Reason { code: NO_LEASE.into(), detail });
         }
         // While some groups work, a load balancer must keep this node: all others lack the same leaders.
         let route = self.groups.route;
         let has_leader = |group: GroupId| self.groups.leaders.leader(group).is_some();
-        if !route.all_partitions().map(Partition::group).any(has_leader) {
+        if !route.open_partitions().map(Partition::group).any(has_leader) {
             reasons.push(Reason { code: "no_leader".into(), detail: "no partition has a leader".into() });
         }
         if !route.all_session_groups().any(has_leader) {
@@ -156,6 +162,9 @@ impl ClusterView<'_> {
     fn not_serving_reason(&self) -> Option<String> {
         if self.lease.serving() {
             return None;
+        }
+        if let Some(stage) = self.groups.meta().reshapes().stage() {
+            return Some(format!("the cluster is being reshaped (step {} of 4)", stage as i32 + 1));
         }
         if let Some(progress) = self.catch_up().filter(|progress| progress.delays_serving) {
             return Some(format!("it is catching up ({})", CatchUp::from(progress).remainder()));
@@ -256,6 +265,12 @@ impl ClusterView<'_> {
             session_groups: (0..).zip(route.all_session_groups()).map(group).collect(),
             meta_group: Some(group((0, META))),
             sessions: SessionCounts { connected: stored.connected, disconnected: stored.disconnected },
+            retained_messages: stored.retained,
+            sealed_partitions: route.first_open().into(),
+            reshape: meta.reshapes().stage().map(|stage| ReshapeProgress {
+                stage: format!("{stage:?}").to_lowercase(),
+                since: Time(meta.reshapes().last.began),
+            }),
         }
     }
 
@@ -330,6 +345,10 @@ impl ClusterView<'_> {
             // Without a leader nobody ends its lease.
             MemberState::Full if is_gone && self.groups.leaders.leader(META).is_none() => NodeState::Dead,
             MemberState::Full if self.lease.cluster.is_alive(id) => NodeState::Alive,
+            // Each stage of a reshape ends all leases.
+            MemberState::Full if self.groups.meta().reshapes().is_resuming(id, row.boot) && !unreachable => {
+                NodeState::Alive
+            }
             MemberState::Full if row.boot == 0 => NodeState::Joining,
             MemberState::Full => NodeState::Dead,
         };

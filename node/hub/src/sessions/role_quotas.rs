@@ -86,7 +86,7 @@ pub(crate) fn list_retained(
         return;
     }
     let parts = route
-        .all_partitions()
+        .open_partitions()
         .map(|partition| (partition.group(), ReadUsage { subject: subject.clone() }))
         .collect();
     ask_all_until(&mut queries.sent, parts, now + QUERY_TIMEOUT, move |hub, answers| {
@@ -113,7 +113,7 @@ pub(super) fn admit(
         || hub.new_sessions.admitted_for(&attach.username).any(|client_id| client_id == attach.client_id);
     let sessions_max = quotas.sessions.filter(|_| !is_counted);
     let owns_will = attach.will.as_ref().is_some_and(|will| will.is_owned);
-    let partitions = route.all_partitions().filter(|_| owns_will).map(Partition::group);
+    let partitions = route.open_partitions().filter(|_| owns_will).map(Partition::group);
     let asked: Vec<GroupId> =
         route.all_session_groups().filter(|_| sessions_max.is_some()).chain(partitions).collect();
     if asked.is_empty() {

@@ -219,7 +219,7 @@ fn fence(hub: &mut Hub, producer: ProducerEpoch) {
         tracing::warn!(node = producer.node, "fencing a node that has not released a session in time");
     }
     let fault = hub.groups.fault;
-    for partition in hub.groups.route.all_partitions() {
+    for partition in hub.groups.route.open_partitions() {
         if Fault::SkipFence.is_in(fault) || Fault::SkipOneFence.is_in(fault) && partition.get() == 0 {
             partition_fenced(hub, producer);
         } else if let Some(serving) = &mut hub.serving {

@@ -46,6 +46,10 @@ impl GroupCheck {
 
 /// Checks one page in each session group that this node leads, so that the work at rest does not grow with the members.
 pub(crate) fn check(hub: &mut Hub) {
+    // A session may be between two groups.
+    if hub.groups.is_reshaping() {
+        return hub.shares.orphans.0.clear();
+    }
     hub.shares.orphans.0.retain(|group, _| hub.groups.leads(*group));
     for group in hub.groups.led_session_groups().collect::<Vec<_>>() {
         check_page(hub, group);

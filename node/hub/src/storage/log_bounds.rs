@@ -94,7 +94,7 @@ pub(crate) fn hold_replays(
 ) {
     let route = &hub.groups.route;
     let query = |partition: Partition| {
-        let covering = replays.iter().filter(|(filter, _)| route.covers(filter).contains(partition));
+        let covering = replays.iter().filter(|(filter, _)| route.stored_cover(filter).contains(partition));
         let hold_time = Some(covering.map(|(_, time)| *time).min()?);
         Some((partition.group(), ReadBounds { hold_offset: None, hold_time }))
     };

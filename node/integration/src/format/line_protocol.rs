@@ -141,7 +141,9 @@ impl PointFormat {
         let value = self.time.value(values)?;
         if self.time.is_time() || matches!(value, Value::Json("null")) {
             // A point replaces one of the same time. So each partition has a share of the millisecond, which its offsets divide.
-            let (id, share) = (values.message.id, NANOS_PER_MS / u64::from(values.context.partitions.max(1)));
+            // A message that is sent again after a reshape has to get the same time.
+            let id = values.message.id;
+            let share = NANOS_PER_MS / u64::from(values.context.partitions_with(id.partition).max(1));
             let slot =
                 values.element.map_or(id.offset, |element| id.offset % share * LIST_STRIDE + element.index);
             let within = (u64::from(id.partition) * share + slot % share) % NANOS_PER_MS;

@@ -234,7 +234,7 @@ fn a_message_whose_refusal_was_lost_is_not_stored_after_later_ones() {
 }
 
 fn intent(packet_id: u32, hash: u64, token: u64) -> Intent {
-    Intent { packet_id, hash, token, partition: Some(0) }
+    Intent { packet_id, hash, token, partition: Some(0), is_stored: false }
 }
 
 #[test]

@@ -50,6 +50,13 @@ pub struct AccessRow {
     pub document: Box<str>,
 }
 
+impl AccessRow {
+    /// Its value on disk.
+    pub(crate) fn stored_value(&self) -> Vec<u8> {
+        StoredRow::from(self).encode_to_vec()
+    }
+}
+
 /// Result of an operation.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum AccessOutcome {
@@ -235,6 +242,28 @@ impl AccessTable {
             }
             _ => false,
         }
+    }
+
+    /// Adds a credential that has moved here from another session group.
+    pub(crate) fn import_credential(&mut self, name: &str, value: &[u8], stamp: u64, changes: &mut Changes) {
+        let Ok(row) = StoredRow::decode(value).map(AccessRow::from) else { return };
+        // The newest audit record has the version of the credentials. The real ones stay in the former group.
+        if row.version > self.credentials_version() {
+            let previous = self.audit.last_entry().filter(|last| last.get().changes.is_empty());
+            if let Some((version, _)) = previous.map(|last| last.remove_entry()) {
+                changes.delete(audit_key(version));
+            }
+            self.add_audit(row.version, AuditRecord { stamp, ..AuditRecord::default() }, changes);
+            self.replaced.missed(row.version);
+        }
+        changes.put_bytes(row_key(AccessKind::Credential, name), value.to_vec());
+        self.credentials.insert(name, &row);
+    }
+
+    /// Removes a credential that has moved to another session group.
+    pub(crate) fn remove_credential(&mut self, name: &str, changes: &mut Changes) {
+        self.credentials.remove(name);
+        changes.delete(row_key(AccessKind::Credential, name));
     }
 
     /// Version of a row, and the one with which it began.

@@ -19,8 +19,11 @@
 /// | 13 | offsets between stamps and dates, jumps of the clock as events; `raw_line_breaks` of integrations; probes of proposers; pauses of QoS 0; queries for retained topics on a full disk |
 /// | 14 | log cleaning: bundles and their index, claims, losses as events; policies, failures and dead letters of shared subscriptions; packet captures, counts of reconnects; `each`, `newest_by`, `skip_name_check`, `markers` of views, SCRAM keys after SASLprep; states of bridges, and their settings for outages, notifications and fallback servers |
 /// | 15 | topic rules, integrations that republish, delayed messages, requests to devices, `session_id` of listeners |
-/// | 16 | queries to a named node; the offsets that recoveries have skipped in a partition; reports of resumed sessions, for which their `connected` events wait; new functions, arithmetic and larger patterns in expressions, `when_error`; marks of retried dead letters; the mount point in the report of a shared subscription |
+/// | 16 | queries to a named node; the offsets that recoveries have skipped in a partition; reports of resumed sessions, for which their `connected` events wait; new functions, arithmetic and larger patterns in expressions, `when_error`; marks of retried dead letters; the mount point in the report of a shared subscription; reshapes |
 pub const LEVEL: u32 = 16;
+
+/// Feature level from which a cluster may be reshaped.
+pub const RESHAPE_LEVEL: u32 = 16;
 
 /// Feature level from which a query may name the node that answers it.
 pub const NODE_QUERIES_LEVEL: u32 = 16;

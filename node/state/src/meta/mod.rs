@@ -5,15 +5,18 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_cluster::placement::{MemberState, MemberView};
+use holdfast_cluster::placement::{MemberState, MemberView, PlacementRow};
 use holdfast_cluster::time::DateOffsets;
-use holdfast_log::{Index, NodeId};
+use holdfast_log::{GroupId, Index, NodeId};
+use holdfast_node_base::routing::Routing;
 use prost::Message as _;
 
 use crate::access::{self, AccessOutcome, AccessTable, OperationTime};
 use crate::changes::Changes;
 
 mod op;
+#[doc(hidden)]
+pub mod reshape;
 mod placement;
 mod key;
 mod levels;
@@ -25,13 +28,14 @@ pub use op::{
 pub use placement::{NodeChange, PlacementOp, PlacementTable};
 
 use levels::LAST_SERVING_MEMBER_LEVEL;
+use reshape::{ReshapeOp, ReshapeStage, Reshapes};
 
 pub use levels::{
     ACCESS_LEVEL, CLEANING_LEVEL, CLIENT_ACTIONS_LEVEL, CLIENT_DIAGNOSIS_LEVEL, DATABASES_LEVEL,
     DATE_OFFSETS_LEVEL, EXPRESSIONS_LEVEL, HIBERNATION_LEVEL, IMPORTS_LEVEL, INTEGRATIONS_LEVEL,
     INTEROPERABILITY_LEVEL, KAFKA_LEVEL, LEVEL, MESSAGE_RULES_LEVEL, MOUNTS_LEVEL, NODE_QUERIES_LEVEL,
     OFFSET_GAPS_LEVEL, ORDER_LEVEL, PLACEMENT_LEVEL, PROBES_LEVEL, QOS0_PAUSE_LEVEL, QUOTAS_LEVEL,
-    RAW_LINE_BREAKS_LEVEL, REFUSED_RETAINED_LEVEL, RESUME_REPORTS_LEVEL, SHARE_POLICY_LEVEL,
+    RAW_LINE_BREAKS_LEVEL, REFUSED_RETAINED_LEVEL, RESHAPE_LEVEL, RESUME_REPORTS_LEVEL, SHARE_POLICY_LEVEL,
     SPARSE_EXCERPTS_LEVEL, SWEEP_LEVEL,
 };
 
@@ -96,6 +100,12 @@ pub enum MetaOutcome {
         /// Size of the jump that is new in them; negative for a jump back.
         ahead_ms: Option<i64>,
     },
+    /// A reshape has begun, changed its stage or ended. All boots are closed.
+    #[doc(hidden)]
+    StageChanged,
+    /// Another operation has changed the stage first.
+    #[doc(hidden)]
+    StageKept,
 }
 
 /// State of the meta group.
@@ -112,6 +122,7 @@ pub struct Meta {
     access: AccessTable,
     placement: PlacementTable,
     date_offsets: DateOffsets,
+    reshapes: Reshapes,
 }
 
 impl Meta {
@@ -147,6 +158,7 @@ impl Meta {
                 self.placement.apply(op, at.stamp, self.highest(), changes);
                 MetaOutcome::Placement
             }
+            MetaKind::Reshape(op) => self.reshape(op, at.stamp, changes),
             MetaKind::DateOffsets(offsets) => {
                 let jump = offsets.jumps.last().filter(|jump| !self.date_offsets.jumps.contains(jump));
                 changes.put(b"t".to_vec(), offsets);
@@ -154,6 +166,47 @@ impl Meta {
                 MetaOutcome::DateOffsets { ahead_ms: jump.map(|jump| jump.ahead_ms) }
             }
         }
+    }
+
+    /// Begins the next stage of a reshape.
+    fn reshape(&mut self, op: &ReshapeOp, stamp: u64, changes: &mut Changes) -> MetaOutcome {
+        if !self.founding.as_ref().is_some_and(|founding| self.reshapes.accepts(op, &founding.shape())) {
+            return MetaOutcome::StageKept;
+        }
+        for (number, node) in &mut self.nodes {
+            node.closed = node.boot;
+            changes.put(key(*number), node);
+        }
+        let closed_boots = self.nodes().map(|(number, node)| (number, node.boot)).collect();
+        self.reshapes.change_stage(op, stamp, closed_boots, changes);
+        if self.reshapes.stage() == Some(ReshapeStage::Move) {
+            self.change_shape(op, stamp, changes);
+        }
+        MetaOutcome::StageChanged
+    }
+
+    fn change_shape(&mut self, op: &ReshapeOp, stamp: u64, changes: &mut Changes) {
+        let shape = self.reshapes.last.plan.shape(&op.ends);
+        let founding = self.founding.as_mut().expect("only a founded cluster is reshaped");
+        founding.slot_table =
+            Routing::of_shape(&shape).expect("the proposer has checked the rules").slot_table();
+        founding.partitions = shape.partitions;
+        founding.session_groups = shape.session_groups;
+        founding.routing_rules = shape.routing_rules;
+        founding.sealed = shape.sealed;
+        changes.put(b"f".to_vec(), founding);
+        let rows = op.groups.iter().map(|new| {
+            let nodes: Vec<NodeId> = new.nodes.iter().copied().map(NodeId::new).collect();
+            PlacementRow::first(GroupId::new(new.group), &nodes)
+        });
+        let first_rows = PlacementOp { rows: rows.collect(), ..PlacementOp::default() };
+        self.placement.apply(&first_rows, stamp, self.highest(), changes);
+    }
+
+    /// The last reshape, and the groups that reshapes have added.
+    #[doc(hidden)]
+    pub fn reshapes(&self) -> &Reshapes {
+        &self.reshapes
     }
 
     /// Whether no other node has an open boot: each is drained or removed, has lost its lease, or has not served yet.
@@ -196,6 +249,7 @@ impl Meta {
         };
         founding.cluster_id.clone_from(&op.cluster_id);
         changes.put(b"f".to_vec(), founding);
+        self.reshapes.forget_founders(changes);
         for number in &op.lost {
             self.nodes.entry(*number).or_insert_with(|| Node { boot: LOST_BOOTS_MAX, ..Node::default() });
         }
@@ -319,6 +373,7 @@ impl Meta {
                 true
             }
             Some((&(access::ROW | access::AUDIT), _)) => self.access.load(key, value),
+            Some((kind, _)) if reshape::KEYS.contains(kind) => self.reshapes.load(key, value).is_some(),
             Some((kind, _)) if placement::KEYS.contains(kind) => self.placement.load(key, value).is_some(),
             _ => false,
         }

@@ -2,18 +2,20 @@
 
 use holdfast_cluster::Member;
 use holdfast_cluster::placement::MemberState;
+use holdfast_cluster::shape::{ClusterShape, SealedPartitions};
 use holdfast_cluster::time::DateOffsets;
 use holdfast_node_base::routing::SlotTable;
 
 use super::key::ClusterKey;
 use super::placement::PlacementOp;
+use super::reshape::ReshapeOp;
 use crate::access::AccessOp;
 
 /// One operation of the meta group's log.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct MetaOp {
     /// Kind of the operation. `None` is an operation of a later version: the replica stops.
-    #[prost(oneof = "MetaKind", tags = "1, 2, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
+    #[prost(oneof = "MetaKind", tags = "1, 2, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13")]
     pub kind: Option<MetaKind>,
 }
 
@@ -54,9 +56,13 @@ pub enum MetaKind {
     #[doc(hidden)]
     #[prost(message, tag = "12")]
     DateOffsets(DateOffsets),
+    /// Begins a reshape, or its next stage.
+    #[doc(hidden)]
+    #[prost(message, tag = "13")]
+    Reshape(ReshapeOp),
 }
 
-/// The founding of a cluster. Its values never change.
+/// The founding of a cluster. A reshape changes its groups and routing, and a recovery its id.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Founding {
     /// Cluster id, a UUID.
@@ -83,6 +89,29 @@ pub struct Founding {
     /// The partition of each slot.
     #[prost(message, required, tag = "8")]
     pub slot_table: SlotTable,
+    /// The partitions that reshapes have sealed. `partitions` counts them too.
+    #[prost(message, repeated, tag = "9")]
+    #[doc(hidden)]
+    pub sealed: Vec<SealedPartitions>,
+}
+
+impl Founding {
+    /// The present shape of the cluster.
+    #[doc(hidden)]
+    pub fn shape(&self) -> ClusterShape {
+        ClusterShape {
+            partitions: self.partitions,
+            session_groups: self.session_groups,
+            routing_rules: self.routing_rules.clone(),
+            sealed: self.sealed.clone(),
+        }
+    }
+
+    /// As [`ClusterShape::groups`].
+    #[doc(hidden)]
+    pub fn groups(&self) -> u32 {
+        self.partitions + self.session_groups
+    }
 }
 
 /// Request of a node for a boot epoch.

@@ -219,14 +219,19 @@ impl DelayedIndex {
 
     /// Removes the message that `record` publishes or discards.
     pub(super) fn finish(&mut self, key: DelayKey, record: &Record<'_>, changes: &mut Changes) {
-        let Some(waiting) = self.waiting.remove(&key) else { return };
-        changes.delete(key.row_key());
-        self.bytes -= waiting.bytes;
-        self.free_quota(waiting);
-        if record.extension == Extension::SILENT {
+        if self.remove(key, changes) && record.extension == Extension::SILENT {
             self.discarded.truncate(DISCARDED_MAX - 1);
             self.discarded.push_front(key);
         }
+    }
+
+    /// Returns whether the message was waiting.
+    pub(super) fn remove(&mut self, key: DelayKey, changes: &mut Changes) -> bool {
+        let Some(waiting) = self.waiting.remove(&key) else { return false };
+        changes.delete(key.row_key());
+        self.bytes -= waiting.bytes;
+        self.free_quota(waiting);
+        true
     }
 
     fn free_quota(&mut self, Waiting { topic, bytes, charge }: Waiting) {

@@ -7,6 +7,8 @@ mod admission;
 pub mod bundles;
 #[doc(hidden)]
 pub mod delayed;
+#[doc(hidden)]
+pub mod moves;
 mod owners;
 mod scan;
 mod retained;
@@ -30,6 +32,7 @@ use crate::producer::{HighestEpochs, ProducerEpoch};
 use bundles::{BUNDLES, BundleIndex, BundleUpdate};
 use delayed::{DELAYED, DelayKey, DelayedIndex};
 use memory::MemoryShare;
+use moves::MovedMessages;
 use replacements::Replacements;
 use retained::RETAINED;
 
@@ -73,7 +76,7 @@ pub struct PartitionState {
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Command {
     /// Kind of the command. `None` is a command of a later version: the replica stops.
-    #[prost(oneof = "CommandKind", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "CommandKind", tags = "1, 2, 3, 4, 5, 6, 7")]
     pub kind: Option<CommandKind>,
 }
 
@@ -96,6 +99,14 @@ pub enum CommandKind {
     #[prost(message, tag = "5")]
     #[doc(hidden)]
     Clean(BundleUpdate),
+    /// Add retained and delayed messages of a sealed partition. From feature level 16 on.
+    #[prost(message, tag = "6")]
+    #[doc(hidden)]
+    Import(MovedMessages),
+    /// Remove this many retained and delayed messages, which have moved. From feature level 16 on.
+    #[prost(uint32, tag = "7")]
+    #[doc(hidden)]
+    Clear(u32),
 }
 
 /// Remove expired retained messages.
@@ -207,6 +218,8 @@ impl PartitionState {
             CommandKind::Forget(Forget { incarnations }) => {
                 incarnations.into_iter().for_each(|incarnation| self.tokens.forget(incarnation, changes));
             }
+            CommandKind::Import(moved) => moved.rows.iter().for_each(|row| self.import(row, changes)),
+            CommandKind::Clear(count) => self.clear(count as usize, changes),
             CommandKind::Fence(producer) => self.fenced.raise_stored(FENCE, producer, changes),
         }
     }

@@ -21,10 +21,9 @@ use super::outcome::Outcome;
 use super::previous_owners::EndedSession;
 use super::record::{Core, SessionRecord, Subscription, Window};
 use super::subscription_change::{ClientOps, client_ops};
-use super::sweep;
 use super::watermarks::Watermarks;
 use super::windows::{add_replay, put_window, replace_window};
-use super::{intents, key};
+use super::{intents, key, reshape, sweep};
 use crate::access::OperationTime;
 use crate::changes::Changes;
 
@@ -40,6 +39,9 @@ impl Sessions {
     /// Applies one operation. `stamp`: group time of its entry in milliseconds.
     pub fn apply(&mut self, stamp: u64, op: &Kind, changes: &mut Changes) -> Outcome {
         self.sessions.encode_oldest();
+        if self.is_frozen && !reshape::counts_when_frozen(op) {
+            return Outcome::Stale;
+        }
         sweep::prepare(self, stamp, op, changes);
         match op {
             Kind::Attach(op) => self.attach(stamp, op, changes),
@@ -92,6 +94,7 @@ impl Sessions {
                 Outcome::Done
             }
             Kind::ConsumerGroups(op) => done_or_stale(self.consumer_groups.apply(op, changes)),
+            Kind::Reshape(op) => reshape::apply(self, stamp, op, changes),
             Kind::ShareJoin(op) => self.join_share(op, changes),
             Kind::ShareLeave(op) => self.leave_share(op, changes),
             Kind::ShareWindow(op) => done_or_stale(self.shares.set_window(op, changes)),
@@ -381,21 +384,34 @@ impl Sessions {
         }
     }
 
-    /// Removes a session. Its will is published, and it leaves its shared subscriptions.
-    pub(super) fn end_session(&mut self, id: &str, changes: &mut Changes) {
+    /// Removes a session with its rows, and nothing else.
+    pub(super) fn remove_session(&mut self, id: &str, changes: &mut Changes) -> Option<SessionRecord> {
         self.remove_deadlines(id);
-        let Some(record) = self.sessions.remove(id) else { return };
+        let record = self.sessions.remove(id)?;
         self.totals.remove(&record);
         self.boots.remove(record.core.owner);
         self.users.remove(&record.core);
         self.vectors.release_record(&record, changes);
         self.publishers.remove(id);
+        for subscription in &record.subscriptions {
+            changes.delete(key::subscription(id, &subscription.filter));
+        }
+        for owed in &record.window.retained_replays {
+            changes.delete(key::replay(id, owed.number));
+        }
+        changes.delete(key::core(id));
+        changes.delete(key::window(id));
+        Some(record)
+    }
+
+    /// Removes a session. Its will is published, and it leaves its shared subscriptions.
+    pub(super) fn end_session(&mut self, id: &str, changes: &mut Changes) {
+        let Some(record) = self.remove_session(id, changes) else { return };
         self.end_generations(&record.core, changes);
         if let Some(will) = record.core.will {
             self.add_task(id, Task::Will(will), changes);
         }
         for subscription in &record.subscriptions {
-            changes.delete(key::subscription(id, &subscription.filter));
             if subscription.filter.starts_with("$share/") {
                 // After all requests of the last owner.
                 let at = RequestNumber { epoch: record.core.epoch, number: u64::MAX };
@@ -403,11 +419,6 @@ impl Sessions {
                 self.add_task(id, Task::LeaveShare(LeaveShare { share, at }), changes);
             }
         }
-        for owed in &record.window.retained_replays {
-            changes.delete(key::replay(id, owed.number));
-        }
-        changes.delete(key::core(id));
-        changes.delete(key::window(id));
         let Core { incarnation, epoch, token_partitions: partitions, .. } = record.core;
         if !partitions.is_empty() {
             let ended = EndedSession { incarnation, epoch, partitions };

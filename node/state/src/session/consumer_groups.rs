@@ -195,7 +195,11 @@ impl ConsumerGroups {
         true
     }
 
-    fn change(&mut self, RowChange { group, view, row, offsets }: &RowChange, changes: &mut Changes) {
+    pub(super) fn change(
+        &mut self,
+        RowChange { group, view, row, offsets }: &RowChange,
+        changes: &mut Changes,
+    ) {
         let changed = key(group, view.as_deref());
         match (view, row, offsets, self.groups.get_mut(group)) {
             (None, Some(row), ..) => {

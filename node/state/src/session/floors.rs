@@ -109,8 +109,9 @@ pub(super) fn replayed_partitions(
     replay: &PendingRetained,
     route: Routing,
 ) -> impl Iterator<Item = Position> {
-    let covers = if replay.log.is_empty() { Cover::None } else { route.covers(&replay.filter) };
-    let partitions = route.all_partitions().filter(move |partition| covers.contains(*partition));
+    let cover = (!replay.log.is_empty()).then(|| route.stored_cover(&replay.filter));
+    let partitions =
+        route.all_partitions().filter(move |one| cover.is_some_and(|cover| cover.contains(*one)));
     partitions.map(|partition| Position { partition: partition.get().into(), next: 0 })
 }
 
@@ -127,7 +128,9 @@ pub(super) fn unread_positions(
     let has_backlog = !is_shared && !reads_statistics(&subscription.filter);
     let covers = if has_backlog { route.covers(&subscription.filter) } else { Cover::None };
     let is_covered = move |start: &Position| {
-        u16::try_from(start.partition).is_ok_and(|number| covers.contains(Partition::new(number)))
+        // The cover knows only the present rules.
+        has_backlog && route.is_sealed(start.partition)
+            || u16::try_from(start.partition).is_ok_and(|number| covers.contains(Partition::new(number)))
     };
     subscription.starts.iter().filter(is_covered).map(move |start| {
         let delivered = watermark.and_then(|watermark| watermark.get(start.partition));

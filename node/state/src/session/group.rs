@@ -37,6 +37,8 @@ pub struct Sessions {
     /// Last epoch, incarnation, outbox number or version of a credential.
     pub(super) counter: u64,
     pub(super) access: AccessTable,
+    /// Whether a reshape moves its rows. Meanwhile they must not change, or a repeated import would undo that.
+    pub(super) is_frozen: bool,
     /// Kafka consumer groups.
     #[doc(hidden)]
     pub consumer_groups: ConsumerGroups,

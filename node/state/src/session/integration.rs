@@ -136,7 +136,10 @@ fn change_record(record: &mut SessionRecord, op: &Configure) {
             let (filter, below) = (filter.clone(), window.next.clone());
             window.retained_replays.push(PendingRetained { filter, below, number, ..Default::default() });
         }
-        let is_read = |next: &Position| wanted.partition.is_none_or(|one| one == next.partition);
+        let is_read = |next: &Position| {
+            wanted.partition.is_none_or(|one| one == next.partition)
+                || wanted.sealed.contains(&next.partition)
+        };
         let starts = window.next.iter().filter(is_read).collect();
         record.subscriptions.push(Subscription {
             filter,

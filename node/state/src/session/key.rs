@@ -18,10 +18,13 @@
 //! | `k`; `g` group; `G` group, 0, view | token of the coordinator, `GroupRow`, `OffsetsRow`: Kafka consumer groups |
 //! | `n` | counter, big endian |
 //! | `z` | `SweepRow`, from feature level 8 on |
+//! | `y` | nothing; it exists while a reshape has frozen the group |
 //! | `a` kind, name; `j` version | credentials and audit records, see [`crate::access`] |
 
 /// Key of the progress of sweeps.
 pub(super) const SWEEPS: &[u8] = b"z";
+/// Key that exists while the group is frozen.
+pub(super) const FROZEN: &[u8] = b"y";
 /// First byte of the key of a registered producer epoch.
 pub(super) const REGISTERED: u8 = b'p';
 /// First byte of the key of a fenced producer epoch.

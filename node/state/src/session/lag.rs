@@ -63,9 +63,11 @@ impl SessionRecord {
                 // Up to feature level 6 such a filter read no partition. It gets its starts when its client returns.
                 _ if subscription.starts.is_empty() && subscription.filter.starts_with('$') => 0..0,
                 Cover::One(one) => one.get()..one.get() + 1,
-                Cover::All => 0..route.partitions(),
+                Cover::All => route.first_open()..route.partitions(),
             };
-            for partition in covered.map(u32::from) {
+            let sealed = subscription.starts.iter().map(|start| start.partition);
+            let sealed = sealed.take_while(|partition| route.is_sealed(*partition) && !covered.is_empty());
+            for partition in sealed.chain(covered.clone().map(u32::from)) {
                 let start = subscription.starts.get(partition).unwrap_or(0);
                 // After a filter that reads all partitions, each is at the index of its number.
                 let at = match firsts.get(partition as usize) {

@@ -105,6 +105,7 @@ impl Sessions {
                 self.previous_owners.load_closed(node, boot);
             }
             _ if key == key::SWEEPS => self.boots.sweeps = SweepRow::decode(value).map_err(damaged)?,
+            _ if key == key::FROZEN => self.is_frozen = true,
             b'n' if rest.is_empty() => {
                 self.counter = u64::from_be_bytes(value.try_into().map_err(|_| invalid())?)
             }
@@ -116,19 +117,27 @@ impl Sessions {
         Ok(())
     }
 
-    /// Decodes a row that may refer to an offset vector.
-    fn decode_row<R: PositionRow + Default>(&mut self, key: &[u8], value: &[u8]) -> Result<R, Damaged> {
-        let row = R::decode(value).map_err(|source| Damaged { key: key.to_vec(), source: Some(source) })?;
-        self.vectors.resolve(row).ok_or_else(|| Damaged { key: key.to_vec(), source: None })
-    }
-
-    fn load_core(&mut self, core: Core) {
+    pub(super) fn load_core(&mut self, core: Core) {
         self.totals.connected += u64::from(core.owner.is_some());
         self.boots.add(core.owner);
         self.users.add(&core);
         let (id, due) = (core.client_id.clone(), [core.ends_at(), core.will_due_at()]);
         self.loading(&id).core = core;
         self.add_deadlines(&id, due);
+    }
+
+    fn loading(&mut self, client_id: &str) -> &mut SessionRecord {
+        self.sessions.encode_oldest();
+        if self.sessions.key(client_id).is_none() {
+            self.insert(Core { client_id: client_id.to_owned(), ..Core::default() });
+        }
+        self.session(client_id)
+    }
+
+    /// Decodes a row that may refer to an offset vector.
+    fn decode_row<R: PositionRow + Default>(&mut self, key: &[u8], value: &[u8]) -> Result<R, Damaged> {
+        let row = R::decode(value).map_err(|source| Damaged { key: key.to_vec(), source: Some(source) })?;
+        self.vectors.resolve(row).ok_or_else(|| Damaged { key: key.to_vec(), source: None })
     }
 
     /// Called after the last row.
@@ -155,14 +164,6 @@ impl Sessions {
     /// Hash and client id of those publishers that have a session in this group.
     pub fn client_ids_of(&self, publishers: &BTreeSet<u64>) -> impl Iterator<Item = (u64, String)> {
         publishers.iter().filter_map(|hash| Some((*hash, self.client_id_of(*hash)?.to_owned())))
-    }
-
-    fn loading(&mut self, client_id: &str) -> &mut SessionRecord {
-        self.sessions.encode_oldest();
-        if self.sessions.key(client_id).is_none() {
-            self.insert(Core { client_id: client_id.to_owned(), ..Core::default() });
-        }
-        self.session(client_id)
     }
 
     /// A session by client id.
@@ -204,6 +205,9 @@ impl Sessions {
     /// Whether a sweep of `step` sessions has work at `now`. The first one is due when the group has more sessions than that.
     #[doc(hidden)]
     pub fn is_sweep_due(&self, now: u64, step: u32) -> bool {
+        if self.is_frozen {
+            return false;
+        }
         if self.boots.sweeps.step == 0 {
             return self.len() > step as usize;
         }
@@ -264,9 +268,21 @@ impl Sessions {
         self.shares.after(name)
     }
 
-    /// Whether a deadline has passed at `now`, group time in milliseconds.
+    /// Whether a reshape has frozen the group.
+    #[doc(hidden)]
+    pub fn is_frozen(&self) -> bool {
+        self.is_frozen
+    }
+
+    /// The last epoch, outbox number or version of a credential.
+    #[doc(hidden)]
+    pub fn counter(&self) -> u64 {
+        self.counter
+    }
+
+    /// Whether a deadline has passed at `now`, group time in milliseconds. In a frozen group deadlines wait.
     pub fn is_deadline_due(&self, now: u64) -> bool {
-        self.deadlines.first().is_some_and(|(at, _)| *at <= now)
+        !self.is_frozen && self.deadlines.first().is_some_and(|(at, _)| *at <= now)
     }
 
     /// The positions of a session, with the delivery watermark that it follows.

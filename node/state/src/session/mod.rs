@@ -1,11 +1,14 @@
 //! Session groups: the replicated state of sessions, which outlives their connections.
 
 pub mod claims;
+#[doc(hidden)]
+pub mod moves;
 mod floors;
 mod lag;
 mod load;
 mod integration;
 mod apply;
+mod reshape;
 mod sweep;
 mod generations;
 mod group;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut};
-use holdfast_node_base::routing::Cover;
+use holdfast_node_base::routing::{Cover, Routing};
 use prost::DecodeError;
 use prost::encoding::{self, DecodeContext, WireType};
 
@@ -57,6 +57,16 @@ impl Positions {
         let mut offsets = vec![0; usize::from(partitions)];
         for position in self.iter().take_while(|position| position.partition < u32::from(partitions)) {
             offsets[position.partition as usize] = position.next;
+        }
+        offsets
+    }
+
+    /// As [`Positions::to_dense`], but a sealed partition without a position has its end: nothing of it is left to read.
+    #[doc(hidden)]
+    pub fn to_dense_in(&self, route: Routing) -> Vec<u64> {
+        let mut offsets = self.to_dense(route.partitions());
+        for (partition, end) in route.all_partitions().map_while(|one| Some((one, route.sealed_end(one)?))) {
+            offsets[partition.index()] = self.get(partition.get().into()).unwrap_or(end);
         }
         offsets
     }

@@ -84,7 +84,6 @@ pub struct OwnerHistory {
 
 impl OwnerHistory {
     /// Whether no client id has a previous owner.
-    #[cfg(test)]
     pub(super) fn is_empty(&self) -> bool {
         self.clients.is_empty()
     }

@@ -257,6 +257,10 @@ pub struct Intent {
     /// Partition of the topic.
     #[prost(uint32, optional, tag = "4")]
     pub partition: Option<u32>,
+    /// Whether a partition that is sealed has stored the message. Its successor would not know a repeat.
+    #[prost(bool, tag = "5")]
+    #[doc(hidden)]
+    pub is_stored: bool,
 }
 
 impl Intent {

@@ -6,7 +6,7 @@ use std::ops::Bound;
 use holdfast_node_base::share_shard::{Shard, is_further_shard};
 
 use super::key;
-use super::op::{Assignment, RequestNumber, ShareJoin, ShareLeave, ShareWindow};
+use super::op::{Assignment, MovedMember, RequestNumber, ShareJoin, ShareLeave, ShareWindow};
 use crate::changes::Changes;
 
 /// One shared subscription.
@@ -78,6 +78,30 @@ impl Shares {
         let member = prost::Message::decode(value).ok()?;
         self.shares.get_mut(name)?.members.insert(client_id.to_owned(), member);
         Some(())
+    }
+
+    /// Adds a shared subscription that has moved here, or replaces its window. Its members follow in rows of their own.
+    pub(super) fn import(&mut self, window: &ShareWindow, changes: &mut Changes) {
+        let share = self.shares.entry(window.share.clone()).or_default();
+        if !share.window.has_member_rows {
+            share.members.iter().for_each(|(id, member)| changes.put(key::member(&window.share, id), member));
+        }
+        share.window = ShareWindow { has_member_rows: true, ..window.clone() };
+        put(share, &window.share, changes);
+    }
+
+    /// Adds a member that has moved here.
+    pub(super) fn import_member(&mut self, member: &MovedMember, changes: &mut Changes) {
+        if self.load_member(&format!("{}\0{}", member.share, member.client_id), &member.value).is_some() {
+            changes.put_bytes(key::member(&member.share, &member.client_id), member.value.clone());
+        }
+    }
+
+    /// Removes a shared subscription that has moved.
+    pub(super) fn remove(&mut self, name: &str, changes: &mut Changes) {
+        let Some(share) = self.shares.remove(name) else { return };
+        share.members.keys().for_each(|client_id| changes.delete(key::member(name, client_id)));
+        changes.delete(key::share(name));
     }
 
     /// Adds a member. The first one creates the shared subscription. Returns `false` if a later request of the client

@@ -42,7 +42,7 @@ pub(super) fn apply(group: &mut Sessions, stamp: u64, op: Sweep, changes: &mut C
     Outcome::Done
 }
 
-fn step(group: &mut Sessions, stamp: u64, changes: &mut Changes) {
+pub(super) fn step(group: &mut Sessions, stamp: u64, changes: &mut Changes) {
     for id in group.previous_owners.of_closed_boots(step_of(group)) {
         remove_closed_owners(group, &id, changes);
     }
@@ -109,6 +109,7 @@ fn client_id(op: &Kind) -> Option<&str> {
         | Kind::ProducerFenced(_)
         | Kind::RegisterProducer(_)
         | Kind::Access(_)
+        | Kind::Reshape(_)
         | Kind::ConsumerGroups(_) => return None,
     })
 }

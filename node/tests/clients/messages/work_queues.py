@@ -72,6 +72,11 @@ class Queue:
             self.threads.append(threading.Thread(target=self.work, args=(number, self.join(number)), daemon=True))
             self.threads[-1].start()
 
+    def resume(self, number):
+        client = self.clients[number] = enter(self.nodes[0], f"{self.name}-{number}", durable=True)
+        self.threads.append(threading.Thread(target=self.work, args=(number, client), daemon=True))
+        self.threads[-1].start()
+
     def work(self, number, client):
         for node in itertools.cycle(self.nodes):
             with contextlib.suppress(OSError):
@@ -259,9 +264,10 @@ def test_several_dispatchers_deliver_each_job_once_and_look_like_one_subscriptio
     assert (status["dispatchers"], status["member_count"], status["behind"] >= 40) == (3, 1, True)
     listed = call(cluster.nodes[2], "GET", "shared_subscriptions")[1]["items"]
     assert [share["filter"] for share in listed if queue.name in share["filter"]] == [f"{queue.name}/#"]
-    queue.start(1, 2)
+    queue.resume(0)
     queue.await_done(backlog)
     until(queue.status, lambda status: status["waiting"] + status["unacknowledged"] == 0)
+    queue.start(1, 2)
     publisher = enter(cluster.nodes[1], "")
     for number in range(40, 60):
         publisher.publish(f"{queue.name}/{number}", str(number).encode())

@@ -17,6 +17,7 @@ import { Title } from 'ui/title.js';
 import { Leaders } from './cluster/leaders.js';
 import { Links } from './cluster/links.js';
 import { Legend, replicaColumn } from './cluster/replicas.js';
+import { Reshape } from './cluster/reshape.js';
 import { StoredMessages } from './cluster/retention.js';
 
 /** The request and the effect of each action on a node. */
@@ -46,16 +47,19 @@ function sentence({ nodes, partitions, commits = {} }) {
 export default function Cluster() {
   const view = cluster.value;
   const [isAdding, setAdding] = useState(false);
+  const [isReshaping, setReshaping] = useState(false);
   return html`
     <div class="title">
       <${Title}>Cluster<//>
       <p class="soft">${view && sentence(view)}</p>
-      <button class="end" aria-expanded=${isAdding} data-key=${isAdding ? 'Escape' : null} onClick=${() => setAdding(!isAdding)}>
+      <button class="end" aria-expanded=${isReshaping} ...${needs('admin')} onClick=${() => setReshaping(!isReshaping)}>Reshape</button>
+      <button aria-expanded=${isAdding} data-key=${isAdding ? 'Escape' : null} onClick=${() => setAdding(!isAdding)}>
         Add a node
       </button>
     </div>
     ${view
       ? html`
+          ${isReshaping && html`<${Reshape} view=${view} onClose=${() => setReshaping(false)} />`}
           ${isAdding && html`<${AddNode} nodes=${view.nodes} />`}
           <${Nodes} view=${view} />
           <${Legend} view=${view} />

@@ -192,7 +192,7 @@ fn commit_window(conns: &mut Connections, delivery: &Delivery, key: ConnectionKe
 
 /// Cursor and window of a session as they are now. With `own` the session does not follow the watermark.
 fn window(conns: &mut Connections, delivery: &Delivery, key: ConnectionKey, own: bool) -> Window {
-    let route = conns.env.context.route;
+    let (route, fault) = (conns.env.context.route, conns.env.settings.fault);
     let session = conns.open_session(key);
     let mut read = Vec::new();
     for subscription in session.plain_subscriptions() {
@@ -202,15 +202,20 @@ fn window(conns: &mut Connections, delivery: &Delivery, key: ConnectionKey, own:
                 read = (0..route.partitions()).collect();
                 break;
             }
-            Cover::One(partition) => read.push(partition.get()),
+            Cover::One(partition) => {
+                read.extend(subscription.sealed_partitions(route).chain([partition.get()]))
+            }
         }
+    }
+    if Fault::WindowDropsSealed.is_in(fault) {
+        read.retain(|partition| !route.is_sealed(*partition));
     }
     read.sort_unstable();
     read.dedup();
     let mut window =
         session.outbound.record(read.into_iter(), |partition| delivery.tails.next(partition), own);
     complete_window(delivery, session, key.slot, &mut window);
-    if Fault::ForgetAhead.is_in(conns.env.settings.fault) {
+    if Fault::ForgetAhead.is_in(fault) {
         window.ahead.clear();
     }
     window

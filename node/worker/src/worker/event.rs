@@ -145,6 +145,7 @@ impl Worker {
             Event::Subscriptions(question) => status::read_subscriptions(conns, &question),
             Event::Connections(question) => status::read_connections(conns, delivery, &question),
             Event::SlowConsumers(search) => status::find_slow_consumers(conns, tails, &search),
+            Event::MoveClients(question) => walks::move_clients(self, question),
             Event::CountClosed(question) => walks::count_closed(self, question),
             Event::OwnedRetained { connection, tag, found } => self.retained_listed(connection, tag, found),
             Event::RetainedMissing(key, topics) => retained_limits::found_missing(conns, key, &topics),

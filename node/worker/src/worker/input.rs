@@ -294,6 +294,8 @@ impl Worker {
         let unavailable = self.walks.stopping || env.context.boot == 0 || self.walks.boot_change.is_some();
         let checked = if unavailable {
             Err(ReasonCode::ServerUnavailable)
+        } else if env.now.monotonic < env.context.shared.refuses_clients_until.load(Ordering::Relaxed) {
+            Err(ReasonCode::UseAnotherServer)
         } else {
             handshake::check(env, policy, connect)
         };

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use holdfast_node_api::answer::Subscription;
 use holdfast_node_base::metrics::Limited;
 use holdfast_node_base::offsets::messages_between;
+use holdfast_node_base::routing::Routing;
 use holdfast_node_channel::query::status::{
     Connection, ConnectionStatus, CursorSubscription, SessionCursor, SlowConsumerSearch,
 };
@@ -59,13 +60,13 @@ pub(crate) fn read_subscriptions(conns: &mut Connections, question: &ReadSubscri
 
 /// Describes connections. Those that have ended are left out. A new capture reaches its connection this way too.
 pub(crate) fn read_connections(conns: &mut Connections, delivery: &Delivery, question: &ReadConnections) {
-    let tails = &delivery.tails;
+    let (tails, route) = (&delivery.tails, conns.env.context.route);
     for key in &question.connections {
         conns.follow_captures(*key);
         let Some(mut status) = status(conns, tails, *key) else { continue };
         let session = conns.open_session(*key);
         status.cursor =
-            question.cursor.as_ref().map(|wanted| cursor(session, tails, wanted.topic.as_deref()));
+            question.cursor.as_ref().map(|wanted| cursor(session, tails, route, wanted.topic.as_deref()));
         if let Some(cursor) = &mut status.cursor {
             rewind_to_unsent(delivery, session, key.slot, &mut cursor.next);
         }
@@ -138,13 +139,12 @@ fn status(conns: &mut Connections, tails: &Tails, key: ConnectionKey) -> Option<
     })
 }
 
-fn cursor(session: &Session, tails: &Tails, topic: Option<&str>) -> SessionCursor {
+fn cursor(session: &Session, tails: &Tails, route: Routing, topic: Option<&str>) -> SessionCursor {
     let outbound = &session.outbound;
     let mut next = tails.all_next();
     for lag in &outbound.lags {
         next[usize::from(lag.partition)] = lag.next;
     }
-    let partitions = u16::try_from(next.len()).expect("few partitions");
     let wanted =
         session.subscriptions.iter().flatten().filter(|one| SessionCursor::includes(&one.filter, topic));
     let subscriptions = wanted.filter_map(|one| {
@@ -152,7 +152,7 @@ fn cursor(session: &Session, tails: &Tails, topic: Option<&str>) -> SessionCurso
         Some(CursorSubscription {
             filter: one.filter.to_string(),
             options: one.options.to_u8(),
-            starts: one.starts.as_ref()?.to_dense(partitions),
+            starts: one.starts.as_ref()?.to_dense_in(route),
             replayed_from: one.replayed_from.as_deref().map(str::to_owned),
             replayed_to: replay.and_then(|replay| Some(replay.log.as_ref()?.sent)),
         })

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use holdfast_codec::ReasonCode;
 use holdfast_node_access::Policy;
 use holdfast_node_base::limits::Limits;
+use holdfast_node_channel::client_moves::{ClientSelection, MoveClients};
 use holdfast_node_channel::{AccessChanged, ConnectionKey, CountClosed, Event, Request};
 use holdfast_node_context::close::Close;
 
@@ -46,6 +47,8 @@ enum Walk {
     /// The change of access with this number is in force.
     Confirm(u64),
     Count(Arc<CountClosed>, u64),
+    /// Some clients are sent to other nodes. It has the number so far.
+    Move(Arc<MoveClients>, u64),
     Stop,
 }
 
@@ -90,6 +93,11 @@ pub(crate) fn count_closed(worker: &mut Worker, question: Arc<CountClosed>) {
     begin(worker, [Walk::Count(question, 0)]);
 }
 
+/// Sends some clients to other nodes.
+pub(crate) fn move_clients(worker: &mut Worker, question: Arc<MoveClients>) {
+    begin(worker, [Walk::Move(question, 0)]);
+}
+
 /// Closes all connections, because the node stops.
 pub(crate) fn stop(worker: &mut Worker) {
     worker.walks.stopping = true;
@@ -131,6 +139,7 @@ pub(crate) fn step(worker: &mut Worker) {
         let (conns, first) = (&worker.conns, std::mem::take(&mut worker.walks.next_slot));
         let keys: Vec<_> = match &walk {
             Walk::Confirm(_) => Vec::new(),
+            Walk::Move(question, count) if *count == question.selection.count => Vec::new(),
             Walk::Credential(change, at) => conns
                 .index
                 .with_credential(&change.credentials[*at].0, first)
@@ -151,6 +160,7 @@ pub(crate) fn step(worker: &mut Worker) {
                 env.out.requests.push(Request::AccessInForce { worker: env.context.worker, number })
             }
             (None, Walk::Count(question, count)) => question.tally.add(&[count]),
+            (None, Walk::Move(question, count)) => question.tally.add(&[count]),
             (None, _) => {}
         }
         budget -= keys.len().max(1);
@@ -158,7 +168,7 @@ pub(crate) fn step(worker: &mut Worker) {
 }
 
 fn visit(worker: &mut Worker, walk: &mut Walk, key: ConnectionKey) {
-    let date = worker.conns.env.date();
+    let (date, now) = (worker.conns.env.date(), worker.conns.env.now.group_time());
     let Some(conn) = worker.conns.get(key) else { return };
     // A session that has opened since a change has its state, or a later one.
     let opened_in = conn.followed.access;
@@ -172,9 +182,26 @@ fn visit(worker: &mut Worker, walk: &mut Walk, key: ConnectionKey) {
             worker.conns.follow_limits(key);
         }
         Walk::Count(question, count) => *count += u64::from(rights::would_close(conn, question, date)),
+        Walk::Move(question, count) => {
+            if *count < question.selection.count
+                && may_move(conn, question.selection, now)
+                && question.take_one()
+            {
+                *count += 1;
+                worker.close(key, Close::ByBroker(ReasonCode::UseAnotherServer));
+            }
+        }
         Walk::Stop => worker.close(key, Close::ByBroker(ReasonCode::ServerShuttingDown)),
         Walk::Policy { .. } | Walk::Credential(..) | Walk::Confirm(_) => {}
     }
+}
+
+/// An integration runs where its session group is led, so it cannot move.
+fn may_move(conn: &Conn, selection: ClientSelection, now: u64) -> bool {
+    let Phase::Open(session) = &conn.phase else { return false };
+    session.client.integration.is_none()
+        && !(selection.spares_wills && session.inbound.has_will)
+        && now.saturating_sub(conn.qos0_cutoff.stamp()) >= selection.age_min
 }
 
 fn follow_credentials(worker: &mut Worker, key: ConnectionKey, changed: &rights::ChangedCredentials) {

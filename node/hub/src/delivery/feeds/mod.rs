@@ -81,12 +81,15 @@ impl PartitionFeeds {
     pub(crate) fn new(route: Routing, seed: u64, shared: Arc<SharedState>) -> Self {
         // The multiplication separates the versions of processes whose seeds are close.
         let version = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16;
+        // The feed of a sealed partition stays closed, and the tails of the workers stand at its end.
+        let sink =
+            |partition| FeedSink::at(partition, route.sealed_end(partition).unwrap_or(route.first_offset()));
         Self {
             local: LocalInterest::new(route.partitions(), version),
             remote: RemoteInterest::new(seed),
             updates: VecDeque::new(),
             turn_changes: 0,
-            sinks: route.all_partitions().map(FeedSink::new).collect(),
+            sinks: route.all_partitions().map(sink).collect(),
             sources: FeedSources::default(),
             qos0: Qos0Exchange::new(shared),
             round: Vec::new(),
@@ -132,7 +135,7 @@ impl PartitionFeeds {
         self.sinks.iter_mut().for_each(|sink| sink.remove_node(node));
         self.sources.remove_node(node);
         self.check_at = Duration::ZERO;
-        self.publish_unwanted(groups.route.all_partitions(), groups);
+        self.publish_unwanted(groups.route.open_partitions(), groups);
     }
 
     /// Passes an entry of this node's replica to the workers and to the feeds of other nodes.
@@ -231,7 +234,7 @@ impl PartitionFeeds {
             self.remote.set_version(from, version);
         }
         if changed.contains(&None) {
-            self.publish_unwanted(groups.route.all_partitions(), groups);
+            self.publish_unwanted(groups.route.open_partitions(), groups);
         } else {
             self.publish_unwanted(changed.into_iter().flatten(), groups);
         }
@@ -264,6 +267,9 @@ impl PartitionFeeds {
         peers: &Peers,
         workers: &mut WorkerQueues,
     ) {
+        if groups.route.is_sealed(partition.get()) {
+            return;
+        }
         let (group, sink) = (partition.group(), &mut self.sinks[partition.index()]);
         let is_local = groups.is_local(group);
         // During an election the former leader keeps the filters: it may win again.
@@ -389,7 +395,7 @@ pub(crate) fn exchange_interest(hub: &mut Hub) {
     if now >= feeds.check_at {
         feeds.check_at = now + CHECK_INTERVAL;
         feeds.qos0.expire(now, |partition| feeds.sinks[partition.index()].follows_replica(), workers);
-        feeds.changed.extend(groups.route.all_partitions());
+        feeds.changed.extend(groups.route.open_partitions());
     }
     feeds.local.keeps_former_leaders = Fault::AcceptFormerFeed.is_in(groups.fault);
     while let Some(partition) = feeds.changed.pop_first() {

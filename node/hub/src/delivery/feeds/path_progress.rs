@@ -124,10 +124,10 @@ fn skip_round(skipped: &mut BTreeMap<Path, Question>, path: Path, point: PathPoi
     *question = Question { wanted: point.max(question.wanted), since, ..Question::default() };
 }
 
-/// The partition of a log, if the cluster has it.
+/// The partition of a log, if the cluster has it and it is open. Nothing is on its way in any other.
 fn partition_of(path: Path, groups: &Groups) -> Option<Partition> {
     let Via::Log(number) = path.via else { return None };
-    groups.route.numbered(number.into())
+    groups.route.numbered(number.into()).filter(|_| !groups.route.is_sealed(number))
 }
 
 /// How far this node's replica has applied the proposals of a boot.
@@ -271,7 +271,7 @@ fn leads_no_partition(node: u64, groups: &Groups) -> bool {
     let has_other = |partition: Partition| {
         groups.leaders.leader(partition.group()).is_some_and(|leader| leader.get() != node)
     };
-    groups.route.all_partitions().all(has_other)
+    groups.route.open_partitions().all(has_other)
 }
 
 /// Passes on the questions of workers that nothing else would answer.

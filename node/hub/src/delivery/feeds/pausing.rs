@@ -120,7 +120,7 @@ fn has_reported_filters(feeds: &mut PartitionFeeds, group: GroupId, groups: &Gro
     feeds.paused.dispatcher_filters(group, interest.version()).is_some_and(|version| {
         let is_known =
             |partition| interest.is_known(partition, version.min(interest.needed_version(partition)));
-        groups.route.all_partitions().all(is_known)
+        groups.route.open_partitions().all(is_known)
     })
 }
 

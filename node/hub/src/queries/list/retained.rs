@@ -121,7 +121,7 @@ pub(crate) fn find_missing(
 pub(super) fn list(hub: &mut Hub, filter: String, page: PageQuery, reply: oneshot::Sender<Page<Retained>>) {
     let cover = hub.groups.route.covers(&filter);
     let covered: Vec<_> =
-        hub.groups.route.all_partitions().filter(|partition| cover.contains(*partition)).collect();
+        hub.groups.route.open_partitions().filter(|partition| cover.contains(*partition)).collect();
     let query = ListRetained {
         filter,
         from: page.after.unwrap_or_default(),

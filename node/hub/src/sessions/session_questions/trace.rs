@@ -27,14 +27,14 @@ pub(crate) struct RecordedSession {
 
 /// A session with its committed cursor. With a topic it has only the subscriptions that match.
 pub(super) fn session(groups: &Groups, record: &SessionRecord, topic: Option<&str>) -> RecordedSession {
-    let (window, partitions) = (&record.window, groups.route.partitions());
+    let window = &record.window;
     let wanted = record.subscriptions.iter().filter(|one| SessionCursor::includes(&one.filter, topic));
     let subscriptions = wanted.take(SessionCursor::SUBSCRIPTIONS_MAX).map(|one| {
         let mut replays = window.retained_replays.iter().filter(|replay| replay.filter == one.filter);
         CursorSubscription {
             filter: one.filter.clone(),
             options: u8::try_from(one.options).unwrap_or_default(),
-            starts: one.starts.to_dense(partitions),
+            starts: one.starts.to_dense_in(groups.route),
             replayed_from: Some(one.replayed_from.clone()).filter(|from| !from.is_empty()),
             replayed_to: replays.find_map(|replay| replay.log.parse().ok()),
         }
@@ -42,7 +42,7 @@ pub(super) fn session(groups: &Groups, record: &SessionRecord, topic: Option<&st
     let flights = topic.iter().flat_map(|_| &window.flights);
     let cursor = SessionCursor {
         subscriptions: subscriptions.collect(),
-        next: groups.sessions(&record.core.client_id).positions(record).to_dense(partitions),
+        next: groups.sessions(&record.core.client_id).positions(record).to_dense_in(groups.route),
         flights: flights.filter_map(|one| Some((u16::try_from(one.partition).ok()?, one.offset))).collect(),
         allowed: None,
     };

@@ -160,11 +160,13 @@ impl Retention {
                 let replays = report.replays.get(&number).copied().unwrap_or(sessions);
                 let recent =
                     report.on_low_disk.get(&number).map_or(sessions, |low| low.sessions.min(low.shares));
+                // A reader that has drained a sealed partition stays at its end, and must not hold the bundles behind it.
+                let held = |floor| if groups.route.is_drained(number, floor) { u64::MAX } else { floor };
                 let floors = Floors {
                     horizon: u64::MAX,
-                    sessions,
-                    ranges: replays.min(limited),
-                    protected: recent.min(limited),
+                    sessions: held(sessions),
+                    ranges: held(replays.min(limited)),
+                    protected: held(recent.min(limited)),
                 };
                 led.floor.report(group, floors, searched_at);
             }
@@ -221,7 +223,7 @@ pub(crate) fn advance(hub: &mut Hub, now: Duration) {
 
 /// Whether the next turn of the hub has work here, because a commit of this turn lets the cleaning go on.
 pub(crate) fn has_work(hub: &Hub) -> bool {
-    cleaning::is_ready(hub)
+    cleaning::is_ready(hub) && !hub.groups.is_reshaping()
 }
 
 /// Renews the figures of a led partition that need no round.

@@ -72,6 +72,9 @@ impl LeaderQuery for ReadFloors {
 
     fn answer(self, origin: QueryOrigin, hub: &mut Hub) -> FloorReport {
         let (now, groups, hold) = (hub.clock.now(), &hub.groups, hub.maintenance.limits.low_disk_hold);
+        if !groups.is_session_group(origin.group) || groups.machines.sessions_of(origin.group).is_frozen() {
+            return FloorReport::default();
+        }
         let Some((began_at, all)) =
             hub.maintenance.retention.searches.result(origin.group, now, hold, groups)
         else {

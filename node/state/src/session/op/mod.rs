@@ -2,8 +2,13 @@
 
 mod subscription_change;
 mod share_window;
+mod reshape;
 
 pub use super::watermarks::Watermark;
+#[doc(hidden)]
+pub use reshape::{
+    MovedCredential, MovedMember, MovedNames, MovedRow, MovedRows, OfSession, ReshapeOp, ReshapeStep, RowKind,
+};
 pub use share_window::{Assignment, FailedDelivery, FailureCause, ShareReport, ShareWindow};
 pub use subscription_change::{ChangeSubscription, SubscriptionChange, SubscriptionOutcome};
 
@@ -35,7 +40,7 @@ pub struct Op {
     /// Kind of the operation. `None` is an operation of a later version: the replica stops.
     #[prost(
         oneof = "Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 50, 51, 52, 53"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 50, 51, 52, 53, 54"
     )]
     pub kind: Option<Kind>,
 }
@@ -119,6 +124,10 @@ pub enum Kind {
     #[doc(hidden)]
     #[prost(message, tag = "53")]
     ConsumerGroups(ConsumerGroupsOp),
+    /// A step of a reshape. From feature level 16 on.
+    #[doc(hidden)]
+    #[prost(message, tag = "54")]
+    Reshape(ReshapeOp),
 }
 
 /// The session of a bridge at its target, replaced as a whole.
@@ -321,9 +330,13 @@ pub struct ConfiguredFilter {
     /// Subscription options byte. MQTT 5.0, 3.8.3.1.
     #[prost(uint32, tag = "2")]
     pub options: u32,
-    /// The only partition that it reads; `None`: all.
+    /// The only open partition that it reads; `None`: all partitions.
     #[prost(uint32, optional, tag = "3")]
     pub partition: Option<u32>,
+    /// The sealed partitions that it reads beside that one.
+    #[prost(uint32, repeated, tag = "4")]
+    #[doc(hidden)]
+    pub sealed: Vec<u32>,
 }
 
 /// A change of the cursor of an integration.

@@ -99,6 +99,7 @@ fn operation(machine: &Sessions, (what, who, x, y): Step) -> Option<Kind> {
                 hash: u64::from(y),
                 token: core.next_token,
                 partition: Some(u32::from(y % 3)),
+                is_stored: false,
             };
             Kind::Intents(Intents {
                 client_id,

@@ -143,7 +143,7 @@ fn watermark(next: &[u64]) -> Watermark {
 }
 
 fn intent(packet_id: u32, hash: u64, token: u64) -> Intent {
-    Intent { packet_id, hash, token, partition: Some(0) }
+    Intent { packet_id, hash, token, partition: Some(0), is_stored: false }
 }
 
 fn flight(packet_id: u32, partition: u32, offset: u64) -> Flight {

@@ -23,6 +23,7 @@ function terms(partition, events) {
 
 export function Leaders({ view }) {
   const events = useLoad(() => get('cluster/events', { since: '-1h' }), [], view);
+  const used = view.partitions.filter(({ id, messages }) => !(id < view.sealed_partitions) || messages !== 0);
   function track(partition, items) {
     const all = terms(partition, items);
     const usual = partition.preferred_leader ?? partition.leader;
@@ -33,7 +34,7 @@ export function Leaders({ view }) {
         style=${{ ...spanStyle(from, to), color: nodeColor(node) }}
       />`;
     return html`<div class="track">
-      <div class="soft">partition ${partition.id}</div>
+      <div class="soft">${partition.id < view.sealed_partitions ? 'sealed' : 'partition'} ${partition.id}</div>
       <div class="plot" role="img" aria-label="Led by ${all.map(({ node }) => `node ${node}`).join(', before by ') || 'nobody'}">
         ${all.map(bar)}
       </div>
@@ -47,7 +48,7 @@ export function Leaders({ view }) {
       <small class="end">messages stored</small>
     </div>
     <${Loaded} from=${events}>
-      ${({ items }) => html`<${Timeline} kind="leaders">${view.partitions.map((one) => track(one, items))}<//>`}
+      ${({ items }) => html`<${Timeline} kind="leaders">${used.map((one) => track(one, items))}<//>`}
     <//>
   </section>`;
 }

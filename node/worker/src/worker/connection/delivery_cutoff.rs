@@ -21,6 +21,11 @@ impl DeliveryCutoff {
         Self { stamp: now.group_time(), expires_at: now.monotonic.saturating_add(ROUTING_MS_MAX) }
     }
 
+    /// Group time of the start, ms.
+    pub(crate) fn stamp(&self) -> u64 {
+        self.stamp
+    }
+
     /// Admits all that is routed from now on. The group time of a router may be a millisecond behind, and a CONNECT may take less.
     pub(crate) fn admit_from(&mut self, now: Now) {
         self.stamp = self.stamp.min(now.group_time().saturating_sub(1));

@@ -5,11 +5,14 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_node_backlog::first_waiting_partition;
 use holdfast_node_backlog::receiver::Receiver;
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::Record;
+use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_channel::RetainedScan;
 use holdfast_node_context::environment::Environment;
+use holdfast_node_integration::settings::OrderBy;
 use holdfast_node_session::Session;
 use holdfast_node_tail::origin::{LogPosition, Origin};
 
@@ -103,8 +106,29 @@ pub(crate) fn check_holds(delivery: &mut Delivery, conns: &mut Connections) {
 
 /// The offset from which on a session that lags may not read a partition yet.
 pub(super) fn held_from(conns: &mut Connections, slot: u32, partition: u16) -> u64 {
-    let replay = conns.session_at(slot).and_then(|session| session.holding_replay());
-    replay.map_or(u64::MAX, |replay| replay.held_from(partition))
+    let route = conns.env.context.route;
+    let Some(session) = conns.session_at(slot) else { return u64::MAX };
+    if route.has_sealed() && awaits_sealed_flight(session, route, partition) {
+        return 0;
+    }
+    session.holding_replay().map_or(u64::MAX, |replay| replay.held_from_in(route, partition))
+}
+
+/// Whether a session has still to get or finish messages of an earlier generation than that of a partition.
+pub(super) fn follows_sealed(conns: &mut Connections, slot: u32, partition: u16) -> bool {
+    let (route, fault) = (conns.env.context.route, conns.env.settings.fault);
+    conns.session_at(slot).is_some_and(|session| {
+        partition >= first_waiting_partition(route, fault, &session.outbound.lags)
+            || awaits_sealed_flight(session, route, partition)
+    })
+}
+
+/// An integration whose key is the partition would let a new message pass an old one of its topic that is being retried.
+fn awaits_sealed_flight(session: &Session, route: Routing, partition: u16) -> bool {
+    let integration = session.client.integration.as_ref();
+    let first = route.generation_of(Partition::new(partition)).first_open();
+    integration.is_some_and(|own| own.assignment.settings.order_by == OrderBy::Partition)
+        && session.outbound.flights().next().is_some_and(|oldest| oldest.partition < first)
 }
 
 /// Whether a logged message comes before a replay, or has waited for one. Then it also waits for room, even at QoS 0.

@@ -33,7 +33,7 @@ pub(crate) fn hold_newer_messages(conns: &mut Connections, delivery: &mut Delive
         .ordered_replays()
         .filter_map(|replay| Some(route.covers(session.subscription(&replay.filter)?.plain())))
         .collect();
-    for partition in route.all_partitions().map(Partition::get) {
+    for partition in route.open_partitions().map(Partition::get) {
         let is_covered = covers.iter().any(|cover| cover.contains(Partition::new(partition)));
         if is_covered && conns.session_at(slot).is_some_and(|session| !session.outbound.is_lagging(partition))
         {
@@ -47,7 +47,7 @@ pub(crate) fn hold_newer_messages(conns: &mut Connections, delivery: &mut Delive
 pub(super) fn request_log_page(conns: &mut Connections, slot: u32) {
     let tag = Awaited::ReplayPage { number: conns.env.next_request() }.tag();
     let from = conns.env.reply_to(conns.key_at(slot), tag);
-    let partitions = conns.env.context.route.partitions();
+    let route = conns.env.context.route;
     let Some(session) = conns.session_at(slot) else { return };
     if session.outbound.commit.restoring {
         // Its subscriptions are not in place yet.
@@ -66,7 +66,7 @@ pub(super) fn request_log_page(conns: &mut Connections, slot: u32) {
         filter: HistoryFilter::topics(&topics),
         from: log.next.clone(),
         until: u64::MAX,
-        below: replay.below.to_dense(partitions),
+        below: replay.below.to_dense_in(route),
         messages_max: PAGE_MESSAGES,
         bytes_max: PAGE_BYTES,
         read_max: PAGE_READ_BYTES,

@@ -304,6 +304,8 @@ impl Delivery {
         from: LogRecord<'_>,
     ) {
         let record = message.record();
+        let follows_sealed = conns.env.context.route.has_sealed()
+            && holds::follows_sealed(conns, receiver.slot, from.position.partition);
         let Some(session) = conns.session_at(receiver.slot) else { return };
         if session.outbound.is_lagging(from.position.partition) || !session.reads(record) {
             return;
@@ -316,6 +318,7 @@ impl Delivery {
                 Merge::Session(_) => !session.outbound.lags.is_empty(),
             };
         let is_behind = needs_merge
+            || follows_sealed
             || session.outbound.holds_qos0
             || session_reader::follows_unwritten(session, receiver, record);
         let offer = if is_behind || session.may_match_unstarted(record.topic) {

@@ -83,10 +83,10 @@ pub(crate) fn resends_read(
             },
         }
     }
-    let partitions = usize::from(conns.env.context.route.partitions());
+    let route = conns.env.context.route;
     for (packet_id, filter, offset) in retained {
         let from = conns.env.reply_to(key, Awaited::RetainedResend { packet_id }.tag());
-        let below = vec![offset + 1; partitions];
+        let below = vec![route.moved_offset(answer.partition, offset) + 1; route.partitions().into()];
         let scan = RetainedScan {
             from,
             filter,
@@ -134,10 +134,10 @@ pub(super) fn resend_retained(
     page: &RetainedPage,
     packet_id: u16,
 ) {
-    let key = page.connection;
+    let (key, route) = (page.connection, conns.env.context.route);
     let Some(mut sender) = delivery.sender_of(conns, key) else { return };
     let Some(flight) = sender.open.session.outbound.by_id(packet_id) else { return };
-    let offset = flight.offset;
+    let offset = route.moved_offset(Partition::new(flight.partition), flight.offset);
     match page.hits.iter().find(|hit| hit.offset == offset) {
         Some(hit) => flight.source = Some(Source::Retained(Box::new(hit.clone()))),
         // Expired or replaced since then. A newer one comes as a message of its own.

@@ -130,10 +130,11 @@ pub(crate) fn finish_restore(
         }
         if conns.open_at(key.slot).is_some_and(|open| skips_backlog(open.env, open.session, &subscription)) {
             // The record keeps the old starts, because each return moves them anew.
-            subscription.starts = Some(starts.covered(covers));
+            subscription.skip_to(starts, covers, route);
         }
         for start in subscription.starts.iter().flat_map(Positions::iter) {
-            if let Some(partition) = route.numbered(start.partition).filter(|one| covers.contains(*one)) {
+            let is_read = |one: &Partition| route.is_sealed(one.get()) || covers.contains(*one);
+            if let Some(partition) = route.numbered(start.partition).filter(is_read) {
                 let from = positions.get(start.partition).unwrap_or(0).max(start.next);
                 next.entry(partition.get()).and_modify(|next| *next = from.min(*next)).or_insert(from);
             }

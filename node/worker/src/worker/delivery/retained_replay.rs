@@ -4,10 +4,11 @@
 use holdfast_codec::Qos;
 use holdfast_node_base::logged_message::HistoryPosition;
 use holdfast_node_base::message::Record;
+use holdfast_node_base::routing::Routing;
 use holdfast_node_base::topic::matches_filter;
 use holdfast_node_channel::{Request, RetainedHit, RetainedPage, RetainedScan};
 use holdfast_node_context::awaited::Awaited;
-use holdfast_node_session::{Lag, Session, Subscription};
+use holdfast_node_session::{Lag, RetainedReplay, Session, Subscription};
 
 use super::Delivery;
 use super::holds::replays_changed;
@@ -27,6 +28,7 @@ pub(super) fn replay_retained(conns: &mut Connections, delivery: &mut Delivery, 
         return;
     }
     let page = PageSize { hits: delivery.holds.page_hits(), bytes: delivery.holds.page_bytes(&conns.env) };
+    let route = conns.env.context.route;
     while let Some(mut sender) = delivery.sender(conns, slot) {
         let session = &mut *sender.open.session;
         let Some(replay) = session.outbound.retained_replays.front() else { return };
@@ -35,8 +37,8 @@ pub(super) fn replay_retained(conns: &mut Connections, delivery: &mut Delivery, 
             return;
         }
         if let Some(hit) = replay.hits.front().cloned() {
-            if awaits_earlier(session, &hit) || send_hit(&mut sender, &hit).is_err() {
-                return unload_large(sender.open.session, page.bytes);
+            if awaits_earlier(session, route, &hit) || send_hit(&mut sender, &hit).is_err() {
+                return unload_large(sender.open.session, route, page.bytes);
             }
             if let Some(replay) = sender.open.session.outbound.retained_replays.front_mut() {
                 replay.hits.pop_front();
@@ -71,8 +73,8 @@ struct PageSize {
 }
 
 /// Drops a message that is larger than a page, while the session has to wait. It would be in memory outside all budgets.
-fn unload_large(session: &mut Session, page_bytes: usize) {
-    let is_waiting_for_earlier = |hit: &RetainedHit| awaits_earlier(session, hit);
+fn unload_large(session: &mut Session, route: Routing, page_bytes: usize) {
+    let is_waiting_for_earlier = |hit: &RetainedHit| awaits_earlier(session, route, hit);
     let Some(replay) = session.outbound.retained_replays.front() else { return };
     let Some(last) = replay.hits.back().filter(|last| last.record.len() > page_bytes) else { return };
     if replay.log.is_some() || session.client.integration.is_some() || is_waiting_for_earlier(last) {
@@ -103,13 +105,16 @@ fn stays_paused(sender: &mut SessionSender<'_>) -> bool {
 }
 
 /// Whether the session has still to get a message that may be an older value of the topic.
-fn awaits_earlier(session: &Session, hit: &RetainedHit) -> bool {
-    let (outbound, partition) = (&session.outbound, hit.partition.get());
+fn awaits_earlier(session: &Session, route: Routing, hit: &RetainedHit) -> bool {
+    let (outbound, (partition, offset)) = (&session.outbound, route.origin(hit.partition, hit.offset));
+    let first_of_generation = route.generation_of(partition).first_open();
     let is_behind = |lag: &Lag| {
-        lag.partition == partition
-            && (lag.loaded > 0
-                || lag.next <= hit.offset
-                    && outbound.first_retained().is_some_and(|replay| lag.next < replay.held_from(partition)))
+        let is_earlier = lag.partition < first_of_generation;
+        let is_unread =
+            if is_earlier { !route.is_drained(lag.partition.into(), lag.next) } else { lag.next <= offset };
+        let is_free = |replay: &RetainedReplay| lag.next < replay.held_from_in(route, lag.partition);
+        (is_earlier || lag.partition == partition.get())
+            && (lag.loaded > 0 || is_unread && outbound.first_retained().is_some_and(is_free))
     };
     !outbound.resend.is_empty()
         || outbound.lags.iter().any(is_behind) && session.ordered_replays().next().is_none()
@@ -186,6 +191,9 @@ fn send_hit(sender: &mut SessionSender<'_>, hit: &RetainedHit) -> Result<(), Blo
         return Ok(());
     }
     let replays_log = replay.log.is_some();
+    if !replays_log && replay.is_newer(sender.open.env.context.route, hit) {
+        return Ok(());
+    }
     if replays_log && subscription.options.no_local && session.publisher == record.publisher {
         return Ok(());
     }

@@ -160,7 +160,11 @@ fn request_log_read(conns: &mut Connections, delivery: &mut Delivery, slot: u32,
     let Lag { partition, next: from, .. } = conns.open_session(key).outbound.lags[at];
     let request = read_request(conns, slot, LogPosition::new(partition, from));
     let tail = delivery.tails.next(partition);
-    let is_shared = from < tail && request.filters.iter().all(|filter| route.covers(filter) == Cover::All);
+    let is_shared = from < tail
+        && request
+            .filters
+            .iter()
+            .all(|filter| route.generation_of(Partition::new(partition)).covers(filter) == Cover::All);
     let plan = if is_shared {
         let has_claim = conns.open_session(key).has_claim(partition);
         delivery.shared_reads.plan(
@@ -190,7 +194,7 @@ fn read_request(conns: &mut Connections, slot: u32, from: LogPosition) -> ReadRe
         .open_session(key)
         .plain_subscriptions()
         .map(|one| one.plain())
-        .filter(|filter| route.covers(filter).contains(partition))
+        .filter(|filter| route.stored_cover(filter).contains(partition))
         .map(str::to_owned)
         .collect();
     ReadRequest {
@@ -208,5 +212,7 @@ fn read_request(conns: &mut Connections, slot: u32, from: LogPosition) -> ReadRe
 pub(super) fn reads(conns: &mut Connections, slot: u32, partition: Partition) -> bool {
     let route = conns.env.context.route;
     let Some(session) = conns.session_at(slot) else { return false };
-    session.plain_subscriptions().any(|subscription| route.covers(subscription.plain()).contains(partition))
+    session
+        .plain_subscriptions()
+        .any(|subscription| route.stored_cover(subscription.plain()).contains(partition))
 }

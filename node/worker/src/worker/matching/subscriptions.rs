@@ -163,7 +163,7 @@ impl LocalSubscriptions {
     /// One of several shards reports its filter only in its own partitions, so that its node gets no other messages.
     fn report_dispatched(&mut self, env: &Environment, filter: &str, shard: Shard, wanted: bool) {
         let partitions =
-            env.context.route.all_partitions().filter(|partition| shard.reads(partition.get().into()));
+            env.context.route.open_partitions().filter(|partition| shard.reads(partition.get().into()));
         match (shard.is_only(), wanted) {
             _ if !reports_filters(env) => {}
             (true, true) => self.filters.add(filter),

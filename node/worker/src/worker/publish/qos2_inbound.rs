@@ -78,6 +78,7 @@ impl Publisher {
                     hash,
                     token,
                     partition: Some(u32::from(partition.get())),
+                    is_stored: false,
                 };
                 let deferred = DeferredPublish {
                     partition: Some(partition),

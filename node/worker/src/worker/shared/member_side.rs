@@ -446,7 +446,7 @@ fn shares_of_messages(outbound: &Outbound) -> impl Iterator<Item = &Arc<str>> {
 
 /// Whether any partition is not local. The replicas of such a node learn late of commits that match none of its filters.
 fn lacks_partition(env: &Environment) -> bool {
-    env.context.route.all_partitions().any(|partition| !env.context.shared.is_local(partition.group()))
+    env.context.route.open_partitions().any(|partition| !env.context.shared.is_local(partition.group()))
 }
 
 fn send(env: &mut Environment, node: u64, kind: ShareMessageKind) {

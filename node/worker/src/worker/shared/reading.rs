@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_node_backlog::{Backlog, BacklogReader, LiveOrder, Merge, Stop};
+use holdfast_node_backlog::{Backlog, BacklogReader, LiveOrder, Merge, Stop, first_waiting_partition};
 use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::routing::Partition;
@@ -100,7 +100,9 @@ impl SharedSubscription {
         {
             return false;
         }
-        let must_merge = self.orders_connections() && record.order.is_numbered();
+        let first_waiting = first_waiting_partition(env.context.route, env.settings.fault, &self.cursor.lags);
+        let must_merge =
+            self.orders_connections() && record.order.is_numbered() || position.partition >= first_waiting;
         if must_merge || !self.assign_new(env, record, from) {
             self.cursor.start_lag(position.partition, position.offset);
             self.dirty = true;

@@ -340,10 +340,9 @@ impl SharedSubscription {
 
 /// The partitions that the shard with this name reads.
 fn partitions(route: Routing, name: &str, shard: Shard) -> impl Iterator<Item = Partition> + use<> {
-    let covers = route.covers(filter_of(subscription_of(name)));
-    route
-        .all_partitions()
-        .filter(move |partition| covers.contains(*partition) && shard.reads(partition.get().into()))
+    let covers = route.stored_cover(filter_of(subscription_of(name)));
+    let is_read = |partition: &Partition| shard.reads(partition.get().into()) && covers.contains(*partition);
+    Vec::from_iter(route.all_partitions().filter(is_read)).into_iter()
 }
 
 /// The filter of `$share/name/filter`.

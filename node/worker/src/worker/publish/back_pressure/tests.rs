@@ -537,6 +537,7 @@ fn a_bridge_is_slowed_like_a_client_and_hears_of_each_handled_byte() {
         lease_end: Arc::default(),
         created_at: Vec::new(),
         partitions: 4,
+        former_partitions: Vec::new(),
         version: 1,
         was_reconfigured: false,
     };

@@ -3,12 +3,19 @@
 //! The hash is part of the disk format: it decides which partition holds a topic, so it never changes.
 //! Invariant: every slot is owned by exactly one partition, and two nodes of a cluster agree on the table.
 
+mod generations;
+
 use std::sync::{Mutex, PoisonError};
 
 use holdfast_log::GroupId;
 
 use crate::share_shard::split_shard;
 use crate::topic::{RoutingRules, SHARED_DEAD_LETTERS, bridge_state, is_reserved, sparkplug};
+
+use generations::Sealed;
+
+#[doc(hidden)]
+pub use generations::StoredCover;
 
 /// Number of hash slots. Slots, not partitions, are what a topic hashes to, so that a partition can later
 /// be split or moved without rehashing.
@@ -74,9 +81,14 @@ pub struct SlotTable {
 /// The table of slots, the routing rules and the number of groups. Small and copied freely.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Routing {
+    /// With the sealed ones.
     partitions: u16,
+    /// All partitions below it are sealed.
+    first_open: u16,
     session_groups: u16,
     rules: Option<&'static RoutingRules>,
+    /// The generation of partitions that was sealed last.
+    sealed: Option<&'static Sealed>,
 }
 
 impl Routing {
@@ -84,7 +96,7 @@ impl Routing {
     pub fn new(partitions: u16, session_groups: u16) -> Self {
         assert!((1..=SLOTS).contains(&partitions), "partitions are 1..=4096");
         assert!((1..=512).contains(&session_groups), "session groups are 1..=512");
-        Self { partitions, session_groups, rules: None }
+        Self { partitions, first_open: 0, session_groups, rules: None, sealed: None }
     }
 
     /// The same with routing rules. Each different set of rules stays in memory until the process ends, so that a copy of
@@ -95,21 +107,16 @@ impl Routing {
         if rules.texts().is_empty() {
             return Self { rules: None, ..self };
         }
-        let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
-        let at = known.iter().position(|one| **one == rules).unwrap_or(known.len());
-        if at == known.len() {
-            known.push(Box::leak(Box::new(rules)));
-        }
-        Self { rules: Some(known[at]), ..self }
+        Self { rules: Some(intern(&KNOWN, rules)), ..self }
     }
 
     /// The table by which this node routes.
     pub fn slot_table(self) -> SlotTable {
         let partitions = (0..SLOTS).map(|slot| u32::from(self.partition_of_slot(slot).get())).collect();
-        SlotTable { version: 1, partitions }
+        SlotTable { version: self.generations().count() as u64, partitions }
     }
 
-    /// Number of partitions.
+    /// Number of partitions, with the sealed ones.
     pub fn partitions(self) -> u16 {
         self.partitions
     }
@@ -142,7 +149,7 @@ impl Routing {
 
     /// The partition that owns `slot`.
     pub fn partition_of_slot(self, slot: u16) -> Partition {
-        Partition(slot % self.partitions)
+        Partition(self.first_open + slot % (self.partitions - self.first_open))
     }
 
     /// The partition that keeps the messages of `topic`.
@@ -161,6 +168,12 @@ impl Routing {
     /// The session group of a client id, or of `$share/name/filter` for a shared subscription.
     pub fn session_group(self, name: &str) -> GroupId {
         GroupId::new(SESSION_BASE + u32::from(Self::slot(name) % self.session_groups))
+    }
+
+    /// The session group of a Kafka consumer group.
+    #[doc(hidden)]
+    pub fn consumer_group(self, id: &str) -> GroupId {
+        self.session_group(&format!("$kafka/{id}"))
     }
 
     /// All session groups.
@@ -199,7 +212,7 @@ impl Routing {
 
     /// The partitions whose messages `filter` can match: one if its routing key has no wildcard, else all. Reserved
     /// topics are in none, because no client may publish to them; only events, dead letters, birth certificates and the
-    /// states of bridges are logged.
+    /// states of bridges are logged. Sealed partitions had other rules: see [`Routing::stored_cover`].
     pub fn covers(self, filter: &str) -> Cover {
         if is_reserved(filter)
             && !bridge_state::reads_states(filter)
@@ -213,6 +226,16 @@ impl Routing {
         let has_wildcard = self.key(filter).bytes().any(|byte| byte == b'+' || byte == b'#');
         if has_wildcard { Cover::All } else { Cover::One(self.partition(filter)) }
     }
+}
+
+/// The one copy of a value that stays until the process ends.
+fn intern<T: PartialEq>(known: &Mutex<Vec<&'static T>>, value: T) -> &'static T {
+    let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
+    let at = known.iter().position(|one| **one == value).unwrap_or(known.len());
+    if at == known.len() {
+        known.push(Box::leak(Box::new(value)));
+    }
+    known[at]
 }
 
 /// The partitions a topic filter reads.

@@ -1,0 +1,108 @@
+//! The route that gives a running cluster more groups or other routing rules.
+
+mod effects;
+mod target;
+
+use axum::extract::State;
+use axum::http::{Method, StatusCode};
+use axum::{Extension, Json};
+use holdfast_node_api::answer::{ReshapeAnswer, Shape, SharedSubscription};
+use holdfast_node_api::page::PageQuery;
+use holdfast_node_api::rights::ADMIN;
+use holdfast_node_channel::query::Query;
+use holdfast_node_state::access::AuditedAction;
+use holdfast_node_state::meta::reshape::ReshapePlan;
+
+use super::nodes::accepted;
+use crate::auth::requester::Requester;
+use crate::auth::routes::Routes;
+use crate::context::input::{Body, Shared, checked_body};
+use crate::context::state::ApiState;
+use crate::http::problem::Problem;
+use crate::openapi::Operation;
+use effects::ShareLosses;
+use target::ReshapeRequest;
+
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        reshape,
+        Operation::new(Method::POST, "/api/v1/cluster/reshape", ADMIN)
+            .named(
+                "reshape",
+                "Raises the number of partitions or session groups, or changes the routing rules.",
+            )
+            .description("The cluster pauses once. For clients that is a restart of all nodes.")
+            .answers(200, "What the reshape does, and whether it has begun.")
+            .fails(400, "The cluster cannot get this shape.")
+            .fails(409, "It cannot begin now, with the reasons.")
+            .fails(
+                503,
+                "The node does not serve. If it served before the request, the reshape may have begun.",
+            ),
+    );
+}
+
+async fn reshape(
+    State(api): Shared,
+    Extension(requester): Extension<Requester>,
+    body: Body<ReshapeRequest>,
+) -> Result<Json<ReshapeAnswer>, Problem> {
+    let (request, cluster) = (checked_body(body)?, api.cluster().await?);
+    let from = Shape::of(&cluster);
+    let to = request.target(&from).map_err(Problem::bad_request)?;
+    let mut answer = ReshapeAnswer {
+        from,
+        to,
+        pause_seconds: 0,
+        effects: Vec::new(),
+        obstacles: Vec::new(),
+        begun: false,
+    };
+    if answer.from == answer.to {
+        return Ok(Json(answer));
+    }
+    answer.obstacles = effects::obstacles(&cluster);
+    // Without a leader the shared subscriptions cannot be listed, which an obstacle explains better.
+    let shares = if answer.obstacles.is_empty() { share_losses(&api).await? } else { ShareLosses::default() };
+    answer.pause_seconds = effects::pause_seconds(&cluster);
+    answer.effects = effects::effects(&cluster, &answer.to, &shares);
+    if request.dry_run {
+        return Ok(Json(answer));
+    }
+    if !answer.obstacles.is_empty() {
+        return Err(Problem::new(StatusCode::CONFLICT, answer.obstacles.join(" ")));
+    }
+    api.audit(&requester.author, vec![AuditedAction::new("reshape", &answer.to.to_string(), None)]).await?;
+    let plan = plan(&answer.from, &answer.to);
+    accepted(api.ask(|reply| Query::Reshape { plan, reply }).await?)?;
+    Ok(Json(ReshapeAnswer { begun: true, ..answer }))
+}
+
+fn plan(from: &Shape, to: &Shape) -> ReshapePlan {
+    let mut plan = ReshapePlan {
+        partitions: (to.sealed_partitions > from.sealed_partitions).then_some(to.partitions),
+        session_groups: to.session_groups,
+        routing_rules: to.routing_rules.clone(),
+        ..ReshapePlan::default()
+    };
+    plan.from.partitions = from.partitions + from.sealed_partitions;
+    plan.from.session_groups = from.session_groups;
+    plan
+}
+
+async fn share_losses(api: &ApiState) -> Result<ShareLosses, Problem> {
+    let (mut losses, mut after) = (ShareLosses::default(), None);
+    loop {
+        let page = api.page(PageQuery { limit: 1_000, after }, |page, reply| Query::SharedSubscriptions {
+            page,
+            reply,
+        });
+        let page = page.await?.unwrap_or_default();
+        page.items.iter().for_each(|share: &SharedSubscription| losses.add(share));
+        after = page.next;
+        if after.is_none() {
+            return Ok(losses);
+        }
+    }
+}
