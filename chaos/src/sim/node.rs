@@ -522,7 +522,7 @@ impl Node {
             self.flush(number, sockets);
         }
         self.requests.mailbox.send_one(Request::Stop);
-        self.hub.run().map_err(|error| holdfast_node::bootstrap::chain(&error))
+        self.hub.run().map_err(|error| self.environment.hub_failed(error))
     }
 
     fn flush(&mut self, number: usize, sockets: &mut Sockets) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use holdfast_codec::Qos;
 use holdfast_node_base::logged_message::HistoryPosition;
-use holdfast_node_base::routing::Routing;
+use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_channel::history::HistoryCursor;
 use holdfast_node_channel::sys_topics::reads_sys_topics;
 use holdfast_node_channel::{RetainedHit, RetainedPosition};
@@ -106,11 +106,15 @@ impl RetainedReplay {
         self.below.get(partition).or_else(|| self.barrier.as_ref()?.get(partition)).unwrap_or(0)
     }
 
-    /// The same, but a sealed partition that it does not read is not held: the replay may wait for later ones, and so for that.
+    /// The same, but a partition that was sealed before the subscription is not held: all its messages are older.
     #[doc(hidden)]
     pub fn held_from_in(&self, route: Routing, partition: u16) -> u64 {
-        let is_free = route.is_sealed(partition) && self.below.get(partition.into()).is_none();
-        if is_free { u64::MAX } else { self.held_from(partition) }
+        let is_older = || {
+            let first = self.below.iter().chain(self.barrier.iter().flat_map(Positions::iter)).next();
+            let next_generation = route.generation_of(Partition::new(partition)).partitions();
+            first.is_some_and(|first| first.partition >= next_generation.into())
+        };
+        if route.is_sealed(partition) && is_older() { u64::MAX } else { self.held_from(partition) }
     }
 
     /// Whether a message that a reshape has moved was published after the subscription, so that it comes from the log.

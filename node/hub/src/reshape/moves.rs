@@ -21,8 +21,7 @@ use crate::groups::table::Groups;
 use crate::proposals::publishes::find_stored_tokens;
 use crate::proposals::queue::ReshapeEntry;
 
-/// Messages of one page, and bytes after which it ends.
-const PAGE_MESSAGES: usize = if cfg!(debug_assertions) { 2 } else { 4_096 };
+/// Bytes after which a page ends. It has as many items as a step of a sweep, at most.
 const PAGE_BYTES: u64 = 1 << 20;
 
 /// The next page of a group.
@@ -65,7 +64,12 @@ pub(super) fn read_page(
     then: impl FnOnce(&mut Hub, Option<Page>) + Send + 'static,
 ) {
     let Some(partition) = Partition::of_group(group) else { return read_sessions(hub, group, state, then) };
-    let (found, next) = locate_messages(partition, &hub.groups.machines.partitions[partition.index()], state);
+    let (found, next) = locate_messages(
+        partition,
+        &hub.groups.machines.partitions[partition.index()],
+        state,
+        hub.maintenance.sweep_step as usize,
+    );
     retained_reads::read(hub, found, move |hub, mut hits| {
         if Fault::RetainedNotMoved.is_in(hub.groups.fault) && !next.is_done() {
             hits = Some(Vec::new());
@@ -92,9 +96,11 @@ fn read_sessions(
     };
     let Groups { route, fault, .. } = hub.groups;
     let has_new_partitions = hub.groups.meta().reshapes().last.plan.partitions.is_some();
-    let sessions = hub.groups.machines.sessions_of(group);
+    let (sessions, page_items) =
+        (hub.groups.machines.sessions_of(group), hub.maintenance.sweep_step as usize);
     let mut page =
-        SessionMove { sessions, group, route, has_new_partitions, credential_group, fault }.page(&cursor);
+        SessionMove { sessions, group, route, has_new_partitions, page_items, credential_group, fault }
+            .page(&cursor);
     let former = route.generations().nth(1).filter(|_| has_new_partitions);
     let is_asked = !Fault::IntentNotMarked.is_in(fault);
     let tokens = former.filter(|_| is_asked).map(|former| page.unsettled_tokens(former));
@@ -120,12 +126,13 @@ fn locate_messages(
     partition: Partition,
     rows: &PartitionState,
     state: MoveState,
+    page_items: usize,
 ) -> (Vec<IndexHit>, MoveState) {
     let mut found = Vec::new();
     let mut bytes = 0;
     if let MoveState::Delayed(first) = state {
         for (key, waiting) in rows.delayed.starting_at(first) {
-            if found.len() == PAGE_MESSAGES || bytes >= PAGE_BYTES {
+            if found.len() == page_items || bytes >= PAGE_BYTES {
                 return (found, MoveState::Delayed(key));
             }
             bytes += waiting.bytes;
@@ -137,7 +144,7 @@ fn locate_messages(
     for one in rows.retained_after(after) {
         bytes += u64::from(one.retained.version().bytes);
         found.push(retained_reads::locate(partition, &one, one.retained.offset, None));
-        if found.len() == PAGE_MESSAGES || bytes >= PAGE_BYTES {
+        if found.len() == page_items || bytes >= PAGE_BYTES {
             return (found, MoveState::Retained(one.topic.to_owned()));
         }
     }

@@ -19,8 +19,7 @@ use super::op::{MovedCredential, MovedMember, MovedNames, MovedRow, MovedRows, O
 use super::record::{Core, Intent, Position, Positions, SessionRecord, Subscription};
 use super::share::Share;
 
-/// Sessions, shared subscriptions, credentials or consumer groups of one page, and bytes after which it ends.
-const PAGE_ITEMS: usize = if cfg!(debug_assertions) { 3 } else { 1_024 };
+/// Bytes after which a page ends.
 const PAGE_BYTES: usize = 1 << 20;
 /// Bytes after which an operation takes no further row.
 const OPERATION_BYTES: usize = 256 << 10;
@@ -50,7 +49,8 @@ pub struct MovePage {
     pub leaving: MovedNames,
     /// `None`: it is the last page.
     pub next: Option<MoveCursor>,
-    items: usize,
+    /// Items that it may still take.
+    room: usize,
     bytes: usize,
 }
 
@@ -64,6 +64,8 @@ pub struct SessionMove<'a> {
     pub route: Routing,
     /// Whether the reshape has opened new partitions.
     pub has_new_partitions: bool,
+    /// Sessions, shared subscriptions, credentials or consumer groups of one page, from 1.
+    pub page_items: usize,
     /// Returns the group of a credential, by the name of its row.
     pub credential_group: fn(Routing, &str) -> GroupId,
     /// A fault that is injected to test the checkers.
@@ -73,7 +75,7 @@ pub struct SessionMove<'a> {
 impl SessionMove<'_> {
     /// The page that begins at a cursor.
     pub fn page(&self, MoveCursor { table, after }: &MoveCursor) -> MovePage {
-        let mut page = MovePage::default();
+        let mut page = MovePage { room: self.page_items, ..MovePage::default() };
         let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         let last = match table {
             Table::Sessions => {
@@ -230,8 +232,8 @@ impl MovePage {
     ) -> Option<String> {
         for (name, item) in items {
             add(self, name, item);
-            self.items += 1;
-            if self.items == PAGE_ITEMS || self.bytes >= PAGE_BYTES {
+            self.room -= 1;
+            if self.room == 0 || self.bytes >= PAGE_BYTES {
                 return Some(name.to_owned());
             }
         }

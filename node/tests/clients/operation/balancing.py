@@ -81,7 +81,8 @@ class Fleet:
             if reason == 0:
                 self.clients[number] = client
                 client.socket.settimeout(None)
-                self.ends[number].append(client.end())
+                reason = client.end()
+                self.ends[number].append(reason)
                 del self.clients[number]
             else:
                 self.refusals.append(reason)
