@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use holdfast_node::bootstrap::file_faults;
+use holdfast_node::bootstrap::all_mistakes;
 use holdfast_node::config::{Config, Sources};
 use serde_json::json;
 
@@ -34,12 +34,6 @@ pub(crate) fn load(sources: &Sources) -> Result<Config, u8> {
     };
     config.warnings.extend(unread);
     Ok(config)
-}
-
-/// The mistakes in the settings, then those in the files that they name.
-fn all_mistakes(sources: &Sources) -> Vec<String> {
-    let (config, mistakes) = Config::load_with_mistakes(sources);
-    mistakes.0.iter().map(ToString::to_string).chain(config.iter().flat_map(file_faults)).collect()
 }
 
 /// A settings file in the working directory or beside the binary, if no file is named.

@@ -56,12 +56,12 @@ const FAULTS: &[(Fault, &str, u8, u64)] = &[
     (Fault::Qos0Unnumbered, "order_per_connection", 1, 1),
     (Fault::WillWithoutDependencies, "order_per_connection", 3, 14),
     (Fault::MoveHeldBucket, "shared_key_order", 1, 7),
-    (Fault::OpenBeforeSealed, "order_per_publisher", 1, 1),
-    (Fault::WindowDropsSealed, "qos2_once", 1, 1),
+    (Fault::OpenBeforeSealed, "order_per_publisher", 1, 14),
+    (Fault::WindowDropsSealed, "qos2_once", 1, 25),
     (Fault::StartNotAdded, "acked_is_delivered", 1, 1),
     (Fault::IntentNotMarked, "qos2_once", 1, 1),
-    (Fault::SessionKeptTwice, "will_once", 1, 1),
-    (Fault::RetainedNotMoved, "retained_converges", 1, 1),
+    (Fault::SessionKeptTwice, "acked_is_delivered", 1, 1),
+    (Fault::RetainedNotMoved, "retained_converges", 1, 8),
 ];
 
 /// The same for faults that the simulation finds while it runs, with the text of its failure.

@@ -87,6 +87,12 @@ async fn answer(api: &ApiState, question: NodeQuestion) -> Result<Bytes, Problem
         NodeQuestion::MoveClients(wanted) => {
             json(&crate::cluster::client_moves::move_here(api, wanted).await?)
         }
+        NodeQuestion::SettingsMistakes => {
+            let node = api.node.get()?;
+            let (find, sources) = (node.find_mistakes, node.config.sources.clone());
+            let found = tokio::task::spawn_blocking(move || find(&sources)).await;
+            json(&found.map_err(|_| Problem::unavailable("the settings cannot be checked"))?)
+        }
         NodeQuestion::IntegrationFiles => json(&local_files(api)),
         NodeQuestion::Subscribers(topics) => {
             json(&api.ask(|reply| Query::Subscribers { topics, reply }).await?)

@@ -43,7 +43,7 @@ mod tests;
 
 /// Sources of settings, the one with the lowest priority last. They are plain data, so that tests need no process of
 /// their own.
-#[derive(Debug, Default, Clone)]
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Sources {
     /// Flags: name (`--mqtt`) and value.
     pub flags: Vec<(&'static str, String)>,
@@ -129,6 +129,9 @@ pub struct Config {
     pub settings: Vec<Setting>,
     /// Warnings for the log at start.
     pub warnings: Vec<String>,
+    /// The sources from which these settings were read.
+    #[doc(hidden)]
+    pub sources: Sources,
 }
 
 /// `http`: the admin API.

@@ -210,6 +210,8 @@ impl Hub {
             | Query::Subscriptions { .. }
             | Query::SharedSubscriptions { .. }
             | Query::Retained { .. } => self.lists.push_back(query),
+            // A frozen group would acknowledge the change and drop it. Without a reply the request counts as failed.
+            Query::Disconnect { .. } if self.is_paused() => {}
             Query::Disconnect { client_id, forget, reply } => {
                 takeover::disconnect(self, client_id, forget, reply)
             }

@@ -174,8 +174,31 @@ pub fn owner(topic: &str) -> Option<&str> {
 /// The encoded record that marks a dead letter as retried. It has the topic of the letter, so it follows it in its partition,
 /// and retention removes it later. No reader gets it.
 pub fn encode_retry_mark(dead_letter: &LoggedMessage) -> Vec<u8> {
+    encode_mark(dead_letter, &dead_letter.offset.to_be_bytes())
+}
+
+/// The same for a letter in a sealed partition. The mark is stored in an open one, so it names the partition too.
+#[doc(hidden)]
+pub fn encode_sealed_retry_mark(dead_letter: &LoggedMessage) -> Vec<u8> {
+    encode_mark(dead_letter, &sealed_letter_id(dead_letter.partition.get(), dead_letter.offset))
+}
+
+/// The payload of the mark for a letter in a sealed partition.
+#[doc(hidden)]
+pub fn sealed_letter_id(partition: u16, offset: u64) -> Vec<u8> {
+    [&partition.to_be_bytes()[..], &offset.to_be_bytes()].concat()
+}
+
+/// The [`sealed_letter_id`] of the dead letter that a record on its topic marks as retried.
+#[doc(hidden)]
+pub fn marked_sealed_letter<'a>(record: &Record<'a>) -> Option<&'a [u8]> {
+    let is_mark =
+        record.extension == Extension::SILENT && record.payload.len() == size_of::<u16>() + size_of::<u64>();
+    is_mark.then_some(record.payload)
+}
+
+fn encode_mark(dead_letter: &LoggedMessage, payload: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
-    let payload = &dead_letter.offset.to_be_bytes();
     // The letter of a republish integration has a token, for which the log would take the mark for its repeat.
     Record { retain: false, publisher: 0, token: None, payload, ..dead_letter.record().silent_deletion() }
         .encode(&mut bytes);

@@ -6,6 +6,8 @@
 //! | `dn` partition u16 | the first offset that may not be indexed |
 //! | `da` partition u16, hash of the owner u64, offset u64 | a dead letter: empty, or the time of its last retry |
 //! | `do` partition u16, hash of the owner u64, offset u64 | empty: the dead letter was not retried |
+//! | `ds` partition u16, sealed partition u16, offset u64 | the time of the last retry of a dead letter in that sealed partition |
+//! | `dm` partition u16 | the offset of the last mark in `ds` |
 //!
 //! Big endian. The owner is an integration or a Share Name.
 
@@ -13,7 +15,9 @@ use holdfast_log::{Entry, Offset, ReadError, Reader};
 use holdfast_node_base::message::records;
 use holdfast_node_base::routing::{Partition, hash};
 use holdfast_node_base::topic::SHARED_DEAD_LETTERS;
-use holdfast_node_integration::dead_letter::{TOPIC_PREFIX, marked_offset, owner};
+use holdfast_node_integration::dead_letter::{
+    TOPIC_PREFIX, marked_offset, marked_sealed_letter, owner, sealed_letter_id,
+};
 
 use crate::index::{Index, is_complete};
 use crate::pauses::Pauses;
@@ -21,6 +25,8 @@ use crate::pauses::Pauses;
 const NEXT: u8 = b'n';
 const ALL: u8 = b'a';
 const OPEN: u8 = b'o';
+const SEALED: u8 = b's';
+const LAST_SEALED_MARK: u8 = b'm';
 /// Bytes of the log that are read at once.
 const READ_BYTES: u64 = 256 * 1024;
 /// Bytes of the log without a dead letter after which the progress is stored.
@@ -142,6 +148,12 @@ impl DeadLetterIndex {
     }
 
     fn delete_below(&self, partition: Partition, first: u64) -> Result<(), ReadError> {
+        let last_mark = prefix(LAST_SEALED_MARK, partition);
+        if self.number(&last_mark)?.is_some_and(|offset| offset < first) {
+            let marks = prefix(SEALED, partition);
+            self.reader.side_delete_range(&marks, &[&marks[..], &[u8::MAX]].concat())?;
+            self.reader.side_write(vec![(last_mark, None)])?;
+        }
         let mut next_owner = Some(0_u64);
         while let Some(from) = next_owner
             && let Some((oldest, _)) =
@@ -189,6 +201,19 @@ impl DeadLetterIndex {
         self.number(&key(ALL, partition, hash(owner.as_bytes()), offset))
     }
 
+    /// The same for a letter of a sealed partition, if `partition` has its mark.
+    ///
+    /// # Errors
+    /// [`ReadError`] if the store has failed.
+    pub(crate) fn sealed_retried_at(
+        &self,
+        partition: Partition,
+        sealed: u16,
+        offset: u64,
+    ) -> Result<Option<u64>, ReadError> {
+        self.number(&[prefix(SEALED, partition), sealed_letter_id(sealed, offset)].concat())
+    }
+
     fn number(&self, key: &[u8]) -> Result<Option<u64>, ReadError> {
         Ok(self.reader.side_get(key)?.filter(|value| !value.is_empty()).map(|value| number(&value)))
     }
@@ -202,6 +227,10 @@ fn add_rows(partition: Partition, entry: &Entry, from: u64, rows: &mut Rows) {
         if let Some(letter) = marked_offset(&record) {
             rows.push((key(ALL, partition, owner, letter), Some(entry.stamp.get().to_be_bytes().into())));
             rows.push((key(OPEN, partition, owner, letter), None));
+        } else if let Some(letter) = marked_sealed_letter(&record) {
+            let key = [&prefix(SEALED, partition), letter].concat();
+            rows.push((key, Some(entry.stamp.get().to_be_bytes().into())));
+            rows.push((prefix(LAST_SEALED_MARK, partition), Some(offset.to_be_bytes().into())));
         } else if !record.is_copy() {
             rows.extend([ALL, OPEN].map(|table| (key(table, partition, owner, offset), Some(Vec::new()))));
         }

@@ -69,7 +69,7 @@ impl HistoryReader {
         clock: Arc<dyn Clock>,
     ) -> Self {
         let local = PartitionReader::new(access.reader.clone(), Arc::clone(&access.shared.cleaned));
-        let local = local.with_pauses(Pauses::new(Arc::clone(&clock)));
+        let local = local.with_route(route).with_pauses(Pauses::new(Arc::clone(&clock)));
         let shared = Arc::clone(&access.shared);
         let partitions = Partitions::new(local, FetchChannel::open(access, FetchKind::History, &inbox));
         Self { partitions, route, inbox, clock, shared }

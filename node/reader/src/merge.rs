@@ -1,7 +1,7 @@
 //! A page of history: messages of several partitions, merged in the order of their times.
 
 use std::cmp::Reverse;
-use std::collections::{BinaryHeap, VecDeque};
+use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
@@ -10,10 +10,11 @@ use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage};
 use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_channel::history::{HistoryCursor, HistoryError, HistoryPage, HistoryQuery};
+use holdfast_node_integration::dead_letter::owner;
 
 use crate::partition_reader::PartitionAnswer;
 use crate::partitions::{PARALLEL_READS, Partitions};
-use crate::questions::{FindStart, READ_BYTES_MAX, ReadMessages, Start};
+use crate::questions::{FindRetries, FindStart, READ_BYTES_MAX, ReadMessages, Start};
 
 /// Bytes of the log in the first answer of a partition. Later ones read four times as much as the one before, up to the
 /// maximum.
@@ -24,6 +25,7 @@ const READ_MIN: u64 = 1 << 20;
 /// A page that is being read.
 pub(crate) struct Merge {
     query: HistoryQuery,
+    route: Routing,
     partitions: Vec<PartitionHead>,
     /// Position of the next message of each partition, or a position before it if that is not read yet.
     order: BinaryHeap<Reverse<(HistoryPosition, usize)>>,
@@ -114,7 +116,13 @@ impl Merge {
             .map(|(head, asked)| messages_between(head.partition.get(), *asked, head.next.min(head.below)))
             .sum();
         let page = HistoryPage { complete_since, removed, ..HistoryPage::default() };
-        Ok(Self { partitions, order, draft: PageDraft { page, began: now, ..PageDraft::default() }, query })
+        Ok(Self {
+            partitions,
+            order,
+            draft: PageDraft { page, began: now, ..PageDraft::default() },
+            query,
+            route,
+        })
     }
 
     /// Takes the messages that are read, and reads once more. Returns the page when it is complete.
@@ -181,7 +189,38 @@ impl Merge {
             // Another node does not know the rules of the reader.
             answer.messages.retain(|message| authorize(Some(rules), message.record().topic).is_some());
         }
+        if self.route.is_sealed(head.partition.get()) && owner(&self.query.filter.topics).is_some() {
+            self.add_later_retries(head.partition, &mut answer, reader).await?;
+        }
         Ok(answer)
+    }
+
+    /// Adds the retries of dead letters in a sealed partition, whose marks are in the partitions of later generations.
+    async fn add_later_retries(
+        &self,
+        sealed: Partition,
+        answer: &mut PartitionAnswer,
+        reader: &Partitions,
+    ) -> Result<(), HistoryError> {
+        let mut wanted: BTreeMap<Partition, Vec<u64>> = BTreeMap::new();
+        for route in self.route.generations().take_while(|route| route.is_sealed(sealed.get())) {
+            for letter in &answer.messages {
+                wanted.entry(route.partition(letter.record().topic)).or_default().push(letter.offset);
+            }
+        }
+        // Later generations have higher numbers, so the last retry of a letter replaces the earlier ones.
+        let mut retried: BTreeMap<u64, u64> = answer.retried.drain(..).collect();
+        for (partition, offsets) in wanted {
+            let below = self.partitions[partition.index()].below;
+            retried
+                .extend(reader.ask(partition, &FindRetries { sealed: sealed.get(), offsets, below }).await?);
+        }
+        if self.query.filter.skips_retried {
+            answer.messages.retain(|letter| !retried.contains_key(&letter.offset));
+        } else {
+            answer.retried.extend(retried);
+        }
+        Ok(())
     }
 
     fn add_answer(&mut self, at: usize, answer: PartitionAnswer) {

@@ -7,7 +7,7 @@ use holdfast_log::{Entry, Offset, ReadError, Reader, Stamp};
 use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage};
 use holdfast_node_base::message::records;
 use holdfast_node_base::offsets::messages_between;
-use holdfast_node_base::routing::Partition;
+use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_base::topic::is_wildcard;
 use holdfast_node_channel::cleaning::CleanedLog;
 use holdfast_node_channel::history::HistoryFilter;
@@ -37,6 +37,8 @@ pub(crate) struct PartitionReader {
     cleaned: Arc<[CleanedLog]>,
     /// The last looks into the index, the newest one last.
     lookups: VecDeque<Lookup>,
+    /// `None`: all partitions have begun at offset 0.
+    route: Option<Routing>,
 }
 
 /// The messages of a segment that may match, and the end of the segment. `None`: the entries have to be read.
@@ -134,7 +136,13 @@ impl PartitionReader {
             dead_letters: DeadLetterIndex::new(reader.clone(), partitions),
             reader,
             lookups: VecDeque::new(),
+            route: None,
         }
+    }
+
+    /// The same reader for a cluster that may have been reshaped.
+    pub(crate) fn with_route(self, route: Routing) -> Self {
+        Self { route: Some(route), ..self }
     }
 
     /// The same reader, with pauses between its reads of the log and of the index.
@@ -251,6 +259,26 @@ impl PartitionReader {
         }
         answer.time = answer.time.max(self.time_before(partition, answer.next));
         Ok(answer)
+    }
+
+    /// Offset and time of those dead letters of a sealed partition whose retry is marked in `partition`.
+    ///
+    /// # Errors
+    /// As [`PartitionReader::read`].
+    pub(crate) fn sealed_retries(
+        &mut self,
+        partition: Partition,
+        sealed: u16,
+        offsets: &[u64],
+    ) -> Result<Vec<(u64, u64)>, ReadError> {
+        while self.dead_letters.advance(partition, u64::MAX, &mut self.index)? {}
+        let mut retried = Vec::new();
+        for &offset in offsets {
+            retried.extend(
+                self.dead_letters.sealed_retried_at(partition, sealed, offset)?.map(|time| (offset, time)),
+            );
+        }
+        Ok(retried)
     }
 
     /// Indexes the next dead letters of a partition. Returns whether there may be more.
@@ -465,7 +493,8 @@ impl PartitionReader {
     /// Time since which the partition has all messages, if older ones are deleted.
     pub(crate) fn cut_at(&self, partition: Partition) -> Option<u64> {
         let (first, _) = self.bounds(partition);
-        (first > 0).then(|| self.time_before(partition, first))
+        let began_at = self.route.map_or(0, |route| route.generation_of(partition).first_offset());
+        (first > began_at).then(|| self.time_before(partition, first))
     }
 }
 

@@ -67,6 +67,7 @@ pub(crate) fn answer_encoded(
         FindOldest::KIND => run::<FindOldest>(json, partition, reader),
         OffsetsAt::KIND => run::<OffsetsAt>(json, partition, reader),
         FindMatches::KIND => run::<FindMatches>(json, partition, reader),
+        FindRetries::KIND => run::<FindRetries>(json, partition, reader),
         _ => None,
     }
 }
@@ -274,5 +275,27 @@ impl Question for FindMatches {
         let offsets = answer.messages.iter().map(|message| message.offset).collect();
         let bytes = if from < below { answer.bytes.max(1_024) } else { 0 };
         Ok(Matches { offsets, rest: answer.next..below, bytes })
+    }
+}
+
+/// Asks for [`PartitionReader::sealed_retries`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct FindRetries {
+    pub(crate) sealed: u16,
+    pub(crate) offsets: Vec<u64>,
+    /// The end of the partition that is asked. A replica that lags may lack a mark.
+    pub(crate) below: u64,
+}
+
+impl Question for FindRetries {
+    const KIND: u8 = 9;
+    type Answer = Vec<(u64, u64)>;
+
+    fn required_end(&self) -> u64 {
+        self.below
+    }
+
+    fn answer(&self, partition: Partition, reader: &mut PartitionReader) -> Result<Self::Answer, ReadError> {
+        reader.sealed_retries(partition, self.sealed, &self.offsets)
     }
 }

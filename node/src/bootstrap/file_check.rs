@@ -1,11 +1,17 @@
 //! Checks the certificates, keys and secrets that the settings name. A start stops at the first bad file; this finds them all.
 
-use holdfast_node_config::Config;
+use holdfast_node_config::{Config, Sources};
 
 use super::access::{first_password, read_secrets};
 use super::integrations::read_key;
 use super::{NodeError, chain};
 use crate::listener::{link_certificate_faults, listener_certificate_faults};
+
+/// The mistakes in the settings, then those in the files that they name.
+pub fn all_mistakes(sources: &Sources) -> Vec<String> {
+    let (config, mistakes) = Config::load_with_mistakes(sources);
+    mistakes.0.iter().map(ToString::to_string).chain(config.iter().flat_map(file_faults)).collect()
+}
 
 /// Describes each file with which a node would not start. `Config::load` checks the files of users and rules.
 pub fn file_faults(config: &Config) -> Vec<String> {

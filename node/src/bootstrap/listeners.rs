@@ -20,6 +20,7 @@ use socket2::{Domain, Socket, TcpKeepalive, Type};
 
 use super::NodeError;
 use super::access::warn_if_no_client_can_connect;
+use super::file_check::all_mistakes;
 use super::threads::NodeChannels;
 use crate::listener::{self, AcceptRate, Certificates, MqttListener, Rules, Watcher};
 
@@ -159,6 +160,7 @@ impl Reserved {
         self.node.set(LocalNode {
             config: config.clone(),
             description: self.description,
+            find_mistakes: all_mistakes,
             connect: listener::connect_to_worker(number, workers.to_vec(), Arc::clone(sockets), rate.clone()),
         });
         let watcher = if self.certificates.is_empty() {

@@ -1,6 +1,5 @@
 //! Start and stop of a whole node.
 
-mod file_check;
 mod foreign_cluster;
 mod descriptors;
 mod disk_size;
@@ -10,6 +9,7 @@ mod watchdog;
 mod start_watchdog;
 mod ports;
 mod listeners;
+mod file_check;
 mod kafka;
 mod integrations;
 mod access;
@@ -56,7 +56,10 @@ pub use access::AccessFileError;
 pub use listeners::certificate_faults;
 pub use threads::Failed;
 #[doc(hidden)]
-pub use {file_check::file_faults, holdfast_node_driver::Channels as WorkerChannels, threads::ThreadHooks};
+pub use {
+    file_check::all_mistakes, file_check::file_faults, holdfast_node_driver::Channels as WorkerChannels,
+    threads::ThreadHooks,
+};
 
 /// Time that the hub has to answer a query of the admin API.
 const ANSWER_MAX: Duration = Duration::from_secs(5);

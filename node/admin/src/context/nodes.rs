@@ -60,6 +60,8 @@ pub(crate) enum NodeQuestion {
     History(crate::monitor::HistoryQuestion),
     /// Connects and takeovers of one client id, or of those with the most.
     Reconnects(Option<String>),
+    /// The mistakes in its settings and their files as they are on disk now.
+    SettingsMistakes,
     /// Disconnect some of its clients.
     MoveClients(ClientMove),
     /// Its recording of a client id, after an action.

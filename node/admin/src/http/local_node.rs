@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use holdfast_codec::Limits;
 use holdfast_node_channel::sockets::Permit;
-use holdfast_node_config::{ClientCertificates, Config, NodeDescription};
+use holdfast_node_config::{ClientCertificates, Config, NodeDescription, Sources};
 use holdfast_node_ingress::MessageLimits;
 
 use super::peer::Peer;
@@ -23,6 +23,9 @@ pub struct LocalNode {
     pub description: NodeDescription,
     /// Opens a connection for a client of the HTTP port.
     pub connect: ConnectToWorker,
+    /// Reads settings and their files, and describes each mistake with which a node would not start.
+    #[doc(hidden)]
+    pub find_mistakes: fn(&Sources) -> Vec<String>,
 }
 
 /// Holds the [`LocalNode`] from when its listeners are open. The HTTP server starts earlier.
@@ -85,8 +88,6 @@ pub fn message_limits(Config { mqtt, .. }: &Config) -> MessageLimits {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_node_config::Sources;
-
     use super::*;
 
     #[test]
@@ -95,7 +96,12 @@ mod tests {
             let flags = vec![("--mqtt", bound.to_owned()), ("--allow-anonymous", "true".to_owned())];
             let config = Config::load(&Sources { flags, ..Sources::default() }).expect("valid settings");
             let connect = Box::new(|_| Err("not used"));
-            let node = LocalNode { config, description: NodeDescription::default(), connect };
+            let node = LocalNode {
+                config,
+                description: NodeDescription::default(),
+                connect,
+                find_mistakes: |_| Vec::new(),
+            };
             node.is_open_to(Peer { address: peer.parse().expect("an address"), is_secure: true })
         };
         assert!(is_open("127.0.0.1:1883", "127.0.0.1:9"));

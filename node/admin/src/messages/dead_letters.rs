@@ -15,7 +15,9 @@ use holdfast_node_channel::query::append::{Append, Writer};
 use holdfast_node_channel::query::publish_outcome::PublishOutcome;
 use holdfast_node_channel::query::status::StatusQuery;
 use holdfast_node_ingress::AdmittedEntry;
-use holdfast_node_integration::dead_letter::{Description, description, encode_retry_mark};
+use holdfast_node_integration::dead_letter::{
+    Description, description, encode_retry_mark, encode_sealed_retry_mark,
+};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use utoipa::{IntoParams, ToSchema};
@@ -229,9 +231,11 @@ impl ApiState {
                     *result.skipped.get_or_insert(0) += 1;
                 } else {
                     retries.push(retry);
-                    marks.extend(
-                        shared.allows_level_16.load(Ordering::Acquire).then(|| encode_retry_mark(letter)),
-                    );
+                    if shared.route.is_sealed(letter.partition.get()) {
+                        marks.push(encode_sealed_retry_mark(letter));
+                    } else if shared.allows_level_16.load(Ordering::Acquire) {
+                        marks.push(encode_retry_mark(letter));
+                    }
                 }
             }
             // A mark follows its retry, so that a failure in between hides no letter.

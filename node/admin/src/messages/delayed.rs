@@ -215,6 +215,10 @@ async fn cancel(
         let invalid = || Problem::bad_request(format!("{text:?} is not the id of a delayed message"));
         let id: HistoryPosition = text.parse().map_err(|_| invalid())?;
         let partition = shared.route.numbered(id.partition.into()).ok_or_else(invalid)?;
+        if shared.route.is_sealed(id.partition) {
+            let detail = format!("the id {text} is from before a reshape; list the delayed messages again");
+            return Err(Problem::bad_request(detail));
+        }
         wanted.entry(partition).or_default().keys.push(DelayKey { due: id.time, offset: id.offset });
     }
     let mut answer = CancelledMessages::default();

@@ -292,10 +292,15 @@ async fn trace_stored(
     let rules = api.describe_topic_rules(&topic, until).await?;
     let mut trace = Trace { scope: rules.trim_start().to_owned(), ..Trace::default() };
     let shared = api.shared().await?;
-    let partition = shared.route.partition(&topic).index();
-    let has_lost = has_lost_messages(&session.cursor, partition, shared.cleaned[partition].counted_below());
+    // The partition of the topic in each generation, with the offset at which it has begun.
+    let homes =
+        || shared.route.generations().map(|route| (route.partition(&topic).index(), route.first_offset()));
+    let has_lost =
+        homes().any(|(at, _)| has_lost_messages(&session.cursor, at, shared.cleaned[at].counted_below()));
     let Some(found) = found else {
-        let is_cut = api.cluster().await?.partitions.get(partition).is_some_and(|log| log.first_offset > 0);
+        let logs = api.cluster().await?.partitions;
+        let is_cut =
+            homes().any(|(at, began_at)| logs.get(at).is_some_and(|log| log.first_offset > began_at));
         if complete && is_cut {
             trace.add("published", Some(false), removed_sentence(&client_id, at.is_some(), has_lost));
         } else if complete {

@@ -348,7 +348,12 @@ fn local_node() -> LocalNodeCell {
     let config = Config::load(&Sources::default()).expect("the defaults");
     let description = NodeDescription { settings: config.settings.clone(), ..NodeDescription::default() };
     let cell = LocalNodeCell::default();
-    cell.set(LocalNode { config, description, connect: Box::new(|_| Err("there is no worker")) });
+    cell.set(LocalNode {
+        config,
+        description,
+        connect: Box::new(|_| Err("there is no worker")),
+        find_mistakes: |_| Vec::new(),
+    });
     cell
 }
 

@@ -18,6 +18,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Time after a request without an answer in which the reshape may still begin.
 const BEGIN_MAX: Duration = Duration::from_secs(15);
 
+/// Time without an answer that is no news, because each node starts anew once.
+const RESTART_MAX: Duration = Duration::from_secs(15);
+
 /// Arguments of `holdfast reshape`.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("shape").required(true).multiple(true)))]
@@ -129,8 +132,13 @@ impl ReshapeArgs {
         report: &mut dyn FnMut(&str),
     ) -> Result<(), ReshapeError> {
         let (began, mut state) = (Instant::now(), "the reshape has not begun".to_owned());
+        let mut answered_at = began;
         while began.elapsed().as_secs() < self.wait {
-            match serving_shape(args) {
+            let found = serving_shape(args);
+            if matches!(found, Ok(_) | Err(CallError::NotReady(_))) {
+                answered_at = Instant::now();
+            }
+            match found {
                 Ok(found) if found == *shape => return Ok(()),
                 Ok(_) if began.elapsed() > BEGIN_MAX => doubt.take().map_or(Ok(()), Err)?,
                 Err(CallError::NotReady(reason)) if reason.contains("reshaped") => {
@@ -140,7 +148,10 @@ impl ReshapeArgs {
                         step.clone_into(&mut state);
                     }
                 }
-                // Each node starts anew once.
+                Err(error) if answered_at.elapsed() > RESTART_MAX && error.to_string() != state => {
+                    state = error.to_string();
+                    report(&format!("still waiting: {state}"));
+                }
                 Ok(_) | Err(_) => {}
             }
             std::thread::sleep(POLL_INTERVAL);

@@ -81,6 +81,7 @@ pub(crate) fn finish(layers: &Layers, sources: &Sources, mistakes: &mut Mistakes
         housekeeping_speed: housekeeping_speed(sources, mistakes),
         settings: description::settings(layers),
         warnings: layers.warnings.iter().cloned().chain(unreadable_oidc_files(layers)).collect(),
+        sources: sources.clone(),
     })
 }
 

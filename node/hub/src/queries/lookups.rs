@@ -156,6 +156,9 @@ pub(crate) fn reset_share(
     mut next: Vec<Position>,
     reply: Sender<ResetOutcome>,
 ) {
+    if hub.is_paused() {
+        return reply.send(ResetOutcome::NoDispatcher).unwrap_or(());
+    }
     shards::ask_names(hub, share, move |hub, names| {
         if names.is_empty() {
             return reply.send(ResetOutcome::Unknown).unwrap_or(());

@@ -19,7 +19,7 @@ use crate::sessions::session_questions::{SessionQuestion, ask_one};
 
 /// Begins a change: it asks for the owner of the session.
 pub(crate) fn begin(hub: &mut Hub, request: Box<SubscriptionRequest>) {
-    if hub.serving.is_none() {
+    if hub.serving.is_none() || hub.is_paused() {
         return request.answer(SubscriptionOutcome::Unavailable);
     }
     let meta = hub.groups.meta();

@@ -146,6 +146,38 @@ def test_a_dry_run_names_what_is_lost_and_wrong_numbers_change_nothing(node):
     member.nothing()
 
 
+def test_a_node_that_would_not_start_again_is_an_obstacle(node):
+    until(lambda: run(node, "reshape", "--partitions", "4", "--dry-run")[0] == 0)
+    [settings] = node.directory.glob("*.toml")
+    settings.write_text("wrkers = 2\n" + settings.read_text())
+    code, text = run(node, "reshape", "--partitions", "4")
+    assert code == 1 and "Node 1 would not start" in text and "wrkers" in text, text
+    assert shape(node) == (2, 0, 2, [])
+
+
+def test_a_dead_letter_of_a_sealed_partition_is_retried_once_and_new_partitions_count_as_complete(node):
+    def retry():
+        return holdfast("shared", "retry", "crew", "--http", node.http).strip()
+
+    holdfast("shared", "set", "crew", "--http", node.http)
+    member = enter(node, "member", durable=True).subscribe("$share/crew/jobs/#", 1)
+    enter(node, "").publish("jobs/a", b"bad").publish("$delayed/3600/later", b"soon").close()
+    member.send(b"\x40\3" + member.message().packet_id.to_bytes(2, "big") + b"\x99")
+    until(lambda: call(node, "GET", "shared_dead_letters/crew")[1]["items"])
+    [delayed] = call(node, "GET", "delayed")[1]["items"]
+    reshape([node], "--partitions", "3")
+    assert retry() == "1 sent again"
+    assert receive(enter(node, "member", durable=True), 1)[0].payload == b"bad"
+    reshape([node], "--partitions", "4")
+    assert retry().startswith("0 sent again; 1 retried before")
+    assert call(node, "GET", "shared_dead_letters/crew")[1]["items"][0]["retried"]
+    assert not call(node, "GET", "shared_dead_letters/crew?skip_retried=true")[1]["items"]
+    status, problem = call(node, "POST", "delayed/cancel", {"ids": [delayed["id"]]})
+    assert status == 400 and "before a reshape" in problem["detail"]
+    assert not call(node, "GET", "messages?from=first")[1].get("complete_since")
+    assert "No message is stored" in call(node, "GET", "clients/member/trace?topic=jobs/never")[1]["sentence"]
+
+
 def test_four_nodes_follow_the_advice_of_a_finding_but_not_while_one_is_down(tmp_path):
     with settled(tmp_path, 4, session_groups=2) as numbered:
         nodes = list(numbered.values())

@@ -101,6 +101,7 @@ pub(super) fn effects(cluster: &Cluster, to: &Shape, shares: &ShareLosses) -> Ve
         "All clients are disconnected ({} now): their wills are published, and clean sessions end.",
         number(cluster.sessions.connected)
     )];
+    effects.push("Each node starts anew, and reads its settings again.".to_owned());
     effects.extend(shares.sentence());
     if to.sealed_partitions == cluster.sealed_partitions {
         effects.push("Kafka consumers connect again, and keep their partitions and offsets.".to_owned());

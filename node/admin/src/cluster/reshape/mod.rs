@@ -17,6 +17,7 @@ use super::nodes::accepted;
 use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Shared, checked_body};
+use crate::context::nodes::NodeQuestion;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::openapi::Operation;
@@ -63,6 +64,9 @@ async fn reshape(
         return Ok(Json(answer));
     }
     answer.obstacles = effects::obstacles(&cluster);
+    if answer.obstacles.is_empty() {
+        answer.obstacles = unstartable_nodes(&api).await?;
+    }
     // Without a leader the shared subscriptions cannot be listed, which an obstacle explains better.
     let shares = if answer.obstacles.is_empty() { share_losses(&api).await? } else { ShareLosses::default() };
     answer.pause_seconds = effects::pause_seconds(&cluster);
@@ -77,6 +81,19 @@ async fn reshape(
     let plan = plan(&answer.from, &answer.to);
     accepted(api.ask(|reply| Query::Reshape { plan, reply }).await?)?;
     Ok(Json(ReshapeAnswer { begun: true, ..answer }))
+}
+
+/// Each node starts anew in a reshape, and reads its files again. One that is broken on all nodes would end the whole cluster.
+async fn unstartable_nodes(api: &ApiState) -> Result<Vec<String>, Problem> {
+    let found = api.ask_nodes::<Vec<String>>(&NodeQuestion::SettingsMistakes).await?;
+    let broken = found.answers.iter().filter_map(|(node, mistakes)| {
+        let first = mistakes.first()?.split_whitespace().collect::<Vec<_>>().join(" ");
+        Some(format!(
+            "Node {node} would not start with its present settings: {}.",
+            first.trim_end_matches('.')
+        ))
+    });
+    Ok(broken.chain(found.missing.iter().map(|node| format!("Node {node} does not respond."))).collect())
 }
 
 fn plan(from: &Shape, to: &Shape) -> ReshapePlan {

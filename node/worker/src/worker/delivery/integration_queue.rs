@@ -7,7 +7,7 @@ use holdfast_codec::Qos;
 use holdfast_node_base::logged_message::LoggedMessage;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::offsets::messages_between;
-use holdfast_node_base::routing::Partition;
+use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_base::topic::bridge_state::reads_statistics;
 use holdfast_node_channel::FeedMessage;
 use holdfast_node_integration::logged::is_wanted;
@@ -34,6 +34,7 @@ pub(super) fn qos_of(integration: &IntegrationClient, record: &Record<'_>) -> Op
 #[inline(never)]
 pub(super) fn pass(
     session: &mut Session,
+    route: Routing,
     packet_id: u16,
     message: &EncodedMessage<'_>,
     stamp: u64,
@@ -48,7 +49,9 @@ pub(super) fn pass(
     message.record().encode(&mut bytes);
     session.outbound.set_bytes(packet_id, u32::try_from(bytes.len()).unwrap_or(u32::MAX));
     let expiry = message.expiry();
-    let message = LoggedMessage { partition: Partition::new(partition), offset, stamp, record: bytes.into() };
+    // Targets recognise a repeat by its position, which must outlast the move of a retained message in a reshape.
+    let (partition, offset) = route.origin(Partition::new(partition), offset);
+    let message = LoggedMessage { partition, offset, stamp, record: bytes.into() };
     feed.messages.push(FeedMessage {
         packet_id,
         exactly_once,

@@ -317,7 +317,14 @@ impl SessionSender<'_> {
         if let Some(packet_id) = form.packet_id
             && open.session.client.feed().is_some()
         {
-            integration_queue::pass(open.session, packet_id.get(), message, stamp(), form.dup);
+            integration_queue::pass(
+                open.session,
+                open.env.route,
+                packet_id.get(),
+                message,
+                stamp(),
+                form.dup,
+            );
             return SendOutcome::Sent;
         }
         let before = open.output.bytes.len();
