@@ -9,14 +9,21 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} does not respond"
-          description: "A cluster of three nodes keeps running with two. It stops if a second node fails."
+          description: "Prometheus cannot scrape it. The node is down or cut off, or it refuses the token."
       - alert: HoldfastNotServing
         expr: holdfast_serving == 0
         for: 30s
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} serves no clients"
-          description: "The node has no lease, because it cannot reach a majority or has just started. Its /readyz gives the reason."
+          description: "The node has no lease, or the cluster is being reshaped. Its /readyz gives the reason."
+      - alert: HoldfastNoMajority
+        expr: max by (job) (holdfast_findings{code="no_majority"}) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "a node cannot reach the majority of a group"
+          description: "Its clients and messages wait. `holdfast status` on that node names the nodes to start."
       - alert: HoldfastNoLeader
         expr: max by (partition) (holdfast_partition_leader) == 0
         for: 10s
@@ -39,14 +46,14 @@ groups:
           summary: "{{ $labels.instance }} is not connected to node {{ $labels.peer }}"
           description: "Either that node or the network between the two nodes is down."
       - alert: HoldfastLinkSaturated
-        expr: holdfast_peer_saturated == 1
+        expr: holdfast_peer_saturated == 1 unless on (job) holdfast_findings_muted{code="link_saturated"} == 1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "the link from {{ $labels.instance }} to node {{ $labels.peer }} is saturated"
           description: "Messages are queuing for the link. `holdfast status` shows its rate. Publish less, or add bandwidth."
       - alert: HoldfastLinkLossy
-        expr: holdfast_peer_lossy == 1
+        expr: holdfast_peer_lossy == 1 unless on (job) holdfast_findings_muted{code="link_lossy"} == 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -86,6 +93,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of disk left"
           description: "Below storage.reserve_bytes this node stores no new messages."
+      - alert: HoldfastDiskFull
+        expr: max by (job) (holdfast_findings{code="disk_full"}) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "a node stores no new messages"
+          description: "It has reached storage.bytes_max or storage.reserve_bytes. `holdfast status` says whether other nodes still store them."
       - alert: HoldfastSyncSlow
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(holdfast_fsync_seconds_bucket[5m]))) > 0.1
         for: 2m
@@ -109,7 +123,7 @@ groups:
         expr: holdfast_certificate_end_timestamp_seconds - time() < 14 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "a certificate in {{ $labels.file }} of {{ $labels.instance }} expires in less than 14 days"
+          summary: "a certificate in {{ $labels.file }} of {{ $labels.instance }} has expired, or expires within 14 days"
           description: "Replace the file; the node reads it without a restart."
       - alert: HoldfastBacklogNearLimit
         expr: holdfast_retention_hard_limit_ratio >= 0.5
@@ -121,8 +135,8 @@ groups:
         expr: sum(rate(holdfast_messages_dropped_total{reason="retention_gap"}[5m])) > 0
         labels: {severity: critical}
         annotations:
-          summary: "an offline subscriber lost messages to retention.hard_bytes"
-          description: "Its backlog was larger than what a partition may keep."
+          summary: "a subscriber lost messages to retention"
+          description: "They were deleted before it read them, because of retention.hard_bytes or a low disk. `holdfast events` says which."
       - alert: HoldfastEntriesLost
         expr: holdfast_log_lost_entries_total > 0
         labels: {severity: critical}
@@ -130,12 +144,33 @@ groups:
           summary: "{{ $labels.instance }} has lost {{ $value }} entries of the log"
           description: "They are damaged on every replica, so their messages are lost. Check the disks."
       - alert: HoldfastDropped
-        expr: sum by (instance, reason) (rate(holdfast_messages_dropped_total{reason!~"expired|retention_gap"}[5m])) > 0
+        expr: sum by (job, instance, reason) (rate(holdfast_messages_dropped_total{reason=~"outgoing_full|disconnected|no_leader|leader_moved|queue_full"}[5m])) > 0 unless on (job) holdfast_findings_muted{code="messages_dropped"} == 1
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} drops {{ $value | humanize }} messages per second ({{ $labels.reason }})"
-          description: "These are QoS 0 messages whose receiver is too slow or unavailable, or messages that are too large for a client."
+          description: "These are QoS 0 messages whose receiver is too slow or gone, or that found no way through the cluster."
+      - alert: HoldfastNotAllowed
+        expr: sum by (job, instance, reason) (rate(holdfast_messages_dropped_total{reason=~"not_authorized|topic_rule|reserved_topic|limited"}[5m])) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} drops {{ $value | humanize }} messages per second ({{ $labels.reason }})"
+          description: "A permission, a topic rule, a reserved topic or a limit stops them. /api/v1/drops names the clients."
+      - alert: HoldfastUndeliverable
+        expr: sum by (job, instance, reason) (rate(holdfast_messages_dropped_total{reason=~"packet_too_large|refused|session_ended"}[5m])) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} drops {{ $value | humanize }} messages per second ({{ $labels.reason }})"
+          description: "They are too large, their subscriber refused them, or its session ended before it acknowledged them."
+      - alert: HoldfastCopiesNotStored
+        expr: sum by (job, instance, reason) (rate(holdfast_messages_dropped_total{reason=~"integration_copy|lifecycle_event|birth_certificate"}[5m])) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} drops {{ $value | humanize }} messages per second ({{ $labels.reason }})"
+          description: "The broker could not store its own copies or events. Check for a full disk, an overload, or a limit on retained messages."
       - alert: HoldfastIntegrationFailing
         expr: max by (integration) (holdfast_integration_state{state=~"retrying|misconfigured"}) > 0
         for: 5m
@@ -154,30 +189,30 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the integration {{ $labels.integration }} has given up on messages ({{ $labels.result }})"
-          description: "The target refused them, or the backlog exceeded its limit."
+          description: "They became dead letters, or were deleted before it sent them. `holdfast integration status` gives the reason."
       - alert: HoldfastSharedMembersAbsent
-        expr: max by (job) (holdfast_findings{code="shared_members_absent"}) > 0
+        expr: max by (job) (holdfast_findings{code="shared_members_absent"}) > 0 unless on (job) holdfast_findings_muted{code="shared_members_absent"} == 1
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "messages wait for a shared subscription that has no connected member"
           description: "`holdfast status` and the overview of the console name it."
       - alert: HoldfastSharedBacklogOld
-        expr: max by (job) (holdfast_findings{code="shared_backlog_old"}) > 0
+        expr: max by (job) (holdfast_findings{code="shared_backlog_old"}) > 0 unless on (job) holdfast_findings_muted{code="shared_backlog_old"} == 1
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "a message of a shared subscription has waited for too long"
           description: "`holdfast status` and the overview of the console name it."
       - alert: HoldfastSharedMemberSlow
-        expr: max by (job) (holdfast_findings{code="shared_member_slow"}) > 0
+        expr: max by (job) (holdfast_findings{code="shared_member_slow"}) > 0 unless on (job) holdfast_findings_muted{code="shared_member_slow"} == 1
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "a member of a shared subscription holds the others up"
           description: "`holdfast status` and the overview of the console name it."
       - alert: HoldfastSharedMessageFailing
-        expr: max by (job) (holdfast_findings{code="shared_message_failing"}) > 0
+        expr: max by (job) (holdfast_findings{code="shared_message_failing"}) > 0 unless on (job) holdfast_findings_muted{code="shared_message_failing"} == 1
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -197,21 +232,21 @@ groups:
           summary: "a delayed message is more than a minute late"
           description: "`holdfast status` shows whether a disk is full or a group has no leader."
       - alert: HoldfastBacklogGrowing
-        expr: max by (job) (holdfast_findings{code="backlog_growing"}) > 0
+        expr: max by (job) (holdfast_findings{code="backlog_growing"}) > 0 unless on (job) holdfast_findings_muted{code="backlog_growing"} == 1
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "a durable session has a large and growing backlog"
           description: "`holdfast status` and the overview of the console name the client."
       - alert: HoldfastClientIdConflict
-        expr: max by (job) (holdfast_findings{code="client_id_conflict"}) > 0
+        expr: max by (job) (holdfast_findings{code="client_id_conflict"}) > 0 unless on (job) holdfast_findings_muted{code="client_id_conflict"} == 1
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "two devices keep taking a client id from each other"
           description: "`holdfast status` and the overview of the console name the client."
       - alert: HoldfastClientReconnecting
-        expr: max by (job) (holdfast_findings{code="client_reconnecting"}) > 0
+        expr: max by (job) (holdfast_findings{code="client_reconnecting"}) > 0 unless on (job) holdfast_findings_muted{code="client_reconnecting"} == 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -224,3 +259,18 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is close to its limit of open files"
           description: "Each connection needs a file descriptor. At the limit, the node accepts no new connections."
+      # For a daily backup. It is silent until the first one is made.
+      - alert: HoldfastBackupOld
+        expr: time() - max by (job) (holdfast_last_backup_timestamp_seconds) > 26 * 3600
+        labels: {severity: warning}
+        annotations:
+          summary: "the last complete backup is {{ $value | humanizeDuration }} old"
+          description: "`holdfast audit` shows the backups that have reported a failure."
+      # The findings that need a person and have no alert of their own.
+      - alert: HoldfastNeedsAttention
+        expr: max by (job, code) (holdfast_findings{code=~"reshaping|node_down|copies_missing|replacement_blocked|no_node_for_replica|moves_paused|disk_low|disk_slow|unsafe_fsync|messages_lost|two_nodes|few_zones|few_partitions|few_session_groups|unrouted_filters|uneven_clients|versions_differ|certificate_ends|mass_disconnect|refusals|provider_unusable|role_ambiguous|client_behind|delivery_behind|outputs_wait|messages_dropped|messages_removed|shared_dead_letters|integration_failing|integration_when_errors|group_behind|group_lost"}) > 0 unless on (job, code) holdfast_findings_muted == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "the cluster has the finding {{ $labels.code }}"
+          description: "`holdfast status` and the overview of the console describe it, and say what to do."

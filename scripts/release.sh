@@ -85,7 +85,7 @@ make_for_architecture() {
 
 # What both the archive and the package have.
 make_tree() {
-    cp LICENSE packaging/holdfast.toml packaging/holdfast.service "$work/tree"
+    cp LICENSE packaging/holdfast.toml packaging/holdfast.service packaging/holdfast-backup.* "$work/tree"
     git archive HEAD packaging/compose packaging/helm packaging/kubernetes grafana | tar -C "$work/tree" -x
     sed -i -e '/^ *# scripts.release.sh /d' -e "/[vV]ersion: /s/0\.0\.0/$chart_version/" -e "/revision: /s/unknown/$commit/" \
         "$work/tree/packaging/helm/holdfast/Chart.yaml" "$work/tree/packaging/kubernetes/statefulset.yaml"
@@ -110,6 +110,7 @@ make_package() {
     install -D -m 755 "$program" "$package/usr/bin/holdfast"
     install -D -m 644 packaging/holdfast.toml "$package/etc/holdfast/holdfast.toml"
     install -D -m 644 packaging/holdfast.service "$package/lib/systemd/system/holdfast.service"
+    install -D -m 644 -t "$package/lib/systemd/system" packaging/holdfast-backup.service packaging/holdfast-backup.timer
     install -D -m 644 "$work/tree/completions/holdfast.bash" "$package/usr/share/bash-completion/completions/holdfast"
     install -D -m 644 "$work/tree/completions/_holdfast" "$package/usr/share/zsh/vendor-completions/_holdfast"
     install -D -m 644 "$work/tree/completions/holdfast.fish" "$package/usr/share/fish/vendor_completions.d/holdfast.fish"

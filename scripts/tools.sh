@@ -12,7 +12,7 @@
 #   scripts/tools.sh fuzz     cargo-fuzz, into .tools/bin
 #   scripts/tools.sh test     mosquitto and its clients, Prometheus, pytest with paho-mqtt into .tools/python, and the clients
 #                             of node/tests/interop
-#                             and for the console Chromium, Playwright, axe-core and nginx; Schemathesis; HAProxy
+#                             and for the console Chromium, Playwright, axe-core and nginx; Schemathesis; HAProxy; SeaweedFS
 #   scripts/tools.sh differential   mosquitto, and Hypothesis into .tools; a part of `test`
 #   scripts/tools.sh fonts    the fonts of the pictures of the console
 #   scripts/tools.sh kafka    the Kafka server Tansu and Kafka clients, into .tools; a part of `test`
@@ -52,7 +52,7 @@ main() {
     kafka) need_kafka ;;
     databases) need_databases ;;
     test) need_mosquitto && need_mosquitto_broker && need_prometheus && need_python_packages && need_other_clients &&
-        need_kafka && need_databases && need_console_tools && need_linters && need_differential && need_haproxy &&
+        need_kafka && need_databases && need_console_tools && need_linters && need_differential && need_haproxy && need_seaweedfs &&
         need_requirements sparkplug "$root/node/tests/clients/requirements/sparkplug.txt" &&
         need_requirements schemathesis "$root/node/tests/clients/requirements/schemathesis.txt" ;;
     *) sed -n '2,/^set /s/^# \{0,1\}//p' "$0" && exit 2 ;;
@@ -208,6 +208,17 @@ need_haproxy() {
     can_apt || refuse haproxy
     apt_install haproxy
     no_service haproxy
+}
+
+# SeaweedFS is the S3 server of the tests of backups. Debian has none.
+need_seaweedfs() {
+    have weed || [ -x "$tools/seaweedfs/bin/weed" ] && return
+    have micromamba || { say "the tests of S3 need SeaweedFS: install it or micromamba, or they are skipped" && return; }
+    say "installing SeaweedFS into .tools (once)"
+    micromamba create --yes --override-channels -c conda-forge -p "$tools/seaweedfs" seaweedfs >"$tools/micromamba.log" 2>&1 || {
+        say "micromamba could not install SeaweedFS (details in .tools/micromamba.log)"
+        exit 1
+    }
 }
 
 need_dpkg_dev() {

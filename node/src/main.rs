@@ -11,22 +11,26 @@ use holdfast_log::NodeId;
 use holdfast_node::admin::{self, AccessCommandError, ApiArgs, ApiClient, CallError, UserChange};
 use holdfast_node::bootstrap::chain;
 use holdfast_node::cli::{
-    AccessCommand, BackupArgs, BlockCommand, CertCommand, Cli, Command, MovesAction, PlacementCommand,
-    RecoverArgs, RoleCommand, UserCommand, cert_text, client_cert_text, completions, server_cert_text,
-    write_manual,
+    AccessCommand, BlockCommand, CertCommand, Cli, Command, MovesAction, PlacementCommand, RecoverArgs,
+    RoleCommand, UserCommand, cert_text, client_cert_text, completions, server_cert_text, write_manual,
 };
 use holdfast_node::passwd::{self, Change, PasswdError};
+use holdfast_node::recover;
 use holdfast_node::version::{VERSION, commit};
-use holdfast_node::{backup, recover};
 use holdfast_node_cli::commands::access_import::{plan_mosquitto, plan_tbmq, store};
+use holdfast_node_cli::commands::apply::{ApplyArgs, ApplyError};
+use holdfast_node_cli::commands::documents::set_block;
+use holdfast_node_cli::commands::export::export;
 use holdfast_node_cli::commands::rebalance::{empty_node, rebalance};
+use holdfast_node_cli::commands::resources::ResourceCommand;
 use holdfast_node_cli::commands::status::{StatusLayout, check, status_in};
 use holdfast_node_cli::commands::{access::table, nodes::force_hand_over};
 use holdfast_node_cli::help::arrange;
 use holdfast_node_cli::{ImportCommand, build_text};
 use holdfast_node_import::emqx;
-use serde_json::{Value, json};
+use serde_json::json;
 
+mod backup_commands;
 mod start;
 mod settings_check;
 mod log_output;
@@ -34,8 +38,8 @@ mod log_filter;
 mod output;
 
 use output::{
-    FAILED, MISUSED, SUCCESS, print, print_bytes, print_error, print_line, print_misuse, with_api,
-    with_report,
+    FAILED, MISUSED, NEGATIVE, SUCCESS, print, print_bytes, print_error, print_line, print_misuse, with_api,
+    with_file, with_report, with_verdict,
 };
 
 #[global_allocator]
@@ -63,10 +67,7 @@ fn run(command: Command) -> u8 {
             api.of_one_node().map_or_else(|error| print_misuse(&error), |api| with_api(&api, admin::ready))
         }
         Command::HandOver { force, wait, api } => hand_over(&api, force, Duration::from_secs(wait)),
-        Command::Resource(command) => match command.capture() {
-            Some(args) => exit_code(ApiClient::new(command.api()).and_then(|api| args.run(&api, print))),
-            None => with_api(command.api(), |api| command.run(api)),
-        },
+        Command::Resource(command) => resource(&command),
         Command::Subscribe { args, api } => {
             exit_code(ApiClient::new(&api).and_then(|api| args.run(&api, print)))
         }
@@ -87,25 +88,20 @@ fn run(command: Command) -> u8 {
         }),
         Command::Admin { command, api } => with_api(&api, |api| command.run(api, read_password_text)),
         Command::Token { command, api } => with_api(&api, |api| command.run(api)),
-        Command::Backup(args) => save_backup(&args),
+        Command::Backup(args) => backup_commands::backup(&args),
+        Command::Restore(args) => backup_commands::restore(&args),
+        Command::Export { users, api } => with_file(&api, |api| export(api, users)),
+        Command::Apply { args, api } => apply(&args, &api),
+        Command::Mute { args, api } => with_api(&api, |api| args.run(api)),
         Command::Recover(args) => recover(args),
         Command::Convert { data_dir, other_dir } => convert(&data_dir, &other_dir),
         Command::Passwd { file, name, remove: true, .. } => change_password(&file, &name, Change::Remove),
-        Command::Passwd { file, name, password_stdin: false, .. } => {
-            change_password(&file, &name, Change::Generate)
-        }
-        Command::Passwd { file, name, .. } => match read_password() {
-            Ok(password) => change_password(&file, &name, Change::Set(password)),
-            Err(error) => print_error(&error, FAILED),
-        },
+        Command::Passwd { file, name, password_stdin, .. } => set_password(&file, &name, password_stdin),
         Command::Cert { command } => certificates(&command),
         Command::User { api, command } => with_api(&api, |api| user(api, command)),
         Command::Role { api, command } => with_api(&api, |api| role(api, command)),
         Command::Block { api, command } => with_api(&api, |api| block(api, command)),
-        Command::Access { api, command: command @ AccessCommand::Import { .. } } => {
-            with_report(&api, |api| access(api, command))
-        }
-        Command::Access { api, command } => with_api(&api, |api| access(api, command)),
+        Command::Access { api, command } => run_access(&api, command),
         Command::Import { command, dry_run } => import(command, dry_run),
         Command::Integration { api, command } => with_api(&api, |api| command.run(api)),
         Command::Completions { shell } => print_bytes(&completions(Cli::command(), shell)),
@@ -115,6 +111,36 @@ fn run(command: Command) -> u8 {
         },
         Command::Version => version(),
     }
+}
+
+fn resource(command: &ResourceCommand) -> u8 {
+    match command.capture() {
+        Some(args) => exit_code(ApiClient::new(command.api()).and_then(|api| args.run(&api, print))),
+        None if command.is_check() => {
+            with_verdict(command.api(), |api| command.run(api), |result| result["refusal"].is_null())
+        }
+        None => with_api(command.api(), |api| command.run(api)),
+    }
+}
+
+fn run_access(args: &ApiArgs, command: AccessCommand) -> u8 {
+    match command {
+        AccessCommand::Import { .. } => with_report(args, |api| access(api, command)),
+        AccessCommand::Test { check: true, .. } => {
+            with_verdict(args, |api| access(api, command), |result| result["allowed"] == true)
+        }
+        AccessCommand::Test { .. } => with_api(args, |api| access(api, command)),
+    }
+}
+
+fn apply(args: &ApplyArgs, node: &ApiArgs) -> u8 {
+    let mut differs = false;
+    let code = with_api(node, |api| {
+        let applied = args.run(api, &mut |text, json| _ = print(text, json))?;
+        differs = applied.differs;
+        Ok::<_, ApplyError>(applied.summary)
+    });
+    if differs { NEGATIVE } else { code }
 }
 
 fn exit_code<T>(result: Result<T, CallError>) -> u8 {
@@ -195,7 +221,9 @@ fn user(api: &ApiClient, command: UserCommand) -> Result<String, AccessCommandEr
 fn role(api: &ApiClient, command: RoleCommand) -> Result<String, AccessCommandError> {
     let path = |name: &str| format!("roles/{}", admin::encode(name));
     match command {
-        RoleCommand::Set { name, file: Some(file), .. } => admin::set_role(api, &name, &file),
+        RoleCommand::Set { name, file: Some(file), .. } | RoleCommand::Set { name, path: Some(file), .. } => {
+            admin::set_role(api, &name, &file)
+        }
         RoleCommand::Set { name, allow, .. } => admin::allow_topics(api, &name, &allow),
         RoleCommand::List => admin::list_access(api, "roles", &["name", "version", "changed"]),
         RoleCommand::Show { name } => admin::show_access(api, &path(&name)),
@@ -204,21 +232,22 @@ fn role(api: &ApiClient, command: RoleCommand) -> Result<String, AccessCommandEr
 }
 
 fn block(api: &ApiClient, command: BlockCommand) -> Result<String, AccessCommandError> {
+    let path = |kind: &str, value: &str| format!("blocks/{kind}/{}", admin::encode(value));
     match command {
         BlockCommand::Add { kind, value, until, reason, discard_will } => {
             let block = json!({ "until": until, "reason": reason, "discard_will": discard_will });
             admin::add_block(api, (kind.text(), &value), &block)
         }
         BlockCommand::List => admin::list_access(api, "blocks", &["kind", "value", "until", "reason"]),
-        BlockCommand::Remove { kind, value } => {
-            admin::remove_access(api, &format!("blocks/{}/{}", kind.text(), admin::encode(&value)))
-        }
+        BlockCommand::Show { kind, value } => admin::show_access(api, &path(kind.text(), &value)),
+        BlockCommand::Set { kind, value, file } => set_block(api, kind.text(), &value, &file),
+        BlockCommand::Remove { kind, value } => admin::remove_access(api, &path(kind.text(), &value)),
     }
 }
 
 fn access(api: &ApiClient, command: AccessCommand) -> Result<String, AccessCommandError> {
     match command {
-        AccessCommand::Test { user, client_id, publish, subscribe, qos, retain } => {
+        AccessCommand::Test { user, client_id, publish, subscribe, qos, retain, .. } => {
             let action = if publish.is_some() { "publish" } else { "subscribe" };
             let topic = publish.or(subscribe);
             let mut question =
@@ -310,6 +339,13 @@ fn read_password_text() -> std::io::Result<String> {
     String::from_utf8(read_password()?).map_err(std::io::Error::other)
 }
 
+fn set_password(file: &Path, name: &str, from_stdin: bool) -> u8 {
+    match from_stdin.then(read_password).transpose() {
+        Ok(password) => change_password(file, name, password.map_or(Change::Generate, Change::Set)),
+        Err(error) => print_error(&error, FAILED),
+    }
+}
+
 fn change_password(file: &Path, name: &str, change: Change) -> u8 {
     match passwd::change(file, name, change) {
         Ok(generated) => {
@@ -346,15 +382,6 @@ fn change_placement(command: PlacementCommand) -> u8 {
             with_report(&api, |api| rebalance(api, rate, &mut print_line))
         }
     }
-}
-
-fn save_backup(args: &BackupArgs) -> u8 {
-    with_api(&args.api, |api| {
-        let addresses = [&args.api.http].into_iter().chain(&args.other_http);
-        let apis = addresses.map(|http| ApiClient::new(&ApiArgs { http: http.clone(), ..args.api.clone() }));
-        let apis = apis.collect::<Result<Vec<_>, _>>()?;
-        backup::save(&apis, &args.out).inspect(|_| drop(api.set_result(apis[0].set_result(Value::Null))))
-    })
 }
 
 fn recover(args: RecoverArgs) -> u8 {

@@ -1,6 +1,6 @@
 //! What a command prints, as text or as JSON, and its exit code.
 
-use std::io::Write;
+use std::io::{IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use holdfast_node::admin::{ApiArgs, ApiClient, CallError};
@@ -16,6 +16,9 @@ pub(crate) const FAILED: u8 = 1;
 
 /// Exit code for invalid settings or arguments.
 pub(crate) const MISUSED: u8 = 2;
+
+/// Exit code of a check whose answer is no: there is a difference, or something is refused.
+pub(crate) const NEGATIVE: u8 = 3;
 
 static IS_JSON: AtomicBool = AtomicBool::new(false);
 
@@ -53,6 +56,45 @@ pub(crate) fn with_report<E: std::error::Error + From<CallError>>(
     run: impl FnOnce(&ApiClient) -> Result<String, E>,
 ) -> u8 {
     with_api(args, |api| run(api).inspect(|_| drop(api.set_result(Value::Null))))
+}
+
+/// The same for a test. `passes` judges the answer of the node.
+pub(crate) fn with_verdict<E: std::error::Error + From<CallError>>(
+    args: &ApiArgs,
+    run: impl FnOnce(&ApiClient) -> Result<String, E>,
+    passes: fn(&Value) -> bool,
+) -> u8 {
+    let mut has_failed = false;
+    let code = with_api(args, |api| {
+        let text = run(api)?;
+        let result = api.set_result(Value::Null);
+        has_failed = !passes(&result);
+        api.set_result(result);
+        Ok::<_, E>(text)
+    });
+    if has_failed { NEGATIVE } else { code }
+}
+
+/// The same for a command that prints a file. A file that is cut short must not look like a success.
+pub(crate) fn with_file(args: &ApiArgs, run: impl FnOnce(&ApiClient) -> Result<String, CallError>) -> u8 {
+    let text =
+        match ApiClient::new(args).and_then(|api| run(&api.printing_json(IS_JSON.load(Ordering::Relaxed)))) {
+            Ok(text) => text,
+            Err(error) => return print_error(&chain(&error), FAILED),
+        };
+    let mut output = std::io::stdout();
+    let text = if output.is_terminal() { printable_lines(&text) } else { text };
+    match output.write_all(text.as_bytes()).and_then(|()| output.flush()) {
+        Ok(()) => SUCCESS,
+        Err(error) => print_error(&format!("cannot write the output: {error}"), FAILED),
+    }
+}
+
+/// Prints a result of a command whose standard output carries data.
+pub(crate) fn print_aside(text: &str, json: &Value) {
+    let line = if IS_JSON.load(Ordering::Relaxed) { json.to_string() } else { text.to_owned() };
+    // Nothing can be reported if standard error is closed.
+    let _ = writeln!(std::io::stderr(), "{}", printable_lines(&line));
 }
 
 /// Prints a result. Without `json` the text is its field `message`. Returns whether anybody reads.

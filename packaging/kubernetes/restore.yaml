@@ -1,4 +1,4 @@
-# The volume of pod 0, and a pod that copies a backup to it. docs/backup-and-recovery.md says how to use it.
+# The volume of pod 0, and a pod that restores a backup to it. docs/backup-and-recovery.md says how to use it.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata: {name: data-holdfast-0, namespace: holdfast}
@@ -13,7 +13,7 @@ kind: Pod
 metadata: {name: restore, namespace: holdfast}
 spec:
   automountServiceAccountToken: false
-  terminationGracePeriodSeconds: 1
+  restartPolicy: Never
   securityContext:
     runAsNonRoot: true
     runAsUser: 10001
@@ -22,9 +22,11 @@ spec:
     seccompProfile: {type: RuntimeDefault}
   containers:
     - name: restore
-      # The image of Holdfast has no tar.
-      image: busybox:stable
-      command: [sleep, 1d]
+      # The same as in kustomization.yaml.
+      image: holdfast
+      args: [restore, "-", --data-dir, /data]
+      stdin: true
+      stdinOnce: true
       securityContext:
         allowPrivilegeEscalation: false
         capabilities: {drop: [ALL]}

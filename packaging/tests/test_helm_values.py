@@ -36,6 +36,8 @@ def test_helm_lint_finds_nothing():
     ("replica=5", "replica"),
     ("replicas=65", "replicas"),
     ("storage.size=50", "size"),
+    ("backup.enabled=true", "needs backup.url"),
+    ("backup.url=s3://key:secret@bucket/", "url"),
     ("listeners.mqtts.enabled=false", "no listener is enabled"),
     ("listeners.mqtts.port=8083", "is taken"),
     ("listeners.mqtt.enabled=true,listeners.mqtt.kind=mqtts", "cannot have another kind"),
@@ -112,6 +114,17 @@ def test_pods_mount_the_certificate_of_cert_manager():
     assert objects["Certificate"]["spec"] == {"secretName": volumes["server"]["secret"]["secretName"], "dnsNames": ["a.example"],
                                               "ipAddresses": ["192.0.2.1"], "issuerRef": {"name": "acme"}}
     assert "Secret-server" not in objects
+
+
+def test_the_pod_of_a_backup_reaches_the_nodes_and_is_none_of_them():
+    assert "CronJob-backup" not in render("replicas=2")
+    objects = render("replicas=2,backup.enabled=true,backup.url=s3://bucket/night/")
+    pod = objects["CronJob-backup"]["spec"]["jobTemplate"]["spec"]["template"]
+    nodes = ",".join(f"kelp-holdfast-{number}.kelp-holdfast-nodes:8083" for number in range(2))
+    assert pod["spec"]["containers"][0]["args"] == ["backup", "--out", "s3://bucket/night/", "--http", nodes]
+    labels = pod["metadata"]["labels"]
+    assert not objects["Service-nodes"]["spec"]["selector"].items() <= labels.items()
+    assert {"from": [{"podSelector": {"matchLabels": labels}}], "ports": [{"port": "http"}]} in objects["NetworkPolicy"]["spec"]["ingress"]
 
 
 def test_each_node_is_scraped_once_under_the_job_that_the_alerts_expect():

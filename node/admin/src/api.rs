@@ -31,6 +31,7 @@ pub(crate) fn routes(api: Arc<ApiState>) -> Routes {
     integrations::add(&mut routes);
     crate::kafka::add(&mut routes);
     messages::add(&mut routes);
+    crate::resources::add(&mut routes);
     crate::shared::add(&mut routes);
     routes
 }

@@ -13,6 +13,7 @@ use serde::Serialize;
 
 use crate::access::{refusals, unusable_providers};
 use crate::clients;
+use crate::cluster::backup::relay::Sources;
 use crate::context::nodes::NodeQuestion;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
@@ -23,13 +24,15 @@ const RETRY: Duration = Duration::from_millis(100);
 
 /// Answers questions. It never returns.
 pub(crate) async fn serve(api: Arc<ApiState>) {
+    let sources = Arc::new(Sources::default());
     loop {
         if let Ok(mut questions) = api.ask(|reply| Query::Nodes(NodesQuery::Listen { reply })).await {
             while let Some((to, question)) = questions.recv().await {
                 let api = Arc::clone(&api);
+                let sources = Arc::clone(&sources);
                 tokio::spawn(async move {
                     let answer = match serde_json::from_slice(&question) {
-                        Ok(question) => answer(&api, question).await.unwrap_or_default(),
+                        Ok(question) => answer(&api, &sources, question).await.unwrap_or_default(),
                         Err(_) => Bytes::new(),
                     };
                     (api.broker.send)(Query::Nodes(NodesQuery::Answer { to, answer }));
@@ -40,7 +43,7 @@ pub(crate) async fn serve(api: Arc<ApiState>) {
     }
 }
 
-async fn answer(api: &ApiState, question: NodeQuestion) -> Result<Bytes, Problem> {
+async fn answer(api: &ApiState, sources: &Arc<Sources>, question: NodeQuestion) -> Result<Bytes, Problem> {
     Ok(match question {
         NodeQuestion::Arriving(filters) => {
             json(&api.read(|reply| HistoryRequest::Arriving(filters, reply)).await?)
@@ -93,6 +96,7 @@ async fn answer(api: &ApiState, question: NodeQuestion) -> Result<Bytes, Problem
             let found = tokio::task::spawn_blocking(move || find(&sources)).await;
             json(&found.map_err(|_| Problem::unavailable("the settings cannot be checked"))?)
         }
+        NodeQuestion::BackupPiece(question) => sources.answer(api, question).await,
         NodeQuestion::IntegrationFiles => json(&local_files(api)),
         NodeQuestion::Subscribers(topics) => {
             json(&api.ask(|reply| Query::Subscribers { topics, reply }).await?)

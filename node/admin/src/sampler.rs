@@ -1,15 +1,15 @@
 //! Feeds the monitor: it samples this node once a second, and asks the other nodes once in a step.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_node_api::answer::{Client, NodeState, SharedSubscription};
-use holdfast_node_api::findings::{Finding, Level};
+use holdfast_node_api::findings::{Health, Level};
 use holdfast_node_api::page::PageQuery;
 use holdfast_node_base::metrics::{
-    IntegrationState, cpu_seconds, resident_bytes, set_certificate_end, set_findings,
+    IntegrationState, cpu_seconds, resident_bytes, set_certificate_end, set_findings, set_findings_muted,
 };
 use holdfast_node_base::pem;
 use holdfast_node_channel::query::Query;
@@ -20,6 +20,7 @@ use x509_parser::parse_x509_certificate;
 use crate::clients::findings::{sample_backlogs, sample_reconnects};
 use crate::context::sessions::id_and_node;
 use crate::context::state::ApiState;
+use crate::findings::{FindingCode, Risk};
 use crate::http::problem::Problem;
 use crate::monitor::{CertificateEnd, FailingIntegration, MonitorState, STEP};
 
@@ -34,21 +35,9 @@ const SLOW_MAX: usize = 16;
 const SERIES_MAX: usize = 32;
 const SERIES_NAME_MAX: usize = 128;
 
-/// Codes of findings that have an alert. Their series exist from the start, and the others from their first finding.
-const ALERTED_CODES: &[&str] = &[
-    "backlog_growing",
-    "client_id_conflict",
-    "client_reconnecting",
-    "shared_backlog_old",
-    "shared_member_slow",
-    "shared_members_absent",
-    "shared_message_failing",
-];
-
 /// Samples this node. It never returns.
 pub(crate) async fn run(api: Arc<ApiState>) {
     let mut is_restored = false;
-    let mut codes: BTreeSet<String> = ALERTED_CODES.iter().map(|code| (*code).to_owned()).collect();
     loop {
         let began = tokio::time::Instant::now();
         let time = sample(&api).await.unwrap_or_else(|_| {
@@ -56,7 +45,7 @@ pub(crate) async fn run(api: Arc<ApiState>) {
             0
         });
         if let Some((health, _)) = api.monitor.state().latest.as_deref() {
-            export_findings(&mut codes, &health.findings);
+            export_findings(health);
         }
         if !is_restored
             && time > 0
@@ -71,11 +60,15 @@ pub(crate) async fn run(api: Arc<ApiState>) {
     }
 }
 
-/// Shows the findings in the metrics. `codes` are those with a series, which returns to 0.
-fn export_findings(codes: &mut BTreeSet<String>, findings: &[Finding]) {
-    codes.extend(findings.iter().map(|finding| finding.code.clone()));
-    for code in codes.iter() {
-        set_findings(code.clone(), findings.iter().filter(|finding| finding.code == *code).count());
+/// Shows the findings in the metrics. Muted ones are counted too, so that their history has no gap.
+fn export_findings(health: &Health) {
+    for code in FindingCode::ALL {
+        let shown = health.findings.iter().filter(|finding| code.matches(finding)).count();
+        let mute = health.muted.iter().find(|mute| mute.code == code.name());
+        set_findings(code.name().to_owned(), shown + mute.map_or(0, |mute| mute.findings.len()));
+        if code.risk() == Risk::Acceptable {
+            set_findings_muted(code.name(), mute.is_some() && shown == 0);
+        }
     }
 }
 
@@ -118,6 +111,7 @@ async fn sample(api: &Arc<ApiState>) -> Result<u64, Problem> {
         has_ended || sample.is_serving && !before.is_serving
     };
     if is_due {
+        tokio::spawn(crate::cluster::backup::results::export_last(Arc::clone(api)));
         tokio::spawn(complete_step(Arc::clone(api), Arc::clone(&sample)));
     }
     let (health, cluster) = (api.health().await?, api.with_down_times(sample.cluster.clone()));

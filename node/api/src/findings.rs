@@ -19,6 +19,23 @@ pub struct Health {
     /// The last time that something needed attention; `null` while something still does.
     #[schema(required)]
     pub last_finding: Option<Time>,
+    /// The kinds of findings that an operator has accepted. They are left out of `findings`.
+    #[serde(default)]
+    #[schema(required)]
+    #[doc(hidden)]
+    pub muted: Vec<Mute>,
+}
+
+/// A kind of finding that an operator has accepted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[doc(hidden)]
+pub struct Mute {
+    /// Its code.
+    pub code: String,
+    /// The end of the mute.
+    pub until: Time,
+    /// The findings that it hides now.
+    pub findings: Vec<Finding>,
 }
 
 /// Severity.
@@ -54,19 +71,4 @@ pub struct Finding {
     /// Code of the finding that causes this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
-}
-
-impl Finding {
-    /// A finding on which an operator should act.
-    #[doc(hidden)]
-    pub fn warning(code: &str, subject: &str, detail: String, advice: &str) -> Self {
-        Self {
-            code: code.to_owned(),
-            level: Level::Warn,
-            subject: subject.to_owned(),
-            detail,
-            advice: advice.to_owned(),
-            cause: None,
-        }
-    }
 }

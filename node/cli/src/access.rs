@@ -72,13 +72,16 @@ pub enum UserCommand {
 /// Commands for roles.
 #[derive(Debug, Subcommand)]
 pub enum RoleCommand {
-    /// Saves a role, from a JSON file or with the topics that it allows
+    /// Saves a role, from a file or with the topics that it allows
     Set {
         /// Name of the role
         #[arg(value_name = "NAME")]
         name: String,
-        /// File with the rules, as {"rules": [{"allow": "both", "topic": "plant/${user}/#"}]}
-        #[arg(long, value_name = "FILE", required_unless_present = "allow", conflicts_with = "allow")]
+        /// TOML or JSON file with the rules, as {"rules": [{"allow": "both", "topic": "plant/${user}/#"}]}
+        #[arg(value_name = "FILE", required_unless_present_any = ["allow", "file"], conflicts_with_all = ["allow", "file"])]
+        path: Option<PathBuf>,
+        /// The same as FILE
+        #[arg(long, value_name = "FILE", conflicts_with = "allow")]
         file: Option<PathBuf>,
         /// Topics to which its users may publish and subscribe, as plant/${user}/#; may be repeated
         #[arg(long, value_name = "FILTER")]
@@ -149,6 +152,26 @@ pub enum BlockCommand {
     },
     /// Lists the blocks
     List,
+    /// Prints a block as JSON
+    Show {
+        /// What is blocked
+        #[arg(value_name = "KIND")]
+        kind: BlockKindArg,
+        /// The client id, user, address or pattern
+        #[arg(value_name = "VALUE")]
+        value: String,
+    },
+    /// Creates or replaces a block from a file
+    Set {
+        /// What is blocked
+        #[arg(value_name = "KIND")]
+        kind: BlockKindArg,
+        /// The client id, user, address or pattern
+        #[arg(value_name = "VALUE")]
+        value: String,
+        /// A TOML or JSON file with `until`, `reason` and `discard_will`
+        file: PathBuf,
+    },
     /// Removes a block
     Remove {
         /// What is blocked
@@ -188,6 +211,9 @@ pub enum AccessCommand {
         /// That message has the RETAIN flag
         #[arg(long, requires = "publish")]
         retain: bool,
+        /// Exit with code 3 if it is refused
+        #[arg(long)]
+        check: bool,
     },
     /// Stores the users and rules of another broker
     Import {

@@ -107,11 +107,7 @@ impl ApiClient {
     fn of_address(args: &ApiArgs, address: &str) -> Result<Self, CallError> {
         let address = url_of(address)?;
         let is_secure = address.starts_with("https://");
-        let roots = if is_secure { roots(args.ca.as_deref())? } else { Vec::new() };
-        let tls = TlsConfig::builder()
-            .root_certs(RootCerts::new_with_certs(&roots))
-            .unversioned_rustls_crypto_provider(Arc::new(aws_lc_rs::default_provider()))
-            .build();
+        let tls = tls_config(is_secure, args.ca.as_deref())?;
         let node =
             Self { address, token: None, tls, asks: false, prints_json: false, result: Mutex::default() };
         match token(args, &node.address) {
@@ -174,6 +170,11 @@ impl ApiClient {
             return Ok(());
         }
         self.ask_person(&format!("This closes {} connections. Go on?", preview["connections"]))
+    }
+
+    /// Whether there is a person to ask.
+    pub(crate) fn can_ask(&self) -> bool {
+        self.asks
     }
 
     /// Asks the person at the terminal, if there is one.
@@ -285,13 +286,9 @@ impl ApiClient {
     }
 
     /// Posts JSON, with a time limit of its own.
-    pub(crate) fn post_within(
-        &self,
-        path: &str,
-        body: &Value,
-        total_max: Duration,
-    ) -> Result<Value, CallError> {
-        self.decode(&self.exchange(self.request(Method::POST, path), body.to_string(), total_max)?)
+    #[doc(hidden)]
+    pub fn post_within(&self, path: &str, body: &Value, total_max: Duration) -> Result<Value, CallError> {
+        self.decode_if_any(&self.exchange(self.request(Method::POST, path), body.to_string(), total_max)?)
     }
 
     fn decode_if_any(&self, body: &str) -> Result<Value, CallError> {
@@ -370,6 +367,19 @@ impl ApiClient {
         let body = answer.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_string()?;
         Ok((answer.status(), body))
     }
+}
+
+/// The TLS of an HTTP client that trusts the authorities in the file `ca`, or else those of the system.
+///
+/// # Errors
+/// [`CallError::File`] if the file cannot be used.
+#[doc(hidden)]
+pub fn tls_config(is_secure: bool, ca: Option<&Path>) -> Result<TlsConfig, CallError> {
+    let roots = if is_secure { roots(ca)? } else { Vec::new() };
+    Ok(TlsConfig::builder()
+        .root_certs(RootCerts::new_with_certs(&roots))
+        .unversioned_rustls_crypto_provider(Arc::new(aws_lc_rs::default_provider()))
+        .build())
 }
 
 /// Certificates of the authorities that may have issued the node's certificate.

@@ -20,6 +20,8 @@ pub use documents::{Shell, completions, write_manual};
 pub use import::{ImportCommand, MosquittoArgs};
 pub use placement::{MovesAction, PlacementCommand};
 pub use recovery::{BackupArgs, RecoverArgs};
+#[doc(hidden)]
+pub use recovery::{BackupCommand, RestoreArgs};
 pub use start_args::StartArgs;
 
 mod access;
@@ -206,8 +208,37 @@ pub enum Command {
         #[arg(long, value_name = "DIR,...", value_delimiter = ',')]
         other_dir: Vec<PathBuf>,
     },
-    /// Backs up a running cluster to a directory; a new cluster can start from that directory
+    /// Backs up a running cluster to a directory, to standard output or to S3
     Backup(BackupArgs),
+    /// Makes a data directory from a backup; a node starts a new cluster with it
+    Restore(RestoreArgs),
+    /// Prints roles, providers, rules, limits, integrations and all other stored resources as one file
+    Export {
+        /// Include the users, with the hashes of their passwords
+        #[arg(long)]
+        users: bool,
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Makes the stored resources match a file; checks everything before it changes anything
+    Apply {
+        /// The input
+        #[command(flatten)]
+        args: commands::apply::ApplyArgs,
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Accepts a finding for a while, so that it fails no check and fires no alert
+    Mute {
+        /// The finding
+        #[command(flatten)]
+        args: commands::mute::MuteArgs,
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
     /// Adds a user to a password file, or changes its password; prints the password if it was generated
     Passwd {
         /// Password file (`access.password_file`); created if it does not exist

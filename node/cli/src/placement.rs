@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
-use holdfast_node_base::units::duration;
 
 use crate::client::ApiArgs;
 use crate::commands::rebalance::RATE_MAX;
 use crate::commands::reshape::ReshapeArgs;
+use crate::times::length;
 
 /// A command about the placement of replicas.
 #[derive(Debug, Subcommand)]
@@ -71,9 +71,4 @@ pub enum MovesAction {
     Pause,
     /// Allow new moves again
     Resume,
-}
-
-fn length(text: &str) -> Result<Duration, String> {
-    let length = duration(text).filter(|length| (1..=u32::MAX.into()).contains(&length.as_secs()));
-    length.ok_or_else(|| "write a time of at least one second, such as 30m or 2h".to_owned())
 }

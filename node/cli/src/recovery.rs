@@ -1,23 +1,52 @@
-//! Arguments of `holdfast backup` and `holdfast recover`.
+//! Arguments of `holdfast backup`, `holdfast restore` and `holdfast recover`.
 
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Args, Subcommand};
 
 use crate::client::ApiArgs;
 
 /// Arguments of `holdfast backup`.
 #[derive(Debug, Args)]
+#[command(subcommand_negates_reqs = true, args_conflicts_with_subcommands = true)]
 pub struct BackupArgs {
-    /// New directory for the copy
-    #[arg(long, value_name = "DIR")]
+    /// A new directory; - for an archive on standard output; or s3://BUCKET/KEY, which gets a dated name if it ends with /
+    // The default is for `verify`, which has no such flag. It does not satisfy `required`.
+    #[arg(long, value_name = "DIR|-|URL", required = true, default_value = "-", hide_default_value = true)]
     pub out: PathBuf,
-    /// HTTP addresses of more nodes, for the groups that have no replica on the node of --http
+    /// The command, if it is not the backup itself.
+    #[command(subcommand)]
+    #[doc(hidden)]
+    pub command: Option<BackupCommand>,
+    /// HTTP addresses of more nodes, which send their groups directly and not through the node of --http
     #[arg(long, value_name = "ADDR,...", value_delimiter = ',')]
     pub other_http: Vec<String>,
     /// The node whose data is copied
     #[command(flatten)]
     pub api: ApiArgs,
+}
+
+/// Commands for a backup that exists.
+#[derive(Debug, Subcommand)]
+pub enum BackupCommand {
+    /// Reads a whole backup, and fails if it is cut or damaged
+    Verify {
+        /// A directory, an archive, - for standard input, or s3://BUCKET/KEY
+        from: PathBuf,
+    },
+}
+
+/// Arguments of `holdfast restore`.
+#[derive(Debug, Args)]
+pub struct RestoreArgs {
+    /// The backup: a directory, an archive, - for standard input, or s3://BUCKET/KEY
+    pub from: PathBuf,
+    /// The new data directory; it must be empty or missing
+    #[arg(long, value_name = "DIR")]
+    pub data_dir: PathBuf,
+    /// Pause all integrations, so that a trial does not write to their targets
+    #[arg(long)]
+    pub pause_integrations: bool,
 }
 
 /// Arguments of `holdfast recover`.

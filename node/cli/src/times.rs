@@ -104,6 +104,13 @@ fn time_of_day(text: &str) -> Option<NaiveTime> {
     time.ok().filter(|_| has_two_digits)
 }
 
+/// The length of something that lasts, such as a maintenance.
+pub(crate) fn length(text: &str) -> Result<std::time::Duration, String> {
+    let length = holdfast_node_base::units::duration(text)
+        .filter(|length| (1..=u32::MAX.into()).contains(&length.as_secs()));
+    length.ok_or_else(|| "write a time of at least one second, such as 30m or 2h".to_owned())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

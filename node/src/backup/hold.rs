@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use holdfast_node_cli::client::{ApiClient, CallError};
 use serde_json::{Value, json};
 
-use super::BackupError;
+use super::error::BackupError;
 
 /// Interval between two renewals.
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,112 +1,40 @@
-//! `holdfast backup`: copies all groups of a running cluster to a directory, with which a new cluster can be started.
-//!
-//! The sessions are copied before the messages, and each part has everything that was acknowledged before it was asked
-//! for. So no session of the copy is ahead of its messages. Each group comes from the first named node that has it.
+//! `holdfast backup`: copies all groups of a running cluster to a directory or an archive, with which a new cluster can be started.
 
-use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::io::{self, Write};
+use std::path::Path;
+use std::time::Duration;
 
-use holdfast_cluster::Identity;
-use holdfast_log::{CopyError, GroupWriter};
-use holdfast_node_api::answer::{Cluster, Replica, ReplicaState};
-use holdfast_node_cli::client::{ApiClient, CallError};
+use holdfast_node_api::backup::BackupResult;
+use holdfast_node_cli::client::ApiClient;
+use serde_json::json;
 
-use crate::recover::{self, RecoverError};
-use stream::RecordReader;
+use archive::ArchiveWriter;
+use directory::NewDirectory;
+use download::{Copied, copy_all};
 
+pub use error::BackupError;
+#[doc(hidden)]
+pub use location::Location;
+#[doc(hidden)]
+pub use restore::{restore, verify};
 pub use source::BackupSource;
+#[doc(hidden)]
+pub use summary::Summary;
 
+mod restore;
+mod directory;
+mod download;
 mod hold;
 mod source;
+mod archive;
 mod stream;
+mod location;
+mod s3;
+mod summary;
+mod error;
 
-/// Reason why there is no backup. The command prints it and ends.
-#[derive(Debug, thiserror::Error)]
-pub enum BackupError {
-    /// The directory is in use.
-    #[error("{0} is not empty; name a new directory")]
-    NotEmpty(PathBuf),
-    /// The node refuses the backup, or does not answer.
-    #[error(transparent)]
-    Call(#[from] CallError),
-    /// The connection has ended too early, or the node sends something else.
-    #[error("the copy is not complete")]
-    Stream(#[from] io::Error),
-    /// The address leads to several nodes.
-    #[error("two different nodes responded; name the address of one node in --http")]
-    TwoNodes,
-    /// The directory cannot be written.
-    #[error("cannot write the copy")]
-    Write(#[from] CopyError),
-    /// The nodes belong to different clusters.
-    #[error("the named nodes belong to different clusters")]
-    TwoClusters,
-    /// The parts of the copy do not fit together.
-    #[error("the cluster was reshaped during the backup; delete the copy, and try again")]
-    #[doc(hidden)]
-    Reshaped,
-    /// A group is on other nodes.
-    #[error("no named node has {group}, which is on the nodes {nodes:?}; name one of them in --other-http")]
-    Elsewhere {
-        /// Name of the group.
-        group: String,
-        /// The nodes that have it.
-        nodes: Vec<u64>,
-    },
-    /// The copy cannot be used.
-    #[error("the copy cannot be used")]
-    Recover(#[from] RecoverError),
-    /// A group is missing.
-    #[error("the copy is not complete:\n{0}")]
-    Incomplete(String),
-    /// Retention has gone on while the command was suspended or cut off.
-    #[error(
-        "the backup was interrupted, and retention has deleted messages that the copied sessions may need; delete the copy, and try again"
-    )]
-    HoldLapsed,
-}
-
-/// One request of a backup.
-struct Download<'a> {
-    api: &'a ApiClient,
-    /// Number of the node that has to answer.
-    node: u64,
-    path: String,
-}
-
-/// Divides the groups among the nodes, in the order in which they have to be copied. The first node is `apis[0]`.
-fn plan_downloads(apis: &[ApiClient]) -> Result<Vec<Download<'_>>, BackupError> {
-    let views: Vec<Cluster> = apis.iter().map(|api| api.get("/api/v1/cluster")).collect::<Result<_, _>>()?;
-    let first = &views[0];
-    if views.iter().any(|view| view.cluster_id != first.cluster_id) {
-        return Err(BackupError::TwoClusters);
-    }
-    let sessions: Vec<&[Replica]> = first.session_groups.iter().map(|group| &*group.replicas).collect();
-    let partitions = first.partitions.iter().map(|partition| &*partition.replicas).collect();
-    let mut downloads = Vec::new();
-    for (part, kind, groups) in
-        [("sessions", "session group", sessions), ("partitions", "partition", partitions)]
-    {
-        let mut ids = vec![Vec::new(); apis.len()];
-        for (id, replicas) in groups.into_iter().enumerate() {
-            let voters = replicas.iter().filter(|replica| replica.state != ReplicaState::Learner);
-            let nodes: Vec<u64> = voters.map(|replica| replica.node).collect();
-            // A full node gets no new messages.
-            let is_full = |id: u64| first.nodes.iter().any(|node| node.id == id && node.disk_full);
-            let holders = (0..apis.len()).filter(|at| nodes.contains(&views[*at].node_id));
-            let holder = holders.min_by_key(|at| is_full(views[*at].node_id));
-            ids[holder.ok_or(BackupError::Elsewhere { group: format!("{kind} {id}"), nodes })?]
-                .push(id.to_string());
-        }
-        for (at, ids) in ids.into_iter().enumerate().filter(|(_, ids)| !ids.is_empty()) {
-            let path = format!("/api/v1/backup/{part}?ids={}", ids.join(","));
-            downloads.push(Download { api: &apis[at], node: views[at].node_id, path });
-        }
-    }
-    downloads.push(Download { api: &apis[0], node: first.node_id, path: "/api/v1/backup/meta".to_owned() });
-    Ok(downloads)
-}
+/// Time limit of the request that records a backup.
+const RECORD_MAX: Duration = Duration::from_secs(25);
 
 /// Copies all groups of a cluster from the nodes of `apis`, at least one, to the new directory `dir`. Returns the result
 /// for the operator.
@@ -114,76 +42,86 @@ fn plan_downloads(apis: &[ApiClient]) -> Result<Vec<Download<'_>>, BackupError> 
 /// # Errors
 /// [`BackupError`] if the copy is not complete. A node refuses to start with the directory then.
 pub fn save(apis: &[ApiClient], dir: &Path) -> Result<String, BackupError> {
-    if std::fs::read_dir(dir).is_ok_and(|mut files| files.next().is_some()) {
-        return Err(BackupError::NotEmpty(dir.to_owned()));
-    }
-    // The copy has all secrets of the cluster.
-    crate::umask::restrict_to_owner();
-    let downloads = plan_downloads(apis)?;
-    let copied = Copied::default();
-    let progress = || copied.records.load(Ordering::Relaxed);
-    let (identity, warning) = hold::with_logs_held(apis, progress, || download_all(downloads, dir, &copied))?;
-    let records = copied.records.into_inner();
-    let bytes = copied.bytes.into_inner();
-    let (node, former) = (identity.node_id, identity.cluster_id.clone());
-    let report = recover::separate_copy(dir, identity, recover::Source::Backup)?;
-    if !report.whole {
-        return Err(BackupError::Incomplete(report.text));
-    }
-    let dir = dir.display();
-    let mut message = format!(
-        "Copied {records} records, {bytes} bytes, of node {node} of cluster {former}.\n\
-         A new cluster starts with a copy of the directory: cp -r {dir} NEW && holdfast start --data-dir NEW"
-    );
-    message.extend(warning.map(|warning| format!("\nWarning: {warning}.")));
-    apis[0].set_result(serde_json::json!({
-        "directory": dir.to_string(),
-        "records": records,
-        "bytes": bytes,
-        "node_id": node,
-        "cluster_id": former,
-        "warning": warning,
-        "message": message,
-    }));
+    let Summary { message, fields } = save_to(apis, &Location::Path(dir.to_owned()))?;
+    apis[0].set_result(fields);
     Ok(message)
 }
 
-/// What a backup has copied so far.
-#[derive(Default)]
-struct Copied {
-    records: AtomicU64,
-    bytes: AtomicU64,
+/// The same for any location. It tells the cluster how the backup has ended.
+///
+/// # Errors
+/// As [`save`]. What was written of an archive lacks its end, and an upload is cancelled.
+#[doc(hidden)]
+pub fn save_to(apis: &[ApiClient], out: &Location) -> Result<Summary, BackupError> {
+    // The copy has all secrets of the cluster.
+    crate::umask::restrict_to_owner();
+    let out = out.dated();
+    let copied = write_to(apis, &out);
+    let result = BackupResult {
+        destination: out.to_string(),
+        bytes: copied.as_ref().map_or(0, |copied| copied.bytes),
+        error: copied.as_ref().err().map(causes),
+    };
+    let recorded = apis[0].post_within("/api/v1/backup/result", &json!(result), RECORD_MAX);
+    let Copied { identity, records, bytes, warning } = copied?;
+    let (node, cluster) = (identity.node_id, identity.cluster_id);
+    let mut message =
+        format!("Copied {records} records, {bytes} bytes, of node {node} of cluster {cluster}.");
+    if !matches!(out, Location::Standard) {
+        message.push_str(&format!("\nTo start a new cluster with it: holdfast restore {out} --data-dir NEW"));
+    }
+    message.extend(warning.map(|warning| format!("\nWarning: {warning}.")));
+    message.extend(
+        recorded
+            .as_ref()
+            .err()
+            .map(|error| format!("\nThe backup is complete, but the cluster has not recorded it: {error}")),
+    );
+    let fields = json!({
+        "destination": result.destination,
+        "directory": matches!(out, Location::Path(_)).then(|| out.to_string()),
+        "records": records,
+        "bytes": bytes,
+        "node_id": node,
+        "cluster_id": cluster,
+        "warning": warning,
+        "recorded": recorded.is_ok(),
+    });
+    Ok(Summary::new(message, fields))
 }
 
-/// Writes the groups to a new store in `dir`. Returns the identity of the node whose meta group was copied.
-fn download_all(downloads: Vec<Download<'_>>, dir: &Path, copied: &Copied) -> Result<Identity, BackupError> {
-    let mut writer = None;
-    let mut source: Option<Identity> = None;
-    for Download { api, node, path } in downloads {
-        let mut reader = RecordReader::open(api.download(&path)?)?;
-        if reader.header.node_id != node {
-            return Err(BackupError::TwoNodes);
+fn write_to(apis: &[ApiClient], out: &Location) -> Result<Copied, BackupError> {
+    match out {
+        Location::Path(dir) => {
+            let mut directory = NewDirectory::new(dir)?;
+            let copied = copy_all(apis, &mut |record| directory.put(record))?;
+            directory.finish(copied.identity.clone(), false)?;
+            Ok(copied)
         }
-        match source.replace(reader.header.clone()) {
-            Some(last) if last.cluster_id != reader.header.cluster_id => {
-                return Err(BackupError::TwoClusters);
-            }
-            Some(last) if last.shape() != reader.header.shape() => return Err(BackupError::Reshaped),
-            _ => {}
-        }
-        let writer = match &mut writer {
-            Some(writer) => writer,
-            None => writer.insert(GroupWriter::create(dir)?),
-        };
-        while let Some((space, key, value)) = reader.read()? {
-            copied.records.fetch_add(1, Ordering::Relaxed);
-            copied.bytes.fetch_add((key.len() + value.len()) as u64, Ordering::Relaxed);
-            writer.put(space, &key, value)?;
+        Location::Standard => write_archive(apis, io::stdout().lock(), out).map(|(copied, _)| copied),
+        Location::Object(object) => {
+            let failed = BackupError::of("write to", out);
+            let (copied, upload) = write_archive(apis, s3::Upload::begin(object).map_err(&failed)?, out)?;
+            upload.complete().map_err(failed)?;
+            Ok(copied)
         }
     }
-    let (Some(writer), Some(identity)) = (writer, source) else {
-        unreachable!("the meta group is always copied")
-    };
-    writer.finish()?;
-    Ok(identity)
+}
+
+fn write_archive<W: Write>(
+    apis: &[ApiClient],
+    output: W,
+    out: &Location,
+) -> Result<(Copied, W), BackupError> {
+    let failed = BackupError::of("write to", out);
+    let mut archive = ArchiveWriter::new(output).map_err(&failed)?;
+    let copied = copy_all(apis, &mut |record| archive.put(&record).map_err(&failed))?;
+    let output = archive.finish(&copied.identity).map_err(failed)?;
+    Ok((copied, output))
+}
+
+/// An error with all its causes, in one line.
+fn causes(error: &BackupError) -> String {
+    let all = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
+    all.map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }

@@ -15,7 +15,7 @@ use holdfast_log::Space;
 /// Bytes of a key or a value, at most. An entry is far below it.
 const FIELD_BYTES_MAX: u32 = 1 << 30;
 /// Bytes of the first line, at most.
-const HEADER_BYTES_MAX: u64 = 64 * 1024;
+const HEADER_BYTES_MAX: u64 = 1024 * 1024;
 /// Each space that is copied, with its number.
 const SPACES: [(u8, Space); 3] = [(1, Space::Entry), (2, Space::Meta), (3, Space::State)];
 const END: u8 = 0;
@@ -59,14 +59,7 @@ impl<R: Read> RecordReader<R> {
     /// [`io::Error`] if it is missing, or of another version.
     pub(super) fn open(input: R) -> io::Result<Self> {
         let mut input = BufReader::with_capacity(1 << 18, input);
-        let mut line = Vec::new();
-        (&mut input).take(HEADER_BYTES_MAX).read_until(b'\n', &mut line)?;
-        let header: Identity = serde_json::from_slice(&line)?;
-        if header.format != FORMAT {
-            let text = format!("the node has layout {}, and this binary layout {FORMAT}", header.format);
-            return Err(io::Error::other(text));
-        }
-        Ok(Self { header, input })
+        Ok(Self { header: read_header(&mut input)?, input })
     }
 
     /// The next record; `None` after the last one.
@@ -74,34 +67,48 @@ impl<R: Read> RecordReader<R> {
     /// # Errors
     /// [`io::Error`] if the stream ends without its end mark, or is damaged.
     pub(super) fn read(&mut self) -> io::Result<Option<Record>> {
-        let number = self.byte()?;
-        if number == END {
-            return Ok(None);
-        }
-        let space = SPACES.iter().find(|(known, _)| *known == number);
-        let space = space.ok_or_else(|| io::Error::other("a record of an unknown kind"))?.1;
-        let (key, value) = (self.length()?, self.length()?);
-        Ok(Some((space, self.bytes(key)?, self.bytes(value)?)))
+        read_record(&mut self.input)
     }
+}
 
-    fn byte(&mut self) -> io::Result<u8> {
-        let mut byte = [0];
-        self.input.read_exact(&mut byte)?;
-        Ok(byte[0])
+/// Reads the line that names a node.
+pub(super) fn read_header(input: &mut impl BufRead) -> io::Result<Identity> {
+    let mut line = Vec::new();
+    input.take(HEADER_BYTES_MAX).read_until(b'\n', &mut line)?;
+    let header: Identity = serde_json::from_slice(&line)?;
+    if header.format != FORMAT {
+        let text = format!("the node has layout {}, and this binary layout {FORMAT}", header.format);
+        return Err(io::Error::other(text));
     }
+    Ok(header)
+}
 
-    fn length(&mut self) -> io::Result<u32> {
-        let mut bytes = [0; 4];
-        self.input.read_exact(&mut bytes)?;
-        let length = u32::from_le_bytes(bytes);
-        if length > FIELD_BYTES_MAX { Err(io::Error::other("a record is too long")) } else { Ok(length) }
+/// Reads a record; `None`: the end mark.
+pub(super) fn read_record(input: &mut impl Read) -> io::Result<Option<Record>> {
+    let [number] = read_array(input)?;
+    if number == END {
+        return Ok(None);
     }
+    let space = SPACES.iter().find(|(known, _)| *known == number);
+    let space = space.ok_or_else(|| io::Error::other("a record of an unknown kind"))?.1;
+    let key_bytes = u32::from_le_bytes(read_array(input)?);
+    let value_bytes = u32::from_le_bytes(read_array(input)?);
+    Ok(Some((space, read_field(input, key_bytes)?, read_field(input, value_bytes)?)))
+}
 
-    fn bytes(&mut self, length: u32) -> io::Result<Vec<u8>> {
-        let mut bytes = Vec::new();
-        (&mut self.input).take(length.into()).read_to_end(&mut bytes)?;
-        if bytes.len() == length as usize { Ok(bytes) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
+fn read_array<const BYTES: usize>(input: &mut impl Read) -> io::Result<[u8; BYTES]> {
+    let mut bytes = [0; BYTES];
+    input.read_exact(&mut bytes)?;
+    Ok(bytes)
+}
+
+fn read_field(input: &mut impl Read, length: u32) -> io::Result<Vec<u8>> {
+    if length > FIELD_BYTES_MAX {
+        return Err(io::Error::other("a record is too long"));
     }
+    let mut bytes = Vec::new();
+    input.take(length.into()).read_to_end(&mut bytes)?;
+    if bytes.len() == length as usize { Ok(bytes) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
 }
 
 #[cfg(test)]

@@ -3,12 +3,12 @@
 use std::io::{Error, ErrorKind};
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use holdfast_node_admin::{IntegrationSetup, message_limits};
+use holdfast_node_admin::{IntegrationSetup, PausedStart, message_limits};
 use holdfast_node_channel::Request;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::integration::IntegrationQuery;
@@ -22,6 +22,7 @@ use tokio::sync::{mpsc, watch};
 use super::NodeError;
 use super::access::AccessFileError;
 use super::threads::{Failed, NodeChannels, named};
+use crate::recover::PAUSE_MARKER;
 
 /// Time for which the listeners wait for the integrations of the files.
 const FILES_MAX: Duration = Duration::from_secs(5);
@@ -72,7 +73,15 @@ impl IntegrationThread {
         let thread = named("integration", move || {
             run_thread(context, starts).unwrap_or_else(|error| failed(NodeError::Thread(error)));
         })?;
-        channels.inbox.send_one(Request::Query(Query::Integration(IntegrationQuery::ThreadStarted(sender))));
+        let marker = config.data_dir.join(PAUSE_MARKER);
+        if marker.exists() {
+            *setup.paused_start.lock().unwrap_or_else(PoisonError::into_inner) =
+                Some(PausedStart { marker, thread: sender });
+        } else {
+            channels
+                .inbox
+                .send_one(Request::Query(Query::Integration(IntegrationQuery::ThreadStarted(sender))));
+        }
         Ok(Self { setup, stopping, thread })
     }
 

@@ -33,7 +33,7 @@ use dates::Dates;
 
 pub use in_place::{recover_in_place, report_in_place, write_list};
 pub use list::ListError;
-pub(crate) use restore::restore_if_backup;
+pub(crate) use restore::{PAUSE_MARKER, may_be_backup, read_whole, restore_if_backup};
 
 /// Report for the operator.
 #[derive(Debug)]

@@ -7,11 +7,33 @@
 use std::path::Path;
 
 use holdfast_cluster::{ClusterRecord, Identity, has_start_number};
-use holdfast_log::Continuation;
+use holdfast_log::{Continuation, read_groups};
 use holdfast_node_base::offsets::RECOVERY_GAP;
 use holdfast_node_base::routing::{META, Partition, Routing};
 
-use super::{Directory, RecoverError, open, read_record};
+use super::{Directory, GroupTable, RecoverError, can_continue, name, open, read_record};
+
+/// A file that makes the next start pause all integrations before any of them runs.
+pub(crate) const PAUSE_MARKER: &str = "PAUSE_INTEGRATIONS";
+
+/// Reads all groups of a directory, which checks the checksums of its files. Returns its node, and the number of its records.
+///
+/// # Errors
+/// [`RecoverError`] if a group is missing or damaged.
+pub(crate) fn read_whole(dir: &Path) -> Result<(Identity, u64), RecoverError> {
+    let Directory { record, recovery, store } = open(dir)?;
+    let table = GroupTable::new(&record, recovery.reports());
+    if let Some((group, _)) = table.groups.iter().find(|(_, report)| !report.is_some_and(can_continue)) {
+        return Err(RecoverError::Missing(name(*group)));
+    }
+    let groups: Vec<_> = table.groups.iter().map(|(group, _)| *group).collect();
+    let mut records = 0;
+    read_groups(&store.view()?, &groups, &mut |_, _, _| {
+        records += 1;
+        true
+    })?;
+    Ok((record.identity, records))
+}
 
 /// Gives a backup that no node has run yet a new cluster id, and lets its partitions skip offsets. Does nothing with any other
 /// directory. After a crash it can be called again.
@@ -41,7 +63,7 @@ pub(crate) fn restore_if_backup(dir: &Path) -> Result<(), RecoverError> {
 }
 
 /// Spares other starts a second opening of the store. The start itself reports a directory that cannot be read.
-fn may_be_backup(dir: &Path) -> bool {
+pub(crate) fn may_be_backup(dir: &Path) -> bool {
     let is_separated =
         |record: ClusterRecord| !record.identity.former_cluster_ids.is_empty() && !record.is_open_to_others();
     !has_start_number(dir) && read_record(dir).is_ok_and(is_separated)

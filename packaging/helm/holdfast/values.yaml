@@ -94,6 +94,17 @@ networkPolicy:
   # Further namespaces that reach the HTTP port.
   httpNamespaces: [monitoring]
 
+# A CronJob that writes a backup to S3.
+backup:
+  enabled: false
+  schedule: "0 3 * * *"
+  # s3://BUCKET/FOLDER/ gives each backup a dated name. Without the last slash each replaces the one before.
+  url: ""
+  # A secret whose keys become variables: HOLDFAST_TOKEN with the role `admin`, and the AWS_* ones. Empty is NAME-backup.
+  existingSecret: ""
+  resources:
+    requests: {cpu: 250m, memory: 128Mi}
+
 # For the Prometheus operator.
 serviceMonitor:
   enabled: false

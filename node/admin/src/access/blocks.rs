@@ -65,7 +65,7 @@ pub(super) fn add(routes: &mut Routes) {
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 #[schema(as = Block)]
-pub(super) struct BlockBody {
+pub(crate) struct BlockBody {
     /// RFC 3339.
     #[schema(format = DateTime)]
     until: Option<String>,
@@ -110,14 +110,19 @@ async fn put(
     place: Place,
     block: Body<BlockBody>,
 ) -> Result<AccessAnswer, Problem> {
-    let (name, BlockBody { until, reason, discard_will }) = (row_name(place)?, checked_body(block)?);
+    let name = row_name(place)?;
+    let text = stored_form(checked_body(block)?)?;
+    api.save(&author, vec![AccessChange::new(KIND, name, Some(text))]).await
+}
+
+/// The text that is stored for a block.
+pub(crate) fn stored_form(BlockBody { until, reason, discard_will }: BlockBody) -> Result<String, Problem> {
     let until = until.map(|until| time(&until)).transpose()?;
-    let block = Block { until, reason, discard_will };
-    let text = serde_json::to_string(&block).expect("it has no maps");
+    let text = serde_json::to_string(&Block { until, reason, discard_will }).expect("it has no maps");
     if text.len() > KIND.document_bytes_max() {
         return Err(Problem::bad_request("the reason is too long".into()));
     }
-    api.change(Some(&author), vec![AccessChange::new(KIND, name, Some(text))]).await
+    Ok(text)
 }
 
 async fn delete(
@@ -132,9 +137,14 @@ async fn delete(
 
 fn row_name(place: Place) -> Result<String, Problem> {
     let Path((kind, value)) = place.map_err(|rejection| Problem::bad_request(rejection.body_text()))?;
+    checked_name(&kind, &value)
+}
+
+/// The name of the row of a block.
+pub(crate) fn checked_name(kind: &str, value: &str) -> Result<String, Problem> {
     let known = "the kind of a block must be client_id, user, address or pattern";
-    let kind = BlockKind::of_text(&kind).ok_or_else(|| Problem::new(StatusCode::NOT_FOUND, known))?;
-    kind.row_name(&value).map_err(|fault| Problem::bad_request(fault.to_string()))
+    let kind = BlockKind::of_text(kind).ok_or_else(|| Problem::new(StatusCode::NOT_FOUND, known))?;
+    kind.row_name(value).map_err(|fault| Problem::bad_request(fault.to_string()))
 }
 
 fn item(row: &AccessDocument) -> StoredBlock {

@@ -115,16 +115,7 @@ async fn import(
     body: TextBody<String>,
 ) -> Result<Json<Imported>, Problem> {
     let (lines, mut errors) = check_lines(&api, body.text).await?;
-    users::begin_credentials(&api, &author).await?;
-    if lines.iter().any(|line| line.credential.no_password)
-        && api.row(AccessKind::Setting, PASSWORDLESS_IN_USE).await?.is_none()
-    {
-        api.change(
-            Some(&author),
-            vec![AccessChange::new(AccessKind::Setting, PASSWORDLESS_IN_USE, Some("true".into()))],
-        )
-        .await?;
-    }
+    begin(&api, &author, lines.iter().any(|line| line.credential.no_password)).await?;
     let (mut written, mut lines) = (0, lines.into_iter());
     while lines.len() > 0 {
         let writes = lines.by_ref().take(AT_ONCE).map(|line| write(Arc::clone(&api), author.clone(), line));
@@ -134,6 +125,30 @@ async fn import(
         }
     }
     Ok(Imported::new(written, errors))
+}
+
+/// Notes that credentials are in use, and whether some of them need no password.
+pub(crate) async fn begin(api: &ApiState, author: &Author, has_passwordless: bool) -> Result<(), Problem> {
+    users::begin_credentials(api, author).await?;
+    if has_passwordless && api.row(AccessKind::Setting, PASSWORDLESS_IN_USE).await?.is_none() {
+        let change = AccessChange::new(AccessKind::Setting, PASSWORDLESS_IN_USE, Some("true".into()));
+        api.change(Some(author), vec![change]).await?;
+    }
+    Ok(())
+}
+
+/// The text to store for a line in place of `stored`. Unlike an import, it resets what the line leaves out.
+pub(crate) async fn stored_form(
+    api: &ApiState,
+    line: String,
+    stored: Option<&str>,
+) -> Result<String, Problem> {
+    let (mut lines, mut errors) = check_lines(api, line).await?;
+    let Some(CheckedLine { id, mut credential, .. }) = lines.pop() else {
+        return Err(Problem::bad_request(errors.pop().map(|line| line.error).unwrap_or_default()));
+    };
+    succeed(&stored.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default(), &mut credential);
+    Ok(users::change(&id, &credential, None)?.document.unwrap_or_default())
 }
 
 async fn check_lines(api: &ApiState, text: String) -> Result<(Vec<CheckedLine>, Vec<LineError>), Problem> {

@@ -143,7 +143,8 @@ async fn patch(
     }
 }
 
-fn parse(document: Value) -> Result<Limits, Problem> {
+/// Checks limits that are to be stored.
+pub(crate) fn parse(document: Value) -> Result<Limits, Problem> {
     serde_json::from_value(document).map_err(|error| Problem::bad_request(error.to_string()))
 }
 
@@ -155,7 +156,7 @@ async fn change(
     expected: Option<u64>,
 ) -> Result<LimitsChanged, Problem> {
     let change = document_change(AccessKind::Setting, LIMITS_SETTING, limits).expecting(expected);
-    let answer = api.change(Some(author), vec![change]).await?;
+    let answer = api.save(author, vec![change]).await?;
     if answer.pending.is_empty() {
         return in_force(api, answer.version).await.map(|limits| LimitsChanged::InForce(Box::new(limits)));
     }

@@ -6,20 +6,21 @@
 use crate::auth::routes::Routes;
 
 mod provider_test;
-mod blocks;
-mod import;
-mod limits;
+pub(crate) mod blocks;
+pub(crate) mod import;
+pub(crate) mod limits;
 mod warnings;
 pub(crate) mod topic_rules;
 mod role_warnings;
 pub(crate) mod unusable_providers;
 pub(crate) mod preview;
-mod providers;
-mod roles;
+pub(crate) mod providers;
+pub(crate) mod roles;
 mod test;
 mod users;
 mod credential_answers;
 pub(crate) mod refusals;
+pub(crate) mod resource;
 pub(crate) mod rows;
 
 /// Adds the routes of this folder.
@@ -29,9 +30,10 @@ pub(crate) fn add(routes: &mut Routes) {
     import::add(routes);
     limits::add(routes);
     preview::add(routes);
-    providers::add(routes);
+    resource::add_routes::<providers::Providers>(routes);
+    resource::add_routes::<providers::CertificateRules>(routes);
     refusals::add(routes);
-    roles::add(routes);
+    resource::add_routes::<roles::Roles>(routes);
     test::add(routes);
     users::add(routes);
     warnings::add(routes);

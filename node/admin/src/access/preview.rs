@@ -12,7 +12,9 @@ use serde::Serialize;
 use serde_json::Value;
 use utoipa::ToSchema;
 
-use super::providers::with_implied_provider;
+use super::providers::Providers;
+use super::resource::NamedResource;
+use crate::auth::changes::is_same_json;
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Shared, checked_body};
 use crate::context::nodes::{NodeQuestion, PlannedChange};
@@ -53,7 +55,16 @@ async fn preview(State(api): Shared, change: Body<PlannedChange>) -> Result<Json
 
 /// The connections of this node that the change would close.
 pub(crate) async fn of_this_node(api: &ApiState, change: &PlannedChange) -> Result<u64, Problem> {
-    let changes = with_implied_provider(api, row_change(change)?).await?;
+    let mut changes = Providers::complete(api, vec![row_change(change)?]).await?;
+    // What is stored already is not saved again.
+    if let Some(new) = changes[0].document.as_ref().filter(|_| changes[0].kind() != AccessKind::Credential)
+        && api
+            .row(changes[0].kind(), &changes[0].name)
+            .await?
+            .is_some_and(|row| is_same_json(&row.document, new))
+    {
+        changes.remove(0);
+    }
     api.ask(|reply| Query::ClosedBy { changes, reply }).await
 }
 

@@ -4,23 +4,19 @@ use std::borrow::Cow;
 use std::marker::PhantomData;
 
 use axum::Json;
-use axum::http::HeaderMap;
 use holdfast_node_access::is_private_key;
 use holdfast_node_api::answer::Time;
 use holdfast_node_api::page::{Page, PageAnswer, PageQuery};
-use holdfast_node_channel::query::access_answer::AccessAnswer;
 use holdfast_node_channel::query::{AccessDocument, Query};
-use holdfast_node_state::access::{AccessChange, AccessKind, Author};
+use holdfast_node_state::access::AccessKind;
 use serde::Serialize;
 use serde_json::{Map, Value};
 use utoipa::openapi::{AllOfBuilder, RefOr, Schema};
 use utoipa::{IntoParams, PartialSchema, ToSchema};
 
-use crate::auth::changes::expected_version;
-use crate::context::input::{Id, Url, checked, checked_id, page_query};
+use crate::context::input::{Url, checked, page_query};
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
-use crate::http::typed::Versioned;
 
 /// Rows that a search asks the broker for at once.
 const SEARCHED_MAX: usize = 1_000;
@@ -90,14 +86,8 @@ struct RowFields {
 
 impl<T> Stored<T> {
     pub(crate) fn of(row: &AccessDocument) -> Self {
-        let mut document: Map<String, Value> = serde_json::from_str(&row.document).unwrap_or_default();
-        // An earlier version stored such a key.
-        let key = document.get_mut("jwt").and_then(|jwt| jwt.get_mut("public_key"));
-        if let Some(key) = key.filter(|key| key.as_str().is_some_and(is_private_key)) {
-            *key = "(a private key, which is not shown)".into();
-        }
         Self {
-            document,
+            document: shown_fields(&row.document),
             row: RowFields { name: row.name.clone(), version: row.version, changed: row.changed },
             schema: PhantomData,
         }
@@ -121,29 +111,13 @@ impl<T: ToSchema> ToSchema for Stored<T> {
     }
 }
 
-/// One row with its version. `missing` makes the answer for a name that has none.
-pub(crate) async fn show_row<T>(
-    api: &ApiState,
-    kind: AccessKind,
-    id: Id,
-    missing: fn(&str) -> Problem,
-) -> Result<Versioned<Stored<T>>, Problem> {
-    let name = checked_id(id)?;
-    let row = api.row(kind, &name).await?.ok_or_else(|| missing(&name))?;
-    Ok(Versioned::new(row.version, Stored::of(&row)))
-}
-
-/// Removes one row, if it has the version that the headers ask for.
-pub(crate) async fn remove_row(
-    api: &ApiState,
-    author: &Author,
-    kind: AccessKind,
-    id: Id,
-    headers: &HeaderMap,
-    missing: fn(&str) -> Problem,
-) -> Result<AccessAnswer, Problem> {
-    let name = checked_id(id)?;
-    let row = api.row(kind, &name).await?.ok_or_else(|| missing(&name))?;
-    let version = expected_version(headers)?.or(Some(row.version));
-    api.change(Some(author), vec![AccessChange::new(kind, name, None).expecting(version)]).await
+/// The fields of a stored document, as they may be shown.
+pub(crate) fn shown_fields(text: &str) -> Map<String, Value> {
+    let mut document: Map<String, Value> = serde_json::from_str(text).unwrap_or_default();
+    // An earlier version stored such a key.
+    let key = document.get_mut("jwt").and_then(|jwt| jwt.get_mut("public_key"));
+    if let Some(key) = key.filter(|key| key.as_str().is_some_and(is_private_key)) {
+        *key = "(a private key, which is not shown)".into();
+    }
+    document
 }

@@ -2,76 +2,76 @@
 
 use std::collections::BTreeMap;
 
+use axum::Json;
 use axum::extract::State;
-use axum::http::{Method, StatusCode};
-use axum::{Extension, Json};
+use axum::http::Method;
 use holdfast_node_api::answer::Time;
 use holdfast_node_api::page::{Page, PageAnswer, PageQuery};
-use holdfast_node_api::rights::{ADMIN, VIEWER};
+use holdfast_node_api::resources::ResourceKind;
+use holdfast_node_api::rights::VIEWER;
 use holdfast_node_base::topic::overlaps;
 use holdfast_node_channel::query::Query;
-use holdfast_node_channel::query::access_answer::AccessAnswer;
 use holdfast_node_channel::view::ViewDocument;
 use holdfast_node_integration::row::IntegrationRow;
 use holdfast_node_integration::settings::IntegrationSettings;
 use holdfast_node_integration::topic_rules::{Refusals, TopicRuleDocument};
-use holdfast_node_state::access::{AccessChange, AccessKind, Author};
+use holdfast_node_state::access::AccessKind;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::resource::{NamedResource, ResourceRoutes, add_routes, encoded};
 use super::role_warnings;
-use super::rows::{ListQuery, Stored, list_rows, remove_row, show_row};
-use crate::auth::changes::expected_version;
 use crate::auth::routes::Routes;
-use crate::context::input::{Body, Id, Shared, Url, checked_body, checked_id, checked_name};
+use crate::context::input::{Shared, checked_name};
 use crate::context::nodes::NodeQuestion;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
-use crate::http::typed::{Preconditions, Versioned};
+use crate::http::typed::parse_json;
 use crate::openapi::Operation;
 
-const KIND: AccessKind = AccessKind::TopicRule;
+pub(crate) struct TopicRules;
+
+impl NamedResource for TopicRules {
+    const KIND: ResourceKind = ResourceKind::TopicRules;
+    const ROUTES: ResourceRoutes = ResourceRoutes {
+        path: "/api/v1/access/topic_rules/{name}",
+        readers: VIEWER,
+        list: ["topicRules", "Topic rules in the order of their names."],
+        show: ["topicRule", "One topic rule."],
+        save: ["putTopicRule", "Creates or replaces a topic rule. It applies to new messages at once."],
+        remove: [
+            "removeTopicRule",
+            "Removes a topic rule. Stored messages keep their expiry and properties.",
+        ],
+    };
+    type Document = TopicRuleDocument;
+
+    async fn stored_form(
+        api: &ApiState,
+        name: &str,
+        text: &str,
+        stored: Option<&str>,
+    ) -> Result<String, Problem> {
+        checked_name(name.to_owned())?;
+        let rule = parse_json(text)?;
+        let document = checked_document(&rule)?;
+        let stored = stored.and_then(|text| serde_json::from_str::<TopicRuleDocument>(text).ok());
+        if rule.needs_level_16() && stored.is_none_or(|stored| stored.require != rule.require) {
+            api.require_level_16("this `require`").await?;
+        }
+        Ok(document)
+    }
+}
 
 /// Adds the routes of this module.
 pub(super) fn add(routes: &mut Routes) {
-    let one = |method, least| Operation::new(method, "/api/v1/access/topic_rules/{name}", least);
-    routes.add(
-        list,
-        Operation::new(Method::GET, "/api/v1/access/topic_rules", VIEWER)
-            .named("topicRules", "Topic rules in the order of their names."),
-    );
+    add_routes::<TopicRules>(routes);
     routes.add(
         refusals,
         Operation::new(Method::GET, "/api/v1/access/topic_rule_refusals", VIEWER)
             .named("topicRuleRefusals", "The topic rules that have refused messages since their last change.")
             .description("A node counts in its memory, so its part is gone after its restart."),
     );
-    routes.add(
-        get_one,
-        one(Method::GET, VIEWER).named("topicRule", "One topic rule.").fails(404, "No such rule."),
-    );
-    routes.add(
-        put,
-        one(Method::PUT, ADMIN)
-            .named("putTopicRule", "Creates or replaces a topic rule. It applies to new messages at once.")
-            .fails(409, "There are too many, or a node runs an earlier release."),
-    );
-    routes.add(
-        delete,
-        one(Method::DELETE, ADMIN)
-            .named(
-                "removeTopicRule",
-                "Removes a topic rule. Stored messages keep their expiry and properties.",
-            )
-            .fails(404, "No such rule."),
-    );
-}
-
-async fn list(
-    State(api): Shared,
-    url: Url<ListQuery>,
-) -> Result<Json<PageAnswer<Stored<TopicRuleDocument>>>, Problem> {
-    list_rows(&api, KIND, url, Stored::of).await
 }
 
 /// The messages that a topic rule has refused.
@@ -105,52 +105,10 @@ async fn refusals(State(api): Shared) -> Result<Json<PageAnswer<TopicRuleRefusal
     Ok(Json(Page { items: all.into_iter().map(item).collect(), next: None }.into()))
 }
 
-async fn get_one(State(api): Shared, id: Id) -> Result<Versioned<Stored<TopicRuleDocument>>, Problem> {
-    show_row(&api, KIND, id, missing).await
-}
-
-async fn put(
-    State(api): Shared,
-    Extension(author): Extension<Author>,
-    id: Id,
-    Preconditions(headers): Preconditions,
-    body: Body<TopicRuleDocument>,
-) -> Result<AccessAnswer, Problem> {
-    let name = checked_name(checked_id(id)?)?;
-    let rule = checked_body(body)?;
-    let document = checked_document(&rule)?;
-    if rule.needs_level_16() {
-        let stored: Option<TopicRuleDocument> = api.document(KIND, &name).await?;
-        if stored.is_none_or(|stored| stored.require != rule.require) {
-            api.require_level_16("this `require`").await?;
-        }
-    }
-    let change = AccessChange::new(KIND, name, Some(document)).expecting(expected_version(&headers)?);
-    api.change(Some(&author), vec![change]).await
-}
-
-async fn delete(
-    State(api): Shared,
-    Extension(author): Extension<Author>,
-    id: Id,
-    Preconditions(headers): Preconditions,
-) -> Result<AccessAnswer, Problem> {
-    remove_row(&api, &author, KIND, id, &headers, missing).await
-}
-
-fn missing(name: &str) -> Problem {
-    Problem::new(StatusCode::NOT_FOUND, format!("there is no topic rule \"{name}\""))
-}
-
 /// A valid rule as it is stored.
 pub(crate) fn checked_document(rule: &TopicRuleDocument) -> Result<String, Problem> {
     rule.check()?;
-    let text = serde_json::to_string(rule).expect("it has no maps");
-    let bytes_max = KIND.document_bytes_max();
-    if text.len() > bytes_max {
-        return Err(Problem::bad_request(format!("the rule is larger than {bytes_max} bytes")));
-    }
-    Ok(text)
+    encoded(ResourceKind::TopicRules, rule)
 }
 
 /// The likely mistakes in a planned rule, and the integrations and views that can lose messages to its `expiry`.

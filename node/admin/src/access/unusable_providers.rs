@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_node_access::{Method, Provider};
-use holdfast_node_api::findings::{Finding, Level};
 use holdfast_node_api::format::listed;
 use holdfast_node_channel::query::Query;
 
 use crate::context::nodes::NodeQuestion;
 use crate::context::state::ApiState;
+use crate::findings::FindingCode;
 use crate::http::problem::Problem;
 
 /// The reasons of one node, by the names of the providers.
@@ -58,14 +58,9 @@ pub(crate) async fn sample(api: Arc<ApiState>) -> Result<(), Problem> {
     };
     let are_all_usable = enabled(&api).await?.iter().all(needs_no_file);
     let faults = if are_all_usable { Vec::new() } else { of_all_nodes(&api, None).await? };
-    let findings = faults.into_iter().map(|(name, fault)| Finding {
-        code: "provider_unusable".to_owned(),
-        level: Level::Warn,
-        detail: format!("The provider {name} cannot be used on {fault}."),
-        subject: name,
-        advice: "Its clients are refused there. A node reads a new secret file within ten seconds."
-            .to_owned(),
-        cause: None,
+    let findings = faults.into_iter().map(|(name, fault)| {
+        FindingCode::ProviderUnusable
+            .finding(&name, format!("The provider {name} cannot be used on {fault}."))
     });
     api.monitor.unusable_providers.send_replace(findings.collect());
     Ok(())

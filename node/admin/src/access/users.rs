@@ -21,6 +21,7 @@ use crate::auth::changes::expected_version;
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Id, Shared, Url, checked_body, checked_id};
 use crate::context::state::ApiState;
+use crate::http::passwords::is_hash_of;
 use crate::http::problem::Problem;
 use crate::http::typed::{Preconditions, Versioned};
 use crate::openapi::Operation;
@@ -322,7 +323,12 @@ async fn write(
     if merge && old.is_none() {
         return Err(missing(&id));
     }
+    let old_text = old.as_ref().and_then(|old| serde_json::to_string(old).ok());
     let has_new_keys = new.scram;
+    let is_same_password = match (old.as_ref().and_then(|old| old.password.as_ref()), &new.password) {
+        (Some(hash), Some(password)) => is_hash_of(hash, password).await,
+        _ => false,
+    };
     let (mut credential, password) = merged(old.as_ref(), new, merge).await?;
     let has_prepared_keys = has_new_keys && credential.scram.len() > Mechanism::ALL.len();
     if has_prepared_keys
@@ -331,10 +337,28 @@ async fn write(
         // Earlier releases ignore them, so a login would depend on the node.
         credential.scram.truncate(Mechanism::ALL.len());
     }
+    // A new hash of the same password would disconnect its clients. With other keys for SCRAM it is a change.
+    if let Some(old) = old.filter(|old| is_same_password && old.scram.len() == credential.scram.len()) {
+        if old.client_ids == credential.client_ids {
+            credential.secret_changed = old.secret_changed;
+        }
+        credential = Credential {
+            password: old.password,
+            scram: old.scram,
+            replaced_hash: old.replaced_hash,
+            ..credential
+        };
+    }
     check_roles(api, &credential.roles).await?;
     begin_credentials(api, &author).await?;
     // Without a condition of the client the row must still be the one that was read, because its secret may be kept.
     let change = change(&id, &credential, expected.or(Some(version)))?;
+    // The row was read from the leader of its group, so it is current.
+    let is_unchanged =
+        old_text.as_ref() == change.document.as_ref() && expected.is_none_or(|expected| expected == version);
+    if is_unchanged {
+        return Ok(CredentialChanged { version, password, pending: Vec::new() });
+    }
     let answer = api.change(Some(&author), vec![change]).await?;
     Ok(CredentialChanged { version: answer.version, password, pending: answer.pending })
 }

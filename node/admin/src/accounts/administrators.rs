@@ -18,6 +18,7 @@ use crate::auth::routes::Routes;
 use crate::context::input::{
     Body, Id, OnlyPageQuery, Shared, Url, checked_body, checked_id, checked_name, checked_page,
 };
+use crate::http::passwords::is_hash_of;
 use crate::http::peer::Peer;
 use crate::http::problem::Problem;
 use crate::http::typed::{Preconditions, Versioned};
@@ -147,17 +148,21 @@ async fn put(
     let name = checked_name(checked_id(name)?)?;
     let AdministratorBody { role, payloads, password } = checked_body(body)?;
     let mut expected = expected_version(&headers)?;
-    let password = match password {
-        Some(password) => api.access.passwords.hash(password).await?,
-        None => {
-            let row = api.row(AccessKind::Administrator, &name).await?;
-            let Some((row, found)) = row.and_then(|row| Some((row.version, document(&row)?))) else {
-                let detail = "a new administrator needs a password";
-                return Err(Problem::bad_request(detail.to_owned()).with_code("password"));
-            };
+    let row = api.row(AccessKind::Administrator, &name).await?;
+    let old = row.and_then(|row| Some((row.version, document(&row)?.password)));
+    let password = match (password, old) {
+        (Some(new), Some((_, hash))) if !is_hash_of(&hash, &new).await => {
+            api.access.passwords.hash(new).await?
+        }
+        (Some(new), None) => api.access.passwords.hash(new).await?,
+        (_, Some((version, hash))) => {
             // Another password must not be overwritten with the old one.
-            expected = expected.or(Some(row));
-            found.password
+            expected = expected.or(Some(version));
+            hash
+        }
+        (None, None) => {
+            let detail = "a new administrator needs a password";
+            return Err(Problem::bad_request(detail.to_owned()).with_code("password"));
         }
     };
     let stored = AdministratorDocument { role, payloads, password };
@@ -172,7 +177,7 @@ async fn put(
         }
         changes.push(first_administrator());
     }
-    api.change(Some(&requester.author), changes).await
+    api.save(&requester.author, changes).await
 }
 
 async fn remove(

@@ -13,7 +13,7 @@ use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 
 /// Time that a change may take. The broker itself waits five seconds for nodes that do not confirm it.
-const CHANGE_MAX: Duration = Duration::from_secs(20);
+pub(crate) const CHANGE_MAX: Duration = Duration::from_secs(20);
 
 impl ApiState {
     /// Writes an audit record of actions that change no row. A cluster of a feature level without audit records writes none.
@@ -40,10 +40,52 @@ impl ApiState {
         self.propose(AccessOp { changes, author: author.cloned(), actions: Vec::new() }).await
     }
 
+    /// Like [`ApiState::change`], but leaves out what is stored already: a new version of a row may disconnect its clients.
+    pub(crate) async fn save(
+        &self,
+        author: &Author,
+        changes: Vec<AccessChange>,
+    ) -> Result<AccessAnswer, Problem> {
+        if self.compare(changes.clone()).await?.1.is_none() {
+            return self.change(Some(author), changes).await;
+        }
+        // This replica may lag. After an empty operation it has every change that was acknowledged before.
+        let barrier = self.change(None, Vec::new()).await?;
+        match self.compare(changes).await? {
+            (rest, Some(version)) if rest.is_empty() => Ok(AccessAnswer { version, ..barrier }),
+            (rest, version) => {
+                let answer = self.change(Some(author), rest).await?;
+                Ok(AccessAnswer { version: version.unwrap_or(answer.version), ..answer })
+            }
+        }
+    }
+
+    /// Returns the changes that would change something or be refused, and the version of a row that stays as it is.
+    async fn compare(&self, changes: Vec<AccessChange>) -> Result<(Vec<AccessChange>, Option<u64>), Problem> {
+        let mut rest = Vec::new();
+        let mut unchanged = None;
+        for change in changes {
+            // A user of the password file has version 0.
+            let row = self.row(change.kind(), &change.name).await?.filter(|row| row.version > 0);
+            let row = row.filter(|row| change.expected.is_none_or(|version| version == row.version));
+            match row.zip(change.document.as_ref()) {
+                Some((row, new)) if is_same_json(&row.document, new) => unchanged = Some(row.version),
+                _ => rest.push(change),
+            }
+        }
+        Ok((rest, unchanged))
+    }
+
     /// Like [`ApiState::change`], for a whole operation.
     pub(crate) async fn propose(&self, op: AccessOp) -> Result<AccessAnswer, Problem> {
         Ok(self.ask_within(CHANGE_MAX, |reply| Query::ChangeAccess { op, confirm: true, reply }).await??)
     }
+}
+
+/// Whether two documents differ only in white space and in the order of their fields.
+pub(crate) fn is_same_json(one: &str, other: &str) -> bool {
+    let parse = |text| serde_json::from_str::<serde_json::Value>(text).ok();
+    one == other || parse(one).is_some_and(|one| Some(one) == parse(other))
 }
 
 /// A change that stores `document` under this name.

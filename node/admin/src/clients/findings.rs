@@ -17,6 +17,7 @@ use holdfast_node_state::meta::CLIENT_DIAGNOSIS_LEVEL;
 use super::rates::oldest_seconds;
 use crate::context::nodes::NodeQuestion;
 use crate::context::state::ApiState;
+use crate::findings::FindingCode;
 use crate::http::problem::Problem;
 use crate::monitor::backlogs::{BacklogSample, LARGE_MESSAGES, others_sentence};
 
@@ -65,9 +66,7 @@ fn taken_over(counts: &BTreeMap<String, ConnectCount>) -> Option<Finding> {
         listed(&addresses),
         others_sentence(contested.count() - 1)
     );
-    let advice =
-        "Connections with the same client id disconnect each other. Give each device or process its own id.";
-    Some(Finding::warning("client_id_conflict", client_id, detail, advice))
+    Some(FindingCode::ClientIdConflict.finding(client_id, detail))
 }
 
 fn reconnecting(counts: &BTreeMap<String, ConnectCount>) -> Option<Finding> {
@@ -78,8 +77,7 @@ fn reconnecting(counts: &BTreeMap<String, ConnectCount>) -> Option<Finding> {
         number(count.connects),
         others_sentence(frequent.count() - 1)
     );
-    let advice = "The client's events say why each connection ended, and a capture shows its packets.";
-    Some(Finding::warning("client_reconnecting", client_id, detail, advice))
+    Some(FindingCode::ClientReconnecting.finding(client_id, detail))
 }
 
 /// Counts the waiting messages of some of the sessions that are furthest behind, or that are owed most.

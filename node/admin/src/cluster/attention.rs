@@ -10,6 +10,7 @@ use holdfast_node_base::cluster_time;
 use holdfast_node_base::metrics::{Activity, Count};
 
 use super::delay_findings::delay_findings;
+use crate::findings::FindingCode;
 use crate::monitor::{ClientLoss, ClusterStep, MonitorState, Subject};
 
 const MINUTE: u64 = 60_000;
@@ -51,7 +52,9 @@ pub(crate) fn needs_attention(cluster: &Cluster, state: &MonitorState) -> Vec<Fi
 /// A client that is named as a slow consumer already gets no second headline.
 fn growing_backlog(state: &MonitorState, others: &[Finding]) -> Option<Finding> {
     let finding = state.backlogs.finding(state.sample.time)?;
-    let slow = others.iter().find(|other| other.code == "client_behind" && other.subject == finding.subject);
+    let slow = others
+        .iter()
+        .find(|other| FindingCode::ClientBehind.matches(other) && other.subject == finding.subject);
     Some(Finding { cause: slow.map(|slow| slow.code.clone()), ..finding })
 }
 
@@ -71,12 +74,7 @@ fn mass_disconnect(state: &MonitorState) -> Option<Finding> {
             number(before)
         ),
     };
-    Some(Finding::warning(
-        "mass_disconnect",
-        "",
-        detail,
-        "The refusals say whether they are locked out, and the events what happened before.",
-    ))
+    Some(FindingCode::MassDisconnect.finding("", detail))
 }
 
 fn missing_copies(cluster: &Cluster) -> Option<Finding> {
@@ -88,12 +86,7 @@ fn missing_copies(cluster: &Cluster) -> Option<Finding> {
     let (left, wanted) =
         cluster.used_partitions().map(copies).filter(|(left, wanted)| left < wanted).min()?;
     let detail = format!("Partitions have {left} of {wanted} copies.");
-    Some(Finding::warning(
-        "copies_missing",
-        "",
-        detail,
-        "The node that is down, or a new one, brings them back.",
-    ))
+    Some(FindingCode::CopiesMissing.finding("", detail))
 }
 
 fn certificate(node: u64, state: &MonitorState) -> Option<Finding> {
@@ -104,8 +97,7 @@ fn certificate(node: u64, state: &MonitorState) -> Option<Finding> {
         None => (Level::Bad, "has ended".to_owned()),
     };
     let detail = format!("The certificate {} of node {node} {ends}.", end.file);
-    let advice = "Replace the file, or run `helm upgrade` if the chart has made it; the node reads it without a restart.";
-    Some(Finding { level, ..Finding::warning("certificate_ends", &node.to_string(), detail, advice) })
+    Some(Finding { level, ..FindingCode::CertificateEnds.finding(node, detail) })
 }
 
 /// Integrations that cannot deliver. The last report of a node that is down does not count: another node runs them now.
@@ -116,11 +108,14 @@ fn integrations(cluster: &Cluster, state: &MonitorState) -> Vec<Finding> {
     let failing: BTreeMap<_, _> = reported.filter(|(_, one)| one.needs_attention).collect();
     let findings = failing.into_iter().map(|(name, one)| {
         let (code, detail) = if one.has_when_errors {
-            ("integration_when_errors", format!("The condition of integration {name} keeps failing."))
+            (
+                FindingCode::IntegrationWhenErrors,
+                format!("The condition of integration {name} keeps failing."),
+            )
         } else {
-            ("integration_failing", format!("Integration {name} cannot deliver."))
+            (FindingCode::IntegrationFailing, format!("Integration {name} cannot deliver."))
         };
-        Finding::warning(code, name, detail, &one.reason)
+        code.with_advice(name, detail, &one.reason)
     });
     findings.collect()
 }
@@ -137,7 +132,7 @@ fn refusals(minute: &Activity) -> impl Iterator<Item = Finding> {
         // The metric has no label for blocked clients.
         let words = if reason == "other" { "blocked, or for a rare reason" } else { reason };
         let detail = format!("{} connections were refused in the last minute ({words}).", number(*count));
-        Finding::warning("refusals", reason, detail, advice)
+        FindingCode::Refusals.with_advice(reason, detail, advice)
     })
 }
 
@@ -154,8 +149,7 @@ fn dropped(minutes: &[Activity]) -> Option<Finding> {
     let (_, reason) = by_reason(&minutes[0]).into_iter().max()?;
     let detail =
         format!("{} messages of QoS 0 were dropped in 5 min.", number(minutes.iter().map(lost).sum()));
-    Some(Finding::warning(
-        "messages_dropped",
+    Some(FindingCode::MessagesDropped.with_advice(
         reason,
         detail,
         &format!("The most frequent reason is {reason}."),
@@ -169,13 +163,13 @@ fn slow_consumer(client: &Client, state: &MonitorState) -> Option<Finding> {
     let steps = state.clients.steps(client_id);
     let mut minute = steps.iter().rev().take(MINUTE_STEPS).filter(|step| step.time() > client.since.0);
     let advice = if minute.next_back().is_some_and(|step| u64::from(step.behind) < *backlog) {
-        "It lags more and more.".to_owned()
+        FindingCode::ClientBehind.advice().to_owned()
     } else {
         let lasted = Some(event.to.saturating_sub(event.from)).filter(|lasted| *lasted > 10 * MINUTE)?;
         format!("It has had a large backlog for {}.", duration(lasted / 1_000))
     };
     let detail = format!("{client_id} has a backlog of {}.", counted(*backlog, "message"));
-    Some(Finding::warning("client_behind", client_id, detail, &advice))
+    Some(FindingCode::ClientBehind.with_advice(client_id, detail, &advice))
 }
 
 /// Processes of two versions have run for a day.
@@ -186,20 +180,14 @@ fn versions(cluster: &Cluster, now: u64) -> Option<Finding> {
     let named: Vec<String> =
         versions.iter().map(|(version, node)| format!("node {node} runs {version}")).collect();
     let detail = format!("Versions have differed for more than a day: {}.", named.join(", "));
-    (named.len() > 1).then(|| Finding::warning("versions_differ", "", detail, "Finish the upgrade."))
+    (named.len() > 1).then(|| FindingCode::VersionsDiffer.finding("", detail))
 }
 
 /// Names the roles that were stored with an unknown placeholder.
 pub(super) fn ambiguous_roles(policy: &Policy) -> Vec<Finding> {
-    let advice = "In an allow rule it matches only the literal text. A deny rule matches both the literal text and the value of \
-         the placeholder. Check the role, and save it again.";
     let finding = |name| {
-        Finding::warning(
-            "role_ambiguous",
-            name,
-            format!("A rule of the role {name} has an unknown placeholder."),
-            advice,
-        )
+        FindingCode::RoleAmbiguous
+            .finding(name, format!("A rule of the role {name} has an unknown placeholder."))
     };
     BTreeSet::from_iter(policy.ambiguous_roles()).into_iter().map(finding).collect()
 }

@@ -4,22 +4,22 @@ use holdfast_node_api::answer::NodeLoad;
 use holdfast_node_api::findings::Finding;
 use holdfast_node_api::format::duration;
 
+use crate::findings::FindingCode;
+
 /// Delays from which on the operator is told. Devices that take turns with large messages wait for a while in any case. Unit: ms.
 const DELIVERY_DELAY_MIN: u64 = 1_000;
 const OUTPUT_DELAY_MIN: u64 = 10_000;
 
 /// The findings of one node.
 pub(super) fn delay_findings(node: u64, load: &NodeLoad) -> impl Iterator<Item = Finding> + use<> {
-    let subject = node.to_string();
     let delivery = load.delivery_delay_ms.filter(|ms| *ms >= DELIVERY_DELAY_MIN).map(|ms| {
         let detail = format!("Node {node} delivers messages {} late.", duration(ms / 1_000));
-        let advice = "Its subscribers get more than it can write. Limit the rate of the busiest publishers (`holdfast topics`), or add cores or nodes.";
-        Finding::warning("delivery_behind", &subject, detail, advice)
+        FindingCode::DeliveryBehind.finding(node, detail)
     });
     let output = load.output_delay_ms.filter(|ms| *ms >= OUTPUT_DELAY_MIN).map(|ms| {
-        let detail = format!("Large messages on node {node} have waited {} for buffer space.", duration(ms / 1_000));
-        let advice = "Slow clients are reading different large messages. Raise mqtt.outgoing_node_bytes and memory_max, or update fewer devices at a time.";
-        Finding::warning("outputs_wait", &subject, detail, advice)
+        let detail =
+            format!("Large messages on node {node} have waited {} for buffer space.", duration(ms / 1_000));
+        FindingCode::OutputsWait.finding(node, detail)
     });
     delivery.into_iter().chain(output)
 }

@@ -1,5 +1,6 @@
 //! The events of the cluster in words.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use axum::extract::State;
@@ -7,7 +8,7 @@ use axum::http::Method;
 use axum::{Extension, Json};
 use holdfast_node_api::answer::{Cluster, NodeState, Time};
 use holdfast_node_api::findings::Level;
-use holdfast_node_api::format::listed;
+use holdfast_node_api::format::{listed, size};
 use holdfast_node_api::page::PageQuery;
 use holdfast_node_api::rights::{ADMIN, VIEWER};
 use holdfast_node_base::clock::jump_text;
@@ -62,7 +63,7 @@ pub(crate) struct ClusterEventList {
 #[schema(as = ClusterEvent)]
 struct ShownEvent {
     #[schema(
-        pattern = "^(node_started|node_hand_over|node_stopped|node_down|node_joining|node_draining|node_removed|disk_full|slow_consumer|leader_changed|mass_disconnect|access_changed|no_majority|clock_jumped|messages_removed)$"
+        pattern = "^(node_started|node_hand_over|node_stopped|node_down|node_joining|node_draining|node_removed|disk_full|slow_consumer|leader_changed|mass_disconnect|access_changed|no_majority|clock_jumped|messages_removed|backup|backup_failed)$"
     )]
     kind: &'static str,
     level: Level,
@@ -201,14 +202,8 @@ impl ShownEvent {
                 of_node("node_draining", Level::Plain, node, &format!("{is} drained"))
             }
             Subject::NoMajority { node, silent } => {
-                let names: Vec<String> = silent.iter().map(u64::to_string).collect();
-                let noun = if names.len() == 1 { "node" } else { "nodes" };
-                of_node(
-                    "no_majority",
-                    Level::Bad,
-                    node,
-                    &format!("{is} without a majority: no response from {noun} {}", listed(&names)),
-                )
+                let rest = format!("{is} without a majority: no response from {}", named_nodes(silent));
+                of_node("no_majority", Level::Bad, node, &rest)
             }
             Subject::MassDisconnect => {
                 new("mass_disconnect", Level::Warn, None, "Most clients were disconnected.".to_owned())
@@ -220,6 +215,15 @@ impl ShownEvent {
                 client_id: loss.client_id.clone(),
                 ..new("messages_removed", Level::Bad, None, loss.sentence())
             },
+            Subject::Backup { bytes: Some(bytes), .. } => {
+                new("backup", Level::Plain, None, format!("A backup of {} was made.", size(*bytes)))
+            }
+            Subject::Backup { .. } => new(
+                "backup_failed",
+                Level::Warn,
+                None,
+                "A backup failed; the audit log has the cause.".to_owned(),
+            ),
             Subject::NodeRemoved(node) => of_node("node_removed", Level::Plain, node, "was removed"),
             Subject::DiskFull(node) => {
                 of_node("disk_full", Level::Bad, node, &format!("{is} out of disk space"))
@@ -234,4 +238,9 @@ impl ShownEvent {
             }
         }
     }
+}
+
+fn named_nodes(nodes: &BTreeSet<u64>) -> String {
+    let names: Vec<String> = nodes.iter().map(u64::to_string).collect();
+    format!("{} {}", if names.len() == 1 { "node" } else { "nodes" }, listed(&names))
 }

@@ -15,17 +15,15 @@ use holdfast_node_channel::query::Query;
 
 use super::attention::{ambiguous_roles, needs_attention};
 use super::integration_backlogs::{self, IntegrationBacklog};
-use super::replication_findings::{CATCHING_UP, lasting_catch_up};
+use super::replication_findings::lasting_catch_up;
 use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
 use crate::context::input::Shared;
 use crate::context::state::ApiState;
+use crate::findings::FindingCode;
 use crate::http::problem::Problem;
 use crate::monitor::{LostMajority, MonitorState};
 use crate::openapi::Operation;
-
-const RESHAPING: &str = "reshaping";
-const OTHERS_SERVE: &str = " The others serve everything.";
 
 /// Adds the routes of this module.
 pub(super) fn add(routes: &mut Routes) {
@@ -59,15 +57,20 @@ impl ApiState {
         let policy = self.ask(|reply| Query::Policy { reply }).await?;
         let is_any_full = cluster.nodes.iter().any(|node| node.disk_full);
         let backlogs = if is_any_full { integration_backlogs::read(self).await } else { Vec::new() };
+        // A node without the meta group shows all findings.
+        let mut muted = super::mutes::in_force(self).await.unwrap_or_default();
         let state = self.monitor.state();
         let mut attention = needs_attention(&cluster, &state);
         attention.extend_from_slice(&self.monitor.consumer_groups.borrow());
         attention.extend_from_slice(&self.monitor.unusable_providers.borrow());
         attention.extend(policy.iter().flat_map(|policy| ambiguous_roles(policy)));
+        // Only findings of this sort can be muted.
+        super::mutes::hide(&mut attention, &mut muted);
 
-        let mut health = assess(&cluster, &reasons, &backlogs, attention);
+        let mut health = Health { muted, ..assess(&cluster, &reasons, &backlogs, attention) };
         if let Some(owed) = super::retention::owed_sentence(&state.sample.retention) {
-            for finding in health.findings.iter_mut().filter(|finding| finding.code == "disk_full") {
+            for finding in health.findings.iter_mut().filter(|finding| FindingCode::DiskFull.matches(finding))
+            {
                 finding.advice = format!("{owed} {}", finding.advice);
             }
         }
@@ -98,51 +101,52 @@ fn assess(
     let own = cluster.node_id;
     for reason in reasons.iter().filter(|reason| reason.code != "no_leader") {
         let detail = format!("Node {own} does not serve clients: {}.", reason.detail);
-        findings.push(finding("not_serving", Level::Bad, own.to_string(), detail));
+        findings.push(FindingCode::NotServing.finding(own, detail));
     }
     let leaderless = leaderless_groups(cluster);
-    let others = if leaderless.is_empty() { OTHERS_SERVE } else { "" };
+    let outage = lost_majority(cluster);
+    let others = if leaderless.is_empty() && outage.is_none() { " The others serve everything." } else { "" };
     for (subject, detail) in leaderless {
-        findings.push(finding("no_leader", Level::Bad, subject, detail));
+        findings.push(FindingCode::NoLeader.finding(subject, detail));
     }
     let full_nodes = cluster.nodes.iter().filter(|node| node.disk_full);
     findings.extend(full_nodes.map(|node| full_disk(cluster, node, backlogs)));
-    let mut add = |code, level, subject, detail| findings.push(finding(code, level, subject, detail));
+    let mut add = |code: FindingCode, subject: String, detail| findings.push(code.finding(subject, detail));
     for node in cluster.nodes.iter().filter(|node| node.placement.memory_low) {
         let detail = format!("New state is refused: node {} is near its memory limit.", node.id);
-        add("memory_low", Level::Bad, node.id.to_string(), detail);
+        add(FindingCode::MemoryLow, node.id.to_string(), detail);
     }
     for node in &cluster.nodes {
         // A drained node without votes may be stopped.
         let is_missed = is_silent(node) && (node.state == NodeState::Alive || node.votes > 0);
-        let (code, level, detail) = match node.state {
+        let (code, detail) = match node.state {
             NodeState::Dead if node.id == own || node.catching_up.is_some() => continue,
             NodeState::Alive | NodeState::Draining if is_missed => {
-                ("node_down", Level::Warn, format!("Node {} does not respond.", node.id))
+                (FindingCode::NodeDown, format!("Node {} does not respond.", node.id))
             }
-            NodeState::Dead => ("node_down", Level::Warn, format!("Node {} is down.{others}", node.id)),
-            NodeState::Joining => ("node_joining", Level::Plain, format!("Node {} is joining.", node.id)),
-            NodeState::Draining => ("node_draining", Level::Plain, drain_sentence(cluster, node)),
+            NodeState::Dead => (FindingCode::NodeDown, format!("Node {} is down.{others}", node.id)),
+            NodeState::Joining => (FindingCode::NodeJoining, format!("Node {} is joining.", node.id)),
+            NodeState::Draining => (FindingCode::NodeDraining, drain_sentence(cluster, node)),
             NodeState::Alive | NodeState::Removed => continue,
         };
-        add(code, level, node.id.to_string(), detail);
+        add(code, node.id.to_string(), detail);
     }
     for partition in cluster.used_partitions().filter(|partition| partition.lost_entries > 0) {
         let (id, count) = (partition.id, partition.lost_entries);
         let detail =
             format!("Messages of partition {id} are lost: no node can read {count} entries of its log.");
-        add("messages_lost", Level::Warn, id.to_string(), detail);
+        add(FindingCode::MessagesLost, id.to_string(), detail);
     }
     if cluster.fsync != "always" {
         let detail = "Messages are acknowledged before they are on disk (storage.fsync).";
-        add("unsafe_fsync", Level::Warn, String::new(), detail.to_owned());
+        add(FindingCode::UnsafeFsync, String::new(), detail.to_owned());
     }
     if cluster.reshape.is_some() {
         let detail = "The cluster is being reshaped: no client can connect.".to_owned();
-        add(RESHAPING, Level::Bad, String::new(), detail);
+        add(FindingCode::Reshaping, String::new(), detail);
     }
     findings.extend(attention);
-    summarize(cluster, findings)
+    summarize(cluster, outage, findings)
 }
 
 /// Says that a node is drained, and what it keeps.
@@ -154,40 +158,24 @@ fn drain_sentence(cluster: &Cluster, node: &Node) -> String {
 }
 
 /// Puts causes before their effects. The worst finding is the headline.
-fn summarize(cluster: &Cluster, mut findings: Vec<Finding>) -> Health {
-    let outage = lost_majority(cluster);
+fn summarize(cluster: &Cluster, outage: Option<Finding>, mut findings: Vec<Finding>) -> Health {
     let detail = outage.as_ref().map_or_else(|| reserve(cluster), |outage| outage.advice.clone());
-    let has_node_down = findings.iter().any(|finding| finding.code == "node_down");
-    let has_node_catching_up = findings.iter().any(|finding| finding.code == CATCHING_UP);
-    for finding in &mut findings {
-        match finding.code.as_str() {
-            "not_serving"
-            | "no_leader"
-            | "node_down"
-            | "copies_missing"
-            | "mass_disconnect"
-            | "replacement_blocked"
-                if outage.is_some() =>
-            {
-                finding.cause = Some("no_majority".to_owned());
-                finding.advice.clear();
-                finding.detail = finding.detail.replace(OTHERS_SERVE, "");
-            }
-            "not_serving" | "no_leader" | "mass_disconnect" if cluster.reshape.is_some() => {
-                finding.cause = Some(RESHAPING.to_owned());
-                finding.advice.clear();
-            }
-            "copies_missing" if has_node_down => finding.cause = Some("node_down".to_owned()),
-            "copies_missing" if has_node_catching_up => finding.cause = Some(CATCHING_UP.to_owned()),
-            _ => {}
+    findings.splice(..0, outage);
+    let present: Vec<_> = findings.iter().map(|finding| FindingCode::of_name(&finding.code)).collect();
+    for (finding, code) in findings.iter_mut().zip(&present) {
+        let mut causes = code.iter().flat_map(|code| code.causes());
+        let Some(cause) = causes.find(|cause| present.contains(&Some(**cause))) else { continue };
+        finding.cause = Some(cause.name().to_owned());
+        // No remedy helps until the cluster serves again.
+        if cause.level() == Level::Bad {
+            finding.advice.clear();
         }
     }
-    findings.splice(..0, outage);
     findings.sort_by_key(|finding| (finding.cause.is_some(), finding.level));
     let (level, sentence) = findings
         .first()
         .map_or((Level::Good, "All is well.".to_owned()), |worst| (worst.level, worst.detail.clone()));
-    Health { level, sentence, detail, findings, last_finding: None }
+    Health { level, sentence, detail, findings, last_finding: None, muted: Vec::new() }
 }
 
 /// The nodes whose silence leaves a group without a majority.
@@ -197,14 +185,7 @@ fn lost_majority(cluster: &Cluster) -> Option<Finding> {
         "Clients and messages wait for a majority. If the others run, check the network of node {}.",
         cluster.node_id
     );
-    Some(Finding {
-        code: "no_majority".to_owned(),
-        level: Level::Bad,
-        subject: String::new(),
-        detail,
-        advice,
-        cause: None,
-    })
+    Some(FindingCode::NoMajority.with_advice("", detail, &advice))
 }
 
 /// Subject and sentence for the partitions without a leader, and for the session groups without one.
@@ -238,7 +219,7 @@ fn full_disk(cluster: &Cluster, node: &Node, backlogs: &[IntegrationBacklog]) ->
         (None, false) => format!("The disk of node {id} is full: only other nodes store new messages."),
     };
     let level = if is_refusing { Level::Bad } else { Level::Warn };
-    let general = finding("disk_full", level, id.to_string(), detail);
+    let general = Finding { level, ..FindingCode::DiskFull.finding(id, detail) };
     let Some(storage) = node.load.storage else { return general };
     let more_space = match at_bytes_max {
         Some(_) => "Raise storage.bytes_max".to_owned(),
@@ -253,24 +234,6 @@ fn full_disk(cluster: &Cluster, node: &Node, backlogs: &[IntegrationBacklog]) ->
             .unwrap_or_else(|| format!("{more_space}, or remove absent sessions that hold messages back."))
     };
     Finding { advice: format!("It holds {}. {ways_out}", storage.contents()), ..general }
-}
-
-fn finding(code: &str, level: Level, subject: String, detail: String) -> Finding {
-    Finding { code: code.to_owned(), level, subject, detail, advice: advice(code).to_owned(), cause: None }
-}
-
-/// The remedy for a finding about the cluster.
-fn advice(code: &str) -> &'static str {
-    match code {
-        "not_serving" => "Clients can connect to another node.",
-        "no_leader" => "A majority of the nodes with a replica must run and reach each other.",
-        "disk_full" => "Free space on its disk, or remove absent sessions that hold messages back.",
-        "memory_low" => "Remove sessions or retained messages, or add memory. Quotas of roles prevent it.",
-        "node_down" => "Start it again, or replace it.",
-        RESHAPING => "It ends by itself while each group has a majority of its nodes.",
-        "unsafe_fsync" => "A loss of power may lose acknowledged messages.",
-        _ => "",
-    }
 }
 
 fn is_silent(node: &Node) -> bool {
@@ -445,7 +408,7 @@ mod tests {
         cluster.nodes[1].catching_up = Some(CatchUp { delays_serving: true, ..CatchUp::default() });
         let findings = whole_health(&cluster).findings;
         let codes: Vec<_> = findings.iter().map(|one| (&*one.code, one.cause.as_deref())).collect();
-        assert_eq!(codes, [(CATCHING_UP, None), ("copies_missing", Some(CATCHING_UP))]);
+        assert_eq!(codes, [("node_catching_up", None), ("copies_missing", Some("node_catching_up"))]);
     }
 
     #[test]

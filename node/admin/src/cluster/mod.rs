@@ -9,6 +9,7 @@ mod nodes;
 mod settings;
 mod rates;
 mod health;
+mod mutes;
 mod attention;
 mod integration_backlogs;
 mod retention;
@@ -16,7 +17,7 @@ mod delay_findings;
 mod placement_findings;
 mod replication_findings;
 mod events;
-mod backup;
+pub(crate) mod backup;
 
 /// Adds the routes of this folder.
 pub(crate) fn add(routes: &mut Routes) {
@@ -24,6 +25,7 @@ pub(crate) fn add(routes: &mut Routes) {
     client_moves::add(routes);
     events::add(routes);
     health::add(routes);
+    mutes::add(routes);
     nodes::add(routes);
     probes::add(routes);
     rates::add(routes);

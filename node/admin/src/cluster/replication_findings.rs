@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use holdfast_node_api::answer::{CatchUp, Cluster, LinkProblem, Node, NodeState};
-use holdfast_node_api::findings::{Finding, Level};
+use holdfast_node_api::findings::Finding;
 use holdfast_node_api::format::bit_rate;
 
-/// Code of the finding about a node that is catching up.
-pub(super) const CATCHING_UP: &str = "node_catching_up";
+use crate::findings::FindingCode;
+
 /// Time after which a missing estimate means that the backlog does not shrink.
 const ESTIMATE_SECONDS_MAX: u64 = 10;
 /// Pairs of nodes that are named. One bad network card affects the links to all other nodes.
@@ -37,10 +37,10 @@ fn catching_up(node: u64, progress: CatchUp) -> Finding {
     } else if progress.delays_serving {
         "It serves clients when it has caught up. Stop no other node until then."
     } else {
-        "Its subscribers get messages late. Stop no other node until it has caught up."
+        FindingCode::NodeCatchingUp.advice()
     };
     let detail = format!("Node {node} is catching up: {}.", progress.remainder());
-    warning(CATCHING_UP, node.to_string(), detail, advice)
+    FindingCode::NodeCatchingUp.with_advice(node, detail, advice)
 }
 
 /// The worse direction of each pair of nodes, in the order of their numbers.
@@ -67,33 +67,18 @@ fn link(problem: LinkProblem) -> Finding {
     let loss = format!("loses {} % of its packets", problem.lost_per_thousand as f64 / 10.0);
     let (code, state, advice) = match (problem.saturated, problem.lossy) {
         (true, false) => (
-            "link_saturated",
+            FindingCode::LinkSaturated,
             format!("is saturated at {rate}"),
-            "Messages wait for it. Publish less, or give the nodes more bandwidth.",
+            FindingCode::LinkSaturated.advice(),
         ),
         (true, true) => (
-            "link_saturated",
+            FindingCode::LinkSaturated,
             format!("is saturated at {rate} and {loss}"),
             "Messages wait for it. Publish less, or add bandwidth. If it should carry more, find the cause of the loss.",
         ),
-        (false, _) => (
-            "link_lossy",
-            format!("{loss} at {rate}"),
-            "Lost packets delay acknowledgements. Check the network between the nodes, and its limits for UDP.",
-        ),
+        (false, _) => (FindingCode::LinkLossy, format!("{loss} at {rate}"), FindingCode::LinkLossy.advice()),
     };
     let [low, high] = pair(&problem);
     let detail = format!("The link from node {} to node {} {state}.", problem.from, problem.to);
-    warning(code, format!("{low}-{high}"), detail, advice)
-}
-
-fn warning(code: &str, subject: String, detail: String, advice: &str) -> Finding {
-    Finding {
-        code: code.to_owned(),
-        level: Level::Warn,
-        subject,
-        detail,
-        advice: advice.to_owned(),
-        cause: None,
-    }
+    code.with_advice(format!("{low}-{high}"), detail, advice)
 }

@@ -11,6 +11,7 @@ use holdfast_node_channel::cleaning::{Holder, LossCause, RetentionReport};
 
 use crate::auth::routes::Routes;
 use crate::context::input::Shared;
+use crate::findings::FindingCode;
 use crate::monitor::{MonitorState, Subject};
 use crate::openapi::Operation;
 
@@ -76,8 +77,7 @@ pub(super) fn retention_findings(state: &MonitorState) -> Vec<Finding> {
             }
             LossCause::LowDisk => "Add disk space, or remove the sessions that will not return.",
         };
-        Some(Finding::warning(
-            "messages_removed",
+        Some(FindingCode::MessagesRemoved.with_advice(
             loss.sessions.first().map_or("", String::as_str),
             loss.sentence(),
             advice,
@@ -97,8 +97,7 @@ fn near_limit(partition: usize, report: &RetentionReport) -> Option<Finding> {
         size(report.owed_bytes()),
         size(report.hard_bytes)
     );
-    let advice = "At the limit the oldest are deleted. Start or speed up the consumer, remove its session, or raise the limit.";
-    Some(Finding::warning("backlog_near_limit", name, detail, advice))
+    Some(FindingCode::BacklogNearLimit.finding(name, detail))
 }
 
 fn first_of_each_subject(findings: impl Iterator<Item = Finding>) -> Vec<Finding> {

@@ -6,8 +6,10 @@ use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Mutex, OnceLock};
 
+use holdfast_node_integration::assignment::StartRun;
 use holdfast_node_runner::outbound::Outbound;
 use tokio::sync::Notify;
+use tokio::sync::mpsc::UnboundedSender;
 
 /// State of the HTTP server for integrations.
 #[derive(Debug, Default)]
@@ -29,6 +31,19 @@ pub struct IntegrationSetup {
     /// Held during a retry of dead letters, so that the next one sees its marks.
     #[doc(hidden)]
     pub retry_turn: tokio::sync::Mutex<()>,
+    /// Set until all integrations of a restored backup are paused.
+    #[doc(hidden)]
+    pub paused_start: Mutex<Option<PausedStart>>,
+}
+
+/// A start at which no integration may run before all are paused.
+#[derive(Clone, Debug)]
+#[doc(hidden)]
+pub struct PausedStart {
+    /// The file that asks for this.
+    pub marker: PathBuf,
+    /// The integration thread, of which the hub does not know yet.
+    pub thread: UnboundedSender<StartRun>,
 }
 
 /// Digest of the settings in each file, by the name of the integration. `None`: the file is invalid.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_node_channel::query::Query;
+use holdfast_node_channel::query::backup::BackupPart;
 use holdfast_node_channel::query::nodes::{NodeAnswers, NodesQuery};
 use holdfast_node_channel::query::status::CursorQuestion;
 use holdfast_node_channel::query::subscription::UnrecordedSearch;
@@ -62,10 +63,23 @@ pub(crate) enum NodeQuestion {
     Reconnects(Option<String>),
     /// The mistakes in its settings and their files as they are on disk now.
     SettingsMistakes,
+    /// A piece of a backup. The answer is no JSON.
+    BackupPiece(PieceQuestion),
     /// Disconnect some of its clients.
     MoveClients(ClientMove),
     /// Its recording of a client id, after an action.
     Capture { client_id: String, action: CaptureAction },
+}
+
+/// Asks for one piece of the groups that another node relays.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct PieceQuestion {
+    /// A random number, which is the same for all pieces of a stream.
+    pub(crate) stream: u64,
+    /// The number of the piece, from 0.
+    pub(crate) piece: u64,
+    pub(crate) part: BackupPart,
+    pub(crate) ids: Option<Vec<u32>>,
 }
 
 /// An action on a packet capture. Times are group time, ms since 1970.

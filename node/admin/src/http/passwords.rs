@@ -47,6 +47,13 @@ impl Default for PasswordHasher {
     }
 }
 
+/// Whether a stored hash is that of this password. It is for a caller who may replace the password, so no failure is counted.
+pub(crate) async fn is_hash_of(hash: &str, password: &str) -> bool {
+    let Ok(hash) = holdfast_node_access::PasswordHash::parse(hash) else { return false };
+    let password = password.to_owned();
+    tokio::task::spawn_blocking(move || hash.verify(password.as_bytes())).await.unwrap_or(false)
+}
+
 impl PasswordHasher {
     /// Hashes a new password.
     ///

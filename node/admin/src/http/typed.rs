@@ -69,6 +69,12 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
     }
 }
 
+/// Parses JSON as the body of a request is parsed.
+pub(crate) fn parse_json<T: DeserializeOwned>(text: &str) -> Result<T, Problem> {
+    let parsed = Json::from_bytes(text.as_bytes()).map(|Json(body)| body);
+    parsed.map_err(|rejection| Problem::bad_request(rejection_detail(&rejection)))
+}
+
 /// A wrong field is named by its path alone. Its line would mislead, because commands turn a TOML file into one line of JSON.
 fn rejection_detail(rejection: &JsonRejection) -> String {
     let (JsonRejection::JsonDataError(_), Some(cause)) = (rejection, rejection.source()) else {

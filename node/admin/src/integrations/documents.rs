@@ -1,11 +1,14 @@
 //! The settings of one integration: read, save and delete.
 
+use std::sync::Arc;
+
 use axum::Extension;
 use axum::extract::State;
 use axum::http::{HeaderMap, Method, StatusCode};
+use holdfast_node_access::{Policy, Stored, StoredDocument};
 use holdfast_node_api::rights::{ADMIN, VIEWER};
-use holdfast_node_channel::query::AccessError;
 use holdfast_node_channel::query::access_answer::AccessAnswer;
+use holdfast_node_channel::query::{AccessDocument, AccessError};
 use holdfast_node_integration::assignment::IntegrationRole;
 use holdfast_node_integration::failure::InvalidSetting;
 use holdfast_node_integration::row::IntegrationRow;
@@ -20,7 +23,9 @@ use super::rows::{
     AddedFields, KIND, NewSettings, StoredIntegration, check_name, existing, facts, find, outbound,
 };
 use super::schemas::Integration;
-use crate::auth::changes::{document_change, expected_version};
+use crate::access::resource::{NamedResource, without_nulls};
+use crate::access::roles::Roles;
+use crate::auth::changes::expected_version;
 use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Id, Shared, checked_body, checked_id};
@@ -100,18 +105,62 @@ async fn put(
     check_name(&name)?;
     let old = find(&api, &name).await?;
     let version = changeable_version(&api, &name, old.as_ref(), &headers).await?;
-    let new = NewSettings::of_request(&api, body, old.as_ref())?;
-    if !outbound(&api)?.has_secrets_dir()
+    let text = checked_row(&api, &name, body, old.as_ref(), &Map::new()).await?;
+    api.save(&author, vec![AccessChange::new(KIND, name, Some(text)).expecting(Some(version))]).await
+}
+
+/// The row to store for these settings in place of `stored`. `planned_roles` count as if they were stored.
+pub(crate) async fn stored_form(
+    api: &ApiState,
+    name: &str,
+    body: Map<String, Value>,
+    stored: Option<AccessDocument>,
+    planned_roles: &Map<String, Value>,
+) -> Result<String, Problem> {
+    check_name(name)?;
+    let old = stored.map(StoredIntegration::from);
+    changeable_version(api, name, old.as_ref(), &HeaderMap::new()).await?;
+    checked_row(api, name, body, old.as_ref(), planned_roles).await
+}
+
+async fn checked_row(
+    api: &ApiState,
+    name: &str,
+    body: Map<String, Value>,
+    old: Option<&StoredIntegration>,
+    planned_roles: &Map<String, Value>,
+) -> Result<String, Problem> {
+    let new = NewSettings::of_request(api, body, old)?;
+    if !outbound(api)?.has_secrets_dir()
         && let Some(field) = setting_with_file(&new.document)
     {
         return Err(
             InvalidSetting::new(field, "it names a file; set `access.secrets_dir` on all nodes").into()
         );
     }
-    IntegrationRole::of(&name, &new.parsed, facts(&api).await?.policy)
-        .map_err(|reason| InvalidSetting::new("role", reason))?;
-    let row = IntegrationRow { in_file: false, ..new.into_row(&api, old.as_ref()).await? };
-    api.change(Some(&author), vec![document_change(KIND, &name, &row).expecting(Some(version))]).await
+    let policy = match new.parsed.role.as_deref().and_then(|role| planned_roles.get_key_value(role)) {
+        Some((role, document)) => Some(policy_with_role(api, role, document).await?),
+        None => facts(api).await?.policy,
+    };
+    IntegrationRole::of(name, &new.parsed, policy).map_err(|reason| InvalidSetting::new("role", reason))?;
+    let settings = |document: &Map<String, Value>| without_nulls(document.clone().into());
+    let row = match old {
+        // A new row would end the run, and have other starts.
+        Some(old) if !old.row.in_file && settings(&old.row.settings) == settings(&new.document) => {
+            old.row.clone()
+        }
+        _ => IntegrationRow { in_file: false, ..new.into_row(api, old).await? },
+    };
+    Ok(serde_json::to_string(&row).expect("a row has only texts and numbers as keys"))
+}
+
+/// A policy that has only this role. The rights of an integration depend on nothing else.
+async fn policy_with_role(api: &ApiState, name: &str, document: &Value) -> Result<Arc<Policy>, Problem> {
+    let text = Roles::stored_form(api, name, &document.to_string(), None).await;
+    let text = text.map_err(|_| InvalidSetting::new("role", format!("the role \"{name}\" is invalid")))?;
+    let mut stored = Stored::default();
+    stored.set_roles([StoredDocument { name, version: 1, document: &text }].into_iter());
+    Ok(Arc::new(Policy::new(Arc::default(), stored)))
 }
 
 async fn delete(

@@ -103,9 +103,12 @@ pub(crate) async fn watch(api: Arc<ApiState>) {
     let (mut logged, mut missing) = (BTreeSet::new(), MissingFiles::default());
     loop {
         let mut faults = BTreeSet::new();
-        let interval = check(&api, &mut missing, &mut faults)
-            .await
-            .map_or(RETRY_INTERVAL, |()| housekeeping::period(CHECK_INTERVAL));
+        let checked = async {
+            check(&api, &mut missing, &mut faults).await?;
+            // The files come first, so that their new integrations are paused too.
+            super::restored::pause_all(&api).await
+        };
+        let interval = checked.await.map_or(RETRY_INTERVAL, |()| housekeeping::period(CHECK_INTERVAL));
         faults.difference(&logged).for_each(|fault| tracing::error!("integrations.dir: {fault}"));
         logged = faults;
         own.checked.store(true, std::sync::atomic::Ordering::Release);

@@ -6,12 +6,14 @@ mod documents;
 mod commands;
 mod trials;
 mod files;
+mod restored;
 mod status;
 mod rows;
 mod schemas;
 
 use crate::auth::routes::Routes;
 
+pub(crate) use documents::stored_form;
 pub(crate) use files::{differing_files, local_files, watch};
 
 /// Adds the routes of this folder.

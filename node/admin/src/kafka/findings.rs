@@ -9,6 +9,7 @@ use holdfast_node_channel::kafka::KafkaQuery;
 use holdfast_node_channel::query::Query;
 
 use crate::context::state::ApiState;
+use crate::findings::FindingCode;
 use crate::http::problem::Problem;
 
 /// Findings of each kind, at most.
@@ -34,21 +35,11 @@ fn lost((id, lag): (&str, &ViewLag)) -> Finding {
         counted(lag.lost, "message"),
         lag.view
     );
-    Finding::warning(
-        "group_lost",
-        id,
-        detail,
-        "They were removed before it committed them. Raise backlog_max or backlog_age of the view.",
-    )
+    FindingCode::GroupLost.finding(id, detail)
 }
 
 fn behind((id, lag): (&str, &ViewLag)) -> Finding {
     let detail =
         format!("Consumer group {id} has used more than half of its backlog in the view {}.", lag.view);
-    Finding::warning(
-        "group_behind",
-        id,
-        detail,
-        "Start or add consumers, or remove the group if nobody needs it.",
-    )
+    FindingCode::GroupBehind.finding(id, detail)
 }

@@ -4,12 +4,14 @@ mod findings;
 mod groups;
 mod views;
 
+use crate::access::resource::add_routes;
 use crate::auth::routes::Routes;
 
 pub(crate) use findings::sample_groups;
+pub(crate) use views::Views;
 
 /// Adds the routes of this folder.
 pub(crate) fn add(routes: &mut Routes) {
-    views::add(routes);
+    add_routes::<Views>(routes);
     groups::add(routes);
 }

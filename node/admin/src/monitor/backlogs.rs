@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 use holdfast_node_api::findings::Finding;
 use holdfast_node_api::format::{counted, duration};
 
+use crate::findings::FindingCode;
+
 /// Messages from which a backlog is large.
 pub(crate) const LARGE_MESSAGES: u64 = 10_000;
 /// The same for a count that has ended at its bound.
@@ -105,7 +107,7 @@ impl Backlogs {
         } else {
             "It is not connected. Start it, or remove its session if it will not return."
         };
-        Some(Finding::warning("backlog_growing", client_id, detail, advice))
+        Some(FindingCode::BacklogGrowing.with_advice(client_id, detail, advice))
     }
 }
 

@@ -4,6 +4,8 @@ use holdfast_node_api::answer::{Cluster, NodeState};
 use holdfast_node_api::findings::Finding;
 use holdfast_node_api::format::number;
 
+use crate::findings::FindingCode;
+
 /// Fewer clients do not load a node, wherever they are.
 const FLEET_MIN: u64 = 1_000;
 /// Time in which clients spread by themselves after a restart, ms.
@@ -45,8 +47,7 @@ impl ClientBalance {
             number(most),
             number(fewest)
         );
-        let advice = "Check that the load balancer knows all nodes, and run `holdfast rebalance`.";
-        Some(Finding::warning("uneven_clients", "", detail, advice))
+        Some(FindingCode::UnevenClients.finding("", detail))
     }
 }
 

@@ -49,9 +49,14 @@ pub(crate) enum Subject {
     },
     /// Nodes know it from feature level 14.
     MessagesRemoved(RemovedMessages),
-    /// Nodes know these two from feature level 16.
+    /// Nodes know these three from feature level 16.
     HandOver(u64),
     NodeStopped(u64),
+    Backup {
+        time: u64,
+        /// `None`: it has failed.
+        bytes: Option<u64>,
+    },
     /// A node sees a group without a majority, because these nodes do not answer it.
     NoMajority {
         node: u64,
@@ -165,7 +170,8 @@ impl ClusterEvents {
         }
     }
 
-    fn observe(&mut self, subject: Subject, from: u64, to: u64) {
+    /// Notes an event that no sample shows.
+    pub(crate) fn observe(&mut self, subject: Subject, from: u64, to: u64) {
         self.add(ClusterEvent { to, from, subject, previous: None });
     }
 

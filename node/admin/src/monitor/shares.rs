@@ -6,6 +6,8 @@ use holdfast_node_api::answer::SharedSubscription;
 use holdfast_node_api::findings::Finding;
 use holdfast_node_api::format::{counted, duration, number};
 
+use crate::findings::FindingCode;
+
 /// Seconds for which messages may wait while no member is connected, as during a deployment.
 const ABSENCE_MAX: u64 = 30;
 /// The same with members, unless the policy has `warn_after`.
@@ -50,7 +52,9 @@ impl ShareSamples {
     /// The finding that names a client as a slow member.
     pub(crate) fn slow_member(&self, client_id: &str) -> Option<Finding> {
         let mut findings = self.by_name.values().flat_map(|sample| &sample.findings);
-        findings.find(|finding| finding.code == "shared_member_slow" && finding.subject == client_id).cloned()
+        findings
+            .find(|finding| FindingCode::SharedMemberSlow.matches(finding) && finding.subject == client_id)
+            .cloned()
     }
 
     pub(crate) fn findings(&self) -> Vec<Finding> {
@@ -99,32 +103,16 @@ impl ShareSample {
         if let Some(member) = &share.slow_member {
             let detail =
                 format!("{member} holds up {name}: messages wait for it while other members have room.");
-            findings.push(Finding::warning(
-                "shared_member_slow",
-                member,
-                detail,
-                "Restart it, or set a deadline with `holdfast shared set NAME --ack-timeout`.",
-            ));
+            findings.push(FindingCode::SharedMemberSlow.finding(member, detail));
         }
         if is_absent && age >= warn_after.unwrap_or(ABSENCE_MAX) {
             let detail = format!(
                 "{name} has no member to serve it (0 of {} connected), and {backlog}.",
                 number(share.member_count)
             );
-            findings.push(Finding::warning(
-                "shared_members_absent",
-                name,
-                detail,
-                "Start its members, or delete their sessions if they will not return.",
-            ));
+            findings.push(FindingCode::SharedMembersAbsent.finding(name, detail));
         } else if age >= warn_after.unwrap_or(AGE_MAX) {
-            let advice = "Check which of its members have unacknowledged messages, or add members.";
-            findings.push(Finding::warning(
-                "shared_backlog_old",
-                name,
-                format!("{name} has {backlog}."),
-                advice,
-            ));
+            findings.push(FindingCode::SharedBacklogOld.finding(name, format!("{name} has {backlog}.")));
         }
         if let Some(age) = share.last_dead_letter_seconds.filter(|age| *age < DEAD_LETTER_AGE_MAX) {
             let detail = format!(
@@ -132,7 +120,7 @@ impl ShareSample {
                 counted(share.dead_letters, "dead letter"),
                 duration(age)
             );
-            findings.push(Finding::warning("shared_dead_letters", name, detail, "Look at them, and send them again once the cause is fixed. Retention deletes them like other messages."));
+            findings.push(FindingCode::SharedDeadLetters.finding(name, detail));
         }
         Self { unread, findings }
     }
@@ -146,8 +134,7 @@ fn failing_message(name: &str, share: &SharedSubscription) -> Option<Finding> {
         message.offset,
         message.partition
     );
-    let advice = "Check the logs of the members. A QoS 1 message is tried until it succeeds or reaches the attempts_max of a policy. QoS 2 stays until its session is deleted.";
-    Some(Finding::warning("shared_message_failing", name, detail, advice))
+    Some(FindingCode::SharedMessageFailing.finding(name, detail))
 }
 
 #[cfg(test)]

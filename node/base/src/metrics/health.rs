@@ -30,6 +30,18 @@ pub fn set_findings(code: String, count: usize) {
     gauge!("holdfast_findings", "code" => code).set(count as f64);
 }
 
+/// Sets whether an operator has muted the findings with a code.
+#[doc(hidden)]
+pub fn set_findings_muted(code: &'static str, is_muted: bool) {
+    gauge!("holdfast_findings_muted", "code" => code).set(u8::from(is_muted));
+}
+
+/// Sets the time at which the last complete backup ended. Unit: seconds since 1970.
+#[doc(hidden)]
+pub fn set_last_backup(seconds: u64) {
+    gauge!("holdfast_last_backup_timestamp_seconds").set(seconds as f64);
+}
+
 /// Sets whether this node is near its memory limit.
 pub fn set_memory_low(is_low: bool) {
     gauge!("holdfast_memory_low").set(u8::from(is_low));

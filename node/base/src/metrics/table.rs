@@ -290,6 +290,13 @@ pub const METRICS: &[Metric] = &[
         "Estimated size of the partitions that this node leads, by kind: history, or owed to sessions.",
     ),
     level("holdfast_findings", "Findings in the health of the cluster as this node sees it, by code."),
+    level("holdfast_findings_muted", "1 while an operator has muted the findings with this code."),
+    metric(
+        "holdfast_last_backup_timestamp_seconds",
+        Sort::Gauge,
+        Unit::Seconds,
+        "Time at which the last complete backup ended. It is missing until one was made.",
+    ),
     total(
         "holdfast_shared_dead_letters_total",
         "Messages of shared subscriptions that were stored as dead letters.",

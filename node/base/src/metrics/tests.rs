@@ -233,6 +233,8 @@ fn set_health() {
     delayed::set_waiting(0, 0, Duration::ZERO);
     delayed::count_finished("published", 0);
     set_findings("node_down".to_owned(), 1);
+    set_findings_muted("few_zones", true);
+    set_last_backup(1);
     set_busy_ratio("hub", 0.5);
     set_commit_interval(Default::default());
     count_window_commits(0);

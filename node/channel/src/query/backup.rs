@@ -4,13 +4,13 @@ use std::sync::Weak;
 use std::sync::mpsc::{Receiver, SyncSender};
 
 use holdfast_log::GroupId;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use utoipa::ToSchema;
 
 /// A part of a backup. Sessions are copied first, so that no session is ahead of the messages. The meta group is copied
 /// last, so that it includes every node start that the other parts refer to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum BackupPart {
     /// The session groups.

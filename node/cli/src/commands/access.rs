@@ -4,12 +4,12 @@ use std::fmt::Write;
 use std::path::Path;
 
 use holdfast_node_base::clock::format_rfc_3339;
-use holdfast_node_base::text;
 use holdfast_node_base::units::duration;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use ureq::http::Method;
 
+use super::files::read_document;
 use super::status::columns;
 use crate::client::{ApiClient, CallError};
 
@@ -215,16 +215,12 @@ pub(super) fn cell(value: &Value) -> String {
     }
 }
 
-/// Saves the role in a JSON file.
+/// Saves the role in a TOML or JSON file, which may be what `show` has printed.
 ///
 /// # Errors
 /// [`AccessCommandError`] if the file cannot be read, or the node refuses the role.
 pub fn set_role(api: &ApiClient, name: &str, file: &Path) -> Result<String, AccessCommandError> {
-    let role: Value = serde_json::from_str(&read(file)?).map_err(|error| AccessCommandError::Content {
-        path: file.display().to_string(),
-        faults: error.to_string(),
-    })?;
-    save_role(api, name, &role)
+    save_role(api, name, &read_document(file)?)
 }
 
 /// Saves a role whose users may publish and subscribe to the topics of these filters.
@@ -294,11 +290,6 @@ pub(crate) fn pending(answer: &Value, done: &str) -> String {
         }
         _ => done.to_owned(),
     }
-}
-
-pub(crate) fn read(file: &Path) -> Result<String, AccessCommandError> {
-    let read = text::read(file);
-    read.map_err(|source| AccessCommandError::Read { path: file.display().to_string(), source })
 }
 
 /// Encodes one part of a path. RFC 3986, 2.1.

@@ -1,15 +1,15 @@
 //! `holdfast integration`: commands that save, inspect and operate integrations through the admin API.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Subcommand;
 use holdfast_node_api::format::printable;
-use holdfast_node_base::text;
 use serde_json::{Map, Value, json};
 use ureq::http::Method;
 
 use super::access::{encode, pending};
 use super::dead_letters;
+use super::files::read_settings;
 use super::status::columns;
 use crate::client::{ApiClient, CallError};
 use crate::warning::warn;
@@ -187,30 +187,6 @@ fn position(text: &str) -> Result<(u16, u64), &'static str> {
 fn seek_target(text: &str) -> Value {
     let entry = |text| position(text).map(|(partition, offset)| (partition.to_string(), offset.into()));
     text.split(',').map(entry).collect::<Result<Map<_, _>, _>>().map_or_else(|_| text.into(), Value::Object)
-}
-
-pub(super) fn read_settings(path: &Path) -> Result<Value, CallError> {
-    let parsed = text::read(path).and_then(|text| {
-        if text.trim_start().starts_with('{') {
-            return Ok(serde_json::from_str(&text)?);
-        }
-        toml::from_str(&text).map_err(|error| {
-            // The whole error would repeat the line, which may have a secret.
-            let before = text.bytes().take(error.span().map_or(0, |span| span.start));
-            let line = 1 + before.filter(|byte| *byte == b'\n').count();
-            std::io::Error::other(format!("line {line}: {}", error.message()))
-        })
-    });
-    parsed.map_err(|source| CallError::File { path: path.to_owned(), source })
-}
-
-/// Reads a document to store. The file may be what `show` has printed.
-pub(super) fn read_document(path: &Path) -> Result<Value, CallError> {
-    let mut document = read_settings(path)?;
-    if let Some(fields) = document.as_object_mut() {
-        fields.retain(|field, _| !matches!(field.as_str(), "name" | "version" | "changed"));
-    }
-    Ok(document)
 }
 
 /// A value as text. Control characters are escaped, because they could change the terminal.

@@ -1,7 +1,15 @@
 //! Commands that call the admin API of a running node, and return the text to print.
 
 #[doc(hidden)]
+pub mod apply;
+#[doc(hidden)]
+pub mod export;
+#[doc(hidden)]
+pub mod mute;
+#[doc(hidden)]
 pub mod resources;
+#[doc(hidden)]
+pub mod documents;
 #[doc(hidden)]
 pub mod topic_rule_test;
 #[doc(hidden)]
@@ -28,3 +36,4 @@ pub mod accounts;
 pub mod messages;
 pub mod access_import;
 pub mod access;
+mod files;

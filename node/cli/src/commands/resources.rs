@@ -4,14 +4,16 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use holdfast_node_api::resources::ResourceKind;
 use serde_json::{Value, json};
 use ureq::http::Method;
 
 use super::access::{cell, encode, pending, table, with_query};
 use super::capture::CaptureArgs;
 use super::delayed::DelayedCommand;
+use super::documents::{DocumentCommand, with_column};
+use super::files::read_settings;
 use super::groups::GroupCommand;
-use super::integrations::{read_document, read_settings};
 use super::messages::payload;
 use super::shared::SharedCommand;
 use super::status::columns;
@@ -44,6 +46,19 @@ pub enum ResourceCommand {
         /// The command.
         #[command(subcommand)]
         command: SharedCommand,
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Manages the policies of shared subscriptions as files; `shared set` takes flags
+    #[command(
+        mut_subcommand("set", |set| set.about("Creates or replaces the policy of a share name")),
+        mut_subcommand("remove", |remove| remove.about("Removes the policy of a share name; its dead letters stay"))
+    )]
+    SharedPolicy {
+        /// The command.
+        #[command(subcommand)]
+        command: DocumentCommand,
         /// The node whose API is used
         #[command(flatten)]
         api: ApiArgs,
@@ -234,30 +249,6 @@ pub enum ClientCommand {
     },
 }
 
-/// Commands for named documents.
-#[derive(Debug, Subcommand)]
-pub enum DocumentCommand {
-    /// Lists them
-    List,
-    /// Prints one as JSON
-    Show {
-        /// Its name
-        name: String,
-    },
-    /// Creates or replaces one; clients that the old version admitted are disconnected
-    Set {
-        /// Its name
-        name: String,
-        /// A TOML or JSON file
-        file: PathBuf,
-    },
-    /// Removes one, and disconnects its clients
-    Remove {
-        /// Its name
-        name: String,
-    },
-}
-
 /// Commands for topic rules.
 #[derive(Debug, Subcommand)]
 pub enum TopicRuleCommand {
@@ -272,12 +263,15 @@ pub enum TopicRuleCommand {
 #[derive(Debug, Subcommand)]
 pub enum LimitsCommand {
     /// Prints the limits that apply, as JSON
+    #[command(visible_alias = "list")]
     Show,
     /// Changes the limits that a file names; null restores the setting of each node
     Set {
         /// A TOML or JSON file
         file: PathBuf,
     },
+    /// Removes all stored limits, so that the settings of each node apply
+    Remove,
 }
 
 impl ResourceCommand {
@@ -286,6 +280,7 @@ impl ResourceCommand {
         match self {
             Self::Client { api, .. }
             | Self::Shared { api, .. }
+            | Self::SharedPolicy { api, .. }
             | Self::View { api, .. }
             | Self::TopicRule { api, .. }
             | Self::Group { api, .. }
@@ -310,6 +305,11 @@ impl ResourceCommand {
         }
     }
 
+    /// Whether it is a test whose refusal is an exit code.
+    pub fn is_check(&self) -> bool {
+        matches!(self, Self::TopicRule { command: TopicRuleCommand::Test(args), .. } if args.check)
+    }
+
     /// Runs the command. Returns the output.
     ///
     /// # Errors
@@ -321,28 +321,13 @@ impl ResourceCommand {
         Ok(match self {
             Self::Client { command, .. } => command.run(api)?,
             Self::Shared { command, .. } => command.run(api)?,
-            Self::View { command, .. } => command.run(
-                api,
-                "kafka/views",
-                &["name", "topics", "readers", "qos0", "backlog_max", "backlog_age"],
-            )?,
+            Self::SharedPolicy { command, .. } => command.run(api, ResourceKind::SharedPolicies)?,
+            Self::View { command, .. } => command.run(api, ResourceKind::Views)?,
             Self::TopicRule { command, .. } => command.run(api)?,
             Self::Group { command, .. } => command.run(api)?,
-            Self::Provider { command, .. } => command.run(
-                api,
-                "access/providers",
-                &["name", "kind", "enabled", "position", "roles", "changed"],
-            )?,
-            Self::CertRule { command, .. } => {
-                command.run(api, "access/certificates", &["name", "position", "roles", "changed"])?
-            }
-            Self::Limits { command: LimitsCommand::Show, .. } => {
-                format!("{:#}", api.get::<Value>("/api/v1/access/limits")?)
-            }
-            Self::Limits { command: LimitsCommand::Set { file }, .. } => pending(
-                &api.send(Method::PATCH, "/api/v1/access/limits", Some(&read_settings(file)?))?,
-                "the limits are changed",
-            ),
+            Self::Provider { command, .. } => command.run(api, ResourceKind::Providers)?,
+            Self::CertRule { command, .. } => command.run(api, ResourceKind::CertificateRules)?,
+            Self::Limits { command, .. } => command.run(api)?,
             Self::Subscriptions { client_id, topic, list, .. } => {
                 let path = client_id.as_ref().map_or_else(
                     || "subscriptions".to_owned(),
@@ -439,49 +424,27 @@ impl ClientCommand {
     }
 }
 
-impl TopicRuleCommand {
+impl LimitsCommand {
     fn run(&self, api: &ApiClient) -> Result<String, CallError> {
-        let fields = ["name", "filter", "expiry", "add", "require", "deny_delete"];
-        match self {
-            Self::Document(command) => command.run(api, "access/topic_rules", &fields),
-            Self::Test(args) => args.run(api),
-        }
-    }
-}
-
-impl DocumentCommand {
-    fn run(&self, api: &ApiClient, kind: &str, fields: &[&str]) -> Result<String, CallError> {
-        let path = |name: &str| format!("/api/v1/{kind}/{}", encode(name));
-        // The only table of a provider is its method.
-        let method = |item: &Value| {
-            item.as_object()
-                .into_iter()
-                .flatten()
-                .filter(|(_, value)| value.is_object())
-                .map(|(name, _)| name.as_str())
-                .collect()
-        };
+        let path = "/api/v1/access/limits";
         Ok(match self {
-            Self::List => {
-                let page = with_column(api.pages(&format!("/api/v1/{kind}"), usize::MAX)?, "kind", method);
-                table(&with_column(page, "enabled", |item| (item["enabled"] != false).to_string()), fields)
-            }
-            Self::Show { name } => format!("{:#}", api.get::<Value>(&path(name))?),
-            Self::Set { name, file } => {
-                pending(&api.put(&path(name), &read_document(file)?)?, &format!("{name} is saved"))
-            }
-            Self::Remove { name } => {
-                pending(&api.send(Method::DELETE, &path(name), None)?, &format!("{name} is removed"))
-            }
+            Self::Show => format!("{:#}", api.get::<Value>(path)?),
+            Self::Set { file } => pending(
+                &api.send(Method::PATCH, path, Some(&read_settings(file)?))?,
+                "the limits are changed",
+            ),
+            Self::Remove => pending(&api.put(path, &json!({}))?, "the settings of each node apply"),
         })
     }
 }
 
-fn with_column(mut page: Value, name: &str, text: impl Fn(&Value) -> String) -> Value {
-    for item in page["items"].as_array_mut().into_iter().flatten().filter(|item| item.is_object()) {
-        item[name] = text(item).into();
+impl TopicRuleCommand {
+    fn run(&self, api: &ApiClient) -> Result<String, CallError> {
+        match self {
+            Self::Document(command) => command.run(api, ResourceKind::TopicRules),
+            Self::Test(args) => args.run(api),
+        }
     }
-    page
 }
 
 /// Shows each object in a list as a text.

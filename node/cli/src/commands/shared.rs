@@ -25,7 +25,8 @@ const SUBSCRIPTION: [&str; 10] = [
     "dead_letters",
     "dispatchers",
 ];
-const POLICY: [&str; 6] = ["name", "ack_timeout", "attempts_max", "strategy", "warn_after", "dispatchers"];
+pub(super) const POLICY_COLUMNS: [&str; 6] =
+    ["name", "ack_timeout", "attempts_max", "strategy", "warn_after", "dispatchers"];
 
 /// Commands for shared subscriptions.
 #[derive(Debug, Subcommand)]
@@ -132,7 +133,7 @@ impl SharedCommand {
                 let answer = api.send(Method::PUT, &policy_path(name), Some(&policy))?;
                 pending(&answer, &done)
             }
-            Self::Policies => table(&api.pages("/api/v1/shared_policies", usize::MAX)?, &POLICY),
+            Self::Policies => table(&api.pages("/api/v1/shared_policies", usize::MAX)?, &POLICY_COLUMNS),
             Self::Unset { name } => {
                 let answer = api.send(Method::DELETE, &policy_path(name), None)?;
                 pending(&answer, &format!("the policy of {name} is removed"))

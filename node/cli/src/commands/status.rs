@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use holdfast_node_api::answer::{Cluster, NodeState, Partition, Reason, Replica, ReplicaState};
-use holdfast_node_api::findings::{Finding, Health, Level};
+use holdfast_node_api::findings::{Finding, Health, Level, Mute};
 use holdfast_node_api::format::{counted, printable};
 use holdfast_node_base::offsets::estimate_between;
 use serde::Deserialize;
@@ -109,7 +109,7 @@ fn founding(state: &str) -> Health {
         advice: detail.clone(),
         cause: None,
     };
-    Health { level, sentence, detail, findings: vec![finding], last_finding: None }
+    Health { level, sentence, detail, findings: vec![finding], last_finding: None, muted: Vec::new() }
 }
 
 /// The most important fact, what may still fail, and what else needs attention.
@@ -130,6 +130,12 @@ fn words(health: &Health) -> String {
             .chain(own)
         {
             let _ = writeln!(text, "  {}", printable(line));
+        }
+    }
+    for Mute { code, until, findings } in &health.muted {
+        let _ = writeln!(text, "{} is muted until {until}.", printable(code));
+        for finding in findings {
+            let _ = writeln!(text, "  {}", printable(&finding.detail));
         }
     }
     text

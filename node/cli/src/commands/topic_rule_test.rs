@@ -8,7 +8,7 @@ use serde_json::json;
 use ureq::http::Method;
 
 use super::access::cell;
-use super::integrations::read_document;
+use super::files::read_document;
 use super::messages::PublishArgs;
 use crate::client::{ApiClient, CallError};
 
@@ -29,6 +29,9 @@ pub struct TopicRuleTestArgs {
     /// Apply the rule in this TOML or JSON file instead of the stored rules
     #[arg(long, value_name = "FILE")]
     rule: Option<PathBuf>,
+    /// Exit with code 3 if the message is refused
+    #[arg(long)]
+    pub(super) check: bool,
 }
 
 impl TopicRuleTestArgs {

@@ -37,6 +37,14 @@ pub const CREDENTIALS_IN_USE: &str = "credentials_in_use";
 /// The same for credentials without a password. Until then a client without one causes no search.
 pub const PASSWORDLESS_IN_USE: &str = "passwordless_in_use";
 
+/// Name of the setting that describes the last complete backup.
+#[doc(hidden)]
+pub const LAST_BACKUP: &str = "last_backup";
+
+/// Name of the setting that lists the findings that operators have accepted.
+#[doc(hidden)]
+pub const MUTED_FINDINGS: &str = "muted_findings";
+
 /// One row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccessRow {
@@ -103,7 +111,7 @@ impl AccessTable {
         if let Err(refused) = self.check(op) {
             return refused;
         }
-        if op.changes.iter().any(|change| change.kind().concerns_clients()) {
+        if op.changes.iter().any(concerns_clients) {
             self.clients_version = at.version;
         }
         let mut audited = Vec::with_capacity(op.changes.len());
@@ -350,6 +358,13 @@ impl AccessTable {
     pub fn audit(&self, before: u64) -> impl Iterator<Item = (u64, &AuditRecord)> {
         self.audit.range(..before).rev().map(|(version, record)| (*version, record))
     }
+}
+
+/// Whether a change makes a new policy, which every connection is checked against.
+fn concerns_clients(change: &AccessChange) -> bool {
+    let is_for_operators =
+        change.kind() == AccessKind::Setting && [LAST_BACKUP, MUTED_FINDINGS].contains(&&*change.name);
+    change.kind().concerns_clients() && !is_for_operators
 }
 
 /// Whether the document of an administrator gives all rights.

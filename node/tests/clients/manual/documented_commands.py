@@ -13,7 +13,7 @@ PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/**/*.md"))]
 BLOCK = re.compile(r"^ *```(\w*)\n(.*?)^ *```$", re.M | re.S)
 # What stands before the arguments. Users, containers and namespaces are called holdfast too.
 PROGRAM = re.compile(
-    r"(\w+=\S* )*(sudo )?(\S*/)?holdfast"
+    r"(\w+=\S* )*(sudo |runuser -u holdfast -- )?(\S*/)?holdfast"
     r"|kubectl .* -- holdfast"
     r"|docker (.* )?exec (-\S+ )*[^-]\S* holdfast"
     r"|docker (run|create) ((-d|--rm|--read-only) |-\S+ [^-]\S* )*holdfast"

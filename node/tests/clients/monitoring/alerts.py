@@ -43,6 +43,13 @@ CASES = {
     "BacklogGrowing": ('holdfast_findings{code="backlog_growing"}', "0+0", "1+0"),
     "ClientIdConflict": ('holdfast_findings{code="client_id_conflict"}', "0+0", "1+0"),
     "ClientReconnecting": ('holdfast_findings{code="client_reconnecting"}', "0+0", "1+0"),
+    "NoMajority": ('holdfast_findings{code="no_majority"}', "0+0", "1+0"),
+    "DiskFull": ('holdfast_findings{code="disk_full"}', "0+0", "1+0"),
+    "NeedsAttention": ('holdfast_findings{code="disk_low"}', "0+0", "1+0"),
+    "NotAllowed": ('holdfast_messages_dropped_total{reason="topic_rule"}', "5+0", "5+1"),
+    "Undeliverable": ('holdfast_messages_dropped_total{reason="refused"}', "5+0", "5+1"),
+    "CopiesNotStored": ('holdfast_messages_dropped_total{reason="lifecycle_event"}', "5+0", "5+1"),
+    "BackupOld": ("holdfast_last_backup_timestamp_seconds{}", "-86400+0", "-100000+0"),
     "FilesNearlyOut": ("holdfast_process_open_fds{}", "10+0", "90+0"),
 }
 OTHERS = {"holdfast_process_max_fds{}": "100+0", 'holdfast_fsync_seconds_bucket{le="1"}': "0+100",
@@ -72,3 +79,46 @@ def test_each_alert_fires_for_its_fault_alone(tmp_path, file, pattern, labels):
 
     (tmp_path / "test.json").write_text(json.dumps({"rule_files": [str(RULES)], "tests": [case(), *map(case, CASES)]}))
     subprocess.run(["promtool", "test", "rules", tmp_path / "test.json"], check=True)
+
+
+def check_firing(tmp_path, cases):
+    """Each case has the values of some series, and the alerts that they fire."""
+    tests = [{
+        "interval": "1m",
+        "input_series": [{"series": name.replace("{", '{job="holdfast",'), "values": f"{steps}x15"} for name, steps in values.items()],
+        "promql_expr_test": [{"expr": 'count by (alertname) (ALERTS{alertstate="firing"})', "eval_time": "15m",
+                              "exp_samples": [{"labels": f'{{alertname="Holdfast{name}"}}', "value": 1} for name in alerts]}],
+    } for values, alerts in cases]
+    (tmp_path / "test.json").write_text(json.dumps({"rule_files": [str(RULES)], "tests": tests}))
+    subprocess.run(["promtool", "test", "rules", tmp_path / "test.json"], check=True)
+
+
+def test_each_finding_that_needs_a_person_fires_its_alert_unless_it_is_muted(tmp_path):
+    rows = re.findall(r"^\| `(\w+)` \| (\w+) \| (yes|no) \| (\w+) \|", (ROOT / "docs/findings.md").read_text(), re.M)
+    assert len(rows) > 50
+    cases = []
+    for code, level, can_be_muted, alert in rows:
+        assert (level == "plain") == (alert == "none"), code
+        values = {f'holdfast_findings{{code="{code}"}}': "1+0"}
+        if alert != "none" and not CASES[alert][0].startswith("holdfast_findings"):
+            # This alert reads the metric from which the finding is made.
+            values[CASES[alert][0]] = CASES[alert][2]
+        muted = f'holdfast_findings_muted{{code="{code}"}}'
+        cases.append((values | {muted: "0+0"}, [] if alert == "none" else [alert]))
+        if can_be_muted == "yes":
+            cases.append((values | {muted: "1+0"}, []))
+    check_firing(tmp_path, cases)
+
+
+def test_each_reason_of_a_drop_fires_the_one_alert_that_describes_it(tmp_path):
+    alerts = {
+        "Dropped": "outgoing_full disconnected no_leader leader_moved queue_full",
+        "NotAllowed": "not_authorized topic_rule reserved_topic limited",
+        "Undeliverable": "packet_too_large refused session_ended",
+        "CopiesNotStored": "integration_copy lifecycle_event birth_certificate",
+        "GapOfRetention": "retention_gap",
+    }
+    expected = {reason: [alert] for alert, reasons in alerts.items() for reason in reasons.split()} | {"expired": []}
+    table = (ROOT / "docs/monitoring.md").read_text().partition("## Dropped messages")[2]
+    assert set(re.findall(r"^\| `(\w+)` \|", table, re.M)) == set(expected)
+    check_firing(tmp_path, [({f'holdfast_messages_dropped_total{{reason="{reason}"}}': "5+1"}, fired) for reason, fired in expected.items()])

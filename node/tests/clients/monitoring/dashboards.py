@@ -133,7 +133,8 @@ def queries():
 def shown(expression):
     for variable, value in (("$instance", ".*"), ("$__rate_interval", "15s")):
         expression = expression.replace(variable, value)
-    return COMPARISON.sub(r" \1 bool ", expression)
+    # With `bool` a mute that is 0 would hide its alert too.
+    return COMPARISON.sub(r" \1 bool ", expression.replace(" unless on ", " and on "))
 
 
 @pytest.fixture
@@ -158,6 +159,7 @@ def test_every_query_of_every_panel_and_rule_finds_series(cluster, tmp_path, nam
     (tmp_path / "hook.toml").write_text(f'kind = "http"\ntopics = ["{name}/1/#"]\nurl = "http://127.0.0.1:1"\n')
     holdfast("integration", "set", "hook", tmp_path / "hook.toml", "--http", cluster.nodes[0].http)
     put_view(cluster.nodes[0], "view")
+    holdfast("backup", "--out", tmp_path / "backup", "--http", cluster.nodes[0].http)
     wires = [Wire(node) for node in cluster.nodes]
     until(lambda: any(wire.commit("group", "view", {0: 0}) == {0} for wire in wires))
     load = Load(cluster.nodes, name)

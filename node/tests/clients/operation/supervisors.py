@@ -53,3 +53,19 @@ def test_the_nodes_of_a_storm_end_with_it(tmp_path, monkeypatch):
         storm.terminate()
     assert storm.returncode == -signal.SIGTERM
     until(lambda: not nodes())
+
+
+def test_the_unit_tells_wrong_settings_from_a_failure_that_is_worth_a_restart(tmp_path):
+    unit = (pathlib.Path(__file__).parents[4] / "packaging/holdfast.service").read_text().replace("\\\n", " ")
+    values = dict(line.split("=", 1) for line in unit.splitlines() if "=" in line and not line.startswith("#"))
+    command = values["ExecStart"].replace("/usr/bin/holdfast", binary()).replace("/etc/holdfast", str(tmp_path))
+
+    def exit_code(settings):
+        listeners = "".join(f'listeners.{name} = "127.0.0.1:0"\n' for name in ("mqtt", "http", "cluster"))
+        (tmp_path / "holdfast.toml").write_text(listeners + settings)
+        return subprocess.run(command, shell=True, capture_output=True, check=False).returncode
+
+    (tmp_path / "data").mkdir()
+    (tmp_path / "data/IDENTITY").write_text("only the start reads this")
+    assert exit_code("wrkers = 1\n") == int(values["RestartPreventExitStatus"])
+    assert exit_code(f'data_dir = "{tmp_path}/data"\n') == 2

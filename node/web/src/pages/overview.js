@@ -130,7 +130,7 @@ function Events() {
   </div>`;
 }
 
-function Findings({ findings, last_finding: last }) {
+function Findings({ findings, muted = [], last_finding: last }) {
   function entry({ code, level, subject, detail, advice }) {
     const own = SUBJECT_PAGES[code];
     const page = code.startsWith('group_') ? link('kafka', '', { group: subject }) : link(FINDING_PAGES[code] ?? 'cluster');
@@ -151,6 +151,15 @@ function Findings({ findings, last_finding: last }) {
     <ul class="lines">
       ${findings.filter(({ cause }) => !cause).slice(0, 5).map(entry)}
       ${!findings.length && html`<li class="soft">Nothing. ${last && html`Last problem: <${Time} at=${last} />.`}</li>`}
+      ${muted.map(
+        (mute) => html`<li class="entry">
+          <${Dot} level="plain" />
+          <div>
+            <span class="soft">${mute.findings[0]?.detail.replace(/\.$/, '') ?? mute.code}</span>
+            <small>Muted until <${Time} at=${mute.until} />.</small>
+          </div>
+        </li>`,
+      )}
     </ul>
   </section>`;
 }

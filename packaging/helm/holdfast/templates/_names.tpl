@@ -13,6 +13,11 @@
   {{- dict "app.kubernetes.io/name" "holdfast" "app.kubernetes.io/instance" $instance | toJson }}
 {{- end }}
 
+{{/* The pods of backups. With the labels of the nodes, their services and their disruption budget would select them. */}}
+{{- define "holdfast.backupLabels" }}
+  {{- set (include "holdfast.labels" . | fromJson) "app.kubernetes.io/name" "holdfast-backup" | toJson }}
+{{- end }}
+
 {{/* The names under which the cluster's DNS knows a service, as JSON. Takes a dict with `root` and `name`. */}}
 {{- define "holdfast.dnsNames" }}
   {{- $service := print .name "." .root.Release.Namespace }}

@@ -25,6 +25,13 @@ spec:
       ports:
         - {port: cluster, protocol: UDP}
         - {port: http}
+    {{- if (.Values.backup).enabled }}
+    - from:
+        - podSelector:
+            matchLabels: {{ include "holdfast.backupLabels" . }}
+      ports:
+        - {port: http}
+    {{- end }}
     {{- range $namespaces }}
     - from:
         - namespaceSelector:

@@ -319,7 +319,7 @@ impl SessionSender<'_> {
         {
             integration_queue::pass(
                 open.session,
-                open.env.route,
+                open.env.context.route,
                 packet_id.get(),
                 message,
                 stamp(),

@@ -1,10 +1,8 @@
-//! `/api/v1/backup`: a copy of the groups, as a stream that `holdfast backup` writes to a directory.
+//! `/api/v1/backup`: a copy of the groups, as a stream that `holdfast backup` writes to a directory or an archive.
 
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
 
 use axum::Json;
 use axum::body::{Body, Bytes};
@@ -18,8 +16,6 @@ use holdfast_node_channel::query::backup::{BackupPart, BackupRequest};
 use holdfast_node_channel::query::status::StatusQuery;
 use holdfast_node_state::session::record::Position;
 use hyper::body::Frame;
-use tokio::sync::mpsc;
-use tokio::sync::mpsc::error::TrySendError;
 use utoipa::{IntoParams, ToSchema};
 
 use crate::auth::routes::Routes;
@@ -28,15 +24,13 @@ use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::openapi::Operation;
 
-/// Pieces that wait for the client.
-const PIECES_MAX: usize = 4;
-/// Time that the client may take for one piece. Logs are not cut meanwhile.
-const PIECE_TIME: Duration = Duration::from_secs(20);
-/// Interval between two looks whether there is room for a piece.
-const LOOK_INTERVAL: Duration = Duration::from_millis(2);
+pub(crate) mod results;
+pub(crate) mod relay;
+mod pieces;
 
 /// Adds the routes of this module.
 pub(super) fn add(routes: &mut Routes) {
+    results::add(routes);
     routes.add(
         backup,
         Operation::new(Method::GET, "/api/v1/backup/{part}", ADMIN)
@@ -47,6 +41,7 @@ pub(super) fn add(routes: &mut Routes) {
             )
             .answers_with("application/octet-stream", "A stream of records.")
             .fails(400, "There is no such part or group.")
+            .fails(409, "The groups cannot be relayed, because a node runs an earlier release.")
             .fails(503, "The node is not serving, or lacks some of the data."),
     );
     routes.add(
@@ -85,6 +80,8 @@ async fn hold_logs(State(api): Shared) -> Result<Json<HeldLogs>, Problem> {
 struct GroupsQuery {
     /// Numbers, separated by commas.
     ids: Option<String>,
+    /// The node that has the groups, if it is another one. This node then relays them.
+    node: Option<u64>,
 }
 
 async fn backup(
@@ -93,27 +90,17 @@ async fn backup(
     url: Url<GroupsQuery>,
 ) -> Result<Response, Problem> {
     let Path(part) = part.map_err(|rejection| Problem::bad_request(rejection.body_text()))?;
-    let ids = checked(url)?.ids.map(|ids| ids.split(',').map(str::parse).collect()).transpose();
+    let GroupsQuery { ids, node } = checked(url)?;
+    let ids = ids.map(|ids| ids.split(',').map(str::parse).collect()).transpose();
     let ids: Option<Vec<u32>> =
         ids.map_err(|_| Problem::bad_request("ids must be numbers, separated by commas".to_owned()))?;
-    if api.backup.get().is_none() {
-        return Err(Problem::unavailable("this node is not serving; try another node"));
-    }
     if let Some(ids) = &ids {
         check_ids(&api, part, ids).await?;
     }
-    let (pieces, mut rest) = mpsc::channel(PIECES_MAX);
-    let source = Arc::clone(&api.backup);
-    let read = move || {
-        let read = source.get().expect("it is never taken away");
-        if let Err(error) = read(&BackupRequest { part, ids }, &mut |piece| send(&pieces, piece)) {
-            tracing::warn!("a backup has failed: {error}");
-            // The client may have gone.
-            let _ = pieces.blocking_send(Err(io::Error::other(error)));
-        }
+    let mut rest = match node {
+        Some(node) => relay::fetch(&api, node, BackupRequest { part, ids }).await?,
+        None => pieces::read(&api, BackupRequest { part, ids })?,
     };
-    let thread = std::thread::Builder::new().name("backup".to_owned()).spawn(read);
-    thread.map_err(|error| Problem::unavailable(&format!("cannot start a thread: {error}")))?;
     match rest.recv().await {
         Some(Ok(first)) => {
             let body = Body::new(Pieces { first: Some(first), rest });
@@ -140,25 +127,10 @@ async fn check_ids(api: &ApiState, part: BackupPart, ids: &[u32]) -> Result<(), 
     }
 }
 
-/// Sends a piece. Returns false if the client has gone, or is too slow.
-fn send(pieces: &mpsc::Sender<io::Result<Bytes>>, piece: Vec<u8>) -> bool {
-    let (began, mut piece) = (Instant::now(), Ok(Bytes::from(piece)));
-    while began.elapsed() < PIECE_TIME {
-        match pieces.try_send(piece) {
-            Ok(()) => return true,
-            Err(TrySendError::Closed(_)) => return false,
-            Err(TrySendError::Full(waits)) => piece = waits,
-        }
-        std::thread::sleep(LOOK_INTERVAL);
-    }
-    tracing::warn!("a backup has ended: its client is too slow");
-    false
-}
-
 /// Body of the response.
 struct Pieces {
     first: Option<Bytes>,
-    rest: mpsc::Receiver<io::Result<Bytes>>,
+    rest: pieces::PieceReceiver,
 }
 
 impl hyper::body::Body for Pieces {

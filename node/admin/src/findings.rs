@@ -1,0 +1,196 @@
+//! All kinds of findings. Tests check the table in docs/findings.md against them, and the alerts against that table.
+
+use holdfast_node_api::findings::{Finding, Level};
+
+/// Whether an operator may mute a kind of finding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Risk {
+    /// Data may be lost, or the cluster does not serve. It cannot be muted.
+    Threat,
+    /// An operator may decide to live with it.
+    Acceptable,
+    /// It explains what the cluster does, and needs nobody.
+    Intended,
+}
+
+macro_rules! finding_codes {
+    ($($variant:ident = $name:literal, $level:ident, $risk:ident, [$($cause:ident),*], $advice:literal;)*) => {
+        /// The kind of a finding.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub(crate) enum FindingCode {
+            $($variant,)*
+        }
+
+        impl FindingCode {
+            pub(crate) const ALL: &[Self] = &[$(Self::$variant,)*];
+
+            /// The code in the API and in the metrics.
+            pub(crate) fn name(self) -> &'static str {
+                match self { $(Self::$variant => $name,)* }
+            }
+
+            /// The level, unless a finding has a reason for another one.
+            pub(crate) fn level(self) -> Level {
+                match self { $(Self::$variant => Level::$level,)* }
+            }
+
+            pub(crate) fn risk(self) -> Risk {
+                match self { $(Self::$variant => Risk::$risk,)* }
+            }
+
+            /// The findings that explain this one. The first that is present is its cause.
+            pub(crate) fn causes(self) -> &'static [Self] {
+                match self { $(Self::$variant => &[$(Self::$cause),*],)* }
+            }
+
+            /// The remedy, unless a finding knows a better one.
+            pub(crate) fn advice(self) -> &'static str {
+                match self { $(Self::$variant => $advice,)* }
+            }
+        }
+    };
+}
+
+finding_codes! {
+    NoMajority = "no_majority", Bad, Threat, [], "";
+    NotServing = "not_serving", Bad, Threat, [NoMajority, Reshaping],
+        "Clients can connect to another node.";
+    NoLeader = "no_leader", Bad, Threat, [NoMajority, Reshaping],
+        "A majority of the nodes with a replica must run and reach each other.";
+    Reshaping = "reshaping", Bad, Threat, [],
+        "It ends by itself while each group has a majority of its nodes.";
+    DiskFull = "disk_full", Bad, Threat, [],
+        "Free space on its disk, or remove absent sessions that hold messages back.";
+    MemoryLow = "memory_low", Bad, Threat, [],
+        "Remove sessions or retained messages, or add memory. Quotas of roles prevent it.";
+    NodeDown = "node_down", Warn, Threat, [NoMajority],
+        "Start it again, or replace it.";
+    CopiesMissing = "copies_missing", Warn, Threat, [NoMajority, NodeDown, NodeCatchingUp],
+        "The node that is down, or a new one, brings them back.";
+    NodeCatchingUp = "node_catching_up", Warn, Threat, [],
+        "Its subscribers get messages late. Stop no other node until it has caught up.";
+    ReplacementBlocked = "replacement_blocked", Warn, Threat, [NoMajority],
+        "Start them again, or run `holdfast replace` for each node that is lost.";
+    NoNodeForReplica = "no_node_for_replica", Warn, Threat, [],
+        "Add a node, or free disk space (storage.low).";
+    MovesPaused = "moves_paused", Warn, Threat, [],
+        "Dead nodes are not replaced until `holdfast moves resume`.";
+    DiskLow = "disk_low", Warn, Threat, [],
+        "Its replicas move to nodes with room. Add a node if there is none.";
+    DiskSlow = "disk_slow", Warn, Acceptable, [],
+        "It leads again after ten good minutes.";
+    UnsafeFsync = "unsafe_fsync", Warn, Threat, [],
+        "A loss of power may lose acknowledged messages.";
+    MessagesLost = "messages_lost", Warn, Threat, [], "";
+    LinkSaturated = "link_saturated", Warn, Acceptable, [],
+        "Messages wait for it. Publish less, or give the nodes more bandwidth.";
+    LinkLossy = "link_lossy", Warn, Acceptable, [],
+        "Lost packets delay acknowledgements. Check the network between the nodes, and its limits for UDP.";
+    TwoNodes = "two_nodes", Warn, Acceptable, [],
+        "The failure of one node can stop both. Add a third node.";
+    FewZones = "few_zones", Warn, Acceptable, [],
+        "The loss of a zone takes several replicas of a group. Add a node in another zone (cluster.zone).";
+    FewPartitions = "few_partitions", Warn, Acceptable, [],
+        "With fewer than two for each node the load is uneven.";
+    FewSessionGroups = "few_session_groups", Warn, Acceptable, [],
+        "A few nodes handle all connects.";
+    UnroutedFilters = "unrouted_filters", Warn, Acceptable, [],
+        "Let devices subscribe to whole topics, or add rules for them, as in `holdfast reshape --routing-rules 'device/+'`.";
+    UnevenClients = "uneven_clients", Warn, Acceptable, [],
+        "Check that the load balancer knows all nodes, and run `holdfast rebalance`.";
+    VersionsDiffer = "versions_differ", Warn, Acceptable, [],
+        "Finish the upgrade.";
+    CertificateEnds = "certificate_ends", Warn, Acceptable, [],
+        "Replace the file, or run `helm upgrade` if the chart has made it; the node reads it without a restart.";
+    MassDisconnect = "mass_disconnect", Warn, Acceptable, [NoMajority, Reshaping],
+        "The refusals say whether they are locked out, and the events what happened before.";
+    Refusals = "refusals", Warn, Acceptable, [], "";
+    ProviderUnusable = "provider_unusable", Warn, Acceptable, [],
+        "Its clients are refused there. A node reads a new secret file within ten seconds.";
+    RoleAmbiguous = "role_ambiguous", Warn, Acceptable, [],
+        "In an allow rule it matches only the literal text. A deny rule matches both the literal text and the value of the placeholder. Check the role, and save it again.";
+    ClientBehind = "client_behind", Warn, Acceptable, [],
+        "It lags more and more.";
+    BacklogGrowing = "backlog_growing", Warn, Acceptable, [], "";
+    ClientIdConflict = "client_id_conflict", Warn, Acceptable, [],
+        "Connections with the same client id disconnect each other. Give each device or process its own id.";
+    ClientReconnecting = "client_reconnecting", Warn, Acceptable, [],
+        "The client's events say why each connection ended, and a capture shows its packets.";
+    DeliveryBehind = "delivery_behind", Warn, Acceptable, [],
+        "Its subscribers get more than it can write. Limit the rate of the busiest publishers (`holdfast topics`), or add cores or nodes.";
+    OutputsWait = "outputs_wait", Warn, Acceptable, [],
+        "Slow clients are reading different large messages. Raise mqtt.outgoing_node_bytes and memory_max, or update fewer devices at a time.";
+    MessagesDropped = "messages_dropped", Warn, Acceptable, [], "";
+    BacklogNearLimit = "backlog_near_limit", Warn, Threat, [],
+        "At the limit the oldest are deleted. Start or speed up the consumer, remove its session, or raise the limit.";
+    MessagesRemoved = "messages_removed", Warn, Threat, [], "";
+    SharedMembersAbsent = "shared_members_absent", Warn, Acceptable, [],
+        "Start its members, or delete their sessions if they will not return.";
+    SharedBacklogOld = "shared_backlog_old", Warn, Acceptable, [],
+        "Check which of its members have unacknowledged messages, or add members.";
+    SharedMemberSlow = "shared_member_slow", Warn, Acceptable, [],
+        "Restart it, or set a deadline with `holdfast shared set NAME --ack-timeout`.";
+    SharedMessageFailing = "shared_message_failing", Warn, Acceptable, [],
+        "Check the logs of the members. A QoS 1 message is tried until it succeeds or reaches the attempts_max of a policy. QoS 2 stays until its session is deleted.";
+    SharedDeadLetters = "shared_dead_letters", Warn, Threat, [],
+        "Look at them, and send them again once the cause is fixed. Retention deletes them like other messages.";
+    IntegrationFailing = "integration_failing", Warn, Threat, [], "";
+    IntegrationWhenErrors = "integration_when_errors", Warn, Threat, [], "";
+    GroupBehind = "group_behind", Warn, Threat, [],
+        "Start or add consumers, or remove the group if nobody needs it.";
+    GroupLost = "group_lost", Warn, Threat, [],
+        "They were removed before it committed them. Raise backlog_max or backlog_age of the view.";
+    NodeJoining = "node_joining", Plain, Intended, [], "";
+    NodeDraining = "node_draining", Plain, Intended, [], "";
+    NodeMaintenance = "node_maintenance", Plain, Intended, [], "";
+    NodeReplaced = "node_replaced", Plain, Intended, [],
+        "Start it again, or remove it with `holdfast remove`.";
+    Moves = "moves", Plain, Intended, [], "";
+}
+
+impl FindingCode {
+    pub(crate) fn of_name(name: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|code| code.name() == name)
+    }
+
+    /// Whether a finding is of this kind.
+    pub(crate) fn matches(self, finding: &Finding) -> bool {
+        finding.code == self.name()
+    }
+
+    /// A finding of this kind.
+    pub(crate) fn finding(self, subject: impl ToString, detail: String) -> Finding {
+        self.with_advice(subject, detail, self.advice())
+    }
+
+    /// The same with a remedy of its own.
+    pub(crate) fn with_advice(self, subject: impl ToString, detail: String, advice: &str) -> Finding {
+        Finding {
+            code: self.name().to_owned(),
+            level: self.level(),
+            subject: subject.to_string(),
+            detail,
+            advice: advice.to_owned(),
+            cause: None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_manual_lists_each_code_with_its_level_and_says_whether_it_can_be_muted() {
+        let page = include_str!("../../../docs/findings.md");
+        let rows: Vec<&str> = page.lines().filter(|line| line.starts_with("| `")).collect();
+        assert_eq!(rows.len(), FindingCode::ALL.len());
+        for (row, code) in rows.into_iter().zip(FindingCode::ALL) {
+            let level = serde_json::to_value(code.level()).unwrap();
+            let can_be_muted = if code.risk() == Risk::Acceptable { "yes" } else { "no" };
+            let start = format!("| `{}` | {} | {can_be_muted} |", code.name(), level.as_str().unwrap());
+            assert!(row.starts_with(&start), "{row} does not begin with {start}");
+            assert_eq!(code.level() == Level::Plain, code.risk() == Risk::Intended, "{code:?}");
+        }
+    }
+}

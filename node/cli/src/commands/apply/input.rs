@@ -1,0 +1,164 @@
+//! Reads the resources of a file, a directory or standard input, and resolves their references.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use holdfast_node_api::format::listed;
+use holdfast_node_api::resources::secrets::{Reference, secret_places};
+use holdfast_node_api::resources::{Document, ResourceKind};
+use holdfast_node_base::text;
+use serde_json::Value;
+
+use super::super::files::parse;
+
+/// Levels of directories that are read. A link may lead in a circle.
+const DEPTH_MAX: usize = 16;
+
+/// All that the files have.
+#[derive(Default)]
+pub(super) struct Input {
+    /// The kinds that they name, also those without a resource.
+    pub(super) kinds: BTreeSet<ResourceKind>,
+    /// By kind and name.
+    pub(super) resources: BTreeMap<(ResourceKind, String), Declared>,
+    /// All mistakes, each with its file.
+    pub(super) mistakes: Vec<String>,
+}
+
+/// A resource of the input.
+pub(super) struct Declared {
+    pub(super) file: PathBuf,
+    pub(super) document: Document,
+}
+
+impl Input {
+    pub(super) fn read(path: &Path) -> Self {
+        let mut input = Self::default();
+        input.add_path(path, 0);
+        input
+    }
+
+    fn add_path(&mut self, path: &Path, depth: usize) {
+        let is_stdin = path == Path::new("-");
+        let read = if !is_stdin && path.is_dir() {
+            entries(path, depth).map(|paths| paths.iter().for_each(|path| self.add_path(path, depth + 1)))
+        } else {
+            let text = if is_stdin { read_stdin() } else { text::read(path) };
+            text.and_then(|text| parse(&text)).map(|tables| self.add_file(path, tables))
+        };
+        self.mistakes.extend(read.err().map(|error| format!("{}: {error}", path.display())));
+    }
+
+    fn add_file(&mut self, file: &Path, tables: Value) {
+        let Value::Object(tables) = tables else { return };
+        for (table, content) in tables {
+            let resources = ResourceKind::of_table(&table).ok_or_else(|| unknown_kind(&table));
+            match resources.and_then(|kind| Ok((kind, named_documents(kind, content)?))) {
+                Ok((kind, named)) => {
+                    self.kinds.insert(kind);
+                    named
+                        .into_iter()
+                        .for_each(|(name, document)| self.add_resource(file, kind, name, document));
+                }
+                Err(mistake) => self.mistakes.push(format!("{}: {mistake}", file.display())),
+            }
+        }
+    }
+
+    fn add_resource(&mut self, file: &Path, kind: ResourceKind, name: String, mut document: Document) {
+        let place = format!("{}: {}", file.display(), kind.label(&name));
+        // The resource may be what `show` has printed.
+        document.retain(|field, _| !matches!(field.as_str(), "name" | "version" | "changed"));
+        if let Err(mistake) = resolve(kind, &mut document, file.parent().unwrap_or(Path::new("."))) {
+            self.mistakes.push(format!("{place}: {mistake}"));
+        }
+        if let Some(other) = self.resources.insert((kind, name), Declared { file: file.to_owned(), document })
+        {
+            self.mistakes.push(format!("{place}: {} has it too", other.file.display()));
+        }
+    }
+}
+
+fn read_stdin() -> io::Result<String> {
+    let mut bytes = Vec::new();
+    io::stdin().read_to_end(&mut bytes)?;
+    text::decode(&bytes)
+}
+
+/// The directories and the files in TOML or JSON. Names with a dot in front do not count, such as `.git`.
+fn entries(dir: &Path, depth: usize) -> io::Result<BTreeSet<PathBuf>> {
+    if depth >= DEPTH_MAX {
+        return Err(io::Error::other(format!("directories may be {DEPTH_MAX} levels deep")));
+    }
+    let mut paths = BTreeSet::new();
+    for entry in std::fs::read_dir(dir)? {
+        let path = entry?.path();
+        let name = path.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
+        if !name.starts_with('.') && (path.is_dir() || name.ends_with(".toml") || name.ends_with(".json")) {
+            paths.insert(path);
+        }
+    }
+    Ok(paths)
+}
+
+fn unknown_kind(table: &str) -> String {
+    let known = ResourceKind::ALL.map(|kind| kind.table().to_owned());
+    format!("`{table}` is no kind of resource; the kinds are {}", listed(&known))
+}
+
+/// The names and documents in the table of a kind.
+fn named_documents(kind: ResourceKind, content: Value) -> Result<Vec<(String, Document)>, String> {
+    let table = kind.table();
+    match (kind, content) {
+        (ResourceKind::Users, Value::Array(users)) => {
+            (1..).zip(users).map(|(number, user)| named_user(number, user)).collect()
+        }
+        (ResourceKind::Users, _) => Err("`users` must be a list, with [[users]] before each".to_owned()),
+        (_, Value::Object(fields)) if fields.is_empty() => Ok(Vec::new()),
+        (ResourceKind::Limits, Value::Object(limits)) => Ok(vec![(String::new(), limits)]),
+        (_, Value::Object(named)) => {
+            let document = |(name, value)| match value {
+                Value::Object(document) => Ok((name, document)),
+                _ => Err(format!(
+                    "`{table}.{name}` must be a table; write [{table}.NAME] before the fields of each"
+                )),
+            };
+            named.into_iter().map(document).collect()
+        }
+        _ => Err(format!("`{table}` must be a table")),
+    }
+}
+
+fn named_user(number: usize, user: Value) -> Result<(String, Document), String> {
+    let invalid = || format!("user number {number} needs a string in `user`, in `client_id`, or in both");
+    let Value::Object(mut document) = user else { return Err(invalid()) };
+    let mut part = |field| match document.remove(field) {
+        None | Some(Value::Null) => Ok(String::new()),
+        Some(Value::String(name)) if !name.is_empty() && !name.contains('\0') => Ok(name),
+        Some(_) => Err(invalid()),
+    };
+    let name = format!("{}\0{}", part("user")?, part("client_id")?);
+    if name == "\0" { Err(invalid()) } else { Ok((name, document)) }
+}
+
+/// Replaces each reference by its secret. One without a value stays, and the node then keeps what it has stored.
+fn resolve(kind: ResourceKind, document: &mut Document, dir: &Path) -> Result<(), String> {
+    for place in secret_places(kind, document) {
+        let secret = match place.get(document).and_then(Reference::parse) {
+            Some(Reference::Variable(name)) => std::env::var(name).unwrap_or_default(),
+            Some(Reference::File(path)) => match text::read(dir.join(path)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                Err(error) => return Err(format!("cannot read {path}: {error}")),
+                Ok(text) if text.trim().is_empty() => return Err(format!("the file {path} is empty")),
+                Ok(text) => text.trim_end_matches(['\r', '\n']).to_owned(),
+            },
+            None => continue,
+        };
+        // A pipeline sets the variable of a secret that it lacks to the empty string.
+        if !secret.is_empty() {
+            place.set(document, &secret);
+        }
+    }
+    Ok(())
+}

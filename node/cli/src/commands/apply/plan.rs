@@ -1,0 +1,234 @@
+//! Checks all resources of the input, alone and against each other, and finds the changes in their order.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use holdfast_node_access::ANONYMOUS_ROLE;
+use holdfast_node_api::resources::{
+    ApplyAction, ApplyAnswer, ApplyRequest, ApplyResult, BATCH_MAX, Document, IMPLIED_PROVIDER, Resource,
+    ResourceKind,
+};
+use holdfast_node_state::access::AccessKind;
+use serde_json::{Value, json};
+
+use super::super::export::stored_resources;
+use super::input::Input;
+use crate::client::{ApiClient, CallError};
+
+/// Bytes of documents from which a request is full. A node takes 2 MiB.
+const BATCH_BYTES: usize = 512 * 1024;
+/// Time limit of a request. The node ends it after half of that.
+const REQUEST_MAX: Duration = Duration::from_secs(60);
+
+/// A resource that is to change, and what the node has said about it.
+pub(super) struct Step {
+    pub(super) resource: Resource,
+    pub(super) result: ApplyResult,
+}
+
+/// What an apply would do.
+#[derive(Default)]
+pub(super) struct Plan {
+    /// All that is saved comes first, so that nothing names a resource that is gone.
+    pub(super) steps: Vec<Step>,
+    pub(super) unchanged: usize,
+    /// Resources that `--prune` leaves alone, each with its reason.
+    pub(super) kept: Vec<String>,
+    pub(super) mistakes: Vec<String>,
+}
+
+impl Plan {
+    pub(super) fn new(api: &ApiClient, input: &Input, prune: bool) -> Result<Self, CallError> {
+        let stored = stored_resources(api, prune && input.kinds.contains(&ResourceKind::Users))?;
+        let mut plan = Self::default();
+        let named = plan.check_each(api, input)?;
+        let is_surplus = |one: &&Resource| {
+            prune && input.kinds.contains(&one.kind) && !named.contains(&(one.kind, one.name.clone()))
+        };
+        for resource in stored.iter().rev().filter(is_surplus) {
+            plan.add_removal(resource, input);
+        }
+        plan.check_roles(input, &stored);
+        plan.check_room(&stored);
+        Ok(plan)
+    }
+
+    /// Lets the node check the resources. Returns their names as it stores them.
+    fn check_each(
+        &mut self,
+        api: &ApiClient,
+        input: &Input,
+    ) -> Result<BTreeSet<(ResourceKind, String)>, CallError> {
+        let resource = |(kind, name): &(ResourceKind, String), document: &Document| Resource {
+            kind: *kind,
+            name: name.clone(),
+            document: Some(document.clone()),
+            version: None,
+        };
+        let all: Vec<_> =
+            input.resources.iter().map(|(key, declared)| resource(key, &declared.document)).collect();
+        let mut named = BTreeSet::new();
+        for batch in batches(&all) {
+            let request = ApplyRequest {
+                resources: batch.to_vec(),
+                dry_run: true,
+                planned_roles: roles_for(batch, input),
+            };
+            for (resource, result) in batch.iter().zip(send(api, &request)?.results) {
+                let is_first = named.insert((resource.kind, result.name.clone()));
+                match result.error.as_deref().or((!is_first).then_some("it is named twice")) {
+                    Some(error) => self.add_mistake(input, resource.kind, &resource.name, error),
+                    None if result.action == ApplyAction::None => self.unchanged += 1,
+                    None => self.steps.push(Step {
+                        resource: Resource { version: Some(result.version), ..resource.clone() },
+                        result,
+                    }),
+                }
+            }
+        }
+        Ok(named)
+    }
+
+    fn add_mistake(&mut self, input: &Input, kind: ResourceKind, name: &str, error: &str) {
+        let file = input
+            .resources
+            .get(&(kind, name.to_owned()))
+            .map(|declared| format!("{}: ", declared.file.display()));
+        self.mistakes.push(format!("{}{}: {error}", file.unwrap_or_default(), kind.label(name)));
+    }
+
+    fn add_removal(&mut self, stored: &Resource, input: &Input) {
+        let Resource { kind, name, .. } = stored;
+        let mut providers =
+            input.resources.iter().filter(|((kind, _), _)| *kind == ResourceKind::Providers).peekable();
+        let reason = match kind {
+            ResourceKind::Roles if name == ANONYMOUS_ROLE => {
+                "without it, clients without a user name may do everything"
+            }
+            ResourceKind::Providers if providers.peek().is_none() => {
+                "without any provider, clients may not have to authenticate"
+            }
+            // The node itself removes it when it saves another provider for passwords.
+            ResourceKind::Providers if name == IMPLIED_PROVIDER => {
+                if providers.any(|(_, provider)| provider.document.contains_key("basic")) {
+                    return;
+                }
+                "stored users need it"
+            }
+            _ => {
+                let result =
+                    ApplyResult { name: name.clone(), action: ApplyAction::Remove, ..ApplyResult::default() };
+                return self
+                    .steps
+                    .push(Step { resource: Resource { document: None, ..stored.clone() }, result });
+            }
+        };
+        self.kept.push(format!("{} is kept: {reason}", kind.label(name)));
+    }
+
+    /// No change may leave a resource with a role that does not exist. One that has lacked it before may stay as it is.
+    fn check_roles(&mut self, input: &Input, stored: &[Resource]) {
+        let key = |resource: &Resource| (resource.kind, resource.name.clone());
+        let steps =
+            |is_removal| self.steps.iter().filter(move |step| step.resource.document.is_none() == is_removal);
+        let removed: BTreeSet<_> = steps(true).map(|step| key(&step.resource)).collect();
+        let changed: BTreeSet<_> = steps(false).map(|step| key(&step.resource)).collect();
+        let existing: BTreeSet<_> =
+            stored.iter().filter(|one| one.kind == ResourceKind::Roles).map(key).collect();
+        let others = stored.iter().filter_map(|one| Some((key(one), one.document.as_ref()?)));
+        let others = others.filter(|(key, _)| !removed.contains(key) && !input.resources.contains_key(key));
+        for (owner, document) in
+            input.resources.iter().map(|(key, declared)| (key.clone(), &declared.document)).chain(others)
+        {
+            for name in named_roles(owner.0, document) {
+                let role = (ResourceKind::Roles, name.to_owned());
+                if removed.contains(&role) {
+                    self.add_mistake(
+                        input,
+                        owner.0,
+                        &owner.1,
+                        &format!("it has the role \"{name}\", which --prune would remove"),
+                    );
+                } else if changed.contains(&owner)
+                    && !existing.contains(&role)
+                    && !input.resources.contains_key(&role)
+                {
+                    self.add_mistake(input, owner.0, &owner.1, &format!("there is no role \"{name}\""));
+                }
+            }
+        }
+    }
+
+    /// New resources are saved before others are removed, so both need room.
+    fn check_room(&mut self, stored: &[Resource]) {
+        let limited = [
+            (ResourceKind::Views, AccessKind::View),
+            (ResourceKind::Blocks, AccessKind::Block),
+            (ResourceKind::TopicRules, AccessKind::TopicRule),
+            (ResourceKind::SharedPolicies, AccessKind::SharePolicy),
+            (ResourceKind::Roles, AccessKind::Role),
+            (ResourceKind::CertificateRules, AccessKind::CertificateRule),
+            (ResourceKind::Providers, AccessKind::Provider),
+            (ResourceKind::Integrations, AccessKind::Integration),
+        ];
+        for (kind, rows) in limited {
+            let new = self
+                .steps
+                .iter()
+                .filter(|step| step.result.action == ApplyAction::Create)
+                .map(|step| &step.resource);
+            let count = stored.iter().chain(new).filter(|resource| resource.kind == kind).count();
+            if count > rows.rows_max() {
+                let (table, max) = (kind.table(), rows.rows_max());
+                self.mistakes.push(format!(
+                    "{table}: the stored and the new ones are {count}, and a cluster stores at most {max}"
+                ));
+            }
+        }
+    }
+}
+
+fn named_roles(kind: ResourceKind, document: &Document) -> Vec<&str> {
+    match kind {
+        ResourceKind::Integrations => Vec::from_iter(document.get("role").and_then(Value::as_str)),
+        _ => document
+            .get("roles")
+            .and_then(Value::as_array)
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_str)
+            .collect(),
+    }
+}
+
+/// The roles of the input against which the node has to check these resources.
+fn roles_for(batch: &[Resource], input: &Input) -> Document {
+    let integrations = batch.iter().filter(|resource| resource.kind == ResourceKind::Integrations);
+    let names = integrations.flat_map(|resource| {
+        resource.document.iter().flat_map(|document| named_roles(resource.kind, document))
+    });
+    let role = |name: &str| input.resources.get(&(ResourceKind::Roles, name.to_owned()));
+    names.filter_map(|name| Some((name.to_owned(), role(name)?.document.clone().into()))).collect()
+}
+
+/// Divides resources into requests. Each has one kind, and either saves or removes.
+pub(super) fn batches(resources: &[Resource]) -> impl Iterator<Item = &[Resource]> {
+    let mut count = 0;
+    let mut bytes = 0;
+    resources.chunk_by(move |last, next| {
+        count += 1;
+        bytes += json!(last).to_string().len();
+        // An integration may come with a role of 64 KiB.
+        let count_max = if last.kind == ResourceKind::Integrations { 16 } else { BATCH_MAX };
+        let is_alike = last.kind == next.kind && last.document.is_some() == next.document.is_some();
+        let goes_on = is_alike && count < count_max && bytes < BATCH_BYTES;
+        if !goes_on {
+            (count, bytes) = (0, 0);
+        }
+        goes_on
+    })
+}
+
+pub(super) fn send(api: &ApiClient, request: &ApplyRequest) -> Result<ApplyAnswer, CallError> {
+    api.decode(&api.post_within("/api/v1/apply", &json!(request), REQUEST_MAX)?.to_string())
+}

@@ -1,0 +1,132 @@
+//! Writes the directory of a backup or a restore. Its identity comes last, so a node refuses one that is not complete.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::{MetadataExt, lchown};
+use std::path::{Path, PathBuf};
+
+use holdfast_cluster::Identity;
+use holdfast_log::GroupWriter;
+
+use super::error::BackupError;
+use super::stream::Record;
+use crate::recover::{self, PAUSE_MARKER};
+
+/// A new file system has this, and a volume often is the data directory.
+const LOST_AND_FOUND: &str = "lost+found";
+/// The file that makes a directory that of a node.
+const IDENTITY: &str = "IDENTITY";
+
+/// A directory that was empty or missing.
+pub(super) struct NewDirectory<'a> {
+    path: &'a Path,
+    /// Made with the first record, so that a request that is refused leaves nothing behind.
+    writer: Option<GroupWriter>,
+}
+
+impl<'a> NewDirectory<'a> {
+    pub(super) fn new(path: &'a Path) -> Result<Self, BackupError> {
+        match entries(path) {
+            Ok(found) if !found.is_empty() => Err(BackupError::NotEmpty(path.to_owned())),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                Err(BackupError::of("use", path.display())(error))
+            }
+            _ => Ok(Self { path, writer: None }),
+        }
+    }
+
+    pub(super) fn put(&mut self, (space, key, value): Record) -> Result<(), BackupError> {
+        let writer = match &mut self.writer {
+            Some(writer) => writer,
+            None => self.writer.insert(GroupWriter::create(self.path)?),
+        };
+        Ok(writer.put(space, &key, value)?)
+    }
+
+    /// Makes the records a backup of `node`.
+    pub(super) fn finish(self, node: Identity, pause_integrations: bool) -> Result<(), BackupError> {
+        self.writer.ok_or_else(|| BackupError::Incomplete("it has no records".to_owned()))?.finish()?;
+        mark_pause(self.path, pause_integrations)?;
+        let report = recover::separate_copy(self.path, node, recover::Source::Backup)?;
+        if report.whole { Ok(()) } else { Err(BackupError::Incomplete(report.text)) }
+    }
+
+    /// Copies the files of a backup directory instead.
+    pub(super) fn copy_from(self, source: &Path, pause_integrations: bool) -> Result<(), BackupError> {
+        let mut files = files_below(source).map_err(BackupError::of("read", source.display()))?;
+        files.sort_by_key(|file| file == Path::new(IDENTITY));
+        let failed = BackupError::of("copy to", self.path.display());
+        fs::create_dir_all(self.path).map_err(&failed)?;
+        mark_pause(self.path, pause_integrations)?;
+        files.iter().try_for_each(|file| copy_file(&source.join(file), &self.path.join(file))).map_err(failed)
+    }
+}
+
+fn mark_pause(dir: &Path, is_wanted: bool) -> Result<(), BackupError> {
+    let marker = dir.join(PAUSE_MARKER);
+    let written = is_wanted.then(|| fs::File::create(&marker)?.sync_all());
+    written.unwrap_or(Ok(())).map_err(BackupError::of("write", marker.display()))
+}
+
+/// The copy gets the rights of this process, and not those of a backup that is read-only.
+fn copy_file(from: &Path, to: &Path) -> io::Result<()> {
+    let parent = to.parent().expect("it is below a directory");
+    fs::create_dir_all(parent)?;
+    let mut copy = fs::File::create(to)?;
+    io::copy(&mut fs::File::open(from)?, &mut copy)?;
+    copy.sync_all()?;
+    fs::File::open(parent)?.sync_all()
+}
+
+fn entries(dir: &Path) -> io::Result<Vec<fs::DirEntry>> {
+    let mut found = fs::read_dir(dir)?.collect::<io::Result<Vec<_>>>()?;
+    found.retain(|entry| entry.file_name() != LOST_AND_FOUND);
+    Ok(found)
+}
+
+/// The relative paths of all files. A backup has no links, and one could lead anywhere.
+pub(super) fn files_below(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for entry in entries(dir)? {
+        let kind = entry.file_type()?;
+        if kind.is_dir() {
+            files.extend(
+                files_below(&entry.path())?.into_iter().map(|file| Path::new(&entry.file_name()).join(file)),
+            );
+        } else if kind.is_file() {
+            files.push(entry.file_name().into());
+        } else {
+            return Err(io::Error::other(format!(
+                "{} is a link or a special file, which no backup has",
+                entry.path().display()
+            )));
+        }
+    }
+    Ok(files)
+}
+
+/// Removes what a failed restore has written, the identity first.
+pub(super) fn empty(dir: &Path) -> io::Result<()> {
+    let mut found = entries(dir)?;
+    found.sort_by_key(|entry| entry.file_name() != IDENTITY);
+    let remove = |entry: fs::DirEntry| {
+        if entry.file_type()?.is_dir() {
+            fs::remove_dir_all(entry.path())
+        } else {
+            fs::remove_file(entry.path())
+        }
+    };
+    found.into_iter().try_for_each(remove)
+}
+
+/// Gives all files to the owner of the directory, so that root can restore for the user of a service.
+pub(super) fn give_to_owner(dir: &Path) -> io::Result<()> {
+    let owner = fs::metadata(dir)?;
+    for entry in entries(dir)? {
+        lchown(entry.path(), Some(owner.uid()), Some(owner.gid()))?;
+        if entry.file_type()?.is_dir() {
+            give_to_owner(&entry.path())?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,11 @@
+//! Objects in S3 and in stores that are compatible with it. `rusty_s3` signs the requests, and `ureq` sends them.
+
+mod download;
+mod upload;
+mod client;
+mod settings;
+mod object;
+
+pub(super) use download::Download;
+pub(super) use object::Object;
+pub(super) use upload::Upload;

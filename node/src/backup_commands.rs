@@ -1,0 +1,57 @@
+//! `holdfast backup`, `holdfast backup verify` and `holdfast restore`.
+
+use std::io::IsTerminal;
+
+use holdfast_node::admin::{ApiArgs, ApiClient};
+use holdfast_node::backup::{self, BackupError, Location, Summary};
+use holdfast_node::bootstrap::chain;
+use holdfast_node_cli::{BackupArgs, BackupCommand, RestoreArgs};
+
+use crate::output::{FAILED, SUCCESS, print, print_aside, print_error, print_misuse};
+
+/// Returns the exit code, as the other function does.
+pub(crate) fn backup(args: &BackupArgs) -> u8 {
+    if let Some(BackupCommand::Verify { from }) = &args.command {
+        return Location::parse(from)
+            .map_or_else(|error| print_misuse(&error), |from| finish(backup::verify(&from)));
+    }
+    let out = match Location::parse(&args.out) {
+        Ok(Location::Standard) if std::io::stdout().is_terminal() => {
+            return print_misuse(
+                &"--out - writes an archive to standard output; redirect that to a file or a pipe",
+            );
+        }
+        Ok(out) => out,
+        Err(error) => return print_misuse(&error),
+    };
+    let addresses = [&args.api.http].into_iter().chain(&args.other_http);
+    let apis = addresses.map(|http| ApiClient::new(&ApiArgs { http: http.clone(), ..args.api.clone() }));
+    let saved = apis
+        .collect::<Result<Vec<_>, _>>()
+        .map_err(BackupError::from)
+        .and_then(|apis| backup::save_to(&apis, &out));
+    match saved {
+        Ok(Summary { message, fields }) if matches!(out, Location::Standard) => {
+            print_aside(&message, &fields);
+            SUCCESS
+        }
+        other => finish(other),
+    }
+}
+
+pub(crate) fn restore(args: &RestoreArgs) -> u8 {
+    match Location::parse(&args.from) {
+        Ok(from) => finish(backup::restore(&from, &args.data_dir, args.pause_integrations)),
+        Err(error) => print_misuse(&error),
+    }
+}
+
+fn finish(result: Result<Summary, BackupError>) -> u8 {
+    match result {
+        Ok(Summary { message, fields }) => {
+            print(&message, &fields);
+            SUCCESS
+        }
+        Err(error) => print_error(&chain(&error), FAILED),
+    }
+}
