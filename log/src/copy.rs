@@ -54,6 +54,12 @@ pub fn read_groups(
     Ok(())
 }
 
+/// Whether a record of [`read_groups`] is undamaged. The store checks all others, but leaves entries to their own checksums.
+pub fn is_intact(space: Space, value: &[u8]) -> bool {
+    // Both forms of an entry end with the same checksum.
+    space != Space::Entry || crate::envelope::verify(value).is_ok()
+}
+
 /// Whether a replica has its state and its whole log.
 fn is_complete(view: &StoreView<'_>, group: GroupId) -> Result<bool, StoreError> {
     let origin = view.get(Space::Meta, &key::origin::key(group))?;

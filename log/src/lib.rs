@@ -50,6 +50,8 @@ pub use bulk::{Bulk, BulkError};
 pub use commit_notices::CommitNotices;
 pub use committed_entry::CommittedEntry;
 pub use config::{Config, Sabotage};
+#[doc(hidden)]
+pub use copy::is_intact;
 pub use copy::{CopyError, GroupWriter, VisitRecord, read_groups};
 pub use deprecated::*;
 pub use effects::{Effects, LostEntry, ReadReady, Role, SnapshotRows};

@@ -124,7 +124,8 @@ def test_the_pod_of_a_backup_reaches_the_nodes_and_is_none_of_them():
     assert pod["spec"]["containers"][0]["args"] == ["backup", "--out", "s3://bucket/night/", "--http", nodes]
     labels = pod["metadata"]["labels"]
     assert not objects["Service-nodes"]["spec"]["selector"].items() <= labels.items()
-    assert {"from": [{"podSelector": {"matchLabels": labels}}], "ports": [{"port": "http"}]} in objects["NetworkPolicy"]["spec"]["ingress"]
+    assert {"from": [{"podSelector": {"matchLabels": labels}}],
+            "ports": [{"port": "http"}]} in objects["NetworkPolicy"]["spec"]["ingress"]
 
 
 def test_each_node_is_scraped_once_under_the_job_that_the_alerts_expect():

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use holdfast_cluster::Identity;
+use holdfast_log::is_intact;
 use holdfast_node_api::answer::{Cluster, NodeState, Replica, ReplicaState};
 use holdfast_node_cli::client::ApiClient;
 use holdfast_node_state::meta::NODE_QUERIES_LEVEL;
@@ -14,6 +15,8 @@ use holdfast_node_state::meta::NODE_QUERIES_LEVEL;
 use super::error::BackupError;
 use super::hold;
 use super::stream::{Record, RecordReader};
+
+const DAMAGED: &str = "entries of the log are damaged on the node, so the backup lacks their messages; back up from another node";
 
 /// One request of a backup.
 struct Download<'a> {
@@ -43,15 +46,22 @@ pub(super) fn copy_all(
     let downloads = plan_downloads(apis)?;
     let records = AtomicU64::new(0);
     let mut bytes = 0;
+    let mut has_damage = false;
     let mut counting = |record: Record| {
         records.fetch_add(1, Ordering::Relaxed);
         bytes += (record.1.len() + record.2.len()) as u64;
+        has_damage |= !is_intact(record.0, &record.2);
         write(record)
     };
     let progress = || records.load(Ordering::Relaxed);
     let (identity, warning) =
         hold::with_logs_held(apis, progress, || download_all(downloads, &mut counting))?;
-    Ok(Copied { identity, records: records.into_inner(), bytes, warning })
+    Ok(Copied {
+        identity,
+        records: records.into_inner(),
+        bytes,
+        warning: has_damage.then_some(DAMAGED).or(warning),
+    })
 }
 
 /// Divides the groups among the nodes, in the order in which they have to be copied. The first node relays those that no named one has.

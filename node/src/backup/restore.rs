@@ -5,6 +5,7 @@ use std::io;
 use std::path::Path;
 
 use holdfast_cluster::Identity;
+use holdfast_log::{Space, is_intact};
 use serde_json::json;
 
 use super::archive::{ArchiveReader, Item};
@@ -17,15 +18,34 @@ use super::summary::Summary;
 use crate::recover;
 
 /// What a backup has.
+#[derive(Default)]
 struct Content {
     node: u64,
     cluster: String,
     records: u64,
+    /// Entries of the log whose checksums are wrong.
+    damaged: u64,
 }
 
 impl Content {
+    fn count(&mut self, space: Space, value: &[u8]) {
+        self.records += 1;
+        self.damaged += u64::from(!is_intact(space, value));
+    }
+
+    fn whole(self, from: &Location) -> Result<Self, BackupError> {
+        if self.damaged == 0 {
+            return Ok(self);
+        }
+        let cause = format!(
+            "{} entries of its log are damaged, and a cluster that starts with it lacks their messages",
+            self.damaged
+        );
+        Err(BackupError::of("trust", from)(io::Error::other(cause)))
+    }
+
     fn summary(self, start: &str, end: &str) -> Summary {
-        let Self { node, cluster, records } = self;
+        let Self { node, cluster, records, .. } = self;
         let message = format!("{start} {records} records of node {node} of cluster {cluster}.{end}");
         Summary::new(message, json!({ "records": records, "node_id": node, "cluster_id": cluster }))
     }
@@ -43,7 +63,7 @@ pub fn verify(from: &Location) -> Result<Summary, BackupError> {
         }
         _ => read_archive(from, &mut |_| Ok(()))?.0,
     };
-    Ok(content.summary("The backup is complete. It has", ""))
+    Ok(content.whole(from)?.summary("The backup is complete. It has", ""))
 }
 
 /// Makes the data directory `dir` from a backup. Its first start gives the cluster a new id.
@@ -58,10 +78,17 @@ pub fn restore(from: &Location, dir: &Path, pause_integrations: bool) -> Result<
         give_to_owner(dir).map_err(BackupError::of("change the owner of the files in", dir.display()))?;
     }
     let integrations = if pause_integrations { "are paused" } else { "send to their targets at once" };
-    let next = format!(
+    let mut next = format!(
         "\nA new cluster, whose integrations {integrations}, starts with: holdfast start --data-dir {}",
         dir.display()
     );
+    // The archive is as it was written, so the node had this damage. Its other data is worth having.
+    if content.damaged > 0 {
+        next.push_str(&format!(
+            "\nWarning: {} entries of the log were damaged on the node, so their messages are lost.",
+            content.damaged
+        ));
+    }
     Ok(content.summary("Restored", &next))
 }
 
@@ -75,7 +102,7 @@ fn fill(
         Location::Path(source) if source.is_dir() => {
             check_is_backup(source)?;
             directory.copy_from(source, pause_integrations)?;
-            read_directory(dir)
+            read_directory(dir)?.whole(from)
         }
         _ => {
             let (content, node) = read_archive(from, &mut |record| directory.put(record))?;
@@ -96,10 +123,14 @@ fn check_is_backup(dir: &Path) -> Result<(), BackupError> {
 }
 
 fn read_directory(dir: &Path) -> Result<Content, BackupError> {
-    let (node, records) = recover::read_whole(dir)?;
+    let mut content = Content::default();
+    let node = recover::read_whole(dir, &mut |space, _, value| {
+        content.count(space, value);
+        true
+    })?;
     // The backup has put the id of its cluster behind the earlier ones.
     let cluster = node.former_cluster_ids.last().cloned().unwrap_or_default();
-    Ok(Content { node: node.node_id, cluster, records })
+    Ok(Content { node: node.node_id, cluster, ..content })
 }
 
 fn read_archive(
@@ -113,17 +144,19 @@ fn read_archive(
         Location::Object(object) => s3::Download::begin(object).and_then(ArchiveReader::open),
     };
     let mut archive = archive.map_err(&failed)?;
-    let mut records = 0;
+    let mut content = Content::default();
     loop {
         match archive.next().map_err(&failed)? {
-            Item::Record(record) => write(record)?,
+            Item::Record(record) => {
+                content.count(record.0, &record.2);
+                write(record)?;
+            }
             Item::End(node) => {
                 return Ok((
-                    Content { node: node.node_id, cluster: node.cluster_id.clone(), records },
+                    Content { node: node.node_id, cluster: node.cluster_id.clone(), ..content },
                     *node,
                 ));
             }
         }
-        records += 1;
     }
 }

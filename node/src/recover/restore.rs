@@ -7,7 +7,7 @@
 use std::path::Path;
 
 use holdfast_cluster::{ClusterRecord, Identity, has_start_number};
-use holdfast_log::{Continuation, read_groups};
+use holdfast_log::{Continuation, VisitRecord, read_groups};
 use holdfast_node_base::offsets::RECOVERY_GAP;
 use holdfast_node_base::routing::{META, Partition, Routing};
 
@@ -16,23 +16,19 @@ use super::{Directory, GroupTable, RecoverError, can_continue, name, open, read_
 /// A file that makes the next start pause all integrations before any of them runs.
 pub(crate) const PAUSE_MARKER: &str = "PAUSE_INTEGRATIONS";
 
-/// Reads all groups of a directory, which checks the checksums of its files. Returns its node, and the number of its records.
+/// Reads all groups of a directory, and passes their records to `visit`. Returns its node.
 ///
 /// # Errors
 /// [`RecoverError`] if a group is missing or damaged.
-pub(crate) fn read_whole(dir: &Path) -> Result<(Identity, u64), RecoverError> {
+pub(crate) fn read_whole(dir: &Path, visit: VisitRecord<'_>) -> Result<Identity, RecoverError> {
     let Directory { record, recovery, store } = open(dir)?;
     let table = GroupTable::new(&record, recovery.reports());
     if let Some((group, _)) = table.groups.iter().find(|(_, report)| !report.is_some_and(can_continue)) {
         return Err(RecoverError::Missing(name(*group)));
     }
     let groups: Vec<_> = table.groups.iter().map(|(group, _)| *group).collect();
-    let mut records = 0;
-    read_groups(&store.view()?, &groups, &mut |_, _, _| {
-        records += 1;
-        true
-    })?;
-    Ok((record.identity, records))
+    read_groups(&store.view()?, &groups, visit)?;
+    Ok(record.identity)
 }
 
 /// Gives a backup that no node has run yet a new cluster id, and lets its partitions skip offsets. Does nothing with any other

@@ -144,6 +144,8 @@ async fn cluster(State(api): Shared, url: Url<ClusterQuery>) -> Result<Json<Clus
 
 async fn hand_over(State(api): Shared) -> Result<StatusCode, Problem> {
     api.ask(|reply| Query::HandOver { reply }).await?;
+    let state = &mut *api.monitor.state();
+    state.events.observe_hand_over(&state.sample, holdfast_node_base::cluster_time::group_time());
     Ok(StatusCode::ACCEPTED)
 }
 

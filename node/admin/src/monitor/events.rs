@@ -125,7 +125,7 @@ impl ClusterEvents {
         }
         for node in cluster.nodes.iter().filter(|node| node.placement.unreachable) {
             if before.contains(&Subject::HandOver(node.id)) {
-                self.observe_stop(sample, node.id);
+                self.observe_stop(sample, node.id, now);
             }
         }
         let own = cluster.nodes.iter().find(|node| node.id == cluster.node_id);
@@ -151,9 +151,16 @@ impl ClusterEvents {
     }
 
     /// Notes that a node has stopped in order. Its stop may fall between two samples of the others, so it notes that too.
-    pub(super) fn observe_stop(&mut self, sample: &NodeSample, node: u64) {
+    pub(super) fn observe_stop(&mut self, sample: &NodeSample, node: u64, now: u64) {
         if sample.cluster.feature_level >= RESHAPE_LEVEL {
-            self.observe(Subject::NodeStopped(node), sample.time, sample.time);
+            self.observe(Subject::NodeStopped(node), now, now);
+        }
+    }
+
+    /// Notes that this node begins to hand over, which may be over before the next sample.
+    pub(crate) fn observe_hand_over(&mut self, sample: &NodeSample, now: u64) {
+        if sample.cluster.feature_level >= RESHAPE_LEVEL {
+            self.observe(Subject::HandOver(sample.cluster.node_id), now, now);
         }
     }
 

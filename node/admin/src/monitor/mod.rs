@@ -144,7 +144,11 @@ impl Monitor {
         let (records, now) = {
             let state = &mut *self.state();
             if is_last {
-                state.events.observe_stop(&state.sample, state.sample.cluster.node_id);
+                state.events.observe_stop(
+                    &state.sample,
+                    state.sample.cluster.node_id,
+                    holdfast_node_base::cluster_time::group_time(),
+                );
             }
             (
                 archive.select(&state.rates, &state.events, state.sample.cluster.node_id, is_last),

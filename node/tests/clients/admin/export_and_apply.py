@@ -12,7 +12,7 @@ import tomllib
 import pytest
 from access_api import administer, attempt, enter, put
 from broker import binary, call, until
-from http_target import HttpTarget
+from http_target import Answer, HttpTarget
 from integration_api import Integration, running, running_cluster
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(300)]
@@ -28,11 +28,13 @@ CLUSTER = {
     "blocks": {"address/203.0.113.0/24": {"reason": "scanner \"a\"\nü", "until": "2999-01-01T00:00:00Z"}},
     "topic_rules": {"commands": {"filter": "plant/+/command", "require": "payload.speed <= 100"}},
     "shared_policies": {"crew": {}, "erp": {"attempts_max": 3}},
-    "roles": {"device": {"rules": [{"allow": "both", "topic": "plant/%u/#"}]}, "reader": {"rules": [{"allow": "subscribe", "topic": "#"}]}},
+    "roles": {"device": {"rules": [{"allow": "both", "topic": "plant/%u/#"}]},
+              "reader": {"rules": [{"allow": "subscribe", "topic": "#"}]}},
     "certificate_rules": {"pumps": {"common_name": "pump-.*", "roles": ["device"]}},
     "providers": {"passwords": {"basic": {}}, "certificates": {"certificate": {}, "position": 1}},
     "integrations": {"orders": {
-        "kind": "http", "topics": ["plant/+/order"], "role": "reader", "url": "http://127.0.0.1:9/in?${env:INTEGRATION_ORDERS_URL}",
+        "kind": "http", "topics": ["plant/+/order"], "role": "reader",
+        "url": "http://127.0.0.1:9/in?${env:INTEGRATION_ORDERS_URL}",
         "headers": {"x-key": "${env:INTEGRATION_ORDERS_HEADERS_X_KEY}"},
         "auth": {"kind": "bearer", "token": "${env:INTEGRATION_ORDERS_AUTH_TOKEN}"},
     }},
@@ -41,7 +43,8 @@ CLUSTER = {
 
 def run(node, *arguments, **variables):
     command = [binary(), *map(str, arguments), "--http", node.http]
-    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False, env=os.environ | variables)
+    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False,
+                          env=os.environ | variables)
     return done.returncode, done.stdout + done.stderr
 
 
@@ -123,13 +126,16 @@ def test_all_mistakes_are_named_before_anything_is_changed(node):
     wanted["integrations"]["moved"] = wanted["integrations"]["orders"] | {"role": "device"}
     before = changes(node)
     code, text = apply(node, wanted)
-    for cause in ["view sensors: `topics`", 'pumps: there is no role "devise"', 'orders: role: the role "reader" may not', "moved: url: the variable"]:
+    for cause in ["view sensors: `topics`", 'pumps: there is no role "devise"', '`role`: the role "reader" may not',
+                  "moved: url: the variable"]:
         assert code == 1 and cause in text, text
     moved = copy.deepcopy(CLUSTER)
     moved["integrations"]["orders"]["url"] = "http://127.0.0.1:10/in"
     assert "the stored value is for another server" in apply(node, moved)[1]
-    for content, cause in [("", "has no resources"), ("[role.a]", "`role` is no kind"), ("[roles]\nrules = []", "must be a table"),
-                           ("[[users]]\nroles = []", "user number 1"), ("[roles.a]\nrule = []", "unknown field `rule`"), ("[roles", "line 1")]:
+    for content, cause in [("", "has no resources"), ("[role.a]", "`role` is no kind"),
+                           ("[roles]\nrules = []", "must be a table"),
+                           ("[[users]]\nroles = []", "user number 1"), ("[roles.a]\nrule = []", "unknown field `rule`"),
+                           ("[roles", "line 1")]:
         code, text = apply(node, content)
         assert code == 1 and cause in text, text
     assert changes(node) == before
@@ -161,8 +167,8 @@ def test_a_directory_with_files_of_secrets_reaches_the_target_and_spares_integra
         (tmp_path / "git/rules.JSON").write_text('{"shared_policies": {"crew": {}}}', "utf-16")
         (tmp_path / "git/team/token").write_text("\ufeffs3cr3t\r\n")
         (tmp_path / "git/team/out.toml").write_text(
-            f'\ufeff[integrations.out]\r\nkind = "http"\r\ntopics = ["t"]\r\nurl = "{target.url}"\r\nheaders.x-key = "${{file:token}}"\r\n'
-            '[blocks."user/old"]\r\nuntil = 2001-01-01T00:00:00Z\r\n')
+            f'\ufeff[integrations.out]\r\nkind = "http"\r\ntopics = ["t"]\r\nurl = "{target.url}"\r\n'
+            'headers.x-key = "${file:token}"\r\n[blocks."user/old"]\r\nuntil = 2001-01-01T00:00:00Z\r\n')
         with with_key(tmp_path, f'integrations.dir = "{tmp_path}/of-node"') as node:
             assert "1 unchanged, 2 changes made" in succeed(node, "apply", tmp_path / "git", "--prune")
             enter(node, "").publish("t")
@@ -181,7 +187,8 @@ def test_the_example_of_the_manual_applies(node):
 def test_set_takes_what_show_prints_and_saving_it_changes_nothing(node, tmp_path):
     put(node, "users/ann", {"roles": ["device"], "password": "kelp", "scram": True})
     client, before = enter(node, "pump", ("ann", "kelp")), changes(node)
-    for kind, *name in [("role", "device"), ("provider", "passwords"), ("cert-rule", "pumps"), ("topic-rule", "commands"), ("view", "sensors"),
+    for kind, *name in [("role", "device"), ("provider", "passwords"), ("cert-rule", "pumps"), ("topic-rule", "commands"),
+                        ("view", "sensors"),
                         ("shared-policy", "erp"), ("integration", "orders"), ("block", "address", "203.0.113.0/24")]:
         assert name[-1] in succeed(node, kind, "list")
         (tmp_path / "shown").write_text(succeed(node, kind, "show", *name))
@@ -198,7 +205,7 @@ def test_set_takes_what_show_prints_and_saving_it_changes_nothing(node, tmp_path
 
 
 def test_an_unchanged_provider_keeps_its_clients_on_all_nodes_and_a_changed_one_does_not(tmp_path):
-    with HttpTarget() as service, running_cluster(tmp_path) as nodes:
+    with HttpTarget(lambda _: Answer(body=b'{"result": "success"}')) as service, running_cluster(tmp_path) as nodes:
         put(nodes[1], "roles/all", {"rules": [{"allow": "both", "topic": "#"}]})
         file = tmp_path / "provider.toml"
         file.write_text(f'roles = ["all"]\n[http]\nurl = "{service.url}"\n')

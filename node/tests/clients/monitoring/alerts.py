@@ -85,7 +85,8 @@ def check_firing(tmp_path, cases):
     """Each case has the values of some series, and the alerts that they fire."""
     tests = [{
         "interval": "1m",
-        "input_series": [{"series": name.replace("{", '{job="holdfast",'), "values": f"{steps}x15"} for name, steps in values.items()],
+        "input_series": [{"series": name.replace("{", '{job="holdfast",'), "values": f"{steps}x15"} for name,
+                         steps in values.items()],
         "promql_expr_test": [{"expr": 'count by (alertname) (ALERTS{alertstate="firing"})', "eval_time": "15m",
                               "exp_samples": [{"labels": f'{{alertname="Holdfast{name}"}}', "value": 1} for name in alerts]}],
     } for values, alerts in cases]
@@ -121,4 +122,5 @@ def test_each_reason_of_a_drop_fires_the_one_alert_that_describes_it(tmp_path):
     expected = {reason: [alert] for alert, reasons in alerts.items() for reason in reasons.split()} | {"expired": []}
     table = (ROOT / "docs/monitoring.md").read_text().partition("## Dropped messages")[2]
     assert set(re.findall(r"^\| `(\w+)` \|", table, re.M)) == set(expected)
-    check_firing(tmp_path, [({f'holdfast_messages_dropped_total{{reason="{reason}"}}': "5+1"}, fired) for reason, fired in expected.items()])
+    check_firing(tmp_path,
+        [({f'holdfast_messages_dropped_total{{reason="{reason}"}}': "5+1"}, fired) for reason, fired in expected.items()])

@@ -67,7 +67,8 @@ def expect_restored(directory, payloads):
 def records(node):
     audit = [change for record in call(node, "GET", "audit")[1]["items"] for change in record["changes"]]
     events = [event["kind"] for event in call(node, "GET", "cluster/events")[1]["items"]]
-    return [one["kind"] for one in audit if one["kind"].startswith("backup")], [kind for kind in events if kind.startswith("backup")]
+    return [one["kind"] for one in audit if one["kind"].startswith("backup")], [kind
+                                                                                for kind in events if kind.startswith("backup")]
 
 
 @pytest.fixture
@@ -108,8 +109,10 @@ def test_what_is_no_whole_backup_is_refused_and_leaves_nothing(node, tmp_path):
     with largest.open("r+b") as file:
         file.seek(largest.stat().st_size // 2)
         file.write(b"damaged")
-    for source, stdin, cause in [("-", archive[:-1], "cut short"), ("-", b"", "cut short"), ("-", damaged, "damaged"), ("-", b"x" * 600, "no archive"),
-                                 (tmp_path / "linked", b"", "is a link"), (tmp_path / "data", b"", "no complete backup"), (tmp_path / "flipped", b"", "")]:
+    for source, stdin, cause in [("-", archive[:-1], "cut short"), ("-", b"", "cut short"), ("-", damaged, "damaged"),
+                                 ("-", b"x" * 600, "no archive"),
+                                 (tmp_path / "linked", b"", "is a link"), (tmp_path / "data", b"", "no complete backup"),
+                                 (tmp_path / "flipped", b"", "damaged")]:
         for command in (["backup", "verify", source], ["restore", source, "--data-dir", tmp_path / "new"]):
             code, _, errors = run(*command, stdin=stdin)
             assert code == 1 and cause in errors, (command, errors)
@@ -159,14 +162,17 @@ def store(tmp_path_factory):
     if not os.path.exists(WEED):
         pytest.skip("SeaweedFS is not installed")
     folder = tmp_path_factory.mktemp("seaweedfs")
-    identity = {"name": "night", "credentials": [{"accessKey": KEY_ID, "secretKey": SECRET}], "actions": ["Admin", "Read", "Write", "List"]}
+    identity = {"name": "night", "credentials": [{"accessKey": KEY_ID, "secretKey": SECRET}],
+                "actions": ["Admin", "Read", "Write", "List"]}
     (folder / "s3.json").write_text(json.dumps({"identities": [identity]}))
     with contextlib.ExitStack() as stack:
         names = [f"{part}.port{grpc}" for part in ("master", "volume", "filer", "s3") for grpc in ("", ".grpc")]
         ports = {name: stack.enter_context(reserve_port()).getsockname()[1] for name in names}
         server = subprocess.Popen(
-            [WEED, "server", "-s3", f"-dir={folder}", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", f"-s3.config={folder}/s3.json", "-s3.port.iceberg=0",
-             "-master.telemetry=false", "-master.volumeSizeLimitMB=64", "-volume.max=100", *(f"-{name}={port}" for name, port in ports.items())],
+            [WEED, "server", "-s3", f"-dir={folder}", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", f"-s3.config={folder}/s3.json",
+             "-s3.port.iceberg=0",
+             "-master.telemetry=false", "-master.volumeSizeLimitMB=64", "-volume.max=100",
+             *(f"-{name}={port}" for name, port in ports.items())],
             cwd=folder, stdout=subprocess.DEVNULL, stderr=stack.enter_context((folder / "log").open("w")))
         stack.callback(server.wait)
         stack.callback(server.kill)
@@ -221,10 +227,13 @@ def test_a_backup_reaches_the_bucket_in_parts_and_comes_back_over_a_bad_network(
         requests.append(request.command)
         return len(requests) % 2 and ("cut" if request.command == "GET" else 503) or None
 
-    (tmp_path / "credentials").write_text(f"\ufeff[night]\r\naws_access_key_id = {KEY_ID}\r\naws_secret_access_key = {SECRET}\r\n")
+    (tmp_path / "credentials").write_text(
+        f"\ufeff[night]\r\naws_access_key_id = {KEY_ID}\r\naws_secret_access_key = {SECRET}\r\n")
     with proxy(store, every_other) as port:
-        of_file = {"AWS_ENDPOINT_URL": f"http://127.0.0.1:{port}", "AWS_PROFILE": "night", "AWS_SHARED_CREDENTIALS_FILE": str(tmp_path / "credentials")}
-        url = json.loads(succeed("backup", "--out", "s3://bucket/ä b+/", "--json", "--http", node.http, variables=of_file, cwd=tmp_path))["destination"]
+        of_file = {"AWS_ENDPOINT_URL": f"http://127.0.0.1:{port}", "AWS_PROFILE": "night",
+                   "AWS_SHARED_CREDENTIALS_FILE": str(tmp_path / "credentials")}
+        url = json.loads(succeed("backup", "--out", "s3://bucket/ä b+/", "--json", "--http", node.http, variables=of_file,
+                                 cwd=tmp_path))["destination"]
         assert url.startswith("s3://bucket/ä b+/holdfast-2") and requests.count("PUT") >= 6 and not list(tmp_path.glob("s3*"))
         requests.clear()
         succeed("restore", url, "--data-dir", tmp_path / "new/data", variables=keys(port))
@@ -235,14 +244,16 @@ def test_a_backup_reaches_the_bucket_in_parts_and_comes_back_over_a_bad_network(
 def test_a_failed_upload_replaces_nothing_counts_as_no_backup_and_shows_no_key(node, store):
     fill(node, 60, 200_000)
     backup, requests = ["backup", "--out", "s3://bucket/night", "--http", node.http], []
-    with proxy(store, lambda request: requests.append(request.command) or (403 if "partNumber=2" in request.path else None)) as port:
+    with proxy(store, lambda request: requests.append(request.command)
+               or (403 if "partNumber=2" in request.path else None)) as port:
         assert run(*backup, variables=keys(port))[0] == 1 and requests[-1] == "DELETE"
         assert "404" in run("backup", "verify", "s3://bucket/night", variables=keys(store))[2]
         assert LAST_BACKUP not in call(node, "GET", "/metrics")[1]
         succeed(*backup, variables=keys(store))
         assert run(*backup, variables=keys(port))[0] == 1
     succeed("backup", "verify", "s3://bucket/night", variables=keys(store))
-    wrong, missing = run(*backup, variables=keys(store, "wrong-s3cr3t"))[2], run(*backup, variables={"AWS_ENDPOINT_URL": f"http://127.0.0.1:{store}"})[2]
+    wrong, missing = run(*backup, variables=keys(store, "wrong-s3cr3t"))[2], run(*backup,
+        variables={"AWS_ENDPOINT_URL": f"http://127.0.0.1:{store}"})[2]
     assert "SignatureDoesNotMatch" in wrong and "AWS_ACCESS_KEY_ID" in missing
     assert records(node)[0] == ["backup_failed"] * 3 + ["backup", "backup_failed"]
     written = wrong + json.dumps(call(node, "GET", "audit")[1]) + "".join(node.lines)

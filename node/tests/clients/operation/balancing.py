@@ -40,7 +40,8 @@ def balancer(kind, nodes, folder):
             command = ["/usr/sbin/nginx", "-p", folder, "-c", "balancer.conf", "-e", "stderr"]
         (folder / "balancer.conf").write_text(text)
         # nginx takes over the sockets that this variable names.
-        with subprocess.Popen(command, cwd=folder, pass_fds=[descriptor], env=os.environ | {"NGINX": f"{descriptor};"}) as process:
+        with subprocess.Popen(command, cwd=folder, pass_fds=[descriptor],
+                              env=os.environ | {"NGINX": f"{descriptor};"}) as process:
             try:
                 yield types.SimpleNamespace(host="127.0.0.1", port=port)
             finally:

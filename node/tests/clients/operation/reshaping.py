@@ -134,14 +134,16 @@ def test_a_qos_2_message_without_pubrel_is_delivered_once_and_a_will_is_publishe
 def test_a_dry_run_names_what_is_lost_and_wrong_numbers_change_nothing(node):
     member = enter(node, "member").subscribe("$share/crew/jobs/#", 1)
     leave(enter(node, "durable", durable=True).subscribe("$share/safe/jobs/#", 1))
-    _, text = until(lambda: run(node, "reshape", "--nodes-expected", "25", "--dry-run"), lambda result: "$share/crew" in result[1])
+    _, text = until(lambda: run(node, "reshape", "--nodes-expected", "25", "--dry-run"),
+                    lambda result: "$share/crew" in result[1])
     assert "64 partitions (and 2 sealed), 32 session groups" in text and "Kafka" in text and "$share/safe" not in text
     for flags, cause in [(["--partitions", "1"], "can only rise"), (["--session-groups", "3"], "multiple"),
                          (["--partitions", "1023"], "room for 1022"), (["--routing-rules", "a/#"], "not a valid routing rule")]:
         code, text = run(node, "reshape", *flags)
         assert code == 1 and cause in text, text
     assert run(node, "reshape")[0] == 2
-    assert run(node, "reshape", "--partitions", "2") == (0, "nothing to do: the cluster has 2 partitions, 2 session groups, no routing rules\n")
+    assert run(node, "reshape", "--partitions", "2") == (0,
+        "nothing to do: the cluster has 2 partitions, 2 session groups, no routing rules\n")
     assert shape(node) == (2, 0, 2, [])
     member.nothing()
 
@@ -185,7 +187,8 @@ def test_four_nodes_follow_the_advice_of_a_finding_but_not_while_one_is_down(tmp
         publish_round(nodes[2], 0)
         assert "`holdfast reshape --nodes-expected 4`" in findings(nodes[0])["few_partitions"]["advice"]
         nodes[3].kill()
-        until(lambda: run(nodes[0], "reshape", "--nodes-expected", "4", "--dry-run"), lambda result: "cannot begin now. Node" in result[1])
+        until(lambda: run(nodes[0], "reshape", "--nodes-expected", "4", "--dry-run"),
+              lambda result: "cannot begin now. Node" in result[1])
         assert call(nodes[0], "POST", "cluster/reshape", {"nodes_expected": 4})[0] == 409
         nodes[3].start()
         cluster_id = call(nodes[0], "GET", "cluster")[1]["cluster_id"]
