@@ -101,7 +101,7 @@ groups:
           summary: "a node stores no new messages"
           description: "It has reached storage.bytes_max or storage.reserve_bytes. `holdfast status` says whether other nodes still store them."
       - alert: HoldfastSyncSlow
-        expr: histogram_quantile(0.99, sum by (instance, le) (rate(holdfast_fsync_seconds_bucket[5m]))) > 0.1
+        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(holdfast_fsync_seconds_bucket[5m]))) > 0.1 unless on (job) holdfast_findings_muted{code="disk_slow"} == 1
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -120,7 +120,7 @@ groups:
           summary: "{{ $labels.instance }} is near its memory limit"
           description: "The cluster refuses new durable sessions, subscriptions and retained messages."
       - alert: HoldfastCertificateEnds
-        expr: holdfast_certificate_end_timestamp_seconds - time() < 14 * 86400
+        expr: holdfast_certificate_end_timestamp_seconds - time() < 14 * 86400 unless on (job) holdfast_findings_muted{code="certificate_ends"} == 1
         labels: {severity: warning}
         annotations:
           summary: "a certificate in {{ $labels.file }} of {{ $labels.instance }} has expired, or expires within 14 days"

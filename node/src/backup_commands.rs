@@ -24,6 +24,7 @@ pub(crate) fn backup(args: &BackupArgs) -> u8 {
         Ok(out) => out,
         Err(error) => return print_misuse(&error),
     };
+    backup::catch_interrupts();
     let addresses = [&args.api.http].into_iter().chain(&args.other_http);
     let apis = addresses.map(|http| ApiClient::new(&ApiArgs { http: http.clone(), ..args.api.clone() }));
     let saved = apis
@@ -40,6 +41,7 @@ pub(crate) fn backup(args: &BackupArgs) -> u8 {
 }
 
 pub(crate) fn restore(args: &RestoreArgs) -> u8 {
+    backup::catch_interrupts();
     match Location::parse(&args.from) {
         Ok(from) => finish(backup::restore(&from, &args.data_dir, args.pause_integrations)),
         Err(error) => print_misuse(&error),

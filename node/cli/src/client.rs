@@ -144,21 +144,27 @@ impl ApiClient {
         Self { prints_json, ..self }
     }
 
-    /// Prints what the node warns about in a change of access. An older node has no warnings.
-    fn print_warnings(&self, path: &str, body: Option<&Value>) {
+    /// What the node warns about in a change of access. An older node has no warnings.
+    pub(crate) fn warnings(&self, path: &str, body: Option<&Value>) -> Vec<String> {
         // There are none about users, which scripts change by the thousand.
         let Some(path) = path.strip_prefix("/api/v1/access/").filter(|path| !path.starts_with("users/"))
         else {
-            return;
+            return Vec::new();
         };
         let planned = serde_json::json!({ "path": path, "body": body });
         let answer = self.send(Method::POST, "/api/v1/access/warnings", Some(&planned));
         // After any other error the change fails too, or the node is too old to check it.
         if matches!(&answer, Err(CallError::Refused { status, .. }) if status.starts_with('5')) {
-            warn("the node could not check this change for mistakes");
+            return vec!["the node could not check this change for mistakes".to_owned()];
         }
         let answer = answer.unwrap_or_default();
-        answer["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str).for_each(warn);
+        answer["warnings"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_str)
+            .map(str::to_owned)
+            .collect()
     }
 
     /// Asks before a request to `path`. If there is no preview, the request itself gets the error, or the node is too old.
@@ -251,7 +257,7 @@ impl ApiClient {
     /// Sends a request with a JSON body, if there is one. Returns the JSON of the response; null if that is empty.
     pub(crate) fn send(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value, CallError> {
         if matches!(method, Method::PUT | Method::PATCH | Method::DELETE) {
-            self.print_warnings(path, body);
+            self.warnings(path, body).iter().for_each(|warning| warn(warning));
             self.confirm(path, body)?;
         }
         let body = body.map(Value::to_string).unwrap_or_default();

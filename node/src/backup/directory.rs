@@ -2,13 +2,15 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::{MetadataExt, lchown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown, symlink};
 use std::path::{Path, PathBuf};
 
 use holdfast_cluster::Identity;
 use holdfast_log::GroupWriter;
+use tempfile::TempDir;
 
 use super::error::BackupError;
+use super::interrupt;
 use super::stream::Record;
 use crate::recover::{self, PAUSE_MARKER};
 
@@ -58,7 +60,10 @@ impl<'a> NewDirectory<'a> {
         let failed = BackupError::of("copy to", self.path.display());
         fs::create_dir_all(self.path).map_err(&failed)?;
         mark_pause(self.path, pause_integrations)?;
-        files.iter().try_for_each(|file| copy_file(&source.join(file), &self.path.join(file))).map_err(failed)
+        files.iter().try_for_each(|file| {
+            interrupt::check()?;
+            copy_file(&source.join(file), &self.path.join(file)).map_err(&failed)
+        })
     }
 }
 
@@ -76,6 +81,23 @@ fn copy_file(from: &Path, to: &Path) -> io::Result<()> {
     io::copy(&mut fs::File::open(from)?, &mut copy)?;
     copy.sync_all()?;
     fs::File::open(parent)?.sync_all()
+}
+
+/// A temporary directory that can be opened in place of a backup, because opening a store writes to it. Tables and blobs never
+/// change, so it only links to those.
+pub(super) fn stand_in(backup: &Path) -> io::Result<TempDir> {
+    let backup = backup.canonicalize()?;
+    let copy = tempfile::Builder::new().permissions(fs::Permissions::from_mode(0o700)).tempdir()?;
+    for file in files_below(&backup)? {
+        let to = copy.path().join(&file);
+        if file.extension().is_some_and(|end| end == "sst" || end == "blob") {
+            fs::create_dir_all(to.parent().expect("it is below a directory"))?;
+            symlink(backup.join(&file), to)?;
+        } else {
+            copy_file(&backup.join(&file), &to)?;
+        }
+    }
+    Ok(copy)
 }
 
 fn entries(dir: &Path) -> io::Result<Vec<fs::DirEntry>> {

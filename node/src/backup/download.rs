@@ -13,8 +13,8 @@ use holdfast_node_cli::client::ApiClient;
 use holdfast_node_state::meta::NODE_QUERIES_LEVEL;
 
 use super::error::BackupError;
-use super::hold;
 use super::stream::{Record, RecordReader};
+use super::{hold, interrupt};
 
 const DAMAGED: &str = "entries of the log are damaged on the node, so the backup lacks their messages; back up from another node";
 
@@ -48,6 +48,7 @@ pub(super) fn copy_all(
     let mut bytes = 0;
     let mut has_damage = false;
     let mut counting = |record: Record| {
+        interrupt::check()?;
         records.fetch_add(1, Ordering::Relaxed);
         bytes += (record.1.len() + record.2.len()) as u64;
         has_damage |= !is_intact(record.0, &record.2);

@@ -14,6 +14,8 @@ use download::{Copied, copy_all};
 
 pub use error::BackupError;
 #[doc(hidden)]
+pub use interrupt::catch_interrupts;
+#[doc(hidden)]
 pub use location::Location;
 #[doc(hidden)]
 pub use restore::{restore, verify};
@@ -30,6 +32,7 @@ mod archive;
 mod stream;
 mod location;
 mod s3;
+mod interrupt;
 mod summary;
 mod error;
 

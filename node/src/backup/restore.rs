@@ -9,12 +9,12 @@ use holdfast_log::{Space, is_intact};
 use serde_json::json;
 
 use super::archive::{ArchiveReader, Item};
-use super::directory::{NewDirectory, empty, files_below, give_to_owner};
+use super::directory::{NewDirectory, empty, files_below, give_to_owner, stand_in};
 use super::error::BackupError;
 use super::location::Location;
-use super::s3;
 use super::stream::Record;
 use super::summary::Summary;
+use super::{interrupt, s3};
 use crate::recover;
 
 /// What a backup has.
@@ -59,7 +59,7 @@ pub fn verify(from: &Location) -> Result<Summary, BackupError> {
     let content = match from {
         Location::Path(dir) if dir.is_dir() => {
             check_is_backup(dir)?;
-            read_directory(dir)?
+            read_directory(stand_in(dir).map_err(BackupError::of("read", from))?.path())?
         }
         _ => read_archive(from, &mut |_| Ok(()))?.0,
     };
@@ -73,6 +73,13 @@ pub fn verify(from: &Location) -> Result<Summary, BackupError> {
 pub fn restore(from: &Location, dir: &Path, pause_integrations: bool) -> Result<Summary, BackupError> {
     crate::umask::restrict_to_owner();
     let directory = NewDirectory::new(dir)?;
+    let is_inside = |source: &Path| {
+        std::path::absolute(dir)
+            .is_ok_and(|dir| dir.ancestors().any(|one| one.canonicalize().ok() == source.canonicalize().ok()))
+    };
+    if matches!(from, Location::Path(source) if source.is_dir() && is_inside(source)) {
+        return Err(BackupError::of("use", dir.display())(io::Error::other("it is inside the backup")));
+    }
     let content = fill(directory, from, dir, pause_integrations).inspect_err(|_| drop(empty(dir)))?;
     if rustix::process::geteuid().is_root() {
         give_to_owner(dir).map_err(BackupError::of("change the owner of the files in", dir.display()))?;
@@ -128,8 +135,8 @@ fn read_directory(dir: &Path) -> Result<Content, BackupError> {
         content.count(space, value);
         true
     })?;
-    // The backup has put the id of its cluster behind the earlier ones.
-    let cluster = node.former_cluster_ids.last().cloned().unwrap_or_default();
+    // A backup changes the id twice: at once, and again when it has become a single node.
+    let cluster = node.former_cluster_ids.iter().nth_back(1).cloned().unwrap_or_default();
     Ok(Content { node: node.node_id, cluster, ..content })
 }
 
@@ -146,6 +153,7 @@ fn read_archive(
     let mut archive = archive.map_err(&failed)?;
     let mut content = Content::default();
     loop {
+        interrupt::check()?;
         match archive.next().map_err(&failed)? {
             Item::Record(record) => {
                 content.count(record.0, &record.2);

@@ -247,7 +247,16 @@ pub(super) async fn update(
         // While the session group has no leader, all commands stay.
         let configured = session(api, name).await.unwrap_or_default().configured;
         stored.row.commands.retain(|after, _| Some(*after) >= configured);
+        let before = stored.row.clone();
         change(&mut stored)?;
+        if stored.row == before {
+            // A new version would end the run. The record also makes this node see a change that it had missed.
+            api.audit(author, vec![audited(name, action)]).await?;
+            if existing(api, name).await?.version == stored.version {
+                return Ok(AccessAnswer { version: stored.version, pending: Vec::new() });
+            }
+            continue;
+        }
         let row = document_change(KIND, name, &stored.row).expecting(Some(stored.version));
         let op = AccessOp {
             changes: vec![row],

@@ -53,6 +53,9 @@ struct ExportQuery {
     /// Include the users, with the hashes of their passwords.
     #[serde(default)]
     users: bool,
+    /// Call the audit record `apply`, which reads all resources to compare them.
+    #[serde(default)]
+    for_apply: bool,
 }
 
 async fn export(
@@ -60,7 +63,7 @@ async fn export(
     Extension(author): Extension<Author>,
     url: Url<ExportQuery>,
 ) -> Result<Json<PageAnswer<Resource>>, Problem> {
-    let ExportQuery { limit, cursor, users } = checked(url)?;
+    let ExportQuery { limit, cursor, users, for_apply } = checked(url)?;
     let page = page_query(limit, cursor.as_deref())?;
     let (first, mut after) = match &page.after {
         Some(key) => {
@@ -69,7 +72,12 @@ async fn export(
         None => {
             // Once the record is committed, this node also has every change that was acknowledged before.
             let what = if users { "all resources and users" } else { "all resources" };
-            api.audit(&author, vec![AuditedAction::new("export", what, None)]).await?;
+            let action = if for_apply {
+                AuditedAction::new("apply", &format!("read {what}"), None)
+            } else {
+                AuditedAction::new("export", what, None)
+            };
+            api.audit(&author, vec![action]).await?;
             (ResourceKind::ALL[0], None)
         }
     };

@@ -20,7 +20,7 @@ struct ResourcePage {
 /// # Errors
 /// [`CallError`] if the node refuses it or does not answer, or TOML cannot hold a value.
 pub fn export(api: &ApiClient, users: bool) -> Result<String, CallError> {
-    let mut resources = stored_resources(api, users)?;
+    let mut resources = stored_resources(api, users, false)?;
     insert_references(&mut resources);
     // A kind without resources is named too, so that `--prune` removes what somebody adds by hand.
     let kinds = ResourceKind::ALL.into_iter().filter(|kind| users || *kind != ResourceKind::Users);
@@ -40,11 +40,16 @@ pub fn export(api: &ApiClient, users: bool) -> Result<String, CallError> {
 }
 
 /// All resources of the cluster in the order of their kinds and names, without their secrets.
-pub(super) fn stored_resources(api: &ApiClient, users: bool) -> Result<Vec<Resource>, CallError> {
+pub(super) fn stored_resources(
+    api: &ApiClient,
+    users: bool,
+    for_apply: bool,
+) -> Result<Vec<Resource>, CallError> {
     let mut resources = Vec::new();
     let mut cursor = String::new();
     loop {
-        let page: ResourcePage = api.get(&format!("/api/v1/export?limit=1000&users={users}{cursor}"))?;
+        let page: ResourcePage =
+            api.get(&format!("/api/v1/export?limit=1000&users={users}&for_apply={for_apply}{cursor}"))?;
         resources.extend(page.items);
         let Some(next) = page.next_cursor else { return Ok(resources) };
         cursor = format!("&cursor={next}");

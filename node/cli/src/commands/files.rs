@@ -1,9 +1,11 @@
 //! Files in TOML or JSON that commands take.
 
-use std::io;
+use std::collections::BTreeSet;
 use std::path::Path;
+use std::{fmt, io};
 
 use holdfast_node_base::text;
+use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
 
 use crate::client::CallError;
@@ -27,6 +29,7 @@ pub(super) fn read_document(path: &Path) -> Result<Value, CallError> {
 /// Parses JSON if the text begins with a brace, and TOML otherwise.
 pub(super) fn parse(text: &str) -> io::Result<Value> {
     if text.trim_start().starts_with('{') {
+        serde_json::from_str::<UniqueNames>(text)?;
         return Ok(serde_json::from_str(text)?);
     }
     let table = text.parse().map_err(|error: toml::de::Error| {
@@ -50,5 +53,47 @@ fn to_json(value: toml::Value) -> Value {
         toml::Value::Table(fields) => {
             fields.into_iter().map(|(name, value)| (name, to_json(value))).collect()
         }
+    }
+}
+
+/// Any JSON in which no object has a name twice. `Value` would keep the last one, and lose the other silently.
+struct UniqueNames;
+
+impl<'de> Deserialize<'de> for UniqueNames {
+    fn deserialize<D: Deserializer<'de>>(json: D) -> Result<Self, D::Error> {
+        json.deserialize_any(Self)
+    }
+}
+
+macro_rules! accept {
+    ($($method:ident($($value:ty)?))*) => {$(
+        fn $method<E>(self $(, _: $value)?) -> Result<Self, E> {
+            Ok(self)
+        }
+    )*};
+}
+
+impl<'de> Visitor<'de> for UniqueNames {
+    type Value = Self;
+
+    fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("JSON")
+    }
+
+    accept! { visit_unit() visit_bool(bool) visit_i64(i64) visit_u64(u64) visit_f64(f64) visit_str(&str) }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self, A::Error> {
+        while items.next_element::<Self>()?.is_some() {}
+        Ok(self)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Self, A::Error> {
+        let mut names = BTreeSet::new();
+        while let Some((name, Self)) = fields.next_entry::<String, Self>()? {
+            if let Some(name) = names.replace(name) {
+                return Err(A::Error::custom(format!("duplicate field `{name}`")));
+            }
+        }
+        Ok(self)
     }
 }

@@ -429,10 +429,14 @@ impl LimitsCommand {
         let path = "/api/v1/access/limits";
         Ok(match self {
             Self::Show => format!("{:#}", api.get::<Value>(path)?),
-            Self::Set { file } => pending(
-                &api.send(Method::PATCH, path, Some(&read_settings(file)?))?,
-                "the limits are changed",
-            ),
+            Self::Set { file } => {
+                let limits = read_settings(file)?;
+                // What `show` prints includes the settings of the node, which would be stored for all nodes.
+                if api.get::<Value>(path)? == limits {
+                    return Ok("these limits apply already".to_owned());
+                }
+                pending(&api.send(Method::PATCH, path, Some(&limits))?, "the limits are changed")
+            }
             Self::Remove => pending(&api.put(path, &json!({}))?, "the settings of each node apply"),
         })
     }

@@ -45,7 +45,7 @@ def run(node, *arguments, **variables):
     command = [binary(), *map(str, arguments), "--http", node.http]
     done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False,
                           env=os.environ | variables)
-    return done.returncode, done.stdout + done.stderr
+    return done.returncode, done.stdout if done.returncode in (0, 3) else done.stdout + done.stderr
 
 
 def succeed(node, *arguments, **variables):
@@ -82,7 +82,8 @@ def node(tmp_path):
 
 
 def changes(node):
-    return [record for record in call(node, "GET", "audit?limit=1000")[1]["items"] if record["changes"][0]["kind"] != "export"]
+    return [record for record in call(node, "GET",
+                                      "audit?limit=1000")[1]["items"] if record["changes"][0]["kind"] not in ("export", "apply")]
 
 
 def test_an_export_has_no_secret_and_gives_the_same_text_on_another_cluster(node, tmp_path):
@@ -141,19 +142,44 @@ def test_all_mistakes_are_named_before_anything_is_changed(node):
     assert changes(node) == before
 
 
+def test_a_reference_is_resolved_refused_or_warned_about_and_no_error_shows_its_value(node):
+    def with_fields(**fields):
+        return {"integrations": {"orders": CLUSTER["integrations"]["orders"] | fields}}
+
+    for content, cause in [(with_fields(auth={"kind": "bearer", "token": "${T}"}), "a reference is written"),
+                           (with_fields(headers={"x-key": "Bearer ${env:T}"}), "whole value of a header"),
+                           (with_fields(topics=["${ENV:T}"]), "whole value of a header"),
+                           (with_fields(headers={"x-key": "${env:T}"}), "${***}"),
+                           ('{"roles": {"a": {}}, "roles": {"b": {}}}', "duplicate field `roles`")]:
+        code, text = apply(node, content, T="pa${s3cr3t}ss")
+        assert code == 1 and cause in text and "s3cr3t" not in text, text
+    wanted = with_fields() | {"topic_rules": {"odd": {"filter": "plant/*", "expiry": "1m"}}}
+    warnings = subprocess.run([binary(), "apply", "-", "--http", node.http], input=json.dumps(wanted), capture_output=True,
+                              text=True,
+                              check=True).stderr
+    assert "${env:INTEGRATION_ORDERS_URL} has no value, so the stored one stays" in warnings and "topic rule odd: " in warnings
+
+
+def test_prune_takes_no_role_from_a_user_or_a_view_that_the_input_does_not_name(node):
+    put(node, "roles/limited", {"rules": [{"deny": "both", "topic": "plant/main"}]})
+    put(node, "users/ann", {"roles": ["reader", "limited"]})
+    code, text = apply(node, {"roles": {"device": CLUSTER["roles"]["device"]}}, "--prune")
+    assert code == 1 and 'user ann: it has the role "limited"' in text and 'view sensors: it has the role "reader"' in text, text
+
+
 def test_prune_removes_only_named_kinds_asks_for_backlogs_and_opens_nothing(node):
     put(node, "roles/anonymous", {"rules": []})
     assert apply(node, "[roles]\n[integrations]", "--prune", "--yes")[0] == 1
     code, text = apply(node, {"roles": {"reader": CLUSTER["roles"]["reader"]}}, "--prune")
     assert code == 1 and 'certificate rule pumps: it has the role "device"' in text, text
-    wanted = {"roles": {"other": {}}, "certificate_rules": {}, "providers": {}, "integrations": {}}
+    wanted = {"roles": {"other": {}}, "certificate_rules": {}, "providers": {}, "integrations": {}, "views": {}}
     code, text = apply(node, wanted, "--prune")
-    assert code == 1 and "integration orders; confirm that with --yes" in text, text
+    assert code == 1 and "integration orders and view sensors; confirm that with --yes" in text, text
     code, text = apply(node, wanted, "--prune", "--yes")
     assert code == 0 and text.index("removed integration orders") < text.index("removed role reader"), text
     left = json.loads(succeed(node, "export", "--json"))
-    assert [sorted(left[kind]) for kind in wanted] == [["anonymous", "other"], [], ["certificates", "passwords"], []]
-    assert left["views"] and left["limits"] and attempt(node, "nobody")[1] != 0
+    assert [sorted(left[kind]) for kind in wanted] == [["anonymous", "other"], [], ["certificates", "passwords"], [], []]
+    assert left["blocks"] and left["limits"] and attempt(node, "nobody")[1] != 0
     removals = [{"kind": "providers", "name": name, "document": None} for name in left["providers"]]
     assert call(node, "POST", "apply", {"resources": removals})[1]["code"] == "last_provider"
 
@@ -194,6 +220,8 @@ def test_set_takes_what_show_prints_and_saving_it_changes_nothing(node, tmp_path
         (tmp_path / "shown").write_text(succeed(node, kind, "show", *name))
         succeed(node, kind, "set", *name, tmp_path / "shown")
     put(node, "users/ann", {"roles": ["device"], "password": "kelp", "scram": True})
+    (tmp_path / "shown").write_text(succeed(node, "limits", "show"))
+    succeed(node, "limits", "set", tmp_path / "shown")
     assert call(node, "PUT", "access/limits", CLUSTER["limits"])[0] == 200
     assert changes(node) == before
     assert call(node, "PUT", "access/providers/passwords", {"basic": {}}, {"If-None-Match": "*"})[0] == 412

@@ -64,6 +64,10 @@ def expect_restored(directory, payloads):
         node.stop()
 
 
+def contents(directory):
+    return {file: file.read_bytes() for file in directory.rglob("*") if file.is_file()}
+
+
 def records(node):
     audit = [change for record in call(node, "GET", "audit")[1]["items"] for change in record["changes"]]
     events = [event["kind"] for event in call(node, "GET", "cluster/events")[1]["items"]]
@@ -86,13 +90,14 @@ def test_an_archive_and_a_directory_are_restored_as_clusters_of_their_own(node, 
     (tmp_path / "night").write_bytes(archive)
     succeed("backup", "--out", tmp_path / "dir", "--http", node.http)
     assert records(node) == (["backup"] * 2, ["backup"] * 2) and metric(node, LAST_BACKUP) > 1e9
-    ids = {call(node, "GET", "cluster")[1]["cluster_id"]}
+    first = call(node, "GET", "cluster")[1]["cluster_id"]
+    ids, files = {first}, contents(tmp_path / "dir")
     for number, source in enumerate(["-", tmp_path / "night", tmp_path / "dir", tmp_path / "dir"]):
         (tmp_path / f"{number}/data/lost+found").mkdir(parents=True)
-        assert b"is complete" in succeed("backup", "verify", source, stdin=archive)
+        assert f"of cluster {first}." in succeed("backup", "verify", source, stdin=archive).decode()
         succeed("restore", source, "--data-dir", tmp_path / f"{number}/data", stdin=archive)
         ids.add(expect_restored(tmp_path / str(number), payloads))
-    assert len(ids) == 5
+    assert len(ids) == 5 and contents(tmp_path / "dir") == files
     node.restart()
     until(lambda: LAST_BACKUP in call(node, "GET", "/metrics")[1])
 
@@ -123,6 +128,16 @@ def test_what_is_no_whole_backup_is_refused_and_leaves_nothing(node, tmp_path):
         assert code == 2 and "s3cr3t" not in errors and not list(tmp_path.glob("new/*"))
     assert run("backup")[0] == 2
     enter(node, "").publish("still/there")
+
+
+def test_a_backup_that_is_told_to_stop_is_recorded_as_failed(node):
+    fill(node, 60, 50_000)
+    with subprocess.Popen([binary(), "backup", "--out", "-", "--http", node.http], stdout=subprocess.PIPE) as backup:
+        start = backup.stdout.read(1)
+        backup.terminate()
+        archive = start + backup.stdout.read()
+    assert (backup.returncode, records(node)) == (1, (["backup_failed"], ["backup_failed"]))
+    assert "cut short" in run("backup", "verify", "-", stdin=archive)[2]
 
 
 def test_a_trial_with_paused_integrations_writes_to_no_target(node, tmp_path):

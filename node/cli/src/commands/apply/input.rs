@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use holdfast_node_api::format::listed;
-use holdfast_node_api::resources::secrets::{Reference, secret_places};
+use holdfast_node_api::resources::secrets::{MASK, Reference, secret_places};
 use holdfast_node_api::resources::{Document, ResourceKind};
 use holdfast_node_base::text;
 use serde_json::Value;
@@ -14,6 +14,9 @@ use super::super::files::parse;
 
 /// Levels of directories that are read. A link may lead in a circle.
 const DEPTH_MAX: usize = 16;
+
+/// A shorter value is no secret, and would match parts of words.
+const SECRET_BYTES_MIN: usize = 4;
 
 /// All that the files have.
 #[derive(Default)]
@@ -24,12 +27,30 @@ pub(super) struct Input {
     pub(super) resources: BTreeMap<(ResourceKind, String), Declared>,
     /// All mistakes, each with its file.
     pub(super) mistakes: Vec<String>,
+    /// What may be a mistake.
+    pub(super) warnings: Vec<String>,
 }
 
 /// A resource of the input.
 pub(super) struct Declared {
     pub(super) file: PathBuf,
     pub(super) document: Document,
+    /// The values of its references.
+    secrets: Vec<String>,
+}
+
+impl Declared {
+    /// An error of the node may repeat a value, or a part of it that looks like a placeholder.
+    pub(super) fn without_secrets(&self, error: &str) -> String {
+        let placeholders = self
+            .secrets
+            .iter()
+            .flat_map(|secret| secret.split("${").skip(1).filter_map(|rest| rest.split('}').next()));
+        let parts = self.secrets.iter().map(String::as_str).chain(placeholders);
+        parts
+            .filter(|part| part.len() >= SECRET_BYTES_MIN)
+            .fold(error.to_owned(), |error, part| error.replace(part, MASK))
+    }
 }
 
 impl Input {
@@ -40,6 +61,15 @@ impl Input {
     }
 
     fn add_path(&mut self, path: &Path, depth: usize) {
+        if path
+            .extension()
+            .is_some_and(|end| end.eq_ignore_ascii_case("yaml") || end.eq_ignore_ascii_case("yml"))
+            && depth > 0
+        {
+            return self
+                .warnings
+                .push(format!("{} is not read, because it is neither TOML nor JSON", path.display()));
+        }
         let is_stdin = path == Path::new("-");
         let read = if !is_stdin && path.is_dir() {
             entries(path, depth).map(|paths| paths.iter().for_each(|path| self.add_path(path, depth + 1)))
@@ -70,10 +100,21 @@ impl Input {
         let place = format!("{}: {}", file.display(), kind.label(&name));
         // The resource may be what `show` has printed.
         document.retain(|field, _| !matches!(field.as_str(), "name" | "version" | "changed"));
-        if let Err(mistake) = resolve(kind, &mut document, file.parent().unwrap_or(Path::new("."))) {
-            self.mistakes.push(format!("{place}: {mistake}"));
+        if kind == ResourceKind::Blocks {
+            document.retain(|field, _| field != "kind" && field != "value");
         }
-        if let Some(other) = self.resources.insert((kind, name), Declared { file: file.to_owned(), document })
+        let dir = file.parent().unwrap_or(Path::new("."));
+        let resolved = check_references(kind, &document).and_then(|()| resolve(kind, &mut document, dir));
+        let Resolved { secrets, kept } = resolved.unwrap_or_else(|mistake| {
+            self.mistakes.push(format!("{place}: {mistake}"));
+            Resolved::default()
+        });
+        self.warnings.extend(
+            kept.iter()
+                .map(|reference| format!("{place}: {reference} has no value, so the stored one stays")),
+        );
+        if let Some(other) =
+            self.resources.insert((kind, name), Declared { file: file.to_owned(), document, secrets })
         {
             self.mistakes.push(format!("{place}: {} has it too", other.file.display()));
         }
@@ -86,7 +127,7 @@ fn read_stdin() -> io::Result<String> {
     text::decode(&bytes)
 }
 
-/// The directories and the files in TOML or JSON. Names with a dot in front do not count, such as `.git`.
+/// The directories, and the files that may have resources. Names with a dot in front do not count, such as `.git`.
 fn entries(dir: &Path, depth: usize) -> io::Result<BTreeSet<PathBuf>> {
     if depth >= DEPTH_MAX {
         return Err(io::Error::other(format!("directories may be {DEPTH_MAX} levels deep")));
@@ -95,7 +136,9 @@ fn entries(dir: &Path, depth: usize) -> io::Result<BTreeSet<PathBuf>> {
     for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
-        if !name.starts_with('.') && (path.is_dir() || name.ends_with(".toml") || name.ends_with(".json")) {
+        if !name.starts_with('.')
+            && (path.is_dir() || [".toml", ".json", ".yaml", ".yml"].iter().any(|end| name.ends_with(end)))
+        {
             paths.insert(path);
         }
     }
@@ -142,13 +185,51 @@ fn named_user(number: usize, user: Value) -> Result<(String, Document), String> 
     if name == "\0" { Err(invalid()) } else { Ok((name, document)) }
 }
 
-/// Replaces each reference by its secret. One without a value stays, and the node then keeps what it has stored.
-fn resolve(kind: ResourceKind, document: &mut Document, dir: &Path) -> Result<(), String> {
+/// A reference that is mistyped or in the wrong place would be stored as text, and replace a secret that works.
+fn check_references(kind: ResourceKind, document: &Document) -> Result<(), String> {
+    let mut rest = document.clone();
     for place in secret_places(kind, document) {
-        let secret = match place.get(document).and_then(Reference::parse) {
+        let text = place.get(document).unwrap_or_default();
+        if Reference::parse(text).is_some() {
+            place.set(&mut rest, "");
+        } else if is_stored_secret(&place.path) && text.starts_with("${") && text.ends_with('}') {
+            return Err(format!(
+                "{}: a reference is written ${{env:NAME}} or ${{file:PATH}}",
+                place.path.join(".")
+            ));
+        }
+    }
+    let has_reference = |(_, value): &(&String, &Value)| {
+        ["${env:", "${file:"].iter().any(|start| value.to_string().to_lowercase().contains(start))
+    };
+    let Some((field, _)) = rest.iter().find(has_reference) else { return Ok(()) };
+    Err(format!(
+        "{field}: ${{env:NAME}} and ${{file:PATH}} can only stand for a whole secret, a whole value of a header, or the whole query of a URL"
+    ))
+}
+
+/// Unlike a header or a URL, it has no placeholders.
+fn is_stored_secret(path: &[String]) -> bool {
+    !path.iter().any(|name| name == "headers" || name.ends_with("url"))
+}
+
+/// What has become of the references of a resource.
+#[derive(Default)]
+struct Resolved {
+    secrets: Vec<String>,
+    /// Those without a value.
+    kept: Vec<String>,
+}
+
+/// Replaces each reference by its secret. One without a value stays, and the node then keeps what it has stored.
+fn resolve(kind: ResourceKind, document: &mut Document, dir: &Path) -> Result<Resolved, String> {
+    let mut resolved = Resolved::default();
+    for place in secret_places(kind, document) {
+        let written = place.get(document).unwrap_or_default();
+        let secret = match Reference::parse(written) {
             Some(Reference::Variable(name)) => std::env::var(name).unwrap_or_default(),
             Some(Reference::File(path)) => match text::read(dir.join(path)) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
                 Err(error) => return Err(format!("cannot read {path}: {error}")),
                 Ok(text) if text.trim().is_empty() => return Err(format!("the file {path} is empty")),
                 Ok(text) => text.trim_end_matches(['\r', '\n']).to_owned(),
@@ -156,9 +237,12 @@ fn resolve(kind: ResourceKind, document: &mut Document, dir: &Path) -> Result<()
             None => continue,
         };
         // A pipeline sets the variable of a secret that it lacks to the empty string.
-        if !secret.is_empty() {
+        if secret.is_empty() {
+            resolved.kept.push(written.to_owned());
+        } else {
             place.set(document, &secret);
+            resolved.secrets.push(secret);
         }
     }
-    Ok(())
+    Ok(resolved)
 }

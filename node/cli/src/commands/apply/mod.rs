@@ -83,7 +83,7 @@ impl ApplyArgs {
         refuse(&input.mistakes)?;
         let plan = Plan::new(api, &input, self.prune)?;
         refuse(&plan.mistakes)?;
-        plan.kept.iter().for_each(|line| warn(line));
+        input.warnings.iter().chain(&plan.kept).chain(&plan.warnings(api)).for_each(|line| warn(line));
         let count = plan.steps.len();
         let mut done = counted(count as u64, "change");
         if self.dry_run {

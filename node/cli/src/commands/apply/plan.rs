@@ -11,12 +11,15 @@ use holdfast_node_api::resources::{
 use holdfast_node_state::access::AccessKind;
 use serde_json::{Value, json};
 
+use super::super::access::encode;
 use super::super::export::stored_resources;
 use super::input::Input;
 use crate::client::{ApiClient, CallError};
 
 /// Bytes of documents from which a request is full. A node takes 2 MiB.
 const BATCH_BYTES: usize = 512 * 1024;
+/// Changes that are checked for likely mistakes. Each takes a request.
+const WARNED_MAX: usize = 200;
 /// Time limit of a request. The node ends it after half of that.
 const REQUEST_MAX: Duration = Duration::from_secs(60);
 
@@ -39,7 +42,8 @@ pub(super) struct Plan {
 
 impl Plan {
     pub(super) fn new(api: &ApiClient, input: &Input, prune: bool) -> Result<Self, CallError> {
-        let stored = stored_resources(api, prune && input.kinds.contains(&ResourceKind::Users))?;
+        let prunes_users = prune && input.kinds.contains(&ResourceKind::Users);
+        let mut stored = stored_resources(api, prunes_users, true)?;
         let mut plan = Self::default();
         let named = plan.check_each(api, input)?;
         let is_surplus = |one: &&Resource| {
@@ -47,6 +51,12 @@ impl Plan {
         };
         for resource in stored.iter().rev().filter(is_surplus) {
             plan.add_removal(resource, input);
+        }
+        // A role may deny something, so a user that loses one can gain permissions.
+        let removes_role =
+            |step: &Step| step.resource.kind == ResourceKind::Roles && step.resource.document.is_none();
+        if !prunes_users && plan.steps.iter().any(removes_role) {
+            stored = stored_resources(api, true, true)?;
         }
         plan.check_roles(input, &stored);
         plan.check_room(&stored);
@@ -90,30 +100,54 @@ impl Plan {
     }
 
     fn add_mistake(&mut self, input: &Input, kind: ResourceKind, name: &str, error: &str) {
-        let file = input
-            .resources
-            .get(&(kind, name.to_owned()))
-            .map(|declared| format!("{}: ", declared.file.display()));
-        self.mistakes.push(format!("{}{}: {error}", file.unwrap_or_default(), kind.label(name)));
+        let label = kind.label(name);
+        self.mistakes.push(match input.resources.get(&(kind, name.to_owned())) {
+            Some(declared) => {
+                format!("{}: {label}: {}", declared.file.display(), declared.without_secrets(error))
+            }
+            None => format!("{label}: {error}"),
+        });
+    }
+
+    /// The likely mistakes that the command for each of the first changes would warn about.
+    pub(super) fn warnings(&self, api: &ApiClient) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let steps = self.steps.iter().filter(|step| step.resource.kind != ResourceKind::Users);
+        for Resource { kind, name, document, .. } in steps.take(WARNED_MAX).map(|step| &step.resource) {
+            let levels = if *kind == ResourceKind::Blocks { 2 } else { 1 };
+            let name_in_path = name.splitn(levels, '/').map(encode).collect::<Vec<_>>().join("/");
+            let found = api.warnings(
+                &format!("/api/v1/{}/{name_in_path}", kind.path()),
+                document.as_ref().map(|fields| json!(fields)).as_ref(),
+            );
+            // The node does not know the roles that are still to be saved, and `check_roles` has found the missing ones.
+            let found = found.into_iter().filter(|warning| !warning.starts_with("there is no role"));
+            warnings.extend(found.map(|warning| format!("{}: {warning}", kind.label(name))));
+        }
+        warnings
     }
 
     fn add_removal(&mut self, stored: &Resource, input: &Input) {
         let Resource { kind, name, .. } = stored;
         let mut providers =
             input.resources.iter().filter(|((kind, _), _)| *kind == ResourceKind::Providers).peekable();
+        let is_basic = |provider: &Document| provider.contains_key("basic");
+        let saves_basic = |Step { resource, .. }: &Step| {
+            resource.kind == ResourceKind::Providers && resource.document.as_ref().is_some_and(is_basic)
+        };
+        let has_providers = providers.peek().is_some();
+        let has_basic = providers.any(|(_, provider)| is_basic(&provider.document));
         let reason = match kind {
             ResourceKind::Roles if name == ANONYMOUS_ROLE => {
                 "without it, clients without a user name may do everything"
             }
-            ResourceKind::Providers if providers.peek().is_none() => {
+            ResourceKind::Providers if !has_providers => {
                 "without any provider, clients may not have to authenticate"
             }
+            ResourceKind::Providers if name == IMPLIED_PROVIDER && !has_basic => "stored users need it",
             // The node itself removes it when it saves another provider for passwords.
-            ResourceKind::Providers if name == IMPLIED_PROVIDER => {
-                if providers.any(|(_, provider)| provider.document.contains_key("basic")) {
-                    return;
-                }
-                "stored users need it"
+            ResourceKind::Providers if name == IMPLIED_PROVIDER && self.steps.iter().any(saves_basic) => {
+                return;
             }
             _ => {
                 let result =
@@ -189,15 +223,12 @@ impl Plan {
 }
 
 fn named_roles(kind: ResourceKind, document: &Document) -> Vec<&str> {
+    let list =
+        |field| document.get(field).and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
     match kind {
         ResourceKind::Integrations => Vec::from_iter(document.get("role").and_then(Value::as_str)),
-        _ => document
-            .get("roles")
-            .and_then(Value::as_array)
-            .into_iter()
-            .flatten()
-            .filter_map(Value::as_str)
-            .collect(),
+        ResourceKind::Views => list("readers").filter_map(|reader| reader.strip_prefix("role:")).collect(),
+        _ => list("roles").collect(),
     }
 }
 
