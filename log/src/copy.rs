@@ -56,8 +56,9 @@ pub fn read_groups(
 
 /// Whether a record of [`read_groups`] is undamaged. The store checks all others, but leaves entries to their own checksums.
 pub fn is_intact(space: Space, value: &[u8]) -> bool {
-    // Both forms of an entry end with the same checksum.
-    space != Space::Entry || crate::envelope::verify(value).is_ok()
+    // An envelope and an entry of Raft both end with the checksum of all before.
+    let has_checksum = |(body, sum): (&[u8], &[u8; 4])| *sum == crc32fast::hash(body).to_le_bytes();
+    space != Space::Entry || value.split_last_chunk().is_some_and(has_checksum)
 }
 
 /// Whether a replica has its state and its whole log.

@@ -446,11 +446,15 @@ impl Journal {
             }
         }
         let found = self.scan_from((group, from), (low, end), bytes_max)?;
-        if found.first().is_none_or(|entry| entry.base > from) {
-            // A damaged header has misled the search. A scan from the mark finds the record or the damage.
-            return self.scan_from((group, from), (start, end), bytes_max);
+        if found.first().is_some_and(|entry| entry.base <= from) {
+            return Ok(found);
         }
-        Ok(found)
+        // No earlier entry has the record if the scan began at or below it: it is in a gap.
+        if matches!(self.get(group, low)?, Some(LogItem::Entry(entry)) if entry.base <= from) {
+            return Ok(found);
+        }
+        // A damaged header has misled the search. A scan from the mark finds the record or the damage.
+        self.scan_from((group, from), (start, end), bytes_max)
     }
 
     /// Reads applied records from an offset on, by a scan from index `low` on.
