@@ -11,6 +11,7 @@
 
 use std::collections::BTreeMap;
 use std::collections::HashMap;
+use std::ops::Range;
 
 use holdfast_log::{Offset, ReadError, Reader};
 use holdfast_node_base::message::records;
@@ -49,6 +50,8 @@ pub struct Index {
     versions: BTreeMap<(Partition, u64), u8>,
     /// Offsets by segment and filter: the devices of a fleet ask for the same wildcard filters.
     results: BTreeMap<(Partition, u64, String), Vec<u64>>,
+    /// Runs of lost offsets by segment. The gap of a recovery is one run, which fills most of a segment.
+    gaps: BTreeMap<(Partition, u64), Vec<Range<u64>>>,
     /// First segment of each partition that may have rows.
     kept: Vec<u64>,
     /// Pauses between two scans; `None`: sessions wait for them.
@@ -63,13 +66,14 @@ impl Index {
             open: vec![0; usize::from(partitions)],
             versions: BTreeMap::new(),
             results: BTreeMap::new(),
+            gaps: BTreeMap::new(),
             kept: vec![0; usize::from(partitions)],
             pauses: None,
         }
     }
 
-    /// Offsets from `from` on that may match, and the end of their segment. `None` if the segment has no index, or if
-    /// most of its messages match.
+    /// Offsets from `from` on that may match, and the end of the search: that of the segment, or behind the first lost offset.
+    /// `None` if the segment has no index, or if most of its messages match.
     pub fn lookup(
         &mut self,
         partition: Partition,
@@ -83,34 +87,56 @@ impl Index {
         let Some(version) = self.version(partition, segment)? else { return Ok(None) };
         let (start, prefix) = (segment * SEGMENT, tagged(version, b'x', partition, segment));
         let mut offsets = Vec::new();
-        for filter in filters.iter().map(String::as_str).chain([LOST]) {
+        for filter in filters {
             let (key, before) = ((partition, segment, filter.to_owned()), offsets.len());
             if let Some(kept) = self.results.get(&key) {
                 offsets.extend(kept);
                 continue;
             }
             self.search(&prefix, filter, &mut offsets)?;
-            if (filter == LOST || is_wildcard(filter))
-                && filter.len() + offsets.len() - before <= KEPT_SIZE_MAX
-            {
+            if is_wildcard(filter) && filter.len() + offsets.len() - before <= KEPT_SIZE_MAX {
                 if self.results.len() == KEPT_MAX {
                     self.results.clear();
                 }
                 self.results.insert(key, offsets[before..].to_vec());
             }
         }
+        let lost = self.first_lost((partition, segment), &prefix, from - start)?;
         // Another thread may have deleted the rows meanwhile.
         if self.reader.side_get(&tagged(version, b'm', partition, segment))?.is_none() {
-            (self.versions, self.results) = Default::default();
+            (self.versions, self.results, self.gaps) = Default::default();
             return Ok(None);
         }
         if offsets.len() * DENSE > usize::try_from(SEGMENT).unwrap_or(usize::MAX) {
             return Ok(None);
         }
+        offsets.extend(lost);
         offsets.sort_unstable();
         offsets.dedup();
-        let offsets = offsets.into_iter().map(|offset| start + offset).filter(|offset| *offset >= from);
-        Ok(Some((offsets.collect(), start + SEGMENT)))
+        let end = start + lost.map_or(SEGMENT, |lost| lost + 1);
+        let offsets =
+            offsets.into_iter().map(|offset| start + offset).filter(|offset| (from..end).contains(offset));
+        Ok(Some((offsets.collect(), end)))
+    }
+
+    /// The first lost offset of a segment from `from` on. Both count within the segment.
+    fn first_lost(
+        &mut self,
+        segment: (Partition, u64),
+        prefix: &[u8],
+        from: u64,
+    ) -> Result<Option<u64>, ReadError> {
+        if !self.gaps.contains_key(&segment) {
+            let mut lost = Vec::new();
+            self.search(prefix, LOST, &mut lost)?;
+            let runs =
+                lost.chunk_by(|one, next| one + 1 == *next).map(|run| run[0]..run[0] + run.len() as u64);
+            if self.gaps.len() == KEPT_MAX {
+                self.gaps.clear();
+            }
+            self.gaps.insert(segment, runs.collect());
+        }
+        Ok(self.gaps[&segment].iter().find(|gap| from < gap.end).map(|gap| gap.start.max(from)))
     }
 
     /// Whether a segment has an index.

@@ -32,6 +32,8 @@ pub(crate) struct MemoryIndex {
 struct Segment {
     highest_read: u64,
     rereads: u32,
+    /// The offsets below it are lost, as in the segment in which the gap of a recovery ends.
+    first: u64,
     /// The offsets below it are indexed.
     next: u64,
     topics: BTreeMap<Box<str>, Vec<u16>>,
@@ -75,7 +77,8 @@ impl MemoryIndex {
                     .filter(|offset| *offset >= from),
             );
         }
-        if end <= from || (offsets.len() * DENSE) as u64 > end - from {
+        // A session in the gap learns of it from the log.
+        if !(start + segment.first..end).contains(&from) || (offsets.len() * DENSE) as u64 > end - from {
             return None;
         }
         offsets.sort_unstable();
@@ -93,6 +96,11 @@ impl Segment {
                 Some(Ok(entries)) => entries,
                 Some(Err(ReadError::Truncated { first })) if is_complete(reader, partition) => {
                     self.next = first.get().min(end) - start;
+                    return 0;
+                }
+                Some(Err(ReadError::Lost { next })) if self.topics.is_empty() => {
+                    self.first = next.get().min(end) - start;
+                    self.next = self.first;
                     return 0;
                 }
                 _ => return 0,

@@ -189,15 +189,38 @@ fn a_replica_that_is_incomplete_or_missing_refuses_and_a_damaged_answer_is_fetch
     assert_eq!(answers, [[5], [5]]);
 }
 
-#[test]
-fn the_gap_of_a_recovery_is_reported_from_any_offset_in_it_and_is_not_indexed() {
-    const GAP: u64 = 1 << 32;
+/// Offsets that a recovery skips.
+const GAP: u64 = 1 << 32;
+
+/// A replica that was recovered after 300 records.
+fn recovered() -> Fixture {
     let store = Arc::new(MemoryStore::new());
     Fixture::open(Arc::clone(&store)).append(3, 1);
     let mut recovery = Recovery::plan(store.clone(), NodeId::new(1)).unwrap();
     recovery.keep(PARTITION.group(), Continuation { gap: Some(GAP), ..Continuation::default() });
     recovery.accept_data_loss().unwrap();
-    let mut fixture = Fixture { proposed: 3, ..Fixture::open(store) };
+    Fixture { proposed: 3, ..Fixture::open(store) }
+}
+
+#[test]
+fn the_segments_on_both_sides_of_a_gap_are_read_by_their_indexes() {
+    let mut fixture = recovered();
+    fixture.append(3, 1);
+    fixture.replica.index_next(PARTITION).unwrap();
+    let mut read = |from| {
+        let found = fixture.replica.read(&by_filter("none", from)).unwrap();
+        (found.entries.len(), found.through, found.truncated)
+    };
+    assert_eq!(read(0), (0, 300, 0));
+    // The open segment gets its index after some reads.
+    (0..6).for_each(|_| assert_eq!(read(GAP + 300).1, GAP + 600));
+    assert_eq!(read(GAP + 300), (0, GAP + 600, 0));
+    assert_eq!(read(GAP + 299).2, GAP + 300);
+}
+
+#[test]
+fn the_gap_of_a_recovery_is_reported_from_any_offset_in_it_and_is_not_indexed() {
+    let mut fixture = recovered();
     fixture.append(700, 1);
     // The segment before the gap, the gap, and the segment after it.
     (0..3).for_each(|_| fixture.replica.index_next(PARTITION).unwrap());
