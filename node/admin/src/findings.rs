@@ -52,24 +52,24 @@ macro_rules! finding_codes {
 }
 
 finding_codes! {
-    NoMajority = "no_majority", Bad, Threat, [], "";
+    NoMajority = "no_majority", Bad, Threat, [Reshaping], "";
     NotServing = "not_serving", Bad, Threat, [NoMajority, Reshaping],
         "Clients can connect to another node.";
     NoLeader = "no_leader", Bad, Threat, [NoMajority, Reshaping],
         "A majority of the nodes with a replica must run and reach each other.";
     Reshaping = "reshaping", Bad, Threat, [],
-        "It ends by itself while each group has a majority of its nodes.";
+        "The nodes restart for it. It ends by itself while each group has a majority of its nodes.";
     DiskFull = "disk_full", Bad, Threat, [],
         "Free space on its disk, or remove absent sessions that hold messages back.";
     MemoryLow = "memory_low", Bad, Threat, [],
         "Remove sessions or retained messages, or add memory. Quotas of roles prevent it.";
-    NodeDown = "node_down", Warn, Threat, [NoMajority],
+    NodeDown = "node_down", Warn, Threat, [NoMajority, Reshaping],
         "Start it again, or replace it.";
-    CopiesMissing = "copies_missing", Warn, Threat, [NoMajority, NodeDown, NodeCatchingUp],
+    CopiesMissing = "copies_missing", Warn, Threat, [NoMajority, Reshaping, NodeDown, NodeCatchingUp],
         "The node that is down, or a new one, brings them back.";
     NodeCatchingUp = "node_catching_up", Warn, Threat, [],
         "Its subscribers get messages late. Stop no other node until it has caught up.";
-    ReplacementBlocked = "replacement_blocked", Warn, Threat, [NoMajority],
+    ReplacementBlocked = "replacement_blocked", Warn, Threat, [NoMajority, Reshaping],
         "Start them again, or run `holdfast replace` for each node that is lost.";
     NoNodeForReplica = "no_node_for_replica", Warn, Threat, [],
         "Add a node, or free disk space (storage.low).";

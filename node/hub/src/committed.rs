@@ -268,20 +268,23 @@ impl Hub {
             MetaOutcome::StageKept => {
                 answer = Err(NodeRefusal::Refused("another reshape has begun meanwhile".to_owned()));
             }
-            MetaOutcome::Recovered => {
-                tracing::warn!("the cluster continues after a recovery: the lost nodes are removed");
-                // Its entry was proposed before group time had settled, so it has the last old stamp of the meta group.
-                self.shared.recovered_at.store(self.clock.now().group, Ordering::Release);
-                self.lease.request_again();
-                self.lease.cluster.load(self.groups.meta(), now);
-                self.update_peers();
-                self.close_boots_in_led_groups();
-            }
+            MetaOutcome::Recovered => self.recovered(),
         }
         if let Some(OnCommit::NodeAction(reply)) = tag {
             // The receiver may have given up.
             let _ = reply.send(answer);
         }
+    }
+
+    /// Continues without the nodes that a recovery has removed.
+    fn recovered(&mut self) {
+        tracing::warn!("the cluster continues after a recovery: the lost nodes are removed");
+        // Its entry was proposed before group time had settled, so it has the last old stamp of the meta group.
+        self.shared.recovered_at.store(self.clock.now().group, Ordering::Release);
+        self.lease.request_again();
+        self.lease.cluster.load(self.groups.meta(), self.clock.monotonic());
+        self.update_peers();
+        self.close_boots_in_led_groups();
     }
 
     /// Handles the join, drain or removal of a node.

@@ -62,7 +62,8 @@ pub enum SharedCommand {
         /// Warn when a message has waited for this long [default: 10m, or 30s without a connected member]
         #[arg(long, value_name = "DURATION")]
         warn_after: Option<String>,
-        /// Threads that assign the messages of each subscription that is created from now on [default: 1]
+        /// Threads that assign the messages of each subscription that is created from now on; several need
+        /// --strategy round_robin or hash_topic [default: 1]
         #[arg(long, value_name = "N")]
         dispatchers: Option<u32>,
     },
