@@ -101,7 +101,7 @@ fuzz seconds="60" target="": rocksdb
     @scripts/tools.sh fuzz
     {{env}} scripts/fuzz.sh {{seconds}} {{target}}
 
-# Try what the clients of others can, with one node and with three, and write the table of docs/mqtt.md
+# Try what the clients of others can, with one node and with three, and write the table of docs/reference/mqtt.md
 [group("Other programs")]
 interop *args: rocksdb
     @scripts/tools.sh test
@@ -157,12 +157,12 @@ release-test *args:
 fresh:
     @scripts/fresh.sh
 
-# Write docs/mqtt.md: every statement of MQTT 3.1.1 and 5.0 with the tests that show it
+# Write docs/reference/mqtt.md: every statement of MQTT 3.1.1 and 5.0 with the tests that show it
 [group("Documents")]
 conformance:
     @scripts/conformance.py
 
-# Take the pictures of docs/console.md from three nodes, after an hour of traffic: `./just screenshots --minutes 6` is quicker
+# Take the pictures of docs/guides/console.md from three nodes, after an hour of traffic: `./just screenshots --minutes 6` is quicker
 [group("Documents")]
 screenshots *args: build
     @scripts/tools.sh test

@@ -1,4 +1,4 @@
-# Three nodes on one machine, with Prometheus and Grafana. docs/install.md says how to use it.
+# Three nodes on one machine, with Prometheus and Grafana. docs/guides/install.md says how to use it.
 name: holdfast
 
 x-service: &service

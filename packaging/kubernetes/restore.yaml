@@ -1,4 +1,4 @@
-# The volume of pod 0, and a pod that restores a backup to it. docs/backup-and-recovery.md says how to use it.
+# The volume of pod 0, and a pod that restores a backup to it. docs/guides/backup-and-recovery.md says how to use it.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata: {name: data-holdfast-0, namespace: holdfast}

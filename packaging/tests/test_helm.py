@@ -177,7 +177,7 @@ def test_a_backup_of_one_node_is_restored_as_three_with_new_secrets(release, pod
 
 
 def test_the_values_of_the_manual_give_listeners_and_a_login_behind_the_ingress(release, pods):
-    manual = (CHART.parents[2] / "docs/helm.md").read_text()
+    manual = (CHART.parents[2] / "docs/guides/helm.md").read_text()
     release.install(replicas=1, **yaml.safe_load(re.search(r"```yaml\n(.*?)```", manual, re.S)[1]))
     pods.roll_out()
     sockets = run("nsenter", "--target", pods[0].process.pid, "--net", "ss", "-Hltn")

@@ -1,4 +1,4 @@
-//! All kinds of findings. Tests check the table in docs/findings.md against them, and the alerts against that table.
+//! All kinds of findings. Tests check the table in docs/reference/findings.md against them, and the alerts against that table.
 
 use holdfast_node_api::findings::{Finding, Level};
 
@@ -182,7 +182,7 @@ mod tests {
 
     #[test]
     fn the_manual_lists_each_code_with_its_level_and_says_whether_it_can_be_muted() {
-        let page = include_str!("../../../docs/findings.md");
+        let page = include_str!("../../../docs/reference/findings.md");
         let rows: Vec<&str> = page.lines().filter(|line| line.starts_with("| `")).collect();
         assert_eq!(rows.len(), FindingCode::ALL.len());
         for (row, code) in rows.into_iter().zip(FindingCode::ALL) {

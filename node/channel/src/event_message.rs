@@ -1,4 +1,4 @@
-//! A lifecycle event as a message: JSON at QoS 1 on the topic of its client. docs/events.md describes the fields.
+//! A lifecycle event as a message: JSON at QoS 1 on the topic of its client. docs/reference/events.md describes the fields.
 
 use holdfast_codec::{Property, Qos};
 use holdfast_node_api::answer::Time;

@@ -99,7 +99,7 @@ const fn millis(min: u64, max: u64) -> Kind {
     Kind::Time { min: Duration::from_millis(min), max: Duration::from_millis(max) }
 }
 
-/// All settings, in the order of docs/configuration.md.
+/// All settings, in the order of docs/reference/configuration.md.
 pub const KEYS: &[Key] = &[
     flag("node_id", "--node-id", count(1, u32::MAX as u64), ""),
     flag("data_dir", "--data-dir", Kind::Text, "holdfast-data"),

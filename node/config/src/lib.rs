@@ -66,7 +66,7 @@ impl Sources {
     }
 }
 
-/// All settings of a node, checked. [`KEYS`] and docs/configuration.md describe their units, ranges and costs.
+/// All settings of a node, checked. [`KEYS`] and docs/reference/configuration.md describe their units, ranges and costs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
     /// `node_id`; `None`: chosen at founding.

@@ -478,7 +478,7 @@ fn a_value_without_quotes_or_unit_gets_one_hint_that_works() {
 
 #[test]
 fn the_manual_has_every_key_with_its_default_and_range() {
-    let manual = include_str!("../../../docs/configuration.md");
+    let manual = include_str!("../../../docs/reference/configuration.md");
     let row = |line: &str| -> Option<Vec<String>> {
         let cells = line.strip_prefix("| `")?.trim_end_matches('|').split('|');
         Some(cells.map(|cell| cell.trim().trim_matches('`').to_owned()).collect())
@@ -492,10 +492,10 @@ fn the_manual_has_every_key_with_its_default_and_range() {
             key.kind.to_string()
         };
         let expected = [key.name, key.flag.unwrap_or(""), default, &range];
-        assert_eq!(row[..4], expected.map(str::to_owned), "docs/configuration.md");
+        assert_eq!(row[..4], expected.map(str::to_owned), "docs/reference/configuration.md");
         assert!(row[4].len() > 20, "{} says what it is and costs", key.name);
     }
-    assert_eq!(rows.len(), KEYS.len(), "docs/configuration.md has other keys than the code");
+    assert_eq!(rows.len(), KEYS.len(), "docs/reference/configuration.md has other keys than the code");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-"""nginx in front of a node, with the lines of docs/console.md."""
+"""nginx in front of a node, with the lines of docs/guides/console.md."""
 
 import contextlib
 import os
@@ -13,7 +13,7 @@ from tab import ROOT
 @contextlib.contextmanager
 def below_a_path(node, folder):
     """Yields the address of the console below /x/y/. /x/y reaches the node too, as with proxies that do not redirect it."""
-    location = re.search(r"```nginx\n(.*?)```", (ROOT / "docs/console.md").read_text(), re.DOTALL)[1]
+    location = re.search(r"```nginx\n(.*?)```", (ROOT / "docs/guides/console.md").read_text(), re.DOTALL)[1]
     location = location.replace("/holdfast/", "/x/y/").replace("127.0.0.1:8083", node.http)
     temporary = "".join(f"{kind}_temp_path {kind};" for kind in ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"])
     with socket.create_server(("127.0.0.1", 0)) as listener:

@@ -1,4 +1,4 @@
-"""Takes the pictures of docs/console.md from three real nodes. The cluster is healthy in all but the last one."""
+"""Takes the pictures of docs/guides/console.md from three real nodes. The cluster is healthy in all but the last one."""
 
 import argparse
 import pathlib
@@ -140,7 +140,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--minutes", type=float, default=60, help="of traffic before the pictures")
     parser.add_argument("--rate", type=float, default=40, help="messages a second")
-    parser.add_argument("--out", type=pathlib.Path, default=ROOT / "docs/console")
+    parser.add_argument("--out", type=pathlib.Path, default=ROOT / "docs/guides/console")
     args = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder, Farm(pathlib.Path(folder), lines=5, rate=args.rate) as farm:
         let_time_pass(farm, args.minutes)

@@ -1,4 +1,4 @@
-# docs/helm.md explains these values.
+# docs/guides/helm.md explains these values.
 
 # Required: the image in your registry, with its tag or digest.
 image: ""
@@ -74,7 +74,7 @@ admin:
   # A secret whose `password` is the first password of `admin`.
   existingSecret: ""
 
-# Keys of docs/configuration.md, nested or with dots.
+# Keys of docs/reference/configuration.md, nested or with dots.
 settings: {}
 
 # Console and admin API, always with TLS.

@@ -68,7 +68,7 @@ fn documents_name_tests_that_exist() {
     let invariants = "docs/internals/invariants.md";
     let mut faults = unproved(invariants, text(invariants), &tests, invariant);
     // Each numbered promise has a line there.
-    let headings = text("docs/guarantees.md").lines().filter_map(|line| line.strip_prefix("## "));
+    let headings = text("docs/reference/guarantees.md").lines().filter_map(|line| line.strip_prefix("## "));
     let promises = headings.filter_map(|heading| heading.split(' ').next()?.parse::<u32>().ok());
     let untested = promises.filter(|number| !text(invariants).contains(&format!("\n- Promise {number}, ")));
     faults.extend(untested.map(|number| format!("{invariants} lacks promise {number}")));

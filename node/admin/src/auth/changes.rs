@@ -163,7 +163,7 @@ impl From<AccessError> for Problem {
     }
 }
 
-/// The rows of a kind, as docs/limits.md calls them.
+/// The rows of a kind, as docs/reference/limits.md calls them.
 fn plural(kind: AccessKind) -> &'static str {
     match kind {
         AccessKind::Setting => "stored settings",
@@ -208,7 +208,7 @@ mod tests {
 
     #[test]
     fn a_full_table_names_its_limit_and_the_manual_lists_it() {
-        let page = include_str!("../../../../docs/limits.md").replace(',', "");
+        let page = include_str!("../../../../docs/reference/limits.md").replace(',', "");
         let kinds = (0..).map_while(|number| AccessKind::try_from(number).ok());
         // Only Holdfast writes settings, and users have no limit.
         for kind in kinds.filter(|kind| !matches!(kind, AccessKind::Setting | AccessKind::Credential)) {

@@ -210,7 +210,7 @@ fn read_certificates(path: &Path) -> std::io::Result<String> {
 
 /// The last cell of the row for a key in the manual, without its markup.
 fn description(key: &str) -> Option<String> {
-    const MANUAL: &str = include_str!("../../../../docs/configuration.md");
+    const MANUAL: &str = include_str!("../../../../docs/reference/configuration.md");
     let row = MANUAL.split_once(&format!("\n| `{key}` |"))?.1.lines().next()?;
     let mut parts = row.trim_end_matches([' ', '|']).rsplit(" | ").next()?.split("](");
     let first = parts.next()?;

@@ -131,7 +131,7 @@ fn filters_are_reported_by_their_first_level() {
 
 #[test]
 fn the_manual_has_every_sys_topic() {
-    let manual = include_str!("../../../../docs/sys-topics.md");
+    let manual = include_str!("../../../../docs/reference/sys-topics.md");
     let mut topics = SysTopics::new(1, INTERVAL, Duration::ZERO);
     topics.sample(&Sample::default(), SECOND);
     let values = topics.compute(&Stored::default(), SECOND);
@@ -159,5 +159,5 @@ fn the_manual_has_every_sys_topic() {
             }
         }
     }
-    assert!(undocumented.is_empty(), "docs/sys-topics.md lacks {undocumented:?}");
+    assert!(undocumented.is_empty(), "docs/reference/sys-topics.md lacks {undocumented:?}");
 }

@@ -72,7 +72,7 @@ const DIRECTIVES: &[(Scope, &str, Outcome, &str)] = &[
     (Bridge, "bridge_psk bridge_identity", NeedsConsent, PSK),
 ];
 
-const PLUGINS: &str = "only dynamic security, password files and ACL files are read; use an authentication provider (docs/providers.md) or an integration";
+const PLUGINS: &str = "only dynamic security, password files and ACL files are read; use an authentication provider (docs/guides/providers.md) or an integration";
 const PSK: &str = "there are no pre-shared keys; use certificates, or a proxy that terminates TLS";
 
 /// Directives with the value at which they ask for what a node does anyway.

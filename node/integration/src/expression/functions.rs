@@ -1,4 +1,4 @@
-//! The functions, except `matches`. docs/conditions.md lists them.
+//! The functions, except `matches`. docs/reference/conditions.md lists them.
 
 use std::borrow::Cow;
 use std::ops::RangeInclusive;

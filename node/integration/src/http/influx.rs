@@ -14,7 +14,7 @@ use crate::failure::InvalidSetting;
 use crate::format::elements::Elements;
 use crate::format::line_protocol::PointSettings;
 
-/// The settings of an InfluxDB target. docs/integration-influx.md describes each.
+/// The settings of an InfluxDB target. docs/guides/integration-influx.md describes each.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct InfluxDocument {

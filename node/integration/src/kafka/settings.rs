@@ -19,7 +19,7 @@ use crate::format::template::TextTemplate;
 /// Bytes of a request beside its only record, at most.
 const REQUEST_HEAD_BYTES: usize = 512;
 
-/// The settings of a Kafka target. docs/integration-kafka.md describes each.
+/// The settings of a Kafka target. docs/guides/integration-kafka.md describes each.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct KafkaSettings {

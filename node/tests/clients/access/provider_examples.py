@@ -1,4 +1,4 @@
-"""The examples of docs/providers.md in their order, and the keys, tokens and certificates that are refused."""
+"""The examples of docs/guides/providers.md in their order, and the keys, tokens and certificates that are refused."""
 
 import base64
 import hmac
@@ -19,7 +19,7 @@ from broker import binary, call, holdfast, until
 from integration_api import running
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(300)]
-PAGE = pathlib.Path(__file__).parents[4] / "docs/providers.md"
+PAGE = pathlib.Path(__file__).parents[4] / "docs/guides/providers.md"
 NOT_AUTHORIZED = 0x87
 
 

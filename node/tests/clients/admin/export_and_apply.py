@@ -206,7 +206,7 @@ def test_a_directory_with_files_of_secrets_reaches_the_target_and_spares_integra
 
 
 def test_the_example_of_the_manual_applies(node):
-    [example] = re.findall(r"```toml\n(.*?)```", (ROOT / "docs/apply.md").read_text(), re.S)
+    [example] = re.findall(r"```toml\n(.*?)```", (ROOT / "docs/guides/apply.md").read_text(), re.S)
     assert apply(node, example, ERP_KEY="k")[0] == 0
 
 

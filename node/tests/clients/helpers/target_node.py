@@ -10,7 +10,7 @@ import time
 from broker import WAIT_SECONDS, Broker, call, holdfast, until
 from integration_api import publish_all
 
-DOCS = pathlib.Path(__file__).parents[4] / "docs"
+DOCS = pathlib.Path(__file__).parents[4] / "docs/guides"
 
 
 def examples(page, language):

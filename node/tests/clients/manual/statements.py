@@ -1,4 +1,4 @@
-"""docs/mqtt.md has every statement of the specifications, each with tests that exist."""
+"""docs/reference/mqtt.md has every statement of the specifications, each with tests that exist."""
 
 import pathlib
 import subprocess

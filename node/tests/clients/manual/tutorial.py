@@ -1,4 +1,4 @@
-"""Follows docs/tutorial.md block by block, in Python and in JavaScript, with a real node and a real PostgreSQL.
+"""Follows docs/guides/tutorial.md block by block, in Python and in JavaScript, with a real node and a real PostgreSQL.
 
 Three things differ from a reader's machine: the ports are free ones, the client libraries come from .tools, and `sudo` is a
 script that logs in to the test's server.
@@ -17,7 +17,7 @@ from broker import binary, until
 from database_servers import Postgres, free_port, postgres_program
 from matrix import TOOLS, node
 
-DOCS = pathlib.Path(__file__).parents[4] / "docs"
+DOCS = pathlib.Path(__file__).parents[4] / "docs/guides"
 PAGE = (DOCS / "tutorial.md").read_text()
 BLOCK = re.compile(r"^```(\w+)\n(.*?)^```$", re.M | re.S)
 LISTING = re.compile(r"\]\(tutorial/([\w.]+)\)[^\n]*:\n\n```(?:python|js)\n(.*?)^```$", re.M | re.S)

@@ -165,7 +165,7 @@ def test_check_config_names_the_import(site):
 
 
 def test_the_bridge_of_the_manual_moves_retained_messages_and_traffic(site):
-    bridge = re.search(r"```toml\n(.*?)```", (ROOT / "docs/migration.md").read_text(), re.DOTALL)[1]
+    bridge = re.search(r"```toml\n(.*?)```", (ROOT / "docs/guides/migration.md").read_text(), re.DOTALL)[1]
     site.users("users", "holdfast")
     site.configure("listener <old>; password_file ~/users; allow_anonymous true")
     files = site.write("integrations/old.toml", bridge.replace("1884", str(site.ports["old"]))).parent

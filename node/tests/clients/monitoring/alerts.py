@@ -95,7 +95,7 @@ def check_firing(tmp_path, cases):
 
 
 def test_each_finding_that_needs_a_person_fires_its_alert_unless_it_is_muted(tmp_path):
-    rows = re.findall(r"^\| `(\w+)` \| (\w+) \| (yes|no) \| (\w+) \|", (ROOT / "docs/findings.md").read_text(), re.M)
+    rows = re.findall(r"^\| `(\w+)` \| (\w+) \| (yes|no) \| (\w+) \|", (ROOT / "docs/reference/findings.md").read_text(), re.M)
     assert len(rows) > 50
     cases = []
     for code, level, can_be_muted, alert in rows:
@@ -120,7 +120,7 @@ def test_each_reason_of_a_drop_fires_the_one_alert_that_describes_it(tmp_path):
         "GapOfRetention": "retention_gap",
     }
     expected = {reason: [alert] for alert, reasons in alerts.items() for reason in reasons.split()} | {"expired": []}
-    table = (ROOT / "docs/monitoring.md").read_text().partition("## Dropped messages")[2]
+    table = (ROOT / "docs/guides/monitoring.md").read_text().partition("## Dropped messages")[2]
     assert set(re.findall(r"^\| `(\w+)` \|", table, re.M)) == set(expected)
     check_firing(tmp_path,
         [({f'holdfast_messages_dropped_total{{reason="{reason}"}}': "5+1"}, fired) for reason, fired in expected.items()])

@@ -1,4 +1,4 @@
-"""A fleet behind HAProxy and nginx, with the configurations of docs/load-balancers.md."""
+"""A fleet behind HAProxy and nginx, with the configurations of docs/guides/load-balancers.md."""
 
 import collections
 import contextlib
@@ -18,7 +18,7 @@ from broker import binary, call, holdfast, until
 from outages import settled
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(400)]
-MANUAL = (pathlib.Path(__file__).parents[4] / "docs/load-balancers.md").read_text()
+MANUAL = (pathlib.Path(__file__).parents[4] / "docs/guides/load-balancers.md").read_text()
 DEVICES = 61
 
 

@@ -113,7 +113,7 @@ def test_paho_over_every_transport(secure, kind, version):
 
 
 def test_mosquitto_over_tls(secure):
-    """`mosquitto_pub --cafile`, as docs/tls.md says, over IPv4 and IPv6."""
+    """`mosquitto_pub --cafile`, as docs/guides/tls.md says, over IPv4 and IPv6."""
     for host, port in [("127.0.0.1", secure.addresses["mqtts"][0]), ("::1", secure.addresses["mqtts"][1])]:
         for version in ["tlsv1.2", "tlsv1.3"]:
             common = ["--cafile", str(secure.directory / "one/ca.pem"), "--tls-version", version, "-h", host,

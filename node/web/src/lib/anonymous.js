@@ -1,6 +1,6 @@
 /**
  * Whether a listener accepts clients without a user name, so that the console offers only commands that work.
- * The API has no field for it. The rules here repeat those of `allow_anonymous` in docs/configuration.md.
+ * The API has no field for it. The rules here repeat those of `allow_anonymous` in docs/reference/configuration.md.
  */
 import { get, may } from './api.js';
 import { useLoad } from './load.js';

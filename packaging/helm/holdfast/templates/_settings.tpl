@@ -17,7 +17,7 @@
       `tls\.(cert|key)` `http\.tls` `access\.admin_password_file` }}
   {{- range $key, $_ := $settings }}
     {{- if not (regexMatch "^[a-z0-9_.-]+$" $key) }}
-      {{- fail (printf "settings has %q, which is not a key of docs/configuration.md" $key) }}
+      {{- fail (printf "settings has %q, which is not a key of docs/reference/configuration.md" $key) }}
     {{- else if regexMatch (printf "^(%s)$" (join "|" $reserved)) $key }}
       {{- fail (printf "the chart decides settings.%s; leave it out" $key) }}
     {{- end }}

@@ -8,7 +8,7 @@ Pod N may be node N + 1, N + 101, N + 201 and so on. So no two pods share a numb
   {{- $data := (lookup "v1" "Secret" .Release.Namespace (print $name "-link")).data | default dict }}
   {{- if not $authority }}
     {{- if or $data (lookup "apps/v1" "StatefulSet" .Release.Namespace $name) }}
-      {{- fail (printf "the secret %s-link-authority is missing, and the nodes would not trust a new one; see Secrets in docs/helm.md" $name) }}
+      {{- fail (printf "the secret %s-link-authority is missing, and the nodes would not trust a new one; see Secrets in docs/guides/helm.md" $name) }}
     {{- end }}
     {{- include "holdfast.makeAuthority" (dict "name" "Holdfast cluster CA" "data" $authority) }}
   {{- end }}

@@ -14,7 +14,7 @@ spec:
   {{- $data := (lookup "v1" "Secret" .Release.Namespace (print $name "-server")).data | default dict }}
   {{- if not $authority }}
     {{- if $data }}
-      {{- fail (printf "the secret %s-server-authority is missing, and clients would not trust a new one; see Secrets in docs/helm.md" $name) }}
+      {{- fail (printf "the secret %s-server-authority is missing, and clients would not trust a new one; see Secrets in docs/guides/helm.md" $name) }}
     {{- end }}
     {{- include "holdfast.makeAuthority" (dict "name" "Holdfast CA" "data" $authority) }}
   {{- end }}

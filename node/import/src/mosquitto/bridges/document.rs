@@ -25,6 +25,8 @@ pub(super) fn try_change(document: &mut Value, directive: &Directive, change: im
     change(&mut changed);
     match check(&changed) {
         Ok(()) => *document = changed,
-        Err(fault) => directive.mark(Outcome::NeedsConsent, format!("{fault}; see docs/integration-mqtt.md")),
+        Err(fault) => {
+            directive.mark(Outcome::NeedsConsent, format!("{fault}; see docs/guides/integration-mqtt.md"))
+        }
     }
 }

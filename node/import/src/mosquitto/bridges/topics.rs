@@ -98,7 +98,9 @@ fn report_outgoing(mapping: &Mapping<'_>, earlier: &[Mapping<'_>]) {
             .directive
             .mark(Outcome::NeedsConsent, "statistics cross at QoS 0, and only while connected; write QoS 0");
     } else if reads_statistics(&mapping.filter) {
-        mapping.directive.taken("a mapping of the bridge, with the statistics of docs/sys-topics.md");
+        mapping
+            .directive
+            .taken("a mapping of the bridge, with the statistics of docs/reference/sys-topics.md");
     } else if let Some(Mapping { filter, .. }) = overlapping().next() {
         mapping
             .directive
