@@ -162,7 +162,7 @@ fresh:
 conformance:
     @scripts/conformance.py
 
-# Take the pictures of docs/guides/console.md from three nodes, after an hour of traffic: `./just screenshots --minutes 6` is quicker
+# Take the console pictures of the manual from three nodes, after an hour of traffic: `./just screenshots --minutes 6` is quicker
 [group("Documents")]
 screenshots *args: build
     @scripts/tools.sh test

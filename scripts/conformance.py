@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Writes the tables of docs/reference/mqtt.md from docs/reference/mqtt.tsv, which has a row for each normative statement of MQTT 3.1.1 and 5.0.
+"""Writes the tables of mqtt.md from docs/reference/mqtt.tsv, which has a row for each normative statement of MQTT 3.1.1 and 5.0.
 
     scripts/conformance.py            checks the rows, writes the page, and prints the totals
     scripts/conformance.py --check    writes nothing; exit code 1 if a row is missing or wrong, or the page is old
