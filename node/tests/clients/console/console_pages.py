@@ -83,6 +83,16 @@ def test_no_page_is_wider_than_a_phone(new_tab):
     expect(tab.open("overview").page.get_by_text("Needs attention")).to_be_in_viewport()
 
 
+def test_on_a_phone_the_header_is_low_and_shows_the_open_page_and_lists_keep_their_figures(new_tab):
+    tab = new_tab(viewport={"width": 390, "height": 844})
+    for route in ["access/audit", "request", "shared/policies"]:
+        header = tab.open(route).page.locator("header")
+        assert header.bounding_box()["height"] < 135, route
+        for link in header.locator("[aria-current]").all():
+            expect(link).to_be_in_viewport(ratio=0.99)
+    expect(tab.open("shared", "graphs").page.get_by_role("columnheader", name="Waiting")).to_be_visible()
+
+
 def test_the_first_view_is_below_40_kib(tab):
     tab.open("overview", "Partitions by leader")
     sizes = tab.page.evaluate("performance.getEntries().map((entry) => [entry.name, entry.encodedBodySize ?? 0])")

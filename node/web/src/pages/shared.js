@@ -35,7 +35,7 @@ const COLUMNS = [
   { title: 'Topic filter', kind: 'mono', cell: (one) => one.filter },
   { title: 'State', width: 130, kind: 'essential', cell: (one) => html`<${ShareState} share=${one} />` },
   { title: 'Members', width: 140, cell: (one) => connected(one) },
-  { title: 'Waiting', width: 80, kind: 'right', cell: (one) => html`<${Amount} value=${one.waiting} />` },
+  { title: 'Waiting', width: 80, kind: 'right essential', cell: (one) => html`<${Amount} value=${one.waiting} />` },
   { title: 'Oldest', width: 80, kind: 'right secondary', cell: (one) => oldest(one) },
   { title: 'Dead letters', width: 100, kind: 'right secondary', cell: (one) => html`<${Amount} value=${one.dead_letters} />` },
 ];

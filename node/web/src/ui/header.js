@@ -4,6 +4,7 @@ import { identity } from 'lib/api.js';
 import { html } from 'lib/html.js';
 import { level } from 'lib/live.js';
 import { lazy } from './lazy.js';
+import { useLinkRow } from './link-row.js';
 import { Dot } from './marks.js';
 import { SectionTabs } from './section-tabs.js';
 
@@ -48,12 +49,13 @@ function Search() {
 
 export function Header({ page, item }) {
   const [hasHelp, setHelp] = useState(false);
+  const row = useLinkRow(page);
   const entry = ([label, keys, pages]) =>
     html`<a href="#/${pages[0]}" data-key=${keys} aria-current=${pages.includes(page) ? 'page' : null}>${label}</a>`;
   return html`<header>
     <div>
       <a class="brand row" href="#/overview"><img src="icon.svg" alt="" width="18" height="18" />Holdfast</a>
-      <nav aria-label="Pages">${ENTRIES.map(entry)}</nav>
+      <nav aria-label="Pages" ref=${row}>${ENTRIES.map(entry)}</nav>
       <${Search} />
       <a class="row" href="#/overview"><${Dot} level=${level.value} />${STATES[level.value]}</a>
       <a class="cut" href="#/account">${identity.value.display_name || identity.value.name || 'Account'}</a>

@@ -1,5 +1,6 @@
 /** The second row of the header: the pages of the section that is open. */
 import { html } from 'lib/html.js';
+import { useLinkRow } from './link-row.js';
 
 /**
  * The tabs of each section, as labels by their addresses. An address without an item also stands for all items that
@@ -32,6 +33,7 @@ const SECTIONS = {
 
 /** @param {{page: string, item: string}} props */
 export function SectionTabs({ page, item }) {
+  const row = useLinkRow(`${page}/${item}`);
   const section = Object.entries(SECTIONS).find(([, tabs]) => Object.hasOwn(tabs, page));
   if (!section) return null;
   const [name, tabs] = section;
@@ -39,5 +41,5 @@ export function SectionTabs({ page, item }) {
   const links = Object.entries(tabs).map(
     ([address, label]) => html`<a href="#/${address}" aria-current=${address === current ? 'page' : null}>${label}</a>`,
   );
-  return html`<nav class="section-tabs" aria-label=${name}><div>${links}</div></nav>`;
+  return html`<nav class="section-tabs" aria-label=${name}><div ref=${row}>${links}</div></nav>`;
 }

@@ -33,7 +33,7 @@ function effects(rule) {
 
 /** @type {import('ui/table.js').Column[]} */
 const COLUMNS = [
-  { title: 'Filter', kind: 'mono', cell: (rule) => rule.filter },
+  { title: 'Filter', kind: 'mono essential', cell: (rule) => rule.filter },
   { title: 'Effect', kind: 'secondary', cell: effects },
 ];
 
