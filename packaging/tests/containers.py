@@ -135,7 +135,8 @@ class Container:
         # The shell runs when it has its namespaces.
         own = os.readlink("/proc/self/ns/net")
         wait_until("a network of its own", lambda: os.readlink(f"/proc/{self.process.pid}/ns/net") != own)
-        cable = f"cable{number}"
+        # The kernel removes the cable of an ended container later, so the name is not taken from the address.
+        cable = f"cable{self.process.pid}"
         run("ip", "link", "add", cable, "type", "veth", "peer", "name", "eth0", "netns", self.process.pid)
         run("ip", "link", "set", cable, "master", "bridge", "up")
         if name:
