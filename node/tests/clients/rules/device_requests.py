@@ -181,7 +181,7 @@ def test_the_console_shows_an_answer_as_text_and_the_cause_of_a_timeout(nodes, n
 
 
 def test_the_role_of_the_manual_may_answer(own, tmp_path):
-    (tmp_path / "device.json").write_text(examples("rules.md", "json")[0])
+    (tmp_path / "device.json").write_text(examples("device-requests.md", "json")[0])
     holdfast("role", "set", "device", "--file", tmp_path / "device.json", "--http", own.http)
     login = "7", put(own, "users/7", {"roles": ["device"]})["password"]
     device = enter(own, "pump", login).subscribe("plant/7/command", 1)
