@@ -1,4 +1,4 @@
-# Three nodes with TLS. docs/guides/install.md says how to make the certificates and how to scale.
+# Three nodes with TLS. docs/guides/kubernetes.md says how to make the certificates and how to scale.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: holdfast
