@@ -514,6 +514,9 @@ impl Node {
 
     /// Stops the node as SIGTERM does: clients are disconnected, and everything is synced.
     pub(super) fn stop(mut self, sockets: &mut Sockets) -> Result<(), String> {
+        // `Hub::run` reads only its mailbox, so what was taken while the hub was busy goes back, in its order.
+        self.requests.fill();
+        self.requests.mailbox.send(&mut self.requests.taken);
         for number in 0..self.threads.len() {
             self.set_now(number);
             self.flush(number, sockets);
