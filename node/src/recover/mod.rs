@@ -349,13 +349,17 @@ fn read_record(dir: &Path) -> Result<ClusterRecord, RecoverError> {
     Ok(record)
 }
 
-fn open(dir: &Path) -> Result<Directory, RecoverError> {
+fn open_store(dir: &Path) -> Result<(ClusterRecord, Arc<RocksStore>), RecoverError> {
     let record = read_record(dir)?;
     let store = RocksStore::open(dir, &RocksConfig::default()).map_err(|error| match error {
         StoreError::InUse { .. } => RecoverError::InUse { path: dir.to_owned() },
         error => error.into(),
     })?;
-    let store = Arc::new(store);
+    Ok((record, Arc::new(store)))
+}
+
+fn open(dir: &Path) -> Result<Directory, RecoverError> {
+    let (record, store) = open_store(dir)?;
     let recovery = Recovery::plan(store.clone(), NodeId::new(record.identity.node_id))?;
     Ok(Directory { record, recovery, store })
 }

@@ -7,11 +7,11 @@
 use std::path::Path;
 
 use holdfast_cluster::{ClusterRecord, Identity, has_start_number};
-use holdfast_log::{Continuation, VisitRecord, read_groups};
+use holdfast_log::{Continuation, NodeId, Recovery, VisitRecord, read_groups};
 use holdfast_node_base::offsets::RECOVERY_GAP;
 use holdfast_node_base::routing::{META, Partition, Routing};
 
-use super::{Directory, GroupTable, RecoverError, can_continue, name, open, read_record};
+use super::{Directory, GroupTable, RecoverError, can_continue, name, open, open_store, read_record};
 
 /// A file that makes the next start pause all integrations before any of them runs.
 pub(crate) const PAUSE_MARKER: &str = "PAUSE_INTEGRATIONS";
@@ -21,13 +21,16 @@ pub(crate) const PAUSE_MARKER: &str = "PAUSE_INTEGRATIONS";
 /// # Errors
 /// [`RecoverError`] if a group is missing or damaged.
 pub(crate) fn read_whole(dir: &Path, visit: VisitRecord<'_>) -> Result<Identity, RecoverError> {
-    let Directory { record, recovery, store } = open(dir)?;
+    let (record, store) = open_store(dir)?;
+    let route = Routing::new(record.identity.partitions, record.identity.session_groups);
+    // Before the plan, which replaces the damaged entries of a single node.
+    let read = read_groups(&store.view()?, &Vec::from_iter(route.all_groups()), visit);
+    let recovery = Recovery::plan(store, NodeId::new(record.identity.node_id))?;
     let table = GroupTable::new(&record, recovery.reports());
     if let Some((group, _)) = table.groups.iter().find(|(_, report)| !report.is_some_and(can_continue)) {
         return Err(RecoverError::Missing(name(*group)));
     }
-    let groups: Vec<_> = table.groups.iter().map(|(group, _)| *group).collect();
-    read_groups(&store.view()?, &groups, visit)?;
+    read?;
     Ok(record.identity)
 }
 
