@@ -39,21 +39,21 @@ pub(super) fn add(routes: &mut Routes) {
         Operation::new(Method::POST, "/api/v1/integrations/{name}/pause", OPERATOR)
             .named("pauseIntegration", "Pauses an integration. No request to the target starts after the response.")
             .fails(404, "No such integration.")
-            .fails(409, "The integration is defined in a file (`in_file`), there are too many, or a node runs an earlier release."),
+            .fails(409, "A node runs an earlier release."),
     );
     routes.add(
         resume,
         Operation::new(Method::POST, "/api/v1/integrations/{name}/resume", OPERATOR)
             .named("resumeIntegration", "Resumes an integration at its cursor.")
             .fails(404, "No such integration.")
-            .fails(409, "The integration is defined in a file (`in_file`), there are too many, or a node runs an earlier release."),
+            .fails(409, "A node runs an earlier release."),
     );
     routes.add(
         seek,
         Operation::new(Method::POST, "/api/v1/integrations/{name}/seek", ADMIN)
             .named("seekIntegration", "Moves the cursor, and forgets unfinished messages.")
             .fails(404, "No such integration.")
-            .fails(409, "The integration is defined in a file (`in_file`), there are too many, or a node runs an earlier release."),
+            .fails(409, "A node runs an earlier release."),
     );
     routes.add(
         skip,

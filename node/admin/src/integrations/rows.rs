@@ -249,8 +249,9 @@ pub(super) async fn update(
         stored.row.commands.retain(|after, _| Some(*after) >= configured);
         let before = stored.row.clone();
         change(&mut stored)?;
-        if stored.row == before {
-            // A new version would end the run. The record also makes this node see a change that it had missed.
+        // An integration that runs gets a new version all the same, so that `resume` starts it anew.
+        if stored.row == before && before.paused {
+            // The record also makes this node see a change that it had missed.
             api.audit(author, vec![audited(name, action)]).await?;
             if existing(api, name).await?.version == stored.version {
                 return Ok(AccessAnswer { version: stored.version, pending: Vec::new() });
