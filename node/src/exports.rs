@@ -298,6 +298,9 @@ pub mod state {
             HIBERNATION_LEVEL, INTEGRATIONS_LEVEL, Join, LEVEL, Meta, MetaKind, MetaOp, MetaOutcome, Node,
             NodeChange, PLACEMENT_LEVEL, PlacementOp, PlacementTable, Recover, Remove,
         };
+        // For simulations.
+        #[doc(hidden)]
+        pub use holdfast_node_state::meta::reshape::ReshapePlan;
     }
 
     /// Rows of access control that operators change while the cluster runs: roles, credentials, blocks, administrators.

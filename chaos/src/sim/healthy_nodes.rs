@@ -4,7 +4,7 @@ use super::one_node::disconnect_client;
 use super::scenario::{PUBLISHERS_COUNT, Scenario};
 use super::several_nodes::step;
 use super::world::World;
-use super::{Sim, reshapes};
+use super::Sim;
 
 /// Longest step, in microseconds.
 const STEP_MICROS_MAX: u64 = 200;
@@ -38,7 +38,7 @@ pub(super) fn run(world: &mut World, sim: &Sim) {
             disconnect_client(world, PUBLISHERS_COUNT + subscriber);
         }
         if sim.scenario == Scenario::OrderReconnects {
-            reshapes::inject(world, sim.steps.into());
+            world.inject_reshape(sim.steps.into());
         }
         if let Some(network) = &world.network
             && world.seed.below(SLOW_LINK_EVERY) == 0

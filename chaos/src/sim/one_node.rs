@@ -1,7 +1,7 @@
 //! Course of a simulation of one node: connect all clients, run steps with faults, then wait for all deliveries.
 
 use super::world::World;
-use super::{Sim, reshapes, scenario};
+use super::{Sim, scenario};
 use holdfast_chaos_checkers::history::EventKind;
 
 /// Virtual time between two rounds without faults, in microseconds.
@@ -66,7 +66,7 @@ pub(super) fn run_storm(world: &mut World, sim: &Sim) {
         }
         world.start_nodes();
         inject(world, &rates);
-        reshapes::inject(world, u64::from(sim.steps));
+        world.inject_reshape(u64::from(sim.steps));
         act_once(world);
         let most = if world.seed.below(50) == 0 { rates.longest_micros } else { 2_000 };
         let micros = world.seed.below(most);

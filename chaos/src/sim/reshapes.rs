@@ -3,13 +3,13 @@
 use holdfast_node::admin::Query;
 use holdfast_node::cluster::shape::ClusterShape;
 use holdfast_node::config::Fault;
-use holdfast_node_state::meta::reshape::ReshapePlan;
+use holdfast_node::state::meta::ReshapePlan;
 use tokio::sync::oneshot;
 
 use super::Sim;
 use super::host::Host;
 use super::node_config::ROUTING_RULES;
-use super::world::World;
+use super::recorder::Recorder;
 use crate::seed::Seed;
 use holdfast_chaos_checkers::history::EventKind;
 
@@ -46,6 +46,26 @@ impl Reshapes {
         Self { seed, left, plan: None, repeat_at: 0 }
     }
 
+    /// Called once in each of the `steps` of a storm.
+    pub(super) fn inject(&mut self, now: u64, steps: u64, hosts: &[Host], recorder: &mut Recorder) {
+        if self.plan.is_none() && self.left > 0 && self.seed.below(steps) < 3 {
+            self.left -= 1;
+            let plan = self.draw_plan(newest_shape(hosts));
+            recorder.record(EventKind::Struck(format!("a reshape is requested: {plan:?}")));
+            self.plan = Some(plan);
+        }
+        if now < self.repeat_at {
+            return;
+        }
+        self.plan.take_if(|plan| plan.from != newest_shape(hosts));
+        let Some(plan) = self.plan.clone() else { return };
+        self.repeat_at = now + REPEAT_MICROS;
+        let host = &hosts[self.seed.below(hosts.len() as u64) as usize];
+        if let Some(node) = host.node.as_ref().filter(|_| host.is_serving()) {
+            node.ask(Query::Reshape { plan, reply: oneshot::channel().0 });
+        }
+    }
+
     fn draw_plan(&mut self, from: ClusterShape) -> ReshapePlan {
         let open = from.partitions - from.sealed.iter().map(|one| one.ends.len() as u32).sum::<u32>();
         let kind = self.seed.below(4);
@@ -63,25 +83,4 @@ impl Reshapes {
 /// The newest shape that any node has.
 pub(super) fn newest_shape(hosts: &[Host]) -> ClusterShape {
     hosts.iter().map(Host::shape).max_by_key(ClusterShape::groups).expect("there is a node")
-}
-
-/// Called once in each of the `steps` of a storm.
-pub(super) fn inject(world: &mut World, steps: u64) {
-    let (now, reshapes) = (world.now(), &mut world.reshapes);
-    if reshapes.plan.is_none() && reshapes.left > 0 && reshapes.seed.below(steps) < 3 {
-        reshapes.left -= 1;
-        let plan = reshapes.draw_plan(newest_shape(&world.hosts));
-        world.recorder.record(EventKind::Struck(format!("a reshape is requested: {plan:?}")));
-        reshapes.plan = Some(plan);
-    }
-    if now < reshapes.repeat_at {
-        return;
-    }
-    reshapes.plan.take_if(|plan| plan.from != newest_shape(&world.hosts));
-    let Some(plan) = reshapes.plan.clone() else { return };
-    reshapes.repeat_at = now + REPEAT_MICROS;
-    let host = &world.hosts[reshapes.seed.below(world.hosts.len() as u64) as usize];
-    if let Some(node) = host.node.as_ref().filter(|_| host.is_serving()) {
-        node.ask(Query::Reshape { plan, reply: oneshot::channel().0 });
-    }
 }

@@ -10,7 +10,7 @@ use super::rot::Rot;
 use super::scenario::Scenario;
 use super::targeted_faults::TargetedFaults;
 use super::world::World;
-use super::{Sim, reshapes, scenario};
+use super::{Sim, scenario};
 use holdfast_chaos_checkers::history::EventKind;
 
 /// Longest wait for clients or deliveries, in microseconds.
@@ -83,7 +83,7 @@ pub(super) fn run_storm(world: &mut World, sim: &Sim) {
         rot.inject(world, sim.steps);
         targeted.inject(world, u64::from(sim.steps));
         operator.inject(world, u64::from(sim.steps));
-        reshapes::inject(world, u64::from(sim.steps));
+        world.inject_reshape(u64::from(sim.steps));
         if world.seed.below(rates.publish) == 0 {
             let one = world.seed.bits();
             for _ in 0..=one % 3 {

@@ -207,6 +207,12 @@ impl World {
         self.hosts[host].start_at = self.now() + self.seed.below(100_000);
     }
 
+    /// Lets the operator request a reshape, now and then in the `steps` of a storm.
+    pub(super) fn inject_reshape(&mut self, steps: u64) {
+        let now = self.now();
+        self.reshapes.inject(now, steps, &self.hosts, &mut self.recorder);
+    }
+
     /// Stops the only node of the cluster gracefully. It starts again later.
     pub(super) fn stop(&mut self) {
         self.hosts[0].publish_counts();

@@ -42,7 +42,7 @@ class Accepted:
     reason: Reason
     explanation: str
     example: Script
-    # Whether a device or an operator would notice. docs/guides/migration.md then has it, marked with its name in a comment.
+    # Whether a device or an operator would notice. docs/reference/mosquitto-differences.md then has it, marked with its name.
     is_noticed: bool = True
 
 

@@ -580,8 +580,8 @@ Messages are acknowledged before they are on disk (storage.fsync).
 
 cluster c1, seen by node 1, feature level 1, storage.fsync = unsafe-none
 
-node  address         state  leads  votes  replicas  version  knows level  zone
-1     127.0.0.1:7883  alive  23     24     25        0.1.0    2            -
+node  address         state  leads  votes  replicas  version  knows level  zone  clients
+1     127.0.0.1:7883  alive  23     24     25        0.1.0    2            -     -
 
 partition  leader  term  messages  committed  replicas (lag)
 0          1       2     25        42         1 (2)
@@ -675,6 +675,7 @@ fn the_openapi_description_matches_the_answers() {
                 ("post", "/delayed/cancel", 400),
                 ("post", "/capture", 400),
                 ("post", "/request", 400),
+                ("post", "/apply", 400),
                 ("put", "/shared_policies/{name}", 409),
                 ("get", "/mqtt", 426),
                 ("get", "/ca.pem", 404),

@@ -28,7 +28,7 @@ pub enum AdminCommand {
         /// What the administrator may do
         #[arg(long, value_enum, default_value = "admin")]
         role: AdminRole,
-        /// The administrator may also read the payloads of retained messages; `admin` includes it
+        /// The administrator may also read the payloads of messages; `admin` includes it
         #[arg(long)]
         payloads: bool,
         /// Read the password from standard input instead of generating one
@@ -65,7 +65,7 @@ pub enum TokenCommand {
         /// What the program may do
         #[arg(long, value_enum)]
         role: AdminRole,
-        /// The program may also read the payloads of retained messages; `admin` includes it
+        /// The program may also read the payloads of messages; `admin` includes it
         #[arg(long)]
         payloads: bool,
         /// The program may only read and publish messages, as an MQTT client with this role may; can be repeated

@@ -105,7 +105,7 @@ impl Sessions {
                 self.previous_owners.load_closed(node, boot);
             }
             _ if key == key::SWEEPS => self.boots.sweeps = SweepRow::decode(value).map_err(damaged)?,
-            _ if key == key::FROZEN => self.is_frozen = true,
+            _ if key == key::FROZEN && value.is_empty() => self.is_frozen = true,
             b'n' if rest.is_empty() => {
                 self.counter = u64::from_be_bytes(value.try_into().map_err(|_| invalid())?)
             }

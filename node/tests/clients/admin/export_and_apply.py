@@ -25,7 +25,7 @@ SECRETS = {
 CLUSTER = {
     "views": {"sensors": {"topics": ["plant/#"], "readers": ["role:reader"]}},
     "limits": {"sessions_max": 5000},
-    "blocks": {"address/203.0.113.0/24": {"reason": "scanner \"a\"\nü", "until": "2999-01-01T00:00:00Z"}},
+    "blocks": {"address/203.0.113.0/24": {"reason": "scanner \"a\"\n\u00fc", "until": "2999-01-01T00:00:00Z"}},
     "topic_rules": {"commands": {"filter": "plant/+/command", "require": "payload.speed <= 100"}},
     "shared_policies": {"crew": {}, "erp": {"attempts_max": 3}},
     "roles": {"device": {"rules": [{"allow": "both", "topic": "plant/%u/#"}]},

@@ -104,6 +104,9 @@ def test_the_header_leads_to_settings_subscriptions_connect_and_kafka(tab_of, no
     tab = tab_of(node, **options).open("overview")
     for name in ["Settings", "Clients", "Subscriptions", "Connect a device", "Integrations", "Kafka consumers", "Kafka views"]:
         link = tab.page.locator("header").get_by_role("link", name=name, exact=True)
+        if options:
+            # On a phone the rows of links scroll sideways.
+            link.evaluate("(link) => link.scrollIntoView({ inline: 'center', block: 'nearest' })")
         expect(link).to_be_in_viewport(ratio=1)
         link.click()
         expect(tab.page.locator("h1")).to_have_text(name)

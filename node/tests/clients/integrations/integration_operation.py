@@ -108,7 +108,8 @@ def test_wrong_settings_and_the_client_ids_of_integrations_are_refused(node, tar
         assert status == 400 and field in problem["detail"], problem
     assert call(node, "PUT", "integrations/a%2Fb", good)[0] == 400
     shown = Integration(node).put(**good).call("GET")
-    assert [call(node, "PUT", "integrations/out", shown, {"If-Match": f'"{shown["version"]}"'})[0] for _ in "12"] == [204, 412]
+    saves, version = [shown, shown | {"window": 7}, shown], {"If-Match": f'"{shown["version"]}"'}
+    assert [call(node, "PUT", "integrations/out", body, version)[0] for body in saves] == [204, 204, 412]
     for version, code in ((4, 0x02), (5, 0x85)):
         assert raw(node).send(mqtt.connect("$integration/out", version)).expect(mqtt.CONNACK)[1] == code
     assert call(node, "DELETE", "clients/$integration%2Fout?forget=true")[0] == 409

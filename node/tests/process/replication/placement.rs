@@ -259,8 +259,10 @@ fn a_backup_and_a_recovery_take_each_group_from_a_node_that_has_it() {
     fill(cluster.node(0));
     let (backup, merged) = (Home::new(), Home::new());
     let path = |home: &Home| home.data().display().to_string();
-    let (code, text) = run(cluster.node(0), &["backup", "--out", &path(&backup)]);
-    assert!(code == 1 && text.contains("name one of them in --other-http"), "{text}");
+    let relayed = Home::new();
+    succeeds(cluster.node(0), &["backup", "--out", &path(&relayed)]);
+    relayed.configure(SETTINGS);
+    assert_filled(&relayed.start());
     let others = [1, 2].map(|number| cluster.node(number).http.to_string()).join(",");
     succeeds(cluster.node(0), &["backup", "--out", &path(&backup), "--other-http", &others]);
     backup.configure(SETTINGS);

@@ -209,8 +209,11 @@ fn the_first_provider_that_decides_counts_and_a_changed_one_ends_its_connections
     put(cluster.node(0), "providers/other", &provider(3, "none.key", "refuse"));
     enter(cluster.node(2), "x", &password);
     pump.expect_silence();
-    // The same settings again are a change as well: the answer comes when no client of the old ones is left.
+    // The same settings again are no change.
     put(cluster.node(2), "providers/own", &provider(2, "jwt.key", "refuse"));
+    pump.expect_silence();
+    // The answer comes when no client of the old settings is left.
+    put(cluster.node(2), "providers/own", &provider(2, "jwt.key", "skip"));
     pump.expect_closed(NOT_AUTHORIZED);
     let mut pump = enter(cluster.node(1), "pump", &password);
     change(cluster.node(0), "DELETE", "providers/own", &Value::Null);
