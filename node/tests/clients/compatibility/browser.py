@@ -1,4 +1,4 @@
-"""MQTT.js in Chromium, by the lines of docs/guides/tls.md, over WebSocket and secure WebSocket."""
+"""MQTT.js in Chromium, by the lines of docs/guides/websocket.md, over WebSocket and secure WebSocket."""
 
 import functools
 import http.server
@@ -17,8 +17,8 @@ from broker import Broker
 from matrix import TOOLS, open_listeners
 
 WAIT_SECONDS = 30
-MANUAL = pathlib.Path(__file__).parents[4] / "docs/guides/tls.md"
-# What a page of docs/guides/tls.md takes from elsewhere, and where it finds the node.
+MANUAL = pathlib.Path(__file__).parents[4] / "docs/guides/websocket.md"
+# What a page of docs/guides/websocket.md takes from elsewhere, and where it finds the node.
 SCRIPT, ADDRESS = "https://unpkg.com/mqtt@5/dist/mqtt.min.js", "ws://localhost:8084/mqtt"
 
 
@@ -84,7 +84,7 @@ def site(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def browser(site, tmp_path_factory):
-    """A browser that trusts the authority of the broker, by the commands of docs/guides/tls.md."""
+    """A browser that trusts the authority of the broker, by the commands of docs/guides/websocket.md."""
     home = tmp_path_factory.mktemp("home")
     store = home / ".pki/nssdb"
     store.mkdir(parents=True)
