@@ -379,7 +379,8 @@ def test_a_certificate_that_ends_soon_needs_attention(tmp_path):
 def test_the_examples_of_the_documentation_work_as_written(own, client):
     client(own, "diver", clean=False).subscribe("kelp/#", 1).subscribe("$share/crew/kelp/#", 1).close()
     client(own, "buoy").publish("kelp/forest", b'{"depth":7}')
-    blocks = re.findall(r"```(sh|python)\n(.*?)```", (ROOT / "docs/guides/history.md").read_text(), re.DOTALL)
+    pages = ["docs/guides/history.md", "docs/guides/trace.md", "docs/guides/replay.md"]
+    blocks = re.findall(r"```(sh|python)\n(.*?)```", "".join((ROOT / page).read_text() for page in pages), re.DOTALL)
     assert len(blocks) > 6
     # Only the ports differ from those in the text.
     prelude = f"""holdfast() {{ {binary()} "$@" --http {own.http}; }}; curl() {{ command curl -fsS --noproxy '*' "$@"; }}
