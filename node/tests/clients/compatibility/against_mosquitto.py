@@ -80,7 +80,7 @@ def test_the_example_of_an_accepted_difference_still_differs(brokers, name):
 
 
 def test_the_migration_guide_has_the_differences_that_are_noticed():
-    marked = re.findall(r"<!-- difference: (\S+) -->", (ROOT / "docs/guides/migration.md").read_text())
+    marked = re.findall(r"<!-- difference: (\S+) -->", (ROOT / "docs/reference/mosquitto-differences.md").read_text())
     assert set(marked) == {name for name, entry in ACCEPTED.items() if entry.is_noticed}
 
 
