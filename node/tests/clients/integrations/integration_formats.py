@@ -124,8 +124,8 @@ def test_each_write_api_gets_its_request(node, name, settings, path, scheme):
 
 def test_clickhouse_stores_all_rows_but_the_one_that_it_cannot_read(node, name):
     with ClickHouse() as db:
-        db.sql(examples("integration-http.md", "sql")[0])
-        settings = example("integration-http.md", "JSONEachRow")
+        db.sql(examples("integration-clickhouse.md", "sql")[0])
+        settings = example("integration-clickhouse.md", "JSONEachRow")
         node.save(name, **settings | {"url": settings["url"].replace("http://clickhouse.example:8123", db.url)})
         out = send_batch(node, name, "plant/pump/temperature", [{}, {"c": "hot"}, {"c": [1]}, *({"c": n} for n in range(1500))])
         out.wait_counts(delivered=1501, dead_letter=2)
@@ -144,7 +144,7 @@ def test_failed_items_of_a_bulk_request_are_retried_or_dead_letters(node, name, 
         return Answer(200, json.dumps({"errors": True, "items": items}).encode())
 
     with HttpTarget(bulk) as target:
-        node.save(name, **example("integration-http.md", "_bulk") | {"url": target.url + "/plant/_bulk"})
+        node.save(name, **example("integration-clickhouse.md", "_bulk") | {"url": target.url + "/plant/_bulk"})
         take = dead_letters(connect(broker=node), name)
         send_batch(node, name, "plant/a", ({"n": n} for n in range(10))).wait_counts(delivered=9, dead_letter=1)
         assert sorted(n for n in seen if n != 5) == [0, 1, 2, 3, 3, 3, 4, 6, 7, 8, 9]
