@@ -1,10 +1,10 @@
 //! Course of a simulation in which no node, link or disk fails. Devices publish and leave, and in one scenario subscribers too.
 
+use super::Sim;
 use super::one_node::disconnect_client;
 use super::scenario::{PUBLISHERS_COUNT, Scenario};
 use super::several_nodes::step;
 use super::world::World;
-use super::Sim;
 
 /// Longest step, in microseconds.
 const STEP_MICROS_MAX: u64 = 200;

@@ -37,7 +37,10 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         pause,
         Operation::new(Method::POST, "/api/v1/integrations/{name}/pause", OPERATOR)
-            .named("pauseIntegration", "Pauses an integration. No request to the target starts after the response.")
+            .named(
+                "pauseIntegration",
+                "Pauses an integration. No request to the target starts after the response.",
+            )
             .fails(404, "No such integration.")
             .fails(409, "A node runs an earlier release."),
     );
