@@ -27,7 +27,7 @@ use super::rot::Rot;
 use super::several_nodes::{self, wait_until_quiet};
 use super::targeted_faults::TargetedFaults;
 use super::world::World;
-use super::{Sim, forgotten, one_node, reshapes};
+use super::{Sim, forgotten, one_node};
 use actions::Actions;
 use holdfast_chaos_checkers::check::Violation;
 use holdfast_chaos_checkers::history::{EventKind, History};
@@ -131,7 +131,7 @@ impl Storm {
                 }
             }
             actions.inject(world, self.steps.into());
-            reshapes::inject(world, self.steps.into());
+            world.inject_reshape(self.steps.into());
             if world.seed.below(self.publish_every) == 0 {
                 let publisher = world.seed.below(publishers as u64) as usize;
                 for _ in 0..=world.seed.below(3) {

@@ -12,7 +12,7 @@ use holdfast_node::state::access::{AccessChange, AccessKind, AccessOp};
 
 use super::faults::FaultRates;
 use super::world::World;
-use super::{Sim, reshapes, scenario, several_nodes};
+use super::{Sim, scenario, several_nodes};
 use consumer::{Consumer, Shared, VIEW};
 
 const GROUPS: [&str; 2] = ["pool", "absent"];
@@ -45,7 +45,7 @@ pub(super) fn run(world: &mut World, sim: &Sim) {
             _ if sim.nodes > 1 => rates.inject(world),
             _ => {}
         }
-        reshapes::inject(world, steps.into());
+        world.inject_reshape(steps.into());
         if world.seed.below(30) == 0 {
             let publisher = world.seed.below(scenario::PUBLISHERS_COUNT as u64);
             world.publish(publisher as usize);
