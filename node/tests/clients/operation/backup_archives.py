@@ -247,9 +247,9 @@ def test_a_backup_reaches_the_bucket_in_parts_and_comes_back_over_a_bad_network(
     with proxy(store, every_other) as port:
         of_file = {"AWS_ENDPOINT_URL": f"http://127.0.0.1:{port}", "AWS_PROFILE": "night",
                    "AWS_SHARED_CREDENTIALS_FILE": str(tmp_path / "credentials")}
-        url = json.loads(succeed("backup", "--out", "s3://bucket/ä b+/", "--json", "--http", node.http, variables=of_file,
+        url = json.loads(succeed("backup", "--out", "s3://bucket/\u00e4 b+/", "--json", "--http", node.http, variables=of_file,
                                  cwd=tmp_path))["destination"]
-        assert url.startswith("s3://bucket/ä b+/holdfast-2") and requests.count("PUT") >= 6 and not list(tmp_path.glob("s3*"))
+        assert url.startswith("s3://bucket/\u00e4 b+/holdfast-2") and requests.count("PUT") >= 6 and not list(tmp_path.glob("s3*"))
         requests.clear()
         succeed("restore", url, "--data-dir", tmp_path / "new/data", variables=keys(port))
         assert requests == ["GET", "GET"]
