@@ -21,6 +21,10 @@ pub struct View {
     pub nodes: Vec<Member>,
     /// All partitions.
     pub partitions: Vec<Partition>,
+    /// All session groups, of which only the number is used.
+    #[serde(default)]
+    #[doc(hidden)]
+    pub session_groups: Vec<serde_json::Value>,
     /// Moves of replicas. A version without moves reports none.
     #[serde(default)]
     pub moves: Moves,
