@@ -249,7 +249,8 @@ def test_a_backup_reaches_the_bucket_in_parts_and_comes_back_over_a_bad_network(
                    "AWS_SHARED_CREDENTIALS_FILE": str(tmp_path / "credentials")}
         url = json.loads(succeed("backup", "--out", "s3://bucket/\u00e4 b+/", "--json", "--http", node.http, variables=of_file,
                                  cwd=tmp_path))["destination"]
-        assert url.startswith("s3://bucket/\u00e4 b+/holdfast-2") and requests.count("PUT") >= 6 and not list(tmp_path.glob("s3*"))
+        assert url.startswith("s3://bucket/\u00e4 b+/holdfast-2")
+        assert requests.count("PUT") >= 6 and not list(tmp_path.glob("s3*"))
         requests.clear()
         succeed("restore", url, "--data-dir", tmp_path / "new/data", variables=keys(port))
         assert requests == ["GET", "GET"]
