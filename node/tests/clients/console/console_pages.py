@@ -90,6 +90,7 @@ def test_on_a_phone_the_header_is_low_and_shows_the_open_page_and_lists_keep_the
         assert header.bounding_box()["height"] < 135, route
         for link in header.locator("[aria-current]").all():
             expect(link).to_be_in_viewport(ratio=0.99)
+            assert link.evaluate("(link) => link.scrollWidth <= link.clientWidth"), route
     expect(tab.open("shared", "graphs").page.get_by_role("columnheader", name="Waiting")).to_be_visible()
 
 
