@@ -9,7 +9,7 @@ use holdfast_node_cli::{BackupArgs, BackupCommand, RestoreArgs};
 
 use crate::output::{FAILED, SUCCESS, print, print_aside, print_error, print_misuse};
 
-/// Returns the exit code, as the other function does.
+/// Makes or verifies a backup. Returns the exit code.
 pub(crate) fn backup(args: &BackupArgs) -> u8 {
     if let Some(BackupCommand::Verify { from }) = &args.command {
         return Location::parse(from)
@@ -40,6 +40,7 @@ pub(crate) fn backup(args: &BackupArgs) -> u8 {
     }
 }
 
+/// Restores a backup. Returns the exit code.
 pub(crate) fn restore(args: &RestoreArgs) -> u8 {
     backup::catch_interrupts();
     match Location::parse(&args.from) {

@@ -16,6 +16,7 @@ pub mod listener;
 pub mod service_manager;
 mod exports;
 mod umask;
+mod error_chain;
 #[doc(hidden)]
 pub mod version;
 

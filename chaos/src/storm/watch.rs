@@ -27,7 +27,8 @@ pub(super) fn watch(context: &StormContext<'_>, index: usize) -> NodeObservation
     let mut last: HashMap<u16, View> = HashMap::new();
     let node = context.node(index);
     // A node restarts itself when a reshape gives it more groups, and only its view shows that.
-    let (mut groups, mut own_restarts) = (None, 0);
+    let mut group_count = None;
+    let mut own_restarts = 0;
     while !Signals::on(&context.signals.stop) {
         let (start, asked, began) = (node.starts(), context.now(), Instant::now());
         // The first offset of an incomplete replica decreases when older entries arrive.
@@ -43,7 +44,7 @@ pub(super) fn watch(context: &StormContext<'_>, index: usize) -> NodeObservation
             observed.view_error = None;
             let at = context.now();
             let count = view.partitions.len() + view.session_groups.len();
-            own_restarts += u32::from(groups.replace(count).is_some_and(|before| before != count));
+            own_restarts += u32::from(group_count.replace(count).is_some_and(|before| before != count));
             // The view is dropped if the node was restarted meanwhile.
             for partition in view.partitions.iter().filter(|_| !joining && node.starts() == start) {
                 let view = seen(context, index as u16, start + own_restarts, (asked, partition));

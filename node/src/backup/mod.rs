@@ -8,6 +8,7 @@ use holdfast_node_api::backup::BackupResult;
 use holdfast_node_cli::client::ApiClient;
 use serde_json::json;
 
+use crate::error_chain::chain;
 use archive::ArchiveWriter;
 use directory::NewDirectory;
 use download::{Copied, copy_all};
@@ -63,7 +64,7 @@ pub fn save_to(apis: &[ApiClient], out: &Location) -> Result<Summary, BackupErro
     let result = BackupResult {
         destination: out.to_string(),
         bytes: copied.as_ref().map_or(0, |copied| copied.bytes),
-        error: copied.as_ref().err().map(causes),
+        error: copied.as_ref().err().map(|error| chain(error)),
     };
     let recorded = apis[0].post_within("/api/v1/backup/result", &json!(result), RECORD_MAX);
     let Copied { identity, records, bytes, warning } = copied?;
@@ -121,10 +122,4 @@ fn write_archive<W: Write>(
     let copied = copy_all(apis, &mut |record| archive.put(&record).map_err(&failed))?;
     let output = archive.finish(&copied.identity).map_err(failed)?;
     Ok((copied, output))
-}
-
-/// An error with all its causes, in one line.
-fn causes(error: &BackupError) -> String {
-    let all = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
-    all.map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }

@@ -55,6 +55,8 @@ use watchdog::Watchdog;
 pub use access::AccessFileError;
 pub use listeners::certificate_faults;
 pub use threads::Failed;
+
+pub use crate::error_chain::chain;
 #[doc(hidden)]
 pub use {
     file_check::all_mistakes, file_check::file_faults, holdfast_node_driver::Channels as WorkerChannels,
@@ -520,18 +522,4 @@ fn broker(hub: Arc<Mailbox<Request>>, history: Arc<Mailbox<HistoryRequest>>) -> 
 fn seed() -> u64 {
     use std::hash::{BuildHasher, Hasher};
     std::collections::hash_map::RandomState::new().build_hasher().finish()
-}
-
-/// Formats an error with its causes in one line.
-pub fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        // Some errors end with their cause themselves.
-        if !text.ends_with(&cause.to_string()) {
-            text = format!("{text}: {cause}");
-        }
-        source = cause.source();
-    }
-    text
 }

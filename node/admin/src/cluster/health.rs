@@ -64,7 +64,7 @@ impl ApiState {
         attention.extend_from_slice(&self.monitor.consumer_groups.borrow());
         attention.extend_from_slice(&self.monitor.unusable_providers.borrow());
         attention.extend(policy.iter().flat_map(|policy| ambiguous_roles(policy)));
-        // Only findings of this sort can be muted.
+        // The findings that `assess` adds cannot be muted.
         super::mutes::hide(&mut attention, &mut muted);
 
         let mut health = Health { muted, ..assess(&cluster, &reasons, &backlogs, attention) };

@@ -3,6 +3,7 @@
 use holdfast_node_api::resources::secrets::{MASK, masked};
 use holdfast_node_api::resources::{Document, ResourceKind};
 use holdfast_node_base::clock::format_rfc_3339;
+use holdfast_node_integration::row::IntegrationRow;
 use holdfast_node_integration::sealing::{SEALED_PREFIX, mask};
 use serde_json::Value;
 
@@ -60,6 +61,11 @@ pub(super) fn without_secrets(kind: ResourceKind, document: &Document) -> Docume
         shown.entry(field).and_modify(|value| *value = MASK.into());
     }
     shown
+}
+
+/// Whether the row of an integration comes from a file in `integrations.dir`.
+pub(super) fn is_in_file(text: &str) -> bool {
+    serde_json::from_str(text).is_ok_and(|row: IntegrationRow| row.in_file)
 }
 
 fn into_document(value: Value) -> Document {

@@ -9,12 +9,11 @@ use holdfast_node_api::resources::{Resource, ResourceKind};
 use holdfast_node_api::rights::ADMIN;
 use holdfast_node_base::limits::LIMITS_SETTING;
 use holdfast_node_channel::query::{AccessDocument, Query};
-use holdfast_node_integration::row::IntegrationRow;
 use holdfast_node_state::access::{AuditedAction, Author};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use super::documents::with_secrets;
+use super::documents::{is_in_file, with_secrets};
 use crate::access::resource::row_kind;
 use crate::auth::routes::Routes;
 use crate::context::input::{Shared, Url, checked, page_query};
@@ -117,11 +116,7 @@ fn exported(kind: ResourceKind, row: AccessDocument) -> Option<Resource> {
     let name = match kind {
         ResourceKind::Limits if row.name != LIMITS_SETTING || document.is_empty() => return None,
         ResourceKind::Limits => String::new(),
-        ResourceKind::Integrations
-            if serde_json::from_str(&row.document).is_ok_and(|row: IntegrationRow| row.in_file) =>
-        {
-            return None;
-        }
+        ResourceKind::Integrations if is_in_file(&row.document) => return None,
         _ => row.name,
     };
     Some(Resource { kind, name, document: Some(masked(kind, document)), version: Some(row.version) })

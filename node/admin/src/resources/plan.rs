@@ -7,13 +7,12 @@ use holdfast_node_api::resources::{ApplyAction, ApplyResult, Document, Resource,
 use holdfast_node_base::cluster_time::date;
 use holdfast_node_base::limits::LIMITS_SETTING;
 use holdfast_node_channel::query::AccessDocument;
-use holdfast_node_integration::row::IntegrationRow;
 use holdfast_node_integration::sealing::{SEALED_PREFIX, origin};
 use holdfast_node_state::access::AccessChange;
 use serde_json::Value;
 
 use super::differences::differences;
-use super::documents::with_secrets;
+use super::documents::{is_in_file, with_secrets};
 use crate::access::providers::{CertificateRules, Providers};
 use crate::access::resource::{NamedResource, encoded, row_kind};
 use crate::access::roles::Roles;
@@ -108,9 +107,7 @@ fn row_name(kind: ResourceKind, name: &str) -> Result<String, Problem> {
 fn check_removal(kind: ResourceKind, name: &str, stored: &str) -> Result<(), Problem> {
     match kind {
         ResourceKind::Roles => Roles::check_removal(name),
-        ResourceKind::Integrations
-            if serde_json::from_str(stored).is_ok_and(|row: IntegrationRow| row.in_file) =>
-        {
+        ResourceKind::Integrations if is_in_file(stored) => {
             Err(Problem::new(StatusCode::CONFLICT, "a file in `integrations.dir` has it"))
         }
         _ => Ok(()),

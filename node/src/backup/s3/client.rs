@@ -26,12 +26,12 @@ const XML_BYTES_MAX: u64 = 1 << 20;
 /// An attempt that has failed.
 pub(super) struct Failure {
     pub(super) cause: String,
-    pub(super) may_pass: bool,
+    pub(super) is_transient: bool,
 }
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        let (cause, may_pass) = match error {
+        let (cause, is_transient) = match error {
             Error::Io(error) if error.to_string().contains("certificate") => {
                 (format!("{error}; AWS_CA_BUNDLE names a CA"), false)
             }
@@ -44,7 +44,7 @@ impl From<Error> for Failure {
             Error::Protocol(_) => ("its response is not HTTP".to_owned(), true),
             other => (other.to_string(), true),
         };
-        Self { cause, may_pass }
+        Self { cause, is_transient }
     }
 }
 
@@ -100,11 +100,11 @@ impl Client {
     pub(super) fn retry<T>(&self, mut attempt: impl FnMut() -> Result<T, Failure>) -> io::Result<T> {
         let mut pauses = PAUSES.into_iter();
         loop {
-            let Failure { cause, may_pass } = match attempt() {
+            let Failure { cause, is_transient } = match attempt() {
                 Ok(result) => return Ok(result),
                 Err(failure) => failure,
             };
-            let Some(pause) = pauses.next().filter(|_| may_pass) else {
+            let Some(pause) = pauses.next().filter(|_| is_transient) else {
                 let server = self.bucket.base_url().origin().ascii_serialization();
                 // The kind tells this from damage in the archive.
                 return Err(io::Error::new(io::ErrorKind::ConnectionAborted, format!("{server}: {cause}")));
@@ -126,13 +126,13 @@ pub(super) fn successful(response: Result<Response<Body>, Error>) -> Result<Resp
         .filter(|_| status == 301 || status == 400)
         .map(|region| format!("; the bucket needs AWS_REGION={region}"));
     let code = error_code(&text_of(response).unwrap_or_default()).unwrap_or_default();
-    let may_pass = status.is_server_error()
+    let is_transient = status.is_server_error()
         || status == 408
         || status == 429
         || ["RequestTimeout", "BadDigest"].contains(&&*code);
     Err(Failure {
         cause: format!("HTTP {} {code}", status.as_u16()).trim_end().to_owned() + &advice.unwrap_or_default(),
-        may_pass,
+        is_transient,
     })
 }
 

@@ -36,8 +36,9 @@ impl Read for Download {
         let Self { client, progress } = self;
         client.retry(|| {
             let mut body = progress.body.take().map_or_else(|| progress.request(client), Ok)?;
-            let count =
-                body.read(buffer).map_err(|error| Failure { cause: error.to_string(), may_pass: true })?;
+            let count = body
+                .read(buffer)
+                .map_err(|error| Failure { cause: error.to_string(), is_transient: true })?;
             progress.offset += count as u64;
             progress.body = Some(body);
             Ok(count)
@@ -57,7 +58,7 @@ impl Progress {
         if self.offset > 0 && (etag != self.etag || response.status() != 206) {
             return Err(Failure {
                 cause: "the object was replaced, or the store cannot continue a download".to_owned(),
-                may_pass: false,
+                is_transient: false,
             });
         }
         self.etag = etag;

@@ -34,7 +34,8 @@ impl Upload {
                 .create_multipart_upload(Some(&client.credentials), &client.key)
                 .sign(SIGNATURE_TIME);
             let text = text_of(successful(client.agent.post(url.as_str()).send(""))?)?;
-            let foreign = |_| Failure { cause: "its response is not that of S3".to_owned(), may_pass: false };
+            let foreign =
+                |_| Failure { cause: "its response is not that of S3".to_owned(), is_transient: false };
             Ok(CreateMultipartUpload::parse_response(&text).map_err(foreign)?.upload_id().to_owned())
         })?;
         Ok(Self { client, id: Some(id), etags: Vec::new(), part: Vec::new() })
@@ -61,7 +62,7 @@ impl Upload {
             let response = successful(request.send(&self.part[..]))?;
             let etag = response.headers().get("etag").and_then(|etag| etag.to_str().ok());
             etag.map(str::to_owned)
-                .ok_or_else(|| Failure { cause: "its response has no ETag".to_owned(), may_pass: false })
+                .ok_or_else(|| Failure { cause: "its response has no ETag".to_owned(), is_transient: false })
         })?;
         self.etags.push(etag);
         self.part.clear();
@@ -81,7 +82,7 @@ impl Upload {
             );
             let url = action.sign(SIGNATURE_TIME);
             let body =
-                action.body().map_err(|error| Failure { cause: error.to_string(), may_pass: false })?;
+                action.body().map_err(|error| Failure { cause: error.to_string(), is_transient: false })?;
             let text =
                 text_of(successful(agent.post(url.as_str()).content_type("application/xml").send(&body))?)?;
             // S3 sends the status 200 before it knows the result.
@@ -90,7 +91,7 @@ impl Upload {
             }
             Err(Failure {
                 cause: error_code(&text).unwrap_or_else(|| "it has not confirmed the upload".to_owned()),
-                may_pass: true,
+                is_transient: true,
             })
         })?;
         self.id = None;
