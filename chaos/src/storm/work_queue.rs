@@ -21,9 +21,12 @@ use crate::wait::wait_until;
 use crate::wire::{self, Ack, Level, Packet};
 
 const MEMBERS: u64 = 3;
+const DISPATCHERS: u16 = 3;
 /// Each has topics of its own, so some keys go on while others wait for a bad job.
 const PRODUCERS: u64 = 2;
 const JOB_INTERVAL: Duration = Duration::from_millis(100);
+/// Topics of the jobs after the storm. There are enough for every dispatcher to get some.
+const LATE_TOPICS: u64 = 128;
 /// Time for the last jobs. A bad one may need two more attempts, each after the longest delay.
 const SETTLE_MAX: Duration = Duration::from_secs(150);
 
@@ -73,7 +76,7 @@ impl<'a> WorkQueue<'a> {
         }
         // Earlier releases refuse this, and so do the strategies that keep the order of a publisher. Then the first policy stays.
         let divided =
-            json!({ "ack_timeout": "1s", "attempts_max": 2, "strategy": strategy, "dispatchers": 3 });
+            json!({ "ack_timeout": "1s", "attempts_max": 2, "strategy": strategy, "dispatchers": DISPATCHERS });
         ApiClient::new(api).and_then(|client| client.put("/api/v1/shared_policies/jobs", &divided)).ok();
         Ok(Some(Self { context, ledger: Mutex::default(), subscribed: AtomicU64::new(0), seed }))
     }
@@ -120,7 +123,8 @@ impl<'a> WorkQueue<'a> {
         self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Publishes one job at a time. Good ones go on after the storm, because attempts count only while other jobs succeed.
+    /// Publishes one job at a time. Good ones go on after the storm, because attempts count only while other jobs of the same
+    /// dispatcher succeed.
     fn produce(&self, client: &mut Client, job: &mut u64) -> io::Result<()> {
         while is_running(self.context) {
             thread::sleep(JOB_INTERVAL);
@@ -129,7 +133,7 @@ impl<'a> WorkQueue<'a> {
                 continue;
             }
             *job += PRODUCERS;
-            let topic = format!("$jobs/{}", *job % 14);
+            let topic = topic_of(*job, is_checked);
             if publish_once(client, &topic, &job.to_be_bytes())? && is_checked {
                 self.ledger().acked.insert(*job);
             }
@@ -186,5 +190,29 @@ impl<'a> WorkQueue<'a> {
             Reaction::Crash | Reaction::Hang => {}
         }
         reaction
+    }
+}
+
+fn topic_of(job: u64, is_checked: bool) -> String {
+    if is_checked { format!("$jobs/{}", job % 14) } else { format!("$jobs/late/{}", job % LATE_TOPICS) }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use holdfast_node::routing::Routing;
+
+    use super::*;
+
+    #[test]
+    fn good_jobs_after_the_storm_reach_every_dispatcher() {
+        for partitions in 3..=64 {
+            let routing = Routing::new(partitions, 8);
+            let good_jobs = (1..LATE_TOPICS).step_by(PRODUCERS as usize);
+            let dispatchers: BTreeSet<u16> =
+                good_jobs.map(|job| routing.partition(&topic_of(job, false)).get() % DISPATCHERS).collect();
+            assert_eq!(dispatchers.len(), usize::from(DISPATCHERS), "{partitions} partitions");
+        }
     }
 }

@@ -130,6 +130,7 @@ impl Crossings {
             actions += u64::from(operator.act()?);
             thread::sleep(random_duration(&mut operator.seed, 10, 100));
         }
+        wait_for_reshape(context)?;
         // Without faults it has to succeed.
         Ok((actions, backup.map_or_else(|| backup::take(&self.world, context), Ok)?))
     }
@@ -218,4 +219,17 @@ impl Crossings {
             lines
         }))
     }
+}
+
+/// Waits until no reshape is under way and all nodes serve. The last one may have begun just before the end of the faults.
+fn wait_for_reshape(context: &StormContext<'_>) -> io::Result<()> {
+    let has_finished = |node: usize| {
+        let Ok((200, text)) = api::send(context, node, "GET cluster", &Value::Null) else { return false };
+        serde_json::from_str::<Value>(&text).is_ok_and(|cluster| cluster["reshape"].is_null())
+    };
+    let have_all_finished = || context.cluster.members().into_iter().all(has_finished);
+    if !wait_until(HEAL_MAX, || context.is_aborted() || have_all_finished()) {
+        return Err(io::Error::other("a reshape does not end"));
+    }
+    wait_until_all_accept(context)
 }
