@@ -237,7 +237,7 @@ pub const KEYS: &[Key] = &[
     key("storage.tail_cache_age", seconds(1, 3650 * DAY), "1m"),
     key("storage.memtable_bytes", size(MIB, GIB), ""),
     key("storage.flush_step_bytes", size(MIB / 16, 64 * MIB), "256KiB"),
-    key("storage.commit_interval", millis(0, 20), "8ms"),
+    key("storage.commit_interval", millis(0, 20), ""),
     key("storage.stall_timeout", seconds(5, DAY), "1m"),
     key("storage.fsync", Kind::Choice(&["always", "unsafe-none"]), "always"),
     key("metrics.enabled", Kind::Switch, "true"),

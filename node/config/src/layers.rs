@@ -58,7 +58,6 @@ pub(crate) fn read(sources: &Sources, mistakes: &mut Mistakes) -> Layers {
         layers.put(key.name, value::read(key.kind, text), Origin::Flag(name), mistakes);
     }
     layers.complete_seeds();
-    layers.lengthen_commit_interval();
     layers.size_for_nodes();
     layers
 }
@@ -71,16 +70,6 @@ impl Layers {
             if let Some(address) = value::bare_port(seed) {
                 *seed = address.to_string();
             }
-        }
-    }
-
-    /// Doubles the default in a cluster, where each entry also costs packets, and a sync on each replica.
-    fn lengthen_commit_interval(&mut self) {
-        if matches!(self.values.get("cluster.seeds"), Some((Value::List(seeds), _)) if !seeds.is_empty())
-            && let Some((Value::Time(interval), Origin::Default)) =
-                self.values.get_mut("storage.commit_interval")
-        {
-            *interval *= 2;
         }
     }
 

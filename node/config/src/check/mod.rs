@@ -245,6 +245,7 @@ fn storage(layers: &Layers, workers: usize, memory_max: u64) -> Option<Storage> 
     if let Some(bytes) = memtable_bytes {
         memory.memtable = wide(bytes);
     }
+    let commit_interval = layers.time("storage.commit_interval");
     Some(Storage {
         bytes_max: Some(layers.number("storage.bytes_max")?).filter(|max| *max > 0),
         reserve_bytes: reserve_bytes.unwrap_or(RESERVE_BYTES_MAX),
@@ -258,11 +259,17 @@ fn storage(layers: &Layers, workers: usize, memory_max: u64) -> Option<Storage> 
         retained_index_bytes: given("storage.retained_index_bytes")?.unwrap_or(memory_max / 4),
         tail_cache_age: layers.time("storage.tail_cache_age")?,
         flush_step_bytes: layers.number("storage.flush_step_bytes")?,
-        commit_interval: layers.time("storage.commit_interval")?,
-        is_commit_interval_set: layers.origin("storage.commit_interval") != Origin::Default,
+        commit_interval: commit_interval.unwrap_or_else(|| adaptive_commit_interval_max(layers)),
+        is_commit_interval_set: commit_interval.is_some(),
         stall_timeout: layers.time("storage.stall_timeout")?,
         fsync: if always { Fsync::Always } else { Fsync::UnsafeNone },
     })
+}
+
+/// The limit of a commit interval that follows the load. In a cluster each entry also costs packets, and a sync on each replica.
+fn adaptive_commit_interval_max(layers: &Layers) -> Duration {
+    let has_seeds = layers.list("cluster.seeds").is_some_and(|seeds| !seeds.is_empty());
+    Duration::from_millis(if has_seeds { 16 } else { 8 })
 }
 
 /// Refuses listeners that other machines can reach without authentication, unless that is configured.
