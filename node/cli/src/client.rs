@@ -332,8 +332,8 @@ impl ApiClient {
         let problem: Value = serde_json::from_str(body).unwrap_or_default();
         let mut detail = problem["detail"].as_str().map(|detail| format!(": {detail}")).unwrap_or_default();
         if status == StatusCode::UNAUTHORIZED {
-            detail += "\nGive a valid token with --token-file FILE, HOLDFAST_TOKEN, or `holdfast context set`. On the machine of a node, \
-                       --data-dir DIR uses its key, and `holdfast token new` creates a token.";
+            detail += "\nGive a valid token with --token-file FILE, HOLDFAST_TOKEN, or `holdfast context set`. On the machine of this node, \
+                       --data-dir DIR uses its key (that of another node does not work), and `holdfast token new` creates a token.";
         }
         CallError::Refused { address: self.address.clone(), status: status.to_string(), detail }
     }

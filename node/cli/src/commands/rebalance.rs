@@ -79,9 +79,11 @@ impl Rebalance {
         if spread <= (mean / 10).max(2) {
             return Decision::Even;
         }
-        let surpluses =
-            counts.iter().filter(|(_, count)| **count > mean).map(|(node, count)| (*node, count - mean));
-        let surpluses: Counts = surpluses.collect();
+        let mut surpluses = surpluses_above(mean, counts);
+        // The mean is rounded up, so it may be that no node exceeds it although one lacks several clients.
+        if surpluses.is_empty() && connected >= self.total {
+            surpluses = surpluses_above(mean - 1, counts);
+        }
         let surplus = surpluses.values().sum();
         if self.has_no_effect(surplus, nodes) {
             return Decision::SentBack;
@@ -124,6 +126,11 @@ impl Rebalance {
         });
         shares.filter(|(_, share)| *share > 0).collect()
     }
+}
+
+/// The clients that each node has beyond `level`. Nodes without any are left out.
+fn surpluses_above(level: u64, counts: &Counts) -> Counts {
+    counts.iter().filter(|(_, count)| **count > level).map(|(node, count)| (*node, count - level)).collect()
 }
 
 /// Disconnects `rate` clients a second until the nodes are about even. `report` gets a line for each change.
@@ -237,6 +244,19 @@ mod tests {
         assert_eq!(decision, Decision::Even);
         assert!(counts[&2] >= 19 && disconnected == counts[&2], "{counts:?} after {disconnected}");
         assert_eq!(run(&[21, 20, 20], 5, emptiest).2, 0);
+    }
+
+    #[test]
+    fn behind_least_connections_every_small_fleet_becomes_even() {
+        assert_eq!(run(&[13, 12, 12, 0], 200, emptiest).0, Decision::Even);
+        for (nodes, clients, rate) in (2..10)
+            .flat_map(|nodes| (0..40).flat_map(move |clients| [1, 200].map(|rate| (nodes, clients, rate))))
+        {
+            let mut start = vec![clients; nodes];
+            start[0] = 0;
+            let (decision, counts, _) = run(&start, rate, emptiest);
+            assert_eq!(decision, Decision::Even, "{start:?} became {counts:?}");
+        }
     }
 
     #[test]

@@ -119,7 +119,8 @@ pub(super) fn effects(cluster: &Cluster, to: &Shape, shares: &ShareLosses) -> Ve
         );
     }
     effects.push(format!(
-        "retention.hard_bytes counts for each partition, and so {} times from then on.",
+        "The old partitions are sealed: they keep their messages, and take no new ones. Each of the {} old and new partitions \
+         may hold up to retention.hard_bytes.",
         number((to.partitions + to.sealed_partitions).into())
     ));
     effects
