@@ -75,8 +75,7 @@ impl<'a> WorkQueue<'a> {
             put().map_err(io::Error::other)?;
         }
         // Earlier releases refuse this, and so do the strategies that keep the order of a publisher. Then the first policy stays.
-        let divided =
-            json!({ "ack_timeout": "1s", "attempts_max": 2, "strategy": strategy, "dispatchers": DISPATCHERS });
+        let divided = json!({ "ack_timeout": "1s", "attempts_max": 2, "strategy": strategy, "dispatchers": DISPATCHERS });
         ApiClient::new(api).and_then(|client| client.put("/api/v1/shared_policies/jobs", &divided)).ok();
         Ok(Some(Self { context, ledger: Mutex::default(), subscribed: AtomicU64::new(0), seed }))
     }
