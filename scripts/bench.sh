@@ -25,6 +25,7 @@ Without a name: the codec, matching, and all workloads beside mosquitto (--round
   rules      the rules for messages (HOLDFAST_BASE_BIN names an earlier build to compare with)
   scale      what the same work costs on 3 and 9 nodes (--nodes 3,6,9, --quick)
   sizes      whether cost follows the traffic or the size of the fleet (--list, --only shares/rest, --nodes 1, --quick)
+  sockets    nine nodes full of clients on real sockets (--nodes 3, --clients 100000)
 TEXT
 }
 
@@ -80,7 +81,7 @@ at-size | kafka | rules)
     ;;
 console) shift && set -- program open_pages "$@" ;;
 fleet | links | moves | scale) set -- "$CARGO_TARGET_DIR/release/holdfast-chaos" "$@" ;;
-postgres | sizes) set -- program "$@" ;;
+postgres | sizes | sockets) set -- program "$@" ;;
 retained) shift && set -- python3 node/tests/bench/retained_topics.py "$CARGO_TARGET_DIR/release/holdfast" "$@" ;;
 *)
     echo "bench: there is no benchmark \"$name\"" >&2
