@@ -13,6 +13,7 @@ import tempfile
 import time
 
 from broker import binary, call, until
+
 from cluster import Cluster
 
 CONNECT_SECONDS_MAX = 900
@@ -29,7 +30,7 @@ def start_generator(nodes, args):
 
 def wait_until_connected(node, generators, clients):
     def connected():
-        assert all(generator.poll() is None for generator in generators), "a generator has ended before all clients were connected"
+        assert all(generator.poll() is None for generator in generators), "a generator has ended too early"
         time.sleep(1)
         status, cluster = call(node, "GET", "cluster?partitions=false")
         return cluster["sessions"]["connected"] if status == 200 else 0
