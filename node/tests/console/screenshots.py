@@ -81,7 +81,7 @@ def prepare(tab, farm, name):
     elif name == "integration":
         tab.click("Test the connection")
         tab.sees("The test passed")
-        tab.row("line=417").click()
+        tab.row("Send again").locator("[data-row]").click()
         tab.sees("attempts")
     elif name == "integration-settings":
         tab.click("Preview")

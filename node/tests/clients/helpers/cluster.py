@@ -30,7 +30,7 @@ class Cluster:
         self.nodes = [Node(pathlib.Path(directory) / f"node-{number}", number, links) for number in range(count)]
 
     def start(self):
-        with concurrent.futures.ThreadPoolExecutor() as pool:
+        with concurrent.futures.ThreadPoolExecutor(len(self.nodes)) as pool:
             list(pool.map(Node.start, self.nodes))
 
     def wait_for_preferred_leaders(self):
@@ -40,5 +40,5 @@ class Cluster:
                 one["leader"] and one["leader"] == one["preferred_leader"] for one in view["partitions"] + view["session_groups"]))
 
     def stop(self):
-        with concurrent.futures.ThreadPoolExecutor() as pool:
+        with concurrent.futures.ThreadPoolExecutor(len(self.nodes)) as pool:
             list(pool.map(lambda node: node.process and node.stop(), self.nodes))
