@@ -278,7 +278,9 @@ impl Hub {
 
     /// Continues without the nodes that a recovery has removed.
     fn recovered(&mut self) {
-        tracing::warn!("the cluster continues after a recovery: the lost nodes are removed");
+        tracing::warn!(
+            "the cluster continues after a restore or a recovery: the nodes that it lacks are removed"
+        );
         // Its entry was proposed before group time had settled, so it has the last old stamp of the meta group.
         self.shared.recovered_at.store(self.clock.now().group, Ordering::Release);
         self.lease.request_again();

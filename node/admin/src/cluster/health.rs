@@ -182,7 +182,7 @@ fn summarize(cluster: &Cluster, outage: Option<Finding>, mut findings: Vec<Findi
 fn lost_majority(cluster: &Cluster) -> Option<Finding> {
     let detail = LostMajority::find(cluster)?.sentence();
     let advice = format!(
-        "Clients and messages wait for a majority. If the others run, check the network of node {}.",
+        "Clients and messages wait for a majority. If the others run, check the network and the log of node {}.",
         cluster.node_id
     );
     Some(FindingCode::NoMajority.with_advice("", detail, &advice))
