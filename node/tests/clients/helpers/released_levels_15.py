@@ -1,5 +1,6 @@
 """State in the stored forms of the feature levels 13 to 15, for released_data.py. Each name begins with its `part`."""
 
+import os
 import time
 
 from access_api import add_user, enter, listener, put, store
@@ -10,6 +11,8 @@ from released_levels import SESSIONS_STAY, session
 
 # Seconds. The test starts the node an hour after the archive was written.
 DUE, WAITING = 1800, 86400
+# The program of a release ignores a clock that is before its own date, so for it that hour has not passed.
+ARRIVED = [] if "RELEASE_PROGRAM" in os.environ else [b"due"]
 
 
 def node_in(directory):
@@ -64,8 +67,8 @@ def check(node, part):
     republish.wait_state("paused")
     republish.post("resume")
     assert receive(session(node, f"{part}-out", True), 2) == [b"first", b"second"]
-    assert receive(session(node, f"{part}-due", True), 1) == [b"due"]
-    assert len(call(node, "GET", f"delayed?filter={part}/due/a")[1]["items"]) == 1
+    assert receive(session(node, f"{part}-due", True), len(ARRIVED)) == ARRIVED
+    assert len(call(node, "GET", f"delayed?filter={part}/due/a")[1]["items"]) == 2 - len(ARRIVED)
     assert call(node, "GET", f"shared_policies/{part}")[1]["attempts_max"] == 3
     member = session(node, f"{part}-member", True)
     until(lambda: call(node, "POST", f"shared_dead_letters/{part}/retry", {}), lambda found: found == (200, {"retried": 1}))

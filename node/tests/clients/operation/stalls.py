@@ -21,6 +21,8 @@ from cluster import Cluster
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(300)]
 USE_ANOTHER_SERVER, SHUTTING_DOWN = 0x9C, 0x8B
+# A preloaded library must fit the processor of the node, which may be an emulated one.
+PRELOAD_CC = os.environ.get("PRELOAD_CC", "cc")
 
 
 class Disk:
@@ -28,7 +30,7 @@ class Disk:
 
     def __init__(self, directory):
         source, library = pathlib.Path(__file__).parents[4] / "chaos/src/cluster/faults.c", directory / "faults.so"
-        subprocess.run(["cc", "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True)
+        subprocess.run([PRELOAD_CC, "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True)
         self.faults = directory / "faults"
         self.faults.write_bytes(bytes(32))
         self.environment = {"LD_PRELOAD": str(library), "HOLDFAST_CHAOS_FAULTS": str(self.faults),
