@@ -17,6 +17,13 @@ class Node(Broker):
         self.arguments = ["--seeds", ",".join(links)]
 
 
+def wait_for_preferred_leaders(nodes):
+    """Waits until leaders stay. One that moves drops QoS 0, and a shared subscription repeats QoS 1."""
+    for node in nodes:
+        until(lambda node=node: call(node, "GET", "cluster")[1], lambda view: all(
+            one["leader"] and one["leader"] == one["preferred_leader"] for one in view["partitions"] + view["session_groups"]))
+
+
 class Cluster:
     """All of them. Addresses of the link are free a moment before they are used."""
 
@@ -34,10 +41,7 @@ class Cluster:
             list(pool.map(Node.start, self.nodes))
 
     def wait_for_preferred_leaders(self):
-        """Waits until leaders stay. One that moves drops QoS 0, and a shared subscription repeats QoS 1."""
-        for node in self.nodes:
-            until(lambda: call(node, "GET", "cluster")[1], lambda view: all(
-                one["leader"] and one["leader"] == one["preferred_leader"] for one in view["partitions"] + view["session_groups"]))
+        wait_for_preferred_leaders(self.nodes)
 
     def stop(self):
         with concurrent.futures.ThreadPoolExecutor(len(self.nodes)) as pool:

@@ -13,6 +13,8 @@ from outages import settled
 from playwright.sync_api import expect
 from tab import Tab, chromium
 
+from cluster import wait_for_preferred_leaders
+
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(300)]
 DEVICES = [f"d{number}" for number in range(12)]
 SMALL = "partitions = 2\nsession_groups = 2\nworkers = 1\n"
@@ -191,11 +193,15 @@ def test_four_nodes_follow_the_advice_of_a_finding_but_not_while_one_is_down(tmp
               lambda result: "cannot begin now. Node" in result[1])
         assert call(nodes[0], "POST", "cluster/reshape", {"nodes_expected": 4})[0] == 409
         nodes[3].start()
+        # The command refuses to begin while a group hands over to the node that has returned.
+        wait_for_preferred_leaders(nodes)
         cluster_id = call(nodes[0], "GET", "cluster")[1]["cluster_id"]
         reshape(nodes, "--nodes-expected", "4")
         assert [shape(node) for node in nodes] == [(8, 4, 4, [])] * 4
         assert call(nodes[3], "GET", "cluster")[1]["cluster_id"] == cluster_id
         publish_round(nodes[3], 1)
+        # A reshape restarts all nodes, so the leaders move afterwards.
+        wait_for_preferred_leaders(nodes)
         expect_rounds(nodes[2], 2)
         until(lambda: run(nodes[0], "status", "--check"), lambda result: result[0] == 0)
 
