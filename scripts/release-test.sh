@@ -63,8 +63,9 @@ TEXT
         durable_session.py filters.py keep_alive.py maximum_packet_size.py message_expiry.py mosquitto_tools.py order.py qos2.py \
         receive_maximum.py released_data.py request_response.py retained.py shared_subscription.py statements.py subscribe.py \
         subscription_identifier.py takeover.py topic_alias.py transports.py version_3_1.py wildcard.py will.py
+    # The tests of released data set the clock back with a preloaded library, and a release ignores that clock.
     export PRELOAD_CC=aarch64-linux-gnu-gcc RELEASE_PROGRAM=1
-    # The test that is left out preloads a library of this machine.
+    # The test that is left out starts so many nodes that it takes minutes under the emulator.
     isolated "$root/scripts/clients.sh" -n 2 --timeout 300 -k "not a_kill_at_any_step_of_the_conversion" "$@"
 }
 

@@ -2,7 +2,7 @@
 # Installs what only releases and their tests need. If nothing is missing, it prints nothing.
 #
 #   scripts/release-tools.sh arm64   the cross compilers, Rust's library for arm64, and qemu-user
-#   scripts/release-tools.sh test    skopeo and qemu-user; helm and a control plane of Kubernetes, into .tools/helm
+#   scripts/release-tools.sh test    skopeo, qemu-user and the cross compiler; helm and a control plane of Kubernetes, into .tools/helm
 set -eu
 root=$(cd "$(dirname "$0")/.." && pwd)
 tools=$root/.tools
@@ -19,6 +19,7 @@ main() {
         ;;
     test)
         need_debian skopeo skopeo
+        need_debian aarch64-linux-gnu-gcc g++-aarch64-linux-gnu
         need_debian qemu-aarch64-static qemu-user-static
         need_control_plane
         ;;

@@ -21,7 +21,7 @@ import released_levels
 import released_levels_15
 from access_api import EVERYTHING, add_user, enter, findings, store
 from broker import Broker, binary, call, until
-from stalls import Disk
+from stalls import PRELOAD_CC, Disk
 
 from cluster import Cluster
 
@@ -175,7 +175,7 @@ def test_a_kill_at_any_step_of_the_conversion_loses_nothing_and_changes_no_old_f
             if (++count == atoi(getenv("KILL_AT"))) raise(SIGKILL);
             return renameat(AT_FDCWD, from, AT_FDCWD, to);
         }"""
-    subprocess.run(["cc", "-shared", "-fPIC", "-xc", "-", "-o", tmp_path / "kill.so"], input=source, text=True, check=True)
+    subprocess.run([PRELOAD_CC, "-shared", "-fPIC", "-xc", "-", "-o", tmp_path / "kill.so"], input=source, text=True, check=True)
     data, step, code = tmp_path / "single/data", 0, -9
     while code == -9:
         step += 1
