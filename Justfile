@@ -116,7 +116,7 @@ differential *args: rocksdb
     {{env}} {{build_programs}}
     {{env}} scripts/differential.sh "$@"
 
-# Upgrade three and five nodes of earlier commits or tags to this one under load (default: 80d465c, ca304a1e and 62c16269)
+# Upgrade three and five nodes of earlier commits or tags to this one under load (default: each release since 0.2.0)
 [group("Other programs")]
 upgrade-test *commit: rocksdb
     @scripts/tools.sh test
