@@ -14,7 +14,7 @@ codec | log | cluster | tidy) exec cargo nextest run -p "holdfast-$crate" "$@" ;
 node) exec cargo nextest run -p holdfast-node --lib --test in_process "$@" ;;
 chaos) exec cargo nextest run -p holdfast-chaos --lib "$@" ;;
 esac
-if [ ! -f "node/$crate/src/lib.rs" ]; then
+if ! grep -q "^holdfast-node-$crate = " Cargo.toml; then
     echo "quick: there is no crate \"$crate\"; ARCHITECTURE.md lists them" >&2
     exit 2
 fi

@@ -87,7 +87,7 @@ fn dependencies(folder: &str, table: &str) -> BTreeSet<String> {
 fn crates_depend_only_on_crates_below_them() {
     let mut faults = Vec::new();
     for folder in members().filter(|folder| *folder != HACK) {
-        let user = folder.trim_start_matches("node/").trim_start_matches("chaos/");
+        let user = folder.rsplit('/').next().expect("a folder has a name");
         let mut used = dependencies(folder, "dev-dependencies");
         used.remove("holdfast-workspace-hack");
         // The tests of the server read its answers with the command `status`.
@@ -141,7 +141,7 @@ fn no_crate_exceeds_the_line_limit() {
 #[test]
 fn three_crates_use_each_module_of_base() {
     let sources = rust();
-    let lib = sources.iter().find(|source| source.path == "node/base/src/lib.rs").expect("it exists");
+    let lib = sources.iter().find(|source| source.path == "node/model/base/src/lib.rs").expect("it exists");
     let users = |module: &str| {
         let using =
             sources.iter().filter(|source| source.text.contains(&format!("holdfast_node_base::{module}")));

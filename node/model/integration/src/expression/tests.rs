@@ -40,7 +40,7 @@ fn assert_results(cases: &[(&str, &str, &str)]) {
 #[test]
 fn the_examples_of_the_manual_have_their_results() {
     let (_, table) =
-        include_str!("../../../../docs/reference/conditions.md").split_once("| example |").unwrap();
+        include_str!("../../../../../docs/reference/conditions.md").split_once("| example |").unwrap();
     let rows: Vec<Vec<_>> = table
         .lines()
         .skip(2)

@@ -131,7 +131,7 @@ fn filters_are_reported_by_their_first_level() {
 
 #[test]
 fn the_manual_has_every_sys_topic() {
-    let manual = include_str!("../../../../docs/reference/sys-topics.md");
+    let manual = include_str!("../../../../../docs/reference/sys-topics.md");
     let mut topics = SysTopics::new(1, INTERVAL, Duration::ZERO);
     topics.sample(&Sample::default(), SECOND);
     let values = topics.compute(&Stored::default(), SECOND);

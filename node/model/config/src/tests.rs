@@ -478,7 +478,7 @@ fn a_value_without_quotes_or_unit_gets_one_hint_that_works() {
 
 #[test]
 fn the_manual_has_every_key_with_its_default_and_range() {
-    let manual = include_str!("../../../docs/reference/configuration.md");
+    let manual = include_str!("../../../../docs/reference/configuration.md");
     let row = |line: &str| -> Option<Vec<String>> {
         let cells = line.strip_prefix("| `")?.trim_end_matches('|').split('|');
         Some(cells.map(|cell| cell.trim().trim_matches('`').to_owned()).collect())

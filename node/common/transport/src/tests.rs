@@ -8,7 +8,7 @@ use rustls::{ClientConnection, SupportedProtocolVersion, version};
 
 use super::*;
 
-#[path = "../../tests/common/local_tls.rs"]
+#[path = "../../../tests/common/local_tls.rs"]
 mod local_tls;
 
 const HEAD: &str = "GET /mqtt HTTP/1.1\r\nHost: localhost:8084\r\nUpgrade: websocket\r\nConnection: keep-alive, Upgrade\r\n\
