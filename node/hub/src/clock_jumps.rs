@@ -1,8 +1,9 @@
 //! Connects the clock of the hub with the meta group, which keeps the offsets between stamps and dates.
 
 use holdfast_node_base::clock::jump_text;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::routing::META;
-use holdfast_node_state::meta::{DATE_OFFSETS_LEVEL, MetaKind};
+use holdfast_node_state::meta::MetaKind;
 use holdfast_node_time::HubClock;
 
 use crate::groups::table::Groups;
@@ -14,7 +15,7 @@ pub(crate) fn follow_clocks(clock: &mut HubClock, groups: &Groups, serving: Opti
     if let Some(offsets) = clock.begin_turn(groups.meta().count(), serving.is_some())
         && let Some(serving) = serving
         && groups.leads(META)
-        && groups.meta().level() >= DATE_OFFSETS_LEVEL
+        && groups.meta().allows(Feature::DateOffsets)
         && serving.proposals.pending(META) == 0
     {
         serving.proposals.push_meta(MetaKind::DateOffsets(offsets), OnCommit::Nothing);

@@ -8,11 +8,11 @@ use crate::groups::table::Groups;
 use crate::peers::link::Peers;
 use holdfast_cluster::link::Lane;
 use holdfast_log::NodeId;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::kafka::{Endpoint, GroupPlace, KafkaEvent, KafkaRequest, Topology, WriteReply};
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_state::access::AccessKind;
-use holdfast_node_state::meta::KAFKA_LEVEL;
 use holdfast_node_state::session::Sessions;
 use holdfast_node_state::session::op::Kind;
 
@@ -119,7 +119,7 @@ impl KafkaRelay {
                 .map_or(0, |figures| figures.first_offset),
         };
         let topology = Topology {
-            has_feature_level: groups.meta().level() >= KAFKA_LEVEL,
+            has_feature_level: groups.meta().allows(Feature::Kafka),
             endpoints: endpoints.map(|(node, endpoints)| (node.get(), endpoints.to_vec())).collect(),
             groups: groups
                 .route

@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use holdfast_cluster::Identity;
 use holdfast_log::is_intact;
 use holdfast_node_api::answer::{Cluster, NodeState, Replica, ReplicaState};
+use holdfast_node_base::feature::Feature;
 use holdfast_node_cli::client::ApiClient;
-use holdfast_node_state::meta::NODE_QUERIES_LEVEL;
 
 use super::error::BackupError;
 use super::stream::{Record, RecordReader};
@@ -101,7 +101,7 @@ fn plan_downloads(apis: &[ApiClient]) -> Result<Vec<Download<'_>>, BackupError> 
 
 /// The best of the `voters` of a group: the first `named` one, unless it may lack data.
 fn source_of(cluster: &Cluster, named: &[u64], voters: &[u64]) -> Option<u64> {
-    let can_relay = cluster.feature_level >= NODE_QUERIES_LEVEL;
+    let can_relay = cluster.allows(Feature::BackupRelay);
     let candidates = cluster.nodes.iter().filter(|node| voters.contains(&node.id)).filter_map(|node| {
         let place = named.iter().position(|id| *id == node.id);
         let serves =

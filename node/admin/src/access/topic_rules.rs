@@ -9,6 +9,7 @@ use holdfast_node_api::answer::Time;
 use holdfast_node_api::page::{Page, PageAnswer, PageQuery};
 use holdfast_node_api::resources::ResourceKind;
 use holdfast_node_api::rights::VIEWER;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::topic::overlaps;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::view::ViewDocument;
@@ -56,8 +57,8 @@ impl NamedResource for TopicRules {
         let rule = parse_json(text)?;
         let document = checked_document(&rule)?;
         let stored = stored.and_then(|text| serde_json::from_str::<TopicRuleDocument>(text).ok());
-        if rule.needs_level_16() && stored.is_none_or(|stored| stored.require != rule.require) {
-            api.require_level_16("this `require`").await?;
+        if rule.has_extended_condition() && stored.is_none_or(|stored| stored.require != rule.require) {
+            api.require(Feature::ExtendedExpressions, "this `require`").await?;
         }
         Ok(document)
     }

@@ -8,10 +8,10 @@ use holdfast_node_access::{Credential, CredentialId, Mechanism, PasswordHash, Sc
 use holdfast_node_api::page::PageAnswer;
 use holdfast_node_api::rights::OPERATOR;
 use holdfast_node_base::cluster_time::date;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::access_answer::AccessAnswer;
 use holdfast_node_state::access::{AccessChange, AccessKind, Author, CREDENTIALS_IN_USE};
-use holdfast_node_state::meta::INTEROPERABILITY_LEVEL;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
@@ -332,7 +332,7 @@ async fn write(
     let (mut credential, password) = merged(old.as_ref(), new, merge).await?;
     let has_prepared_keys = has_new_keys && credential.scram.len() > Mechanism::ALL.len();
     if has_prepared_keys
-        && api.ask(|reply| Query::Cluster { reply }).await?.feature_level < INTEROPERABILITY_LEVEL
+        && !api.ask(|reply| Query::Cluster { reply }).await?.allows(Feature::Interoperability)
     {
         // Earlier releases ignore them, so a login would depend on the node.
         credential.scram.truncate(Mechanism::ALL.len());

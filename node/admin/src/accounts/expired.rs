@@ -3,11 +3,11 @@
 //! Invariant: an expired token drops no delayed message. Such a message needs the row of its token, if that has topic roles.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use holdfast_node_api::answer::NodeState;
 use holdfast_node_api::page::PageQuery;
 use holdfast_node_base::cluster_time::{self, DAY_MS};
+use holdfast_node_base::feature::Feature;
 use holdfast_node_channel::delayed::ListDelayed;
 use holdfast_node_channel::query::delayed::DelayedQuery;
 use holdfast_node_channel::query::{AccessDocument, Query};
@@ -111,7 +111,7 @@ struct ExpiredRow {
 
 async fn has_delayed_messages(api: &ApiState) -> Result<bool, Problem> {
     let shared = api.shared().await?;
-    if !shared.allows_message_rules.load(Ordering::Acquire) {
+    if !shared.allows(Feature::DelayedPublish) {
         return Ok(false);
     }
     // A list without room for an item reads nothing, and says whether it would go on.

@@ -8,11 +8,11 @@ use axum::{Extension, Json};
 use holdfast_node_api::answer::{Payload, Time};
 use holdfast_node_api::rights::{Least, OPERATOR};
 use holdfast_node_base::cluster_time::group_time;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_channel::capture::{CAPTURES_MAX, PacketSummary, Recording};
 use holdfast_node_channel::query::Query;
 use holdfast_node_integration::row::CLIENT_ID_PREFIX;
 use holdfast_node_state::access::{AuditedAction, Author};
-use holdfast_node_state::meta::CLIENT_DIAGNOSIS_LEVEL;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -168,7 +168,7 @@ fn conflict(code: &'static str, detail: &str) -> Problem {
 }
 
 async fn check_level(api: &ApiState) -> Result<(), Problem> {
-    if api.ask(|reply| Query::Cluster { reply }).await?.feature_level < CLIENT_DIAGNOSIS_LEVEL {
+    if !api.ask(|reply| Query::Cluster { reply }).await?.allows(Feature::ClientDiagnosis) {
         return Err(conflict("feature_level", "some nodes run an earlier release; upgrade them first"));
     }
     Ok(())

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use holdfast_node_api::answer::Client;
 use holdfast_node_api::findings::Finding;
 use holdfast_node_api::format::{listed, number};
+use holdfast_node_base::feature::Feature;
 use holdfast_node_channel::cleaning::Holder;
 use holdfast_node_channel::query::status::NodeSample;
 use holdfast_node_channel::reconnects::ConnectCount;
 use holdfast_node_integration::row::CLIENT_ID_PREFIX;
-use holdfast_node_state::meta::CLIENT_DIAGNOSIS_LEVEL;
 
 use super::rates::oldest_seconds;
 use crate::context::nodes::NodeQuestion;
@@ -38,8 +38,7 @@ pub(super) async fn reconnect_findings(
     api: &ApiState,
     only: Option<String>,
 ) -> Result<Vec<Finding>, Problem> {
-    let level = api.monitor.state().sample.cluster.feature_level;
-    if level < CLIENT_DIAGNOSIS_LEVEL {
+    if !api.monitor.state().sample.cluster.allows(Feature::ClientDiagnosis) {
         return Ok(Vec::new());
     }
     let found = api.ask_nodes::<Vec<(String, ConnectCount)>>(&NodeQuestion::Reconnects(only)).await?;

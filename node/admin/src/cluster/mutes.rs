@@ -10,6 +10,7 @@ use holdfast_node_api::findings::{Finding, Level, Mute};
 use holdfast_node_api::format::listed;
 use holdfast_node_api::rights::OPERATOR;
 use holdfast_node_base::cluster_time::{DAY_MS, date, stamp_of};
+use holdfast_node_base::feature::Feature;
 use holdfast_node_state::access::{AccessKind, AccessOp, AuditedAction, Author, MUTED_FINDINGS};
 use serde::Deserialize;
 use utoipa::ToSchema;
@@ -69,7 +70,7 @@ async fn mute(
     if !(1..=DAYS_MAX * DAY_MS).contains(&length) {
         return Err(Problem::bad_request(format!("a mute lasts from one second to {DAYS_MAX} days")));
     }
-    api.require_level_16("a mute").await?;
+    api.require(Feature::Mutes, "a mute").await?;
     let end = date() + length;
     let mute = Mute { code: code.to_owned(), until: Time(stamp_of(end)), findings: Vec::new() };
     let action = AuditedAction::new("mute", &format!("{code} until {}", mute.until), None);

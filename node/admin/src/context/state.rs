@@ -1,6 +1,5 @@
 //! State that all handlers share, and their ways to ask the broker.
 
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -8,6 +7,7 @@ use axum::http::StatusCode;
 use holdfast_node_access::hosts::Hosts;
 use holdfast_node_access::{Provider, ProviderAnswer, Shown};
 use holdfast_node_api::secret::SecretDigest;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::metrics::Metrics;
 use holdfast_node_channel::history::{HistoryReply, HistoryRequest};
 use holdfast_node_channel::query::Query;
@@ -110,15 +110,15 @@ impl ApiState {
         self.ask(|reply| Query::Status(StatusQuery::Shared { reply })).await
     }
 
-    /// Refuses what nodes below feature level 16 could not use. `what` is the subject of the sentence.
+    /// Refuses a feature that some nodes could not use. `what` is the subject of the sentence.
     ///
     /// # Errors
     /// [`Problem`] with status 409 until all nodes are upgraded.
-    pub(crate) async fn require_level_16(&self, what: &str) -> Result<(), Problem> {
-        if self.shared().await?.allows_level_16.load(Ordering::Acquire) {
+    pub(crate) async fn require(&self, feature: Feature, what: &str) -> Result<(), Problem> {
+        if self.shared().await?.allows(feature) {
             return Ok(());
         }
-        let detail = format!("{what} needs feature level 16; upgrade all nodes first");
+        let detail = format!("{what} needs feature level {}; upgrade all nodes first", feature.level());
         Err(Problem::new(StatusCode::CONFLICT, detail).with_code("feature_level"))
     }
 

@@ -7,6 +7,7 @@ use axum::http::StatusCode;
 use holdfast_node_api::answer::Time;
 use holdfast_node_api::page::PageQuery;
 use holdfast_node_base::cluster_time;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::logged_message::{HistoryPosition, parse_time};
 use holdfast_node_channel::history::HistoryRequest;
 use holdfast_node_channel::query::access_answer::AccessAnswer;
@@ -19,7 +20,6 @@ use holdfast_node_integration::sealing::seal;
 use holdfast_node_integration::settings::IntegrationSettings;
 use holdfast_node_runner::outbound::Outbound;
 use holdfast_node_state::access::{AccessKind, AccessOp, AuditedAction, Author};
-use holdfast_node_state::meta::IMPORTS_LEVEL;
 use holdfast_node_state::session::record::Position;
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -198,13 +198,9 @@ impl NewSettings {
         old: Option<&StoredIntegration>,
     ) -> Result<IntegrationRow, Problem> {
         let stored = old.and_then(|old| IntegrationSettings::parse(&old.row.settings).ok());
-        if self.parsed.needs_level_16(stored.as_ref()) {
-            api.require_level_16(if self.parsed.when_error.is_some() {
-                "`when_error`"
-            } else {
-                "this expression"
-            })
-            .await?;
+        if self.parsed.adds_extended_expressions(stored.as_ref()) {
+            let what = if self.parsed.when_error.is_some() { "`when_error`" } else { "this expression" };
+            api.require(Feature::ExtendedExpressions, what).await?;
         }
         let starts = match old {
             None => {
@@ -221,7 +217,7 @@ impl NewSettings {
             Some(_) => offsets_at(api, "now").await?,
         };
         let mut row = old.map(|old| old.row.clone()).unwrap_or_default();
-        if old.is_none() && api.ask(|reply| Query::Cluster { reply }).await?.feature_level >= IMPORTS_LEVEL {
+        if old.is_none() && api.ask(|reply| Query::Cluster { reply }).await?.allows(Feature::Imports) {
             row.created_at = offsets_at(api, "now").await?;
         }
         Ok(IntegrationRow { settings: self.document, starts, ..row })

@@ -2,11 +2,11 @@
 //! they are as durable as any message.
 
 use std::ops::RangeInclusive;
-use std::sync::atomic::Ordering;
 
 use holdfast_node_api::answer::Time;
 use holdfast_node_api::page::Page;
 use holdfast_node_base::cluster_time;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage, parse_time};
 use holdfast_node_base::routing::Routing;
 use holdfast_node_channel::history::{HistoryCursor, HistoryFilter, HistoryQuery, HistoryRequest};
@@ -233,7 +233,7 @@ impl ApiState {
                     retries.push(retry);
                     if shared.route.is_sealed(letter.partition.get()) {
                         marks.push(encode_sealed_retry_mark(letter));
-                    } else if shared.allows_level_16.load(Ordering::Acquire) {
+                    } else if shared.allows(Feature::RetryMarks) {
                         marks.push(encode_retry_mark(letter));
                     }
                 }

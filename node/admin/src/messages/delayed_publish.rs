@@ -1,9 +1,8 @@
 //! Messages of the API to `$delayed/SECONDS/TOPIC`.
 
-use std::sync::atomic::Ordering;
-
 use axum::http::StatusCode;
 use holdfast_node_api::page::PageQuery;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::topic::delayed::{self, DelayFault};
 use holdfast_node_channel::delayed::{DelayedSender, Permissions, hint_at_setting};
 use holdfast_node_channel::query::{PublishedMessage, Query};
@@ -57,7 +56,7 @@ pub(super) fn delay_header(
     if message.is_silent() {
         return Err(Problem::bad_request(DelayFault::Characters.to_string()));
     }
-    if !shared.allows_message_rules.load(Ordering::Acquire) {
+    if !shared.allows(Feature::DelayedPublish) {
         return Err(Problem::new(StatusCode::CONFLICT, DelayFault::FeatureLevel.to_string())
             .with_code("feature_level"));
     }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_node_api::answer::NodeState;
 use holdfast_node_base::cluster_time::{ClockJump, DAY_MS};
+use holdfast_node_base::feature::Feature;
 use holdfast_node_channel::query::status::{LeaderChange, NodeSample};
-use holdfast_node_state::meta::{DATABASES_LEVEL, RESHAPE_LEVEL};
 use serde::{Deserialize, Serialize};
 
 use super::connections::ConnectionCounts;
@@ -119,7 +119,7 @@ impl ClusterEvents {
             return;
         }
         if self.connections.sample(now, cluster.nodes.iter().filter_map(|node| node.load.clients).sum())
-            && cluster.feature_level >= DATABASES_LEVEL
+            && cluster.allows(Feature::MassDisconnectEvents)
         {
             self.observe(Subject::MassDisconnect, now, now);
         }
@@ -152,14 +152,14 @@ impl ClusterEvents {
 
     /// Notes that a node has stopped in order. Its stop may fall between two samples of the others, so it notes that too.
     pub(super) fn observe_stop(&mut self, sample: &NodeSample, node: u64, now: u64) {
-        if sample.cluster.feature_level >= RESHAPE_LEVEL {
+        if sample.cluster.allows(Feature::StopEvents) {
             self.observe(Subject::NodeStopped(node), now, now);
         }
     }
 
     /// Notes that this node begins to hand over, which may be over before the next sample.
     pub(crate) fn observe_hand_over(&mut self, sample: &NodeSample, now: u64) {
-        if sample.cluster.feature_level >= RESHAPE_LEVEL {
+        if sample.cluster.allows(Feature::StopEvents) {
             self.observe(Subject::HandOver(sample.cluster.node_id), now, now);
         }
     }
@@ -231,7 +231,7 @@ fn states(sample: &NodeSample) -> BTreeSet<Subject> {
     for node in &sample.cluster.nodes {
         states.extend(node.disk_full.then_some(Subject::DiskFull(node.id)));
         let is_handing_over = node.placement.stopping && !node.placement.unreachable;
-        if is_handing_over && sample.cluster.feature_level >= RESHAPE_LEVEL {
+        if is_handing_over && sample.cluster.allows(Feature::StopEvents) {
             states.insert(Subject::HandOver(node.id));
         }
         states.extend(match node.state {

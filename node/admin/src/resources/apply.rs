@@ -11,6 +11,7 @@ use holdfast_node_api::resources::{
     ApplyAction, ApplyAnswer, ApplyRequest, ApplyResult, BATCH_MAX, IMPLIED_PROVIDER, ResourceKind,
 };
 use holdfast_node_api::rights::ADMIN;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_channel::query::Query;
 use holdfast_node_state::access::{AccessChange, AccessKind, AccessOp, Author};
 
@@ -49,7 +50,7 @@ async fn apply(
         return Err(Problem::bad_request(format!("a request has up to {BATCH_MAX} resources of one kind")));
     }
     // At an earlier level the cluster might refuse one part after it has taken another.
-    api.require_level_16("apply").await?;
+    api.require(Feature::Apply, "apply").await?;
     if !dry_run {
         planned_roles.clear();
     }

@@ -3,6 +3,7 @@
 use axum::http::StatusCode;
 use holdfast_node_api::resources::ResourceKind;
 use holdfast_node_api::rights::VIEWER;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_channel::share_policy::{
     SharePolicy, SharePolicyDocument, check_share_name, is_by_publisher,
 };
@@ -34,7 +35,7 @@ impl NamedResource for SharePolicies {
         let mut document: SharePolicyDocument = parse_json(text)?;
         let policy = check_share_name(name).and(SharePolicy::new(&document)).map_err(Problem::bad_request)?;
         if policy.dispatchers.is_some() {
-            api.require_level_16("`dispatchers`").await?;
+            api.require(Feature::ShareShards, "`dispatchers`").await?;
         }
         if policy.strategy.is_some_and(is_by_publisher) {
             refuse_if_divided(api, name).await?;

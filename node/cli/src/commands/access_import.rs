@@ -5,9 +5,9 @@ use std::path::Path;
 
 use holdfast_node_access::ANONYMOUS_ROLE;
 use holdfast_node_api::answer::Cluster;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_import::{AccessPlan, ImportFailed, Source, User, mosquitto, tbmq};
 use holdfast_node_state::access::AccessKind;
-use holdfast_node_state::meta::IMPORTS_LEVEL;
 use serde_json::{Value, json};
 
 use super::access::{AccessCommandError, all_rows, encode};
@@ -78,10 +78,9 @@ pub fn store(api: &ApiClient, mut plan: AccessPlan, dry_run: bool) -> Result<Str
         }
         other => other?,
     };
-    if cluster.feature_level < IMPORTS_LEVEL {
-        return Err(refusal(format!(
-            "an import needs feature level {IMPORTS_LEVEL}; upgrade all nodes first"
-        )));
+    if !cluster.allows(Feature::Imports) {
+        let level = Feature::Imports.level();
+        return Err(refusal(format!("an import needs feature level {level}; upgrade all nodes first")));
     }
     check_room(api, "roles", AccessKind::Role, plan.roles.keys())?;
     check_room(api, "certificates", AccessKind::CertificateRule, plan.certificate_rules.keys())?;
@@ -114,7 +113,7 @@ fn current_cluster(api: &ApiClient) -> Result<Cluster, CallError> {
     let mut looks = 0..LEVEL_LOOKS;
     loop {
         let cluster: Cluster = api.get("/api/v1/cluster")?;
-        if cluster.feature_level >= IMPORTS_LEVEL || looks.next().is_none() {
+        if cluster.allows(Feature::Imports) || looks.next().is_none() {
             return Ok(cluster);
         }
         std::thread::sleep(std::time::Duration::from_millis(100));

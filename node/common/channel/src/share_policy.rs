@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use holdfast_node_base::characters::is_disallowed;
@@ -168,7 +167,6 @@ impl SharePolicies {
 #[derive(Debug, Default)]
 pub struct SharePolicyCell {
     policies: RwLock<Arc<SharePolicies>>,
-    are_allowed: AtomicBool,
 }
 
 impl SharePolicyCell {
@@ -183,16 +181,6 @@ impl SharePolicyCell {
         let has_changed = **current != policies;
         *current = Arc::new(policies);
         has_changed
-    }
-
-    /// Whether the feature level allows policies, and with them the order, failures and report in a window.
-    pub fn are_allowed(&self) -> bool {
-        self.are_allowed.load(Ordering::Acquire)
-    }
-
-    /// Sets [`SharePolicyCell::are_allowed`].
-    pub fn allow(&self, are_allowed: bool) {
-        self.are_allowed.store(are_allowed, Ordering::Release);
     }
 }
 

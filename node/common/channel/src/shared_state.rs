@@ -4,13 +4,14 @@
 //! A value may be slightly out of date, which does no harm: a QoS 0 message carries the term in which it was routed,
 //! and a node that has seen a higher term drops it.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use holdfast_log::GroupId;
 use holdfast_node_access::logins::Logins;
 use holdfast_node_access::{Policy, Secrets};
 use holdfast_node_base::cluster_time::ClusterTime;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::limits::SharedLimits;
 use holdfast_node_base::metrics::NodeTotals;
 use holdfast_node_base::routing::{META, Partition, Routing};
@@ -153,21 +154,8 @@ pub struct SharedState {
     /// The last messages that subscribers have refused.
     #[doc(hidden)]
     pub refused_deliveries: RefusedDeliveries,
-    /// Whether sessions and wills may have the forms of feature level 7.
-    #[doc(hidden)]
-    pub allows_level_7: AtomicBool,
-    /// Whether records may have numbers: feature level 11.
-    #[doc(hidden)]
-    pub allows_order: AtomicBool,
-    /// Whether the log may have the states of bridges: feature level 14.
-    #[doc(hidden)]
-    pub allows_bridge_states: AtomicBool,
-    /// Whether rules for messages may be used: feature level 15.
-    #[doc(hidden)]
-    pub allows_message_rules: AtomicBool,
-    /// Whether the forms of `EXPRESSIONS_LEVEL` may be stored.
-    #[doc(hidden)]
-    pub allows_level_16: AtomicBool,
+    /// See [`SharedState::allows`]. 0 until the hub sets it, which allows nothing.
+    feature_level: AtomicU32,
     /// Whether the cluster has an integration or a policy of shared subscriptions, and so may get dead letters.
     #[doc(hidden)]
     pub expects_dead_letters: AtomicBool,
@@ -262,11 +250,7 @@ impl SharedState {
             full: route.all_partitions().map(|_| AtomicBool::new(false)).collect(),
             retained_usages: RetainedUsages::default(),
             slow_readers: SlowReaders::default(),
-            allows_level_7: AtomicBool::new(false),
-            allows_order: AtomicBool::new(false),
-            allows_bridge_states: AtomicBool::new(false),
-            allows_message_rules: AtomicBool::new(false),
-            allows_level_16: AtomicBool::new(false),
+            feature_level: AtomicU32::new(0),
             expects_dead_letters: AtomicBool::new(false),
             recovered_at: AtomicU64::new(0),
             refuses_clients_until: AtomicU64::new(0),
@@ -281,6 +265,20 @@ impl SharedState {
             delivery_delays: Delays::new(workers),
             publish_load: PublishLoad::new(workers),
         }
+    }
+
+    /// Whether a feature may be used. This follows `Meta::presumes`, so the first clients of a new cluster need not wait
+    /// for the raise of its level.
+    #[doc(hidden)]
+    #[inline]
+    pub fn allows(&self, feature: Feature) -> bool {
+        feature.is_allowed_at(self.feature_level.load(Ordering::Acquire))
+    }
+
+    /// Sets the level of [`SharedState::allows`], which may fall in a new cluster. Called by the hub.
+    #[doc(hidden)]
+    pub fn set_feature_level(&self, level: u32) {
+        self.feature_level.store(level, Ordering::Release);
     }
 
     /// Gives client events, topic rates and verified secrets their shares of `memory_max`. Called before the threads start.

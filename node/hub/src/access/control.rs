@@ -5,15 +5,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use holdfast_log::GroupId;
 use holdfast_node_access::{
     ClusterSecret, CredentialId, FileAccess, FoundCredential, Policy, Stored, StoredDocument,
 };
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::limits::{LIMITS_SETTING, Limits};
-use holdfast_node_base::topic::bridge_state;
 use holdfast_node_channel::kafka::KafkaEvent;
 use holdfast_node_channel::share_policy::SharePolicies;
 use holdfast_node_channel::shared_state::SharedState;
@@ -21,10 +20,7 @@ use holdfast_node_channel::view::load_views;
 use holdfast_node_channel::{AccessChanged, CountClosed, Event, Tally};
 use holdfast_node_state::access::PASSWORDLESS_IN_USE;
 use holdfast_node_state::access::{AccessChange, AccessKind, AccessOp, AccessTable, CREDENTIALS_IN_USE};
-use holdfast_node_state::meta::ORDER_LEVEL;
-use holdfast_node_state::meta::{
-    EXPRESSIONS_LEVEL, INTEGRATIONS_LEVEL, MESSAGE_RULES_LEVEL, MOUNTS_LEVEL, Meta, SHARE_POLICY_LEVEL,
-};
+use holdfast_node_state::meta::Meta;
 use tokio::sync::oneshot::Sender;
 
 use super::quotas::QuotaExchange;
@@ -202,13 +198,8 @@ impl AccessControl {
 
     /// Tells the workers what the feature level of the cluster allows.
     pub(crate) fn follow_level(&self, meta: &Meta) {
-        self.shared.allows_level_7.store(meta.allows_level(MOUNTS_LEVEL), Ordering::Release);
-        self.shared.allows_bridge_states.store(meta.allows_level(bridge_state::LEVEL), Ordering::Release);
-        self.shared.allows_order.store(meta.allows_level(ORDER_LEVEL), Ordering::Release);
-        self.shared.allows_message_rules.store(meta.allows_level(MESSAGE_RULES_LEVEL), Ordering::Release);
-        self.shared.allows_level_16.store(meta.allows_level(EXPRESSIONS_LEVEL), Ordering::Release);
-        self.shared.share_policies.allow(meta.allows_level(SHARE_POLICY_LEVEL));
-        if meta.level() >= INTEGRATIONS_LEVEL {
+        self.shared.set_feature_level(meta.presumed_level());
+        if meta.allows(Feature::Integrations) {
             self.shared.demand().set_events_known();
         }
     }

@@ -9,20 +9,12 @@ use holdfast_node_access::Credential;
 use holdfast_node_access::{Block, CredentialId, ProviderDocument, RoleDocument};
 use holdfast_node_api::answer::Time;
 use holdfast_node_api::page::{Page, PageQuery};
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::routing::META;
 use holdfast_node_channel::query::{AccessDocument, AuditEntry, Query};
 use holdfast_node_integration::bridge;
 use holdfast_node_integration::row::IntegrationRow;
 use holdfast_node_state::access::{AccessChange, AccessKind, AccessOp, AccessRow, AccessTable, AuditRecord};
-use holdfast_node_state::meta::DATABASES_LEVEL;
-use holdfast_node_state::meta::IMPORTS_LEVEL;
-use holdfast_node_state::meta::INTEROPERABILITY_LEVEL;
-use holdfast_node_state::meta::KAFKA_LEVEL;
-use holdfast_node_state::meta::MESSAGE_RULES_LEVEL;
-use holdfast_node_state::meta::{
-    ACCESS_LEVEL, CLIENT_ACTIONS_LEVEL, INTEGRATIONS_LEVEL, MOUNTS_LEVEL, QUOTAS_LEVEL,
-    RAW_LINE_BREAKS_LEVEL, SHARE_POLICY_LEVEL,
-};
 use serde_json::Value;
 use tokio::sync::oneshot::Sender;
 
@@ -54,82 +46,83 @@ fn has_delayed_quota(change: &AccessChange) -> bool {
     quotas.any(|quotas| quotas["delayed_messages"].is_number() || quotas["delayed_bytes"].is_number())
 }
 
-fn needs_level_7(change: &AccessChange) -> bool {
+/// Whether a change uses a feature.
+type Detector = fn(&AccessChange) -> bool;
+
+/// The features that a change may use, from the highest level to the lowest.
+const DETECTORS: [(Feature, Detector); 17] = [
+    (Feature::TopicRules, |change| change.kind() == AccessKind::TopicRule),
+    (Feature::DelayedPublish, has_delayed_quota),
+    (Feature::Republish, is_republish),
+    (Feature::SharePolicies, |change| change.kind() == AccessKind::SharePolicy),
+    (Feature::Interoperability, uses_interoperability),
+    (Feature::BridgeOptions, uses_bridge_options),
+    (Feature::RawLineBreaks, |change| integration(change).is_some_and(|row| row.has_raw_line_breaks())),
+    (Feature::DecimalSizes, uses_decimal_sizes),
+    (Feature::Kafka, uses_kafka),
+    (Feature::SingleSignOn, is_sso_login),
+    (Feature::Databases, uses_databases),
+    (Feature::Imports, uses_imports),
+    (Feature::MountsAndListeners, |change| role(change).is_some_and(|role| role.mount_point.is_some())),
+    (Feature::ProviderOptions, uses_provider_options),
+    (Feature::DollarTopics, |change| integration(change).is_some_and(|row| row.has_dollar_topic())),
+    (Feature::Quotas, uses_quotas),
+    (Feature::Integrations, |change| change.kind() == AccessKind::Integration),
+];
+
+/// The feature with the highest level among those that an operation uses.
+pub(crate) fn required_feature(op: &AccessOp) -> Feature {
+    match DETECTORS.into_iter().find(|(_, is_used_by)| op.changes.iter().any(is_used_by)) {
+        Some((feature, _)) => feature,
+        None if op.actions.is_empty() => Feature::Access,
+        None => Feature::ClientActions,
+    }
+}
+
+/// The document that a change stores, if it is of this kind.
+fn text_of(change: &AccessChange, kind: AccessKind) -> Option<&str> {
+    if change.kind() == kind { change.document.as_deref() } else { None }
+}
+
+fn role(change: &AccessChange) -> Option<RoleDocument> {
+    serde_json::from_str(text_of(change, AccessKind::Role)?).ok()
+}
+
+fn integration(change: &AccessChange) -> Option<IntegrationRow> {
+    serde_json::from_str(text_of(change, AccessKind::Integration)?).ok()
+}
+
+fn uses_quotas(change: &AccessChange) -> bool {
+    role(change).is_some_and(|role| !role.quotas.is_empty() || role.rules.iter().any(|rule| rule.escapes))
+}
+
+fn uses_provider_options(change: &AccessChange) -> bool {
+    text_of(change, AccessKind::Provider).is_some_and(ProviderDocument::uses_provider_options)
+}
+
+fn uses_imports(change: &AccessChange) -> bool {
     let Some(document) = &change.document else { return false };
     match change.kind() {
-        AccessKind::Role => {
-            serde_json::from_str::<RoleDocument>(document).is_ok_and(|role| role.mount_point.is_some())
-        }
-        AccessKind::Provider => ProviderDocument::needs_level_7(document),
-        AccessKind::Integration => {
-            serde_json::from_str::<IntegrationRow>(document).is_ok_and(|row| row.needs_level_7())
-        }
+        AccessKind::Role => role(change).is_some_and(|role| !role.first_match.is_empty()),
+        AccessKind::Credential => serde_json::from_str::<Credential>(document)
+            .is_ok_and(|credential| credential.has_import_fields()),
+        AccessKind::Integration => integration(change).is_some_and(|row| row.uses_import_settings()),
         _ => false,
     }
 }
 
-fn needs_level_9(change: &AccessChange) -> bool {
-    let Some(document) = &change.document else { return false };
-    match change.kind() {
-        AccessKind::Role => {
-            serde_json::from_str::<RoleDocument>(document).is_ok_and(|role| !role.first_match.is_empty())
-        }
-        AccessKind::Credential => {
-            serde_json::from_str::<Credential>(document).is_ok_and(|credential| credential.needs_level_9())
-        }
-        AccessKind::Integration => {
-            serde_json::from_str::<IntegrationRow>(document).is_ok_and(|row| row.needs_level_9())
-        }
-        _ => false,
-    }
+fn is_sso_login(change: &AccessChange) -> bool {
+    text_of(change, AccessKind::Login).is_some_and(|document| document.contains("\"sso\":"))
 }
 
-fn needs_level_10(change: &AccessChange) -> bool {
+fn uses_databases(change: &AccessChange) -> bool {
     let Some(document) = &change.document else { return false };
     match change.kind() {
-        AccessKind::Login => document.contains("\"sso\":"),
-        AccessKind::Provider => serde_json::from_str::<serde_json::Value>(document)
-            .is_ok_and(|provider| provider.get("postgres").is_some()),
-        AccessKind::Integration => {
-            serde_json::from_str::<IntegrationRow>(document).is_ok_and(|row| row.needs_level_10())
+        AccessKind::Provider => {
+            serde_json::from_str::<Value>(document).is_ok_and(|provider| provider.get("postgres").is_some())
         }
+        AccessKind::Integration => integration(change).is_some_and(|row| row.uses_database_settings()),
         _ => false,
-    }
-}
-
-/// The feature level that the cluster needs for an operation.
-pub(crate) fn feature_level(op: &AccessOp) -> u32 {
-    let has_integration = op.changes.iter().any(|change| change.kind() == AccessKind::Integration);
-    let roles = op.changes.iter().filter(|change| change.kind() == AccessKind::Role);
-    let mut roles =
-        roles.filter_map(|change| serde_json::from_str::<RoleDocument>(change.document.as_ref()?).ok());
-    let needs_level_15 = |change: &AccessChange| {
-        change.kind() == AccessKind::TopicRule || has_delayed_quota(change) || is_republish(change)
-    };
-    if op.changes.iter().any(needs_level_15) {
-        MESSAGE_RULES_LEVEL
-    } else if op.changes.iter().any(|change| change.kind() == AccessKind::SharePolicy) {
-        SHARE_POLICY_LEVEL
-    } else if op.changes.iter().any(needs_level_14) {
-        INTEROPERABILITY_LEVEL
-    } else if op.changes.iter().any(needs_level_13) {
-        RAW_LINE_BREAKS_LEVEL
-    } else if op.changes.iter().any(needs_level_12) {
-        KAFKA_LEVEL
-    } else if op.changes.iter().any(needs_level_10) {
-        DATABASES_LEVEL
-    } else if op.changes.iter().any(needs_level_9) {
-        IMPORTS_LEVEL
-    } else if op.changes.iter().any(needs_level_7) {
-        MOUNTS_LEVEL
-    } else if roles.any(|role| !role.quotas.is_empty() || role.rules.iter().any(|rule| rule.escapes)) {
-        QUOTAS_LEVEL
-    } else if has_integration {
-        INTEGRATIONS_LEVEL
-    } else if op.actions.is_empty() {
-        ACCESS_LEVEL
-    } else {
-        CLIENT_ACTIONS_LEVEL
     }
 }
 
@@ -139,7 +132,7 @@ fn is_republish(change: &AccessChange) -> bool {
     row.is_some_and(|row| row["settings"]["kind"] == "republish")
 }
 
-fn needs_level_14(change: &AccessChange) -> bool {
+fn uses_interoperability(change: &AccessChange) -> bool {
     let fields: &[&str] = match change.kind() {
         AccessKind::Integration => &[
             "/settings/each",
@@ -152,24 +145,28 @@ fn needs_level_14(change: &AccessChange) -> bool {
         _ => return false,
     };
     let document = change.document.as_ref().and_then(|text| serde_json::from_str::<Value>(text).ok());
-    document.is_some_and(|document| {
-        fields.iter().any(|field| document.pointer(field).is_some())
-            || document["settings"].as_object().is_some_and(bridge::level::needs_level_14)
-    })
+    document.is_some_and(|document| fields.iter().any(|field| document.pointer(field).is_some()))
 }
 
-fn needs_level_13(change: &AccessChange) -> bool {
+fn uses_bridge_options(change: &AccessChange) -> bool {
+    let row =
+        text_of(change, AccessKind::Integration).and_then(|text| serde_json::from_str::<Value>(text).ok());
+    row.is_some_and(|row| row["settings"].as_object().is_some_and(bridge::level::uses_bridge_options))
+}
+
+fn uses_decimal_sizes(change: &AccessChange) -> bool {
     let Some(document) = &change.document else { return false };
     match change.kind() {
-        AccessKind::Integration => serde_json::from_str::<IntegrationRow>(document)
-            .is_ok_and(|row| row.needs_level_13() || has_decimal_size(&row.settings.into())),
+        AccessKind::Integration => {
+            integration(change).is_some_and(|row| has_decimal_size(&row.settings.into()))
+        }
         AccessKind::View => serde_json::from_str(document).is_ok_and(|view| has_decimal_size(&view)),
         _ => false,
     }
 }
 
 /// Whether the settings of an integration or a view have a size such as `10GB`. They are stored as they were written, and
-/// nodes below feature level 13 know only units such as `GiB`.
+/// nodes without [`Feature::DecimalSizes`] know only units such as `GiB`.
 fn has_decimal_size(settings: &Value) -> bool {
     let is_decimal = |size: &str| ["kB", "KB", "MB", "GB", "TB"].iter().any(|unit| size.ends_with(unit));
     ["/backlog_max", "/batch/bytes_max", "/request_bytes_max"]
@@ -178,7 +175,7 @@ fn has_decimal_size(settings: &Value) -> bool {
         .any(is_decimal)
 }
 
-fn needs_level_12(change: &AccessChange) -> bool {
+fn uses_kafka(change: &AccessChange) -> bool {
     // In a JSON string the quotes would be escaped.
     let has_field =
         || change.document.as_ref().is_some_and(|document| document.contains(r#""kafka_groups":"#));
@@ -458,13 +455,19 @@ mod tests {
     }
 
     #[test]
+    fn the_first_feature_that_is_detected_has_the_highest_level() {
+        assert!(DETECTORS.is_sorted_by_key(|(feature, _)| std::cmp::Reverse(feature.level())));
+    }
+
+    #[test]
     fn settings_that_earlier_nodes_cannot_read_wait_for_their_feature_level() {
         let level = |kind, document| {
-            feature_level(&AccessOp {
+            required_feature(&AccessOp {
                 changes: vec![AccessChange::new(kind, "name", Some(document))],
                 author: None,
                 actions: Vec::new(),
             })
+            .level()
         };
         for (field, value, expected) in [
             ("template", "${timestamp} ${payload.a:-b:=c} :=", 3),

@@ -9,13 +9,14 @@ use holdfast_log::{
     StateBatch,
 };
 use holdfast_node_base::fault::Fault;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::records;
 use holdfast_node_base::metrics::count_producer_fences;
 use holdfast_node_base::offsets::OffsetGaps;
 use holdfast_node_base::routing::{META, Partition, Routing};
 use holdfast_node_state::access::OperationTime;
 use holdfast_node_state::changes::Changes;
-use holdfast_node_state::meta::{Meta, MetaKind, MetaOp, MetaOutcome, OFFSET_GAPS_LEVEL};
+use holdfast_node_state::meta::{Meta, MetaKind, MetaOp, MetaOutcome};
 use holdfast_node_state::partition::bundles::BundleUpdate;
 use holdfast_node_state::partition::{Admission, Command, CommandKind, PartitionState, RetainedMemory};
 use holdfast_node_state::producer::ProducerEpoch;
@@ -289,7 +290,7 @@ impl StateMachines {
                 if let Some(bundle) = BundleUpdate::of_entry(entry) {
                     machine.bundles.apply(bundle, entry, changes);
                 }
-                if OffsetGaps::is_needed_at(entry.base.get()) && self.meta.allows_level(OFFSET_GAPS_LEVEL) {
+                if OffsetGaps::is_needed_at(entry.base.get()) && self.meta.presumes(Feature::OffsetGaps) {
                     machine.begin_gaps(entry.base.get(), changes);
                 }
                 self.admissions[partition.index()].applied(&entry.payload);
@@ -312,7 +313,7 @@ impl StateMachines {
             }
             Kind::Recovered { gap } => {
                 let start = entry.base.get().saturating_sub(gap);
-                if self.meta.allows_level(OFFSET_GAPS_LEVEL) {
+                if self.meta.presumes(Feature::OffsetGaps) {
                     machine.begin_gaps(start, changes);
                 }
                 machine.add_gap(start, entry.base.get(), changes);

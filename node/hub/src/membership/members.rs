@@ -12,12 +12,12 @@ use holdfast_cluster::placement::{
 use holdfast_cluster::{Identity, Member};
 use holdfast_log::{Change, GroupId, GroupStatus, NodeId, Standing};
 use holdfast_node_api::format::counted;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::metrics::forget_peer;
 use holdfast_node_base::routing::{META, Routing};
 use holdfast_node_channel::query::{NodeAction, NodeRefusal};
 use holdfast_node_state::meta::{
-    Boot, ClusterKey, Drain, Founding, Join, Meta, MetaKind, NodeChange, PLACEMENT_LEVEL, PlacementOp,
-    Recover, Remove,
+    Boot, ClusterKey, Drain, Founding, Join, Meta, MetaKind, NodeChange, PlacementOp, Recover, Remove,
 };
 use holdfast_node_time::millis;
 
@@ -406,9 +406,10 @@ pub(crate) fn last_serving_member_refusal(number: u64) -> NodeRefusal {
 /// # Errors
 /// [`NodeRefusal::Refused`] while some nodes do not know the placement table.
 pub(crate) fn placement_operation(op: PlacementOp, meta: &Meta) -> Result<Option<MetaKind>, NodeRefusal> {
-    if meta.level() < PLACEMENT_LEVEL {
+    if !meta.allows(Feature::Placement) {
+        let level = Feature::Placement.level();
         return Err(NodeRefusal::Refused(format!(
-            "this needs feature level {PLACEMENT_LEVEL}: upgrade all nodes first"
+            "this needs feature level {level}: upgrade all nodes first"
         )));
     }
     Ok(Some(MetaKind::Placement(op)))

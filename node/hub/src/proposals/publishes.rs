@@ -10,11 +10,11 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;
 
 use holdfast_node_base::fault::Fault;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::{Record, Token};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::is_reserved;
 use holdfast_node_channel::PublishBatch;
-use holdfast_node_state::meta::REFUSED_RETAINED_LEVEL;
 use holdfast_node_state::partition::PartitionState;
 
 use super::queue::reversed;
@@ -52,7 +52,7 @@ impl FindStored {
             return Self::default();
         }
         let tokens = batch.records.records().filter_map(|record| record.token);
-        let replacing = replacing_records(batch).filter(|_| level >= REFUSED_RETAINED_LEVEL);
+        let replacing = replacing_records(batch).filter(|_| Feature::RefusedRetained.is_allowed_at(level));
         let topics: BTreeSet<&str> = replacing.map(|record| record.topic).collect();
         Self {
             fields: tokens.flat_map(|token| [token.incarnation, token.token, token.lowest_open]).collect(),

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use holdfast_cluster::{PendingProposal, Proposals};
 use holdfast_log::{Body, BootEpoch, CommittedEntry, GroupId, NodeId, Refusal, Sequence, Stamp};
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::{Dependencies, Dependency, PathMasks, Via, append_dependencies};
 use holdfast_node_base::message::{ENTRY_BYTES_MAX, PackedRecords, Record};
 use holdfast_node_base::routing::{META, Partition, Routing};
 use holdfast_node_channel::query::publish_outcome::{PublishOutcome, PublishReply};
 use holdfast_node_channel::{Event, PublishBatch, Refused};
 use holdfast_node_ingress::Admitted;
-use holdfast_node_state::meta::{MetaKind, MetaOp, PROBES_LEVEL};
+use holdfast_node_state::meta::{MetaKind, MetaOp};
 use holdfast_node_state::partition::{Command, CommandKind};
 use holdfast_node_state::producer::{HighestEpochs, ProducerEpoch};
 use holdfast_node_state::session::op::{Kind, Op, Ops, OutboxDone, ReshapeOp, ReshapeStep};
@@ -403,7 +404,7 @@ impl ProposalQueue {
             }
             self.times.begin(group, &self.pending, now.monotonic);
         }
-        if groups.meta().level() >= PROBES_LEVEL {
+        if groups.meta().allows(Feature::Probes) {
             self.pending.use_probes();
         }
         let stamp = Stamp::new(now.group);

@@ -3,10 +3,10 @@
 //! A connection of this node gets the change from its worker. Otherwise the session group decides: it changes the
 //! session of an absent client, or names the node of a connected one.
 
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::routing::Routing;
 use holdfast_node_channel::query::subscription::SubscriptionRequest;
 use holdfast_node_channel::{ConnectionKey, Event};
-use holdfast_node_state::meta::CLIENT_ACTIONS_LEVEL;
 use holdfast_node_state::session::op::{ChangeSubscription, Kind, SubscriptionOutcome};
 use holdfast_node_state::session::record::{Owner, Positions};
 
@@ -23,9 +23,9 @@ pub(crate) fn begin(hub: &mut Hub, request: Box<SubscriptionRequest>) {
         return request.answer(SubscriptionOutcome::Unavailable);
     }
     let meta = hub.groups.meta();
-    if meta.level() < CLIENT_ACTIONS_LEVEL {
+    if !meta.allows(Feature::ClientActions) {
         // If all nodes know the level, the leader of the meta group raises it now.
-        let is_near = meta.common_level() >= CLIENT_ACTIONS_LEVEL;
+        let is_near = Feature::ClientActions.is_allowed_at(meta.common_level());
         return request.answer(if is_near {
             SubscriptionOutcome::Busy
         } else {

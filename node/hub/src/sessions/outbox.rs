@@ -11,6 +11,7 @@ use holdfast_node_api::answer::Time;
 use holdfast_node_base::cluster_time;
 use holdfast_node_base::events::EventKind;
 use holdfast_node_base::fault::Fault;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::{Awaits, Dependencies, Order, low_epoch};
 use holdfast_node_base::message::{Extension, ExtensionFields, Record, Token};
 use holdfast_node_base::metrics::{Dropped, Limited};
@@ -18,7 +19,6 @@ use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_channel::event_message::EventMessage;
 use holdfast_node_ingress::{Admitted, check_due};
 use holdfast_node_integration::topic_rules::{MESSAGE_WORK_MAX, Sender};
-use holdfast_node_state::meta::{ORDER_LEVEL, RESUME_REPORTS_LEVEL};
 use holdfast_node_state::partition::{CommandKind, Forget};
 use holdfast_node_state::session::event::{Connected, ConnectionEvent, TAKEN_OVER};
 use holdfast_node_state::session::op::{Kind, OutboxDone, ShareLeave};
@@ -255,7 +255,7 @@ fn push_forgets(group: GroupId, partition: Partition, ended: &[(u64, u64)], prop
 fn awaits_connack(client_id: &str, event: &ConnectionEvent, groups: &Groups) -> bool {
     let sessions = groups.sessions(client_id);
     event.connected.is_some_and(|connected| connected.session_present)
-        && groups.meta().allows_level(RESUME_REPORTS_LEVEL)
+        && groups.meta().presumes(Feature::ResumeReports)
         && sessions.get(client_id).is_some_and(|record| {
             record.core.epoch == event.epoch && sessions.live_owner(&record.core).is_some()
         })
@@ -311,7 +311,7 @@ fn will_record(will: &Will, publisher: u64, token: Token, route: Routing) -> Rec
 fn will_order(will: &Will, groups: &Groups) -> Order {
     match will.order {
         Some(_) => Order::new(Order::LAST, Awaits::Proposed),
-        None if groups.meta().allows_level(ORDER_LEVEL) => Order::new(Order::LAST, Awaits::Nothing),
+        None if groups.meta().presumes(Feature::Order) => Order::new(Order::LAST, Awaits::Nothing),
         None => Order::default(),
     }
 }

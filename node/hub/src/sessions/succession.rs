@@ -3,7 +3,7 @@
 use holdfast_cluster::placement::MemberState;
 use holdfast_log::NodeId;
 use holdfast_node_access::{CredentialId, Subject, SubjectUser, Succession};
-use holdfast_node_state::meta::NODE_QUERIES_LEVEL;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_state::session::op::Attach;
 
 use crate::Hub;
@@ -53,7 +53,7 @@ pub(super) fn check(hub: &mut Hub, mut attach: Attach, then: impl FnOnce(&mut Hu
     let is_same_user = owner.user == client.user;
     match Succession::of(&policy, owner, client) {
         Succession::Resume => then(hub, Attach { replaced_user: subject, ..attach }),
-        Succession::Replace if is_same_user || !hub.groups.meta().allows_level(NODE_QUERIES_LEVEL) => {
+        Succession::Replace if is_same_user || !hub.groups.meta().presumes(Feature::NodeQueries) => {
             then(hub, replacing(attach, subject));
         }
         Succession::Replace => replace_if_all_nodes_agree(hub, attach, subject, then),

@@ -5,8 +5,8 @@ use std::time::Duration;
 use holdfast_codec::ReasonCode;
 use holdfast_log::{GroupId, NodeId};
 use holdfast_node_base::fault::Fault;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_channel::{self as channel, ConnectionKey, DrainId, Released};
-use holdfast_node_state::meta::RESUME_REPORTS_LEVEL;
 use holdfast_node_state::partition::CommandKind;
 use holdfast_node_state::producer::ProducerEpoch;
 use holdfast_node_state::session::op::{Attach, Forget, Kind};
@@ -72,7 +72,7 @@ pub(crate) fn connect(hub: &mut Hub, attach: Box<Attach>, only_replaces: bool) {
 
 /// A resumed session has got its CONNACK, which its `connected` event waits for.
 pub(crate) fn resumed(hub: &mut Hub, client_id: String, epoch: u64) {
-    if hub.groups.meta().allows_level(RESUME_REPORTS_LEVEL) {
+    if hub.groups.meta().presumes(Feature::ResumeReports) {
         handle(hub, Event::Resumed(Resumed { client_id, epoch }));
     }
 }

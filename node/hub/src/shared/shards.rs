@@ -1,7 +1,6 @@
 //! Requests that concern all shards of a shared subscription.
 
-use std::sync::atomic::Ordering;
-
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::share_shard::split_shard;
 use holdfast_node_state::session::op::ShareJoin;
 
@@ -24,7 +23,7 @@ pub(crate) fn ask_names(
     then: impl FnOnce(&mut Hub, Vec<String>) + Send + 'static,
 ) {
     // A leader of an earlier release knows no other question.
-    if !hub.shared.allows_level_16.load(Ordering::Acquire) {
+    if !hub.shared.allows(Feature::ShareShards) {
         return ask_one(hub, share.clone(), SessionQuestion::HasShare, |hub, exists: bool| {
             then(hub, exists.then_some(share).into_iter().collect());
         });

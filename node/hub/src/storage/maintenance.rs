@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use holdfast_log::GroupId;
 use holdfast_node_api::answer::NodeStorage;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::routing::{META, Partition};
 use holdfast_node_channel::{FlushResult, Request};
-use holdfast_node_state::meta::SWEEP_LEVEL;
-use holdfast_node_state::meta::{MetaKind, PLACEMENT_LEVEL};
+use holdfast_node_state::meta::MetaKind;
 use holdfast_node_state::partition::{CommandKind, Purge};
 use holdfast_node_state::session::op::Sweep;
 use holdfast_node_state::session::op::{Expire, Kind};
@@ -206,7 +206,7 @@ impl Maintenance {
         };
         let checked = groups.route.all_groups().filter(|group| self.space.is_any_full() && *group != META);
         // Below this level a full node gets all messages.
-        let all_refuse = groups.meta().level() < PLACEMENT_LEVEL;
+        let all_refuse = !groups.meta().allows(Feature::Placement);
         let refusing =
             checked.filter(|group| all_refuse || lacks_room(&groups.members(*group), is_full)).collect();
         self.space.set_refusing(refusing);
@@ -368,7 +368,7 @@ pub(crate) fn propose_expired(now: u64, sweep_step: u32, groups: &Groups, propos
             }
         } else if group != META {
             let sessions = groups.machines.sessions_of(group);
-            let sweeps = groups.meta().level() >= SWEEP_LEVEL && sessions.is_sweep_due(now, sweep_step);
+            let sweeps = groups.meta().allows(Feature::Sweeps) && sessions.is_sweep_due(now, sweep_step);
             if (sweeps || sessions.is_deadline_due(now)) && proposals.begin_expiry(group) {
                 let op = if sweeps {
                     Kind::Sweep(Sweep { sessions_max: sweep_step })

@@ -259,9 +259,9 @@ impl SecurityContext {
         if let Rights::Own { rules, .. } = &self.principal.rights { rules.ordered.as_ref() } else { None }
     }
 
-    /// Whether the session or will of the client has a form that nodes know from feature level 7 on.
+    /// Whether the session or will of the client has a form that needs `Feature::MountsAndListeners`.
     #[doc(hidden)]
-    pub fn needs_level_7(&self, has_will: bool) -> bool {
+    pub fn uses_mounts_or_listeners(&self, has_will: bool) -> bool {
         self.policy.listener().is_some()
             || self.mount_point.is_some()
             || has_will && self.ordered_rules().is_some()

@@ -88,9 +88,9 @@ impl Credential {
     #[doc(hidden)]
     pub const WITH_RULES_BYTES_MAX: usize = 8 * 1024;
 
-    /// Whether nodes below feature level 9 cannot use it.
+    /// Whether nodes without `Feature::Imports` cannot use it.
     #[doc(hidden)]
-    pub fn needs_level_9(&self) -> bool {
+    pub fn has_import_fields(&self) -> bool {
         let is_foreign = |text| PasswordHash::parse(text).is_ok_and(|hash| hash.foreign().is_some());
         self.rules.is_some()
             || self.no_password

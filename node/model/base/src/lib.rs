@@ -16,6 +16,7 @@ pub mod characters;
 pub mod message;
 pub mod metrics;
 pub mod topic;
+pub mod feature;
 
 pub use holdfast_cluster::files::{pem, text};
 pub use holdfast_cluster::time as cluster_time;

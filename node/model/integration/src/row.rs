@@ -37,15 +37,15 @@ pub struct IntegrationRow {
 }
 
 impl IntegrationRow {
-    /// Whether nodes below feature level 13 would refuse it.
+    /// Whether nodes without `Feature::RawLineBreaks` would refuse it.
     #[doc(hidden)]
-    pub fn needs_level_13(&self) -> bool {
+    pub fn has_raw_line_breaks(&self) -> bool {
         self.settings.contains_key("raw_line_breaks")
     }
 
-    /// Whether nodes below feature level 10 would refuse or misread it.
+    /// Whether nodes without `Feature::Databases` would refuse or misread it.
     #[doc(hidden)]
-    pub fn needs_level_10(&self) -> bool {
+    pub fn uses_database_settings(&self) -> bool {
         let is_new = |inside: &str| {
             inside.split(":-").next().is_some_and(|name| name == "time" || name.contains(":="))
         };
@@ -62,9 +62,9 @@ impl IntegrationRow {
         })
     }
 
-    /// Whether nodes below feature level 9 cannot read it.
+    /// Whether nodes without `Feature::Imports` cannot read it.
     #[doc(hidden)]
-    pub fn needs_level_9(&self) -> bool {
+    pub fn uses_import_settings(&self) -> bool {
         !self.created_at.is_empty()
             || self.settings.iter().any(|(name, value)| match name.as_str() {
                 "proxy" | "idempotent" | "tombstones" | "request_bytes_max" => true,
@@ -73,9 +73,9 @@ impl IntegrationRow {
             })
     }
 
-    /// Whether it names a topic such as `$aws/#`, which nodes below feature level 7 refuse.
+    /// Whether it names a topic such as `$aws/#`, which nodes without `Feature::DollarTopics` refuse.
     #[doc(hidden)]
-    pub fn needs_level_7(&self) -> bool {
+    pub fn has_dollar_topic(&self) -> bool {
         fn has_such_topic(value: &Value) -> bool {
             match value {
                 Value::String(text) => text.starts_with('$') && !text.starts_with("${") && !is_reserved(text),

@@ -8,6 +8,7 @@ use axum::http::{Method, StatusCode};
 use holdfast_node_api::backup::BackupResult;
 use holdfast_node_api::rights::ADMIN;
 use holdfast_node_base::cluster_time::{date, group_time};
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::metrics::set_last_backup;
 use holdfast_node_state::access::{AccessKind, AccessOp, AuditedAction, Author, LAST_BACKUP};
 use serde::{Deserialize, Serialize};
@@ -45,7 +46,7 @@ async fn record(
     body: Body<BackupResult>,
 ) -> Result<StatusCode, Problem> {
     let BackupResult { destination, bytes, error } = checked_body(body)?;
-    api.require_level_16("the record of a backup").await?;
+    api.require(Feature::BackupResults, "the record of a backup").await?;
     let time = group_time();
     if let Some(error) = error {
         // The event comes first: what has broken the backup may also keep the audit record from being committed.

@@ -2,7 +2,7 @@
 
 use holdfast_node_api::answer::{Cluster, Node, NodeState, Shape, SharedSubscription};
 use holdfast_node_api::format::{counted, listed, number, size};
-use holdfast_node_state::meta::RESHAPE_LEVEL;
+use holdfast_node_base::feature::Feature;
 
 /// Seconds for the elections, the leases and the new start of the processes.
 const PAUSE_SECONDS_MIN: u64 = 10;
@@ -49,8 +49,9 @@ pub(super) fn obstacles(cluster: &Cluster) -> Vec<String> {
         return vec!["The cluster is being reshaped already.".to_owned()];
     }
     let mut found = Vec::new();
-    if cluster.feature_level < RESHAPE_LEVEL {
-        found.push(format!("A reshape needs feature level {RESHAPE_LEVEL}: upgrade all nodes first."));
+    if !cluster.allows(Feature::Reshape) {
+        let level = Feature::Reshape.level();
+        found.push(format!("A reshape needs feature level {level}: upgrade all nodes first."));
     }
     found.extend(
         cluster.nodes.iter().filter_map(|node| Some(format!("Node {} {}.", node.id, unfitness(node)?))),

@@ -22,6 +22,7 @@ use std::time::Duration;
 use holdfast_cluster::link::Lane;
 use holdfast_log::{Entry, GroupId, NodeId, Offset};
 use holdfast_node_base::fault::Fault;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::records;
 use holdfast_node_base::message::{Path, Via};
 use holdfast_node_base::metrics::{Direction, Dropped};
@@ -34,7 +35,6 @@ use holdfast_node_feed::message::{
 use holdfast_node_feed::{
     FeedSink, FeedSources, LocalInterest, PartitionLeader, PartitionLogs, RemoteInterest,
 };
-use holdfast_node_state::meta::SPARSE_EXCERPTS_LEVEL;
 
 use super::pauses::{PauseRequests, PausedGroups};
 use super::qos0::{Qos0Exchange, count_dropped};
@@ -384,7 +384,7 @@ pub(crate) fn route_qos0(hub: &mut Hub) {
 pub(crate) fn exchange_interest(hub: &mut Hub) {
     let Hub { feeds, groups, peers, workers, clock, .. } = hub;
     let now = clock.monotonic();
-    if groups.meta().level() >= SPARSE_EXCERPTS_LEVEL {
+    if groups.meta().allows(Feature::SparseExcerpts) {
         feeds.sources.allow_sparse_excerpts();
     }
     feeds.apply_updates(groups);

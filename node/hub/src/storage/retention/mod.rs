@@ -17,12 +17,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use holdfast_log::{Body, GroupId, Offset, Stamp};
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::housekeeping;
 use holdfast_node_base::metrics::{count_cleaning_copies, set_cleaning_round};
 use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::cleaning::{Loss, LossCause};
-use holdfast_node_state::meta::CLEANING_LEVEL;
 use holdfast_node_time::millis;
 
 use crate::Hub;
@@ -181,7 +181,7 @@ pub(crate) fn advance(hub: &mut Hub, now: Duration) {
     if hub.clock.is_settled() && std::mem::take(&mut hub.maintenance.retention.is_cut_due) {
         let in_use = hub.maintenance.retention.cleaning.current();
         propose_log_starts(hub, |partition| Some(partition) != in_use);
-        if hub.groups.meta().level() >= CLEANING_LEVEL {
+        if hub.groups.meta().allows(Feature::Cleaning) {
             cleaning::begin_if_due(hub);
         }
     }
@@ -260,7 +260,7 @@ fn propose_log_starts(hub: &mut Hub, is_chosen: impl Fn(Partition) -> bool) {
     let now = clock.now();
     let view = StorageView::new(groups, peers, &maintenance.space, &maintenance.limits, now.group);
     let Retention { partitions, losses, .. } = &mut maintenance.retention;
-    let may_clean = groups.meta().level() >= CLEANING_LEVEL;
+    let may_clean = groups.meta().allows(Feature::Cleaning);
     for (&partition, led) in partitions.iter_mut().filter(|(partition, _)| is_chosen(**partition)) {
         let group = partition.group();
         let targets = view.targets(partition);

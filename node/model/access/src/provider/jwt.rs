@@ -144,7 +144,7 @@ impl TokenSettings {
         }
     }
 
-    pub(super) fn needs_level_7(&self) -> bool {
+    pub(super) fn has_placeholder_alias(&self) -> bool {
         self.claims.values().any(|value| placeholder(value).is_some_and(|spelling| value != spelling))
     }
 

@@ -104,7 +104,7 @@ impl ServiceSettings {
         Ok(())
     }
 
-    pub(super) fn needs_level_7(&self) -> bool {
+    pub(super) fn has_extended_placeholder(&self) -> bool {
         texts(&self.body).iter().any(|text| text.contains("${") && !PLACEHOLDERS.contains(text))
     }
 

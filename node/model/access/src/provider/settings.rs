@@ -163,9 +163,9 @@ impl ProviderDocument {
         self.http.iter().try_for_each(ServiceSettings::check_new)
     }
 
-    /// Whether nodes below feature level 7 would refuse or misread this text.
+    /// Whether nodes without `Feature::ProviderOptions` would refuse or misread this text.
     #[doc(hidden)]
-    pub fn needs_level_7(text: &str) -> bool {
+    pub fn uses_provider_options(text: &str) -> bool {
         let (Ok(document), Ok(written)) = (Self::parse(text), serde_json::from_str::<Value>(text)) else {
             return false;
         };
@@ -179,8 +179,8 @@ impl ProviderDocument {
             "/http/dialect",
         ];
         fields.iter().any(|field| written.pointer(field).is_some())
-            || document.jwt.is_some_and(|jwt| jwt.needs_level_7())
-            || document.http.is_some_and(|http| http.needs_level_7())
+            || document.jwt.is_some_and(|jwt| jwt.has_placeholder_alias())
+            || document.http.is_some_and(|http| http.has_extended_placeholder())
     }
 
     fn check(&self) -> Result<(), ProviderFault> {

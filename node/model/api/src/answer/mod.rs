@@ -3,6 +3,7 @@
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use holdfast_node_base::feature::Feature;
 use serde::{Deserialize, Serialize, Serializer};
 use utoipa::ToSchema;
 
@@ -92,6 +93,12 @@ pub struct Cluster {
 }
 
 impl Cluster {
+    /// Whether the feature level of the cluster has a feature.
+    #[doc(hidden)]
+    pub fn allows(&self, feature: Feature) -> bool {
+        feature.is_allowed_at(self.feature_level)
+    }
+
     /// The partitions that take new messages.
     #[doc(hidden)]
     pub fn open_partitions(&self) -> &[Partition] {

@@ -4,9 +4,6 @@
 
 use super::relation::overlaps;
 
-/// Feature level from which the log may have states. Earlier nodes read no partition for `$SYS`.
-pub const LEVEL: u32 = 14;
-
 /// Start of the states and of the statistics.
 pub const SYS_ROOT: &str = "$SYS/";
 

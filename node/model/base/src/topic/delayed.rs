@@ -1,6 +1,7 @@
 //! The topic `$delayed/SECONDS/TOPIC`, whose message is published to `TOPIC` after so many seconds.
 
 use super::reserved::is_reserved;
+use crate::feature::Feature;
 
 /// Start of the topic of a delayed message.
 pub const PREFIX: &str = "$delayed/";
@@ -26,7 +27,7 @@ pub enum DelayFault {
     #[error("TOPIC of $delayed/SECONDS/TOPIC has a control character")]
     Characters,
     /// A node of an earlier version would never publish the message.
-    #[error("delayed messages need feature level 15: upgrade all nodes first")]
+    #[error("delayed messages need feature level {}: upgrade all nodes first", Feature::DelayedPublish.level())]
     FeatureLevel,
 }
 

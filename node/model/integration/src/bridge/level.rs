@@ -1,4 +1,4 @@
-//! The settings of a bridge that nodes know only from feature level 14 on.
+//! The settings of a bridge that nodes know only with `Feature::BridgeOptions`.
 
 use holdfast_node_base::topic::bridge_state::SYS_ROOT;
 use holdfast_node_base::units::duration;
@@ -19,8 +19,8 @@ const NEW_FIELDS: [&str; 12] = [
     "try_private",
 ];
 
-/// Whether nodes below feature level 14 would refuse these settings of an integration.
-pub fn needs_level_14(settings: &Map<String, Value>) -> bool {
+/// Whether nodes without `Feature::BridgeOptions` would refuse these settings of an integration.
+pub fn uses_bridge_options(settings: &Map<String, Value>) -> bool {
     let reads_sys =
         |mapping: &Value| mapping["filter"].as_str().is_some_and(|filter| filter.starts_with(SYS_ROOT));
     let is_new = |(name, value): (&String, &Value)| match name.as_str() {
@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     fn needs(kind: &str, name: &str, value: Value) -> bool {
-        needs_level_14(&Map::from_iter([("kind".to_owned(), kind.into()), (name.to_owned(), value)]))
+        uses_bridge_options(&Map::from_iter([("kind".to_owned(), kind.into()), (name.to_owned(), value)]))
     }
 
     #[test]

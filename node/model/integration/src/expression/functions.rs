@@ -10,9 +10,9 @@ use super::error::{Evaluated, EvaluationError};
 use super::number::{Number, OUT_OF_RANGE};
 use super::value::{Owned, Shared, Value, wrong_types};
 
-/// The functions that nodes know from feature level 16 on, with the numbers of their arguments. The first argument may stand
+/// The functions of `Feature::ExtendedExpressions`, with the numbers of their arguments. The first argument may stand
 /// before a dot.
-pub(super) const OF_LEVEL_16: [(&str, RangeInclusive<usize>); 4] =
+pub(super) const EXTENDED: [(&str, RangeInclusive<usize>); 4] =
     [("abs", 1..=1), ("round", 1..=2), ("split", 2..=2), ("trim", 1..=1)];
 
 /// A double has no more decimal places.

@@ -61,9 +61,9 @@ impl Expression {
         ["payload", "payload_text", "property"].iter().any(|name| self.references.variables.contains(name))
     }
 
-    /// Whether nodes below feature level 16 would refuse it, or fail on its arithmetic.
-    pub(crate) fn needs_level_16(&self) -> bool {
-        self.references.has_function_of_level_16
+    /// Whether nodes without `Feature::ExtendedExpressions` would refuse it, or fail on its arithmetic.
+    pub(crate) fn is_extended(&self) -> bool {
+        self.references.has_extended_function
             || self.references.patterns.has_large()
             || has_mixed_arithmetic(&self.tree)
     }

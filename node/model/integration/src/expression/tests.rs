@@ -159,7 +159,7 @@ fn memory_and_steps_end_an_expression_that_grows_without_bounds() {
 }
 
 #[test]
-fn what_an_older_node_cannot_evaluate_needs_level_16() {
+fn what_an_older_node_cannot_evaluate_is_extended() {
     for (source, is_new) in [
         ("payload.c * 2.0 > 30 && payload.list[0] == 1", false),
         ("int(payload.n) % 2 + size(payload.list) * qos", false),
@@ -173,7 +173,7 @@ fn what_an_older_node_cannot_evaluate_needs_level_16() {
         ("topic.trim()", true),
         (r"topic.matches(r'^[\w-]{1,32}$')", true),
     ] {
-        assert_eq!(parse(source).needs_level_16(), is_new, "{source}");
+        assert_eq!(parse(source).is_extended(), is_new, "{source}");
     }
 }
 
@@ -359,7 +359,7 @@ fn generated_expressions_have_the_results_of_the_library() {
         // An error is told only as whether a field is missing, because that alone makes `when` false.
         let found =
             evaluate(&expression, PAYLOAD.as_bytes()).map_err(|error| error == EvaluationError::Missing);
-        let has_new_result = expected == Err(false) && expression.needs_level_16();
+        let has_new_result = expected == Err(false) && expression.is_extended();
         assert!(found == expected || has_new_result, "{source}: {found:?}, and in the library {expected:?}");
         results += usize::from(found.is_ok());
     }

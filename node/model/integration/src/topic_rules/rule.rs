@@ -82,9 +82,9 @@ impl TopicRuleDocument {
         Requirement::parse(self.require.as_ref()?).ok()
     }
 
-    /// Whether nodes below feature level 16 could not evaluate its condition.
-    pub fn needs_level_16(&self) -> bool {
-        self.requirement().is_some_and(|requirement| requirement.condition.needs_level_16())
+    /// Whether nodes without `Feature::ExtendedExpressions` could not evaluate its condition.
+    pub fn has_extended_condition(&self) -> bool {
+        self.requirement().is_some_and(|requirement| requirement.condition.is_extended())
     }
 
     /// Sentences about what is valid in its condition, and probably not meant.

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use holdfast_cluster::placement::{MemberState, MemberView, PlacementRow};
 use holdfast_cluster::time::DateOffsets;
 use holdfast_log::{GroupId, Index, NodeId};
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::routing::Routing;
 use prost::Message as _;
 
@@ -27,16 +28,11 @@ pub use op::{
 };
 pub use placement::{NodeChange, PlacementOp, PlacementTable};
 
-use levels::LAST_SERVING_MEMBER_LEVEL;
 use reshape::{ReshapeOp, ReshapeStage, Reshapes};
 
+pub use holdfast_node_base::feature::LEVEL;
 pub use levels::{
-    ACCESS_LEVEL, CLEANING_LEVEL, CLIENT_ACTIONS_LEVEL, CLIENT_DIAGNOSIS_LEVEL, DATABASES_LEVEL,
-    DATE_OFFSETS_LEVEL, EXPRESSIONS_LEVEL, HIBERNATION_LEVEL, IMPORTS_LEVEL, INTEGRATIONS_LEVEL,
-    INTEROPERABILITY_LEVEL, KAFKA_LEVEL, LEVEL, MESSAGE_RULES_LEVEL, MOUNTS_LEVEL, NODE_QUERIES_LEVEL,
-    OFFSET_GAPS_LEVEL, ORDER_LEVEL, PLACEMENT_LEVEL, PROBES_LEVEL, QOS0_PAUSE_LEVEL, QUOTAS_LEVEL,
-    RAW_LINE_BREAKS_LEVEL, REFUSED_RETAINED_LEVEL, RESHAPE_LEVEL, RESUME_REPORTS_LEVEL, SHARE_POLICY_LEVEL,
-    SPARSE_EXCERPTS_LEVEL, SWEEP_LEVEL,
+    ACCESS_LEVEL, CLIENT_ACTIONS_LEVEL, HIBERNATION_LEVEL, INTEGRATIONS_LEVEL, PLACEMENT_LEVEL,
 };
 
 /// Boots of one node that the lost entries of a recovered meta group are assumed to have granted, at most.
@@ -141,7 +137,7 @@ impl Meta {
             },
             MetaKind::Join(join) => self.join(join, changes),
             MetaKind::Drain(Drain { node, on: true }) | MetaKind::Remove(Remove { node })
-                if self.level() >= LAST_SERVING_MEMBER_LEVEL && self.is_last_serving_member(*node) =>
+                if self.allows(Feature::LastServingMember) && self.is_last_serving_member(*node) =>
             {
                 MetaOutcome::LastServingMember(*node)
             }
@@ -413,11 +409,27 @@ impl Meta {
         self.level.max(1)
     }
 
-    /// Whether a level is in force, or the cluster is so new that it has none yet and no node has reported a lower one.
+    /// Whether the feature level of the cluster has a feature. Once true, it stays so.
     #[doc(hidden)]
-    pub fn allows_level(&self, level: u32) -> bool {
-        self.level >= level
-            || self.level == 0 && self.nodes.values().all(|node| node.level == 0 || node.level >= level)
+    pub fn allows(&self, feature: Feature) -> bool {
+        feature.is_allowed_at(self.level())
+    }
+
+    /// Whether [`Meta::presumed_level`] has a feature. Unlike [`Meta::allows`], it may be true before the first raise.
+    #[doc(hidden)]
+    pub fn presumes(&self, feature: Feature) -> bool {
+        feature.is_allowed_at(self.presumed_level())
+    }
+
+    /// The feature level of the cluster, if it was ever raised. Otherwise the lowest level that a node has reported, or
+    /// [`LEVEL`] if none has. So it falls when a node of an earlier release boots in a new cluster.
+    #[doc(hidden)]
+    pub fn presumed_level(&self) -> u32 {
+        if self.level != 0 {
+            return self.level;
+        }
+        let reported = self.nodes.values().map(|node| node.level).filter(|level| *level != 0);
+        reported.min().unwrap_or(LEVEL)
     }
 
     /// Highest feature level that all members know; 0 if one of them has not reported its level yet.

@@ -179,7 +179,7 @@ fn a_drained_node_gets_no_boot_until_it_is_a_full_member_again() {
 #[test]
 fn a_node_that_has_lost_its_lease_or_has_not_served_yet_does_not_allow_the_last_drain() {
     let (mut meta, mut changes) = (serving(&[1, 2]), Changes::default());
-    meta.level = LAST_SERVING_MEMBER_LEVEL;
+    meta.level = Feature::LastServingMember.level();
     assert_eq!(meta.apply(AT, &join("u3", 3), &mut changes), MetaOutcome::MemberChanged(3));
     meta.apply(AT, &MetaKind::ExpireBoot(ExpireBoot { node: 2, boot: 1, term: None }), &mut changes);
     let drain = MetaKind::Drain(Drain { node: 1, on: true });
@@ -192,7 +192,7 @@ fn a_node_that_has_lost_its_lease_or_has_not_served_yet_does_not_allow_the_last_
 #[test]
 fn drains_that_were_proposed_at_the_same_time_leave_one_serving_member() {
     let (mut meta, mut changes) = (serving(&[1, 2]), Changes::default());
-    meta.level = LAST_SERVING_MEMBER_LEVEL;
+    meta.level = Feature::LastServingMember.level();
     let drain = |node| MetaKind::Drain(Drain { node, on: true });
     assert_eq!(meta.apply(AT, &drain(1), &mut changes), MetaOutcome::MemberChanged(1));
     for op in [drain(2), MetaKind::Remove(Remove { node: 2 })] {
@@ -262,6 +262,22 @@ fn single_node_recovery_removes_all_other_nodes_once() {
         assert!(again.load(&key, &value.expect("nothing was deleted")));
     }
     assert_eq!((again.nodes, again.founding), (meta.nodes, meta.founding));
+}
+
+#[test]
+fn a_new_cluster_presumes_what_no_node_lacks_and_allows_it_after_the_raise() {
+    let (mut meta, mut changes) = (founded(&[1, 2]), Changes::default());
+    let knows = |node: u64, level: u32| {
+        MetaKind::Boot(Boot { node, uuid: format!("u{node}"), level, ..Boot::default() })
+    };
+    let order = Feature::Order.level();
+    assert!(meta.presumes(Feature::Reshape) && !meta.allows(Feature::Access));
+    meta.apply(AT, &knows(1, LEVEL), &mut changes);
+    assert_eq!(meta.presumed_level(), LEVEL, "node 2 has reported nothing");
+    meta.apply(AT, &knows(2, order), &mut changes);
+    assert!(meta.presumes(Feature::Order) && !meta.presumes(Feature::Kafka) && !meta.allows(Feature::Order));
+    meta.apply(AT, &MetaKind::RaiseLevel(FeatureLevel { level: Feature::Access.level() }), &mut changes);
+    assert!(meta.allows(Feature::Access) && meta.presumes(Feature::Access) && !meta.presumes(Feature::Order));
 }
 
 #[test]

@@ -1,12 +1,12 @@
 //! A client that has authenticated gets its rules, its mount point, and the owner of its session and will.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use holdfast_codec::{Qos, ReasonCode};
 use holdfast_node_access::logins::ProviderReason;
 use holdfast_node_access::{AccessRefusal, Policy, Principal, Proof, Quotas, Rights, SecurityContext};
 use holdfast_node_base::characters;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::{Dropped, Limited};
 use holdfast_node_base::topic::is_reserved;
@@ -53,12 +53,15 @@ pub(crate) fn admit(
             format!("its `mount_point` {}", characters::REFUSAL),
         ));
     }
-    let allows_level_7 = conns.env.context.shared.allows_level_7.load(Ordering::Acquire);
-    if !allows_level_7 && context.needs_level_7(attach.will.is_some()) {
-        let reason = "rules of listeners, and a will under the rules of EMQX, need feature level 7: upgrade all nodes first";
+    let allows_mounts = conns.env.context.shared.allows(Feature::MountsAndListeners);
+    if !allows_mounts && context.uses_mounts_or_listeners(attach.will.is_some()) {
+        let level = Feature::MountsAndListeners.level();
+        let reason = format!(
+            "rules of listeners, and a will under the rules of EMQX, need feature level {level}: upgrade all nodes first"
+        );
         return Err(by_roles(ReasonCode::ServerUnavailable, reason));
     }
-    attach.username = if allows_level_7 { context.subject() } else { context.principal().subject() };
+    attach.username = if allows_mounts { context.subject() } else { context.principal().subject() };
     // The leader of its session group may have no such listener.
     attach.checks_user = policy.has_listener_rules();
     // The state of a bridge belongs to the session with that id, which `session_id` may have changed.

@@ -1,7 +1,6 @@
 //! Numbers for the records of connections that publish on several paths.
 
-use std::sync::atomic::Ordering;
-
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::{Order, PathMasks};
 use holdfast_node_context::environment::Environment;
 use holdfast_node_session::{Inbound, UsedPath};
@@ -20,8 +19,7 @@ impl Numbering {
     /// Takes over the feature level and the time.
     #[inline]
     pub(crate) fn update(&mut self, env: &Environment) {
-        (self.is_allowed, self.second) =
-            (env.context.shared.allows_order.load(Ordering::Acquire), env.second());
+        (self.is_allowed, self.second) = (env.context.shared.allows(Feature::Order), env.second());
     }
 
     /// The order of the next message of a connection, and the paths that it depends on.

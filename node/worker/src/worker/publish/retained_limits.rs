@@ -2,10 +2,10 @@
 //!
 //! The hub may have to be asked first. Meanwhile the PUBLISH stays in the input of its connection, so nobody else waits.
 
-use std::sync::atomic::Ordering;
 use std::sync::{MutexGuard, PoisonError};
 
 use holdfast_codec::{Publish, ReasonCode};
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::Limited;
 use holdfast_node_base::topic::{delayed, sparkplug};
@@ -32,11 +32,11 @@ pub(crate) fn concern(publish: &Publish<'_>) -> bool {
 /// The topic of the retained copy, if this is the topic of a birth that gets one.
 #[inline]
 pub(crate) fn certificate_topic(env: &Environment, topic: &str) -> Option<String> {
-    // Nodes below level 7 would not check the right to the topic of the birth.
+    // Nodes without the feature would not check the right to the topic of the birth.
     let is_on = || {
         env.settings.sparkplug_aware
             && env.settings.retained_available
-            && env.context.shared.allows_level_7.load(Ordering::Acquire)
+            && env.context.shared.allows(Feature::BirthCertificates)
     };
     (sparkplug::is_birth(topic) && is_on()).then(|| [sparkplug::CERTIFICATES, topic].concat())
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use holdfast_codec::Qos;
 use holdfast_node_backlog::WAIT_MAX;
 use holdfast_node_base::fault::Fault;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::{Excerpt, Record};
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::routing::Partition;
@@ -135,7 +136,7 @@ impl SharedSubscription {
             && self.members.can_take(None)
             && (self.free.has_failures || self.members.iter().any(|member| member.is_stalled(env.now.monotonic)))
             // An earlier release would not know their order.
-            && env.context.shared.share_policies.are_allowed()
+            && env.context.shared.allows(Feature::SharePolicies)
     }
 
     /// The member for a logged message, if it has room.

@@ -1,7 +1,6 @@
 //! The commit by which a session becomes a member of a shared subscription.
 
-use std::sync::atomic::Ordering;
-
+use holdfast_node_base::feature::Feature;
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_channel::share_policy::is_by_publisher;
 use holdfast_node_context::awaited::Awaited;
@@ -59,8 +58,7 @@ impl MemberSide {
 /// The dispatchers that `$share/name/filter` gets if it is created now.
 fn dispatchers_of(env: &Environment, share: &str, mount_bytes: u32) -> u32 {
     let shared = &env.context.shared;
-    if is_by_publisher(env.strategy_of(share, mount_bytes)) || !shared.allows_level_16.load(Ordering::Acquire)
-    {
+    if is_by_publisher(env.strategy_of(share, mount_bytes)) || !shared.allows(Feature::ShareShards) {
         return 1;
     }
     shared.share_policies.get().dispatchers_of(share, mount_bytes).unwrap_or(env.settings.share_dispatchers)

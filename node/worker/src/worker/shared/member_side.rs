@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use holdfast_codec::{Qos, SubscribeOptions};
 use holdfast_log::GroupId;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::records;
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::routing::dispatcher;
@@ -408,7 +408,7 @@ impl MemberSide {
             let done = runs::Done { share: &share, client_id, term, position };
             if is_direct {
                 return done.send_to_worker(env);
-            } else if env.context.shared.allows_level_16.load(Ordering::Acquire) {
+            } else if env.context.shared.allows(Feature::ShareRuns) {
                 return done.send_to_node(env, node);
             }
         }

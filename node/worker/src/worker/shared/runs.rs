@@ -3,9 +3,9 @@
 //! A run is the event or request that will leave at the end of the turn. So it keeps the place of its first message among the others.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use holdfast_log::GroupId;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::routing::dispatcher;
 use holdfast_node_channel::share_runs::{
     AssignRun, EncodedRun, RunPositions, RunTerms, ShareAssignRun, ShareDoneRun,
@@ -46,7 +46,7 @@ impl RunHeader<'_> {
                 OpenRun::Stored(&mut run.stored)
             });
         }
-        if !env.context.shared.allows_level_16.load(Ordering::Acquire) {
+        if !env.context.shared.allows(Feature::ShareRuns) {
             return None;
         }
         Some(OpenRun::Encoded(&mut self.open_for_node(&mut env.out.requests, last)?.encoded))

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use holdfast_log::GroupId;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_base::share_shard::{Shard, subscription_of};
 use holdfast_node_base::strategy::SharedStrategy;
@@ -280,7 +280,7 @@ impl SharedSubscription {
             .into_iter()
             .map(|(position, by)| (position, by.bound.then_some(&by.session), &by.message));
         let free = self.free.iter().map(|free| (free.position, free.to.as_ref(), &free.message));
-        let has_details = env.context.shared.share_policies.are_allowed();
+        let has_details = env.context.shared.allows(Feature::SharePolicies);
         let mut assignments = Vec::with_capacity(self.held.len() + self.free.len());
         let mut oldest_stamp = u64::MAX;
         for (position, to, message) in held.chain(free) {
@@ -303,8 +303,8 @@ impl SharedSubscription {
         }
         self.dirty = false;
         self.committed_at = env.now.monotonic;
-        let allows_level_16 = env.context.shared.allows_level_16.load(Ordering::Acquire);
-        let mount_bytes = if allows_level_16 { self.report.mount_bytes } else { 0 };
+        let has_mount_point = env.context.shared.allows(Feature::ShareMountPoints);
+        let mount_bytes = if has_mount_point { self.report.mount_bytes } else { 0 };
         ShareWindow {
             share: self.name.to_string(),
             next,
@@ -313,7 +313,7 @@ impl SharedSubscription {
             changes_only,
             ahead,
             has_dead_letters: self.policy.is_some(),
-            has_member_rows: allows_level_16,
+            has_member_rows: env.context.shared.allows(Feature::ShareMemberRows),
             shards: None,
             report: has_details.then(|| Box::new(ShareReport { mount_bytes, ..self.report.clone() })),
         }

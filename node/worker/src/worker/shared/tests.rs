@@ -2,6 +2,7 @@
 
 use holdfast_codec::{Qos, SubscribeOptions, TopicFilter, Version};
 use holdfast_log::{Entry, Offset, Stamp};
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::{Awaits, Dependency, EntryFlags, Order, Path, PathPoint, Record, Via};
 use holdfast_node_base::metrics::Counters;
 use holdfast_node_base::routing::Partition;
@@ -300,7 +301,9 @@ fn silent_shared_subscriptions_come_to_rest_and_follow_the_log_at_its_pace() {
 fn the_messages_of_a_turn_leave_in_one_run_for_each_member_once_all_nodes_know_runs() {
     for (allows_runs, expected) in [(false, 20), (true, 2)] {
         let mut node = Node::new();
-        node.shared.allows_level_16.store(allows_runs, std::sync::atomic::Ordering::Release);
+        if allows_runs {
+            node.shared.set_feature_level(Feature::ShareRuns.level());
+        }
         node.worker.event(Event::ShareStarted(Box::new(ShareWindow {
             share: SHARE.into(),
             ..ShareWindow::default()
