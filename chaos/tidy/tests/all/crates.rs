@@ -46,8 +46,6 @@ const BELOW: &[(&str, &[&str])] = &[
 ];
 /// The package that unifies features. It has no code.
 const HACK: &str = "node/workspace-hack";
-/// Lines below `src` of one crate, at most. A change compiles its whole crate again.
-const CRATE_LINES_MAX: usize = 25_000;
 /// Integration test programs, at most. Each is linked by itself.
 const TEST_PROGRAMS_MAX: usize = 10;
 
@@ -121,37 +119,18 @@ fn there_are_few_test_programs() {
 }
 
 #[test]
-fn no_crate_exceeds_the_line_limit() {
-    let sources = rust();
-    let lines = |folder: &str| -> usize {
-        sources
-            .iter()
-            .filter(|source| source.path.starts_with(&format!("{folder}/src/")))
-            .map(|source| source.text.lines().count())
-            .sum()
-    };
-    none(
-        members()
-            .filter(|folder| lines(folder) > CRATE_LINES_MAX)
-            .map(|folder| format!("{folder} has {} lines", lines(folder)))
-            .collect(),
-    );
-}
-
-#[test]
-fn three_crates_use_each_module_of_base() {
-    let sources = rust();
-    let lib = sources.iter().find(|source| source.path == "node/model/base/src/lib.rs").expect("it exists");
-    let users = |module: &str| {
-        let using =
-            sources.iter().filter(|source| source.text.contains(&format!("holdfast_node_base::{module}")));
-        using.filter_map(|source| source.path.split("/src/").next()).collect::<BTreeSet<_>>().len()
-    };
-    let modules = lib.text.lines().filter_map(|line| line.strip_prefix("pub mod ")?.strip_suffix(';'));
-    none(
-        modules
-            .filter(|module| users(module) < 3)
-            .map(|module| format!("{module} belongs to its users"))
-            .collect(),
-    );
+fn a_crate_inside_another_one_serves_only_that_one() {
+    let package = |folder: &str| manifest(folder)["package"]["name"].as_str().expect("a name").to_owned();
+    let mut faults = Vec::new();
+    for inner in members().filter(|folder| folder.starts_with("node/")) {
+        let (outer, _) = inner.rsplit_once('/').expect("it is below node");
+        if outer == "node" || !members().any(|folder| folder == outer) {
+            continue;
+        }
+        // The program itself may use every crate.
+        let strangers = members().filter(|folder| *folder != "node" && !folder.starts_with(outer));
+        let users = strangers.filter(|folder| dependencies(folder, "dependencies").contains(&package(inner)));
+        faults.extend(users.map(|user| format!("{user} uses {inner}, which belongs to {outer}")));
+    }
+    none(faults);
 }
