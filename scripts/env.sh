@@ -26,6 +26,7 @@ else
     export ROCKSDB_LIB_DIR="$CARGO_TARGET_DIR/rocksdb" ROCKSDB_STATIC=1
     [ -z "$(printenv "$flags")" ] || export "$flags=$other_flags"
 fi
+export RUSTC_WRAPPER="${RUSTC_WRAPPER-$root/scripts/rustc-wrapper.sh}"
 # scripts/tools.sh installs the subcommands of cargo there.
 export PATH="$root/.tools/bin:$PATH"
 if command -v clang++ >/dev/null 2>&1; then
