@@ -5,7 +5,9 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
-use holdfast_node::channel::{ConnectionKey, Event, PublishBatch, Qos0Batch, Refused, Request, RetainedPage};
+use holdfast_node::channel::{
+    ConnectionKey, Event, PublishBatch, Qos0Batch, Refused, ReplyTo, Request, RetainedPage,
+};
 use holdfast_node::message::PackedRecords;
 use holdfast_node::metrics::Counters;
 use holdfast_node::routing::{Partition, Routing};
@@ -67,6 +69,20 @@ impl Fixture {
         self.send(&Message::new(topic, qos, b"x").id(id).bytes(5));
     }
 
+    /// Commits one operation, and gives the worker its outcome.
+    fn commit(&mut self, from: ReplyTo, op: &Kind) {
+        let event = match (self.sessions.apply(0, op, &mut Changes::default()), op) {
+            (Outcome::Attached, Kind::Attach(op)) => {
+                let attached = self.sessions.attached(&op.client_id).expect("it is attached");
+                Event::Attached(from.connection, attached)
+            }
+            (outcome, _) => {
+                Event::OpCommitted { connection: from.connection, tag: from.tag, outcome: Ok(outcome) }
+            }
+        };
+        self.worker.event(event);
+    }
+
     /// Commits all requests to the session group until there are no more. Returns the publishes of the worker.
     fn answer(&mut self) -> Vec<PublishBatch> {
         let mut batches = Vec::new();
@@ -79,20 +95,7 @@ impl Fixture {
             for request in out.requests {
                 match request {
                     Request::Publish(batch) => batches.push(batch),
-                    Request::SessionOp { from, op, .. } => {
-                        let event = match (self.sessions.apply(0, &op, &mut Changes::default()), &*op) {
-                            (Outcome::Attached, Kind::Attach(op)) => {
-                                let attached = self.sessions.attached(&op.client_id).expect("it is attached");
-                                Event::Attached(from.connection, attached)
-                            }
-                            (outcome, _) => Event::OpCommitted {
-                                connection: from.connection,
-                                tag: from.tag,
-                                outcome: Ok(outcome),
-                            },
-                        };
-                        self.worker.event(event);
-                    }
+                    Request::SessionOp { from, op, .. } => self.commit(from, &op),
                     Request::UnansweredSessionOp { op, .. } => match *op {
                         Kind::Detach(detach) => self.reported.push(format!("detach {}", detach.epoch)),
                         Kind::Window(op) => {
@@ -316,4 +319,34 @@ fn a_connect_is_answered_although_the_boot_has_changed_since_its_socket_was_open
         let received = fixture.received();
         assert_eq!((received[0], received[3]), (wire::CONNACK, code));
     }
+}
+
+#[test]
+fn a_connack_is_held_for_less_than_a_second() {
+    let mut fixture = Fixture::connected(Connect::durable("c"));
+    fixture.send(&wire::subscribe(5, 1, "t", 1));
+    fixture.answer();
+    fixture.worker.remove(fixture.key);
+    fixture.answer();
+    fixture.key = fixture.worker.accept("127.0.0.1:9".parse().expect("an address"));
+    fixture.send(&Connect::durable("c").bytes(5));
+    // Only the session group answers, as if no partition had a leader.
+    let mut out = Outgoing::default();
+    fixture.worker.end_turn(&mut out);
+    for request in out.requests {
+        if let Request::SessionOp { from, op, .. } = request {
+            fixture.commit(from, &op);
+        }
+    }
+    let mut is_written_at = |monotonic: u64| {
+        fixture.worker.now.monotonic = monotonic;
+        fixture.worker.tick(|_| false);
+        fixture.worker.end_turn(&mut Outgoing::default());
+        let mut slots = Vec::new();
+        fixture.worker.take_dirty(&mut slots);
+        slots.contains(&fixture.key.slot)
+    };
+    assert!(!is_written_at(1_800));
+    assert!(is_written_at(1_900));
+    assert_eq!(fixture.received()[0], wire::CONNACK);
 }

@@ -69,8 +69,15 @@ impl HeldEvents {
     /// Releases an event that is reported or overdue, and returns its number.
     pub(super) fn take_due(&mut self, now: Duration) -> Option<u64> {
         self.due_at().filter(|due| *due <= now)?;
-        let number = self.reported.pop_first().or(self.lowest())?;
+        let reported = self.reported.pop_first();
+        let number = reported.or(self.lowest())?;
         let event = self.events.remove(&number)?;
+        if reported.is_none() {
+            tracing::debug!(
+                client_id = event.client_id,
+                "published a connected event without the report of its CONNACK"
+            );
+        }
         self.numbers.remove(&event.client_id)
     }
 

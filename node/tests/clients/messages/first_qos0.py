@@ -3,7 +3,6 @@
 import itertools
 import json
 import socket
-import time
 
 import pytest
 import raw as mqtt
@@ -15,6 +14,8 @@ pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(300)
 
 ROUNDS = 15
 EVENTS = 'events.publish = ["connected", "disconnected"]\n'
+LOG = "info,holdfast_node_hub::sessions::held_events=debug"
+OVERDUE_EVENT = "published a connected event without the report"
 NO_REPLICAS = "HOLDFAST_IGNORE_LOCAL_REPLICAS"
 # Enough to lie in every partition.
 TOPICS = [f"plant/{number}" for number in range(24)]
@@ -25,11 +26,13 @@ def nodes(request, tmp_path_factory):
     directory = tmp_path_factory.mktemp("nodes")
     if request.param == "one node":
         broker = Broker(directory, config=f"workers = 2\n{EVENTS}")
+        broker.environment["HOLDFAST_LOG"] = LOG
         broker.start()
         yield [broker]
         broker.stop()
         return
     with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("HOLDFAST_LOG", LOG)
         if request.param == "without replicas":
             patch.setenv(NO_REPLICAS, "1")
         with settled(directory, config=EVENTS) as numbered:
@@ -106,16 +109,15 @@ def test_a_command_that_answers_the_connected_event_arrives(nodes, name, share):
             leave(device)
         will = mqtt.Will(f"gone/{name}", qos=1)
         former, device = device, mqtt.Raw(home, 5).send(mqtt.connect(name, 5, False, 0, mqtt.HOUR, will))
-        began = time.monotonic()
         while not (event := json.loads(backend.message().payload)).get("session_present"):
             seen.append(event["event"])
         send_to_all(backend, b"%d" % number, topics=topics)
         seen.append(event["event"])
-        assert time.monotonic() - began < 3, "the event has waited for its deadline"
         device.expect(mqtt.CONNACK)
         expect_all(device, b"%d" % number, topics)
         former.close()
     assert seen[-2 * ROUNDS:] == ["disconnected", "connected"] * ROUNDS
+    assert not [line for node in nodes for line in node.lines if OVERDUE_EVENT in line and name in line]
 
 
 def partitions_of_topics(node):
@@ -145,10 +147,9 @@ def fatal_pair(seen):
                 if any(group["leader"] in pair and pair <= voters(group) for group in seen["partitions"]))
 
 
-def return_in_time(node, client_id):
-    began = time.monotonic()
+def resume(node, client_id):
+    """`a_connack_is_held_for_less_than_a_second` checks on virtual time how long this may take."""
     client = enter(node, client_id, durable=True)
-    assert time.monotonic() - began < 2, "a second, and time for the commit on a busy machine"
     client.socket.settimeout(60)
     return client
 
@@ -182,7 +183,7 @@ def test_partitions_without_a_leader_hold_up_neither_a_connack_nor_the_others(tm
         send_to_all(publisher, b"stored", qos=1, topics=served)
         receive_all(member, itertools.product(served, [b"stored"]))
 
-        device, worker, forgetful = (return_in_time(second, client_id) for client_id in ("device", "worker", "forgetful"))
+        device, worker, forgetful = (resume(second, client_id) for client_id in ("device", "worker", "forgetful"))
         send_to_all(enter(third, "commander"), b"live", topics=served)
         receive_all(member, itertools.product(served, [b"live"]))
         owed = set(itertools.product(served, [b"before", b"stored", b"live"]))

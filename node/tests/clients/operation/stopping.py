@@ -2,7 +2,6 @@
 
 import concurrent.futures
 import threading
-import time
 
 import pytest
 import raw as mqtt
@@ -75,9 +74,8 @@ def test_nodes_that_stop_together_do_not_wait_for_each_other(tmp_path):
 
 
 def test_a_node_that_has_just_lost_its_majority_does_not_wait_for_the_dead(tmp_path):
-    with settled(tmp_path) as nodes:
+    # A stop that waited for the end of the lease or of the grace time would not end within the limit of `Broker.stop`.
+    with settled(tmp_path, config='shutdown.grace = "10m"\ncluster.lease = "10m"\n') as nodes:
         nodes[1].kill()
         nodes[2].kill()
-        began = time.monotonic()
         assert_prompt_stop(nodes[3])
-        assert time.monotonic() - began < 4

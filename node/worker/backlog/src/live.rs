@@ -376,3 +376,23 @@ pub(crate) fn point_of(partition: u16, Proposer { node, boot, sequence }: Propos
         PathPoint { boot: boot.get(), sequence: sequence.get() },
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use holdfast_node_base::message::Dependency;
+
+    use super::*;
+
+    #[test]
+    fn a_wait_is_given_up_after_three_seconds() {
+        let mut order = LiveOrder::default();
+        let path = Path { sender: 1, via: Via::Log(0) };
+        let dependency = Dependency { path, committed: PathPoint { boot: 1, sequence: 5 }, pending: 0 };
+        let (wait, _) = order.progress.wait([dependency].into_iter(), Awaits::Committed, 1_000);
+        order.tick(3_999);
+        assert!(!wait.is_over());
+        order.tick(4_000);
+        assert!(wait.is_over());
+        assert_eq!(order.timeouts(), 1);
+    }
+}
