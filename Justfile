@@ -3,7 +3,8 @@
 export CARGO_TERM_COLOR := env("CARGO_TERM_COLOR", "auto")
 env := "scripts/env.sh"
 # Releases and benchmarks need hardware CRC32C, which only the RocksDB from source has.
-source_env := "HOLDFAST_ROCKSDB=source scripts/env.sh"
+# Profilers need symbols and line tables. scripts/release-build.sh leaves them out again.
+source_env := "HOLDFAST_ROCKSDB=source CARGO_PROFILE_RELEASE_STRIP=none CARGO_PROFILE_RELEASE_DEBUG=line-tables-only scripts/env.sh"
 # With --examples the libraries have the same features as in tests, so they are compiled once.
 build_programs := "cargo build --workspace --bins --examples"
 
@@ -52,25 +53,32 @@ quick *args: rocksdb
     @scripts/tools.sh nextest
     {{env}} scripts/quick.sh "$@"
 
-# Run all tests, as CI does, or the Rust tests whose names match: `./just test takeover`
+# Run the essential tests, which need no root and no server, or all Rust tests whose names match: `./just test takeover`
 [group("Check and test")]
 [positional-arguments]
 test *filter: rocksdb
     @scripts/tools.sh nextest
-    @scripts/tools.sh test
-    {{env}} scripts/test.sh "$@"
+    @[ $# != 0 ] || scripts/tools.sh pytest
+    @{{env}} scripts/test.sh {{ if filter == "" { "essential" } else { "rust" } }} "$@"
+
+# Run all other tests; it lists and then installs the servers, clients and browser that they use
+[group("Check and test")]
+test-rest: rocksdb
+    @scripts/tools.sh nextest
+    @scripts/test-tools.sh --optional test
+    @{{env}} scripts/test.sh rest
 
 # Run the client tests alone (arguments go to pytest; BROKER=mosquitto tries the tests on mosquitto)
 [group("Check and test")]
 clients *args:
-    @scripts/tools.sh test
+    @scripts/test-tools.sh --optional test
     {{env}} scripts/clients.sh {{args}}
 
 # Run the tests with new seeds and large cases, an upgrade and fuzzing, or only some steps: `./just test-long seed=17 sim`
 [group("Check and test")]
 test-long *args: rocksdb
     @scripts/tools.sh nextest
-    @scripts/tools.sh test
+    @scripts/test-tools.sh --optional test
     {{env}} scripts/test-long.sh {{args}}
 
 # Simulated clusters on virtual time, one seed after the other: `./just sim seed=17 --seeds 500 --nodes 5`
@@ -104,7 +112,7 @@ fuzz seconds="60" target="": rocksdb
 # Try what the clients of others can, with one node and with three, and write the table of docs/reference/mqtt.md
 [group("Other programs")]
 interop *args: rocksdb
-    @scripts/tools.sh test
+    @scripts/test-tools.sh test
     {{env}} {{build_programs}}
     {{env}} scripts/clients.sh interop {{args}}
 
@@ -112,14 +120,14 @@ interop *args: rocksdb
 [group("Other programs")]
 [positional-arguments]
 differential *args: rocksdb
-    @scripts/tools.sh differential
+    @scripts/test-tools.sh differential
     {{env}} {{build_programs}}
     {{env}} scripts/differential.sh "$@"
 
 # Upgrade three and five nodes of earlier commits or tags to this one under load (default: each release since 0.2.0)
 [group("Other programs")]
 upgrade-test *commit: rocksdb
-    @scripts/tools.sh test
+    @scripts/tools.sh pytest
     {{env}} scripts/upgrade-test.sh {{commit}}
 
 # Measure the release build beside mosquitto, or run the benchmark NAME: `./just bench --quick`, `./just bench list`, `./just bench kafka`
@@ -148,14 +156,14 @@ release *args:
 # Try what `release` has made: the package on a new minimal Debian, then image, compose file, Kubernetes manifests, Helm chart and arm64
 [group("Release")]
 release-test *args:
-    @scripts/tools.sh test
+    @scripts/test-tools.sh test
     @scripts/tools.sh containers
     {{source_env}} scripts/release-test.sh {{args}}
 
-# Try `run` and `test` on a new minimal Debian in a folder, before a release and after a change of the set-up (70 minutes)
+# Try `run` and `test` as an ordinary user of a new minimal Debian in a folder, before a release and after a change of the set-up
 [group("Release")]
-fresh:
-    @scripts/fresh.sh
+fresh *args:
+    @scripts/fresh.sh {{args}}
 
 # Write docs/reference/mqtt.md: every statement of MQTT 3.1.1 and 5.0 with the tests that show it
 [group("Documents")]
@@ -165,8 +173,8 @@ conformance:
 # Take the console pictures of the manual from three nodes, after an hour of traffic: `./just screenshots --minutes 6` is quicker
 [group("Documents")]
 screenshots *args: build
-    @scripts/tools.sh test
-    @scripts/tools.sh fonts
+    @scripts/test-tools.sh test
+    @scripts/test-tools.sh fonts
     {{env}} sh -c 'HOLDFAST_BIN="$CARGO_TARGET_DIR/release/holdfast" scripts/clients.sh program node/tests/console/screenshots.py "$@"' screenshots {{args}}
 
 # Install the RocksDB of conda-forge, or else compile it (the other recipes do this by themselves)

@@ -24,5 +24,5 @@ for argument; do
     done
     set -- "$@" "$argument"
 done
-export HOLDFAST_HOUSEKEEPING_SPEED="${HOLDFAST_HOUSEKEEPING_SPEED:-5}"
+. "$root/scripts/test-env.sh"
 exec python3 -m pytest -p no:cacheprovider "$@"

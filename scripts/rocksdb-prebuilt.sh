@@ -6,6 +6,8 @@
 # The library lacks hardware CRC32C, so releases and benchmarks never use it.
 set -eu
 root=$(cd "$(dirname "$0")/.." && pwd)
+# shellcheck source=scripts/install.sh
+. "$root/scripts/install.sh"
 prefix=$CARGO_TARGET_DIR/rocksdb-prebuilt
 log=$prefix.log
 # The version of the crate is "0.19.0+11.8.1": RocksDB's own follows the plus sign.
@@ -41,9 +43,7 @@ is_possible() {
     [ "$(uname -s)" = Linux ] && command -v micromamba >/dev/null 2>&1
 }
 
-install() {
-    micromamba create --yes --override-channels -c conda-forge -p "$prefix" "rocksdb=$version=*_default"
-}
+install() { conda_create "$prefix" "rocksdb=$version=*_default"; }
 
 # The bindings are generated from the crate's header, so the library must have been built from the same one.
 has_header_of_crate() {

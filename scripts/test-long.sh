@@ -14,14 +14,14 @@ all="sim $beside_sim soak upgrade fuzz"
 run_step() {
     case $1 in
     sim) SIM_SEED=$seed SIM_SCALE=${SIM_SCALE:-6} cargo nextest run --workspace --profile sim further_seeds replicas_move ;;
-    tooling) cargo nextest run --workspace -E 'test(/^tooling::/)' && scripts/clients.sh tooling ;;
+    tooling) scripts/test.sh rust -E 'test(/^tooling::/)' && scripts/clients.sh tooling ;;
     rust)
         export PROPTEST_RNG_SEED="$seed" PROPTEST_CASES="${PROPTEST_CASES:-1024}"
         export KILL_SEED="$seed" STORM_SEED="$seed" STORM_SECONDS="${STORM_SECONDS:-120}"
         export IDLE_CLIENTS="${IDLE_CLIENTS:-10000}" RETURNING_CLIENTS="${RETURNING_CLIENTS:-2000}"
         export IMPORTED_CREDENTIALS="${IMPORTED_CREDENTIALS:-1000000}"
         # The other tests of real nodes have neither a seed nor a size, and most get the true periods in `without-replicas`.
-        cargo nextest run --workspace --profile long -E 'not (binary(sim) | binary(process))
+        scripts/test.sh rust --profile long -E 'not (binary(sim) | binary(process))
             | binary(process) & (test(/^(authentication|kill|storm|storm_of_three)::/) | test(an_idle_client_costs)
                 | test(/::(certificates|forgotten|transports)::/))'
         ;;

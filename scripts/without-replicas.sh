@@ -7,10 +7,10 @@ cd "$(dirname "$0")/.."
 export HOLDFAST_IGNORE_LOCAL_REPLICAS=1
 if [ "${1:-}" = all ]; then
     # The mode changes how clients are served. These tests are about something else.
-    cargo nextest run --workspace -E 'binary(process)
+    scripts/test.sh rust -E 'binary(process)
         - test(/(^|::)(certificates|forgotten|load|mutated|sequences|settings|starting|tooling|transports)::/)'
     scripts/clients.sh --ignore tooling
 else
-    cargo nextest run --workspace -E 'binary(process)
+    scripts/test.sh rust -E 'binary(process)
         & test(/::(order|feeds|shared|remote_reads|watermarks|access_changes|cluster_live)::/)'
 fi

@@ -3,7 +3,6 @@
 //! `KILL_ROUNDS` (default 20) is the number of kills, `KILL_SEED` (default 1) the seed of their times. The binary is
 //! `HOLDFAST_BIN`, or the one in the target directory of this test, which is built if missing.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use holdfast_chaos::broker::Launcher;
@@ -47,22 +46,6 @@ fn kills_reveal_a_node_that_acknowledges_before_the_sync() {
     assert_broken(verdict, &["acked_is_delivered"]);
 }
 
-/// Shows that the kill test can fail and pass with a broker from another project, which does not persist anything.
-#[test]
-fn a_broker_without_persistence_fails_when_it_is_killed_and_passes_when_it_is_not() {
-    let Some(mosquitto) = mosquitto() else {
-        eprintln!("mosquitto is not installed: nothing to compare with");
-        return;
-    };
-    let verdict =
-        kill_test(Launcher::Mosquitto(mosquitto.clone()), 4, 1).run().expect("this machine can run a broker");
-    assert_broken(verdict, &["session_present_is_honest", "acked_is_delivered"]);
-    // Mosquitto 2.0.11 has reordered messages on a busy machine. At this rate a subscriber stays below its Receive Maximum.
-    let calm = KillTest { rate: 10, ..kill_test(Launcher::Mosquitto(mosquitto), 0, 1) };
-    let verdict = calm.run().expect("this machine can run a broker");
-    assert!(verdict.passed(), "{}", verdict.summary());
-}
-
 #[track_caller]
 fn assert_broken(verdict: Verdict, promises: &[&str]) {
     let broken = |name: &&str| verdict.promises.iter().any(|p| p.name == *name && p.violations > 0);
@@ -71,13 +54,35 @@ fn assert_broken(verdict: Verdict, promises: &[&str]) {
     std::fs::remove_dir_all(evidence).expect("it can be removed");
 }
 
-fn mosquitto() -> Option<PathBuf> {
-    ["/usr/sbin/mosquitto", "/usr/local/sbin/mosquitto"].iter().map(PathBuf::from).find(|path| path.exists())
-}
-
 fn number(variable: &str, default: u64) -> u64 {
     match std::env::var(variable) {
         Ok(text) => text.parse().expect("the variable holds a number"),
         Err(_) => default,
+    }
+}
+
+/// `./just test-rest` skips this module if mosquitto is not installed.
+mod needs_mosquitto {
+    use std::path::PathBuf;
+
+    use super::*;
+
+    fn mosquitto() -> Option<PathBuf> {
+        let path = format!("{}:/usr/sbin:/usr/local/sbin", std::env::var("PATH").unwrap_or_default());
+        std::env::split_paths(&path).map(|folder| folder.join("mosquitto")).find(|path| path.exists())
+    }
+
+    /// Shows that the kill test can fail and pass with a broker from another project, which does not persist anything.
+    #[test]
+    fn a_broker_without_persistence_fails_when_it_is_killed_and_passes_when_it_is_not() {
+        let mosquitto = mosquitto().expect("mosquitto is installed");
+        let verdict = kill_test(Launcher::Mosquitto(mosquitto.clone()), 4, 1)
+            .run()
+            .expect("this machine can run a broker");
+        assert_broken(verdict, &["session_present_is_honest", "acked_is_delivered"]);
+        // Mosquitto 2.0.11 has reordered messages on a busy machine. At this rate a subscriber stays below its Receive Maximum.
+        let calm = KillTest { rate: 10, ..kill_test(Launcher::Mosquitto(mosquitto), 0, 1) };
+        let verdict = calm.run().expect("this machine can run a broker");
+        assert!(verdict.passed(), "{}", verdict.summary());
     }
 }

@@ -12,12 +12,27 @@ HERE = pathlib.Path(__file__).parent
 sys.path[:0] = [str(folder) for folder in [*sorted(HERE.glob("*/")), HERE.parent / "interop", HERE.parent / "console"]]
 collect_ignore = ["conftest.py", "helpers"]
 
+import tools  # noqa: E402
 from broker import Broker  # noqa: E402
 from client import Client  # noqa: E402
 from raw import CONNACK, HOUR, Raw, connect as connect_packet  # noqa: E402
+from result_lines import ResultLines  # noqa: E402
 from run_times import pytest_collection_modifyitems, pytest_runtest_protocol  # noqa: E402, F401
 
 numbers = itertools.count(1)
+
+
+def pytest_addoption(parser):
+    parser.addoption("--result-lines", action="store_true", help="print each result at once, for scripts/test.sh")
+    parser.addoption("--forbid-tools", action="store_true", help="fail a test that needs more than ./just test installs")
+
+
+def pytest_configure(config):
+    tools.are_forbidden = config.getoption("--forbid-tools")
+    tools.watch()
+    # The workers of xdist send their results to the first process.
+    if config.getoption("--result-lines") and not hasattr(config, "workerinput"):
+        config.pluginmanager.register(ResultLines())
 
 
 @pytest.fixture(scope="session")

@@ -23,6 +23,8 @@ use nix::unistd::Pid;
 
 /// Maximum time to wait for an expected event. The machine may be busy with other tests.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+/// Workers of a node whose settings file names no number.
+const WORKERS: &str = "2";
 const LOOPBACK: &str = "127.0.0.1:0";
 
 /// Directory of a node, with its data and its settings file.
@@ -93,6 +95,11 @@ impl Home {
         }
         if let Some(fault) = &*self.fault.borrow() {
             command.env("HOLDFAST_FAULT", fault);
+        }
+        // By default a node takes a worker for each core, and each worker needs memory and files.
+        let settings = std::fs::read(self.file()).unwrap_or_default();
+        if !String::from_utf8_lossy(&settings).lines().any(|line| line.starts_with("workers")) {
+            command.env("HOLDFAST_WORKERS", WORKERS);
         }
         command.envs(self.variables.borrow().iter().map(|(name, value)| (name, value)));
         command.env("HOLDFAST_LOG", self.log.get()).arg("start").args(args);

@@ -2,14 +2,14 @@
 
 import contextlib
 import pathlib
-import shutil
 import urllib.parse
 
 from farm import ADMIN, PASSWORD, WAIT_SECONDS
 from playwright.sync_api import expect, sync_playwright
+from tools import installed, program
 
 ROOT = pathlib.Path(__file__).parents[3]
-AXE = ROOT / ".tools/axe/node_modules/axe-core/axe.min.js"
+AXE = "axe/node_modules/axe-core/axe.min.js"
 WCAG = ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa", "best-practice"]
 FLAGS = ["--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update",
          "--disable-sync", "--disable-lcd-text", "--font-render-hinting=none"]
@@ -53,9 +53,8 @@ expect.set_options(timeout=WAIT_SECONDS * 1000)
 
 @contextlib.contextmanager
 def chromium():
-    program = shutil.which("chromium")
-    assert program, "there is no chromium: run scripts/tools.sh test"
-    with sync_playwright() as playwright, playwright.chromium.launch(executable_path=program, args=FLAGS) as browser:
+    path = program("chromium")
+    with sync_playwright() as playwright, playwright.chromium.launch(executable_path=path, args=FLAGS) as browser:
         yield browser
 
 
@@ -127,7 +126,7 @@ class Tab:
     def violations(self):
         """What axe finds. The Content Security Policy would block it as a script element."""
         if not self.page.evaluate("'axe' in window"):
-            self.page.evaluate(AXE.read_text())
+            self.page.evaluate(installed(AXE).read_text())
         return self.page.evaluate("""async (runOnly) => {
             const { violations } = await axe.run({ runOnly, resultTypes: ['violations'], preload: false });
             return violations.flatMap(({ id, nodes }) => nodes.map((node) => `${id}: ${node.html} ${node.failureSummary}`));

@@ -18,9 +18,9 @@ import sys
 import threading
 
 from broker import holdfast
+from tools import FOLDER as TOOLS
 
 HERE = pathlib.Path(__file__).parent
-TOOLS = HERE.parents[2] / ".tools"
 WAIT_SECONDS = 30
 
 Client = collections.namedtuple("Client", "name versions transports command")

@@ -12,6 +12,7 @@ from access_api import listener, refusal, store
 from broker import call, holdfast
 from integration_api import running
 from provider_examples import shell
+from tools import program
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(120)]
 TRUSTING = 'proxy_from = "127.0.0.1"\nuser_from_certificate = true\n'
@@ -101,7 +102,7 @@ def haproxy(folder, backend):
             mode tcp
             bind fd@{front.fileno()} ssl crt server.pem ca-file ca.crt verify optional crt-ignore-err all ca-ignore-err all
             server holdfast 127.0.0.1:{backend.port} send-proxy-v2-ssl-cn\n""")
-        command = ["/usr/sbin/haproxy", "-db", "-f", "haproxy.cfg"]
+        command = [program("haproxy"), "-db", "-f", "haproxy.cfg"]
         with subprocess.Popen(command, cwd=folder, pass_fds=[front.fileno()]) as process:
             try:
                 yield types.SimpleNamespace(host="127.0.0.1", port=front.getsockname()[1])

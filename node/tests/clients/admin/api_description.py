@@ -14,6 +14,7 @@ import raw as mqtt
 from broker import call
 from http_target import HttpTarget
 from integration_api import Integration, running
+from tools import installed
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(1800)]
 ROOT = pathlib.Path(__file__).parents[4]
@@ -72,7 +73,7 @@ def test_every_answer_is_described(tmp_path, config, methods):
              "--generation-database", "none", "--suppress-health-check", "all", "--request-timeout", "120",
              "--include-method-regex", methods, *(f"--exclude-operation-id={name}" for name in EXCLUDED)],
             cwd=tmp_path, capture_output=True, text=True,
-            env=os.environ | {"PYTHONPATH": f"{ROOT}/.tools/schemathesis:{ROOT}/node/tests/api", "SCHEMATHESIS_HOOKS": "hooks",
+            env=os.environ | {"PYTHONPATH": f"{installed('schemathesis')}:{ROOT}/node/tests/api", "SCHEMATHESIS_HOOKS": "hooks",
                               "API_TARGET": target.url.split("/")[2]})
         print(result.stdout, result.stderr)
         assert result.returncode == 0 and " passed" in result.stdout

@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from tools import installed, program
 
 sys.path.append(str(Path(__file__).parents[2]))
 
@@ -35,6 +36,8 @@ def difference(brokers, script, without=None, **waits):
 
 
 def differential(*arguments):
+    program("mosquitto")
+    installed("hypothesis")
     return subprocess.run([ROOT / "scripts/differential.sh", *map(str, arguments)], text=True,
                           stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
 

@@ -14,7 +14,8 @@ import urllib.request
 
 import pytest
 from broker import Broker
-from matrix import TOOLS, open_listeners
+from matrix import open_listeners
+from tools import installed, program
 
 WAIT_SECONDS = 30
 MANUAL = pathlib.Path(__file__).parents[4] / "docs/guides/websocket.md"
@@ -32,7 +33,7 @@ class Browser:
         self.address = "http://127.0.0.1:" + re.search(r"port (\d+)", started)[1]
         flags = ["--headless", "--disable-dev-shm-usage", "--disable-background-networking", "--disable-component-update"]
         # Chromium has no sandbox for root.
-        options = {"binary": shutil.which("chromium"), "args": flags + ["--no-sandbox"] * (os.geteuid() == 0)}
+        options = {"binary": program("chromium"), "args": flags + ["--no-sandbox"] * (os.geteuid() == 0)}
         found = self.call("POST", "/session", capabilities={"alwaysMatch": {"goog:chromeOptions": options}})
         self.address += "/session/" + found["sessionId"]
 
@@ -72,7 +73,7 @@ def site(tmp_path_factory):
     broker.start()
     pages = folder / "pages"
     pages.mkdir()
-    shutil.copy(TOOLS / "js/node_modules/mqtt/dist/mqtt.min.js", pages)
+    shutil.copy(installed("js/node_modules/mqtt/dist/mqtt.min.js"), pages)
     handler = functools.partial(http.server.SimpleHTTPRequestHandler, directory=pages)
     server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler)
     threading.Thread(target=server.serve_forever, daemon=True).start()

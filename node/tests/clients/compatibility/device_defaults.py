@@ -13,8 +13,8 @@ from access_api import enter, metric, refusal, store
 from broker import call, until
 from client import V311
 from integration_api import running
-from matrix import TOOLS
 from matrix import node as nodejs
+from tools import installed
 
 from cluster import Cluster
 
@@ -25,7 +25,7 @@ DAY_MS = 86_400_000
 
 
 def mqtt_js(script, *arguments):
-    environment = os.environ | {"NODE_PATH": str(TOOLS / "js/node_modules")}
+    environment = os.environ | {"NODE_PATH": str(installed("js/node_modules"))}
     command = [nodejs(), "-e", f"const mqtt = require('mqtt'); {script}", *arguments]
     subprocess.run(command, env=environment, check=True, timeout=60)
 

@@ -3,6 +3,10 @@
 import pytest
 from broker import Broker
 from matrix import CLIENTS, attempt, open_listeners, place
+from tools import installed, program
+
+# The folders of .tools in which the processes of these clients find their libraries.
+FOLDERS = {"aiomqtt": "interop", "gmqtt": "interop", "Adafruit MiniMQTT": "interop", "MQTT.js": "js"}
 
 
 def cases():
@@ -29,5 +33,9 @@ def listening(tmp_path_factory):
 
 @pytest.mark.parametrize("client, version, transport", list(cases()))
 def test_clients_of_others_exchange_messages(listening, client, version, transport):
+    if client.name in FOLDERS:
+        installed(FOLDERS[client.name])
+    elif "mosquitto" in client.name:
+        program("mosquitto_sub")
     broker, ca = listening
     assert attempt(client, version, [place(broker, transport, ca)], "QoS 1") == "yes"

@@ -14,10 +14,11 @@ from access_api import enter
 from broker import until
 from farm import ADMIN, PASSWORD, Farm, make_sessions
 from http_target import HttpTarget
-from matrix import TOOLS, node as nodejs
+from matrix import node as nodejs
 from playwright.sync_api import expect
 from reverse_proxy import below_a_path
 from tab import PAGES, Tab, chromium, quoted
+from tools import installed
 
 pytestmark = pytest.mark.timeout(900)
 SESSIONS = int(os.environ.get("CONSOLE_SESSIONS", 1000))
@@ -428,7 +429,7 @@ def test_the_lines_for_a_device_work_as_they_are_shown(tab, farm, connect, name,
     with tab.page.expect_download() as download:
         tab.page.get_by_text("Download ca.pem").click()
     download.value.save_as(tmp_path / "ca.pem")
-    (tmp_path / "node_modules").symlink_to(TOOLS / "js/node_modules")
+    (tmp_path / "node_modules").symlink_to(installed("js/node_modules"))
     witness = connect(broker=farm.nodes[0])
     witness.subscribe(f"kelp/{name}'s", 1)
     programs = {"mosquitto": ["sh", "-c"], "Python": [sys.executable, "-c"], "JavaScript": [nodejs(), "--input-type=module", "-e"]}

@@ -15,10 +15,10 @@ from broker import Broker, call, until
 from database_servers import free_port
 from http_target import Answer, HttpTarget
 from integration_api import TIME_LIMIT
-from matrix import TOOLS
 from matrix import node as nodejs
 from playwright.sync_api import expect
 from tab import Tab, chromium
+from tools import installed
 
 pytestmark = [TIME_LIMIT, pytest.mark.usefixtures("holdfast_only")]
 
@@ -55,7 +55,7 @@ def test_groups_give_the_role_and_the_local_administrator_needs_no_provider(tmp_
     port, script = free_port(), pathlib.Path(__file__).parents[2] / "console/identity_provider.mjs"
     with with_sso(tmp_path, f"http://localhost:{port}") as (node, operator), chromium() as browser:
         base = f"http://{node.http}/"
-        with subprocess.Popen([nodejs(), script, TOOLS / "oidc", str(port), base], stdout=subprocess.PIPE) as provider:
+        with subprocess.Popen([nodejs(), script, installed("oidc"), str(port), base], stdout=subprocess.PIPE) as provider:
             try:
                 assert b"listening\n" in provider.stdout
                 tab = sign_on("shift")

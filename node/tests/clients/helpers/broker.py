@@ -6,6 +6,7 @@ import json
 import os
 import pathlib
 import re
+import shutil
 import socket
 import subprocess
 import threading
@@ -13,7 +14,7 @@ import time
 
 READY_SECONDS = 30
 WAIT_SECONDS = 600 if os.environ.get("INTEGRATIONS_FULL_SIZE") else 90
-MOSQUITTO = os.environ.get("MOSQUITTO_BIN", "/usr/sbin/mosquitto")
+MOSQUITTO = os.environ.get("MOSQUITTO_BIN") or shutil.which("mosquitto") or "/usr/sbin/mosquitto"
 ANSI = re.compile(r"\x1b\[[0-9;]*m")
 
 
@@ -85,12 +86,19 @@ class Broker:
             self.http = f"127.0.0.1:{self._reserve_port()}"
         command = self._mosquitto() if self.is_mosquitto else self._holdfast()
         self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
-                                        stderr=subprocess.PIPE, text=True, env=os.environ | self.environment)
+                                        stderr=subprocess.PIPE, text=True, env=self._variables())
         self._reader = threading.Thread(target=self._read, args=(self.process.stderr,), daemon=True)
         self._reader.start()
         if not self._ready.wait(READY_SECONDS) or self._has_ended:
             self.process.kill()
             raise RuntimeError("the broker did not get ready:\n" + "".join(self.lines[-40:]))
+
+    def _variables(self):
+        inherited = dict(os.environ)
+        # The number that scripts/test-env.sh sets would override the one of the file.
+        if re.search(r"^\s*workers\b", self.config or "", re.MULTILINE):
+            inherited.pop("HOLDFAST_WORKERS", None)
+        return inherited | self.environment
 
     def _reserve_port(self):
         self._reservations.append(reserve_port())

@@ -11,9 +11,9 @@ import sys
 import time
 
 from broker import call, until
-from matrix import TOOLS
 from matrix import node as nodejs
 from ordered_traffic import is_placed, view
+from tools import installed
 
 from cluster import Cluster
 
@@ -42,7 +42,7 @@ consumer.connect().then(() => consumer.subscribe({ topic, fromBeginning: true })
 
 
 def library(name):
-    sys.path += {str(TOOLS / "librdkafka"), str(TOOLS / "consumers")} - set(sys.path)
+    sys.path += {str(installed("librdkafka")), str(installed("consumers"))} - set(sys.path)
     return importlib.import_module(name)
 
 
@@ -196,7 +196,7 @@ def by_kafkajs(node, name, group, login=None):
     arguments = json.dumps([[address(node)], name, group, ends_of(node, name, login), login])
     done = subprocess.run(
         [nodejs(), "--no-warnings", "-e", KAFKAJS, arguments],
-        cwd=TOOLS / "kafkajs",
+        cwd=installed("kafkajs"),
         capture_output=True,
         text=True,
         timeout=WAIT_SECONDS,

@@ -7,7 +7,8 @@ import time
 import psutil
 import pytest
 
-# The files that take longest, in this order. One that began last would keep the run waiting. `./just test` prints their times.
+# The files that take longest, in this order. One that began last would keep the run waiting.
+# `times.txt` in the logs has their times.
 LONGEST_FILES = [
     "api_description", "console_pages", "against_mosquitto", "full_disk_readers", "work_queues", "connection_order",
     "import_database", "history", "released_data", "retained_order", "outages", "import_bridges", "console_guidance",

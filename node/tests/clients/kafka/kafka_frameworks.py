@@ -8,7 +8,7 @@ from access_api import refusal
 from integration_api import TIME_LIMIT, publish_all, running
 from kafka_clients import LISTENER, address, kcat, put_view
 from kafka_wire import Wire, batches, fetch_request, request, string
-from matrix import TOOLS
+from tools import installed
 
 pytestmark = [TIME_LIMIT, pytest.mark.usefixtures("holdfast_only")]
 QUIX = """
@@ -28,7 +28,7 @@ def node(tmp_path_factory):
 def test_quix_streams_reads_and_an_idempotent_producer_cannot_write(node, name, tmp_path):
     put_view(node, name)
     publish_all(node, [(name, b"1"), ("other", b"2"), (name, b"3")])
-    done = subprocess.run([sys.executable, "-c", QUIX, address(node), name], env={"PYTHONPATH": TOOLS / "quix"},
+    done = subprocess.run([sys.executable, "-c", QUIX, address(node), name], env={"PYTHONPATH": installed("quix")},
                           cwd=tmp_path, capture_output=True, text=True, check=False, timeout=90)
     assert (done.returncode, done.stdout.split()) == (0, ["1", "3"]), done.stderr
     assert "Policy violation" in kcat(address(node), "-Pt", name, "-Xenable.idempotence=true", input="x\n").stderr

@@ -14,8 +14,8 @@ from broker import holdfast, until
 from integration_api import publish_all, running
 from kafka_clients import CLIENTS, FULL_SIZE, LISTENER, address, by_confluent, by_kcat, group_of, kafka_cluster, put_view
 from kafka_wire import Wire, advance
-from matrix import TOOLS
 from ordered_traffic import view
+from tools import installed
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(300)]
 MEMBER = """
@@ -61,7 +61,7 @@ class Group:
             [sys.executable, "-c", MEMBER, json.dumps(settings)],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
-            env=os.environ | {"PYTHONPATH": str(TOOLS / "librdkafka")},
+            env=os.environ | {"PYTHONPATH": str(installed("librdkafka"))},
         )
         threading.Thread(target=lambda: [self.events.append(json.loads(line)) for line in process.stdout], daemon=True).start()
 

@@ -15,7 +15,8 @@ import sys
 import pytest
 from broker import binary, until
 from database_servers import Postgres, free_port, postgres_program
-from matrix import TOOLS, node
+from matrix import node
+from tools import check_script, installed
 
 DOCS = pathlib.Path(__file__).parents[4] / "docs/guides"
 PAGE = (DOCS / "tutorial.md").read_text()
@@ -32,6 +33,7 @@ class Terminal:
                                       stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
 
     def start(self, block):
+        check_script(block)
         print(f"{{\n{block}}} </dev/null\necho '{END_OF_BLOCK}'", file=self.shell.stdin, flush=True)
 
     def read_until(self, last):
@@ -136,7 +138,7 @@ def test_the_tutorial_works_as_written(machine, tmp_path, language):
     first.run(enter_folder)
     assert re.search("pip install paho-mqtt|npm install .*mqtt", page.commands())
     write_script(folder / "venv/bin/python", f'exec {sys.executable} "$@"')
-    (folder / "node_modules").symlink_to(TOOLS / "js/node_modules")
+    (folder / "node_modules").symlink_to(installed("js/node_modules"))
     first.run(page.commands())
 
     # 2 Start the worker

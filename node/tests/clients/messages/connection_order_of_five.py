@@ -16,9 +16,10 @@ import pytest
 import raw as mqtt
 from access_api import enter
 from broker import call, until
-from device_defaults import TOOLS, nodejs
+from device_defaults import nodejs
 from ordered_traffic import FULL_SIZE, WAIT_SECONDS, ordered_load, prompt, running_nodes, timeouts, view
 from retained_order import take
+from tools import installed
 
 pytestmark = pytest.mark.timeout(300)
 EDGE_NODES = 100
@@ -112,10 +113,10 @@ class Plant:
 @contextlib.contextmanager
 def running_plant(nodes, group):
     """A host on the first node and edge nodes on all, after their births."""
-    with program([sys.executable, "-c", HOST, nodes[0].port, group], PYTHONPATH=str(TOOLS / "sparkplug")) as host:
+    with program([sys.executable, "-c", HOST, nodes[0].port, group], PYTHONPATH=str(installed("sparkplug"))) as host:
         assert host.stdout.readline() == "subscribed\n"
         command = [nodejs(), "-e", EDGES, group, EDGE_NODES, *(node.port for node in nodes)]
-        with program(command, NODE_PATH=str(TOOLS / "js/node_modules")) as edges:
+        with program(command, NODE_PATH=str(installed("js/node_modules"))) as edges:
             plant = Plant(host, edges)
             try:
                 plant.wait_for(plant.sent)
@@ -187,7 +188,8 @@ def test_other_topics_go_on_after_three_seconds_if_a_partition_has_no_majority(n
     began = time.monotonic()
     publisher.send(mqtt.publish(stuck, b"earlier", 1, 1, version=5) + mqtt.publish(healthy, b"later", 1, 2, version=5))
     assert take(subscriber).payload == b"later"
-    assert 2.5 < time.monotonic() - began < 6
+    # `a_wait_is_given_up_after_three_seconds` checks the upper bound, on virtual time.
+    assert time.monotonic() - began > 2.5
     until(lambda: timeouts(near) > before)
     bystander.publish(healthy, b"other")
     assert take(subscriber).payload == b"other"

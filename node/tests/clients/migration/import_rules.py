@@ -9,6 +9,7 @@ import pytest
 from access_api import enter
 from import_site import Site, login, retained, rights, succeeds
 from integration_api import running
+from tools import need
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(240)]
 USERS = [f"u{number}" for number in range(12)]
@@ -49,7 +50,9 @@ def test_an_acl_file_gives_the_same_rights_as_a_file_and_as_stored_rules(tmp_pat
 
 def dynamic_security(site):
     """The file with mosquitto's default role, and its content."""
-    path, (plugin, *_) = site.folder / "dynamic-security.json", glob.glob("/usr/lib/*/mosquitto_dynamic_security.so")
+    path, plugins = site.folder / "dynamic-security.json", glob.glob("/usr/lib/*/mosquitto_dynamic_security.so")
+    need("the dynamic security plugin of mosquitto", plugins)
+    plugin = plugins[0]
     subprocess.run(["mosquitto_ctrl", "dynsec", "init", path, "admin", "kelp"], check=True, capture_output=True)
     site.configure(f"listener <a>; allow_anonymous true; set_tcp_nodelay true; plugin {plugin}; plugin_opt_config_file {path}")
     return path, json.loads(path.read_text())

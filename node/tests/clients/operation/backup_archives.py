@@ -5,7 +5,6 @@ import http.client
 import http.server
 import json
 import os
-import pathlib
 import random
 import shutil
 import socket
@@ -18,9 +17,9 @@ from broker import Broker, binary, call, reserve_port, until
 from http_target import HttpTarget
 from integration_api import Integration, numbers, publish, publish_all, running
 from outages import settled
+from tools import installed
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(300)]
-WEED = shutil.which("weed") or pathlib.Path(__file__).parents[4] / ".tools/seaweedfs/bin/weed"
 KEY_ID, SECRET = "AKIAKELP", "seaweed-s3cr3t"
 LAST_BACKUP = "holdfast_last_backup_timestamp_seconds"
 
@@ -174,8 +173,7 @@ def test_one_address_is_enough_with_more_nodes_than_replicas_also_if_one_is_down
 @pytest.fixture(scope="module")
 def store(tmp_path_factory):
     """The S3 port of a SeaweedFS, which makes a bucket at its first upload."""
-    if not os.path.exists(WEED):
-        pytest.skip("SeaweedFS is not installed")
+    weed = shutil.which("weed") or installed("seaweedfs/bin/weed")
     folder = tmp_path_factory.mktemp("seaweedfs")
     identity = {"name": "night", "credentials": [{"accessKey": KEY_ID, "secretKey": SECRET}],
                 "actions": ["Admin", "Read", "Write", "List"]}
@@ -184,7 +182,7 @@ def store(tmp_path_factory):
         names = [f"{part}.port{grpc}" for part in ("master", "volume", "filer", "s3") for grpc in ("", ".grpc")]
         ports = {name: stack.enter_context(reserve_port()).getsockname()[1] for name in names}
         server = subprocess.Popen(
-            [WEED, "server", "-s3", f"-dir={folder}", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", f"-s3.config={folder}/s3.json",
+            [weed, "server", "-s3", f"-dir={folder}", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", f"-s3.config={folder}/s3.json",
              "-s3.port.iceberg=0",
              "-master.telemetry=false", "-master.volumeSizeLimitMB=64", "-volume.max=100",
              *(f"-{name}={port}" for name, port in ports.items())],

@@ -16,6 +16,7 @@ import raw as mqtt
 from access_api import attempt, enter
 from broker import binary, call, holdfast, until
 from outages import settled
+from tools import need, program
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(400)]
 MANUAL = (pathlib.Path(__file__).parents[4] / "docs/guides/load-balancers.md").read_text()
@@ -33,11 +34,13 @@ def balancer(kind, nodes, folder):
         port, descriptor = front.getsockname()[1], front.fileno()
         if kind == "haproxy":
             text = "global\n    maxconn 200\n" + text.replace("bind :1883", f"bind fd@{descriptor}")
-            command = ["/usr/sbin/haproxy", "-db", "-f", "balancer.conf"]
+            command = [program("haproxy"), "-db", "-f", "balancer.conf"]
         else:
-            start = "load_module /usr/lib/nginx/modules/ngx_stream_module.so; daemon off; pid nginx.pid; events {}\n"
+            module = "/usr/lib/nginx/modules/ngx_stream_module.so"
+            need("libnginx-mod-stream", os.path.exists(module))
+            start = f"load_module {module}; daemon off; pid nginx.pid; events {{}}\n"
             text = start + text.replace("listen 1883", f"listen 127.0.0.1:{port}")
-            command = ["/usr/sbin/nginx", "-p", folder, "-c", "balancer.conf", "-e", "stderr"]
+            command = [program("nginx"), "-p", folder, "-c", "balancer.conf", "-e", "stderr"]
         (folder / "balancer.conf").write_text(text)
         # nginx takes over the sockets that this variable names.
         with subprocess.Popen(command, cwd=folder, pass_fds=[descriptor],

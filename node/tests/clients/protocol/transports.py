@@ -17,6 +17,7 @@ import pytest
 import raw
 from broker import Broker, holdfast
 from paho_loop import stop_loop
+from tools import has_ipv6
 
 WAIT_SECONDS = 20
 HEAD = ("GET /mqtt HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\n"
@@ -29,7 +30,7 @@ def config(folder):
 workers = 1
 
 [listeners]
-mqtts = ["127.0.0.1:0", "[::1]:0"]
+mqtts = ["127.0.0.1:0", "{"[::1]" if has_ipv6() else "127.0.0.1"}:0"]
 ws = "127.0.0.1:0"
 wss = "127.0.0.1:0"
 
@@ -112,16 +113,19 @@ def test_paho_over_every_transport(secure, kind, version):
         exchange(secure, kind, secure.addresses[kind][0], version, ca, tls)
 
 
-def test_mosquitto_over_tls(secure):
+@pytest.mark.parametrize("listener, host", [(0, "127.0.0.1"), (1, "::1")])
+def test_mosquitto_over_tls(secure, listener, host):
     """`mosquitto_pub --cafile`, as docs/guides/tls.md says, over IPv4 and IPv6."""
-    for host, port in [("127.0.0.1", secure.addresses["mqtts"][0]), ("::1", secure.addresses["mqtts"][1])]:
-        for version in ["tlsv1.2", "tlsv1.3"]:
-            common = ["--cafile", str(secure.directory / "one/ca.pem"), "--tls-version", version, "-h", host,
-                      "-p", str(port), "-t", "mosquitto/tls", "-q", "1"]
-            subprocess.run(["mosquitto_pub", *common, "-r", "-m", version], check=True, timeout=WAIT_SECONDS)
-            heard = subprocess.run(["mosquitto_sub", *common, "-C", "1"], check=True, timeout=WAIT_SECONDS,
-                                   capture_output=True, text=True)
-            assert heard.stdout.strip() == version
+    if host == "::1" and not has_ipv6():
+        pytest.skip("this machine has no IPv6")
+    port = secure.addresses["mqtts"][listener]
+    for version in ["tlsv1.2", "tlsv1.3"]:
+        common = ["--cafile", str(secure.directory / "one/ca.pem"), "--tls-version", version, "-h", host,
+                  "-p", str(port), "-t", "mosquitto/tls", "-q", "1"]
+        subprocess.run(["mosquitto_pub", *common, "-r", "-m", version], check=True, timeout=WAIT_SECONDS)
+        heard = subprocess.run(["mosquitto_sub", *common, "-C", "1"], check=True, timeout=WAIT_SECONDS,
+                               capture_output=True, text=True)
+        assert heard.stdout.strip() == version
 
 
 def test_each_name_has_its_certificate(secure):

@@ -5,6 +5,7 @@ import subprocess
 import sys
 
 import pytest
+from tools import installed
 
 LINT = pathlib.Path(__file__).parents[4] / "scripts/lint/lint.py"
 UNTYPED_PYTHON = "def twice(number):\n    return 2 * number\n"
@@ -12,6 +13,8 @@ UNTYPED_JS = "export const twice = (number) => 2 * number\n"
 
 
 def lint(folder, files):
+    installed("linters")
+    installed("linters-js")
     for name, text in files.items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_text(text)

@@ -6,6 +6,7 @@ mod feeds;
 mod floods;
 mod history;
 mod leader_moves;
+mod many_workers;
 mod order;
 mod qos2_crash;
 mod remote_reads;

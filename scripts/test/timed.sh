@@ -1,4 +1,4 @@
-#!/bin/bash
+#!/usr/bin/env bash
 # The target runner of `./just test`: runs one test of nextest, and appends its wall and CPU time to the file that TEST_TIMES names.
 # The CPU time includes the nodes that the test has started.
 set -u

@@ -1,7 +1,5 @@
-#!/usr/bin/env python3
-"""Prints the wall and CPU time of each test in a file of `./just test`, and then their sums by module. The longest come last."""
+"""The wall and CPU time of each test of a run, and their sums by module. The longest come last."""
 
-import sys
 from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -22,13 +20,14 @@ def module_of(test: str) -> str:
     return test.partition("::")[0] if ".py::" in test else test.rpartition("::")[0]
 
 
-def print_table(title: str, rows: Mapping[str, Seconds]) -> None:
-    print(f"\n  wall s    CPU s  {title}")
-    for name, seconds in sorted(rows.items(), key=lambda row: row[1].wall):
-        print(f"{seconds.wall:8.2f} {seconds.cpu:8.2f}  {name}")
+def table(title: str, rows: Mapping[str, Seconds]) -> str:
+    ordered = sorted(rows.items(), key=lambda row: row[1].wall)
+    lines = (f"{seconds.wall:8.2f} {seconds.cpu:8.2f}  {name}\n" for name, seconds in ordered)
+    return f"  wall s    CPU s  {title}\n" + "".join(lines)
 
 
-def main(path: Path) -> None:
+def tables(path: Path) -> str:
+    """`path` is the file to which the tests have appended their times."""
     tests: defaultdict[str, Seconds] = defaultdict(Seconds)
     modules: defaultdict[str, Seconds] = defaultdict(Seconds)
     for line in path.read_text().splitlines():
@@ -36,9 +35,5 @@ def main(path: Path) -> None:
         for seconds in (tests[name], modules[module_of(name)], modules["all tests"]):
             seconds.wall += float(wall)
             seconds.cpu += float(cpu)
-    print_table("test", tests)
-    print_table("module", {name: seconds for name, seconds in modules.items() if seconds.wall >= MODULE_SECONDS_MIN})
-
-
-if __name__ == "__main__":
-    main(Path(sys.argv[1]))
+    long_modules = {name: seconds for name, seconds in modules.items() if seconds.wall >= MODULE_SECONDS_MIN}
+    return table("test", tests) + "\n" + table("module", long_modules)
