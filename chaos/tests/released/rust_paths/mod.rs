@@ -1,4 +1,4 @@
-//! Every public Rust path of 80d465c, ca304a1e and 62c16269. This test program does not compile when one of them goes.
+//! Every public Rust path of 80d465c, ca304a1e, 62c16269 and c3d6eb9a. This test program does not compile when one of them goes.
 //!
 //! Generic methods are not listed, because they have no path without their type arguments.
 
@@ -18,6 +18,7 @@ macro_rules! import {
     };
 }
 
+mod release_0_5_0;
 mod release_0_4_0;
 mod ca304a1e;
 mod chaos;
