@@ -19,6 +19,7 @@ import pytest
 import raw as mqtt
 import released_levels
 import released_levels_15
+import released_levels_16
 from access_api import EVERYTHING, add_user, enter, findings, store
 from broker import Broker, binary, call, until
 from stalls import PRELOAD_CC, Disk
@@ -32,7 +33,7 @@ FOR_EVER, NO_LOCAL, CONTENT_TYPE = b"\x11\xff\xff\xff\xff", 4, b"\x03\0\x04kelp"
 # The first part is in the flushed state, and the second only in the log of a node that was killed.
 PARTS = ("flushed", "logged")
 # The stored forms that each release has added.
-LEVELS = {"ca304a1e": released_levels, "62c16269": released_levels_15}
+LEVELS = {"ca304a1e": released_levels, "62c16269": released_levels_15, "c3d6eb9a": released_levels_16}
 
 
 def session(node, client_id, present=False, **options):
@@ -137,7 +138,7 @@ def check_single_node(directory):
             node.kill()
 
 
-@pytest.mark.parametrize("commit", ["4ffbf04", "80d465c", "ca304a1e", "62c16269"])
+@pytest.mark.parametrize("commit", ["4ffbf04", "80d465c", "ca304a1e", "62c16269", "c3d6eb9a"])
 def test_the_directory_of_a_release_opens_whole(tmp_path, unpack, commit):
     unpack(commit, tmp_path)
     check_single_node(tmp_path / "single")
@@ -153,6 +154,17 @@ def test_the_stored_forms_of_the_feature_levels_of_a_release_keep_their_meaning(
             LEVELS[commit].check(node, part)
         finally:
             node.kill()
+
+
+def test_the_backup_archive_of_a_release_is_restored(tmp_path, unpack):
+    unpack("c3d6eb9a", tmp_path)
+    node = released_levels_16.node_in(tmp_path / "restored")
+    released_levels_16.restore(tmp_path / "levels" / released_levels_16.BACKUP, node)
+    node.start()
+    try:
+        released_levels_16.check_backup(node)
+    finally:
+        node.kill()
 
 
 def test_a_stored_deny_with_an_unknown_placeholder_denies_and_is_named(tmp_path, unpack):
@@ -241,7 +253,7 @@ def write_archive(commit, directory):
             finally:
                 end()
     with tarfile.open(ARCHIVES / f"{commit}.tar.gz", "w:gz") as archive:
-        for path in sorted(directory.glob("*/data/**/*")):
+        for path in sorted([*directory.glob("*/data/**/*"), *directory.glob("*/*.backup")]):
             if path.is_file() and not path.name.startswith(("LOG", "OPTIONS", "operator.key")):
                 archive.add(path, path.relative_to(directory))
 
