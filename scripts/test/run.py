@@ -22,6 +22,8 @@ from prerequisites import Missing, to_skip
 from selection import ESSENTIAL_TESTS, RustTest, Selection, build_and_list
 
 CORES = int(os.environ["TEST_CORES"])
+# For one runner. Five or six tests at a time fill two cores. More would only bring each nearer to its time limits.
+TESTS_AT_A_TIME = (3 * CORES + 1) // 2
 # The output that `NextestReader` expects.
 NEXTEST_OUTPUT = {
     "CARGO_TERM_COLOR": "never",
@@ -42,10 +44,10 @@ def phases_of(is_essential: bool, selection: Selection, missing: list[Missing]) 
         tests = f"({part}) & ({kind})" + "".join(f" - test({one.module})" for one in missing)
         return ["cargo", "nextest", "run", "--workspace", "-E", tests]
 
-    # Five tests at a time fill two cores. More would only bring each nearer to its time limits.
-    pytest = ["scripts/clients.sh", "-n", str((3 * CORES + 1) // 2), "--result-lines", *selection.pytest_arguments(is_essential)]
+    pytest = ["scripts/clients.sh", "-n", str(TESTS_AT_A_TIME), "--result-lines", *selection.pytest_arguments(is_essential)]
     python = Phase("python", pytest, PytestReader)
-    rust = nextest("rust", selected("not (binary(sim) | group(alone))"), CORES, [])
+    # The essential Python tests end early. The others last as long as the run.
+    rust = nextest("rust", selected("not (binary(sim) | group(alone))"), TESTS_AT_A_TIME if is_essential else CORES, [])
     simulations = nextest("simulations", ["nice", "-n", "19", *selected("binary(sim)"), "--profile", "sim"], CORES, [])
     phases = [python, rust]
     if not is_essential:

@@ -29,7 +29,7 @@ are_forbidden = False
 
 def need(name, is_installed):
     if are_forbidden:
-        pytest.fail(f"./just test does not install {name}; take this file out of .config/essential-tests.toml")
+        pytest.fail(f"./just test does not install {name}; take this test out of .config/essential-tests.toml")
     if is_installed:
         return
     if os.environ.get("CI"):
