@@ -112,7 +112,7 @@ fuzz seconds="60" target="": rocksdb
 # Try what the clients of others can, with one node and with three, and write the table of docs/reference/mqtt.md
 [group("Other programs")]
 interop *args: rocksdb
-    @scripts/test-tools.sh test
+    @scripts/test-tools.sh --optional test
     {{env}} {{build_programs}}
     {{env}} scripts/clients.sh interop {{args}}
 
@@ -156,7 +156,7 @@ release *args:
 # Try what `release` has made: the package on a new minimal Debian, then image, compose file, Kubernetes manifests, Helm chart and arm64
 [group("Release")]
 release-test *args:
-    @scripts/test-tools.sh test
+    @scripts/test-tools.sh --optional test
     @scripts/tools.sh containers
     {{source_env}} scripts/release-test.sh {{args}}
 
@@ -173,7 +173,7 @@ conformance:
 # Take the console pictures of the manual from three nodes, after an hour of traffic: `./just screenshots --minutes 6` is quicker
 [group("Documents")]
 screenshots *args: build
-    @scripts/test-tools.sh test
+    @scripts/test-tools.sh --optional test
     @scripts/test-tools.sh fonts
     {{env}} sh -c 'HOLDFAST_BIN="$CARGO_TARGET_DIR/release/holdfast" scripts/clients.sh program node/tests/console/screenshots.py "$@"' screenshots {{args}}
 

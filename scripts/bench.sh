@@ -32,7 +32,7 @@ TEXT
 # Runs a program of node/tests/bench.
 program() {
     file=node/tests/bench/$1.py && shift
-    scripts/test-tools.sh test
+    scripts/test-tools.sh --optional test
     scripts/clients.sh program "$file" "$@"
 }
 
@@ -47,7 +47,7 @@ workloads() {
 
 # The large cases of some tests. The turns of the hub are timed with the build for tests.
 at_size() {
-    scripts/test-tools.sh test
+    scripts/test-tools.sh --optional test
     export HOLDFAST_HOUSEKEEPING_SPEED=1 TEST_WORKERS=0
     HISTORY_SESSIONS=100000 HISTORY_MESSAGES=10000000 INTEGRATIONS_FULL_SIZE=1 scripts/clients.sh -s -n0 \
         -k 'history_at_size or a_target_that_is_down_costs_disk or when_the_runner_is_killed_or_stopped'

@@ -111,14 +111,16 @@ build_rumqttc() {
         --target-dir "${CARGO_TARGET_DIR:-$root/target}/interop"
 }
 
-# The package of a module reloads a running nginx, so it is added only to an nginx that does not run.
+# The package of the module depends on Debian's nginx, and reloads it if it runs.
 nginx_with_streams() {
-    server nginx have nginx
-    [ ! -e /usr/lib/nginx/modules/ngx_stream_module.so ] || return 0
-    if [ -e /run/nginx.pid ]; then
-        lack libnginx-mod-stream "its installation would reload this machine's nginx"
-    else
+    if ! have nginx; then
+        server "nginx libnginx-mod-stream" false
+    elif [ -e /usr/lib/nginx/modules/ngx_stream_module.so ]; then
+        return
+    elif dpkg-query --search "$(command -v nginx)" >/dev/null 2>&1 && [ ! -e /run/nginx.pid ]; then
         debian libnginx-mod-stream false
+    else
+        lack libnginx-mod-stream "its installation would touch this machine's nginx"
     fi
 }
 
@@ -164,12 +166,13 @@ debian() {
     fi
 }
 
-# Like `debian`, for a package with a service of the same name. A service that exists already belongs to the owner of the machine.
+# Like `debian`, for a package with a service of the same name; further packages may follow it in the first argument.
+# A service that exists already belongs to the owner of the machine.
 server() {
     package=$1 && shift
     if "$@" >/dev/null 2>&1; then
         return
-    elif has_service "$package"; then
+    elif has_service "${package%% *}"; then
         lack "$package" "this machine has a service of that name"
     elif can_apt; then
         step "$package" "with apt-get, and disable the service that the package starts" install_server "$package"
@@ -184,8 +187,9 @@ has_service() {
 
 # Debian starts what it installs as a service; only the program is wanted.
 install_server() {
-    apt_install "$1" || return 1
-    if have systemctl; then as_root systemctl disable --now "$1" >/dev/null 2>&1 || true; fi
+    # shellcheck disable=SC2086 # the packages are words
+    apt_install $1 || return 1
+    if have systemctl; then as_root systemctl disable --now "${1%% *}" >/dev/null 2>&1 || true; fi
 }
 
 # python FOLDER REQUIREMENTS [OPTION...]

@@ -11,6 +11,6 @@ if [ "${1:-}" = all ]; then
         - test(/(^|::)(certificates|forgotten|load|mutated|sequences|settings|starting|tooling|transports)::/)'
     scripts/clients.sh --ignore tooling
 else
-    scripts/test.sh rust -E 'binary(process)
+    exec scripts/test.sh rust -E 'binary(process)
         & test(/::(order|feeds|shared|remote_reads|watermarks|access_changes|cluster_live)::/)'
 fi

@@ -75,8 +75,12 @@ class PytestReader(Reader):
 
 class DoctestReader(Reader):
     STATUS = re.compile(r"test (.*) \.\.\. (ok|FAILED|ignored)")
+    is_in_failures = False
 
     def read(self, line: str) -> None:
+        self.is_in_failures = line == "failures:" or (self.is_in_failures and not line.startswith("test result:"))
+        if self.is_in_failures:
+            self.show(line)
         if not (status := self.STATUS.match(line)):
             return
         if status[2] == "ok":
@@ -85,4 +89,3 @@ class DoctestReader(Reader):
             self.results.skipped["the example is marked as ignored"] += 1
         else:
             self.results.failed.append(status[1])
-            self.show(line)

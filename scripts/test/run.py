@@ -77,6 +77,9 @@ def print_counts(run: Run, rust_skips: Counter[str]) -> bool:
         print(f"skipped {count}: {reason}")
     for name in failed:
         print(f"FAILED: {name}")
+    for phase in run.phases:
+        if (left := (phase.results.total or 0) - phase.results.finished()) > 0:
+            print(f"NOT RUN: {left} tests of the phase {phase.name}")
     how = "were interrupted after" if run.is_interrupted else "took"
     print(f"The tests {how} {run.seconds()} s. Their output and their times are in {run.logs}.")
     print(f"{sum(one.passed for one in results)} passed, {len(failed)} failed, {skipped.total()} skipped")

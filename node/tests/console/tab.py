@@ -1,11 +1,11 @@
 """The console in Chromium, driven by Playwright."""
 
 import contextlib
+import importlib
 import pathlib
 import urllib.parse
 
 from farm import ADMIN, PASSWORD, WAIT_SECONDS
-from playwright.sync_api import expect, sync_playwright
 from tools import installed, program
 
 ROOT = pathlib.Path(__file__).parents[3]
@@ -48,13 +48,22 @@ PAGES = [
     ("tokens", "tokens", "prometheus"),
 ]
 
-expect.set_options(timeout=WAIT_SECONDS * 1000)
+
+def playwright_api():
+    """It is imported late, so that without it only the tests that open a browser are skipped."""
+    return importlib.import_module("playwright.sync_api")
+
+
+def expect(subject):
+    return playwright_api().expect(subject)
 
 
 @contextlib.contextmanager
 def chromium():
     path = program("chromium")
-    with sync_playwright() as playwright, playwright.chromium.launch(executable_path=path, args=FLAGS) as browser:
+    api = playwright_api()
+    api.expect.set_options(timeout=WAIT_SECONDS * 1000)
+    with api.sync_playwright() as playwright, playwright.chromium.launch(executable_path=path, args=FLAGS) as browser:
         yield browser
 
 

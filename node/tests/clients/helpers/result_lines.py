@@ -21,7 +21,8 @@ class ResultLines:
     def pytest_collectreport(self, report):
         if not report.passed and report.nodeid not in self.uncollected:
             self.uncollected.add(report.nodeid)
-            say(**described(report))
+            result = described(report)
+            say(**result | {"text": result["text"] + " (whole files)" * report.skipped})
 
     def pytest_runtest_logreport(self, report):
         earlier = self.open.get(report.nodeid, {"outcome": "passed"})

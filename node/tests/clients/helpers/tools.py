@@ -4,6 +4,7 @@ A test that meets a missing one is skipped, and in CI it fails.
 Programs and imports need no declaration, because `watch` sees them.
 """
 
+import importlib.machinery
 import os
 import pathlib
 import re
@@ -21,7 +22,7 @@ PROGRAMS = {
     "victoria-metrics", "weed",
 }
 # Those that are recognised in the text of a shell script. The names of the others are also ordinary arguments.
-IN_SCRIPTS = re.compile(r"\b(curl|openssl|mosquitto_(?:ctrl|passwd|pub|rr|sub))\b")
+IN_SCRIPTS = re.compile(r"\b(curl|kcat|openssl|mosquitto_(?:ctrl|passwd|pub|rr|sub))\b")
 MODULES = {"aiokafka", "confluent_kafka", "kafka", "playwright"}
 # Set for the tests of `./just test`. CI has all tools, so nobody would notice otherwise that one of those tests needs one.
 are_forbidden = False
@@ -74,15 +75,15 @@ def check_start(event, arguments):
         check_script(" ".join(map(str, words)))
 
 
-class MissingModules:
-    """Python asks this finder last, so only for a module that is not installed."""
+class ImportCheck:
+    """Python asks this finder first. It finds nothing, so the usual ones follow."""
 
     @staticmethod
     def find_spec(name, *_):
         if name in MODULES:
-            need(name, is_installed=False)
+            need(name, importlib.machinery.PathFinder.find_spec(name))
 
 
 def watch():
     sys.addaudithook(check_start)
-    sys.meta_path.append(MissingModules)
+    sys.meta_path.insert(0, ImportCheck)

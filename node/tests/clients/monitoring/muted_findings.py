@@ -7,8 +7,7 @@ import pytest
 from access_api import findings, metric
 from broker import binary, call, holdfast, until
 from integration_api import running_cluster
-from playwright.sync_api import expect
-from tab import Tab, chromium
+from tab import Tab, chromium, expect
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(300)]
 MUTED = 'holdfast_findings_muted{code="few_zones"}'

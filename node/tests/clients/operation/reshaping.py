@@ -10,8 +10,7 @@ from access_api import add_user, attempt, enter, findings
 from broker import Broker, binary, call, holdfast, until
 from integration_api import publish_all
 from outages import settled
-from playwright.sync_api import expect
-from tab import Tab, chromium
+from tab import Tab, chromium, expect
 
 from cluster import wait_for_preferred_leaders
 

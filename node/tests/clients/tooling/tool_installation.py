@@ -28,12 +28,13 @@ def set_up(folder, group, user_id):
 
 
 def test_the_whole_plan_comes_first_and_only_a_new_service_is_disabled(tmp_path):
-    code, lines = set_up(tmp_path, "server kelp false; server owned false; server present true; debian reef false", 0)
+    group = "server kelp false; server 'owned module' false; server present true; debian reef false"
+    code, lines = set_up(tmp_path, group, 0)
     assert [line.split()[1:4] for line in lines[:3]] == [
         ["will", "install", "kelp"], ["will", "not", "install"], ["will", "install", "reef"]]
     assert [line.split()[-1] for line in lines if line.startswith("apt-get")] == ["kelp", "reef"]
     assert [line for line in lines if line.startswith("systemctl")] == ["systemctl disable --now kelp"]
-    assert (code, lines[-1]) == (1, "set-up: still missing: owned")
+    assert (code, lines[-1]) == (1, "set-up: still missing: owned module")
 
 
 def test_a_user_without_root_is_told_what_is_missing(tmp_path):
