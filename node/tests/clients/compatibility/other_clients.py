@@ -6,7 +6,7 @@ from matrix import CLIENTS, attempt, open_listeners, place
 from tools import installed, program
 
 # The folders of .tools in which the processes of these clients find their libraries.
-FOLDERS = {"aiomqtt": "interop", "gmqtt": "interop", "Adafruit MiniMQTT": "interop", "MQTT.js": "js"}
+FOLDERS = dict.fromkeys(["paho-mqtt", "aiomqtt", "gmqtt", "Adafruit MiniMQTT"], "interop") | {"MQTT.js": "js"}
 
 
 def cases():

@@ -8,8 +8,7 @@ from broker import call, until
 from database_servers import PASSWORD, Postgres
 from http_target import HttpTarget
 from integration_api import TIME_LIMIT
-from playwright.sync_api import expect
-from tab import Tab, chromium
+from tab import Tab, chromium, expect
 from target_node import TargetNode
 
 pytestmark = [TIME_LIMIT, pytest.mark.usefixtures("holdfast_only")]

@@ -11,8 +11,7 @@ from access_api import add_user, enter
 from broker import Broker, call, until
 from http_target import HttpTarget
 from integration_api import TIME_LIMIT
-from playwright.sync_api import expect
-from tab import Tab, chromium
+from tab import Tab, chromium, expect
 from target_node import TargetNode
 
 from cluster import Cluster

@@ -15,9 +15,8 @@ from broker import until
 from farm import ADMIN, PASSWORD, Farm, make_sessions
 from http_target import HttpTarget
 from matrix import node as nodejs
-from playwright.sync_api import expect
 from reverse_proxy import below_a_path
-from tab import PAGES, Tab, chromium, quoted
+from tab import PAGES, Tab, chromium, expect, quoted
 from tools import installed
 
 pytestmark = pytest.mark.timeout(900)

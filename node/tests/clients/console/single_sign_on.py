@@ -16,8 +16,7 @@ from database_servers import free_port
 from http_target import Answer, HttpTarget
 from integration_api import TIME_LIMIT
 from matrix import node as nodejs
-from playwright.sync_api import expect
-from tab import Tab, chromium
+from tab import Tab, chromium, expect
 from tools import installed
 
 pytestmark = [TIME_LIMIT, pytest.mark.usefixtures("holdfast_only")]
