@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use crate::clients::{self, LoadClient};
 use crate::flow::{Flow, FlowGroup, Role};
 use crate::meter::Meter;
+use crate::process::anonymous_bytes;
 use crate::{Figures, LoadArgs};
 
 pub(crate) fn run(args: &LoadArgs) -> io::Result<Figures> {
@@ -22,6 +23,7 @@ pub(crate) fn run(args: &LoadArgs) -> io::Result<Figures> {
     // What the first connections need once does not count.
     let (first, rest) = clients.split_at(count / 10);
     clients::connect_all(&mut connections, first)?;
+    let bytes_before = anonymous_bytes(&args.pid)?;
     let meter = Meter::start(&args.pid)?;
     clients::connect_all(&mut connections, rest)?;
     let opening = meter.read()?;
@@ -40,7 +42,7 @@ pub(crate) fn run(args: &LoadArgs) -> io::Result<Figures> {
     figures.set("connections", count);
     figures.set_round("opened_per_second", rest.len() as f64 / opening.time.as_secs_f64());
     figures.set_round("opening_broker_cpu_seconds", opening.cpu_seconds);
-    let growth = idle.rss_growth_bytes + opening.rss_growth_bytes;
+    let growth = anonymous_bytes(&args.pid)? as f64 - bytes_before as f64;
     figures.set_round("rss_growth_bytes_per_connection", growth / rest.len().max(1) as f64);
     idle.describe(&mut figures);
     drop(connections);

@@ -45,6 +45,16 @@ pub fn usage(pids: &[u32]) -> io::Result<Usage> {
     Ok(total)
 }
 
+/// Resident memory of these processes without the pages of files. The kernel maps the code of a program as it is first run,
+/// in steps that depend on the page cache.
+pub(crate) fn anonymous_bytes(pids: &[u32]) -> io::Result<u64> {
+    let of_process = |pid| {
+        let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
+        Ok(field(&status, "RssAnon:").ok_or(io::ErrorKind::InvalidData)? * 1024)
+    };
+    pids.iter().map(of_process).sum()
+}
+
 /// Raises the limit of open files to the hard limit of this user, and returns it.
 pub fn raise_open_files() -> u64 {
     let Ok((_, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return 0 };

@@ -23,7 +23,15 @@ fn run(workload: Workload, adjust: fn(&mut LoadArgs)) -> Figures {
 }
 
 fn run_over(transport: Transport, workload: Workload, adjust: fn(&mut LoadArgs)) -> Figures {
-    let mut instance = Instance::new(None).expect("there is room for a directory");
+    run_on(Instance::new(None).expect("there is room for a directory"), transport, workload, adjust)
+}
+
+fn run_on(
+    mut instance: Instance,
+    transport: Transport,
+    workload: Workload,
+    adjust: fn(&mut LoadArgs),
+) -> Figures {
     let address = instance.add_listener(transport).expect("there is a port");
     let broker = start(&instance);
     let mut load = LoadArgs::new(workload, address, broker.pid());
@@ -89,7 +97,12 @@ fn tls_and_websocket_lose_nothing() {
 #[test]
 fn an_idle_client_costs_less_than_10_kib_over_tls_and_5_kib_over_websocket() {
     for (transport, kib) in [(Transport::Tls, 10.0), (Transport::WebSocket, 5.0)] {
-        let figures = run_over(transport, Workload::Idle, |load| {
+        let mut instance = Instance::new(None).expect("there is room for a directory");
+        // Otherwise the timing decides how much of the tables that have grown is freed and still resident.
+        instance.set_variable("MIMALLOC_PURGE_DELAY", "0");
+        // Some machines give huge pages unasked. One of them would count as 580 bytes for each client.
+        instance.set_variable("MIMALLOC_ALLOW_THP", "0");
+        let figures = run_on(instance, transport, Workload::Idle, |load| {
             let count = std::env::var("IDLE_CLIENTS").map_or(4_000, |text| text.parse().expect("a number"));
             load.subscribers = Some(count);
         });

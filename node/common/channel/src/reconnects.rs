@@ -37,6 +37,8 @@ impl ConnectCount {
     }
 
     fn add_address(&mut self, time: u64, address: SocketAddr) {
+        // Most clients connect once, and a vector would begin with room for four.
+        self.addresses.reserve_exact(1);
         self.addresses.push((time, address));
         self.addresses.sort_by_key(|(time, _)| Reverse(*time));
         let host = self.addresses[0].1.ip();
@@ -80,6 +82,7 @@ impl Reconnects {
         let start = now - now % STEP_MS;
         if steps.last().is_none_or(|step| step.start < start) {
             drop_old(steps, now);
+            steps.reserve_exact(1);
             steps.push(Step { start, count: ConnectCount::default() });
         }
         if let Some(step) = steps.last_mut() {
