@@ -51,7 +51,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the link from {{ $labels.instance }} to node {{ $labels.peer }} is saturated"
-          description: "Messages are queuing for the link. `holdfast status` shows its rate. Publish less, or add bandwidth."
+          description: "Messages are queuing for the link. `holdfast status` shows its rate, and says whether bandwidth or CPU time is scarce."
       - alert: HoldfastLinkLossy
         expr: holdfast_peer_lossy == 1 unless on (job) holdfast_findings_muted{code="link_lossy"} == 1
         for: 5m
@@ -113,6 +113,19 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has been stalled for {{ $value | humanizeDuration }}"
           description: "Check its disk. The node exits after storage.stall_timeout."
+      - alert: HoldfastThreadStuck
+        expr: holdfast_thread_stuck_seconds > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "the thread {{ $labels.thread }} of {{ $labels.instance }} has been stuck for {{ $value | humanizeDuration }}"
+          description: "`holdfast status` says what users lose by it. If the disk of the node works, restart the node."
+      - alert: HoldfastClientsWaiting
+        expr: max_over_time(holdfast_client_wait_seconds[1m]) >= 10 unless on (job) holdfast_findings_muted{code="clients_waiting"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "clients of {{ $labels.instance }} wait {{ $value | humanizeDuration }} for a {{ $labels.kind }}"
+          description: "`holdfast status` says whether CPU time, a disk or a link is scarce."
       - alert: HoldfastMemoryLow
         expr: holdfast_memory_low == 1
         labels: {severity: critical}

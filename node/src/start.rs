@@ -107,8 +107,14 @@ fn serve(node: Node, events: &std::sync::mpsc::Receiver<MainEvent>, stopping: &A
     tracing::info!(target: PROGRAM, "stopping");
     report_state(ServiceState::Stopping);
     match node.stop() {
-        Ok(()) | Err(NodeError::Reshaped) => SUCCESS,
-        Err(error) => print_error(&chain(&error), FAILED),
+        Ok(()) => SUCCESS,
+        // After an error a thread may still use the store.
+        Err(NodeError::Reshaped) => exit_now(SUCCESS),
+        Err(error @ NodeError::ThreadsLeft(_)) => {
+            tracing::warn!(target: PROGRAM, "{error}");
+            exit_now(SUCCESS)
+        }
+        Err(error) => exit_now(print_error(&chain(&error), FAILED)),
     }
 }
 

@@ -167,6 +167,12 @@ impl Link {
         self.runtime.spawn(discovery::search_peers(self.shared.clone(), seeds));
     }
 
+    /// Runs a task on the thread of the link, until the link is dropped.
+    #[doc(hidden)]
+    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.runtime.spawn(task);
+    }
+
     /// The first of `addresses` at which this link itself answers. Waits for some seconds at most.
     #[doc(hidden)]
     pub fn find_self(&self, addresses: Vec<String>) -> Option<String> {

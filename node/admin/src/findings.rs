@@ -63,6 +63,10 @@ finding_codes! {
         "Free space on its disk, or remove absent sessions that hold messages back.";
     MemoryLow = "memory_low", Bad, Threat, [],
         "Remove sessions or retained messages, or add memory. Quotas of roles prevent it.";
+    ThreadStuck = "thread_stuck", Bad, Threat, [],
+        "If its disk works, restart the node, and report this with its log.";
+    ClientsWaiting = "clients_waiting", Warn, Acceptable, [NoMajority, Reshaping, NoLeader, ThreadStuck],
+        "The nodes cannot tell what is scarce: none is short of CPU time, and no disk or link is at its limit. Check their logs.";
     NodeDown = "node_down", Warn, Threat, [NoMajority, Reshaping],
         "Start it again, or replace it.";
     CopiesMissing = "copies_missing", Warn, Threat, [NoMajority, Reshaping, NodeDown, NodeCatchingUp],

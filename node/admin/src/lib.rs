@@ -12,6 +12,8 @@ use std::time::Duration;
 
 use axum::middleware::{from_fn_with_state, map_response};
 use holdfast_node_base::metrics::{Metrics, UPKEEP};
+use holdfast_node_base::threads;
+use holdfast_node_channel::thread_progress::Progress;
 use tokio::sync::oneshot;
 
 use accounts::first_admin;
@@ -58,6 +60,7 @@ const STOP_MAX: Duration = Duration::from_secs(1);
 pub struct HttpServer {
     address: SocketAddr,
     balancers: Arc<monitor::balancers::Balancers>,
+    progress: Progress,
     stop: oneshot::Sender<()>,
     thread: JoinHandle<io::Result<()>>,
 }
@@ -69,23 +72,35 @@ pub struct HttpServer {
 pub fn open(listener: TcpListener, api: ApiState) -> io::Result<HttpServer> {
     listener.set_nonblocking(true)?;
     let address = listener.local_addr()?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    // The threads for blocking work parse files and patterns.
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .thread_stack_size(threads::STACK_BYTES)
+        .enable_all()
+        .build()?;
     let (stop, stopped) = oneshot::channel();
     let balancers = Arc::clone(&api.monitor.balancers);
+    let progress = Progress::default();
+    runtime.spawn(progress.clone().keep_stepping());
     let serve = move || {
         let result = runtime.block_on(serve(listener, api, stopped));
         // A call to another server, or a disk that hangs, must not delay the stop.
         runtime.shutdown_background();
         result
     };
-    let thread = std::thread::Builder::new().name("admin".into()).spawn(serve)?;
-    Ok(HttpServer { address, balancers, stop, thread })
+    let thread = threads::builder("admin").spawn(serve)?;
+    Ok(HttpServer { address, balancers, progress, stop, thread })
 }
 
 impl HttpServer {
     /// Local address of the listener.
     pub fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// The steps of its thread.
+    #[doc(hidden)]
+    pub fn progress(&self) -> &Progress {
+        &self.progress
     }
 
     /// Whether a load balancer that checks `/readyz` may still send clients.
@@ -99,9 +114,15 @@ impl HttpServer {
     /// # Errors
     /// [`io::Error`] of the thread. The process ends anyway.
     pub fn close(self) -> io::Result<()> {
+        self.begin_close().join().expect("the admin thread does not panic")
+    }
+
+    /// As [`HttpServer::close`], but the caller waits for the thread.
+    #[doc(hidden)]
+    pub fn begin_close(self) -> JoinHandle<io::Result<()>> {
         // An error means that the thread has ended. The join returns its error.
         let _ = self.stop.send(());
-        self.thread.join().expect("the admin thread does not panic")
+        self.thread
     }
 }
 

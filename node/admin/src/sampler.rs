@@ -42,6 +42,7 @@ pub(crate) async fn run(api: Arc<ApiState>) {
         let began = tokio::time::Instant::now();
         let time = sample(&api).await.unwrap_or_else(|_| {
             api.monitor.state().latest = None;
+            api.health_of_stuck_hub().iter().for_each(export_findings);
             0
         });
         if let Some((health, _)) = api.monitor.state().latest.as_deref() {

@@ -49,6 +49,7 @@ use holdfast_node_base::metrics::set_commit_interval;
 use holdfast_node_base::routing::META;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::shared_state::SharedState;
+use holdfast_node_channel::thread_progress::ThreadKind;
 use holdfast_node_channel::{Event, Qos0Batch, Request};
 use holdfast_node_state::session::op::{Detach, Kind};
 use holdfast_node_state::session::record::Owner;
@@ -210,12 +211,15 @@ impl Hub {
     pub fn run_observed(mut self, turned: fn()) -> Result<(), HubError> {
         let mut requests = Vec::new();
         if self.maintenance.flush_on_thread {
-            log_writer::spawn(self.detach_writes(), self.workers.inbox())?;
+            let progress = self.shared.threads.watch(ThreadKind::LogWriter);
+            log_writer::spawn(self.detach_writes(), self.workers.inbox(), progress)?;
         }
+        let progress = self.shared.threads.watch(ThreadKind::Hub);
         let mut idle = IdleTimer::default();
         while self.stop != StopPhase::Stopping {
             idle.wait(&mut self, &mut requests);
             self.turn(&mut requests)?;
+            progress.step();
             turned();
         }
         leadership::hand_over_leaders(&mut self)?;

@@ -2,6 +2,8 @@
 //!
 //! Each request is a future, so that the thread answers others while one waits for another node.
 
+mod turns;
+
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,9 +23,11 @@ use holdfast_node_channel::history::{
     HistoryDensity, HistoryError, HistoryPage, HistoryQuery, HistoryRequest, MatchCount, MatchRange,
 };
 use holdfast_node_channel::shared_state::SharedState;
+use holdfast_node_channel::thread_progress::ThreadKind;
 use holdfast_node_channel::topic_rates::TopicRates;
 use holdfast_node_channel::{FetchKind, LogAccess, Mailbox};
 
+use crate::advance::check_advance;
 use crate::fetch_channel::{FetchChannel, WakeReader};
 use crate::merge::Merge;
 use crate::partition_reader::PartitionReader;
@@ -68,7 +72,11 @@ impl HistoryReader {
         inbox: Arc<Mailbox<HistoryRequest>>,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        let local = PartitionReader::new(access.reader.clone(), Arc::clone(&access.shared.cleaned));
+        let local = PartitionReader::new(
+            access.reader.clone(),
+            Arc::clone(&access.shared.cleaned),
+            access.shared.read_thresholds(),
+        );
         let local = local.with_route(route).with_pauses(Pauses::new(Arc::clone(&clock)));
         let shared = Arc::clone(&access.shared);
         let partitions = Partitions::new(local, FetchChannel::open(access, FetchKind::History, &inbox));
@@ -81,6 +89,7 @@ impl HistoryReader {
         if let Err(error) = rustix::process::setpriority_process(None, NICE) {
             tracing::debug!(%error, "cannot lower the priority of the thread that reads the history");
         }
+        let progress = self.shared.threads.watch(ThreadKind::History);
         let mut requests = Vec::new();
         let mut topics = TopicRates::with_bytes_max(self.shared.table_bytes_max());
         let mut open = FuturesUnordered::new();
@@ -100,10 +109,12 @@ impl HistoryReader {
                 unindexed.push_back(partition);
             }
             let has_work = topics.apply_pending() || !unindexed.is_empty();
-            self.inbox.wait(if has_work { Duration::ZERO } else { IDLE }, &mut requests);
+            progress.idle(|| self.inbox.wait(if has_work { Duration::ZERO } else { IDLE }, &mut requests));
             open.extend(requests.drain(..).filter_map(|request| self.start(request, &mut topics)));
             self.partitions.handle_events();
-            while open.poll_next_unpin(&mut Context::from_waker(&waker)) == Poll::Ready(Some(())) {}
+            while open.poll_next_unpin(&mut Context::from_waker(&waker)) == Poll::Ready(Some(())) {
+                progress.step();
+            }
         }
     }
 
@@ -202,6 +213,9 @@ impl HistoryReader {
             let mut found = Vec::new();
             while !question.offsets.is_empty() && read.get() < bound() {
                 let matches = self.partitions.ask(partition, &question).await?;
+                if !matches.rest.is_empty() {
+                    check_advance(partition, question.offsets.start, matches.rest.start)?;
+                }
                 found.extend(matches.offsets.into_iter().map(|offset| (partition, offset)));
                 read.set(read.get() + matches.bytes);
                 question.offsets = matches.rest;

@@ -21,7 +21,10 @@ mod dead_letter_index;
 mod memory_index;
 mod index;
 mod pauses;
+mod advance;
 
+#[cfg(test)]
+mod random_logs;
 #[cfg(test)]
 mod tests;
 
@@ -31,6 +34,7 @@ use std::time::Duration;
 
 use holdfast_log::{GroupId, ReadError};
 use holdfast_node_base::routing::Partition;
+use holdfast_node_channel::thread_progress::{Progress, ThreadKind};
 use holdfast_node_channel::{
     Event, FetchEvent, FetchKind, FetchRequest, LogAccess, Mailbox, ReadAnswer, ReadRequest,
 };
@@ -65,6 +69,7 @@ pub struct LogReader {
     rounds: u16,
     /// Whether this round had a request.
     was_busy: bool,
+    progress: Progress,
     stop: Arc<std::sync::atomic::AtomicBool>,
 }
 
@@ -78,7 +83,12 @@ impl LogReader {
         stop: Arc<std::sync::atomic::AtomicBool>,
     ) -> Self {
         Self {
-            local: RecordReader::new(access.reader.clone(), Arc::clone(&access.shared.cleaned)),
+            local: RecordReader::new(
+                access.reader.clone(),
+                Arc::clone(&access.shared.cleaned),
+                access.shared.read_thresholds(),
+            ),
+            progress: access.shared.threads.watch(ThreadKind::Catchup),
             cleaner: Cleaner::default(),
             recent_rows: RecentRows::default(),
             remote: RemoteReads::default(),
@@ -101,7 +111,7 @@ impl LogReader {
     pub fn run(mut self) -> Result<(), ReadError> {
         let mut requests = Vec::new();
         while !self.stop.load(std::sync::atomic::Ordering::Acquire) {
-            self.inbox.wait(IDLE, &mut requests);
+            self.progress.idle(|| self.inbox.wait(IDLE, &mut requests));
             self.turn(&mut requests)?;
         }
         Ok(())
@@ -123,6 +133,7 @@ impl LogReader {
             self.recent_rows = RecentRows::default();
         }
         for event in events {
+            self.progress.step();
             match event {
                 FetchEvent::Asked(id, partition, question) => {
                     self.channel
@@ -194,6 +205,8 @@ impl LogReader {
     }
 
     fn answer(&mut self, request: ReadRequest) -> Result<(), ReadError> {
+        // A turn can have the reads of a whole fleet.
+        self.progress.step();
         let is_local = self.channel.is_local(request.partition, required_end(&request));
         match is_local.then(|| self.local.read(&request)) {
             Some(Ok(found)) => self.send_answer(&request, found),

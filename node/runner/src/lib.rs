@@ -20,6 +20,7 @@ pub mod outbound;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_node_channel::thread_progress::ThreadKind;
 use holdfast_node_integration::assignment::StartRun;
 use holdfast_node_integration::settings::KindSettings;
 use holdfast_node_integration::target_settings::TargetSettings;
@@ -40,6 +41,7 @@ const STOP_MAX: Duration = Duration::from_secs(1);
 pub fn run_thread(context: RunnerContext, mut starts: UnboundedReceiver<StartRun>) -> std::io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (mut stopping, context) = (context.stopping.clone(), Arc::new(context));
+    runtime.spawn(context.outbound.shared.threads.watch(ThreadKind::Integration).keep_stepping());
     runtime.block_on(async {
         let mut runs = JoinSet::new();
         loop {

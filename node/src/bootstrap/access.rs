@@ -16,6 +16,7 @@ use holdfast_node_authentication::{PasswordPool, ServiceClient, Verifiers};
 use holdfast_node_base::housekeeping;
 use holdfast_node_base::text;
 use holdfast_node_channel::shared_state::SharedState;
+use holdfast_node_channel::thread_progress::ThreadKind;
 use holdfast_node_channel::{Mailbox, Request};
 use holdfast_node_config::Config;
 
@@ -118,9 +119,10 @@ impl AccessThreads {
         }
         let (config, stop) = (config.clone(), Arc::clone(&channels.stop));
         let mut watcher = Watcher { config, seen: files.digest(), hub: Arc::clone(&channels.inbox) };
+        let progress = shared.threads.watch(ThreadKind::Access);
         let thread = named("access", move || {
             while !stop.load(Ordering::Acquire) {
-                std::thread::park_timeout(housekeeping::period(CHECK_INTERVAL));
+                progress.idle(|| std::thread::park_timeout(housekeeping::period(CHECK_INTERVAL)));
                 watcher.check();
             }
         })?;
@@ -136,15 +138,12 @@ impl AccessThreads {
         }
     }
 
-    /// Ends the threads. The flag `stop` of [`AccessThreads::start`] must be set.
-    pub(super) fn finish(self) {
+    /// Tells the threads to end, and returns them. The flag `stop` of [`AccessThreads::start`] must be set.
+    pub(super) fn finish(self) -> Vec<JoinHandle<()>> {
         self.verifiers.pool.stop();
         self.verifiers.services.stop();
         self.check_files();
-        for thread in self.threads {
-            // A thread that panicked has ended as well.
-            let _ = thread.join();
-        }
+        self.threads
     }
 }
 

@@ -100,11 +100,10 @@ impl IntegrationThread {
         }
     }
 
-    /// Ends all runs and the thread, within a second. Workers and hub must still run: they commit the last windows.
-    pub(super) fn finish(self) {
+    /// Ends all runs, and returns the thread, which ends within a second. Workers and hub must run until then: they commit the last windows.
+    pub(super) fn finish(self) -> JoinHandle<()> {
         self.stopping.send_replace(true);
-        // A thread that panicked has ended as well.
-        let _ = self.thread.join();
+        self.thread
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::net::{Ipv6Addr, SocketAddr};
 use std::sync::Arc;
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use holdfast_node_access::hosts::Hosts;
@@ -166,7 +167,7 @@ impl Reserved {
         let watcher = if self.certificates.is_empty() {
             None
         } else {
-            Some(listener::watch(self.certificates).map_err(NodeError::Thread)?)
+            Some(listener::watch(self.certificates, &rate.shared).map_err(NodeError::Thread)?)
         };
         Ok(Open { listeners, watcher })
     }
@@ -187,14 +188,10 @@ impl Open {
         self.watcher.iter().for_each(Watcher::wake);
     }
 
-    /// Stops accepting clients.
-    pub(super) fn close(self) {
-        for (_, listener) in self.listeners {
-            listener.close();
-        }
-        if let Some(watcher) = self.watcher {
-            watcher.close();
-        }
+    /// Stops accepting clients. Returns the threads, which end soon.
+    pub(super) fn close(self) -> Vec<JoinHandle<()>> {
+        let listeners = self.listeners.into_iter().map(|(_, listener)| listener.close());
+        listeners.chain(self.watcher.map(listener::Watcher::close)).collect()
     }
 }
 

@@ -6,6 +6,9 @@ mod disk_size;
 mod formation;
 mod own_address;
 mod watchdog;
+mod progress_watch;
+mod bottlenecks;
+mod cpu_times;
 mod start_watchdog;
 mod ports;
 mod listeners;
@@ -14,7 +17,9 @@ mod kafka;
 mod integrations;
 mod access;
 mod threads;
+mod thread_stop;
 mod settings;
+mod tiny_sizes;
 
 use std::net::{SocketAddr, UdpSocket};
 use std::path::PathBuf;
@@ -49,6 +54,7 @@ use formation::FormationContext;
 use integrations::IntegrationThread;
 use ports::Ports;
 use start_watchdog::StartWatchdog;
+use thread_stop::ThreadStop;
 use threads::{NodeChannels, Resources, Threads};
 use watchdog::Watchdog;
 
@@ -250,6 +256,10 @@ pub enum NodeError {
     /// The hub, or a disk call of the start, has made no progress for this long.
     #[error("the node has been stalled for {} s (storage.stall_timeout); check the disk of its data directory", .0.as_secs())]
     Stalled(Duration),
+    /// The node has stopped and synced its data, but these threads still run. The caller ends the process without its exit handlers.
+    #[error("the node has stopped without waiting for threads that do not end: {0}")]
+    #[doc(hidden)]
+    ThreadsLeft(String),
     /// A thread ended by a panic.
     #[error("the thread {0} panicked")]
     Panicked(&'static str),
@@ -366,7 +376,7 @@ impl Node {
             IntegrationThread::start(config, integrations, &channels, &opened.shared, &failed)?;
         let kafka =
             KafkaService::start(config, reserved.kafka(config), &channels, &mut opened, &access.verifiers)?;
-        let _watchdog = Watchdog::new(config, &channels, &opened.shared, starting, &failed).start()?;
+        let _watchdog = Watchdog::new(config, &channels, &opened, starting, &failed).start(&admin)?;
         let threads = channels.spawn(config, opened, &access.verifiers, &failed)?;
         let threads = channels.wait_until_serving(threads, &serving, stopping, &mut foreign_check)?;
         integrations.load_files();
@@ -416,12 +426,13 @@ impl Node {
     /// Stops the node: it accepts no more connections, hands its leaders over, disconnects its clients, and syncs everything.
     ///
     /// # Errors
-    /// [`NodeError`] of a thread that has failed.
-    pub fn stop(self) -> Result<(), NodeError> {
+    /// [`NodeError`] of a thread that has failed, or that does not end.
+    pub fn stop(mut self) -> Result<(), NodeError> {
         let grace = self.grace.saturating_sub(self.leave_balancers());
-        self.listeners.close();
-        drop(self.kafka);
-        self.integrations.finish();
+        let mut stop = ThreadStop::new(Arc::clone(&self.threads.shared));
+        stop.join_all(self.listeners.close());
+        stop.join_all(self.kafka.detach());
+        stop.join_all([self.integrations.finish()]);
         let mut left = grace.saturating_sub(hand_over(&self.hub, grace));
         for worker in &self.workers {
             worker.send_one(Event::Stop);
@@ -433,14 +444,12 @@ impl Node {
         }
         self.hub.send_one(Request::Stop);
         self.stop.store(true, Ordering::Release);
-        self.access.finish();
-        // All three use the store, so all end before an error is returned: see `Node::close_store`.
-        let (hub, catchup, history) =
-            (self.threads.hub.join(), self.threads.catchup.join(), self.threads.history.join());
-        hub.map_err(|_| NodeError::Panicked("hub"))??;
-        catchup.map_err(|_| NodeError::Panicked("catchup"))??;
-        history.map_err(|_| NodeError::Panicked("history"))?;
-        self.http_server.close().map_err(NodeError::Thread)
+        stop.join_all(self.access.finish());
+        self.threads.join(&mut stop)?;
+        if let Some(ended) = stop.join(self.http_server.begin_close()) {
+            ended.map_err(|_| NodeError::Panicked("admin"))?.map_err(NodeError::Thread)?;
+        }
+        stop.finish()
     }
 
     /// Lets `/readyz` fail, and serves on until the load balancers have noticed. Returns the time that this took.
@@ -462,14 +471,14 @@ impl Node {
     /// store is open may be ended by a signal, and not with its exit code. A thread that waits for the disk is left alone.
     pub fn close_store(mut self) {
         let kafka = self.kafka.detach();
-        self.listeners.close();
+        let listeners = self.listeners.close();
         self.stop.store(true, Ordering::Release);
         let threads = &self.threads;
         let is_closed = || {
             threads.hub.is_finished()
                 && threads.catchup.is_finished()
                 && threads.history.is_finished()
-                && kafka.iter().all(|thread| thread.is_finished())
+                && kafka.iter().chain(&listeners).all(|thread| thread.is_finished())
         };
         let end = Instant::now() + CLOSE_MAX;
         while !is_closed() && Instant::now() < end {

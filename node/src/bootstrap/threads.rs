@@ -16,6 +16,8 @@ use holdfast_node_base::clock::Clock;
 use holdfast_node_base::metrics::{Counters, count_torn_writes};
 use holdfast_node_channel::history::HistoryRequest;
 use holdfast_node_channel::query::backup::BackupReader;
+use holdfast_node_channel::shared_state::SharedState;
+use holdfast_node_channel::thread_progress::ThreadKind;
 use holdfast_node_channel::{Event, Mailbox, ReadRequest, Request};
 use holdfast_node_config::Config;
 use holdfast_node_driver::transport::TransportConfig;
@@ -29,6 +31,7 @@ use tokio::sync::Notify;
 use super::foreign_cluster::ForeignClusterCheck;
 use super::formation::Membership;
 use super::settings::{fsync_name, limits, log_config, settings, store_config};
+use super::thread_stop::ThreadStop;
 use super::{NodeError, chain};
 use crate::backup::BackupSource;
 
@@ -41,6 +44,26 @@ pub(super) struct Threads {
     pub(super) catchup: JoinHandle<Result<(), ReadError>>,
     pub(super) history: JoinHandle<()>,
     pub(super) workers: Vec<JoinHandle<std::io::Result<()>>>,
+    pub(super) shared: Arc<SharedState>,
+}
+
+impl Threads {
+    /// Waits for the threads that use the store, which were told to end.
+    ///
+    /// # Errors
+    /// [`NodeError`] of a thread that has failed, or if the hub is stuck.
+    pub(super) fn join(self, stop: &mut ThreadStop) -> Result<(), NodeError> {
+        // All three end before an error is returned: see `Node::close_store`.
+        let hub = stop.join(self.hub);
+        let catchup = stop.join(self.catchup);
+        let history = stop.join(self.history);
+        let stuck =
+            || NodeError::Ended("the hub is stuck, so the node exits without its last writes".to_owned());
+        hub.ok_or_else(stuck)?.map_err(|_| NodeError::Panicked("hub"))??;
+        catchup.transpose().map_err(|_| NodeError::Panicked("catchup"))?.transpose()?;
+        history.transpose().map_err(|_| NodeError::Panicked("history"))?;
+        Ok(())
+    }
 }
 
 /// Channels and clock that several threads use.
@@ -134,7 +157,7 @@ impl NodeChannels {
         count_torn_writes(store.torn_files().len() as u64);
         Identity::mark_started(&config.data_dir)?;
         let held_link = membership.held_link(config);
-        let Membership { identity, members, joined, net, answer, advertised, .. } = membership;
+        let Membership { identity, members, joined, net, answer, advertised, link } = membership;
         let source = BackupSource::new(&store, Arc::clone(&self.inbox), identity.clone());
         backup.get_or_init(|| Box::new(move |request, send| source.read(request, send)));
         let store: Arc<dyn Store> = store;
@@ -170,8 +193,12 @@ impl NodeChannels {
             other => other.into(),
         })?;
         opened.shared.set_memory_max(config.memory_max);
+        opened.shared.set_read_thresholds(super::settings::read_thresholds(config));
         if !config.storage.is_commit_interval_set {
             opened.hub.adapt_commit_interval();
+        }
+        if let Some(link) = link {
+            link.spawn(opened.shared.threads.watch(ThreadKind::Link).keep_stepping());
         }
         if let Some(link) = held_link {
             link.release(config, opened.registered_address())?;
@@ -200,9 +227,8 @@ impl NodeChannels {
                 for worker in &self.workers {
                     worker.send_one(Event::Stop);
                 }
-                threads.hub.join().map_err(|_| NodeError::Panicked("hub"))??;
-                threads.catchup.join().map_err(|_| NodeError::Panicked("catchup"))??;
-                threads.history.join().map_err(|_| NodeError::Panicked("history"))?;
+                let mut stop = ThreadStop::new(Arc::clone(&threads.shared));
+                threads.join(&mut stop)?;
                 return Err(checked.err().unwrap_or(NodeError::Stopped));
             }
             std::thread::park_timeout(POLL_INTERVAL);
@@ -272,7 +298,7 @@ impl NodeChannels {
             })?;
             workers.push(thread);
         }
-        Ok(Threads { hub, catchup, history, workers })
+        Ok(Threads { hub, catchup, history, workers, shared })
     }
 }
 
@@ -321,5 +347,5 @@ pub(super) fn named<T: Send + 'static>(
     name: &str,
     run: impl FnOnce() -> T + Send + 'static,
 ) -> Result<JoinHandle<T>, NodeError> {
-    std::thread::Builder::new().name(name.to_owned()).spawn(run).map_err(NodeError::Thread)
+    holdfast_node_base::threads::builder(name).spawn(run).map_err(NodeError::Thread)
 }

@@ -1,4 +1,5 @@
-//! The thread that notices a stalled hub, shows it, and at last ends the node. It also measures the memory of the process.
+//! The thread that notices a stalled hub, shows it, and at last ends the node. It also measures the memory of the process,
+//! and watches the other threads.
 //!
 //! Invariant: it touches neither the disk nor the log, which may be stalled too. It counts its own ticks, so a pause of the whole
 //! machine is no stall.
@@ -7,14 +8,17 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::time::Duration;
 
-use holdfast_node_admin::Stall;
+use holdfast_node_admin::{HttpServer, Stall};
 use holdfast_node_base::clock::Clock;
 use holdfast_node_base::metrics::{set_lease_ended, set_memory_low, set_stall};
 use holdfast_node_channel::shared_state::SharedState;
+use holdfast_node_channel::thread_progress::ThreadKind;
 use holdfast_node_channel::{Event, Mailbox};
 use holdfast_node_config::Config;
+use holdfast_node_hub::OpenedHub;
 
 use super::NodeError;
+use super::progress_watch::ProgressWatch;
 use super::start_watchdog::StartWatchdog;
 use super::threads::{Failed, NodeChannels, named};
 use crate::service_manager::KeepAlive;
@@ -25,6 +29,7 @@ const IDLE_PAUSE: Duration = Duration::from_millis(500);
 
 /// What the thread watches, and whom it tells.
 pub(super) struct Watchdog {
+    node: u64,
     shared: Arc<SharedState>,
     clock: Arc<dyn Clock>,
     workers: Vec<Arc<Mailbox<Event>>>,
@@ -41,12 +46,13 @@ impl Watchdog {
     pub(super) fn new(
         config: &Config,
         channels: &NodeChannels,
-        shared: &Arc<SharedState>,
+        opened: &OpenedHub,
         starting: StartWatchdog,
         failed: &Failed,
     ) -> Self {
         Self {
-            shared: Arc::clone(shared),
+            node: opened.hub.node(),
+            shared: Arc::clone(&opened.shared),
             clock: Arc::clone(&channels.clock),
             workers: channels.workers.clone(),
             stall: starting.stall,
@@ -57,10 +63,14 @@ impl Watchdog {
     }
 
     /// Starts the thread. It ends when the result is dropped.
-    pub(super) fn start(self) -> Result<Sender<()>, NodeError> {
+    pub(super) fn start(self, admin: &HttpServer) -> Result<Sender<()>, NodeError> {
+        // The other threads begin after the hub, and report by themselves.
+        self.shared.threads.watch_existing(ThreadKind::Admin, admin.progress());
         let (running, stopped) = mpsc::channel();
         named("watchdog", move || {
             let (mut commits, mut stalled, mut keep_alive) = (0, Duration::ZERO, KeepAlive::new());
+            let mut progress = ProgressWatch::new(self.node, self.clock.monotonic());
+            progress.look(&self.shared, self.clock.monotonic());
             self.show(stalled);
             while stopped.recv_timeout(self.pause()) == Err(RecvTimeoutError::Timeout) {
                 let stands_still = std::mem::replace(&mut commits, self.shared.liveness.commits()) == commits;
@@ -71,6 +81,7 @@ impl Watchdog {
                     keep_alive.send_if_due();
                 }
                 self.measure_memory();
+                progress.look(&self.shared, self.clock.monotonic());
                 self.show(stalled);
                 if stalled >= self.timeout {
                     // A process that waits for the disk cannot finish its exit, and would keep its sockets open.

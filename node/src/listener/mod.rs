@@ -16,10 +16,12 @@ use holdfast_node_base::cluster_time::group_time;
 use holdfast_node_base::housekeeping;
 use holdfast_node_base::metrics::{Connect, Limited};
 use holdfast_node_base::networks::Networks;
+use holdfast_node_base::threads;
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::sockets::Sockets;
+use holdfast_node_channel::thread_progress::ThreadKind;
 use holdfast_node_channel::{Accepted, Event, Mailbox};
-use socket2::{SockAddr, Socket};
+use socket2::{SockAddr, SockRef, Socket};
 
 use certificates::CHECK_INTERVAL;
 
@@ -29,6 +31,9 @@ pub(crate) use http::connect_to_worker;
 
 /// Pause after a connection could not be accepted.
 const RETRY: Duration = Duration::from_millis(50);
+/// Unsent bytes from which a TCP socket begins no further segment (`TCP_NOTSENT_LOWAT`). Further output waits in the node, whose
+/// budgets count it. Bytes on their way do not count, so a quick reader still fills a long link.
+const UNSENT_BYTES_MAX: u32 = 16 << 10;
 
 /// An open listener for MQTT clients.
 pub(crate) struct MqttListener {
@@ -103,10 +108,11 @@ pub(crate) fn open(
     let socket = Arc::clone(&listener);
     let stop = Arc::new(AtomicBool::new(false));
     let stopped = Arc::clone(&stop);
+    let progress = rules.rate.shared.threads.watch(ThreadKind::Accept);
     let thread = std::thread::Builder::new().name("accept".to_owned()).spawn(move || {
         let mut turn = 0;
         while !stopped.load(Ordering::Acquire) {
-            match listener.accept() {
+            match progress.idle(|| listener.accept()) {
                 Ok((stream, peer)) if !stopped.load(Ordering::Acquire) => {
                     // A worker only reads, writes and closes its socket, and that is the same for all stream sockets.
                     let (stream, is_tcp) = (TcpStream::from(stream), !peer.is_unix());
@@ -119,7 +125,7 @@ pub(crate) fn open(
                         rules.refuse(peer, Connect::Transport, reason);
                         continue;
                     }
-                    rules.rate.wait(&stopped);
+                    progress.idle(|| rules.rate.wait(&stopped));
                     if let Err(error) = prepare(&stream, is_tcp) {
                         tracing::debug!(%peer, %error, "a connection failed before it was served");
                         continue;
@@ -153,7 +159,18 @@ pub(crate) fn open(
 
 fn prepare(stream: &TcpStream, is_tcp: bool) -> std::io::Result<()> {
     stream.set_nonblocking(true)?;
-    if is_tcp { stream.set_nodelay(true) } else { Ok(()) }
+    // The buffer of a Unix socket does not grow.
+    if !is_tcp {
+        return Ok(());
+    }
+    limit_unsent(&SockRef::from(stream));
+    stream.set_nodelay(true)
+}
+
+/// Bounds what the kernel keeps for a client that does not read. The connections of a listening socket inherit the bound.
+pub(crate) fn limit_unsent(socket: &SockRef<'_>) {
+    // Some sandboxes lack the option. The socket works without it.
+    let _ = socket.set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
 }
 
 impl MqttListener {
@@ -162,14 +179,14 @@ impl MqttListener {
         self.address.as_socket()
     }
 
-    /// Stops accepting connections.
-    pub(crate) fn close(self) {
+    /// Stops accepting connections. Returns the thread, which ends soon.
+    pub(crate) fn close(self) -> JoinHandle<()> {
         self.stop.store(true, Ordering::Release);
         // The thread waits in `accept`. On Linux this ends the wait.
         let _ = self.socket.shutdown(Shutdown::Both);
         // A file that stays is replaced at the next start.
         let _ = self.address.as_pathname().map(std::fs::remove_file);
-        let _ = self.thread.join();
+        self.thread
     }
 }
 
@@ -183,12 +200,16 @@ pub(crate) struct Watcher {
 ///
 /// # Errors
 /// [`std::io::Error`] if the thread cannot be started. The caller ends the process.
-pub(crate) fn watch(mut listeners: Vec<(String, Certificates)>) -> std::io::Result<Watcher> {
+pub(crate) fn watch(
+    mut listeners: Vec<(String, Certificates)>,
+    shared: &SharedState,
+) -> std::io::Result<Watcher> {
     let stop = Arc::new(AtomicBool::new(false));
     let stopped = Arc::clone(&stop);
-    let thread = std::thread::Builder::new().name("certificates".to_owned()).spawn(move || {
+    let progress = shared.threads.watch(ThreadKind::Certificates);
+    let thread = threads::builder("certificates").spawn(move || {
         while !stopped.load(Ordering::Acquire) {
-            std::thread::park_timeout(housekeeping::period(CHECK_INTERVAL));
+            progress.idle(|| std::thread::park_timeout(housekeeping::period(CHECK_INTERVAL)));
             for (listener, certificates) in &mut listeners {
                 match certificates.reload() {
                     None => {}
@@ -209,10 +230,10 @@ impl Watcher {
         self.thread.thread().unpark();
     }
 
-    /// Ends the thread.
-    pub(crate) fn close(self) {
+    /// Tells the thread to end, and returns it.
+    pub(crate) fn close(self) -> JoinHandle<()> {
         self.stop.store(true, Ordering::Release);
         self.wake();
-        let _ = self.thread.join();
+        self.thread
     }
 }

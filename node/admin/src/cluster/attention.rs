@@ -9,7 +9,8 @@ use holdfast_node_api::format::{counted, duration, number};
 use holdfast_node_base::cluster_time;
 use holdfast_node_base::metrics::{Activity, Count};
 
-use super::delay_findings::delay_findings;
+use super::delay_findings::{clients_waiting, delay_findings};
+use super::thread_findings::stuck_thread;
 use crate::findings::FindingCode;
 use crate::monitor::{ClientLoss, ClusterStep, MonitorState, Subject};
 
@@ -31,13 +32,15 @@ pub(crate) fn needs_attention(cluster: &Cluster, state: &MonitorState) -> Vec<Fi
     let mut slow: Vec<&Client> = state.sample.slow.iter().collect();
     slow.sort_by_key(|client| std::cmp::Reverse(client.backlog));
     let mut findings = Vec::from_iter(missing_copies(cluster));
+    findings.extend(cluster.stuck_threads.iter().map(stuck_thread));
     findings.extend(mass_disconnect(state));
+    findings.extend(cluster.nodes.iter().filter_map(|node| clients_waiting(cluster, node.id, &node.load)));
     findings.extend(super::retention::retention_findings(state));
     findings.extend(super::replication_findings::replication_findings(cluster));
     findings.extend(cluster.nodes.iter().filter_map(|node| certificate(node.id, state)));
     findings.extend(integrations(cluster, state));
     findings.extend(minutes.first().into_iter().flat_map(refusals));
-    findings.extend(cluster.nodes.iter().flat_map(|node| delay_findings(node.id, &node.load)));
+    findings.extend(cluster.nodes.iter().flat_map(|node| delay_findings(cluster, node.id, &node.load)));
     findings.extend(dropped(&minutes));
     findings.extend(slow.into_iter().filter_map(|client| slow_consumer(client, state)).take(CLIENTS_MAX));
     findings.extend(growing_backlog(state, &findings));

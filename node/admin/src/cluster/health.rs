@@ -6,16 +6,19 @@ use axum::extract::State;
 use axum::http::Method;
 use axum::{Extension, Json};
 use holdfast_node_api::answer::{
-    Cluster, Drain, Node, NodeState, Partition, Reason, Replica, ReplicaState, StorageLimit, Time,
+    Cluster, Drain, Node, NodeState, Partition, Reason, Replica, ReplicaState, StorageLimit, StuckThread,
+    Time,
 };
 use holdfast_node_api::findings::{Finding, Health, Level};
 use holdfast_node_api::format::{listed, size};
 use holdfast_node_api::rights::VIEWER;
 use holdfast_node_channel::query::Query;
+use holdfast_node_channel::thread_progress::{STUCK_AFTER, ThreadKind};
 
 use super::attention::{ambiguous_roles, needs_attention};
 use super::integration_backlogs::{self, IntegrationBacklog};
 use super::replication_findings::lasting_catch_up;
+use super::thread_findings::stuck_thread;
 use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
 use crate::context::input::Shared;
@@ -39,7 +42,10 @@ async fn health(
     State(api): Shared,
     Extension(requester): Extension<Requester>,
 ) -> Result<Json<Health>, Problem> {
-    let health = api.health().await?;
+    let health = match api.health().await {
+        Ok(health) => health,
+        Err(problem) => return api.health_of_stuck_hub().map(Json).ok_or(problem),
+    };
     if requester.may_be_withdrawn() && api.check_lease().await.is_err() {
         return Ok(Json(api.health_of_nodes().await?));
     }
@@ -76,6 +82,21 @@ impl ApiState {
         }
         health.last_finding = state.last_finding.filter(|_| health.findings.is_empty()).map(Time);
         Ok(health)
+    }
+
+    /// The health of a node whose hub does not answer, once that thread counts as stuck.
+    pub(crate) fn health_of_stuck_hub(&self) -> Option<Health> {
+        let seconds = Some(self.monitor.stall.length()).filter(|time| *time >= STUCK_AFTER)?.as_secs();
+        let node = self.monitor.state().sample.cluster.node_id;
+        let finding = stuck_thread(&StuckThread { node, thread: ThreadKind::Hub.name().to_owned(), seconds });
+        Some(Health {
+            level: finding.level,
+            sentence: finding.detail.clone(),
+            detail: "This node knows nothing about the others now.".to_owned(),
+            findings: vec![finding],
+            last_finding: None,
+            muted: Vec::new(),
+        })
     }
 
     /// The health as far as `/api/v1/cluster` and `/readyz` tell it, for somebody whose rights may have been withdrawn.

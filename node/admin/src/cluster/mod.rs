@@ -14,8 +14,10 @@ mod attention;
 mod integration_backlogs;
 mod retention;
 mod delay_findings;
+mod thread_findings;
 mod placement_findings;
 mod replication_findings;
+mod bottlenecks;
 mod events;
 pub(crate) mod backup;
 

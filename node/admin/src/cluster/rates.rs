@@ -283,6 +283,7 @@ impl Reader {
 fn without_figures(mut cluster: Cluster) -> Cluster {
     cluster.sessions = SessionCounts::default();
     (cluster.moves.bytes, cluster.moves.seconds) = (0, 0);
+    cluster.stuck_threads.iter_mut().for_each(|stuck| stuck.seconds = 0);
     for link in &mut cluster.link_problems {
         link.bytes_per_second = 0;
         link.lost_per_thousand = 0;

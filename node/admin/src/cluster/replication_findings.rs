@@ -6,6 +6,7 @@ use holdfast_node_api::answer::{CatchUp, Cluster, LinkProblem, Node, NodeState};
 use holdfast_node_api::findings::Finding;
 use holdfast_node_api::format::bit_rate;
 
+use super::bottlenecks::{cpu_of_link, scarce_on};
 use crate::findings::FindingCode;
 
 /// Time after which a missing estimate means that the backlog does not shrink.
@@ -19,8 +20,10 @@ pub(super) fn replication_findings(cluster: &Cluster) -> Vec<Finding> {
     let is_named =
         |node: &Node| node.id == cluster.node_id && node.catching_up.is_some_and(|own| own.delays_serving);
     let nodes = cluster.nodes.iter().filter(|node| !is_named(node));
-    let catching_up = nodes.filter_map(|node| Some(catching_up(node.id, lasting_catch_up(node)?)));
-    catching_up.chain(worst_directions(cluster).take(LINKS_MAX).map(link)).collect()
+    let catching_up = nodes.filter_map(|node| Some(catching_up(cluster, node.id, lasting_catch_up(node)?)));
+    catching_up
+        .chain(worst_directions(cluster).take(LINKS_MAX).map(|problem| link(cluster, problem)))
+        .collect()
 }
 
 /// The progress of a node that has been catching up for long enough to need attention.
@@ -30,10 +33,12 @@ pub(super) fn lasting_catch_up(node: &Node) -> Option<CatchUp> {
     (node.state == NodeState::Dead || progress.is_prolonged()).then_some(progress)
 }
 
-fn catching_up(node: u64, progress: CatchUp) -> Finding {
+fn catching_up(cluster: &Cluster, node: u64, progress: CatchUp) -> Finding {
     let is_stuck = progress.left_seconds.is_none() && progress.elapsed_seconds >= ESTIMATE_SECONDS_MAX;
+    let remedy = scarce_on(cluster, node);
+    let remedy = remedy.as_deref().unwrap_or("Publish less, or give the node a faster network or disk.");
     let advice = if is_stuck {
-        "Its backlog does not shrink. Publish less, or give the node a faster network or disk."
+        &format!("Its backlog does not shrink. {remedy}")
     } else if progress.delays_serving {
         "It serves clients when it has caught up. Stop no other node until then."
     } else {
@@ -62,7 +67,7 @@ fn pair(problem: &LinkProblem) -> [u64; 2] {
     [problem.from.min(problem.to), problem.from.max(problem.to)]
 }
 
-fn link(problem: LinkProblem) -> Finding {
+fn link(cluster: &Cluster, problem: LinkProblem) -> Finding {
     let rate = bit_rate(problem.bytes_per_second);
     let loss = format!("loses {} % of its packets", problem.lost_per_thousand as f64 / 10.0);
     let (code, state, advice) = match (problem.saturated, problem.lossy) {
@@ -80,5 +85,7 @@ fn link(problem: LinkProblem) -> Finding {
     };
     let [low, high] = pair(&problem);
     let detail = format!("The link from node {} to node {} {state}.", problem.from, problem.to);
-    code.with_advice(format!("{low}-{high}"), detail, advice)
+    let cpu = cpu_of_link(cluster, &problem).filter(|_| problem.saturated);
+    let cpu = cpu.map(|cpu| format!("{cpu} Only if this finding stays after that is the network the limit."));
+    code.with_advice(format!("{low}-{high}"), detail, cpu.as_deref().unwrap_or(advice))
 }

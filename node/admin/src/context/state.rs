@@ -146,7 +146,13 @@ impl ApiState {
             Ok(Err(_)) => Err(Problem::unavailable(
                 "a leader does not respond, or the broker is overloaded or stopping",
             )),
-            Err(_) => Err(Problem::unavailable("the broker did not respond in time")),
+            Err(_) => {
+                let stall = self.monitor.stall.beyond(longest).map(|stall| format!(": {stall}"));
+                Err(Problem::unavailable(&format!(
+                    "the broker did not respond in time{}",
+                    stall.unwrap_or_default()
+                )))
+            }
         }
     }
 }

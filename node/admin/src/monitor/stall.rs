@@ -24,9 +24,14 @@ impl Stall {
         self.millis.store(time.as_millis() as u64, Ordering::Relaxed);
     }
 
+    /// Its length so far.
+    pub(crate) fn length(&self) -> Duration {
+        Duration::from_millis(self.millis.load(Ordering::Relaxed))
+    }
+
     /// Describes the stall if it is longer than `limit`.
     pub(crate) fn beyond(&self, limit: Duration) -> Option<String> {
-        let time = Duration::from_millis(self.millis.load(Ordering::Relaxed));
+        let time = self.length();
         (time > limit).then(|| format!("the node has been stalled for {} s; check its disk", time.as_secs()))
     }
 }

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use holdfast_node_access::CredentialId;
 use holdfast_node_access::logins::RecentSet;
 use holdfast_node_channel::shared_state::SharedState;
+use holdfast_node_channel::thread_progress::ThreadKind;
 use holdfast_node_channel::{Event, Mailbox, Secret, SecretCheck, SecretResult};
 
 /// Priority of the threads, as a value of `nice`: lower than that of all other threads.
@@ -119,7 +120,8 @@ impl PasswordPool {
     pub fn run(&self) {
         // If this fails, hashing competes with delivery at equal priority.
         let _ = rustix::process::nice(NICE);
-        while let Some(check) = self.next() {
+        let progress = self.shared.threads.watch(ThreadKind::Password);
+        while let Some(check) = progress.idle(|| self.next()) {
             // Many secrets can come at once, before the first one is known to be wrong.
             if check.stranger.is_some_and(|stranger| self.shared.logins.must_wait(stranger)) {
                 self.answer(&check, SecretResult::AddressMustWait);

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_node_access::{Method, Provider, ProviderAnswer};
 use holdfast_node_channel::shared_state::SharedState;
+use holdfast_node_channel::thread_progress::ThreadKind;
 use holdfast_node_channel::{ConnectionKey, Event, Mailbox, ServiceCall, ServiceQuestion};
 use holdfast_node_integration::failure::FailureKind;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
@@ -129,7 +130,10 @@ impl ServiceThread {
     async fn serve(mut self) {
         let (http, requests) = (Rc::new(Http::default()), Arc::new(Semaphore::new(REQUESTS_MAX)));
         let mut keys = tokio::time::interval(KEYS_INTERVAL);
+        // The look at the key sets ends each round within half a second.
+        let progress = self.shared.threads.watch(ThreadKind::AuthHttp);
         loop {
+            progress.step();
             tokio::select! {
                 next = next_call(&requests, &mut self.calls) => match next {
                     Some((permit, call)) => self.answer(&http, permit, call),

@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use holdfast_log::GroupId;
 use holdfast_node_access::logins::Logins;
 use holdfast_node_access::{Policy, Secrets};
+use holdfast_node_api::answer::Bottleneck;
 use holdfast_node_base::cluster_time::ClusterTime;
 use holdfast_node_base::feature::Feature;
 use holdfast_node_base::limits::SharedLimits;
@@ -21,11 +22,12 @@ use crate::byte_count::ByteCount;
 use crate::capture::Captures;
 use crate::cleaning::CleanedLog;
 use crate::client_log::ClientLog;
-use crate::delays::Delays;
+use crate::delays::{Delays, WaitKind};
 use crate::demand::SharedDemand;
 use crate::liveness::Liveness;
 use crate::memory_pressure::MemoryPressure;
 use crate::publish_load::PublishLoad;
+use crate::read_thresholds::ReadThresholds;
 use crate::reconnects::Reconnects;
 use crate::refused_deliveries::RefusedDeliveries;
 use crate::retained_usage::RetainedUsages;
@@ -33,6 +35,7 @@ use crate::share_limit::ShareLimit;
 use crate::share_policy::SharePolicyCell;
 use crate::shared_payloads::SharedPayloads;
 use crate::slow_readers::SlowReaders;
+use crate::thread_progress::WatchedThreads;
 
 /// Maximum number of bytes of QoS 0 messages that wait for the hub, or for a worker if they come from other nodes.
 const QOS0_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -133,6 +136,7 @@ pub struct SharedState {
     pub memory: MemoryPressure,
     /// See [`SharedState::table_bytes_max`].
     table_bytes_max: OnceLock<usize>,
+    read_thresholds: OnceLock<ReadThresholds>,
     storage_refusal: RwLock<Option<String>>,
     /// By partition: whether full disks leave it no majority with room.
     full: Box<[AtomicBool]>,
@@ -192,6 +196,12 @@ pub struct SharedState {
     /// The waits of messages that the workers have got and not delivered.
     #[doc(hidden)]
     pub delivery_delays: Delays,
+    /// By [`WaitKind`].
+    client_waits: [Delays; WaitKind::ALL.len()],
+    /// The progress of the threads.
+    #[doc(hidden)]
+    pub threads: WatchedThreads,
+    bottlenecks: RwLock<Vec<Bottleneck>>,
     /// Unsettled publishes of the workers.
     #[doc(hidden)]
     pub publish_load: PublishLoad,
@@ -246,6 +256,7 @@ impl SharedState {
             time: Arc::default(),
             memory: MemoryPressure::default(),
             table_bytes_max: OnceLock::new(),
+            read_thresholds: OnceLock::new(),
             storage_refusal: RwLock::default(),
             full: route.all_partitions().map(|_| AtomicBool::new(false)).collect(),
             retained_usages: RetainedUsages::default(),
@@ -263,6 +274,9 @@ impl SharedState {
             outputs_waiting: ByteCount::default(),
             output_delays: Delays::new(workers),
             delivery_delays: Delays::new(workers),
+            client_waits: WaitKind::ALL.map(|_| Delays::new(workers)),
+            threads: WatchedThreads::default(),
+            bottlenecks: RwLock::default(),
             publish_load: PublishLoad::new(workers),
         }
     }
@@ -302,6 +316,18 @@ impl SharedState {
         self.table_bytes_max.get().copied().unwrap_or(usize::MAX)
     }
 
+    /// Sets other sizes than the default ones for the readers of the log, in a test. Called before a reader is created.
+    #[doc(hidden)]
+    pub fn set_read_thresholds(&self, thresholds: ReadThresholds) {
+        assert_eq!(*self.read_thresholds.get_or_init(|| thresholds), thresholds, "no reader has begun");
+    }
+
+    /// The sizes for the readers of the log.
+    #[doc(hidden)]
+    pub fn read_thresholds(&self) -> ReadThresholds {
+        *self.read_thresholds.get_or_init(ReadThresholds::default)
+    }
+
     /// The limit of the storage because of which messages are refused, in words. `None`: they are not, or it is unknown.
     #[doc(hidden)]
     pub fn storage_refusal(&self) -> Option<String> {
@@ -312,6 +338,24 @@ impl SharedState {
     #[doc(hidden)]
     pub fn set_storage_refusal(&self, cause: Option<String>) {
         *self.storage_refusal.write().unwrap_or_else(PoisonError::into_inner) = cause;
+    }
+
+    /// The longest recent waits of clients for one kind of answer.
+    #[doc(hidden)]
+    pub fn client_waits(&self, kind: WaitKind) -> &Delays {
+        &self.client_waits[kind as usize]
+    }
+
+    /// The resources that this node is short of.
+    #[doc(hidden)]
+    pub fn bottlenecks(&self) -> Vec<Bottleneck> {
+        self.bottlenecks.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Sets [`SharedState::bottlenecks`]. Called by the watchdog.
+    #[doc(hidden)]
+    pub fn set_bottlenecks(&self, bottlenecks: Vec<Bottleneck>) {
+        *self.bottlenecks.write().unwrap_or_else(PoisonError::into_inner) = bottlenecks;
     }
 
     /// Whether a partition has no room for the messages of clients.

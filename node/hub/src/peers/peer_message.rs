@@ -191,6 +191,9 @@ pub(crate) struct NodeFigures {
     /// Bytes that each of its partitions may have, so that all together fit `retention_bytes`. `None`: they fit.
     #[prost(uint64, optional, tag = "9")]
     pub(crate) partition_bytes_max: Option<u64>,
+    /// What takes the place of `partition_bytes_max` after a reshape. `None` also if its version does not report it.
+    #[prost(message, optional, tag = "40")]
+    pub(crate) generation_limit: Option<GenerationLimit>,
     /// Stored bytes above which it gets no replica. `None`: it has not looked at the disk yet.
     #[prost(uint64, optional, tag = "10")]
     pub(crate) low_bytes: Option<u64>,
@@ -218,6 +221,37 @@ pub(crate) struct NodeFigures {
     /// Age of the oldest message that waits for room in its budgets for outputs, ms.
     #[prost(uint64, optional, tag = "18")]
     pub(crate) output_delay_ms: Option<u64>,
+    /// Longest recent wait of its clients for a CONNACK, ms.
+    #[prost(uint64, tag = "19")]
+    pub(crate) connect_wait_ms: u64,
+    /// The same for a SUBACK.
+    #[prost(uint64, tag = "20")]
+    pub(crate) subscribe_wait_ms: u64,
+    /// The same for the acknowledgement of a publish.
+    #[prost(uint64, tag = "21")]
+    pub(crate) publish_wait_ms: u64,
+    /// The same for stored messages.
+    #[prost(uint64, tag = "22")]
+    pub(crate) read_wait_ms: u64,
+    /// Its stuck threads, each as the JSON of the admin API.
+    #[prost(string, repeated, tag = "23")]
+    pub(crate) stuck_threads: Vec<String>,
+    /// The resources that it is short of, each as the JSON of the admin API.
+    #[prost(string, repeated, tag = "24")]
+    pub(crate) bottlenecks: Vec<String>,
+}
+
+/// The generation of partitions in which a node reaches `retention.node_bytes`. Earlier ones get no room, and later ones fit.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct GenerationLimit {
+    #[prost(uint32, tag = "1")]
+    pub(crate) first_partition: u32,
+    /// The first partition of the next generation.
+    #[prost(uint32, tag = "2")]
+    pub(crate) next_partition: u32,
+    /// Bytes that each of its partitions may have.
+    #[prost(uint64, tag = "3")]
+    pub(crate) partition_bytes_max: u64,
 }
 
 /// [`NodeStorage`] between nodes.

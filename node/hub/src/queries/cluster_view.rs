@@ -6,17 +6,21 @@ use holdfast_cluster::placement::{MemberState, MemberView, is_majority};
 use holdfast_log::{GroupId, NodeId};
 use holdfast_node_api::answer::{
     CatchUp, Client, Cluster, Group, LinkProblem, Moves, NO_LEASE, Node, NodeLoad, NodePlacement, NodeState,
-    Partition as PartitionView, Reason, Replica, ReplicaState, ReshapeProgress, SessionCounts, Time,
+    Partition as PartitionView, Reason, Replica, ReplicaState, ReshapeProgress, SessionCounts, StuckThread,
+    Time,
 };
 use holdfast_node_base::metrics::CatchUpReport;
 use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::{META, Partition};
+use holdfast_node_channel::delays::WaitKind;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::status::{LeaderChange, NodeSample};
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_state::meta::Node as Row;
 use holdfast_node_state::session::SLOW_BEHIND;
 use holdfast_node_time::{Now, millis};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::groups::group_reports::GroupReport;
 use crate::groups::table::{Groups, ReplicaCounts};
@@ -27,7 +31,7 @@ use crate::peers::peer_message::NodeFigures;
 use crate::serving::Serving;
 use crate::sessions::session_questions::client;
 use crate::storage::maintenance::Maintenance;
-use crate::storage::retention::own_partition_bytes_max;
+use crate::storage::retention::own_history_limit;
 
 /// Age in ms up to which a sample has the changes of leaders.
 const CHANGE_AGE_MAX: u64 = 60_000;
@@ -75,10 +79,7 @@ impl ClusterView<'_> {
         let changes = self.groups.leaders.changes();
         let changes =
             changes.map(|one| LeaderChange { from: started + one.from, to: started + one.to, ..*one });
-        let others = self.peers.connected_nodes().filter_map(|node| self.peers.node_figures(node));
-        let reported = others
-            .flat_map(|figures| &figures.slow_consumers)
-            .filter_map(|json| serde_json::from_str(json).ok());
+        let reported = self.reported(|figures| &figures.slow_consumers);
         let mut slow: Vec<Client> = self.slow_consumers().chain(reported).take(SLOW_MAX).collect();
         // The last and the new leader of a group may both report a client.
         slow.sort_by(|one, other| one.client_id.cmp(&other.client_id));
@@ -94,6 +95,26 @@ impl ClusterView<'_> {
             clock_jumps: self.groups.meta().date_offsets().jumps.clone(),
             slow,
         }
+    }
+
+    /// The items of a list in the figures of the other nodes. Those that only a later version knows are left out.
+    fn reported<T: DeserializeOwned>(
+        &self,
+        list: fn(&NodeFigures) -> &Vec<String>,
+    ) -> impl Iterator<Item = T> {
+        let others = self.peers.connected_nodes().filter_map(|node| self.peers.node_figures(node));
+        others.flat_map(list).filter_map(|json| serde_json::from_str(json).ok())
+    }
+
+    /// The stuck threads of this node.
+    fn stuck_threads(&self) -> impl Iterator<Item = StuckThread> {
+        let node = self.groups.node.get();
+        let stuck = self.shared.threads.stuck().into_iter();
+        stuck.map(move |(kind, time)| StuckThread {
+            node,
+            thread: kind.name().to_owned(),
+            seconds: time.as_secs(),
+        })
     }
 
     /// Slow consumers in the session groups that this node leads.
@@ -210,6 +231,7 @@ impl ClusterView<'_> {
     /// Figures of this node for the others.
     pub(crate) fn figures(&self) -> NodeFigures {
         let usage = self.maintenance.space.usage();
+        let history_limit = own_history_limit(self.groups, &self.maintenance.space);
         NodeFigures {
             retention_bytes: self.maintenance.space.retention_bytes(),
             clients: self.shared.totals().clients(),
@@ -221,17 +243,21 @@ impl ClusterView<'_> {
             wide_filters: Some(self.wide_filters as u64),
             delivery_delay_ms: Some(self.shared.delivery_delays.longest()),
             output_delay_ms: Some(self.shared.output_delays.longest()),
-            partition_bytes_max: own_partition_bytes_max(self.groups, &self.maintenance.space),
+            connect_wait_ms: self.shared.client_waits(WaitKind::Connect).longest(),
+            subscribe_wait_ms: self.shared.client_waits(WaitKind::Subscribe).longest(),
+            publish_wait_ms: self.shared.client_waits(WaitKind::Publish).longest(),
+            read_wait_ms: self.shared.client_waits(WaitKind::Read).longest(),
+            partition_bytes_max: history_limit.map(|limit| limit.partition_bytes_max),
+            generation_limit: history_limit.and_then(|limit| limit.generation),
             // A replica that has moved counts as gone, also while a backup delays its deletion.
             low_bytes: self.maintenance.space.low_bytes().map(|low| low + self.groups.removed_bytes()),
             sync_micros: self.maintenance.syncs.median().and_then(|time| time.as_micros().try_into().ok()),
             zone: self.nodes.planner.settings.zone.clone(),
             catch_up: self.catch_up(),
             links: self.maintenance.meters.links.reports(),
-            slow_consumers: self
-                .slow_consumers()
-                .filter_map(|client| serde_json::to_string(&client).ok())
-                .collect(),
+            slow_consumers: as_json(self.slow_consumers()),
+            stuck_threads: as_json(self.stuck_threads()),
+            bottlenecks: as_json(self.shared.bottlenecks()),
         }
     }
 
@@ -262,6 +288,16 @@ impl ClusterView<'_> {
             partitions: route.all_partitions().map(|partition| self.partition(partition, &members)).collect(),
             moves: self.moves(),
             link_problems: self.link_problems(),
+            stuck_threads: self
+                .stuck_threads()
+                .chain(self.reported(|figures| &figures.stuck_threads))
+                .collect(),
+            bottlenecks: self
+                .shared
+                .bottlenecks()
+                .into_iter()
+                .chain(self.reported(|figures| &figures.bottlenecks))
+                .collect(),
             session_groups: (0..).zip(route.all_session_groups()).map(group).collect(),
             meta_group: Some(group((0, META))),
             sessions: SessionCounts { connected: stored.connected, disconnected: stored.disconnected },
@@ -377,17 +413,6 @@ impl ClusterView<'_> {
             suspected: unreachable || self.peers.is_suspected(node),
             stopping: if own.is_some() { self.stopping } else { self.peers.is_stopping(node) },
         };
-        let load = figures.map_or_else(NodeLoad::default, |figures| NodeLoad {
-            clients: Some(figures.clients),
-            wide_filters: figures.wide_filters,
-            delivery_delay_ms: figures.delivery_delay_ms,
-            output_delay_ms: figures.output_delay_ms,
-            disk_bytes: Some(figures.disk_bytes),
-            disk_free_bytes: Some(figures.disk_free_bytes),
-            stored_bytes: Some(figures.stored_bytes),
-            storage: figures.storage.map(Into::into),
-            since: Some(Time(figures.started)),
-        });
         Some(Node {
             id,
             address,
@@ -402,8 +427,30 @@ impl ClusterView<'_> {
                 .filter(|_| !unreachable)
                 .and_then(|figures| figures.catch_up)
                 .map(CatchUp::from),
-            load,
+            load: figures.map_or_else(NodeLoad::default, load),
             placement,
         })
     }
+}
+
+fn load(figures: &NodeFigures) -> NodeLoad {
+    NodeLoad {
+        clients: Some(figures.clients),
+        wide_filters: figures.wide_filters,
+        delivery_delay_ms: figures.delivery_delay_ms,
+        output_delay_ms: figures.output_delay_ms,
+        connect_wait_ms: Some(figures.connect_wait_ms),
+        subscribe_wait_ms: Some(figures.subscribe_wait_ms),
+        publish_wait_ms: Some(figures.publish_wait_ms),
+        read_wait_ms: Some(figures.read_wait_ms),
+        disk_bytes: Some(figures.disk_bytes),
+        disk_free_bytes: Some(figures.disk_free_bytes),
+        stored_bytes: Some(figures.stored_bytes),
+        storage: figures.storage.map(Into::into),
+        since: Some(Time(figures.started)),
+    }
+}
+
+fn as_json(items: impl IntoIterator<Item = impl Serialize>) -> Vec<String> {
+    items.into_iter().filter_map(|item| serde_json::to_string(&item).ok()).collect()
 }

@@ -5,14 +5,19 @@ use std::sync::mpsc::Receiver;
 use std::time::Instant;
 
 use holdfast_log::LogWrite;
+use holdfast_node_channel::thread_progress::Progress;
 use holdfast_node_channel::{Mailbox, Request};
 
 use crate::groups::error::HubError;
 
 /// Starts the thread. It ends with the sender of `writes`, and holds the store only during a write.
-pub(crate) fn spawn(writes: Receiver<LogWrite>, hub: Arc<Mailbox<Request>>) -> Result<(), HubError> {
+pub(crate) fn spawn(
+    writes: Receiver<LogWrite>,
+    hub: Arc<Mailbox<Request>>,
+    progress: Progress,
+) -> Result<(), HubError> {
     let run = move || {
-        for write in writes {
+        while let Ok(write) = progress.idle(|| writes.recv()) {
             let start = Instant::now();
             let finished = Box::new(write.run());
             hub.send_one(Request::Written(finished, start.elapsed()));

@@ -8,10 +8,12 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, mpsc};
 use std::task::Poll;
-use std::thread::{Builder, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use holdfast_node_authentication::Verifiers;
+use holdfast_node_base::threads::builder;
+use holdfast_node_channel::thread_progress::{Progress, ThreadKind};
 use holdfast_node_transport::TransportConfig;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -47,15 +49,14 @@ impl KafkaThreads {
     /// The system refuses a thread.
     pub fn spawn(self, config: ServiceConfig) -> io::Result<JoinHandle<()>> {
         let mut threads = Vec::new();
-        let recent = self.spawn_readers(&config, "kafka-read", 0, &mut threads)?;
-        let old = self.spawn_readers(&config, "kafka-old", OLD_NICE, &mut threads)?;
+        let recent = self.spawn_readers(&config, ThreadKind::KafkaRead, 0, &mut threads)?;
+        let old = self.spawn_readers(&config, ThreadKind::KafkaOld, OLD_NICE, &mut threads)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        Builder::new().name("kafka".into()).spawn(move || {
-            runtime.block_on(self.run(Service::new(
-                config,
-                Readers::Threads { recent, old },
-                Some(self.verifiers.clone()),
-            )));
+        let progress = config.log.shared.threads.watch(ThreadKind::Kafka);
+        builder("kafka").spawn(move || {
+            let service =
+                Service::new(config, Readers::Threads { recent, old }, Some(self.verifiers.clone()));
+            runtime.block_on(self.run(service, progress));
             // A thread that panicked has ended as well.
             threads.into_iter().for_each(|thread| drop(thread.join()));
         })
@@ -64,7 +65,7 @@ impl KafkaThreads {
     fn spawn_readers(
         &self,
         config: &ServiceConfig,
-        name: &str,
+        kind: ThreadKind,
         nice: i32,
         threads: &mut Vec<JoinHandle<()>>,
     ) -> io::Result<mpsc::Sender<Job>> {
@@ -74,16 +75,19 @@ impl KafkaThreads {
             let (jobs, mut reader) =
                 (Arc::clone(&jobs), ReplicaReader::new(config.log.clone(), config.route.partitions()));
             reader.yields = nice > 0;
-            threads.push(Builder::new().name(name.into()).spawn(move || {
+            let progress = config.log.shared.threads.watch(kind);
+            threads.push(builder(kind.name()).spawn(move || {
                 // If this fails, the thread competes with delivery at equal priority.
                 let _ = rustix::process::nice(nice);
-                std::iter::from_fn(|| jobs.lock().ok()?.recv().ok()).for_each(|job| job(&mut reader));
+                while let Some(job) = progress.idle(|| jobs.lock().ok()?.recv().ok()) {
+                    job(&mut reader);
+                }
             })?);
         }
         Ok(sender)
     }
 
-    async fn run(&self, mut service: Service) {
+    async fn run(&self, mut service: Service, progress: Progress) {
         let (broker, listeners) =
             (Rc::clone(&service.broker), Vec::from_iter(self.listeners.iter().cloned().map(Rc::new)));
         let (context, mut refresh_at) = (&broker.context, 0);
@@ -94,6 +98,8 @@ impl KafkaThreads {
                 event.set(self.wakeup.notified());
             }
             service.turn(waker);
+            // The refresh brings a turn each second.
+            progress.step();
             for accepted in service.accepted.drain(..) {
                 let listener = listeners
                     .iter()

@@ -21,8 +21,12 @@ mod check;
 mod description;
 mod layers;
 mod memory;
+#[doc(hidden)]
+pub mod control_group;
 mod disk;
 mod file;
+#[doc(hidden)]
+pub mod toml_text;
 mod suggestion;
 mod key;
 mod mistake;
@@ -125,6 +129,9 @@ pub struct Config {
     pub ignore_local_replicas: bool,
     /// Test mode: divisor of the periods of housekeeping. It is 1 in builds without debug assertions.
     pub housekeeping_speed: std::num::NonZeroU32,
+    /// Test mode: the seed of tiny sizes for the index and the store. It is `None` in builds without debug assertions.
+    #[doc(hidden)]
+    pub tiny_sizes: Option<u64>,
     /// Value and source of each setting, for the admin API.
     pub settings: Vec<Setting>,
     /// Warnings for the log at start.

@@ -1,6 +1,8 @@
 //! Memory of the store and its caches. One setting bounds all of them together.
 
-use std::path::Path;
+use std::path::PathBuf;
+
+use crate::control_group;
 
 /// Default of `storage.memory` if the machine has plenty. Unit: bytes.
 const PLENTY: u64 = 1 << 30;
@@ -46,7 +48,7 @@ pub(crate) fn default_memory(limit: u64) -> u64 {
 
 /// Default of `memory_max`. Unit: bytes.
 pub(crate) fn memory_limit() -> u64 {
-    memory_of_machine().min(memory_of_container())
+    memory_of_machine().min(lowest_limit(&control_group::own_folders("memory")))
 }
 
 fn memory_of_machine() -> u64 {
@@ -55,38 +57,22 @@ fn memory_of_machine() -> u64 {
     total.and_then(|kib| kib.trim().parse::<u64>().ok()).map_or(u64::MAX, |kib| kib * 1024)
 }
 
-/// Limit of the control group, by which containers and services are limited.
-fn memory_of_container() -> u64 {
-    let group = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    limit_of_groups(Path::new("/sys/fs/cgroup"), &group)
-}
-
-/// The lowest limit of a control group and those around it. `group`: as in `/proc/self/cgroup`, version 2 or 1.
-fn limit_of_groups(root: &Path, group: &str) -> u64 {
-    let read = |file: &Path| std::fs::read_to_string(file).ok()?.trim().parse::<u64>().ok();
-    let limits = group.lines().filter_map(|line| {
-        let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
-        let (root, files) = match controllers {
-            "" => (root.to_owned(), &["memory.max", "memory.high"][..]),
-            _ if controllers.split(',').any(|name| name == "memory") => {
-                (root.join("memory"), &["memory.limit_in_bytes"][..])
-            }
-            _ => return None,
-        };
-        // In a container the path may be that of the host, and the root is the group itself.
-        let own = root.join(path.trim_start_matches('/'));
-        own.ancestors()
-            .take_while(|folder| folder.starts_with(&root))
-            .flat_map(|at| files.iter().map(|file| at.join(file)))
-            .filter_map(|file| read(&file))
-            .min()
-    });
+/// The lowest limit of these control groups.
+fn lowest_limit(folders: &[PathBuf]) -> u64 {
+    // The last file is that of version 1.
+    const FILES: [&str; 3] = ["memory.max", "memory.high", "memory.limit_in_bytes"];
+    let files = folders.iter().flat_map(|folder| FILES.map(|file| folder.join(file)));
+    let limits = files.filter_map(|file| std::fs::read_to_string(file).ok()?.trim().parse::<u64>().ok());
     limits.min().unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn limit_of_groups(root: &std::path::Path, groups: &str) -> u64 {
+        lowest_limit(&control_group::folders(root, groups, "memory"))
+    }
 
     #[test]
     fn the_parts_stay_within_the_whole() {

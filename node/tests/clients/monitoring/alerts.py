@@ -25,6 +25,8 @@ CASES = {
     "DiskNearlyFull": ("holdfast_storage_free_bytes{}", "9000000000+0", "1000+0"),
     "SyncSlow": ('holdfast_fsync_seconds_bucket{le="0.1"}', "0+100", "0+50"),
     "Stalled": ("holdfast_stall_seconds{}", "1+0", "10+0"),
+    "ThreadStuck": ('holdfast_thread_stuck_seconds{thread="history"}', "0+0", "30+60"),
+    "ClientsWaiting": ('holdfast_client_wait_seconds{kind="publish"}', "9+0", "10+0"),
     "MemoryLow": ("holdfast_memory_low{}", "0+0", "1+0"),
     "CertificateEnds": ('holdfast_certificate_end_timestamp_seconds{file="ca.pem"}', "2000000+0", "1000000+0"),
     "BacklogNearLimit": ("holdfast_retention_hard_limit_ratio", "0.4+0", "0.5+0"),

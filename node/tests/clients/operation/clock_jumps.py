@@ -25,7 +25,7 @@ from http_target import HttpTarget
 from integration_api import LOOPBACK, Integration
 from kafka_clients import LISTENER, by_confluent, confluent, library, put_view
 from provider_examples import token
-from stalls import Disk
+from slow_disk import Disk
 
 from cluster import Cluster
 

@@ -8,7 +8,7 @@ import pytest
 import raw as mqtt
 from access_api import enter, metric
 from broker import Broker, until
-from stalls import Disk
+from slow_disk import Disk
 
 pytestmark = pytest.mark.usefixtures("holdfast_only")
 INTERVAL = "holdfast_commit_interval_seconds"

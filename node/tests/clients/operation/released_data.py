@@ -22,7 +22,7 @@ import released_levels_15
 import released_levels_16
 from access_api import EVERYTHING, add_user, enter, findings, store
 from broker import Broker, binary, call, until
-from stalls import PRELOAD_CC, Disk
+from slow_disk import PRELOAD_CC, Disk
 
 from cluster import Cluster
 

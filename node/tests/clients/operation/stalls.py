@@ -3,11 +3,8 @@
 import concurrent.futures
 import contextlib
 import os
-import pathlib
 import signal
 import socket
-import struct
-import subprocess
 import time
 
 import pytest
@@ -16,36 +13,12 @@ from access_api import add_user, administer, attempt, bearer, enter, metric
 from broker import Broker, call, until
 from database_servers import free_port
 from integration_api import running_cluster
+from slow_disk import Disk
 
 from cluster import Cluster
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(300)]
 USE_ANOTHER_SERVER, SHUTTING_DOWN = 0x9C, 0x8B
-# A preloaded library must fit the processor of the node, which may be an emulated one.
-PRELOAD_CC = os.environ.get("PRELOAD_CC", "cc")
-
-
-class Disk:
-    """The syncs of the nodes with `environment`, through the library of the storms."""
-
-    def __init__(self, directory):
-        source, library = pathlib.Path(__file__).parents[4] / "chaos/src/cluster/faults.c", directory / "faults.so"
-        subprocess.run([PRELOAD_CC, "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True)
-        self.faults = directory / "faults"
-        self.faults.write_bytes(bytes(32))
-        self.environment = {"LD_PRELOAD": str(library), "HOLDFAST_CHAOS_FAULTS": str(self.faults),
-                            "HOLDFAST_CHAOS_DATA": str(directory)}
-
-    def delay(self, seconds):
-        with self.faults.open("r+b") as file:
-            file.write(struct.pack("qq", 0, int(seconds * 1e6)))
-
-    def of(self, *folders):
-        """For `running_cluster`: gives this disk to some nodes."""
-        def config(node):
-            node.environment = self.environment if node.directory.name in folders else {}
-            return ""
-        return config
 
 
 def by_folder(nodes):

@@ -16,7 +16,7 @@ from access_api import add_user, attempt, enter, metric, put, refusal, store
 from broker import Broker, call, holdfast, until
 from integration_api import Integration, running, running_cluster
 from joining import free_addresses
-from stalls import Disk
+from slow_disk import Disk
 from tab import Tab, chromium
 
 from cluster import Cluster, Node

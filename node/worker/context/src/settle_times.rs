@@ -33,6 +33,12 @@ impl SettleTimes {
         waited
     }
 
+    /// The time of the oldest batch.
+    #[doc(hidden)]
+    pub fn oldest(&self) -> Option<u64> {
+        self.0.iter().filter_map(VecDeque::front).map(|(sent, _)| *sent).min()
+    }
+
     /// Forgets all batches: they are never settled.
     pub fn clear(&mut self) {
         self.0.clear();

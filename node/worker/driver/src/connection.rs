@@ -294,7 +294,11 @@ impl ConnectionReader {
         into: &mut ReadBuf<'_>,
     ) -> Poll<std::io::Result<()>> {
         let read = &mut self.read.as_mut().expect("until it is done").half;
-        Pin::new(read).poll_read(context, into)
+        ready!(Pin::new(read).poll_read(context, into))?;
+        if let Some(conn) = self.driver.worker.borrow_mut().conn(self.key) {
+            conn.count_received(into.filled().len());
+        }
+        Poll::Ready(Ok(()))
     }
 
     /// Removes the transport layers: from now on, MQTT is read and written directly.

@@ -1,5 +1,6 @@
 //! Reads the remaining input of a connection before another one takes over its session.
 
+use std::cell::Ref;
 use std::mem::MaybeUninit;
 use std::rc::Rc;
 use std::time::Duration;
@@ -8,8 +9,8 @@ use holdfast_node_channel::{ConnectionKey, DrainId, Event};
 use holdfast_node_worker::worker::List;
 use socket2::SockRef;
 
-use crate::Driver;
 use crate::task::{self, Name};
+use crate::{Driver, Socket};
 
 /// Maximum number of turns to wait for the reader of the connection, because a client may send without end.
 const TURNS_MAX: usize = 16;
@@ -54,15 +55,23 @@ impl Driver {
 
     /// Whether the socket has unread input, or has ended. Input of a client that does not read its answers does not count.
     pub(crate) fn has_unread(&self, key: ConnectionKey) -> bool {
-        let sockets = self.sockets.borrow();
-        let at = self.socket_of_slot.borrow().get(key.slot as usize).copied().flatten();
-        let Some(socket) =
-            at.and_then(|at| sockets.get(at)).filter(|socket| socket.key == key && !socket.is_blocked())
-        else {
-            return false;
-        };
+        let Some(socket) = self.socket(key).filter(|socket| !socket.is_blocked()) else { return false };
         let stream: &tokio::net::TcpStream = socket.write.as_ref();
         let waits = |error: std::io::Error| error.kind() == std::io::ErrorKind::WouldBlock;
         !SockRef::from(stream).peek(&mut [MaybeUninit::uninit()]).is_err_and(waits)
+    }
+
+    /// Bytes in the socket that are not read. `None`: the client does not read its answers.
+    pub(crate) fn unread_bytes(&self, key: ConnectionKey) -> Option<u32> {
+        // A bridge has no socket.
+        let Some(socket) = self.socket(key) else { return Some(0) };
+        let stream: &tokio::net::TcpStream = socket.write.as_ref();
+        (!socket.is_blocked()).then(|| rustix::io::ioctl_fionread(stream).map_or(0, |bytes| bytes as u32))
+    }
+
+    fn socket(&self, key: ConnectionKey) -> Option<Ref<'_, Socket>> {
+        let at = self.socket_of_slot.borrow().get(key.slot as usize).copied().flatten()?;
+        Ref::filter_map(self.sockets.borrow(), |sockets| sockets.get(at).filter(|socket| socket.key == key))
+            .ok()
     }
 }

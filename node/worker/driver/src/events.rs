@@ -34,6 +34,7 @@ pub(crate) async fn run(driver: Rc<Driver>) {
                 event => driver.worker.borrow_mut().event(event),
             }
         }
+        driver.progress.step();
         driver.end_turn_soon();
         if driver.worker.borrow().has_ended() {
             return;

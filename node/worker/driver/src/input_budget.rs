@@ -4,7 +4,7 @@
 //! read on only with a reservation for its whole packet in the other half. So some packet can always be finished. The smallest
 //! waiting packet gets the next reservation.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use holdfast_node_channel::ConnectionKey;
 
@@ -24,8 +24,8 @@ pub(crate) struct InputBudget {
     unreserved_bytes: usize,
     reserved: BTreeMap<ConnectionKey, Reservation>,
     reserved_bytes: usize,
-    /// Each with the size of its packet.
-    waiting: BTreeSet<(usize, ConnectionKey)>,
+    /// By the size of the packet. Each has the time since which it waits.
+    waiting: BTreeMap<(usize, ConnectionKey), u64>,
 }
 
 #[derive(Debug)]
@@ -60,10 +60,10 @@ impl InputBudget {
             self.unreserved_bytes + counted - self.unreserved.insert(key, counted).unwrap_or(0);
         let has_room = self.unreserved_bytes < self.half;
         if has_room {
-            self.waiting.remove(&(packet_bytes, key))
+            self.waiting.remove(&(packet_bytes, key));
         } else {
-            self.waiting.insert((packet_bytes, key))
-        };
+            self.waiting.entry((packet_bytes, key)).or_insert(now);
+        }
         has_room
     }
 
@@ -75,7 +75,7 @@ impl InputBudget {
 
     /// A waiting connection that may be read again.
     pub(crate) fn next_admitted(&mut self, now: u64) -> Option<ConnectionKey> {
-        let (packet_bytes, key) = *self.waiting.first()?;
+        let (packet_bytes, key) = *self.waiting.keys().next()?;
         if let Some(counted) =
             self.unreserved.get(&key).copied().filter(|_| self.unreserved_bytes >= self.half)
         {
@@ -95,7 +95,13 @@ impl InputBudget {
             self.reserved
                 .insert(key, Reservation { packet_bytes, received: FREE_BYTES + counted, progress_at: now });
         }
-        self.waiting.pop_first().map(|(_, key)| key)
+        self.waiting.pop_first().map(|((_, key), _)| key)
+    }
+
+    /// The time since which the oldest packet waits. An ended connection stays in the queue until its turn, and does not count.
+    pub(crate) fn waits_since(&self) -> Option<u64> {
+        let waiting = self.waiting.iter().filter(|((_, key), _)| self.unreserved.contains_key(key));
+        waiting.map(|(_, since)| *since).min()
     }
 
     /// The connections that hold up others.
@@ -148,6 +154,7 @@ mod tests {
         assert!(budget.may_read(key(3), FREE_BYTES - 1, FREE_BYTES, 2));
         assert_eq!((budget.next_admitted(3), budget.stalled(PROGRESS_TIME)), (None, vec![]));
         assert_eq!(budget.stalled(PROGRESS_TIME + 1), [key(0)]);
+        assert_eq!(budget.waits_since(), Some(1));
         budget.release(key(0));
         assert_eq!(budget.next_admitted(5_000), Some(key(2)));
     }

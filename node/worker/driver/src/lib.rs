@@ -30,10 +30,11 @@ use holdfast_node_authentication::Verifiers;
 use holdfast_node_base::clock::Clock;
 use holdfast_node_base::metrics::{Latencies, listener_connections};
 use holdfast_node_channel::history::{HistoryError, HistoryPage, HistoryRequest};
+use holdfast_node_channel::thread_progress::{Progress, ThreadKind};
 use holdfast_node_channel::{
     Accepted, ConnectionKey, Event, Mailbox, ReadRequest, ReplayPage, ReplayRequest, Request, Wake,
 };
-use holdfast_node_worker::worker::{Close, Now, Outgoing, Worker};
+use holdfast_node_worker::worker::{Close, Now, Outgoing, UnreadInput, Worker};
 use slab::Slab;
 use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedWriteHalf;
@@ -140,6 +141,8 @@ pub(crate) struct Driver {
     end_turn: Notify,
     turn_ending: Cell<bool>,
     idle_ticks: IdleTicks,
+    /// A step is a batch of the mailbox, or a tick that finds it empty.
+    progress: Progress,
     channels: Channels,
     deliver: metrics::Histogram,
     /// Open connections of each listener, by its number.
@@ -189,6 +192,7 @@ pub fn run(worker: Worker, channels: Channels) -> std::io::Result<()> {
         let driver = Rc::new(Driver {
             listeners: listeners.collect(),
             input_budget: RefCell::new(InputBudget::new(worker.settings().unfinished_bytes_max)),
+            progress: worker.context().shared.threads.watch(ThreadKind::Worker),
             worker: RefCell::new(worker),
             buffer: RefCell::new(vec![0; READ_BYTES]),
             plain: RefCell::default(),
@@ -214,7 +218,12 @@ pub fn run(worker: Worker, channels: Channels) -> std::io::Result<()> {
 async fn tick(driver: Rc<Driver>) {
     loop {
         driver.set_now();
-        driver.worker.borrow_mut().tick(|key| driver.has_unread(key));
+        let large_packet_waits_since = driver.input_budget.borrow().waits_since();
+        let input = UnreadInput { bytes: &|key| driver.unread_bytes(key), large_packet_waits_since };
+        driver.worker.borrow_mut().tick_with(|key| driver.has_unread(key), &input);
+        if driver.channels.inbox.is_empty() {
+            driver.progress.step();
+        }
         driver.close_revoked();
         driver.close_stalled_senders();
         driver.request_end_of_turn();

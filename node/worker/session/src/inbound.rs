@@ -64,6 +64,18 @@ struct Qos2Messages {
     repeated_releases: Vec<u16>,
     /// Packet Identifiers of either QoS that topic rules have refused, with the names of the rules, until they are acknowledged.
     rule_names: VecDeque<(u16, String)>,
+    /// PUBRELs that have come so far, without repeats, and those of them that are finished.
+    releases: RequestCounts,
+}
+
+/// The PUBLISH and PUBREL packets of a connection so far.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct RequestCounts {
+    /// Those that have waited for the log or for a session group, or still do.
+    pub received: u64,
+    /// Those of them that are answered.
+    pub answered: u64,
 }
 
 /// An acknowledgement that belongs to no publish of the queue.
@@ -295,6 +307,17 @@ impl Inbound {
         !self.queue.is_empty()
     }
 
+    /// While fewer are answered than were received at some moment, one of that time still waits.
+    #[inline]
+    #[doc(hidden)]
+    pub fn request_counts(&self) -> RequestCounts {
+        let releases = self.qos2.as_ref().map_or_else(RequestCounts::default, |qos2| qos2.releases);
+        RequestCounts {
+            received: self.base + self.queue.len() as u64 + releases.received,
+            answered: self.base + releases.answered,
+        }
+    }
+
     /// Whether fewer than `maximum` are certainly outstanding. This is cheaper than counting.
     pub fn is_below(&self, maximum: usize) -> bool {
         self.queue.len() + self.qos2.as_ref().map_or(0, |qos2| qos2.open.len()) < maximum
@@ -478,6 +501,7 @@ impl Inbound {
         match self.qos2().open.get_mut(&packet_id) {
             Some(once) if !once.releasing => {
                 once.releasing = true;
+                self.qos2().releases.received += 1;
                 true
             }
             _ => false,
@@ -513,5 +537,6 @@ impl Inbound {
     /// The PUBREL is committed, or needs no commit: the identifier is forgotten.
     pub fn released(&mut self, packet_id: u16) {
         self.qos2().open.remove(&packet_id);
+        self.qos2().releases.answered += 1;
     }
 }

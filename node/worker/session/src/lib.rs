@@ -38,6 +38,8 @@ pub use client::RetainedCheck;
 pub use client::SessionClient;
 pub use delivery_window::DeliveryWindow;
 pub use flight::{Flight, Source, Step};
+#[doc(hidden)]
+pub use inbound::RequestCounts;
 pub use inbound::{Ack, DeferredPublish, Inbound, Qos2Arrival, ReadyAck};
 pub use integration::{Feed, IntegrationClient};
 pub use lag::Head;

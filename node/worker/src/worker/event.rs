@@ -30,7 +30,7 @@ use super::reports::{client_events, client_log, refusals};
 use super::requests::{RequestKey, change_subscription};
 use super::shared::MemberFinished;
 use super::walks;
-use super::{Close, Conn, Phase, Worker, cursors, delivery, status};
+use super::{Close, Conn, Phase, UnreadInput, Worker, cursors, delivery, status};
 
 impl Worker {
     /// Handles one event.
@@ -188,6 +188,8 @@ impl Worker {
             Event::ShareRouted(number) => dispatcher.routers_informed(env, number),
             Event::ShareMember(member) => dispatcher.member_joined(env, tails, &member),
             Event::ShareMemberGone(gone) => dispatcher.member_gone(env, &gone),
+            // This worker might store dead letters and end before it commits that. The next dispatcher is told again.
+            Event::ShareMemberLeft { .. } if self.walks.stopping => {}
             Event::ShareMemberLeft { share, client_id } => dispatcher.member_left(env, &share, &client_id),
             Event::ShareNodeLost { node, boot } => dispatcher.node_lost(env, node, boot),
             Event::ShareRemoved(share) => dispatcher.remove(env, subscriptions, &share),
@@ -327,6 +329,7 @@ impl Worker {
         }
         if durable {
             delivery::begin_restore(&mut self.conns, &mut self.delivery, key, attached);
+            self.waits.reads.note_return(key, self.now.monotonic);
         }
         // Users and rules may have changed since the client was accepted.
         if let Some(policy) = self.conns.env.context.shared.policy() {
@@ -475,6 +478,7 @@ impl Worker {
 
     /// Entries came from the log.
     fn log_read(&mut self, answer: &ReadAnswer) {
+        self.waits.reads.note_answer(answer);
         let (conns, delivery) = (&mut self.conns, &mut self.delivery);
         let Some(key) = answer.connection else {
             return self.dispatcher.log_read(&mut conns.env, &delivery.tails, answer);
@@ -496,6 +500,7 @@ impl Worker {
 
     /// Messages of the log that are replayed have come.
     fn receive_replay(&mut self, answer: ReplayPage) {
+        self.waits.reads.note_page(&answer);
         let connection = answer.connection;
         if let Err(close) = delivery::log_page(&mut self.conns, &mut self.delivery, answer) {
             self.close(connection, close);
@@ -520,6 +525,12 @@ impl Worker {
     /// Handles the timers: Keep Alive, deadlines of CONNECT, and commits. `unread` tells whether bytes of a client wait
     /// in its socket.
     pub fn tick(&mut self, unread: impl Fn(ConnectionKey) -> bool) {
+        self.tick_with(unread, &UnreadInput { bytes: &|_| None, large_packet_waits_since: None });
+    }
+
+    /// As [`Worker::tick`], for a driver that also knows how much input waits outside the worker.
+    #[doc(hidden)]
+    pub fn tick_with(&mut self, unread: impl Fn(ConnectionKey) -> bool, input: &UnreadInput<'_>) {
         self.follow_clock();
         if self.walks.boot_change.is_some() {
             return;
@@ -543,6 +554,7 @@ impl Worker {
             self.close(key, Close::ByBroker(ReasonCode::QuotaExceeded));
         }
         self.delivery.report_delays(&self.conns.env);
+        self.waits.measure(&mut self.conns, &self.requests, &self.delivery, input);
         self.close_overdue_members();
         self.delivery.members.trials.connections().for_each(|key| self.conns.schedule_catch_up(key.slot));
         check_holds(&mut self.delivery, &mut self.conns);
@@ -613,6 +625,7 @@ impl Worker {
         if in_time {
             return self.wheel.set(key, second + 1);
         }
+        self.waits.note_connect(conn, self.now.monotonic);
         if matches!(conn.phase, Phase::Connecting(_)) {
             // The hub withdraws the CONNECT.
             self.closing.release(&mut self.conns.env, key, None);

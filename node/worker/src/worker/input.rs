@@ -36,6 +36,7 @@ impl Worker {
         self.conns.env.update_demand();
         let used = self.handle_input(key, bytes);
         self.conns.input_handled(key);
+        self.waits.publishers.note_input(&mut self.conns, key);
         used
     }
 
@@ -316,7 +317,7 @@ impl Worker {
 
     /// Accepts or refuses a client, once that is decided.
     pub(crate) fn continue_connect(&mut self, key: ConnectionKey, step: ConnectStep) -> Result<(), Close> {
-        let AcceptedConnect { pending, mut attach } = match step {
+        let AcceptedConnect { mut pending, mut attach } = match step {
             ConnectStep::Attach(connect) => *connect,
             ConnectStep::Wait => return Ok(()),
             ConnectStep::Refuse(version, reason) => return self.refuse_connect(key, version, reason),
@@ -326,6 +327,7 @@ impl Worker {
         let Some(wait_ms) = rate_limit::reserve(&mut self.conns.env, &pending, &attach) else {
             return self.refuse_connect(key, pending.version, ReasonCode::ConnectionRateExceeded);
         };
+        pending.waits_since += wait_ms;
         let listener_has_room = self.conns.get(key).is_some_and(|conn| conn.peer.admit());
         let env = &mut self.conns.env;
         let user = pending.access.as_ref().and_then(|access| access.principal().user.as_deref());

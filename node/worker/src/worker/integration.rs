@@ -42,6 +42,8 @@ pub(crate) fn attach(
         ..Attach::default()
     };
     conn.phase = Phase::Connecting(Box::new(PendingConnack {
+        // No client waits for it.
+        waits_since: u64::MAX,
         declines_reasons: false,
         has_will: false,
         version,
@@ -105,6 +107,7 @@ impl IntegrationSessions {
             FeedRequest::Finish(key, packet_ids) => finish(conns, key, &packet_ids),
             FeedRequest::Packets(key, mut bytes) => {
                 if let Some(conn) = conns.get(key) {
+                    conn.count_received(bytes.len());
                     conn.input.append(&mut bytes);
                 }
             }

@@ -14,6 +14,7 @@ mod walks;
 mod closing;
 mod integration;
 mod status;
+mod waits;
 mod publish;
 mod connect;
 mod requests;
@@ -63,6 +64,8 @@ pub use holdfast_node_context::close::Close;
 pub use holdfast_node_context::counters::WorkerCounters;
 pub use holdfast_node_context::environment::{Now, Outgoing, WorkerContext};
 pub use holdfast_node_context::settings::Settings;
+#[doc(hidden)]
+pub use waits::UnreadInput;
 
 /// A worker.
 pub struct Worker {
@@ -85,6 +88,7 @@ pub struct Worker {
     wheel: Wheel,
     writes: WriteTurns,
     walks: walks::Walks,
+    waits: waits::ClientWaits,
 }
 
 impl Worker {
@@ -110,6 +114,7 @@ impl Worker {
             wheel: Wheel::default(),
             writes: WriteTurns::default(),
             walks: walks::Walks::default(),
+            waits: waits::ClientWaits::default(),
             conns: Connections::new(env),
         }
     }
@@ -199,6 +204,12 @@ impl Worker {
         &self.conns.env.settings
     }
 
+    /// Identity of the worker, and what it shares with other threads.
+    #[doc(hidden)]
+    pub fn context(&self) -> &WorkerContext {
+        &self.conns.env.context
+    }
+
     /// Number of connections.
     pub fn connections(&self) -> usize {
         self.conns.len()
@@ -215,6 +226,7 @@ impl Worker {
         self.delivery.subscriptions.send_filter_changes(&mut self.conns.env);
         self.qos0.confirm_pause(&mut self.conns.env);
         self.delivery.events.work = 0;
+        self.waits.reads.note_requests(&self.conns.env);
         std::mem::swap(&mut self.conns.env.out, outgoing);
     }
 

@@ -9,6 +9,7 @@ use utoipa::ToSchema;
 
 mod drain;
 mod placement;
+mod progress;
 mod replication;
 mod reshape;
 mod storage;
@@ -16,6 +17,8 @@ mod time;
 
 pub use drain::Drain;
 pub use placement::{Moves, NodePlacement};
+#[doc(hidden)]
+pub use progress::{Bottleneck, ScarceResource, StuckThread};
 pub use replication::{CatchUp, LinkProblem};
 #[doc(hidden)]
 pub use reshape::{ReshapeAnswer, ReshapeProgress, Shape};
@@ -78,6 +81,16 @@ pub struct Cluster {
     #[serde(default)]
     #[schema(required)]
     pub link_problems: Vec<LinkProblem>,
+    /// Threads that have work and make no progress.
+    #[serde(default)]
+    #[schema(required)]
+    #[doc(hidden)]
+    pub stuck_threads: Vec<StuckThread>,
+    /// The CPU time and the disks that nodes are short of.
+    #[serde(default)]
+    #[schema(required)]
+    #[doc(hidden)]
+    pub bottlenecks: Vec<Bottleneck>,
     /// Number of retained messages.
     #[serde(default)]
     #[schema(required)]
@@ -168,6 +181,22 @@ pub struct NodeLoad {
     /// Milliseconds for which the oldest large message has waited for buffer space.
     #[serde(default)]
     pub output_delay_ms: Option<u64>,
+    /// Longest wait for a CONNACK in the last ten seconds, in milliseconds.
+    #[serde(default)]
+    #[doc(hidden)]
+    pub connect_wait_ms: Option<u64>,
+    /// Longest wait for a SUBACK or UNSUBACK in the last ten seconds, in milliseconds.
+    #[serde(default)]
+    #[doc(hidden)]
+    pub subscribe_wait_ms: Option<u64>,
+    /// Longest wait of a publish for its acknowledgement in the last ten seconds, in milliseconds.
+    #[serde(default)]
+    #[doc(hidden)]
+    pub publish_wait_ms: Option<u64>,
+    /// Longest wait of a session for a read of its stored messages in the last ten seconds, in milliseconds.
+    #[serde(default)]
+    #[doc(hidden)]
+    pub read_wait_ms: Option<u64>,
 }
 
 /// One node.

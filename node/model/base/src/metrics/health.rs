@@ -14,6 +14,18 @@ pub fn set_stall(time: Duration) {
     gauge!("holdfast_stall_seconds").set(time);
 }
 
+/// Sets the time for which the threads with a name have been stuck; zero if none is.
+#[doc(hidden)]
+pub fn set_thread_stuck(thread: &'static str, time: Duration) {
+    gauge!("holdfast_thread_stuck_seconds", "thread" => thread).set(time);
+}
+
+/// Sets the longest recent wait of a client for one kind of answer.
+#[doc(hidden)]
+pub fn set_client_wait(kind: &'static str, time: Duration) {
+    gauge!("holdfast_client_wait_seconds", "kind" => kind).set(time);
+}
+
 /// Shows the end of the lease, which a stalled hub cannot do.
 pub fn set_lease_ended() {
     gauge!("holdfast_serving").set(0);

@@ -44,6 +44,8 @@ pub use health::{
     set_commit_interval, set_findings, set_findings_muted, set_last_backup, set_lease_ended, set_memory_low,
     set_retained_index_bytes, set_retention, set_stall,
 };
+#[doc(hidden)]
+pub use health::{set_client_wait, set_thread_stuck};
 pub use integration::{IntegrationMetrics, IntegrationState, MessageResult, RequestOutcome};
 pub use links::{LinkMeter, LinkReport};
 pub use named::{SeriesOwner, retain_series};

@@ -254,6 +254,18 @@ pub const METRICS: &[Metric] = &[
         "How long the node has made no progress, for example because a sync hangs.",
     ),
     metric(
+        "holdfast_thread_stuck_seconds",
+        Sort::Gauge,
+        Unit::Seconds,
+        "How long a thread has had work without finishing a step. It is 0 until that has lasted 30 seconds.",
+    ),
+    metric(
+        "holdfast_client_wait_seconds",
+        Sort::Gauge,
+        Unit::Seconds,
+        "Longest wait of a client for an answer in the last ten seconds, by kind (connect, subscribe, publish, read).",
+    ),
+    metric(
         "holdfast_certificate_end_timestamp_seconds",
         Sort::Gauge,
         Unit::Seconds,

@@ -112,6 +112,7 @@ pub(crate) fn attach(
         ..Attach::default()
     };
     let pending = PendingConnack {
+        waits_since: env.now.monotonic,
         has_will: connect.will.is_some(),
         declines_reasons: !properties.request_problem_information,
         version: connect.version,

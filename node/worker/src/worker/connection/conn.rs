@@ -163,6 +163,8 @@ pub struct PendingConnack {
     pub has_will: bool,
     /// Whether Request Problem Information is 0.
     pub(crate) declines_reasons: bool,
+    /// Monotonic time of the CONNECT, plus the time for which a rate limit delays it, ms.
+    pub(crate) waits_since: u64,
 }
 
 /// The CONNACK of a resumed session, until its subscriptions are in place.
@@ -266,30 +268,33 @@ pub enum List {
     AwaitsRoom = 64,
     /// Connections that were paused, and whose next PUBLISH has had its turn. It keeps that while it waits for something else.
     HasTurn = 128,
+    /// Connections whose publishes may be waiting for their answers.
+    #[doc(hidden)]
+    Publishing = 256,
 }
 
 /// The lists that a connection is in.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Listed(u8);
+pub struct Listed(u16);
 
 impl Listed {
     /// Notes that the connection is in a list. Returns whether it was not.
     #[inline]
     pub fn enter(&mut self, list: List) -> bool {
         let before = self.0;
-        self.0 |= list as u8;
+        self.0 |= list as u16;
         self.0 != before
     }
 
     /// Whether the connection is in a list.
     pub fn has(self, list: List) -> bool {
-        self.0 & list as u8 != 0
+        self.0 & list as u16 != 0
     }
 
     /// Notes that the connection is in a list no more.
     #[inline]
     pub fn leave(&mut self, list: List) {
-        self.0 &= !(list as u8);
+        self.0 &= !(list as u16);
     }
 }
 
@@ -317,6 +322,8 @@ pub struct Conn {
     pub direct: Option<DirectReceiver>,
     /// Bytes that are not handled: a part of a packet, or packets that wait.
     pub input: Vec<u8>,
+    /// Bytes that have been read from the socket, with those of TLS and WebSocket. The number wraps.
+    pub(crate) received: u32,
     /// Whether `input` may hold complete packets, because reading was paused when they came.
     pub input_waits: bool,
     /// Lists of the worker that it is in.
@@ -350,6 +357,7 @@ impl Conn {
             delivered: 0,
             direct: None,
             input: Vec::new(),
+            received: 0,
             input_waits: false,
             listed: Listed::default(),
             blocked: false,
@@ -421,6 +429,13 @@ impl Conn {
     #[inline(always)]
     pub(crate) fn is_output_full(&mut self, env: &Environment) -> bool {
         self.listed.has(List::Queued) || self.memory.is_full(self.buffered(), env)
+    }
+
+    /// Counts bytes that were read from the socket.
+    #[inline]
+    #[doc(hidden)]
+    pub fn count_received(&mut self, bytes: usize) {
+        self.received = self.received.wrapping_add(bytes as u32);
     }
 
     /// Whether no CONNECT has come yet.

@@ -98,6 +98,11 @@ impl Connections {
             .filter_map(|slot| self.slots.get(*slot as usize).map(|conn| (conn.key(*slot), conn)))
     }
 
+    /// The connections of [`ConnectionIndex::unopened`].
+    pub(crate) fn unopened(&self) -> impl Iterator<Item = &Conn> {
+        self.index.unopened.iter().filter_map(|slot| self.slots.get(*slot as usize))
+    }
+
     /// A number above all slots in use.
     pub(crate) fn slot_bound(&self) -> usize {
         self.slots.capacity()
@@ -401,6 +406,11 @@ impl Connections {
         if let Some(mut open) = self.open_at(slot) {
             open.wait_for_client_limit();
         }
+    }
+
+    /// Whether the cluster limits the rates of all clients together.
+    pub(crate) fn has_totals(&self) -> bool {
+        self.totals.is_some()
     }
 
     /// Whether a connection may be waiting for a rate limit.

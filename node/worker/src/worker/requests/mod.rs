@@ -79,6 +79,8 @@ struct Request {
     stage: Stage,
     /// Filters that lifecycle events name, with the indexes of their Reason Codes.
     named: Vec<(usize, String)>,
+    /// Monotonic time of its arrival, ms.
+    since: u64,
 }
 
 /// A SUBSCRIBE or UNSUBSCRIBE of a client, or of an operator for it.
@@ -126,6 +128,11 @@ impl Requests {
     /// The node serves under another boot epoch: no request is answered any more.
     pub(crate) fn clear(&mut self) {
         self.open.clear();
+    }
+
+    /// The time at which the oldest request arrived.
+    pub(crate) fn oldest(&self) -> Option<u64> {
+        self.open.values().map(|request| request.since).min()
     }
 
     /// The connection has ended: its requests are not answered.

@@ -101,7 +101,9 @@ impl Requests {
         conns.find_direct(key);
         let stage = Stage::Starts { filters };
         let named = named_filters(&conns.env, packet.filters.iter().map(|(filter, _)| filter.ok()));
-        self.open.insert(request, Request { packet_id: packet.packet_id, operator, reasons, stage, named });
+        let since = conns.env.now.monotonic;
+        self.open
+            .insert(request, Request { packet_id: packet.packet_id, operator, reasons, stage, named, since });
         delivery.subscriptions.send_filter_changes(&mut conns.env);
         let from = conns.env.reply_to(key, request.awaited().tag());
         self.barriers.request(conns, key, channel::Request::Barrier(from, covers));
@@ -241,7 +243,9 @@ impl Requests {
         let parsed =
             packet.filters.iter().map(|filter| TopicFilter::parse(filter, &conns.env.settings.limits));
         let named = named_filters(&conns.env, parsed);
-        self.open.insert(request, Request { packet_id: packet.packet_id, operator, reasons, stage, named });
+        let since = conns.env.now.monotonic;
+        self.open
+            .insert(request, Request { packet_id: packet.packet_id, operator, reasons, stage, named, since });
         self.advance(conns, delivery, request);
     }
 }
