@@ -17,6 +17,7 @@ use holdfast_node::cli::{
 use holdfast_node::passwd::{self, Change, PasswdError};
 use holdfast_node::recover;
 use holdfast_node::version::{VERSION, commit};
+use holdfast_node_base::threads::STACK_BYTES;
 use holdfast_node_cli::commands::access_import::{plan_mosquitto, plan_tbmq, store};
 use holdfast_node_cli::commands::apply::{ApplyArgs, ApplyError};
 use holdfast_node_cli::commands::documents::set_block;
@@ -46,11 +47,20 @@ use output::{
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    raise_stack_limit();
     let Cli { command, json } =
         Cli::from_arg_matches(&arrange(Cli::command()).version(VERSION).get_matches())
             .unwrap_or_else(|error| error.exit());
     output::set_json(json);
     ExitCode::from(run(command))
+}
+
+/// Lets the stack of the main thread grow as large as those of the others. It reads the files of commands, and the rules of a node
+/// that starts.
+fn raise_stack_limit() {
+    let Ok((soft, hard)) = rlimit::Resource::STACK.get() else { return };
+    // If it fails, the limit of the system stays, which is usually 8 MiB.
+    let _ = rlimit::Resource::STACK.set(soft.max(STACK_BYTES as u64).min(hard), hard);
 }
 
 /// Runs a command, and returns its exit code.

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 use holdfast_node_base::text;
+use holdfast_node_config::toml_text;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -70,7 +71,8 @@ impl Contexts {
     pub(crate) fn load() -> Result<Self, CallError> {
         let Some(path) = file().filter(|path| path.exists()) else { return Ok(Self::default()) };
         text::read(&path)
-            .and_then(|text| toml::from_str(&text).map_err(io::Error::other))
+            .and_then(|text| toml_text::parse(&text).map_err(io::Error::other))
+            .and_then(|table| table.try_into().map_err(io::Error::other))
             .map_err(|source| CallError::File { path, source })
     }
 

@@ -231,11 +231,7 @@ fn read_dir(dir: &Path) -> std::io::Result<Vec<(String, std::io::Result<String>)
 }
 
 fn parse(api: &ApiState, name: &str, text: &str) -> Result<NewSettings, String> {
-    // The full text of the error quotes the line, which may have a secret.
-    let mut table: toml::Table = text.parse().map_err(|error: toml::de::Error| {
-        let before = text.bytes().take(error.span().map_or(0, |span| span.start));
-        format!("line {}: {}", 1 + before.filter(|byte| *byte == b'\n').count(), error.message())
-    })?;
+    let mut table = holdfast_node_config::toml_text::parse(text)?;
     if let Some(toml::Value::Datetime(time)) = table.get("start") {
         table.insert("start".to_owned(), time.to_string().into());
     }

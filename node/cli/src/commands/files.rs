@@ -5,6 +5,7 @@ use std::path::Path;
 use std::{fmt, io};
 
 use holdfast_node_base::text;
+use holdfast_node_config::toml_text;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
 
@@ -32,12 +33,7 @@ pub(super) fn parse(text: &str) -> io::Result<Value> {
         serde_json::from_str::<UniqueNames>(text)?;
         return Ok(serde_json::from_str(text)?);
     }
-    let table = text.parse().map_err(|error: toml::de::Error| {
-        // The whole error would repeat the line, which may have a secret.
-        let before = text.bytes().take(error.span().map_or(0, |span| span.start));
-        let line = 1 + before.filter(|byte| *byte == b'\n').count();
-        io::Error::other(format!("line {line}: {}", error.message()))
-    })?;
+    let table = toml_text::parse(text).map_err(io::Error::other)?;
     Ok(to_json(toml::Value::Table(table)))
 }
 

@@ -9,6 +9,7 @@ pub mod housekeeping;
 pub mod networks;
 pub mod offsets;
 pub mod strategy;
+pub mod threads;
 pub mod limits;
 pub mod units;
 pub mod events;

@@ -2,6 +2,8 @@
 
 use toml::de::{DeTable, DeValue};
 
+use crate::toml_text::{check_depth, line_and_message, line_of};
+
 /// One key of a file. `texts` are the values in the form of a flag; a list has several.
 #[derive(Debug)]
 pub(crate) struct Entry {
@@ -26,14 +28,13 @@ pub(crate) enum Found {
 /// Reads all keys of `text`, and its syntax errors as line and message.
 pub(crate) fn read(text: &str) -> (Vec<Entry>, Vec<(usize, String)>) {
     let (table, errors) = DeTable::parse_recoverable(text);
+    if let Err(too_deep) = check_depth(text, table.get_ref()) {
+        return (Vec::new(), vec![too_deep]);
+    }
     let mut entries = Vec::new();
     flatten(text, "", table.get_ref(), &mut entries);
     entries.sort_by_key(|entry| entry.line);
-    let message = |error: &toml::de::Error| {
-        let line = error.span().map_or(1, |span| line_of(text, span.start));
-        (line, error.message().to_owned())
-    };
-    (entries, errors.iter().map(message).collect())
+    (entries, errors.iter().map(|error| line_and_message(text, error)).collect())
 }
 
 /// The value of an entry that lacks its quotes. Removes the syntax error about it, which names neither key nor value.
@@ -97,8 +98,4 @@ fn found(value: &DeValue<'_>) -> Found {
         }
         other => Found::Other(other.type_str()),
     }
-}
-
-fn line_of(text: &str, offset: usize) -> usize {
-    1 + text.as_bytes().iter().take(offset).filter(|byte| **byte == b'\n').count()
 }

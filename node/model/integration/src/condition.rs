@@ -115,8 +115,8 @@ mod tests {
             ("payload[0] * 2 > 1", "`*` does not take string and int"),
             ("round()", "wrong number of arguments"),
             ("payload.all(a, payload.all(b, a == b))", "budget"),
-            (&"(".repeat(2_000), "column"),
-            (&format!("qos{}", "+1".repeat(1_000)), "column"),
+            (&"(".repeat(2_000), "column 26: it has more than 24 levels"),
+            (&format!("qos{}", "+1".repeat(1_000)), "column 1: it has more than 24 levels"),
             (&" ".repeat(3_000), "2048 bytes"),
         ] {
             let error = result(source, &payload).expect_err(source);

@@ -1,6 +1,6 @@
 //! An expression that may be saved.
 
-use cel::IdedExpr;
+use cel::{IdedExpr, ParseError};
 
 use super::mixed_arithmetic::has_mixed_arithmetic;
 use super::references::{References, STANDARD};
@@ -30,15 +30,8 @@ impl Expression {
         if source.len() > SOURCE_BYTES_MAX {
             return Err(invalid(format!("it has more than {SOURCE_BYTES_MAX} bytes")));
         }
-        let tree = STANDARD.parser().max_recursion_depth(DEPTH_MAX).parse(source).map_err(|all| {
-            invalid(
-                all.errors
-                    .iter()
-                    .take(1)
-                    .map(|error| format!("column {}: {}", error.pos.1, error.msg))
-                    .collect(),
-            )
-        })?;
+        let parsed = STANDARD.parser().max_recursion_depth(DEPTH_MAX).parse(source);
+        let tree = parsed.map_err(|all| invalid(all.errors.first().map(describe).unwrap_or_default()))?;
         let mut references = References::default();
         references.collect(&tree, bound).map_err(invalid)?;
         Ok(Self { field, tree, references })
@@ -71,5 +64,15 @@ impl Expression {
     /// Sentences about what is valid, and probably not meant.
     pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
         self.references.patterns.warnings().map(|warning| format!("in `{}`, {warning}", self.field))
+    }
+}
+
+fn describe(error: &ParseError) -> String {
+    let column = error.pos.1;
+    // The library has no variant for it. Its text names another number, or is the dump of a struct.
+    if error.msg.contains("Recursion limit") {
+        format!("column {column}: it has more than {DEPTH_MAX} levels of nesting")
+    } else {
+        format!("column {column}: {}", error.msg)
     }
 }
