@@ -42,11 +42,13 @@ impl Ports {
     fn try_bind(config: &Config, hosts: &Hosts) -> Result<Self, NodeError> {
         let failed_at = |listener, address| move |source| NodeError::Listen { listener, address, source };
         let (http, cluster) = (config.listeners.http, config.listeners.cluster);
-        Ok(Self {
+        let ports = Self {
             mqtt: Reserved::new(config, hosts)?,
             http: TcpListener::bind(http).map_err(failed_at("http", http))?,
             cluster: UdpSocket::bind(cluster).map_err(failed_at("cluster", cluster))?,
-        })
+        };
+        crate::listener::limit_unsent(&(&ports.http).into());
+        Ok(ports)
     }
 }
 

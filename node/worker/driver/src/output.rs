@@ -7,6 +7,7 @@ use std::io::{self, ErrorKind};
 
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_worker::worker::{Conn, List};
+use socket2::SockRef;
 
 use crate::layered::Sink;
 use crate::{Driver, Socket, tcp_probes};
@@ -16,6 +17,8 @@ const TURN_DOWNLOADS: usize = 32;
 const TURN_BYTES: usize = 128 << 10;
 /// Bytes of a shared payload that are encoded at a time. The connection keeps those that its socket does not accept.
 const ENCODED_BYTES: usize = 16 << 10;
+/// Output below which the kernel gets the rest of a connection that closes. A client with more has stalled, and misses the end.
+const LAST_BYTES_MAX: usize = 1 << 20;
 
 /// Writes the connections in `dirty`, and some of `downloads`. Those that are left there need another turn.
 pub(crate) fn write_all(driver: &Driver, dirty: &mut Vec<u32>, downloads: &mut VecDeque<ConnectionKey>) {
@@ -50,7 +53,10 @@ fn write(driver: &Driver, slot: u32) -> Option<ConnectionKey> {
     let was_paused = conn.reads_paused();
     let was_blocked = socket.is_blocked();
     let before = conn.unwritten();
-    let is_broken = write_to(driver, socket, conn).is_err();
+    let mut is_broken = write_to(driver, socket, conn, false).is_err();
+    if conn.is_closing() && conn.blocked && !is_broken && conn.unwritten() < LAST_BYTES_MAX {
+        is_broken = write_last(driver, socket, conn).is_err();
+    }
     if (was_paused && !conn.reads_paused() || was_blocked && !socket.is_blocked())
         && let Some(waker) = &conn.waker
     {
@@ -84,13 +90,25 @@ fn write(driver: &Driver, slot: u32) -> Option<ConnectionKey> {
     has_more.then_some(key)
 }
 
-/// Writes until the socket is blocked, the output is empty, or a download has had its turn.
-fn write_to(driver: &Driver, socket: &Socket, conn: &mut Conn) -> io::Result<()> {
+/// Lifts the socket's bound on unsent bytes, so that a client that is a little behind still gets its last messages and the DISCONNECT.
+#[cold]
+fn write_last(driver: &Driver, socket: &Socket, conn: &mut Conn) -> io::Result<()> {
+    // This fails for a Unix socket, which has no such bound. Zero is the default of the system.
+    if SockRef::from(socket.write.as_ref()).set_tcp_notsent_lowat(0).is_err() {
+        return Ok(());
+    }
+    conn.blocked = false;
+    write_to(driver, socket, conn, true)
+}
+
+/// Writes until the socket is blocked, the output is empty, or a download has had its turn. `has_new_room`: the socket may
+/// accept more although the kernel has not reported that.
+fn write_to(driver: &Driver, socket: &Socket, conn: &mut Conn, has_new_room: bool) -> io::Result<()> {
     let is_download = conn.has_shared_output();
     // A connection that closes has no further turn.
     let mut left = if is_download && !conn.is_closing() { TURN_BYTES } else { usize::MAX };
     let piece_max = if is_download && socket.layers.is_some() { ENCODED_BYTES } else { usize::MAX };
-    let sink = Sink { socket: &socket.write, asks_kernel: is_download };
+    let sink = Sink { socket: &socket.write, asks_kernel: is_download || has_new_room };
     while !conn.blocked && left > 0 && (conn.unwritten() > 0 || socket.has_unsent()) {
         let next = conn.next_output();
         let piece = &next[..next.len().min(left).min(piece_max)];
