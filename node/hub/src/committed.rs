@@ -173,13 +173,17 @@ impl Hub {
                 kafka::answer_write(self.groups.machines.sessions_of(group), op, reply)
             }
             (OnApplied::Reply(to), outcome) => self.workers.reply(to, Ok(outcome)),
-            (OnApplied::ShareFlush { worker, tag }, _) => {
-                // The window of an earlier term is ignored, and so is one for which the worker does not wait.
-                if let (Kind::ShareWindow(window), Some(serving)) = (op, &self.serving)
-                    && tag != 0
+            (OnApplied::ShareFlush { worker, tag, resets }, outcome) => {
+                // The window of an earlier term is ignored.
+                if let (Kind::ShareWindow(window), Some(serving)) = (op, &mut self.serving)
                     && serving.dispatchers.accepts(window, &self.groups)
                 {
-                    self.workers.send(worker, Event::ShareWindowCommitted(tag));
+                    if tag != 0 {
+                        self.workers.send(worker, Event::ShareWindowCommitted(tag));
+                    }
+                    if matches!(outcome, Outcome::Done) {
+                        serving.dispatchers.resets_committed(group, &resets);
+                    }
                 }
             }
             (OnApplied::Outbox { group, number }, _) => {

@@ -241,6 +241,7 @@ impl Hub {
             Query::ChangeAccess { op, confirm, reply } => {
                 self.change_access(op, ChangeAnswer { confirm, reply })
             }
+            Query::ConfirmAccess { scope, reply } => self.confirm_access(scope, reply),
             Query::AccessRow { .. }
             | Query::AccessRows { .. }
             | Query::Audit { .. }

@@ -80,10 +80,10 @@ impl Serving {
 
     /// Proposes the window of a shared subscription that this node dispatches.
     pub(crate) fn propose_share_window(&mut self, flush: ShareFlush, groups: &Groups) {
-        let ShareFlush { worker, boot, tag, window } = flush;
+        let ShareFlush { worker, boot, tag, window, resets } = flush;
         if self.boot == boot && self.dispatchers.accepts(&window, groups) {
             let group = groups.route.share_group(&window.share);
-            let on_applied = OnApplied::ShareFlush { worker, tag };
+            let on_applied = OnApplied::ShareFlush { worker, tag, resets };
             self.proposals.push_op(group, Kind::ShareWindow(window), on_applied);
         }
     }

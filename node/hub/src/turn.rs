@@ -28,7 +28,7 @@ use crate::proposals::results;
 use crate::queries::{gauges, list};
 use crate::replication::{self, Replication};
 use crate::sessions::{session_limit, takeover_driver, watermarks};
-use crate::shared::orphans;
+use crate::shared::{leaves, orphans};
 use crate::stop_phase::StopPhase;
 use crate::storage::maintenance::{MaintenanceAction, propose_expired};
 use crate::storage::retention;
@@ -162,6 +162,7 @@ impl Hub {
         self.kafka.send_topology(start, &self.groups, &self.peers, &self.workers);
         self.confirm_access_changes();
         takeover_driver::flush(self);
+        leaves::begin_started(self);
         if let Some(serving) = &mut self.serving {
             serving.dispatchers.check_deadlines(self.clock.monotonic(), &mut self.workers);
         }

@@ -131,7 +131,9 @@ async fn delete(
     place: Place,
 ) -> Result<AccessAnswer, Problem> {
     let name = row_name(place)?;
-    api.row(KIND, &name).await?.ok_or_else(missing)?;
+    if api.row(KIND, &name).await?.is_none() {
+        return api.removed_already(KIND, &name, missing()).await;
+    }
     api.change(Some(&author), vec![AccessChange::new(KIND, name, None)]).await
 }
 

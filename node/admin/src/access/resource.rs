@@ -14,7 +14,7 @@ use serde_json::Value;
 use utoipa::ToSchema;
 
 use super::rows::{ListQuery, Stored, list_rows};
-use crate::auth::changes::expected_version;
+use crate::auth::changes::{check_nesting, expected_version};
 use crate::auth::routes::Routes;
 use crate::context::input::{Id, Shared, Url, checked_id};
 use crate::context::state::ApiState;
@@ -123,7 +123,9 @@ async fn remove<R: NamedResource>(
 ) -> Result<AccessAnswer, Problem> {
     let kind = row_kind(R::KIND);
     let name = checked_id(id)?;
-    let row = api.row(kind, &name).await?.ok_or_else(|| missing(R::KIND, &name))?;
+    let Some(row) = api.row(kind, &name).await? else {
+        return api.removed_already(kind, &name, missing(R::KIND, &name)).await;
+    };
     R::check_removal(&name)?;
     let version = expected_version(&headers)?.or(Some(row.version));
     api.change(Some(&author), vec![AccessChange::new(kind, name, None).expecting(version)]).await
@@ -148,6 +150,7 @@ pub(crate) fn within_limit(kind: ResourceKind, text: String) -> Result<String, P
             bytes_max / 1024
         )));
     }
+    check_nesting(&text)?;
     Ok(text)
 }
 

@@ -9,15 +9,15 @@ use holdfast_node_api::page::PageAnswer;
 use holdfast_node_api::rights::OPERATOR;
 use holdfast_node_base::cluster_time::date;
 use holdfast_node_base::feature::Feature;
-use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::access_answer::AccessAnswer;
+use holdfast_node_channel::query::{AccessScope, Query};
 use holdfast_node_state::access::{AccessChange, AccessKind, Author, CREDENTIALS_IN_USE};
 use serde::Deserialize;
 use utoipa::ToSchema;
 
 use super::credential_answers::{CredentialChanged, ShownCredential};
 use super::rows::{ListQuery, list_rows};
-use crate::auth::changes::expected_version;
+use crate::auth::changes::{check_nesting, expected_version};
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Id, Shared, Url, checked_body, checked_id};
 use crate::context::state::ApiState;
@@ -298,7 +298,9 @@ async fn delete(
     id: CredentialId,
     expected: Option<u64>,
 ) -> Result<AccessAnswer, Problem> {
-    let row = api.row(KIND, &id.row_name()).await?.ok_or_else(|| missing(&id))?;
+    let Some(row) = api.row(KIND, &id.row_name()).await? else {
+        return api.removed_already(KIND, &id.row_name(), missing(&id)).await;
+    };
     let change = AccessChange::new(KIND, id.row_name(), None).expecting(expected.or(Some(row.version)));
     api.change(Some(&author), vec![change]).await
 }
@@ -357,7 +359,8 @@ async fn write(
     let is_unchanged =
         old_text.as_ref() == change.document.as_ref() && expected.is_none_or(|expected| expected == version);
     if is_unchanged {
-        return Ok(CredentialChanged { version, password, pending: Vec::new() });
+        let pending = api.unconfirmed(AccessScope::Credentials(vec![id.row_name()])).await?;
+        return Ok(CredentialChanged { version, password, pending });
     }
     let answer = api.change(Some(&author), vec![change]).await?;
     Ok(CredentialChanged { version: answer.version, password, pending: answer.pending })
@@ -381,6 +384,7 @@ pub(super) fn change(
     if text.len() > bytes_max {
         return Err(Problem::bad_request(format!("the credential is larger than {} KiB", bytes_max / 1024)));
     }
+    check_nesting(&text)?;
     Ok(AccessChange::new(KIND, id.row_name(), Some(text)).expecting(expected))
 }
 

@@ -189,7 +189,7 @@ async fn remove(
     let name = checked_id(name)?;
     let expected = expected_version(&headers)?;
     if api.row(AccessKind::Administrator, &name).await?.is_none() {
-        return Err(unknown(&name));
+        return api.removed_already(AccessKind::Administrator, &name, unknown(&name)).await;
     }
     let change = AccessChange::new(AccessKind::Administrator, name, None).expecting(expected);
     api.change(Some(&author), vec![change]).await

@@ -172,7 +172,7 @@ async fn remove(
 ) -> Result<AccessAnswer, Problem> {
     let id = checked_id(id)?;
     if api.row(AccessKind::Token, &id).await?.is_none() {
-        return Err(unknown(&id));
+        return api.removed_already(AccessKind::Token, &id, unknown(&id)).await;
     }
     api.change(Some(&author), vec![AccessChange::new(AccessKind::Token, id, None)]).await
 }

@@ -1,10 +1,11 @@
 //! Changes of access control: preconditions of a request, the proposal, and its answer.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use axum::http::{HeaderMap, StatusCode, header};
 use holdfast_node_channel::query::access_answer::AccessAnswer;
-use holdfast_node_channel::query::{AccessError, Query};
+use holdfast_node_channel::query::{AccessError, AccessScope, Query};
 use holdfast_node_state::access::{AccessChange, AccessKind, AccessOp, AccessOutcome, AuditedAction, Author};
 use serde::Serialize;
 
@@ -14,6 +15,8 @@ use crate::http::problem::Problem;
 
 /// Time that a change may take. The broker itself waits five seconds for nodes that do not confirm it.
 pub(crate) const CHANGE_MAX: Duration = Duration::from_secs(20);
+/// Levels of objects and lists in a stored document. JSON is read up to 127, and a row or an export wraps a document in up to three.
+const DEPTH_MAX: usize = 124;
 
 impl ApiState {
     /// Writes an audit record of actions that change no row. A cluster of a feature level without audit records writes none.
@@ -60,6 +63,42 @@ impl ApiState {
         }
     }
 
+    /// Returns the nodes that do not confirm rows as they are stored. A request that changes nothing may repeat one that got 202.
+    ///
+    /// # Errors
+    /// [`Problem`] if the broker or the leader of a row does not answer.
+    pub(crate) async fn unconfirmed(&self, scope: AccessScope) -> Result<Vec<u64>, Problem> {
+        Ok(self.confirm(scope).await?.pending)
+    }
+
+    /// Answers the removal of a row that does not exist: with the nodes that may still use it, or else with `missing`.
+    pub(crate) async fn removed_already(
+        &self,
+        kind: AccessKind,
+        name: &str,
+        missing: Problem,
+    ) -> Result<AccessAnswer, Problem> {
+        let scope = match kind {
+            AccessKind::Credential => AccessScope::Credentials(vec![name.to_owned()]),
+            _ => AccessScope::Meta,
+        };
+        let answer = self.confirm(scope).await?;
+        if answer.pending.is_empty() { Err(missing) } else { Ok(answer) }
+    }
+
+    async fn confirm(&self, scope: AccessScope) -> Result<AccessAnswer, Problem> {
+        let mut version = 0;
+        let mut pending = BTreeSet::new();
+        for of_group in self.ask(|reply| Query::ConfirmAccess { scope, reply }).await?? {
+            let answer = tokio::time::timeout(CHANGE_MAX, of_group).await.ok().and_then(Result::ok);
+            let answer =
+                answer.ok_or_else(|| Problem::unavailable("the broker did not respond in time"))??;
+            version = version.max(answer.version);
+            pending.extend(answer.pending);
+        }
+        Ok(AccessAnswer { version, pending: Vec::from_iter(pending) })
+    }
+
     /// Returns the changes that would change something or be refused, and the version of a row that stays as it is.
     async fn compare(&self, changes: Vec<AccessChange>) -> Result<(Vec<AccessChange>, Option<u64>), Problem> {
         let mut rest = Vec::new();
@@ -86,6 +125,26 @@ impl ApiState {
 pub(crate) fn is_same_json(one: &str, other: &str) -> bool {
     let parse = |text| serde_json::from_str::<serde_json::Value>(text).ok();
     one == other || parse(one).is_some_and(|one| Some(one) == parse(other))
+}
+
+/// Refuses the valid JSON of a document that could be stored, but not be read again.
+pub(crate) fn check_nesting(json: &str) -> Result<(), Problem> {
+    let mut depth = 0;
+    let mut is_in_string = false;
+    let mut bytes = json.bytes();
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'"' => is_in_string = !is_in_string,
+            b'\\' => _ = bytes.next(),
+            b'{' | b'[' if !is_in_string => depth += 1,
+            b'}' | b']' if !is_in_string => depth -= 1,
+            _ => {}
+        }
+        if depth > DEPTH_MAX {
+            return Err(Problem::bad_request(format!("it is nested deeper than {DEPTH_MAX} levels")));
+        }
+    }
+    Ok(())
 }
 
 /// A change that stores `document` under this name.
@@ -204,6 +263,13 @@ mod tests {
         ] {
             assert_eq!(expected(name.clone(), value), None, "{name}: {value}");
         }
+    }
+
+    #[test]
+    fn brackets_in_strings_are_no_nesting() {
+        let nested = |depth| format!(r#"{}"\"[[\\",1{}"#, "[".repeat(depth), "]".repeat(depth));
+        assert!(check_nesting(&nested(DEPTH_MAX)).is_ok());
+        assert!(check_nesting(&format!(r#"["]]",{}]"#, nested(DEPTH_MAX))).is_err());
     }
 
     #[test]

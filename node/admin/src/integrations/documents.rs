@@ -169,7 +169,13 @@ async fn delete(
     id: Id,
     Preconditions(headers): Preconditions,
 ) -> Result<AccessAnswer, Problem> {
-    let old = existing(&api, &checked_id(id)?).await?;
+    let name = checked_id(id)?;
+    let old = match existing(&api, &name).await {
+        Err(missing) if missing.status() == StatusCode::NOT_FOUND => {
+            return api.removed_already(KIND, &name, missing).await;
+        }
+        found => found?,
+    };
     let version = changeable_version(&api, &old.name, Some(&old), &headers).await?;
     api.change(Some(&author), vec![AccessChange::new(KIND, old.name, None).expecting(Some(version))]).await
 }

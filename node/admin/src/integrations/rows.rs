@@ -10,6 +10,7 @@ use holdfast_node_base::cluster_time;
 use holdfast_node_base::feature::Feature;
 use holdfast_node_base::logged_message::{HistoryPosition, parse_time};
 use holdfast_node_channel::history::HistoryRequest;
+use holdfast_node_channel::query::AccessScope;
 use holdfast_node_channel::query::access_answer::AccessAnswer;
 use holdfast_node_channel::query::integration::{IntegrationFacts, IntegrationQuery, IntegrationSession};
 use holdfast_node_channel::query::status::StatusQuery;
@@ -25,7 +26,7 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
-use crate::auth::changes::document_change;
+use crate::auth::changes::{check_nesting, document_change};
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 
@@ -172,7 +173,9 @@ impl NewSettings {
         old: Option<&StoredIntegration>,
     ) -> Result<Self, Problem> {
         seal(&mut document, old.map_or(&Map::new(), |old| &old.row.settings), outbound(api)?.sealing_key())?;
-        if Value::from(document.clone()).to_string().len() > KIND.document_bytes_max() {
+        let text = Value::from(document.clone()).to_string();
+        check_nesting(&text)?;
+        if text.len() > KIND.document_bytes_max() {
             return Err(Problem::bad_request(format!(
                 "the settings may have at most {} bytes",
                 KIND.document_bytes_max()
@@ -250,7 +253,8 @@ pub(super) async fn update(
             // The record also makes this node see a change that it had missed.
             api.audit(author, vec![audited(name, action)]).await?;
             if existing(api, name).await?.version == stored.version {
-                return Ok(AccessAnswer { version: stored.version, pending: Vec::new() });
+                let pending = api.unconfirmed(AccessScope::Meta).await?;
+                return Ok(AccessAnswer { version: stored.version, pending });
             }
             continue;
         }

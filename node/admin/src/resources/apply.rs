@@ -12,7 +12,7 @@ use holdfast_node_api::resources::{
 };
 use holdfast_node_api::rights::ADMIN;
 use holdfast_node_base::feature::Feature;
-use holdfast_node_channel::query::Query;
+use holdfast_node_channel::query::{AccessScope, Query};
 use holdfast_node_state::access::{AccessChange, AccessKind, AccessOp, Author};
 
 use super::plan::{Plan, plan};
@@ -32,7 +32,7 @@ pub(super) fn add(routes: &mut Routes) {
         apply,
         Operation::new(Method::POST, "/api/v1/apply", ADMIN)
             .named("apply", "Saves or removes resources of one kind, and leaves those alone that are stored like this already.")
-            .description("In the place of a secret, `***` keeps the stored one.")
+            .description("In the place of a secret, `***` keeps the stored one. A request without resources asks which nodes have not confirmed all that is stored.")
             .fails(409, "There are too many, no provider would be left, or a node runs an earlier release.")
             .fails(412, "Somebody else has changed one of them meanwhile.")
             .fails(429, "Too many changes in this second."),
@@ -67,6 +67,8 @@ async fn apply(
         // Nothing is changed.
     } else if plans.iter().any(|plan| plan.result.error.is_some()) {
         plans.iter_mut().for_each(|plan| plan.result.action = ApplyAction::None);
+    } else if kind.is_none() {
+        pending = api.unconfirmed(AccessScope::All).await?;
     } else if kind == Some(ResourceKind::Users) {
         pending = change_users(&api, &author, &mut plans).await?;
     } else {
@@ -89,7 +91,7 @@ async fn change_together(
     let wanted: Vec<AccessChange> = plans.iter_mut().filter_map(|plan| plan.change.take()).collect();
     let count = wanted.len();
     if count == 0 {
-        return Ok(Vec::new());
+        return api.unconfirmed(AccessScope::Meta).await;
     }
     let changes = Providers::complete(api, wanted).await?;
     keep_a_provider(api, &changes).await?;
@@ -119,6 +121,10 @@ async fn change_users(api: &ApiState, author: &Author, plans: &mut [Plan]) -> Re
     if !new.is_empty() {
         import::begin(api, author, new.iter().any(|credential| credential.no_password)).await?;
     }
+    let unchanged = plans.iter().filter(|plan| plan.change.is_none());
+    let unchanged: Vec<String> = unchanged.map(|plan| plan.result.name.clone()).collect();
+    // Before the changes, because an error would hide which of them were made.
+    let mut pending = BTreeSet::from_iter(api.unconfirmed(AccessScope::Credentials(unchanged)).await?);
     let changes = plans.iter_mut().map(|Plan { result, change }| async move {
         let change = change.take()?;
         // No client has the rights of a new user yet, so no node has to confirm it.
@@ -128,5 +134,6 @@ async fn change_users(api: &ApiState, author: &Author, plans: &mut [Plan]) -> Re
         answer.and_then(|answer| Ok(answer?)).inspect_err(|problem| refuse(result, problem.detail())).ok()
     });
     let answers = join_all(changes).await.into_iter().flatten();
-    Ok(answers.flat_map(|answer| answer.pending).collect::<BTreeSet<_>>().into_iter().collect())
+    pending.extend(answers.flat_map(|answer| answer.pending));
+    Ok(Vec::from_iter(pending))
 }

@@ -16,6 +16,7 @@ use holdfast_node_state::session::record::Position;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
+use crate::auth::changes::CHANGE_MAX;
 use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Id, OnlyPageQuery, Shared, Url, checked_body, checked_id, checked_page};
@@ -35,13 +36,13 @@ pub(super) fn add(routes: &mut Routes) {
         Operation::new(Method::POST, "/api/v1/shared_subscriptions/{name}/reset", OPERATOR)
             .named("resetSharedSubscription", "Moves a shared subscription to another position in the log.")
             .description("`name`: `$share/name/filter`, percent-encoded.")
-            .answers(
-                202,
-                "The node that dispatches it carries it out. Messages that members hold stay with them.",
-            )
+            .answers(202, "The new position is committed. Messages that members hold stay with them.")
             .fails(400, "The body is invalid.")
             .fails(404, "No such shared subscription.")
-            .fails(503, "No node dispatches it now, or the broker does not respond."),
+            .fails(
+                503,
+                "No node dispatches it now, or the reset was not committed in time. Send the request again.",
+            ),
     );
 }
 
@@ -83,7 +84,7 @@ async fn reset(
         .collect();
     api.audit(&requester.author, vec![AuditedAction::new("reset", &share, None)]).await?;
     let asked = share.clone();
-    match api.ask(|reply| Query::ResetShare { share: asked, next, reply }).await? {
+    match api.ask_within(CHANGE_MAX, |reply| Query::ResetShare { share: asked, next, reply }).await? {
         ResetOutcome::Sent => Ok(StatusCode::ACCEPTED),
         ResetOutcome::Unknown => {
             let detail = format!("there is no shared subscription \"{share}\"; its name begins with $share/");

@@ -191,6 +191,7 @@ fn answer(query: Query, ready: bool) {
         Query::Refusals { reply, .. } => drop(reply.send(Vec::new())),
         Query::Limits { reply } => drop(reply.send(limits().into())),
         Query::ChangeAccess { reply, .. } => drop(reply.send(Err(AccessError::FeatureLevel))),
+        Query::ConfirmAccess { reply, .. } => drop(reply.send(Ok(Vec::new()))),
         Query::Kafka(query) => answer_kafka(query),
         Query::Integration(_) => unreachable!("the simulated broker has no integrations"),
         Query::Backup(_) => unreachable!("the simulated broker has no store"),

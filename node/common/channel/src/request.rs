@@ -363,6 +363,9 @@ pub struct ShareFlush {
     pub tag: u64,
     /// The window.
     pub window: ShareWindow,
+    /// The ids of the resets that this window is the first to have whole.
+    #[doc(hidden)]
+    pub resets: Vec<u64>,
 }
 
 /// Reason why a batch was not appended.

@@ -82,6 +82,10 @@ pub struct ShareReset {
     #[prost(uint32, repeated, tag = "3")]
     #[doc(hidden)]
     pub at_log_start: Vec<u32>,
+    /// Returned in [`crate::ShareFlush::resets`]. It is set only between a hub and its worker.
+    #[prost(uint64, optional, tag = "4")]
+    #[doc(hidden)]
+    pub id: Option<u64>,
 }
 
 /// A node has begun to dispatch the shared subscriptions of a session group.

@@ -3,12 +3,14 @@
 use std::collections::BTreeSet;
 
 use holdfast_log::{GroupId, NodeId};
+use holdfast_node_access::CredentialId;
 use holdfast_node_base::routing::META;
-use holdfast_node_channel::query::AccessError;
 use holdfast_node_channel::query::access_answer::AccessAnswer;
+use holdfast_node_channel::query::{AccessError, AccessScope, ChangeResult};
 use holdfast_node_state::access::{AccessOp, AccessOutcome};
 use holdfast_node_state::meta::MetaKind;
 use holdfast_node_state::session::op::Kind;
+use tokio::sync::oneshot::{self, Receiver, Sender};
 
 use super::queries;
 use crate::peers::peer_message::{ChangeConfirmed, ConfirmChange, PeerMessageKind};
@@ -45,6 +47,45 @@ impl Hub {
             }
         };
         answer.send(Err(refusal));
+    }
+
+    /// Lets the nodes confirm rows again that a request leaves as they are. Their last change may still be pending.
+    pub(crate) fn confirm_access(
+        &mut self,
+        scope: AccessScope,
+        reply: Sender<Result<Vec<Receiver<ChangeResult>>, AccessError>>,
+    ) {
+        if self.serving.is_none() {
+            return drop(reply.send(Err(AccessError::NotServing)));
+        }
+        let route = self.groups.route;
+        let session_groups: BTreeSet<GroupId> = match &scope {
+            AccessScope::Meta => BTreeSet::new(),
+            AccessScope::Credentials(names) => {
+                let ids = names.iter().filter_map(|name| CredentialId::from_row_name(name));
+                ids.map(|id| route.session_group(id.group_name())).collect()
+            }
+            AccessScope::All => route.all_session_groups().collect(),
+        };
+        credentials::read_versions(self, Vec::from_iter(session_groups), move |hub, mut versions| {
+            if !matches!(scope, AccessScope::Credentials(_)) {
+                // The request has read its rows from this replica.
+                versions.push((META, hub.groups.meta().version_at(hub.groups.applied(META))));
+            }
+            let mut answers = Vec::new();
+            for (group, version) in versions {
+                let (reply, answer) = oneshot::channel();
+                hub.access_changed(
+                    group,
+                    AccessOutcome::Applied(version),
+                    ChangeAnswer { confirm: true, reply },
+                );
+                answers.push(answer);
+            }
+            hub.agenda.note_control_input();
+            // The receiver may have given up.
+            let _ = reply.send(Ok(answers));
+        });
     }
 
     /// Answers an operator when a change is in force on all nodes that serve clients, or at once if it was refused.

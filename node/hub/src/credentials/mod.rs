@@ -59,6 +59,19 @@ pub(crate) fn read_all(
     });
 }
 
+/// Gives `then` the version of the last change of credentials in each of these groups. It is not called if a leader is silent.
+pub(crate) fn read_versions(
+    hub: &mut Hub,
+    groups: Vec<GroupId>,
+    then: impl FnOnce(&mut Hub, Vec<(GroupId, u64)>) + Send + 'static,
+) {
+    let queries = groups.iter().map(|group| (*group, FollowCredentials::default())).collect();
+    leader_queries::ask_all(hub, queries, QUERY_TIMEOUT, move |hub, answers| {
+        let Some(answers) = answers else { return };
+        then(hub, groups.into_iter().zip(answers.iter().map(|answer| answer.through)).collect());
+    });
+}
+
 /// Finds the credentials of a client that connects. Its worker gets `CredentialsFound`.
 pub(crate) fn look_up(hub: &mut Hub, from: ReplyTo, user: Option<&str>, client_id: &str) {
     let Some(serving) = &mut hub.serving else { return };

@@ -97,6 +97,16 @@ pub(crate) fn ask_nodes<Q: QueryKind>(
     hub.peers.queries.sent.start(nodes.iter().map(part).collect(), deadline, decoding::<Q>(then));
 }
 
+/// Runs `then` after a pause, to ask again a leader whose answer was "not yet".
+pub(crate) fn after(hub: &mut Hub, pause: Duration, then: impl FnOnce(&mut Hub) + Send + 'static) {
+    let deadline = hub.clock.monotonic() + pause;
+    let sent = &mut hub.peers.queries.sent;
+    // A set without queries gets no answer, so it ends at its deadline.
+    let then: Continuation = Box::new(|hub, _| then(hub));
+    let number = sent.take_number();
+    sent.sets.insert(number, QuerySet { answers: Vec::new(), missing: 1, deadline, then });
+}
+
 /// As [`ask_all`], with a deadline by the monotonic clock.
 pub(crate) fn ask_all_until<Q: QueryKind>(
     sent: &mut SentQueries<Continuation>,
@@ -216,6 +226,12 @@ impl<T> SentQueries<T> {
     fn new(next_number: u64) -> Self {
         let (sets, open, unsent) = Default::default();
         Self { started: 0, next_number, sets, open, unsent, finished: Vec::new(), check_at: Duration::ZERO }
+    }
+
+    /// A number that no query has. Those of other processes begin at other random numbers.
+    pub(crate) fn take_number(&mut self) -> u64 {
+        self.next_number += 1;
+        self.next_number - 1
     }
 
     fn start(&mut self, parts: Vec<QueryPart>, deadline: Duration, then: T) {

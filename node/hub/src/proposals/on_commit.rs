@@ -76,6 +76,8 @@ pub(crate) enum OnApplied {
         worker: u32,
         /// Tag of the worker's request.
         tag: u64,
+        /// The ids of the resets that it confirms.
+        resets: Vec<u64>,
     },
     /// The operation completes an outbox entry of another session group.
     Outbox {

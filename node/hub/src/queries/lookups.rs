@@ -13,15 +13,14 @@ use holdfast_node_channel::query::ResetOutcome;
 use holdfast_node_channel::query::status::{SessionStatus, StatusQuery};
 use holdfast_node_channel::query::subscription::UnrecordedSearch;
 use holdfast_node_channel::{
-    ConnectionKey, Event, Gather, ReadConnections, ReadSubscriptions, ShareMessageKind, ShareReset,
-    SubscriptionFilter,
+    ConnectionKey, Event, Gather, ReadConnections, ReadSubscriptions, ShareReset, SubscriptionFilter,
 };
 use holdfast_node_state::session::record::{Owner, Position};
 use tokio::sync::oneshot::Sender;
 
 use crate::Hub;
 use crate::sessions::session_questions::{RecordedSession, SessionQuestion, ask_about, ask_each, is_allowed};
-use crate::shared::shards;
+use crate::shared::{resets, shards};
 use crate::storage::log_bounds;
 
 /// Answers a query, or passes it on to leaders or workers.
@@ -150,6 +149,7 @@ pub(crate) fn publishers(hub: &mut Hub, mut hashes: BTreeSet<u64>, reply: Sender
 }
 
 /// Lets the dispatcher of a shared subscription continue at these offsets. Without offsets it continues with new messages.
+/// The reply follows the commit.
 pub(crate) fn reset_share(
     hub: &mut Hub,
     share: String,
@@ -171,14 +171,16 @@ pub(crate) fn reset_share(
                 at.next = at.next.max(start);
             }
             let leader = |name: &String| hub.groups.leaders.leader(hub.groups.route.share_group(name));
-            let Some(leaders) = names.iter().map(leader).collect::<Option<Vec<_>>>() else {
+            if names.iter().any(|name| leader(name).is_none()) {
                 return reply.send(ResetOutcome::NoDispatcher).unwrap_or(());
-            };
-            for (share, leader) in names.into_iter().zip(leaders) {
-                let reset = ShareReset { share, next: next.clone(), at_log_start: at_log_start.clone() };
-                hub.send_share_message(leader, ShareMessageKind::Reset(reset));
             }
-            let _ = reply.send(ResetOutcome::Sent);
+            let of_shard = |share| ShareReset {
+                share,
+                next: next.clone(),
+                at_log_start: at_log_start.clone(),
+                id: None,
+            };
+            resets::begin(hub, names.into_iter().map(of_shard).collect(), reply);
         });
     });
 }

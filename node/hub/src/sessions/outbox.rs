@@ -55,6 +55,8 @@ pub(crate) struct OutboxProgress {
     /// Work of topic rules for wills in this interval. Above a limit the next wills wait, so that the hub stays responsive.
     rule_work: usize,
     pub(crate) wills: WillCredentials,
+    /// Started leaves that may have to wait for dead letters. The end of the turn takes them.
+    pub(crate) ended_members: Vec<(ShareLeave, OnApplied)>,
 }
 
 impl OutboxProgress {
@@ -67,6 +69,7 @@ impl OutboxProgress {
             now: Duration::ZERO,
             rule_work: 0,
             wills: WillCredentials::default(),
+            ended_members: Vec::new(),
         }
     }
 
@@ -171,13 +174,12 @@ impl OutboxProgress {
                     }
                 }
                 Some(Task::LeaveShare(leave)) => {
-                    let to = groups.route.share_group(&leave.share);
                     let op = ShareLeave {
                         share: leave.share.clone(),
                         client_id: entry.client_id.clone(),
                         at: leave.at,
                     };
-                    proposals.push_op(to, Kind::ShareLeave(op), OnApplied::Outbox { group, number });
+                    self.start_leave(op, OnApplied::Outbox { group, number }, groups, proposals);
                 }
                 Some(Task::ForgetTokens(task)) => {
                     forgets.entry(task.partition).or_default().push((number, task.incarnation));
@@ -188,6 +190,30 @@ impl OutboxProgress {
         for (partition, ended) in forgets {
             proposals.push_closed_boots(groups.machines.sessions[at].owners().unfenced_boots(), groups);
             push_forgets(group, numbered(partition, groups.route), &ended, proposals);
+        }
+    }
+
+    fn start_leave(
+        &mut self,
+        op: ShareLeave,
+        then: OnApplied,
+        groups: &Groups,
+        proposals: &mut ProposalQueue,
+    ) {
+        // The end of a session comes after all its requests.
+        let has_session_ended = op.at.number == u64::MAX;
+        // Only the dispatcher knows the mount point, and so the policy that applies.
+        let has_policies = !groups.leaders.shared().share_policies.get().0.is_empty();
+        let to = groups.route.share_group(&op.share);
+        let may_owe =
+            !groups.leads(to)
+                || groups.machines.sessions_of(to).share(&op.share).is_some_and(|share| {
+                    share.window.has_dead_letters && !share.window.assignments.is_empty()
+                });
+        if has_session_ended && has_policies && may_owe {
+            self.ended_members.push((op, then));
+        } else {
+            proposals.push_op(to, Kind::ShareLeave(op), then);
         }
     }
 }

@@ -3,7 +3,7 @@
 //! When its term as leader begins, the node requests all members from every node. Messages are dispatched when all
 //! nodes have reported theirs, or at a timeout.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use holdfast_log::{GroupId, NodeId};
@@ -11,14 +11,19 @@ use holdfast_node_base::routing::dispatcher;
 use holdfast_node_channel::{
     Event, MembersRequest, ShareMember, ShareMessageDone, ShareMessageKind, ShareReset,
 };
-use holdfast_node_state::session::op::{ShareLeave, ShareWindow};
+use holdfast_node_state::session::Share;
+use holdfast_node_state::session::op::{Assignment, RequestNumber, ShareLeave, ShareWindow};
+use holdfast_node_state::session::record::Position;
 
 use crate::groups::table::Groups;
+use crate::sessions::session_questions::{DispatcherTask, TaskState};
 use crate::worker_queues::WorkerQueues;
 
 /// Time that a node has to report its members. Messages that the members of a silent node hold at QoS 1 may then be
 /// delivered twice.
 const MEMBERS_TIMEOUT: Duration = Duration::from_millis(500);
+/// Resets that a term remembers, so that a repeated question does not begin one again. The oldest is forgotten.
+const RESETS_MAX: usize = 1_024;
 
 /// Session groups whose shared subscriptions this node dispatches.
 #[derive(Debug, Default)]
@@ -26,7 +31,7 @@ pub(crate) struct DispatcherTerms {
     terms: BTreeMap<GroupId, DispatcherTerm>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct DispatcherTerm {
     term: u64,
     /// Nodes that have not reported their members.
@@ -36,13 +41,15 @@ struct DispatcherTerm {
     ready: bool,
     /// Shared subscriptions whose dispatcher has got the committed window.
     started: BTreeSet<String>,
+    /// The last resets, by their ids.
+    resets: VecDeque<(u64, TaskState)>,
 }
 
 impl DispatcherTerms {
     /// Begins to dispatch the shared subscriptions of `group` in `term`. The caller requests the members of `nodes`.
     pub(crate) fn start(&mut self, group: GroupId, term: u64, nodes: BTreeSet<NodeId>, now: Duration) {
         let deadline = now + MEMBERS_TIMEOUT;
-        let term = DispatcherTerm { term, waiting: nodes, deadline, ready: false, started: BTreeSet::new() };
+        let term = DispatcherTerm { term, waiting: nodes, deadline, ..DispatcherTerm::default() };
         self.terms.insert(group, term);
     }
 
@@ -172,6 +179,58 @@ impl DispatcherTerms {
         }
     }
 
+    /// Passes a task to its dispatcher unless it is done, and returns how far it is. This node leads its group.
+    pub(crate) fn advance_task(
+        &mut self,
+        task: DispatcherTask,
+        groups: &Groups,
+        workers: &mut WorkerQueues,
+    ) -> TaskState {
+        let group = groups.route.share_group(task.share());
+        // The local replica of another group may be behind, or absent.
+        if !groups.leads(group) {
+            return TaskState::Running;
+        }
+        let Some(committed) = groups.machines.sessions_of(group).share(task.share()) else {
+            return TaskState::Done;
+        };
+        match task {
+            DispatcherTask::StoreDeadLetters { share, client_id, epoch, number } => {
+                if !owes_dead_letters(committed, &client_id, RequestNumber { epoch, number }) {
+                    return TaskState::Done;
+                }
+                if let Some(term) = self.terms.get(&group).map(|current| current.term) {
+                    self.start_share(&share, term, groups, workers);
+                    let dispatcher = dispatcher(&share, workers.len());
+                    workers.send(dispatcher, Event::ShareMemberLeft { share, client_id });
+                }
+            }
+            DispatcherTask::Reset { share, id, next, at_log_start } => {
+                let Some(term) = self.terms.get_mut(&group) else { return TaskState::Running };
+                if let Some((_, state)) = term.resets.iter().find(|(known, _)| *known == id) {
+                    return *state;
+                }
+                if term.resets.len() == RESETS_MAX {
+                    term.resets.pop_front();
+                }
+                term.resets.push_back((id, TaskState::Running));
+                let next = next.into_iter().map(|(partition, next)| Position { partition, next }).collect();
+                self.reset(ShareReset { share, next, at_log_start, id: Some(id) }, groups, workers);
+            }
+        }
+        TaskState::Running
+    }
+
+    /// A window of the current term is committed, which has the resets with these ids.
+    pub(crate) fn resets_committed(&mut self, group: GroupId, ids: &[u64]) {
+        let Some(term) = self.terms.get_mut(&group) else { return };
+        for id in ids {
+            if let Some((_, state)) = term.resets.iter_mut().find(|(known, _)| known == id) {
+                *state = TaskState::Done;
+            }
+        }
+    }
+
     /// Gives the dispatcher of a shared subscription the committed window, once in a term.
     fn start_share(&mut self, name: &str, term: u64, groups: &Groups, workers: &mut WorkerQueues) {
         let group = groups.route.share_group(name);
@@ -227,6 +286,18 @@ impl DispatcherTerms {
         };
         workers.send(dispatcher(&op.share, workers.len()), event);
     }
+}
+
+/// Whether the window has messages of a member that become dead letters when its session ends with the request `leave`.
+fn owes_dead_letters(share: &Share, client_id: &str, leave: RequestNumber) -> bool {
+    // A newer session of the client stays a member, and tells the dispatcher itself.
+    let is_leaving = share.members.get(client_id).is_some_and(|member| member.at <= leave);
+    let is_its = |assignment: &Assignment| {
+        let failure = assignment.failure.as_ref();
+        assignment.client_id == client_id
+            || failure.is_some_and(|failure| failure.is_given_up && failure.member == client_id)
+    };
+    is_leaving && share.window.has_dead_letters && share.window.assignments.iter().any(is_its)
 }
 
 impl DispatcherTerm {

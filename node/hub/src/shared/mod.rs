@@ -1,6 +1,8 @@
-//! Shared subscriptions: terms of dispatchers, their messages, and members without a session.
+//! Shared subscriptions: terms of dispatchers, their messages, resets, and members without a session.
 
 pub(crate) mod dispatcher_terms;
 pub(crate) mod exchange;
 pub(crate) mod orphans;
+pub(crate) mod leaves;
+pub(crate) mod resets;
 pub(crate) mod shards;

@@ -7,8 +7,9 @@ use std::ops::Bound;
 
 use holdfast_log::GroupId;
 use holdfast_node_base::share_shard::{is_further_shard, subscription_of};
-use holdfast_node_state::session::op::{Kind, RequestNumber, ShareLeave};
+use holdfast_node_state::session::op::{RequestNumber, ShareLeave};
 
+use super::leaves;
 use crate::Hub;
 use crate::proposals::on_commit::OnApplied;
 use crate::sessions::session_questions::{MemberSession, SessionQuestion, ask_each};
@@ -89,6 +90,7 @@ fn check_page(hub: &mut Hub, group: GroupId) {
     });
     let questions = questions.collect();
     ask_each(hub, questions, move |hub, sessions: Vec<MemberSession>| {
+        let mut orphans = Vec::new();
         for ((member, incarnation), session) in members.into_iter().zip(sessions) {
             // A newer session of the client is about to join the further shards, and keeps their backlog.
             let is_member = if is_further_shard(&member.0) {
@@ -98,9 +100,10 @@ fn check_page(hub: &mut Hub, group: GroupId) {
             };
             if !is_member && hub.shares.orphans.0.get_mut(&group).is_some_and(|check| check.found(&member)) {
                 let (share, client_id, at) = member;
-                hub.push_op(group, Kind::ShareLeave(ShareLeave { share, client_id, at }), OnApplied::Nothing);
+                orphans.push((ShareLeave { share, client_id, at }, OnApplied::Nothing));
             }
         }
+        leaves::begin(hub, orphans);
     });
 }
 

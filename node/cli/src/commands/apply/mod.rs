@@ -86,15 +86,23 @@ impl ApplyArgs {
         input.warnings.iter().chain(&plan.kept).chain(&plan.warnings(api)).for_each(|line| warn(line));
         let count = plan.steps.len();
         let mut done = counted(count as u64, "change");
+        let mut result = json!({ "changes": count, "unchanged": plan.unchanged, "dry_run": self.dry_run });
         if self.dry_run {
             plan.steps.iter().for_each(|step| print_change(step.resource.kind, &step.result, false, report));
             done.push_str(" to make");
         } else {
             self.confirm_lost_backlogs(api, &plan.steps)?;
-            let unconfirmed = make_changes(api, plan.steps, report)?;
-            done = pending(&json!({ "pending": unconfirmed }), &format!("{done} made"));
+            let mut unconfirmed = make_changes(api, plan.steps, report)?;
+            // An earlier run may have made the changes that this one finds done.
+            if plan.unchanged > 0 || self.prune {
+                unconfirmed.extend(unconfirmed_nodes(api));
+            }
+            if !unconfirmed.is_empty() {
+                result["pending"] = json!(unconfirmed);
+            }
+            done = pending(&result, &format!("{done} made"));
         }
-        api.set_result(json!({ "changes": count, "unchanged": plan.unchanged, "dry_run": self.dry_run }));
+        api.set_result(result);
         Ok(Applied {
             summary: format!("{} unchanged, {done}", plan.unchanged),
             differs: self.dry_run && count > 0,
@@ -124,6 +132,15 @@ fn refuse(mistakes: &[String]) -> Result<(), ApplyError> {
         (mistakes.len() > MISTAKES_MAX).then(|| format!("and {} more", mistakes.len() - MISTAKES_MAX)),
     );
     if lines.is_empty() { Ok(()) } else { Err(ApplyError::Refused(lines.join("\n"))) }
+}
+
+/// Returns the nodes that have not confirmed all that is stored. The changes are made, so a failure is only a warning.
+fn unconfirmed_nodes(api: &ApiClient) -> Vec<u64> {
+    let request = ApplyRequest { resources: Vec::new(), dry_run: false, planned_roles: Document::new() };
+    send(api, &request).map(|answer| answer.pending).unwrap_or_else(|error| {
+        warn(&format!("cannot tell whether all nodes use the stored resources: {error}"));
+        Vec::new()
+    })
 }
 
 /// Returns the nodes that have not confirmed a change.

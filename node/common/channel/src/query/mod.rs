@@ -288,6 +288,14 @@ pub enum Query {
         /// Channel for the reply.
         reply: ChangeReply,
     },
+    /// Wait until rows of access control are in force on all nodes as they are now, also if they do not exist. Nothing is changed.
+    #[doc(hidden)]
+    ConfirmAccess {
+        /// The rows.
+        scope: AccessScope,
+        /// Channel for the reply: the nodes that have not confirmed it, for each group of the rows.
+        reply: oneshot::Sender<Result<Vec<oneshot::Receiver<ChangeResult>>, AccessError>>,
+    },
     /// Clients that this node has refused, the last one first.
     Refusals {
         /// Forget them after the reply.
@@ -295,6 +303,18 @@ pub enum Query {
         /// Channel for the reply.
         reply: oneshot::Sender<Vec<Refusal>>,
     },
+}
+
+/// The rows of access control that a request is about.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum AccessScope {
+    /// All rows except credentials.
+    Meta,
+    /// The credentials with these row names.
+    Credentials(Vec<String>),
+    /// All rows.
+    All,
 }
 
 /// A message of an operator.
@@ -340,7 +360,7 @@ impl PublishedMessage {
 /// Result of a reset of a shared subscription.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ResetOutcome {
-    /// The dispatcher carries it out.
+    /// Its dispatchers have committed the new position. One of an earlier release has only been told.
     Sent,
     /// There is no such shared subscription.
     Unknown,

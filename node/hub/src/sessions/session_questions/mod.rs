@@ -22,7 +22,7 @@ use crate::Hub;
 use crate::peers::leader_queries::{self, LeaderQuery, QueryOrigin};
 
 pub(crate) use clients::client;
-pub(crate) use shares::MemberSession;
+pub(crate) use shares::{DispatcherTask, MemberSession, TaskState};
 pub(crate) use trace::{RecordedSession, is_allowed};
 
 /// Time that the leaders have to answer. It covers an election, and is shorter than the admin thread waits.
@@ -65,6 +65,8 @@ pub(crate) enum SessionQuestion {
     ShardProgress(String),
     /// `MemberSession`: the membership in the first shard, for a member of a further one.
     ShardMember { shard: String, client_id: String },
+    /// `TaskState`. It needs no feature level, because [`ask_dispatchers`] understands the empty answer of an earlier release.
+    Dispatcher(DispatcherTask),
 }
 
 /// A JSON list of questions to one group, or of their answers.
@@ -88,7 +90,7 @@ impl LeaderQuery for SessionDocuments {
     }
 }
 
-fn answer(question: SessionQuestion, group: GroupId, hub: &Hub) -> String {
+fn answer(question: SessionQuestion, group: GroupId, hub: &mut Hub) -> String {
     let (groups, sessions) = (&hub.groups, hub.groups.machines.sessions_of(group));
     let looks = || looks_per_group(groups.led_session_groups().count());
     match question {
@@ -130,6 +132,10 @@ fn answer(question: SessionQuestion, group: GroupId, hub: &Hub) -> String {
         SessionQuestion::Member { share, client_id } => {
             json(&sessions.get(&client_id).map(|record| shares::member(record, &share)).unwrap_or_default())
         }
+        SessionQuestion::Dispatcher(task) => json(&match &mut hub.serving {
+            Some(serving) => serving.dispatchers.advance_task(task, groups, &mut hub.workers),
+            None => TaskState::Running,
+        }),
     }
 }
 
@@ -150,19 +156,45 @@ pub(crate) fn ask_each<T: DeserializeOwned>(
     questions: Vec<(GroupId, SessionQuestion)>,
     then: impl FnOnce(&mut Hub, Vec<T>) + Send + 'static,
 ) {
+    ask_leaders(hub, questions, |hub, answers| {
+        if let Some(answers) = answers.and_then(|answers| answers.into_iter().collect()) {
+            then(hub, answers);
+        }
+    });
+}
+
+/// Begins tasks at the dispatchers of their shared subscriptions, or asks how far they are. `then` gets their states in order.
+pub(crate) fn ask_dispatchers(
+    hub: &mut Hub,
+    tasks: Vec<DispatcherTask>,
+    then: impl FnOnce(&mut Hub, Option<Vec<TaskState>>) + Send + 'static,
+) {
+    let route = hub.groups.route;
+    let question =
+        |task: DispatcherTask| (route.share_group(task.share()), SessionQuestion::Dispatcher(task));
+    ask_leaders(hub, tasks.into_iter().map(question).collect(), |hub, states| {
+        let or_unsupported = |state: Option<TaskState>| state.unwrap_or(TaskState::Unsupported);
+        then(hub, states.map(|states| states.into_iter().map(or_unsupported).collect()));
+    });
+}
+
+/// `then` gets `None` if a leader does not answer. A single answer is `None` if its leader does not know one of its questions.
+fn ask_leaders<T: DeserializeOwned>(
+    hub: &mut Hub,
+    questions: Vec<(GroupId, SessionQuestion)>,
+    then: impl FnOnce(&mut Hub, Option<Vec<Option<T>>>) + Send + 'static,
+) {
     let order: Vec<GroupId> = questions.iter().map(|(group, _)| *group).collect();
     let mut by_group: BTreeMap<GroupId, Vec<SessionQuestion>> = BTreeMap::new();
     questions.into_iter().for_each(|(group, question)| by_group.entry(group).or_default().push(question));
     let queries =
         by_group.iter().map(|(group, all)| (*group, SessionDocuments { json: json(all) })).collect();
     leader_queries::ask_all::<SessionDocuments>(hub, queries, ANSWER_MAX, move |hub, answers| {
+        let Some(answers) = answers else { return then(hub, None) };
         let decode =
             |one: SessionDocuments| serde_json::from_str::<Vec<T>>(&one.json).unwrap_or_default().into_iter();
-        let mut lists: BTreeMap<_, _> =
-            by_group.into_keys().zip(answers.into_iter().flatten().map(decode)).collect();
-        if let Some(answers) = order.iter().map(|group| lists.get_mut(group)?.next()).collect() {
-            then(hub, answers);
-        }
+        let mut lists: BTreeMap<_, _> = by_group.into_keys().zip(answers.into_iter().map(decode)).collect();
+        then(hub, Some(order.iter().map(|group| lists.get_mut(group)?.next()).collect()));
     });
 }
 

@@ -25,6 +25,34 @@ pub(crate) struct MemberSession {
     pub(crate) unacknowledged: Option<u64>,
 }
 
+/// Work of a dispatcher that another node waits for. That node repeats its question until the result is committed.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum DispatcherTask {
+    /// Store the dead letters of a member whose session has ended. `epoch` and `number` name the request of its leave.
+    StoreDeadLetters { share: String, client_id: String, epoch: u64, number: u64 },
+    /// Continue at these offsets by partition, once for each `id`.
+    Reset { share: String, id: u64, next: Vec<(u32, u64)>, at_log_start: Vec<u32> },
+}
+
+impl DispatcherTask {
+    /// The name of the shared subscription, or of its shard.
+    pub(crate) fn share(&self) -> &str {
+        let (Self::StoreDeadLetters { share, .. } | Self::Reset { share, .. }) = self;
+        share
+    }
+}
+
+/// How far a [`DispatcherTask`] is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum TaskState {
+    /// Its result is not committed yet.
+    Running,
+    /// Its result is committed, or there is nothing to do.
+    Done,
+    /// The leader runs an earlier release, and has not begun it.
+    Unsupported,
+}
+
 /// Describes the session of a member of `share`.
 pub(super) fn member(record: &SessionRecord, share: &str) -> MemberSession {
     let flights = record

@@ -39,6 +39,12 @@ impl ShareCursor {
         position(&self.committed, partition)
     }
 
+    /// Whether a commit has an offset for each partition. A dispatcher that finds none begins at the end, and skips messages.
+    pub(super) fn has_all_offsets(&self) -> bool {
+        self.awaits_feeds.is_none()
+            && self.unfed.iter().all(|partition| self.committed_in(partition.get().into()).is_some())
+    }
+
     /// Continues from the committed next offsets. A partition without one begins at the tail.
     pub(super) fn new(
         committed: &[Position],

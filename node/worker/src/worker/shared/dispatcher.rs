@@ -479,7 +479,8 @@ impl Dispatcher {
         }
         let has_rested =
             env.now.monotonic >= share.committed_at + (share.free.len() / FREE_PER_MILLISECOND) as u64;
-        if !share.after_commit.is_empty() || (is_due && share.dirty && has_rested) {
+        let is_awaited = !share.after_commit.is_empty() || share.has_reset_to_commit();
+        if is_awaited || (is_due && share.dirty && has_rested) {
             self.commit_window(env, tails, at);
         }
     }
@@ -495,7 +496,8 @@ impl Dispatcher {
             self.after_commit
                 .insert(tag, OpenCommit { group: share.group, share: share.first_number, events });
         }
-        let flush = ShareFlush { worker: env.context.worker, boot: env.context.boot, tag, window };
+        let resets = share.take_resets();
+        let flush = ShareFlush { worker: env.context.worker, boot: env.context.boot, tag, window, resets };
         env.out.requests.push(Request::ShareWindow(Box::new(flush)));
     }
 

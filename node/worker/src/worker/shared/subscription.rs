@@ -88,6 +88,8 @@ pub(super) struct SharedSubscription {
     pub(super) buckets: Option<Buckets>,
     /// The last commit that messages to members wait for; 0: it is answered.
     pub(super) awaited_commit: u64,
+    /// The ids of the resets whose commit an operator waits for.
+    resets: Vec<u64>,
 }
 
 impl SharedSubscription {
@@ -133,6 +135,7 @@ impl SharedSubscription {
             after_commit: Vec::new(),
             buckets: None,
             awaited_commit: 0,
+            resets: Vec::new(),
         };
         share.follow_policy(env);
         for ahead in &window.ahead {
@@ -233,7 +236,18 @@ impl SharedSubscription {
         for position in held.chain(self.free.iter().map(|free| free.position)) {
             self.cursor.add_assigned(position, tails);
         }
+        self.resets.extend(reset.id);
         self.dirty = true;
+    }
+
+    /// Whether an operator waits for the next window. After a reset to the end, a partition has no offset until its feed has begun.
+    pub(super) fn has_reset_to_commit(&self) -> bool {
+        !self.resets.is_empty() && self.cursor.has_all_offsets()
+    }
+
+    /// The ids of the resets that the next window confirms.
+    pub(super) fn take_resets(&mut self) -> Vec<u64> {
+        if self.has_reset_to_commit() { std::mem::take(&mut self.resets) } else { Vec::new() }
     }
 
     /// The feeds have the filter from their present offsets on, except those of the `open` partitions.
