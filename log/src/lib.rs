@@ -23,6 +23,7 @@ mod lineage;
 mod throttle;
 mod append_budget;
 mod tail;
+mod known_gaps;
 mod group_table;
 mod progress;
 mod stored_entries;

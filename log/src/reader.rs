@@ -75,7 +75,8 @@ impl Reader {
     /// # Errors
     ///
     /// [`ReadError`] if the record is not here. [`ReadError::Truncated`] and [`ReadError::NotHeld`] name the
-    /// first offset that can be read.
+    /// first offset that can be read. The offset in [`ReadError::Truncated`] and [`ReadError::Lost`] is above `from`, so a
+    /// reader that continues there advances.
     pub fn read(&self, group: GroupId, from: Offset, bytes_max: u64) -> Result<Vec<Arc<Entry>>, ReadError> {
         let tail = self.journal.find(group).ok_or(ReadError::Unknown(group))?;
         let (first, next) = (tail.first_offset(), tail.next);
@@ -92,21 +93,46 @@ impl Reader {
         if from == next {
             return Ok(Vec::new());
         }
+        if let Some(next) = tail.gaps.end_of(from) {
+            return Err(ReadError::Lost { next });
+        }
         // Only the disk can show that a record is lost.
         let begins_with_it = |found: &Vec<Arc<Entry>>| found.first().is_some_and(|entry| entry.base <= from);
         let mut found = match tail.read(from, bytes_max).filter(begins_with_it) {
             Some(found) => found,
             None => {
+                let gaps = Arc::clone(&tail.gaps);
                 drop(tail);
-                let found = self.journal.read_cold(group, from, bytes_max);
-                found.map_err(|error| self.read_error(group, from, error))?
+                let found = self.read_cold(group, from..next, bytes_max);
+                if let Err(ReadError::Lost { next }) = found {
+                    gaps.lost.insert(from..next);
+                }
+                found?
             }
         };
         // Offsets have no gaps, apart from those of a recovery and of entries that no replica can read. The answer
         // ends before one.
         let dense = found.windows(2).take_while(|pair| pair[0].end() == pair[1].base).count();
         found.truncate(dense + 1);
-        match found.first().map_or(next, |entry| entry.base) {
+        Ok(found)
+    }
+
+    /// Reads from disk. `unread` goes from the wanted record to the end of the log.
+    fn read_cold(
+        &self,
+        group: GroupId,
+        unread: std::ops::Range<Offset>,
+        bytes_max: u64,
+    ) -> Result<Vec<Arc<Entry>>, ReadError> {
+        let from = unread.start;
+        let found = self.journal.read_cold(group, from, bytes_max).map_err(|error| {
+            match self.read_error(group, from, error) {
+                // The replica was closed during the read. Nothing is cut, and a reader must not go back.
+                ReadError::Truncated { first } if first <= from => ReadError::NotHeld { first: unread.end },
+                other => other,
+            }
+        })?;
+        match found.first().map_or(unread.end, |entry| entry.base) {
             next if next > from => {
                 // If the log was cut during the read, the record was truncated.
                 let first = self.journal.find(group).map_or(from, |tail| tail.first_offset());
@@ -114,6 +140,13 @@ impl Reader {
             }
             _ => Ok(found),
         }
+    }
+
+    /// The offsets around this one that a recovery has skipped, without a read. A gap is known once [`Reader::read`] has
+    /// answered [`ReadError::Lost`] for an offset in it.
+    #[doc(hidden)]
+    pub fn skipped_around(&self, group: GroupId, offset: Offset) -> Option<std::ops::Range<Offset>> {
+        self.journal.find(group)?.gaps.skipped.around(offset)
     }
 
     /// The first offset that can be read, and the next one that will be committed. `None` for an unknown

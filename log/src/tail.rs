@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::entry::Entry;
 use crate::id::{Index, Offset, Stamp, Term};
 use crate::key::mark::Mark;
+use crate::known_gaps::KnownGaps;
 use crate::log_item::LogItem;
 
 /// Bytes up to which the last applied entry stays in memory whatever the limit of the cache is. Each group has such an entry.
@@ -53,6 +54,8 @@ pub(crate) struct Tail {
     pub(crate) missing_below: Option<Offset>,
     /// The group was removed.
     pub(crate) removed: bool,
+    /// A read keeps this handle while it is at the disk, so what it finds never reaches a tail that replaces this one.
+    pub(crate) gaps: Arc<KnownGaps>,
 }
 
 impl Tail {
@@ -73,6 +76,7 @@ impl Tail {
             stamp: Stamp::default(),
             missing_below: None,
             removed: false,
+            gaps: Arc::default(),
         }
     }
 

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::effects::LostEntry;
 use crate::entry::Entry;
-use crate::envelope::Header;
+use crate::envelope::{Header, Kind};
 use crate::group_table::GroupTable;
 use crate::id::{GroupId, Index, Offset, Term};
 use crate::journal::open::load_tail;
@@ -468,12 +468,27 @@ impl Journal {
         while found.is_empty() && low < end {
             let items = self.scan(group, (low, end), bytes_max)?;
             low = items.last().map_or(end, |item| item.index().next());
-            found.extend(items.into_iter().filter_map(|item| match item {
-                LogItem::Entry(entry) if entry.count > 0 && entry.end() > from => Some(entry),
-                _ => None,
-            }));
+            for item in items {
+                match item {
+                    LogItem::Entry(entry) if entry.count > 0 && entry.end() > from => found.push(entry),
+                    LogItem::Entry(entry) if found.is_empty() && entry.base > from => {
+                        self.note_skipped(&entry)
+                    }
+                    _ => {}
+                }
+            }
         }
         Ok(found)
+    }
+
+    /// Remembers the offsets before an entry if it is that of a recovery, which has skipped them.
+    fn note_skipped(&self, entry: &Entry) {
+        if let Kind::Recovered { gap } = entry.kind
+            && let Some(start) = entry.base.get().checked_sub(gap)
+            && let Some(tail) = self.find(entry.group)
+        {
+            tail.gaps.skipped.insert(Offset::new(start)..entry.base);
+        }
     }
 
     /// Finds the first entry with an envelope from `index` on and below `high`, and returns it with its base.

@@ -148,6 +148,30 @@ fn the_only_replica_gives_up_a_damaged_entry_and_reads_the_others() {
 }
 
 #[test]
+fn only_the_first_read_of_the_gap_of_a_recovery_searches_the_disk() {
+    let store = Arc::new(MemoryStore::new());
+    let start = filled(&store, 30).status().next_offset;
+    let mut recovery = Recovery::plan(store.clone(), NodeId::new(1)).unwrap();
+    recovery.keep(GROUP, Continuation { gap: Some(1_000), ..Continuation::default() });
+    recovery.accept_data_loss().unwrap();
+    let mut node = Node::open(store.clone(), &[spec(GROUP, true)], 2).unwrap();
+    node.append(GROUP, 1, 150);
+    let (reader, next) = (node.engine.reader(), start.after(1_000));
+    assert_eq!(reader.read(GROUP, start.after(500), 1), Err(ReadError::Lost { next }));
+    // Any further search would find damage.
+    for index in 0..100_u64 {
+        store.rot(Space::Entry, &[&[1][..], &GROUP.get().to_be_bytes(), &index.to_be_bytes()].concat());
+    }
+    for offset in [start, start.after(500), start.after(999)] {
+        assert_eq!(reader.read(GROUP, offset, 1), Err(ReadError::Lost { next }));
+        assert_eq!(reader.skipped_around(GROUP, offset), Some(start..next));
+    }
+    for outside in [Offset::new(start.get() - 1), next] {
+        assert_eq!(reader.skipped_around(GROUP, outside), None);
+    }
+}
+
+#[test]
 fn damage_that_a_start_finds_costs_one_entry_wherever_it_is() {
     for victim in 0..30 {
         let store = Arc::new(MemoryStore::new());

@@ -19,6 +19,7 @@ use holdfast_node_integration::dead_letter::{
     TOPIC_PREFIX, marked_offset, marked_sealed_letter, owner, sealed_letter_id,
 };
 
+use crate::advance::check_advance;
 use crate::index::{Index, is_complete};
 use crate::pauses::Pauses;
 
@@ -73,9 +74,10 @@ impl DeadLetterIndex {
             return Ok(false);
         }
         topics.pauses.iter().for_each(Pauses::pause_if_due);
+        let from = progress.next;
         let mut rows = Rows::new();
         let filters = [TOPIC_PREFIX, SHARED_DEAD_LETTERS].map(|prefix| format!("{prefix}#"));
-        if let Some((offsets, segment_end)) = topics.lookup(partition, progress.next, &filters)? {
+        if let Some((offsets, segment_end)) = topics.lookup(partition, from, &filters)? {
             for offset in offsets {
                 if offset >= progress.next {
                     progress.next = offset;
@@ -87,6 +89,7 @@ impl DeadLetterIndex {
         } else if !self.read(partition, READ_BYTES, &mut progress, &mut rows)? {
             return Ok(false);
         }
+        check_advance(partition, from, progress.next)?;
         if !rows.is_empty() || progress.unstored_bytes >= STORE_BYTES {
             rows.push((prefix(NEXT, partition), Some(progress.next.to_be_bytes().into())));
             self.reader.side_write(rows)?;

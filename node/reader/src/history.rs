@@ -2,10 +2,9 @@
 //!
 //! Each request is a future, so that the thread answers others while one waits for another node.
 
-mod turns;
-
 use std::cell::Cell;
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
@@ -22,6 +21,7 @@ use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_channel::history::{
     HistoryDensity, HistoryError, HistoryPage, HistoryQuery, HistoryRequest, MatchCount, MatchRange,
 };
+use holdfast_node_channel::read_thresholds::ReadThresholds;
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::thread_progress::ThreadKind;
 use holdfast_node_channel::topic_rates::TopicRates;
@@ -118,6 +118,22 @@ impl HistoryReader {
         }
     }
 
+    /// Takes the place of [`HistoryReader::run`] in a simulation: each poll is one turn, and it never ends. It answers only
+    /// the requests that read the log.
+    #[doc(hidden)]
+    pub async fn run_in_turns(self) {
+        let mut requests = Vec::new();
+        let mut open = FuturesUnordered::new();
+        poll_fn(|context| {
+            self.inbox.take(&mut requests);
+            open.extend(requests.drain(..).map(|request| self.read_log(request)));
+            self.partitions.handle_events();
+            while open.poll_next_unpin(context) == Poll::Ready(Some(())) {}
+            Poll::Pending
+        })
+        .await
+    }
+
     /// Answers a request about `topics`, which clients of this node publish to. Returns the work for any other request.
     fn start(&self, request: HistoryRequest, topics: &mut TopicRates) -> Option<LocalBoxFuture<'_, ()>> {
         match request {
@@ -208,7 +224,10 @@ impl HistoryReader {
     async fn count(&self, ranges: Vec<MatchRange>) -> Result<MatchCount, HistoryError> {
         let (mut count, mut found, read) = (MatchCount::default(), Vec::new(), Cell::new(0));
         let deadline = self.clock.monotonic() + COUNT_TIME;
-        let bound = || if self.clock.monotonic() < deadline { COUNT_BYTES } else { COUNT_BYTES_MIN };
+        // A look into a tiny segment of a test counts as much as one into a whole segment.
+        let looks =
+            ReadThresholds::default().segment_offsets() / self.shared.read_thresholds().segment_offsets();
+        let bound = || looks * if self.clock.monotonic() < deadline { COUNT_BYTES } else { COUNT_BYTES_MIN };
         let search = async |partition: Partition, mut question: FindMatches| {
             let mut found = Vec::new();
             while !question.offsets.is_empty() && read.get() < bound() {

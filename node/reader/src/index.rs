@@ -7,7 +7,7 @@
 //!
 //! Big endian. A block has for each topic its text and its offsets, each behind its length as a varint. Offsets count within
 //! the segment, as varint differences. The first byte of every key is its version. A row of version 1 has only the offsets of
-//! the topic in its key.
+//! the topic in its key. With the smaller segments of tests the first byte tells their size, so that no other size reads the rows.
 
 use std::collections::BTreeMap;
 use std::collections::HashMap;
@@ -17,18 +17,17 @@ use holdfast_log::{Offset, ReadError, Reader};
 use holdfast_node_base::message::records;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::{is_wildcard, matches_filter};
+use holdfast_node_channel::read_thresholds::ReadThresholds;
 use prost::encoding::decode_varint;
 
 use crate::pauses::Pauses;
 
 /// Version of keys and values.
 const VERSION: u8 = 2;
-/// The versions that are read.
-const VERSIONS: [u8; 2] = [VERSION, 1];
-/// Bytes after which a block ends.
-const BLOCK_BYTES: usize = 2_048;
-/// Number of offsets in a segment.
-const SEGMENT: u64 = 65_536;
+/// The version with a row for each topic, which is still read.
+const VERSION_WITHOUT_BLOCKS: u8 = 1;
+/// With segments of another size than the default one, the version is this plus the bits of that size.
+const RESIZED: u8 = 0x80;
 /// If more than one of this number of messages match, reading the whole segment is cheaper than reading single entries.
 pub(crate) const DENSE: usize = 4;
 /// Maximum number of rows in one scan.
@@ -36,14 +35,15 @@ const SCAN: usize = 32;
 /// Results for wildcard filters that are kept, and the offsets and bytes of the filter that one may have.
 const KEPT_MAX: usize = 4_096;
 const KEPT_SIZE_MAX: usize = 256;
-/// Bytes that are read at once to build an index.
-const BUILD_BYTES: u64 = 1024 * 1024;
 /// Topic under which lost messages are indexed. Every lookup finds them, so that a session counts the gap.
 const LOST: &str = "";
 
 /// The index of all partitions.
 pub struct Index {
     reader: Reader,
+    pub(crate) thresholds: ReadThresholds,
+    /// The versions that are read. The first one is written.
+    known_versions: Vec<u8>,
     /// First segment of each partition that may not be indexed.
     open: Vec<u64>,
     /// Versions of the segments that were looked at lately.
@@ -60,9 +60,16 @@ pub struct Index {
 
 impl Index {
     /// The index of the replicas of this node.
-    pub fn new(reader: Reader, partitions: u16) -> Self {
+    pub fn new(reader: Reader, partitions: u16, thresholds: ReadThresholds) -> Self {
+        let known_versions = if thresholds.segment_bits == ReadThresholds::default().segment_bits {
+            vec![VERSION, VERSION_WITHOUT_BLOCKS]
+        } else {
+            vec![RESIZED + thresholds.segment_bits]
+        };
         Self {
             reader,
+            thresholds,
+            known_versions,
             open: vec![0; usize::from(partitions)],
             versions: BTreeMap::new(),
             results: BTreeMap::new(),
@@ -80,12 +87,13 @@ impl Index {
         from: u64,
         filters: &[String],
     ) -> Result<Option<(Vec<u64>, u64)>, ReadError> {
-        let segment = from / SEGMENT;
+        let segment = self.thresholds.segment_of(from);
         if filters.iter().any(|filter| filter == "#") {
             return Ok(None);
         }
         let Some(version) = self.version(partition, segment)? else { return Ok(None) };
-        let (start, prefix) = (segment * SEGMENT, tagged(version, b'x', partition, segment));
+        let start = self.thresholds.segment_start(segment);
+        let prefix = tagged(version, b'x', partition, segment);
         let mut offsets = Vec::new();
         for filter in filters {
             let (key, before) = ((partition, segment, filter.to_owned()), offsets.len());
@@ -107,13 +115,13 @@ impl Index {
             (self.versions, self.results, self.gaps) = Default::default();
             return Ok(None);
         }
-        if offsets.len() * DENSE > usize::try_from(SEGMENT).unwrap_or(usize::MAX) {
+        if (offsets.len() * DENSE) as u64 > self.thresholds.segment_offsets() {
             return Ok(None);
         }
         offsets.extend(lost);
         offsets.sort_unstable();
         offsets.dedup();
-        let end = start + lost.map_or(SEGMENT, |lost| lost + 1);
+        let end = start + lost.map_or(self.thresholds.segment_offsets(), |lost| lost + 1);
         let offsets =
             offsets.into_iter().map(|offset| start + offset).filter(|offset| (from..end).contains(offset));
         Ok(Some((offsets.collect(), end)))
@@ -145,12 +153,12 @@ impl Index {
     }
 
     fn version(&mut self, partition: Partition, segment: u64) -> Result<Option<u8>, ReadError> {
-        let is_full =
-            self.reader.bounds(partition.group()).is_some_and(|(_, next)| segment < segment_of(next.get()));
+        let bounds = self.reader.bounds(partition.group());
+        let is_full = bounds.is_some_and(|(_, next)| segment < self.thresholds.segment_of(next.get()));
         if self.versions.len() == KEPT_MAX {
             self.versions.clear();
         }
-        for version in VERSIONS.into_iter().filter(|_| is_full) {
+        for &version in self.known_versions.iter().filter(|_| is_full) {
             if !self.versions.contains_key(&(partition, segment))
                 && self.reader.side_get(&tagged(version, b'm', partition, segment))?.is_some()
             {
@@ -181,8 +189,9 @@ impl Index {
             let rows = self.reader.side_scan(prefix, &from, limit)?;
             for (key, value) in &rows {
                 let last = &key[prefix.len()..];
+                let has_blocks = prefix[0] != VERSION_WITHOUT_BLOCKS;
                 let (single, block) =
-                    if prefix[0] == VERSION { (None, &**value) } else { (Some((last, &**value)), &[][..]) };
+                    if has_blocks { (None, &**value) } else { (Some((last, &**value)), &[][..]) };
                 topics_of(block)
                     .chain(single)
                     .filter(|(topic, _)| matches(topic))
@@ -205,20 +214,21 @@ impl Index {
         let bounds = is_complete(&self.reader, partition).then(|| self.reader.bounds(partition.group()));
         let bounds = bounds.flatten().filter(|_| is_complete(&self.reader, partition));
         let Some((first, next)) = bounds else { return Ok(()) };
+        let thresholds = self.thresholds;
         let open = &mut self.open[partition.index()];
-        *open = (*open).max(first.get() / SEGMENT);
+        *open = (*open).max(thresholds.segment_of(first.get()));
         let segment = *open;
-        self.forget(partition, first.get() / SEGMENT)?;
-        if (segment + 1) * SEGMENT > next.get() {
+        self.forget(partition, thresholds.segment_of(first.get()))?;
+        if thresholds.segment_start(segment + 1) > next.get() {
             return Ok(());
         }
         if !self.whole(partition, segment)? {
             // A recovery skips tens of thousands of segments.
             if let Err(ReadError::Lost { next }) =
-                self.reader.read(partition.group(), Offset::new(first_of(segment)), 1)
-                && segment_of(next.get()) > segment
+                self.reader.read(partition.group(), Offset::new(thresholds.segment_start(segment)), 1)
+                && thresholds.segment_of(next.get()) > segment
             {
-                self.open[partition.index()] = segment_of(next.get());
+                self.open[partition.index()] = thresholds.segment_of(next.get());
                 return Ok(());
             }
             self.build(partition, segment)?;
@@ -229,7 +239,7 @@ impl Index {
 
     /// Deletes the rows of a partition whose replica was retired.
     pub(crate) fn remove(&mut self, partition: Partition) -> Result<(), ReadError> {
-        for version in VERSIONS {
+        for version in self.known_versions.clone() {
             if !self.reader.side_scan(&tagged(version, b'm', partition, 0)[..4], &[], 1)?.is_empty() {
                 self.forget(partition, u64::MAX)?;
             }
@@ -245,7 +255,8 @@ impl Index {
         if *kept < segment {
             *kept = segment;
             self.versions.clear();
-            for (version, tag) in VERSIONS.into_iter().flat_map(|version| [(version, b'm'), (version, b'x')])
+            for (version, tag) in
+                self.known_versions.iter().flat_map(|&version| [(version, b'm'), (version, b'x')])
             {
                 self.reader.side_delete_range(
                     &tagged(version, tag, partition, 0),
@@ -257,11 +268,13 @@ impl Index {
     }
 
     fn build(&self, partition: Partition, segment: u64) -> Result<(), ReadError> {
-        let (start, end) = (segment * SEGMENT, (segment + 1) * SEGMENT);
+        let ReadThresholds { indexing_bytes, block_bytes, .. } = self.thresholds;
+        let start = self.thresholds.segment_start(segment);
+        let end = self.thresholds.segment_start(segment + 1);
         let mut topics = Topics::default();
         let mut next = start;
         while next < end {
-            let entries = match self.reader.read(partition.group(), Offset::new(next), BUILD_BYTES) {
+            let entries = match self.reader.read(partition.group(), Offset::new(next), indexing_bytes) {
                 Ok(entries) => entries,
                 // The log was cut meanwhile. Removed messages need no index.
                 Err(ReadError::Truncated { first }) => {
@@ -286,8 +299,10 @@ impl Index {
             }
             next = reached;
         }
-        let mut rows = blocks(&tagged(VERSION, b'x', partition, segment), topics);
-        rows.push((tagged(VERSION, b'm', partition, segment), Some(Vec::new())));
+        let version = self.known_versions[0];
+        let mut rows = blocks(&tagged(version, b'x', partition, segment), topics, block_bytes);
+        rows.push((tagged(version, b'm', partition, segment), Some(Vec::new())));
+        tracing::debug!("indexed a segment of partition {} below offset {end}", partition.get());
         Ok(self.reader.side_write(rows)?)
     }
 }
@@ -297,16 +312,6 @@ pub fn is_complete(reader: &Reader, partition: Partition) -> bool {
     let Some((first, next)) = reader.bounds(partition.group()) else { return false };
     let before = || reader.read(partition.group(), Offset::new(first.get().saturating_sub(1)), 1);
     first.get() == 0 && next > first || matches!(before(), Ok(_) | Err(ReadError::Truncated { .. }))
-}
-
-/// Number of the segment of an offset.
-pub(crate) fn segment_of(offset: u64) -> u64 {
-    offset / SEGMENT
-}
-
-/// The first offset of a segment.
-pub(crate) fn first_of(segment: u64) -> u64 {
-    segment * SEGMENT
 }
 
 type Topics = HashMap<Box<str>, (u64, Vec<u8>), foldhash::fast::RandomState>;
@@ -347,7 +352,7 @@ fn decode(bytes: &[u8], offsets: &mut Vec<u64>) {
     }
 }
 
-fn blocks(prefix: &[u8], topics: Topics) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
+fn blocks(prefix: &[u8], topics: Topics, block_bytes: usize) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
     let mut topics = Vec::from_iter(topics);
     topics.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
     let (mut rows, mut block) = (Vec::new(), Vec::new());
@@ -356,7 +361,7 @@ fn blocks(prefix: &[u8], topics: Topics) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
             varint(&mut block, field.len() as u64);
             block.extend_from_slice(field);
         }
-        if block.len() >= BLOCK_BYTES || count == topics.len() {
+        if block.len() >= block_bytes || count == topics.len() {
             rows.push(([prefix, topic.as_bytes()].concat(), Some(std::mem::take(&mut block))));
         }
     }

@@ -50,6 +50,8 @@ pub use index::{Index, is_complete};
 
 /// Time without requests after which the next segment is indexed.
 const IDLE: Duration = Duration::from_millis(200);
+/// The same with the tiny segments of a test, which fill much sooner.
+const TINY_IDLE: Duration = Duration::from_millis(10);
 
 /// The thread that reads the log.
 pub struct LogReader {
@@ -69,6 +71,8 @@ pub struct LogReader {
     rounds: u16,
     /// Whether this round had a request.
     was_busy: bool,
+    /// [`IDLE`] or [`TINY_IDLE`].
+    idle: Duration,
     progress: Progress,
     stop: Arc<std::sync::atomic::AtomicBool>,
 }
@@ -89,6 +93,7 @@ impl LogReader {
                 access.shared.read_thresholds(),
             ),
             progress: access.shared.threads.watch(ThreadKind::Catchup),
+            idle: if access.shared.read_thresholds() == Default::default() { IDLE } else { TINY_IDLE },
             cleaner: Cleaner::default(),
             recent_rows: RecentRows::default(),
             remote: RemoteReads::default(),
@@ -111,7 +116,7 @@ impl LogReader {
     pub fn run(mut self) -> Result<(), ReadError> {
         let mut requests = Vec::new();
         while !self.stop.load(std::sync::atomic::Ordering::Acquire) {
-            self.progress.idle(|| self.inbox.wait(IDLE, &mut requests));
+            self.progress.idle(|| self.inbox.wait(self.idle, &mut requests));
             self.turn(&mut requests)?;
         }
         Ok(())

@@ -6,13 +6,12 @@ use holdfast_log::{Offset, ReadError, Reader};
 use holdfast_node_base::message::records;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::{is_wildcard, matches_filter};
+use holdfast_node_channel::read_thresholds::ReadThresholds;
 
-use crate::index::{DENSE, first_of, is_complete, segment_of};
+use crate::index::{DENSE, is_complete};
 
 /// Reads of the same offsets after which a segment is indexed. One reader is faster without.
 const REREADS_MIN: u32 = 4;
-/// Bytes of the log that one lookup adds to an index.
-const READ_BYTES: u64 = 1 << 20;
 /// Memory of all indexes, about; then they are forgotten.
 const BYTES_MAX: usize = 128 << 20;
 /// Memory of a topic without its text and offsets, and of a segment without its topics.
@@ -45,6 +44,7 @@ impl MemoryIndex {
     pub(crate) fn lookup(
         &mut self,
         reader: &Reader,
+        thresholds: ReadThresholds,
         partition: Partition,
         from: u64,
         filters: &[String],
@@ -52,7 +52,7 @@ impl MemoryIndex {
         if self.bytes > BYTES_MAX {
             *self = Self::default();
         }
-        let start = first_of(segment_of(from));
+        let start = thresholds.segment_start(thresholds.segment_of(from));
         let segment = self.segments.entry((partition, start)).or_insert_with(|| {
             self.bytes += ITEM_BYTES;
             Segment::default()
@@ -66,7 +66,7 @@ impl MemoryIndex {
         if !is_complete(reader, partition) {
             return None;
         }
-        self.bytes += segment.extend(reader, partition, start);
+        self.bytes += segment.extend(reader, thresholds, partition, start);
         let (end, mut offsets) = (start + segment.next, Vec::new());
         for filter in filters {
             offsets.extend(
@@ -89,22 +89,29 @@ impl MemoryIndex {
 
 impl Segment {
     /// Indexes further entries. Returns the memory that this takes. It stops before one that cannot be read.
-    fn extend(&mut self, reader: &Reader, partition: Partition, start: u64) -> usize {
-        let (from, end, mut bytes) = (start + self.next, start + first_of(1), 0);
-        let entries =
-            match (from < end).then(|| reader.read(partition.group(), Offset::new(from), READ_BYTES)) {
-                Some(Ok(entries)) => entries,
-                Some(Err(ReadError::Truncated { first })) if is_complete(reader, partition) => {
-                    self.next = first.get().min(end) - start;
-                    return 0;
-                }
-                Some(Err(ReadError::Lost { next })) if self.topics.is_empty() => {
-                    self.first = next.get().min(end) - start;
-                    self.next = self.first;
-                    return 0;
-                }
-                _ => return 0,
-            };
+    fn extend(
+        &mut self,
+        reader: &Reader,
+        thresholds: ReadThresholds,
+        partition: Partition,
+        start: u64,
+    ) -> usize {
+        let (from, end, mut bytes) = (start + self.next, start + thresholds.segment_offsets(), 0);
+        let entries = match (from < end)
+            .then(|| reader.read(partition.group(), Offset::new(from), thresholds.indexing_bytes))
+        {
+            Some(Ok(entries)) => entries,
+            Some(Err(ReadError::Truncated { first })) if is_complete(reader, partition) => {
+                self.next = first.get().min(end) - start;
+                return 0;
+            }
+            Some(Err(ReadError::Lost { next })) if self.topics.is_empty() => {
+                self.first = next.get().min(end) - start;
+                self.next = self.first;
+                return 0;
+            }
+            _ => return 0,
+        };
         let all = entries.iter().flat_map(|entry| (entry.base.get()..).zip(records(&entry.payload)));
         for (offset, record) in all.filter(|(offset, _)| (from..end).contains(offset)) {
             let of_topic = self.topics.entry(record.topic.into()).or_insert_with(|| {
@@ -117,8 +124,9 @@ impl Segment {
                 offsets.push((offset - start) as u16);
                 bytes += 2 * size_of::<u16>();
             }
-            self.next = offset + 1 - start;
         }
+        // A bundle has an offset and no record.
+        self.next = entries.last().map_or(from, |last| last.end().get().min(end)) - start;
         bytes
     }
 

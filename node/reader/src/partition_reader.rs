@@ -1,6 +1,7 @@
 //! Reads messages of one partition for the history.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 
 use holdfast_log::{Entry, Offset, ReadError, Reader, Stamp};
@@ -11,11 +12,13 @@ use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_base::topic::is_wildcard;
 use holdfast_node_channel::cleaning::CleanedLog;
 use holdfast_node_channel::history::HistoryFilter;
+use holdfast_node_channel::read_thresholds::ReadThresholds;
 use holdfast_node_integration::dead_letter::owner;
 
+use crate::advance::check_advance;
 use crate::bundles::Bundles;
 use crate::dead_letter_index::DeadLetterIndex;
-use crate::index::{Index, first_of, is_complete, segment_of};
+use crate::index::{Index, is_complete};
 use crate::pauses::Pauses;
 
 /// Bytes that a look into the topic index of a segment counts for, with a wildcard and without.
@@ -25,9 +28,6 @@ const LOOKUP_BYTES: u64 = 16 * 1024;
 const LOOKUPS_MAX: usize = 64;
 /// Bytes of entries that are read at once.
 const READ_BYTES: u64 = 64 * 1024;
-
-/// Rows of the index of dead letters that are read at once.
-const LETTER_ROWS: usize = 128;
 
 /// Reads messages of one partition.
 pub(crate) struct PartitionReader {
@@ -41,13 +41,14 @@ pub(crate) struct PartitionReader {
     route: Option<Routing>,
 }
 
-/// The messages of a segment that may match, and the end of the segment. `None`: the entries have to be read.
+/// The messages that may match, and the end of the search. `None`: the entries have to be read.
 type Found = Option<(Arc<[u64]>, u64)>;
 
 /// A look into the topic index of one segment.
 struct Lookup {
     partition: Partition,
-    segment: u64,
+    /// The offsets for which it holds. A gap divides a segment.
+    offsets: Range<u64>,
     topics: String,
     found: Found,
 }
@@ -128,11 +129,11 @@ impl PartitionAnswer {
 }
 
 impl PartitionReader {
-    pub(crate) fn new(reader: Reader, cleaned: Arc<[CleanedLog]>) -> Self {
+    pub(crate) fn new(reader: Reader, cleaned: Arc<[CleanedLog]>, thresholds: ReadThresholds) -> Self {
         let partitions = u16::try_from(cleaned.len()).expect("one for each partition");
         Self {
             cleaned,
-            index: Index::new(reader.clone(), partitions),
+            index: Index::new(reader.clone(), partitions, thresholds),
             dead_letters: DeadLetterIndex::new(reader.clone(), partitions),
             reader,
             lookups: VecDeque::new(),
@@ -157,7 +158,7 @@ impl PartitionReader {
         Bundles::below(0, &self.reader, &self.cleaned, partition)
     }
 
-    /// Looks for messages in the segment of an offset, and adds what that costs to `bytes`.
+    /// Looks for messages in the segment of an offset, and adds what that costs to `bytes`. The search ends behind `from`.
     fn lookup(
         &mut self,
         partition: Partition,
@@ -165,23 +166,37 @@ impl PartitionReader {
         topics: &str,
         bytes: &mut u64,
     ) -> Result<Found, ReadError> {
-        let segment = segment_of(from);
-        let is_same =
-            |kept: &&Lookup| (kept.partition, kept.segment) == (partition, segment) && kept.topics == topics;
-        if let Some(kept) = self.lookups.iter().rev().find(is_same) {
+        // The index does not tell that messages were removed.
+        if from < self.bounds(partition).0 {
+            return Ok(None);
+        }
+        let holds = |kept: &&Lookup| {
+            kept.partition == partition && kept.offsets.contains(&from) && kept.topics == topics
+        };
+        if let Some(kept) = self.lookups.iter().rev().find(holds) {
             return Ok(kept.found.clone());
         }
+        let thresholds = self.index.thresholds;
+        let segment = thresholds.segment_of(from);
         if topics == "#" || !self.index.whole(partition, segment)? {
             return Ok(None);
         }
-        let found = self.index.lookup(partition, first_of(segment), &[topics.to_owned()])?;
+        let filters = [topics.to_owned()];
+        // A look from the start of the segment also serves a search that goes backwards, unless a gap ends it too early.
+        let mut start = thresholds.segment_start(segment);
+        let mut found = self.index.lookup(partition, start, &filters)?;
+        if found.as_ref().is_some_and(|(_, end)| *end <= from) {
+            start = from;
+            found = self.index.lookup(partition, start, &filters)?;
+        }
+        let end = found.as_ref().map_or(thresholds.segment_start(segment + 1), |(_, end)| *end);
         let found: Found = found.map(|(offsets, end)| (offsets.into(), end));
         *bytes += if is_wildcard(topics) { SCAN_BYTES } else { LOOKUP_BYTES };
         if self.lookups.len() >= LOOKUPS_MAX {
             self.lookups.pop_front();
         }
-        let topics = topics.to_owned();
-        self.lookups.push_back(Lookup { partition, segment, topics, found: found.clone() });
+        let [topics] = filters;
+        self.lookups.push_back(Lookup { partition, offsets: start..end, topics, found: found.clone() });
         Ok(found)
     }
 
@@ -190,6 +205,8 @@ impl PartitionReader {
     /// # Errors
     /// [`ReadError`] if this node does not have the messages, or if they are damaged.
     pub(crate) fn read(&mut self, question: &PartitionQuestion<'_>) -> Result<PartitionAnswer, ReadError> {
+        let bytes_max = question.bytes_max.min(self.index.thresholds.answer_bytes);
+        let question = &PartitionQuestion { bytes_max, ..*question };
         let topics = &*question.filter.topics;
         if let Some(owner) = owner(topics) {
             return self.read_dead_letters(question, owner);
@@ -198,8 +215,9 @@ impl PartitionReader {
         // It counts for the page, and not for this read, which has to get on.
         let mut scanned = 0;
         while !answer.is_full(question) && scanned < SCAN_BYTES {
-            match self.lookup(question.partition, answer.next, topics, &mut scanned)? {
-                Some((offsets, segment_end)) => {
+            let from = answer.next;
+            match self.lookup(question.partition, from, topics, &mut scanned)? {
+                Some((offsets, end)) => {
                     let first = offsets.partition_point(|offset| *offset < answer.next);
                     for offset in offsets[first..].iter().copied() {
                         if answer.is_full(question) {
@@ -211,7 +229,7 @@ impl PartitionReader {
                         }
                     }
                     if !answer.is_full(question) {
-                        answer.next = answer.next.max(segment_end);
+                        answer.next = answer.next.max(end);
                     }
                 }
                 None => {
@@ -220,6 +238,7 @@ impl PartitionReader {
                     }
                 }
             }
+            check_advance(question.partition, from, answer.next)?;
         }
         answer.bytes += scanned;
         answer.time = answer.time.max(self.time_before(question.partition, answer.next));
@@ -240,14 +259,15 @@ impl PartitionReader {
         if answer.next < first {
             self.read_entries(question, 1, &mut answer)?;
         }
-        let offsets = self.dead_letters.offsets(partition, owner, skips_retried, answer.next, LETTER_ROWS)?;
+        let rows_max = self.index.thresholds.dead_letter_rows;
+        let offsets = self.dead_letters.offsets(partition, owner, skips_retried, answer.next, rows_max)?;
         for &offset in &offsets {
             if offset >= answer.next && !answer.is_full(question) {
                 answer.next = offset.min(question.below);
                 self.read_entries(question, 1, &mut answer)?;
             }
         }
-        if offsets.len() < LETTER_ROWS && !answer.is_full(question) {
+        if offsets.len() < rows_max && !answer.is_full(question) {
             answer.next = answer.next.max(end.min(question.below));
         }
         for message in std::mem::take(&mut answer.messages) {
@@ -271,7 +291,9 @@ impl PartitionReader {
         sealed: u16,
         offsets: &[u64],
     ) -> Result<Vec<(u64, u64)>, ReadError> {
-        while self.dead_letters.advance(partition, u64::MAX, &mut self.index)? {}
+        // The present end, because new messages may come faster than they are indexed.
+        let (_, end) = self.bounds(partition);
+        while self.dead_letters.advance(partition, end, &mut self.index)? {}
         let mut retried = Vec::new();
         for &offset in offsets {
             retried.extend(
@@ -374,7 +396,8 @@ impl PartitionReader {
             if let Some(message) = answer.messages.first() {
                 return Ok(message.offset);
             }
-            question.from = answer.next.max(question.from + 1);
+            check_advance(partition, question.from, answer.next)?;
+            question.from = answer.next;
         }
         Ok(below)
     }
@@ -405,6 +428,16 @@ impl PartitionReader {
     /// The first offset of a partition and the next one that will be stored.
     pub(crate) fn bounds(&self, partition: Partition) -> (u64, u64) {
         self.reader.bounds(partition.group()).map_or((0, 0), |(first, next)| (first.get(), next.get()))
+    }
+
+    /// The offset before the gaps of recoveries that end at `below` or have it, as far as reads have met them.
+    pub(crate) fn before_skipped(&self, partition: Partition, mut below: u64) -> u64 {
+        while let Some(last) = below.checked_sub(1)
+            && let Some(gap) = self.reader.skipped_around(partition.group(), Offset::new(last))
+        {
+            below = gap.start.get();
+        }
+        below
     }
 
     /// An offset below which all messages are older than this time. It is close to the first one that is not.
@@ -456,9 +489,14 @@ impl PartitionReader {
     fn entries(&self, partition: Partition, mut from: Offset, to: Offset) -> Option<Vec<Arc<Entry>>> {
         let mut all = Vec::new();
         while from < to {
-            let entries = self.reader.read(partition.group(), from, READ_BYTES).ok()?;
-            from = entries.last()?.end();
-            all.extend(entries);
+            match self.reader.read(partition.group(), from, READ_BYTES) {
+                Ok(entries) => {
+                    from = entries.last()?.end();
+                    all.extend(entries);
+                }
+                Err(ReadError::Lost { next }) => from = next,
+                Err(_) => return None,
+            }
         }
         Some(all)
     }
@@ -484,10 +522,14 @@ impl PartitionReader {
 
     /// Time of the first message that is kept; `None` if there is none.
     pub(crate) fn first_time(&self, partition: Partition) -> Option<u64> {
-        let (first, next) = self.bounds(partition);
-        // The first mark may be much older than the first message.
-        let entries = self.entries(partition, Offset::new(first), Offset::new(next.min(first + 1)))?;
-        entries.first().map(|entry| entry.stamp.get())
+        // The first mark may be much older than the first message, and the log may begin with a gap.
+        let mut from = Offset::new(self.bounds(partition).0);
+        loop {
+            match self.reader.read(partition.group(), from, 1) {
+                Err(ReadError::Lost { next }) => from = next,
+                other => return Some(other.ok()?.first()?.stamp.get()),
+            }
+        }
     }
 
     /// Time since which the partition has all messages, if older ones are deleted.
@@ -553,7 +595,7 @@ mod tests {
                 })
                 .unwrap();
         }
-        PartitionReader::new(engine.reader(), [CleanedLog::default()].into())
+        PartitionReader::new(engine.reader(), [CleanedLog::default()].into(), ReadThresholds::default())
     }
 
     #[test]
@@ -565,7 +607,7 @@ mod tests {
             let question = PartitionQuestion {
                 partition,
                 from,
-                below: first_of(2),
+                below: 2 << 16,
                 after,
                 filter,
                 messages_max: 1,
@@ -575,8 +617,8 @@ mod tests {
             (answer.next, answer.bytes / SCAN_BYTES)
         };
         assert_eq!([read("+/rare", 0), read("+/rare", 1)], [(1, 1), (513, 0)]);
-        assert_eq!(read("+/none", 0), (first_of(1), 1));
-        assert_eq!([read("a/rare/#", 1).0, read("a/ra/#", 1).0], [513, first_of(1)]);
+        assert_eq!(read("+/none", 0), (1 << 16, 1));
+        assert_eq!([read("a/rare/#", 1).0, read("a/ra/#", 1).0], [513, 1 << 16]);
     }
 
     #[test]

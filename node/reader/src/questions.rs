@@ -13,6 +13,7 @@ use holdfast_node_integration::dead_letter::owner;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::advance::check_advance;
 use crate::partition_reader::{PartitionAnswer, PartitionQuestion, PartitionReader};
 
 /// Bytes of the log that one question reads, at most.
@@ -186,12 +187,15 @@ impl Question for LastMessage {
                 let answer = ReadMessages::of_topics(&self.topic, next..below).answer(partition, reader)?;
                 found = answer.messages.into_iter().rfind(|message| message.stamp <= self.until).or(found);
                 read += answer.bytes;
-                next = answer.next.max(next + 1);
+                check_advance(partition, next, answer.next)?;
+                next = answer.next;
             }
             if found.is_some() {
                 return Ok((found, true));
             }
-            (below, count) = (from, count * 4);
+            // Looks that grew until they passed the gap of a recovery would take in the whole log before it.
+            below = reader.before_skipped(partition, from);
+            count *= 4;
         }
         if below > first {
             return Ok((None, false));

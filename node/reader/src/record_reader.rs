@@ -9,24 +9,22 @@ use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::Trie;
 use holdfast_node_channel::ReadRequest;
 use holdfast_node_channel::cleaning::CleanedLog;
+use holdfast_node_channel::read_thresholds::ReadThresholds;
 use prost::Message;
 
+use crate::advance::check_advance;
 use crate::bundles::Bundles;
-use crate::index::segment_of;
 use crate::index::{Index, is_complete};
 use crate::memory_index::MemoryIndex;
 use crate::records_message::{FetchRecords, FetchedRecords};
 
-/// Bytes of entries in one answer.
-const ANSWER_BYTES: u64 = 256 * 1024;
-/// Bytes of entries that are read at once without an index.
-const SCAN_BYTES: u64 = 256 * 1024;
-/// Reads of [`ANSWER_BYTES`] for one fetch, at most. A narrow filter needs fewer round trips with them.
+/// Reads of [`ReadThresholds::answer_bytes`] for one fetch, at most. A narrow filter needs fewer round trips with them.
 const FETCH_READS_MAX: usize = 8;
 
 /// Reads the replicas of this node.
 pub(crate) struct RecordReader {
     pub(crate) reader: Reader,
+    thresholds: ReadThresholds,
     index: Index,
     cleaned: Arc<[CleanedLog]>,
     pub(crate) recent: MemoryIndex,
@@ -55,11 +53,12 @@ fn bytes_of(excerpts: &[Excerpt]) -> u64 {
 }
 
 impl RecordReader {
-    pub(crate) fn new(reader: Reader, cleaned: Arc<[CleanedLog]>) -> Self {
+    pub(crate) fn new(reader: Reader, cleaned: Arc<[CleanedLog]>, thresholds: ReadThresholds) -> Self {
         let partitions = u16::try_from(cleaned.len()).expect("one for each partition");
         Self {
             cleaned,
-            index: Index::new(reader.clone(), partitions),
+            thresholds,
+            index: Index::new(reader.clone(), partitions, thresholds),
             reader,
             recent: MemoryIndex::default(),
             is_indexed: vec![true; usize::from(partitions)],
@@ -130,12 +129,12 @@ impl RecordReader {
         }
     }
 
-    /// The records at the first of these offsets, up to [`ANSWER_BYTES`].
+    /// The records at the first of these offsets, up to [`ReadThresholds::answer_bytes`].
     fn select_offsets(&self, partition: Partition, offsets: &[u64]) -> Result<FetchedRecords, ReadError> {
         let (mut answer, mut bytes, mut entries) = (FetchedRecords::default(), 0, Vec::new());
         let mut bundle = Vec::new();
         for offset in offsets.iter().copied() {
-            if offset < answer.through || bytes >= ANSWER_BYTES {
+            if offset < answer.through || bytes >= self.thresholds.answer_bytes {
                 continue;
             }
             answer.through = offset.saturating_add(1);
@@ -152,7 +151,7 @@ impl RecordReader {
         Ok(answer)
     }
 
-    /// The next records that match, about [`ANSWER_BYTES`] at most.
+    /// The next records that match, about [`ReadThresholds::answer_bytes`] at most.
     fn select_matches(
         &mut self,
         partition: Partition,
@@ -182,7 +181,7 @@ impl RecordReader {
                 // An entry may reach beyond the segment that was searched.
                 answer.through = answer.through.max(entry.end().get());
             }
-            if answer.through == from || bytes_of(&answer.excerpts) >= ANSWER_BYTES / 2 {
+            if answer.through == from || bytes_of(&answer.excerpts) >= self.thresholds.answer_bytes / 2 {
                 break;
             }
         }
@@ -269,7 +268,7 @@ impl RecordReader {
         Ok(None)
     }
 
-    /// Reads entries that may contain a match, from `from` on, up to [`ANSWER_BYTES`].
+    /// Reads entries that may contain a match, from `from` on, up to [`ReadThresholds::answer_bytes`].
     fn search(&mut self, partition: Partition, from: u64, filters: &[String]) -> Result<Found, ReadError> {
         let group = partition.group();
         let mut found = Found { through: from, ..Found::default() };
@@ -278,62 +277,109 @@ impl RecordReader {
             return Err(ReadError::Truncated { first });
         }
         let mut bytes = 0;
-        while found.through < end.get() && bytes < ANSWER_BYTES {
-            let before = found.entries.len();
-            let indexed = if self.index.whole(partition, segment_of(found.through))? {
-                self.index.lookup(partition, found.through, filters)?
-            } else {
-                self.recent.lookup(&self.reader, partition, found.through, filters)
-            };
-            // The log may have been cut meanwhile, and the session has to learn of its gap.
-            let indexed = indexed
-                .filter(|_| self.reader.bounds(group).is_some_and(|(first, _)| first.get() <= found.through));
-            match indexed {
-                Some((offsets, segment_end)) => {
-                    for offset in offsets {
-                        if let Some(next) = self.take(partition, offset, &mut found.entries)? {
-                            if offset == from {
-                                (found.truncated, found.through) = (next, next);
-                            } else {
-                                // The session has to get what comes before the gap first.
-                                found.through = offset;
-                            }
-                            return Ok(found);
-                        }
-                        let taken: u64 = found.entries[before..].iter().map(|entry| entry.bytes()).sum();
-                        if bytes + taken >= ANSWER_BYTES {
-                            break;
-                        }
-                        found.through = offset + 1;
-                    }
-                    bytes += found.entries[before..].iter().map(|entry| entry.bytes()).sum::<u64>();
-                    if bytes < ANSWER_BYTES {
-                        found.through = segment_end;
-                    } else if let Some(last) = found.entries.last() {
-                        found.through = last.end().get();
-                    }
-                }
-                None => {
-                    let entries = match self.reader.read(group, Offset::new(found.through), SCAN_BYTES) {
-                        Ok(entries) => entries,
-                        // The session has to get what comes before the gap first.
-                        Err(ReadError::Lost { .. }) if found.through > from => break,
-                        Err(ReadError::Lost { next }) => {
-                            found.truncated = next.get();
-                            found.through = next.get();
-                            continue;
-                        }
-                        Err(error) => return Err(error),
-                    };
-                    let Some(last) = entries.last() else { break };
-                    found.through = last.end().get();
-                    bytes += entries.iter().map(|entry| entry.bytes()).sum::<u64>();
-                    found.entries.extend(entries);
-                    // The first entry may begin in an indexed segment, where it was taken already.
-                    found.entries.dedup_by_key(|entry| entry.base);
-                }
+        while found.through < end.get() && bytes < self.thresholds.answer_bytes {
+            let start = found.through;
+            if self.pass_skipped(partition, from, &mut found) {
+                continue;
             }
+            let entries_before = found.entries.len();
+            let lost_below = match self.candidates(partition, start, filters)? {
+                Some(candidates) => {
+                    let bytes_left = self.thresholds.answer_bytes - bytes;
+                    self.take_candidates(partition, candidates, bytes_left, &mut found)?
+                }
+                None => self.take_all(partition, &mut found)?,
+            };
+            bytes += found.entries[entries_before..].iter().map(|entry| entry.bytes()).sum::<u64>();
+            if let Some(next) = lost_below
+                && !self.pass_skipped(partition, from, &mut found)
+            {
+                if found.through > from {
+                    // The session has to get what comes before the gap first.
+                    break;
+                }
+                found.truncated = next;
+                found.through = next;
+            }
+            check_advance(partition, start, found.through)?;
         }
         Ok(found)
+    }
+
+    /// Moves a search behind the gap of a recovery, if it stands in one. That never had a message, so it does not end an answer.
+    fn pass_skipped(&self, partition: Partition, from: u64, found: &mut Found) -> bool {
+        let Some(gap) = self.reader.skipped_around(partition.group(), Offset::new(found.through)) else {
+            return false;
+        };
+        // A search that begins in the gap reports it, so that its worker lets further sessions skip it.
+        if found.through == from.max(found.truncated) {
+            found.truncated = gap.end.get();
+        }
+        found.through = gap.end.get();
+        true
+    }
+
+    /// As [`Index::lookup`], from the stored index or from that in memory.
+    fn candidates(
+        &mut self,
+        partition: Partition,
+        from: u64,
+        filters: &[String],
+    ) -> Result<Option<(Vec<u64>, u64)>, ReadError> {
+        let group = partition.group();
+        let segment = self.thresholds.segment_of(from);
+        let last = Offset::new(self.thresholds.segment_start(segment + 1) - 1);
+        // A fleet resumes in the segment that was open before a recovery, and a look into the stored index costs each device a seek.
+        let was_open = self.reader.skipped_around(group, last).is_some();
+        let mut candidates = None;
+        if was_open || !self.index.whole(partition, segment)? {
+            candidates = self.recent.lookup(&self.reader, self.thresholds, partition, from, filters);
+        }
+        if candidates.is_none() {
+            candidates = self.index.lookup(partition, from, filters)?;
+        }
+        // The log may have been cut meanwhile, and the session has to learn of its gap.
+        let is_kept = self.reader.bounds(group).is_some_and(|(first, _)| first.get() <= from);
+        Ok(if is_kept { candidates } else { None })
+    }
+
+    /// Takes the entries at the offsets of an index, up to `bytes_max`. If the search stops at a gap, returns the end of the gap.
+    fn take_candidates(
+        &self,
+        partition: Partition,
+        (offsets, end): (Vec<u64>, u64),
+        bytes_max: u64,
+        found: &mut Found,
+    ) -> Result<Option<u64>, ReadError> {
+        let mut bytes = 0;
+        for offset in offsets {
+            let entries_before = found.entries.len();
+            if let Some(next) = self.take(partition, offset, &mut found.entries)? {
+                found.through = offset;
+                return Ok(Some(next));
+            }
+            let Some(taken) = found.entries.get(entries_before) else { continue };
+            bytes += taken.bytes();
+            if bytes >= bytes_max {
+                found.through = taken.end().get();
+                return Ok(None);
+            }
+        }
+        found.through = end;
+        Ok(None)
+    }
+
+    /// Takes the next entries, whether they match or not. If the search stands at a gap, returns the end of the gap.
+    fn take_all(&self, partition: Partition, found: &mut Found) -> Result<Option<u64>, ReadError> {
+        let from = Offset::new(found.through);
+        let entries = match self.reader.read(partition.group(), from, self.thresholds.answer_bytes) {
+            Err(ReadError::Lost { next }) => return Ok(Some(next.get())),
+            other => other?,
+        };
+        found.through = entries.last().map_or(from, |last| last.end()).get();
+        // The first entry may begin in an indexed segment, where it was taken already.
+        let taken_below = found.entries.last().map_or_else(Offset::default, |last| last.end());
+        found.entries.extend(entries.into_iter().filter(|entry| entry.base >= taken_below));
+        Ok(None)
     }
 }

@@ -13,7 +13,7 @@ use holdfast_node_channel::ReadRequest;
 use holdfast_node_channel::cleaning::CleanedLog;
 
 use crate::partition_reader::PartitionReader;
-use crate::questions::{FindOldest, answer_encoded, encode};
+use crate::questions::{FindMatches, FindOldest, Question, answer_encoded, encode};
 use crate::record_reader::{Found, RecordReader};
 use crate::records_message::FetchRecords;
 use crate::remote_reads::RemoteReads;
@@ -48,8 +48,10 @@ impl Fixture {
         while startup.replay(id, 1_000).unwrap().is_some() {}
         let engine = startup.start(std::time::Duration::ZERO).unwrap();
         let cleaned: Arc<[CleanedLog]> = (0..3).map(|_| CleanedLog::default()).collect();
-        let (replica, remote) =
-            (RecordReader::new(engine.reader(), Arc::clone(&cleaned)), RemoteReads::default());
+        let (replica, remote) = (
+            RecordReader::new(engine.reader(), Arc::clone(&cleaned), Default::default()),
+            RemoteReads::default(),
+        );
         let mut fixture = Self { engine, cleaned, proposed: 0, replica, remote, sent: Vec::new() };
         fixture.run_engine();
         fixture
@@ -174,7 +176,8 @@ fn a_replica_that_is_incomplete_or_missing_refuses_and_a_damaged_answer_is_fetch
     let mut fixture = Fixture::new(1, 10);
     let (id, voters) = (Partition::new(1).group(), vec![(ReplicaId::new(1), NodeId::new(2))]);
     fixture.engine.open(GroupSpec { id, history: true, replica: ReplicaId::new(2), voters }).unwrap();
-    let mut history = PartitionReader::new(fixture.engine.reader(), Arc::clone(&fixture.cleaned));
+    let mut history =
+        PartitionReader::new(fixture.engine.reader(), Arc::clone(&fixture.cleaned), Default::default());
     [by_filter("t/5", 5), by_offsets(5..6)].into_iter().for_each(|read| fixture.remote.add(read));
     fixture.remote.start_fetches();
     for fetch in std::mem::take(&mut fixture.remote.fetches) {
@@ -211,11 +214,22 @@ fn the_segments_on_both_sides_of_a_gap_are_read_by_their_indexes() {
         let found = fixture.replica.read(&by_filter("none", from)).unwrap();
         (found.entries.len(), found.through, found.truncated)
     };
-    assert_eq!(read(0), (0, 300, 0));
+    assert_eq!(read(0), (3, GAP + 600, 0), "only the open segment is read");
     // The open segment gets its index after some reads.
     (0..6).for_each(|_| assert_eq!(read(GAP + 300).1, GAP + 600));
-    assert_eq!(read(GAP + 300), (0, GAP + 600, 0));
+    assert_eq!([0, GAP + 300].map(&mut read), [(0, GAP + 600, 0); 2]);
     assert_eq!(read(GAP + 299).2, GAP + 300);
+}
+
+#[test]
+fn a_fleet_that_resumes_before_a_gap_needs_one_read_each_and_no_stored_index() {
+    let mut fixture = recovered();
+    fixture.replica.index_next(PARTITION).unwrap();
+    (0..6).for_each(|_| drop(fixture.replica.read(&by_filter("none", 0))));
+    // A look into the stored index would find nothing now.
+    fixture.replica.reader.side_delete_range(&[2, b'x'], &[2, b'y']).unwrap();
+    let found = fixture.replica.read(&by_filter("t/7", 0)).unwrap();
+    assert_eq!((found.entries.len(), found.through, found.truncated), (3, GAP + 300, 0));
 }
 
 #[test]
@@ -224,7 +238,7 @@ fn the_gap_of_a_recovery_is_reported_from_any_offset_in_it_and_is_not_indexed() 
     fixture.append(700, 1);
     // The segment before the gap, the gap, and the segment after it.
     (0..3).for_each(|_| fixture.replica.index_next(PARTITION).unwrap());
-    let mut index = crate::index::Index::new(fixture.engine.reader(), 1);
+    let mut index = crate::index::Index::new(fixture.engine.reader(), 1, Default::default());
     assert_eq!(
         [0, 1, GAP >> 16].map(|segment| index.whole(PARTITION, segment).unwrap()),
         [true, false, true]
@@ -234,12 +248,30 @@ fn the_gap_of_a_recovery_is_reported_from_any_offset_in_it_and_is_not_indexed() 
         fixture.remote = RemoteReads::default();
         fixture.read(by_filter("t/7", from))
     };
-    assert_eq!(read(0).through, 300);
+    let bases: Vec<u64> = read(0).entries.iter().map(|entry| entry.base.get()).take(4).collect();
+    assert_eq!(bases, [7, 107, 207, GAP + 307]);
     for from in [300, 65_536, GAP / 2, GAP + 299] {
-        assert_eq!(read(from).truncated, GAP + 300, "from {from}");
+        let found = read(from);
+        assert_eq!((found.truncated, found.entries[0].base.get()), (GAP + 300, GAP + 307), "from {from}");
     }
-    let found = read(GAP + 300);
-    assert_eq!((found.truncated, found.entries[0].base.get()), (0, GAP + 307));
+    assert_eq!(read(GAP + 300).truncated, 0);
+}
+
+#[test]
+fn the_history_reads_on_in_the_indexed_segment_in_which_a_gap_ends() {
+    let mut fixture = recovered();
+    fixture.append(660, 0);
+    (0..3).for_each(|_| fixture.replica.index_next(PARTITION).unwrap());
+    let mut history =
+        PartitionReader::new(fixture.engine.reader(), Arc::clone(&fixture.cleaned), Default::default());
+    let mut question = FindMatches { topics: "t/1".to_owned(), offsets: 0..u64::MAX };
+    let mut found = 0;
+    while !question.offsets.is_empty() {
+        let matches = question.answer(PARTITION, &mut history).unwrap();
+        found += matches.offsets.len();
+        question.offsets = matches.rest;
+    }
+    assert_eq!(found, 663);
 }
 
 #[test]

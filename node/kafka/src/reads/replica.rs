@@ -71,7 +71,8 @@ impl Scan<'_> {
 
 impl ReplicaReader {
     pub(crate) fn new(log: LogAccess, partitions: u16) -> Self {
-        Self { index: Index::new(log.reader.clone(), partitions), log, yields: false }
+        let index = Index::new(log.reader.clone(), partitions, log.shared.read_thresholds());
+        Self { index, log, yields: false }
     }
 
     /// `None`: this node lacks the first record, or its entry is under repair.

@@ -172,7 +172,7 @@ impl Log {
             filters: filters.into(),
             offsets,
         };
-        RecordReader::new(self.engine.reader(), Arc::clone(&self.cleaned)).read(&request)
+        RecordReader::new(self.engine.reader(), Arc::clone(&self.cleaned), Default::default()).read(&request)
     }
 
     /// The offsets that a session reads, and the end of its last gap.

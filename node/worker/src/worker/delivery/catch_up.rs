@@ -134,6 +134,9 @@ fn log_read(
         });
     let answer = with_gap.as_ref().unwrap_or(answer);
     let lost = delivery.backlogs.add_page(key.slot, &mut session.outbound.lags, &delivery.tails, answer);
+    if with_gap.is_none() {
+        delivery.shared_reads.note_gap(partition, lost.clone());
+    }
     let missed = messages_between(partition, lost.start, lost.end);
     if missed > 0 {
         count_lost(conns, key.slot, partition, lost);

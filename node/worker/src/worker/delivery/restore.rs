@@ -177,6 +177,9 @@ fn start_lags(
 ) {
     let forget = Fault::ForgetCursor.is_in(conns.env.settings.fault);
     for (partition, next) in next {
+        // The reader may know more of the log than this worker's tail does.
+        let next =
+            delivery.shared_reads.after_gap(partition, next).min(delivery.tails.next(partition)).max(next);
         if open.contains(&Partition::new(partition)) {
             conns.open_session(key).outbound.lags.push(Lag::stalled(partition, next));
             delivery.unconfirmed.insert(key.slot, Partition::new(partition));

@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use holdfast_node_base::message::records;
+use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::topic::matches_filter;
 use holdfast_node_channel::{ConnectionKey, ReadAnswer};
 use holdfast_node_context::awaited::Awaited;
@@ -40,6 +41,8 @@ pub(crate) struct SharedReads {
     waiting: BTreeMap<ReadKey, Waiting>,
     /// First offset and key of the open reads, by tag.
     open: BTreeMap<u64, (u64, ReadKey)>,
+    /// The last gap of each partition that a read has reported, for all filters.
+    gaps: BTreeMap<u16, Range<u64>>,
 }
 
 #[derive(Debug)]
@@ -108,6 +111,22 @@ impl SharedReads {
         }
     }
 
+    /// Notes offsets at which the log has no record.
+    pub(super) fn note_gap(&mut self, partition: u16, offsets: Range<u64>) {
+        if !offsets.is_empty() {
+            self.gaps.insert(partition, offsets);
+        }
+    }
+
+    /// Where a session at this offset resumes: behind a known gap, if it loses no message there. A recovery leaves such a gap at
+    /// the cursor of each absent session, which would else read every partition once.
+    pub(super) fn after_gap(&self, partition: u16, next: u64) -> u64 {
+        match self.gaps.get(&partition) {
+            Some(gap) if gap.contains(&next) && messages_between(partition, next, gap.end) == 0 => gap.end,
+            _ => next,
+        }
+    }
+
     /// Lets the sessions read for themselves that have waited too long.
     pub(crate) fn release_late(&mut self, conns: &mut Connections) {
         let now = conns.env.now.monotonic;
@@ -168,7 +187,18 @@ impl SharedReads {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_node_base::offsets::RECOVERY_GAP;
+
     use super::*;
+
+    #[test]
+    fn a_session_resumes_behind_the_gap_of_a_recovery_but_reads_to_learn_of_lost_messages() {
+        let mut reads = SharedReads::default();
+        reads.note_gap(1, 7..7 + RECOVERY_GAP);
+        reads.note_gap(2, 7..20);
+        assert_eq!([6, 7].map(|next| reads.after_gap(1, next)), [6, 7 + RECOVERY_GAP]);
+        assert_eq!([2, 3].map(|partition| reads.after_gap(partition, 7)), [7, 7]);
+    }
 
     #[test]
     fn one_read_without_a_match_moves_all_sessions_in_its_range_and_none_over_a_gap() {
