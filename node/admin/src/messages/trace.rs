@@ -13,6 +13,7 @@ use holdfast_node_api::rights::VIEWER;
 use holdfast_node_base::cluster_time;
 use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage, parse_time};
 use holdfast_node_base::offsets::messages_between;
+use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_base::topic::is_wildcard;
 use holdfast_node_channel::history::{HistoryRequest, MatchRange};
 use holdfast_node_channel::query::Query;
@@ -112,10 +113,11 @@ impl Trace {
         &mut self,
         session: &'a SessionStatus,
         message: &LoggedMessage,
+        route: Routing,
     ) -> Option<&'a CursorSubscription> {
         let client_id = &session.client.client_id;
         let is_own = self.client_id.as_ref() == Some(client_id);
-        let (passed, detail, found) = match best_match(&session.cursor, message.position(), is_own) {
+        let (passed, detail, found) = match best_match(&session.cursor, message.position(), is_own, route) {
             _ if is_unrecorded(&session.client) && session.connection.is_none() => (
                 None,
                 format!("Only the node of {client_id} knows its subscriptions, and it does not respond."),
@@ -129,6 +131,11 @@ impl Trace {
                     Match::MaybeReplayed => {
                         (None, " later, with a replay that may have begun after the message")
                     }
+                    Match::MaybeLater => (
+                        None,
+                        ", and the message does not wait for it. Since the reshape there is no record of whether it was delivered, \
+                         or is older than the subscription",
+                    ),
                     Match::NoLocal => (Some(false), " with No Local, and the message is its own"),
                     Match::Later if message.record().retain => {
                         (None, " later, and may have got it as a retained message")
@@ -158,6 +165,8 @@ enum Match {
     Shared,
     /// The replay began at a time relative to the SUBSCRIBE, which is not kept.
     MaybeReplayed,
+    /// Nothing is left to read in the sealed partition of the message, and a reshape keeps no start in such a partition.
+    MaybeLater,
     NoLocal,
     /// The subscription is younger than the message.
     Later,
@@ -168,7 +177,9 @@ fn best_match(
     cursor: &SessionCursor,
     message: HistoryPosition,
     is_own: bool,
+    route: Routing,
 ) -> Option<(Match, &CursorSubscription)> {
+    let is_in_flight = cursor.flights.contains(&(message.partition, message.offset));
     let relation = |one: &CursorSubscription| {
         let from = one.replayed_from.as_deref();
         let replayed = from.and_then(|from| HistoryPosition::parse_start(from, cluster_time::group_time()));
@@ -182,11 +193,24 @@ fn best_match(
             Match::Replayed
         } else if from.is_some_and(|from| from.starts_with('-')) {
             Match::MaybeReplayed
+        } else if may_have_drained(one, message, route) {
+            if is_in_flight { Match::Plain } else { Match::MaybeLater }
         } else {
             Match::Later
         }
     };
     cursor.subscriptions.iter().map(|one| (relation(one), one)).min_by_key(|(how, one)| (*how, &one.filter))
+}
+
+/// Whether a subscription may have read all of the sealed partition of a message. It may also have begun behind the message.
+fn may_have_drained(subscription: &CursorSubscription, message: HistoryPosition, route: Routing) -> bool {
+    // A reshape gives a subscription the first offsets of the new partitions.
+    let is_after_first = |open: Partition| {
+        subscription.starts.get(open.index()).is_some_and(|start| *start > route.first_offset())
+    };
+    let is_newer_than_reshape = route.open_partitions().any(is_after_first);
+    route.is_drained(message.partition.into(), offset_in(&subscription.starts, message))
+        && !is_newer_than_reshape
 }
 
 /// The one of the offsets of all partitions that concerns a message.
@@ -331,7 +355,7 @@ async fn trace_stored(
     trace.add("published", Some(true), format!("The message was published{by} with QoS {qos} at {time}."));
     let (partition, offset) = (found.partition.get(), found.offset);
     trace.add("committed", Some(true), format!("It is stored in partition {partition} at offset {offset}."));
-    if let Some(subscription) = trace.add_subscription(&session, &found) {
+    if let Some(subscription) = trace.add_subscription(&session, &found, shared.route) {
         let has_expired =
             found.record().expiry.is_some_and(|seconds| found.stamp + u64::from(seconds) * 1_000 <= now);
         let (passed, detail) = api.delivery(&session, subscription, &found, has_expired).await?;
@@ -358,7 +382,7 @@ impl ApiState {
         request: &LoggedMessage,
     ) -> Result<(Option<bool>, String), Problem> {
         let mut trace = Trace::default();
-        match trace.add_subscription(session, request) {
+        match trace.add_subscription(session, request, self.shared().await?.route) {
             Some(subscription) => self.delivery(session, subscription, request, false).await,
             None => Ok((Some(false), trace.sentence)),
         }
@@ -473,17 +497,21 @@ impl ApiState {
         let Page { items, next } = self.recorded_subscriptions(topic, page).await?;
         let clients: BTreeSet<String> = items.into_iter().map(|one| one.client_id).collect();
         let sessions = self.recorded_sessions(clients.into_iter().collect(), Some(topic)).await?;
-        let mut receivers = sessions.into_iter().filter_map(|SessionStatus { client, cursor, .. }| {
-            let (how, subscription) = best_match(&cursor, message, publisher == Some(&client.client_id))?;
-            let (state, next) = state(&cursor, subscription, message);
-            let receiver = Receiver {
-                client_id: client.client_id,
-                state,
-                before: messages_between(message.partition, next, message.offset),
-            };
-            (how <= Match::Replayed && cursor.allowed != Some(false)).then_some(receiver)
-        });
-        let first = receivers.by_ref().take(RECEIVERS_MAX).collect();
-        Ok((first, next.is_some() || receivers.next().is_some()))
+        let route = self.shared().await?.route;
+        let mut receivers = Vec::new();
+        let mut has_more = next.is_some();
+        for SessionStatus { client, cursor, .. } in sessions {
+            let is_own = publisher == Some(&client.client_id);
+            let Some((how, subscription)) = best_match(&cursor, message, is_own, route) else { continue };
+            has_more |= how == Match::MaybeLater;
+            if how <= Match::Replayed && cursor.allowed != Some(false) {
+                let (state, next) = state(&cursor, subscription, message);
+                let before = messages_between(message.partition, next, message.offset);
+                receivers.push(Receiver { client_id: client.client_id, state, before });
+            }
+        }
+        has_more |= receivers.len() > RECEIVERS_MAX;
+        receivers.truncate(RECEIVERS_MAX);
+        Ok((receivers, has_more))
     }
 }

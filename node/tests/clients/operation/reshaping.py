@@ -119,6 +119,34 @@ def test_one_node_is_reshaped_twice_restarts_with_its_old_settings_and_is_restor
         copy.stop()
 
 
+def test_trace_and_client_show_tell_the_truth_about_an_absent_session_across_reshapes(node):
+    def trace(topic, client_id="away"):
+        return call(node, "GET", f"clients/{client_id}/trace?topic={topic}")[1]["sentence"]
+
+    away = enter(node, "away", durable=True).subscribe("t/#", 1)
+    publish_all(node, [("t/read", b"")])
+    receive(away, 1)
+    publish_all(node, [("t/sent", b"")])
+    away.message()
+    leave(away)
+    for waiting, partitions in enumerate("345"):
+        reshape([node], "--partitions", partitions)
+        assert call(node, "GET", "clients/away/rates")[1]["waiting"] == waiting
+        for earlier in range(waiting):
+            assert "The message waits for away" in trace(f"t/{earlier}")
+        assert "was sent, and not acknowledged" in trace("t/sent")
+        assert "does not wait for it" in trace("t/read")
+        publish_all(node, [(f"t/{waiting}", b"")])
+    assert "3 messages wait for it" in run(node, "client", "show", "away")[1]
+    leave(enter(node, "late", durable=True).subscribe("t/#", 1))
+    assert "after the message was sent" in trace("t/0", "late")
+    away = enter(node, "away", durable=True)
+    assert [one.topic for one in receive(away, 4)] == ["t/sent", "t/0", "t/1", "t/2"]
+    leave(away)
+    until(lambda: trace("t/0"), lambda sentence: "received the message, and acknowledged it" in sentence)
+    assert call(node, "GET", "clients/away/rates")[1]["waiting"] == 0
+
+
 def test_a_qos_2_message_without_pubrel_is_delivered_once_and_a_will_is_published(node):
     leave(enter(node, "reader", durable=True).subscribe("once/#", 1))
     sender = enter(node, "sender", durable=True, will=mqtt.Will("once/will", b"gone", 1))

@@ -42,7 +42,8 @@ pub(super) fn session(groups: &Groups, record: &SessionRecord, topic: Option<&st
     let flights = topic.iter().flat_map(|_| &window.flights);
     let cursor = SessionCursor {
         subscriptions: subscriptions.collect(),
-        next: groups.sessions(&record.core.client_id).positions(record).to_dense_in(groups.route),
+        // A session has no position in a partition that was opened while it was away, and maybe sealed too. The starts apply there.
+        next: groups.sessions(&record.core.client_id).positions(record).to_dense(groups.route.partitions()),
         flights: flights.filter_map(|one| Some((u16::try_from(one.partition).ok()?, one.offset))).collect(),
         allowed: None,
     };
