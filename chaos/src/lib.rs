@@ -10,6 +10,7 @@ pub mod storm;
 pub mod failover;
 pub mod bench;
 pub mod kill;
+mod audit;
 mod workload;
 mod report;
 pub mod verdict;

@@ -3,8 +3,8 @@
 //! The keys are those of docs/internals/storage.md: entries `1 group index`;
 //! term, vote and commit `3 group`; applied index `5 group`; derived state `6 group ...`; marker of a snapshot `9 group`.
 
-use holdfast_node::log::StoreError;
 use holdfast_node::log::store::{Range, Space, Store};
+use holdfast_node::log::{Reader, StoreError};
 
 const ENTRY: u8 = 1;
 const VOTE: u8 = 3;
@@ -104,6 +104,12 @@ fn is_state_usable(store: &dyn Store, group: u32) -> Result<bool, StoreError> {
     let marker = store.get(Space::State, &[&[INSTALL], &group.to_be_bytes()[..]].concat())?;
     let is_installing = marker.is_some_and(|marker| marker.get(1) == Some(&INCOMPLETE));
     Ok(!is_installing && matches!(vote(store, group)?, Some((_, 1..))))
+}
+
+/// Whether the topic index has a segment of tiny size. The key is that of `node/reader/src/index.rs`.
+pub(crate) fn has_index(reader: &Reader, segment_bits: u8, partition: u16, segment: u64) -> bool {
+    let key = [&[0x80 + segment_bits, b'm'][..], &partition.to_be_bytes(), &segment.to_be_bytes()].concat();
+    reader.side_get(&key).is_ok_and(|row| row.is_some())
 }
 
 fn entry(key: &[u8], value: &[u8]) -> Option<Entry> {

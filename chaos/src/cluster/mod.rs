@@ -26,8 +26,8 @@ pub use view::{Member, Moves, Partition, Replica, View};
 
 use self::hook::HookedNode;
 use self::node::REQUEST_TIMEOUT;
+pub(crate) use self::process::{INDEXED, STOPS_SERVING, send_signal};
 use self::process::{Ports, Process};
-pub(crate) use self::process::{STOPS_SERVING, send_signal};
 use self::security::Security;
 use self::shim::Shim;
 use crate::broker::free_port;
@@ -154,6 +154,11 @@ impl Cluster {
     /// The proxy between the nodes, if the cluster has one.
     pub fn proxy(&self) -> Option<&Proxy> {
         self.proxy.as_ref()
+    }
+
+    /// Gives the local processes a variable, from their next start on.
+    pub(crate) fn set_variable(&mut self, name: &str, value: &str) {
+        self.nodes.iter_mut().for_each(|node| node.set_variable(name, value));
     }
 
     /// Gives these stopped nodes other addresses. Each node gets the new seeds with its next start.

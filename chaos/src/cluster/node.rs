@@ -9,7 +9,7 @@ use std::time::Duration;
 use holdfast_node::admin::ApiArgs;
 
 use super::hook::HookedNode;
-use super::process::Process;
+use super::process::{Process, STOPS_SERVING};
 use super::shim::NodeFaults;
 use super::view::View;
 use crate::endpoint::Endpoint;
@@ -98,6 +98,13 @@ impl Node {
         match &self.control {
             Control::Process(process) => Ok(process),
             Control::Hooks(_) => Err(io::ErrorKind::Unsupported.into()),
+        }
+    }
+
+    /// Gives a local process a variable, from its next start on.
+    pub(super) fn set_variable(&mut self, name: &str, value: &str) {
+        if let Control::Process(process) = &mut self.control {
+            process.set_variable(name, value);
         }
     }
 
@@ -301,6 +308,11 @@ impl Node {
         http::request(self.api().ok_or(io::ErrorKind::Unsupported)?, what, timeout)
     }
 
+    /// The log of a local process, over all its starts.
+    pub(crate) fn log(&self) -> String {
+        self.process().map(Process::log).unwrap_or_default()
+    }
+
     /// End of the log of a local process.
     pub fn log_tail(&self) -> String {
         match &self.control {
@@ -311,7 +323,7 @@ impl Node {
 
     /// Number of times that a local process has stopped serving, by its log. No metric counts them.
     pub(crate) fn lease_ends(&self) -> usize {
-        self.process().map_or(0, Process::lease_ends)
+        self.log().matches(STOPS_SERVING).count()
     }
 
     /// State of the cluster as this node reports it.

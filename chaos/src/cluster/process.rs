@@ -24,6 +24,9 @@ const PORT_IN_USE: &str = "Address already in use (os error 98)";
 /// Words of the line that a node logs when its lease ends, or when it is fenced.
 pub(crate) const STOPS_SERVING: &str = "this node stops serving";
 
+/// Words of the line that a node logs at the level debug when it has indexed a segment of a partition.
+pub(crate) const INDEXED: &str = "indexed a segment";
+
 /// Name of the copy of a data directory, beside it.
 const COPY: &str = "copy";
 
@@ -309,14 +312,14 @@ impl Process {
         self.home.join("node.log")
     }
 
-    pub(super) fn lease_ends(&self) -> usize {
-        String::from_utf8_lossy(&fs::read(self.log_path()).unwrap_or_default()).matches(STOPS_SERVING).count()
+    pub(super) fn log(&self) -> String {
+        String::from_utf8_lossy(&fs::read(self.log_path()).unwrap_or_default()).into_owned()
     }
 
     pub(super) fn log_tail(&self) -> String {
-        let log = fs::read(self.log_path()).unwrap_or_default();
-        let text = String::from_utf8_lossy(&log[log.len().saturating_sub(8000)..]).into_owned();
-        let lines: Vec<&str> = text.lines().collect();
+        let text = self.log();
+        // A storm asks for these lines, and they would hide all others.
+        let lines: Vec<&str> = text.lines().filter(|line| !line.contains(INDEXED)).collect();
         lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n")
     }
 }

@@ -24,6 +24,7 @@ topic readwrite plain/#
 topic readwrite kept/#
 topic readwrite twin/#
 topic readwrite will/#
+topic readwrite $audit/#
 topic readwrite $jobs/#
 topic readwrite $republish/#
 topic read $dead_letter_shared/jobs/#

@@ -2,6 +2,7 @@
 
 mod charts;
 
+use std::collections::BTreeMap;
 use std::io;
 
 use serde::Serialize;
@@ -26,6 +27,8 @@ pub(crate) struct StormRecord {
     pub(crate) seed: u64,
     /// Length of the storm.
     pub(crate) seconds: f64,
+    /// What the audit and the check of the health have seen, one line each.
+    pub(crate) checks: Vec<String>,
     /// Failures other than broken promises.
     pub(crate) failures: Vec<String>,
     /// Requested faults that could not be injected, and the reasons.
@@ -75,6 +78,8 @@ pub(crate) struct Report {
     record: StormRecord,
     counts: Counts,
     promises: Vec<PromiseResult>,
+    /// Messages that came after later ones, by what excuses that.
+    order_excuses: BTreeMap<&'static str, u64>,
     violations: Vec<ViolationExcerpt>,
     leaders: Vec<LeaderTimeline>,
     series: Series,
@@ -114,6 +119,7 @@ impl Report {
             series: charts::series(history, record.seconds),
             gaps,
             ack_ms: charts::ack_ms(history),
+            order_excuses: check::order_excuses(history).counts().collect(),
             clients,
             promises,
             record,
@@ -146,6 +152,15 @@ impl Report {
             text += &format!("  {name} was not injected: {why}\n");
         }
         text += &verdict::lines(&self.promises);
+        let excuses: Vec<String> =
+            self.order_excuses.iter().map(|(name, count)| format!("{count} {name}")).collect();
+        text += &format!(
+            "  excused: {}\n",
+            if excuses.is_empty() { "none".to_owned() } else { excuses.join(", ") }
+        );
+        for line in &self.record.checks {
+            text += &format!("  {line}\n");
+        }
         for failure in &self.record.failures {
             text += &format!("  FAILED: {failure}\n");
         }
@@ -181,6 +196,7 @@ mod tests {
             command: "again </script>".into(),
             seed: 1,
             seconds: 2.0,
+            checks: Vec::new(),
             failures: vec!["it fell".into()],
             not_tried: Vec::new(),
             rounds: Vec::new(),

@@ -1,11 +1,13 @@
 //! A simulated client: settings, connection state, and the handling of received bytes.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::consumer::Consumer;
 use super::publisher::Publisher;
 use super::recorder::Recorder;
 use super::subscriber::Subscriber;
+use crate::audit::Reply;
 use crate::wire::{self, Connect, Level, Packet, Will};
 use crate::workload::payload;
 use holdfast_chaos_checkers::history::{EventKind, Message};
@@ -29,6 +31,8 @@ pub(super) enum Role {
     },
     /// Has a will and does nothing else.
     WillOnly,
+    /// A client of the audit, with the packets that this has not taken yet.
+    Auditor(VecDeque<Reply>),
 }
 
 /// Will of a client, with a new payload for each connection.
@@ -213,7 +217,7 @@ impl Client {
                         wire::subscribe(out, self.level, 1, &[(READER_FILTER, 1)]);
                         *asked = recorder.record(EventKind::Weather("a reader asks"));
                     }
-                    Role::WillOnly => {}
+                    Role::WillOnly | Role::Auditor(_) => {}
                 }
             }
             Packet::Connack { .. } | Packet::Disconnect { .. } => return false,
@@ -222,6 +226,7 @@ impl Client {
                 Role::Subscriber(role) => role.on_packet(packet, out, recorder),
                 Role::Consumer(role) => return role.on_packet(packet, out, recorder),
                 Role::Reader { asked, last } => record_retained(packet, (*asked, *last), out, recorder),
+                Role::Auditor(replies) => replies.extend(Reply::of(packet, out)),
                 Role::WillOnly => {}
             },
         }
@@ -267,7 +272,7 @@ impl Client {
                 Role::Publisher(role) => self.is_online() && role.is_idle(),
                 Role::Subscriber(role) => self.is_online() && role.is_idle(),
                 Role::Consumer(role) => self.is_online() && role.subscriber.is_idle(),
-                Role::Reader { .. } | Role::WillOnly => self.is_online(),
+                Role::Reader { .. } | Role::WillOnly | Role::Auditor(_) => self.is_online(),
             }
     }
 }

@@ -152,6 +152,11 @@ impl Host {
                     {
                         break;
                     }
+                    // A restore has skipped these offsets.
+                    Err(ReadError::Lost { next }) if !self.config.identity.former_cluster_ids.is_empty() => {
+                        *up_to = next.get();
+                        continue;
+                    }
                     Err(error) => return Err(format!("{partition} at {up_to}: {error}")),
                 };
                 let Some(last) = entries.last() else { break };

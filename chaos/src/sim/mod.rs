@@ -17,6 +17,7 @@ use holdfast_chaos_checkers::check;
 use holdfast_chaos_checkers::history::{EventKind, History};
 
 mod costs;
+mod audit;
 mod crossings;
 mod kafka;
 mod forgotten;
@@ -39,6 +40,7 @@ mod host;
 mod owner;
 mod node;
 mod worker_thread;
+mod history_thread;
 mod inbox;
 mod writer;
 mod net;
@@ -121,7 +123,7 @@ pub struct Outcome {
     pub violations: Vec<String>,
     /// Names of the broken promises.
     pub broken: BTreeSet<&'static str>,
-    /// Number of injected faults, by kind.
+    /// Number of injected faults, of steps of the audit, and of excuses for late messages, by kind.
     pub fault_counts: BTreeMap<&'static str, u64>,
     /// The history that was checked.
     pub history: History,
@@ -208,51 +210,60 @@ impl Sim {
         } else if self.nodes > 1 {
             world.read_disks();
         }
-        let mut fault_counts = std::mem::take(&mut world.counts.fault_counts);
-        if let Some(counts) = world.network.as_ref().map(|network| network.frame_counts()) {
-            let frames = [
-                ("frames sent", counts.sent),
-                ("frames on slow links", counts.slowed),
-                ("frames lost", counts.lost),
-                ("frames duplicated", counts.duplicated),
-                ("frames reordered", counts.reordered),
-            ];
-            fault_counts.extend(frames);
-        }
+        let mut fault_counts = take_fault_counts(&mut world);
+        let incomplete = incomplete || !world.failures.is_empty();
+        let is_audited = !incomplete && audit::is_due(&self);
+        let audit = if is_audited { audit::run(&mut world, &self) } else { audit::Audit::default() };
         let history = world.recorder.history;
         // A message that is refused, and sent again because the refusal was lost, arrives after later ones, so no order
         // is promised while the disk is full. The history of several nodes has the times; that of one node has not.
         let reordered =
             ["order_per_publisher", "retained_converges", "retained_never_goes_back", "retained_before_live"];
-        let incomplete = incomplete || !world.failures.is_empty();
-        let excused = |promise: &str| {
-            self.nodes == 1 && world.conditions.may_be_full && reordered.contains(&promise)
-                || incomplete && LIVENESS.contains(&promise)
-                || self.scenario == Scenario::Crossings && crossings::NOT_JUDGED.contains(&promise)
+        let is_reordered =
+            |promise: &str| self.nodes == 1 && world.conditions.may_be_full && reordered.contains(&promise);
+        let is_judged = |promise: &str| {
+            let is_replaced =
+                self.scenario == Scenario::Crossings && crossings::NOT_JUDGED.contains(&promise);
+            !(is_replaced || incomplete && LIVENESS.contains(&promise))
         };
         let mut violations = world.failures;
         let found = check::all(&history).into_iter().chain(check::progress(&history));
-        let mut found: Vec<_> = found.filter(|found| !excused(found.promise)).collect();
+        let (excused, mut found): (Vec<_>, Vec<_>) =
+            found.filter(|found| is_judged(found.promise)).partition(|found| is_reordered(found.promise));
+        let judges_order = is_judged("order_per_publisher");
+        let mut excuses =
+            if judges_order { check::order_excuses(&history) } else { check::Excuses::default() };
+        excused.iter().for_each(|_| excuses.add_full_disk());
+        fault_counts.extend(excuses.counts());
+        audit.steps.iter().for_each(|step| *fault_counts.entry(step).or_default() += 1);
         if self.scenario == Scenario::Crossings && !incomplete {
             found.extend(crossings::check(&history, &world.recorder.ledger));
         }
-        let broken = found.iter().map(|found| found.promise).collect();
+        let broken = found.iter().chain(&audit.violations).map(|found| found.promise).collect();
         violations.extend(found.iter().take(WITNESSES_MAX).map(|violation| {
             let excerpt = check::excerpt(&history, &violation.witness, EXCERPT_MAX);
             format!("{violation}\n    {}", excerpt.join("\n    "))
         }));
-        let summary = self.summary(&history, &world.counts);
+        // The history has no events of the audit.
+        violations.extend(audit.violations.iter().map(ToString::to_string));
+        let summary = self.summary(&history, &world.counts, &audit.steps, &excuses);
         Outcome { summary, violations, broken, fault_counts, history }
     }
 
     /// Totals and the digest of the history, in one line.
-    fn summary(&self, history: &History, counts: &world::Counts) -> String {
+    fn summary(
+        &self,
+        history: &History,
+        counts: &world::Counts,
+        audited: &[&str],
+        excuses: &check::Excuses,
+    ) -> String {
         let count = |wanted: fn(&EventKind) -> bool| {
             history.events.iter().filter(|event| wanted(&event.kind)).count()
         };
         format!(
             "seed {} nodes {} steps {}: {} sent, {} acknowledged, {} delivered, {} connections, {} takeovers, {} crashes \
-             ({} while starting), {} stops, {} clock jumps, {} entries read, {} events, digest {:016x}",
+             ({} while starting), {} stops, {} clock jumps, {} entries read, {} events; {}; excused: {excuses}; digest {:016x}",
             self.seed,
             self.nodes,
             self.steps,
@@ -267,6 +278,7 @@ impl Sim {
             counts.jumps,
             counts.entries,
             history.events.len(),
+            if audited.is_empty() { "not audited".to_owned() } else { audited.join(", ") },
             digest(history),
         )
     }
@@ -320,6 +332,22 @@ impl SimArgs {
         print_fault_counts(&fault_counts)?;
         Ok(true)
     }
+}
+
+/// The number of injected faults, by kind.
+fn take_fault_counts(world: &mut world::World) -> BTreeMap<&'static str, u64> {
+    let mut fault_counts = std::mem::take(&mut world.counts.fault_counts);
+    if let Some(counts) = world.network.as_ref().map(|network| network.frame_counts()) {
+        let frames = [
+            ("frames sent", counts.sent),
+            ("frames on slow links", counts.slowed),
+            ("frames lost", counts.lost),
+            ("frames duplicated", counts.duplicated),
+            ("frames reordered", counts.reordered),
+        ];
+        fault_counts.extend(frames);
+    }
+    fault_counts
 }
 
 /// Prints the number of injected faults to stderr.

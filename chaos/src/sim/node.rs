@@ -12,6 +12,7 @@ use holdfast_node::clock::Clock;
 use holdfast_node::cluster::Identity;
 use holdfast_node::cluster::link::{Net, SingleNodeNet};
 use holdfast_node::cluster::shape::ClusterShape;
+use holdfast_node::history::HistoryRequest;
 use holdfast_node::hub::{self, Hub, HubConfig, HubError, OpenError};
 use holdfast_node::kafka::{Service, ServiceConfig};
 use holdfast_node::log::{Reader, Store};
@@ -23,6 +24,7 @@ use holdfast_node::worker::{Now, Outgoing, WorkerContext};
 
 use super::clock::{SimClock, Time};
 use super::disk::SimDisk;
+use super::history_thread::HistoryThread;
 use super::inbox::Inbox;
 use super::net::{SimNet, SimNetwork};
 use super::node_config::{NodeConfig, REPLICAS};
@@ -141,6 +143,7 @@ pub(super) struct Node {
     busy_until: u64,
     catchup: LogReader,
     reads: Inbox<ReadRequest>,
+    history: HistoryThread,
     threads: Vec<WorkerThread>,
     environment: NodeEnvironment,
     /// Difference between group time and the monotonic clock, in milliseconds.
@@ -166,7 +169,7 @@ impl Node {
         let hub_inbox = Arc::new(Mailbox::blocking());
         let inboxes: Vec<Arc<Mailbox<Event>>> =
             (0..config.workers).map(|_| Arc::new(Mailbox::blocking())).collect();
-        let mut opened = hub::open(HubConfig {
+        let opened = hub::open(HubConfig {
             identity: environment.identity(config),
             store: Arc::clone(&environment.disk) as Arc<dyn Store>,
             log: config.log.clone(),
@@ -197,7 +200,25 @@ impl Node {
             OpenError::Hub(error) => environment.hub_failed(error),
             other => holdfast_node::bootstrap::chain(&other),
         })?;
+        Ok(Self::of_hub(opened, config, environment, hub_inbox, inboxes, seed))
+    }
+
+    /// Adds the other threads to a hub.
+    fn of_hub(
+        mut opened: hub::OpenedHub,
+        config: &NodeConfig,
+        environment: &NodeEnvironment,
+        hub_inbox: Arc<Mailbox<Request>>,
+        inboxes: Vec<Arc<Mailbox<Event>>>,
+        seed: u64,
+    ) -> Node {
+        config
+            .read_thresholds
+            .into_iter()
+            .for_each(|thresholds| opened.shared.set_read_thresholds(thresholds));
         let (route, reader, open) = (opened.route, opened.reader.clone(), opened.hub.serving());
+        let clock = Arc::clone(&environment.clock) as Arc<dyn Clock>;
+        let history = HistoryThread::new(opened.log_access(), route, clock);
         let reads = Arc::new(Mailbox::blocking());
         let stop = Arc::new(AtomicBool::new(false));
         let catchup =
@@ -209,7 +230,7 @@ impl Node {
         if !config.is_fleet && seed.is_multiple_of(4) {
             opened.hub.adapt_commit_interval();
         }
-        Ok(Node {
+        Node {
             kafka: config.has_kafka.then(|| environment.kafka(&mut opened, config, seed)),
             writer: SimWriter::new(writes, Arc::clone(&environment.disk), seed),
             hub: opened.hub,
@@ -219,6 +240,7 @@ impl Node {
             busy_until: 0,
             catchup,
             reads: Inbox::new(reads),
+            history,
             threads,
             environment: environment.clone(),
             ahead: opened.clock_offset,
@@ -226,7 +248,7 @@ impl Node {
             reader,
             route,
             shared: opened.shared,
-        })
+        }
     }
 
     pub(super) fn is_serving(&self) -> bool {
@@ -252,6 +274,15 @@ impl Node {
     /// Passes a query of an operator to the hub.
     pub(super) fn ask(&self, query: holdfast_node::admin::Query) {
         self.requests.mailbox.send_one(Request::Query(query));
+    }
+
+    /// Passes a question to the reader of the history.
+    pub(super) fn ask_history(&self, request: HistoryRequest) {
+        self.history.inbox.send_one(request);
+    }
+
+    pub(super) fn history_turn(&mut self) {
+        self.history.turn();
     }
 
     pub(super) fn workers(&self) -> usize {
@@ -396,6 +427,9 @@ impl Node {
         thread.batches.extend(peers.map(|(peer, events)| Batch::Peer(peer, events)));
         thread.batches.push_back(Batch::Hub(outgoing.requests));
         thread.batches.push_back(Batch::Reads(outgoing.reads));
+        for request in outgoing.replays {
+            self.history.replay(request, Arc::clone(&thread.inbox.mailbox));
+        }
         let mut dirty = Vec::new();
         thread.worker.take_dirty(&mut dirty);
         thread.batches.extend(dirty.into_iter().map(Batch::Write));

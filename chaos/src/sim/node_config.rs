@@ -9,6 +9,7 @@ use holdfast_node::config::Fault;
 use holdfast_node::hub::{PlacementSettings, StorageLimits};
 use holdfast_node::state::meta::ClusterKey;
 use holdfast_node::worker::Settings;
+use holdfast_node_channel::read_thresholds::ReadThresholds;
 
 use crate::seed::Seed;
 
@@ -18,6 +19,9 @@ const TAIL_CACHE_AGE: Duration = Duration::from_secs(5);
 /// Sets of routing rules. With some of them, filters of the scenario that have wildcards cover one partition.
 pub(super) const ROUTING_RULES: [&[&str]; 6] =
     [&[], &[], &[], &["+"], &["kept", "plain/+", "will"], &["kept/+", "plain"]];
+
+/// Added to the seed, to get another random stream for the tiny sizes.
+const TINY_STREAM: u64 = 0x7469_6e79;
 
 /// Replicas of each group.
 pub(super) const REPLICAS: usize = 3;
@@ -47,6 +51,8 @@ pub(super) struct NodeConfig {
     pub(super) is_fleet: bool,
     /// Whether a checker needs the counts of all processes of the node.
     pub(super) keeps_counts: bool,
+    /// `None`: those of a real node, which no simulation reaches.
+    pub(super) read_thresholds: Option<ReadThresholds>,
 }
 
 fn draw_worker_settings(seed: &mut Seed, fault: Option<Fault>) -> Settings {
@@ -152,6 +158,7 @@ impl NodeConfig {
             has_kafka: false,
             is_fleet: false,
             keeps_counts: false,
+            read_thresholds: None,
             step: [None, None, Some(1), Some(2)][key_seed.below(4) as usize],
             placement: PlacementSettings {
                 zone: None,
@@ -159,6 +166,24 @@ impl NodeConfig {
                 bytes_per_second: 80 << 20,
             },
         }
+    }
+
+    /// Gives three of four seeds tiny sizes where the others have those of a real node. It changes no other draw.
+    pub(super) fn draw_tiny_sizes(&mut self, seed: u64) {
+        let mut seed = Seed::new(seed ^ TINY_STREAM);
+        if seed.below(4) == 0 {
+            return;
+        }
+        let segment_bits = 2 + seed.below(4) as u8;
+        self.read_thresholds = Some(ReadThresholds { segment_bits, ..ReadThresholds::tiny(seed.bits()) });
+        let mut tiny_or = |usual: u64, tiny: [u64; 2]| [usual, tiny[0], tiny[1]][seed.below(3) as usize];
+        let log = &mut self.log;
+        log.message_bytes_max = tiny_or(log.message_bytes_max, [256, 2_048]);
+        log.committed_bytes_max = tiny_or(log.committed_bytes_max, [256, 2_048]);
+        log.chunk_bytes = tiny_or(log.chunk_bytes, [256, 2_048]);
+        log.keep_bytes = tiny_or(log.keep_bytes, [1_024, 8_192]);
+        let settings = Arc::get_mut(&mut self.settings).expect("no node has the settings yet");
+        settings.tail_bytes_max = tiny_or(settings.tail_bytes_max, [2_048, 16_384]);
     }
 
     /// Gives a publisher as much room as a real node does, so that it can fill the queues of a link.

@@ -100,6 +100,9 @@ impl World {
         config.is_fleet = nodes > 1 && sim.seed % 5 == 4;
         if sim.scenario == Scenario::ThinLink {
             config.allow_flood();
+        } else if sim.fault.is_none() {
+            // A planted fault keeps the storm that is known to reveal it.
+            config.draw_tiny_sizes(sim.seed);
         }
         let time = Arc::new(Time::default());
         let is_narrow = sim.ignore_local_replicas && seed.below(2) == 0;

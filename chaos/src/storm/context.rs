@@ -1,6 +1,7 @@
 //! Access of the faults to cluster and clients, and the log of the faults.
 
 use std::io;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
@@ -118,6 +119,14 @@ impl<'a> StormContext<'a> {
         let words = format!("over: {}", span.words);
         drop(fault_log);
         self.record(EventKind::Struck(words));
+    }
+
+    /// Start and end of each fault of this kind so far.
+    pub(super) fn times_of(&self, nemesis: &str) -> Vec<Range<Duration>> {
+        let time = |span: &Span| {
+            Duration::from_secs_f64(span.from)..span.to.map_or(Duration::MAX, Duration::from_secs_f64)
+        };
+        self.lock_log().spans.iter().filter(|span| span.nemesis == nemesis).map(time).collect()
     }
 
     /// Returns the log of the faults.

@@ -3,6 +3,8 @@
 mod run;
 mod disk_logs;
 mod crossings;
+mod audit;
+mod health;
 mod work_queue;
 mod republish;
 mod watch;
@@ -92,6 +94,12 @@ impl Storm {
     /// [`io::Error`] if this machine cannot run the storm, or a node does not serve before it begins. The caller prints
     /// it and exits with 1. Failures during the storm are in the [`Outcome`] instead.
     pub fn run(mut self, progress: &mut dyn Write) -> io::Result<Outcome> {
+        for (name, value) in audit::variables(self.seed) {
+            self.cluster.set_variable(&name, &value);
+            self.restored_node
+                .iter_mut()
+                .for_each(|config| config.environment.push((name.clone(), value.clone())));
+        }
         let (report, history) = run::run(&self, progress)?;
         let evidence = if report.passed() { None } else { self.cluster.keep() };
         if let Some(evidence) = &evidence {

@@ -6,20 +6,23 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use super::audit::{self, Past};
 use super::context::{FaultLog, StormContext};
 use super::crossings::Crossings;
+use super::health::HealthWatch;
 use super::nemesis::NEED_ETHERNET_MTU;
 use super::republish::Republish;
 use super::schedule::{Round, Schedule};
 use super::watch::{self, NodeObservation};
 use super::work_queue::WorkQueue;
 use super::{Storm, disk_logs};
+use crate::audit::Auditor;
 use crate::cluster::Cluster;
 use crate::report::{Report, RoundResult, StormRecord};
 use crate::seed::Seed;
 use crate::wait::wait_until;
 use crate::workload::drain::{drain, read_retained};
-use crate::workload::recorder::{LastProgress, Recorder, Signals};
+use crate::workload::recorder::{ProgressCheck, Recorder, Signals};
 use crate::workload::{ClientThread, clients};
 use holdfast_chaos_checkers::check;
 use holdfast_chaos_checkers::history::{Event, History};
@@ -32,12 +35,8 @@ const QUIET: Duration = Duration::from_secs(3);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// Time that a node has to stop at the end.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// A client that must make progress soon after all faults have ended.
-struct ProgressCheck {
-    name: String,
-    last_progress: Arc<LastProgress>,
-}
+/// The messages of the other clients that the audit searches and replays.
+const AUDITED_FILTER: &str = "plain/0/0";
 
 /// State of a running storm.
 struct StormRun<'a> {
@@ -45,10 +44,15 @@ struct StormRun<'a> {
     work_queue: Option<&'a WorkQueue<'a>>,
     republish: Option<&'a Republish<'a>>,
     crossings: Option<&'a Crossings>,
+    /// `None`: the cluster is somebody else's, so neither its readers nor its health are checked.
+    auditor: Option<&'a Auditor>,
+    health: &'a HealthWatch<'a>,
     /// Number of clients that must be ready before the first fault.
     awaited: u64,
     progress_checks: Vec<ProgressCheck>,
     rounds: Vec<RoundResult>,
+    /// What the audit and the check of the health have seen.
+    checks: Vec<String>,
     failures: Vec<String>,
     progress: &'a mut dyn Write,
 }
@@ -67,44 +71,31 @@ pub(super) fn run(storm: &Storm, progress: &mut dyn Write) -> io::Result<(Report
     let republish = Republish::new(&context)?;
     let crossings =
         storm.restored_node.as_ref().map(|_| Crossings::new(&context, Seed::new(storm.seed))).transpose()?;
+    let auditor =
+        storm.cluster.directory().map(|_| audit::begin(&context)).transpose().map_err(io::Error::other)?;
+    let health = HealthWatch::new(&context);
     let mut run = StormRun {
         context: &context,
         work_queue: work_queue.as_ref(),
         republish: republish.as_ref(),
         crossings: crossings.as_ref(),
+        auditor: auditor.as_ref(),
+        health: &health,
         awaited,
         progress_checks: Vec::new(),
         rounds: Vec::new(),
+        checks: Vec::new(),
         failures: Vec::new(),
         progress,
     };
     run.report_not_tried(storm)?;
     let schedule = Schedule::new(storm.nemeses.clone(), seed.branch());
-    let mut recorder = Recorder::new(&signals);
-    let (events, observed) = thread::scope(|scope| {
-        let watchers: Vec<_> = (0..storm.cluster.nodes().len())
-            .map(|index| {
-                let context = &context;
-                scope.spawn(move || watch::watch(context, index))
-            })
-            .collect();
-        let threads = start_clients(scope, &context, clients, &mut run.progress_checks);
-        work_queue.iter().for_each(|queue| queue.start(scope));
-        republish.iter().for_each(|republish| republish.start(scope, Seed::new(storm.seed)));
-        crossings.iter().for_each(|crossings| crossings.start(scope, &context, storm.duration));
-        let ran = run.run_rounds(storm, schedule, &mut recorder);
-        signals.stop.store(true, Ordering::SeqCst);
-        let events: Vec<Event> = threads.into_iter().flat_map(|thread| joined(thread.join())).collect();
-        let observed: Vec<NodeObservation> =
-            watchers.into_iter().map(|watcher| joined(watcher.join())).collect();
-        ran.map(|()| (events, observed))
-    })?;
+    let observed = run.run_clients(storm, clients, schedule, &mut history)?;
     let seconds = context.now().as_secs_f64();
-    history.events = events;
-    history.events.extend(recorder.events);
     let rss_bytes_max = observed.iter().map(|observed| observed.rss_bytes_max).collect();
+    run.audit(storm, &history)?;
     run.finish(storm, observed, &mut history)?;
-    let (mut failures, rounds) = (run.failures, run.rounds);
+    let StormRun { mut failures, rounds, checks, .. } = run;
     let FaultLog { events, spans } = context.into_log();
     history.events.extend(events);
     history.events.sort_by_key(|event| event.at);
@@ -114,6 +105,7 @@ pub(super) fn run(storm: &Storm, progress: &mut dyn Write) -> io::Result<(Report
         command: storm.command.clone(),
         seed: storm.seed,
         seconds,
+        checks,
         failures,
         not_tried: storm.not_tried.clone(),
         rounds,
@@ -159,6 +151,62 @@ impl StormRun<'_> {
         print(self.progress, &format!("{now:7.1} s  {words}"))
     }
 
+    /// Runs all clients and the rounds of faults. Adds the events of the clients to the history, and returns those of the nodes.
+    fn run_clients(
+        &mut self,
+        storm: &Storm,
+        clients: Vec<ClientThread>,
+        schedule: Schedule,
+        history: &mut History,
+    ) -> io::Result<Vec<NodeObservation>> {
+        let Self { context, work_queue, republish, crossings, auditor, health, .. } = *self;
+        let mut recorder = Recorder::new(&context.signals);
+        thread::scope(|scope| {
+            let watch = |index| scope.spawn(move || watch::watch(context, index));
+            let watchers: Vec<_> = (0..storm.cluster.nodes().len()).map(watch).collect();
+            let threads = start_clients(scope, context, clients, &mut self.progress_checks);
+            work_queue.iter().for_each(|queue| queue.start(scope));
+            republish.iter().for_each(|republish| republish.start(scope, Seed::new(storm.seed)));
+            if let Some(auditor) = auditor {
+                audit::start(scope, context, auditor, health);
+                health.start(scope, self.progress_checks.clone());
+                crossings
+                    .iter()
+                    .for_each(|crossings| crossings.start(scope, context, auditor, storm.duration));
+            }
+            let ran = self.run_rounds(storm, schedule, &mut recorder);
+            context.signals.stop.store(true, Ordering::SeqCst);
+            history.events = threads.into_iter().flat_map(|thread| joined(thread.join())).collect();
+            history.events.append(&mut recorder.events);
+            let observed = watchers.into_iter().map(|watcher| joined(watcher.join())).collect();
+            ran.map(|()| observed)
+        })
+    }
+
+    /// Judges the health, and asks the readers of a cluster that has healed.
+    fn audit(&mut self, storm: &Storm, history: &History) -> io::Result<()> {
+        let Some(auditor) = self.auditor else { return Ok(()) };
+        self.note_checks(self.health.finish())?;
+        if self.context.is_aborted() {
+            return Ok(());
+        }
+        auditor.record().add_history(history);
+        let past = if self.crossings.is_some() { Past::Crossings } else { Past::Faults };
+        self.note_checks(audit::finish(
+            self.context,
+            auditor,
+            past,
+            Some(AUDITED_FILTER),
+            Seed::new(storm.seed),
+        ))
+    }
+
+    /// As [`StormRun::note`], and keeps the summaries for the report.
+    fn note_checks(&mut self, results: Vec<Result<String, String>>) -> io::Result<()> {
+        self.checks.extend(results.iter().flatten().cloned());
+        self.note(results)
+    }
+
     fn report_not_tried(&mut self, storm: &Storm) -> io::Result<()> {
         for (name, why) in &storm.not_tried {
             print(self.progress, &format!("{name} cannot be injected: {why}"))?;
@@ -198,7 +246,11 @@ impl StormRun<'_> {
             && !self.context.is_aborted()
         {
             self.print("restoring the backup")?;
-            self.note(crossings.restore(config, storm.recovery_timeout)?)?;
+            self.note_checks(crossings.restore(
+                config,
+                self.context.signals.start,
+                storm.recovery_timeout,
+            )?)?;
         }
         Ok(())
     }
@@ -240,6 +292,7 @@ impl StormRun<'_> {
                 let address = self.context.node(node).mqtt();
                 self.failures.extend(read_retained(address, recorder).err());
             }
+            self.failures.extend(self.auditor.and_then(|_| self.health.settle().err()));
         }
         Ok(())
     }

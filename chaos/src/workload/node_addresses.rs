@@ -29,6 +29,11 @@ impl NodeAddresses {
         addresses[seed.below(addresses.len() as u64) as usize].clone()
     }
 
+    /// Whether clients use this node.
+    pub(crate) fn has(&self, node: u16) -> bool {
+        self.lock().iter().any(|(other, _)| *other == node)
+    }
+
     /// Adds a node.
     pub(crate) fn add(&self, node: u16, address: Endpoint) {
         self.lock().push((node, address));

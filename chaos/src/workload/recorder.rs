@@ -35,8 +35,13 @@ pub(crate) struct Signals {
 
 impl Signals {
     pub(crate) fn new() -> Arc<Signals> {
+        Self::since(Instant::now())
+    }
+
+    /// New signals for a test that has started at this time.
+    pub(crate) fn since(start: Instant) -> Arc<Signals> {
         Arc::new(Signals {
-            start: Instant::now(),
+            start,
             publish: AtomicBool::new(false),
             may_leave: AtomicBool::new(false),
             end_wills: AtomicBool::new(false),
@@ -70,6 +75,13 @@ impl LastProgress {
     pub(crate) fn last(&self) -> Duration {
         Duration::from_micros(self.0.load(Ordering::SeqCst))
     }
+}
+
+/// A client that must make progress soon after all faults have ended.
+#[derive(Clone)]
+pub(crate) struct ProgressCheck {
+    pub(crate) name: String,
+    pub(crate) last_progress: Arc<LastProgress>,
 }
 
 /// Index of the client, number of the connection, index of the node.

@@ -79,6 +79,10 @@ const FOUND_AT_ONCE: &[(Fault, &str, u8, u64)] = &[
     (Fault::FloorIgnoresGroup, "a fetch differs from the log", 3, 1),
     (Fault::DiscardDenied, "books_balance", 1, 10),
     (Fault::MemberStaysOut, "heals", 1, 15),
+    (Fault::AckBeforeSync, "history_agrees", 1, 21),
+    (Fault::ForgetTokens, "replay_agrees", 3, 1),
+    (Fault::StartNotAdded, "backlog_agrees", 1, 1),
+    (Fault::ForgetCursor, "backlog_is_delivered", 1, 1),
 ];
 /// Faults in code that runs only without a local replica.
 const WITHOUT_REPLICAS: &[Fault] = &[Fault::AcceptFormerFeed];

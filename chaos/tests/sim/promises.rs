@@ -9,9 +9,20 @@ use holdfast_chaos::sim::{Outcome, Sim};
 
 use crate::parts::{Part, in_parts};
 
+/// The step of an audit in a simulation with tiny sizes.
+const CROSSED: &str = "crossed a new segment of the index";
 /// What has to happen in simulations of one node, in the words of their summaries.
-const KINDS_OF_ONE: &[&str] =
-    &["crashes", "stops", "takeovers", "while starting", "clock jumps", "acknowledged"];
+const KINDS_OF_ONE: &[&str] = &[
+    "crashes",
+    "stops",
+    "takeovers",
+    "while starting",
+    "clock jumps",
+    "acknowledged",
+    "restored",
+    "reshaped",
+    CROSSED,
+];
 /// The same for three nodes. Power cuts seldom find an unsynced write; `Fault::AckBeforeSync` shows that they lose it.
 const KINDS_OF_THREE: &[&str] = &[
     "frames on slow links",
@@ -33,6 +44,8 @@ const KINDS_OF_THREE: &[&str] = &[
     "isolated leaders",
     "nodes frozen or isolated after a publish",
     "publishers that gave up waiting",
+    "reshaped",
+    CROSSED,
 ];
 /// The same for four to seven nodes. Minorities fall to the second part, which by default has five and seven nodes.
 const KINDS_OF_MORE: &[&str] = &["actions on nodes", "minorities of several voters"];

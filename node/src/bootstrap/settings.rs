@@ -1,9 +1,12 @@
 //! Settings of the parts of a node, from its configuration.
 
 use holdfast_log::RocksConfig;
+use holdfast_node_channel::read_thresholds::ReadThresholds;
 use holdfast_node_config::{Config, Fsync, HTTP_LISTENER};
 use holdfast_node_hub::{PlacementSettings, StorageLimits};
 use holdfast_node_worker::worker::Settings;
+
+use super::tiny_sizes::TinySizes;
 
 /// Messages up to which the window of a quick member grows, unless `mqtt.shared_inflight_max` is set.
 const SHARE_WINDOW_MAX: u32 = 1_024;
@@ -59,7 +62,8 @@ pub(super) fn settings(config: &Config) -> Settings {
         subscriptions_max: mqtt.subscriptions_max,
         subscribe_filters_max: mqtt.subscribe_filters_max,
         outstanding_bytes_max: outstanding_bytes_max(config),
-        tail_bytes_max: config.storage.memory.worker_tail as u64,
+        tail_bytes_max: tiny_sizes(config)
+            .map_or(config.storage.memory.worker_tail as u64, TinySizes::worker_tail_bytes),
         share_window: u32::from(mqtt.shared_inflight_max),
         share_window_max: if mqtt.is_shared_inflight_max_set { 0 } else { SHARE_WINDOW_MAX },
         share_dispatchers: 1,
@@ -115,7 +119,7 @@ pub(super) fn placement(config: &Config) -> PlacementSettings {
 pub(super) fn log_config(config: &Config) -> holdfast_log::Config {
     let (heartbeat_ticks, election_ticks) = config.cluster.ticks();
     let defaults = holdfast_log::Config::default();
-    holdfast_log::Config {
+    let usual = holdfast_log::Config {
         tick: config.cluster.tick,
         heartbeat_ticks,
         election_ticks,
@@ -127,14 +131,15 @@ pub(super) fn log_config(config: &Config) -> holdfast_log::Config {
             / 1_000,
         chunk_bytes: CHUNK_BYTES_MAX.min(config.cluster.move_rate / CHUNKS_PER_SECOND_MIN),
         ..defaults
-    }
+    };
+    tiny_sizes(config).into_iter().fold(usual, |usual, tiny| tiny.log(usual))
 }
 
 pub(super) fn store_config(config: &Config, open_files_max: usize) -> RocksConfig {
     let memory = &config.storage.memory;
     let file_bytes = config.storage.disk.file_bytes;
     let defaults = RocksConfig::default();
-    RocksConfig {
+    let usual = RocksConfig {
         open_files_max,
         sync: config.storage.fsync == Fsync::Always,
         log_memtable_bytes: memory.memtable,
@@ -145,7 +150,19 @@ pub(super) fn store_config(config: &Config, open_files_max: usize) -> RocksConfi
         log_level0_files: file_bytes.map_or(defaults.log_level0_files, |_| SMALL_LEVEL_FILES.into()),
         compaction_bytes: file_bytes.map(|bytes| bytes * u64::from(SMALL_LEVEL_FILES)),
         ..defaults
-    }
+    };
+    tiny_sizes(config).into_iter().fold(usual, |usual, tiny| tiny.store(usual))
+}
+
+pub(super) fn read_thresholds(config: &Config) -> ReadThresholds {
+    let Some(tiny) = tiny_sizes(config) else { return ReadThresholds::default() };
+    let thresholds = tiny.readers();
+    tracing::warn!(?thresholds, "thresholds are tiny, for a test (HOLDFAST_TINY_SIZES)");
+    thresholds
+}
+
+fn tiny_sizes(config: &Config) -> Option<TinySizes> {
+    config.tiny_sizes.map(TinySizes)
 }
 
 pub(super) fn fsync_name(fsync: Fsync) -> &'static str {

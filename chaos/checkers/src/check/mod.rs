@@ -7,6 +7,7 @@ use crate::history::History;
 mod acked_is_delivered;
 mod election_safety;
 mod excerpt;
+mod excuses;
 mod intact;
 mod leader_completeness;
 mod log_matching;
@@ -30,6 +31,8 @@ mod state_machine_safety;
 mod will_once;
 
 pub use excerpt::{excerpt, lines};
+#[doc(hidden)]
+pub use excuses::Excuses;
 #[doc(hidden)]
 pub use progress::progress;
 
@@ -187,6 +190,16 @@ pub fn all(history: &History) -> Vec<Violation> {
         found.extend(witnesses.map(|witness| Violation { promise: promise.name, witness }));
     }
     found
+}
+
+/// Counts the messages that came out of order, by what excuses that.
+#[doc(hidden)]
+pub fn order_excuses(history: &History) -> Excuses {
+    let mut excuses = Excuses::default();
+    order_per_publisher::judge(history, &mut excuses);
+    order_per_connection::judge(history, &mut excuses);
+    shared_key_order::judge(history, &mut excuses);
+    excuses
 }
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
 //! What the checkers of order across topics share: the connection of each message, inverted pairs, and the exceptions.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
+use super::excuses::{Excuse, Excuses};
 use crate::history::{EventKind, History, Message, OrderEvent};
 
 /// Position of a will among the messages of its connection.
@@ -131,13 +132,15 @@ impl OrderFacts {
         }
     }
 
-    /// One inversion for each message that these subscribers together got too late, unless an exception of the promise
-    /// covers it, or `is_excused`.
+    /// One inversion for each message that these subscribers together got too late, unless `own_excuse` or an exception of the
+    /// promise covers it. `is_ordered` selects the pairs of which the promise speaks.
     pub(super) fn inversions(
         &self,
         history: &History,
         subscribers: &[u16],
-        is_excused: impl Fn(&Inversion) -> bool,
+        is_ordered: impl Fn(&Inversion) -> bool,
+        own_excuse: impl Fn(&Inversion) -> Option<Excuse>,
+        excuses: &mut Excuses,
     ) -> Vec<Inversion> {
         let mut by_connection: HashMap<u64, BTreeMap<usize, Delivery>> = HashMap::new();
         let mut found = Vec::new();
@@ -152,15 +155,19 @@ impl OrderFacts {
                 continue;
             }
             let earlier = Delivery { subscriber, message, sent_at: origin.at, at: event.at };
-            let mut pairs =
-                delivered.range(origin.position..).map(|(_, &later)| Inversion { earlier, later });
-            found.extend(pairs.find(|pair| !is_excused(pair) && !self.is_exception(history, pair)));
+            let pairs = delivered.range(origin.position..).map(|(_, &later)| Inversion { earlier, later });
+            let excuse = |pair| own_excuse(&pair).or_else(|| self.excuse(history, &pair)).ok_or(pair);
+            match pairs.filter(&is_ordered).map(excuse).collect::<Result<BTreeSet<_>, _>>() {
+                Ok(needed) => needed.into_iter().for_each(|excuse| excuses.add(excuse)),
+                Err(pair) => found.push(pair),
+            }
             delivered.insert(origin.position, earlier);
         }
         found
     }
 
-    fn is_exception(&self, history: &History, pair: &Inversion) -> bool {
+    /// The first exception of the promise that covers a pair.
+    fn excuse(&self, history: &History, pair: &Inversion) -> Option<Excuse> {
         let Inversion { earlier, later } = pair;
         let has_timed_out = self.timeouts.get(&later.subscriber).is_some_and(|times| pair.spans_any(times));
         let is_repeated =
@@ -177,13 +184,21 @@ impl OrderFacts {
         // A backlog measures the wait by the stamps of the log, and cannot tell whether anything comes later.
         let is_stored_late = self.is_stored(history, earlier.message)
             && self.accepted_at[&earlier.message] > later.sent_at.max(earlier.sent_at) + WAIT_MAX;
-        has_timed_out || is_stored_late || overtakes_backlog || passes_old_message
-            || is_repeated(earlier) && (may_miss || self.is_accepted_after_interruption(earlier.message))
+        let is_sent_again =
+            is_repeated(earlier) && (may_miss || self.is_accepted_after_interruption(earlier.message));
+        let exceptions = [
+            (Excuse::Timeout, has_timed_out),
+            (Excuse::StoredLate, is_stored_late),
+            (Excuse::Backlog, overtakes_backlog),
+            (Excuse::OldMessage, passes_old_message),
+            (Excuse::EarlierSentAgain, is_sent_again),
             // The delivery may be that of the next connection, which has an order of its own.
-            || is_repeated(later)
-            || is_will && self.is_accepted_after_interruption(later.message)
-            || self.meets_subscribe(earlier)
-            || self.must_precede(later.message, earlier.message)
+            (Excuse::LaterSentAgain, is_repeated(later)),
+            (Excuse::InterruptedWill, is_will && self.is_accepted_after_interruption(later.message)),
+            (Excuse::Subscribe, self.meets_subscribe(earlier)),
+        ];
+        let first = exceptions.into_iter().find_map(|(excuse, applies)| applies.then_some(excuse));
+        first.or_else(|| self.must_precede(later.message, earlier.message).then_some(Excuse::RetainedOrder))
     }
 
     fn is_stored(&self, history: &History, message: Message) -> bool {

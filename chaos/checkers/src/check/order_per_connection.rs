@@ -3,13 +3,19 @@
 
 use std::collections::{HashMap, HashSet};
 
+use super::excuses::Excuses;
 use super::order_facts::OrderFacts;
 use crate::history::{EventKind, History, Message, OrderEvent};
 
 pub(super) fn check(history: &History) -> Vec<String> {
+    judge(history, &mut Excuses::default())
+}
+
+pub(super) fn judge(history: &History, excuses: &mut Excuses) -> Vec<String> {
     let facts = OrderFacts::of(history);
     let subscribers = (0u16..).zip(&history.subscribers).filter(|(_, subscriber)| subscriber.group.is_none());
-    let inversions = subscribers.flat_map(|(index, _)| facts.inversions(history, &[index], |_| false));
+    let inversions =
+        subscribers.flat_map(|(index, _)| facts.inversions(history, &[index], |_| true, |_| None, excuses));
     inversions.map(|pair| pair.describe(history)).chain(retained_inversions(history, &facts)).collect()
 }
 

@@ -4,9 +4,14 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
+use super::excuses::{Excuse, Excuses};
 use crate::history::{EventKind, History, Message};
 
 pub(super) fn check(history: &History) -> Vec<String> {
+    judge(history, &mut Excuses::default())
+}
+
+pub(super) fn judge(history: &History, excuses: &mut Excuses) -> Vec<String> {
     let mut seen = HashSet::new();
     let reconnects = Reconnects::of(history);
     let mut newest: HashMap<(u16, u16, u16), Message> = HashMap::new();
@@ -14,16 +19,21 @@ pub(super) fn check(history: &History) -> Vec<String> {
     for event in &history.events {
         let EventKind::Delivered { subscriber, message, retained: false } = &event.kind else { continue };
         let facts = &history.subscribers[usize::from(*subscriber)];
-        // Members of a group receive parts of a stream in parallel, so none of them sees an order. A clean subscriber
-        // may receive a message of QoS 1 for the first time when it is sent again.
         let publisher = &history.publishers[usize::from(message.publisher)];
-        let late = facts.clean && publisher.qos == 1;
-        // Each will belongs to another connection, and connections are closed in any order.
-        if facts.group.is_some() || publisher.will || late || !seen.insert((*subscriber, *message)) {
+        // Members of a group receive parts of a stream in parallel, so none of them sees an order. Each will belongs to
+        // another connection, and connections are closed in any order.
+        if facts.group.is_some() || publisher.will || !seen.insert((*subscriber, *message)) {
             continue;
         }
         let newest = newest.entry((*subscriber, message.publisher, message.topic)).or_insert(*message);
-        if message.seq < newest.seq && !reconnects.may_be_reordered(history, *message, *newest) {
+        if message.seq >= newest.seq {
+            *newest = *message;
+        } else if facts.clean && publisher.qos == 1 {
+            // It may receive a message of QoS 1 for the first time when that is sent again.
+            excuses.add(Excuse::CleanSubscriber);
+        } else if let Some(excuse) = reconnects.excuse(history, *message, *newest) {
+            excuses.add(excuse);
+        } else {
             let when = event.at.as_secs_f64();
             broken.push(format!(
                 "{} was delivered to {} at {when:.4} s, after #{}",
@@ -31,8 +41,6 @@ pub(super) fn check(history: &History) -> Vec<String> {
                 facts.name,
                 newest.seq
             ));
-        } else {
-            *newest = (*newest).max(*message);
         }
     }
     broken
@@ -53,15 +61,16 @@ impl<'a> Reconnects<'a> {
         Reconnects(reconnects)
     }
 
-    /// Whether the order of two messages is not promised.
-    fn may_be_reordered(&self, history: &History, earlier: Message, later: Message) -> bool {
-        let (Some(first), Some(last)) = (history.sent(earlier), history.sent(later)) else { return false };
+    /// Why the order of two messages is not promised, if it is not.
+    fn excuse(&self, history: &History, earlier: Message, later: Message) -> Option<Excuse> {
+        let first = history.sent(earlier)?;
+        let last = history.sent(later)?;
         if history.disk_was_full(first) || history.disk_was_full(last) {
-            return true;
+            return Some(Excuse::FullDisk);
         }
         let publisher = &history.publishers[usize::from(earlier.publisher)];
         // At QoS 0 only CONNECT is answered.
         let came = self.0.get(publisher.name.as_str()).filter(|_| publisher.qos == 0);
-        came.is_some_and(|came| came.iter().any(|at| *at > first && *at <= last))
+        came?.iter().any(|at| *at > first && *at <= last).then_some(Excuse::Qos0Reconnect)
     }
 }

@@ -237,3 +237,13 @@ fn a_new_dispatcher_keeps_the_order_within_a_topic() {
     };
     assert_eq!([of(1, A2), of(1, A3), of(1_000, A2)], [0, 1, 1]);
 }
+
+#[test]
+fn each_late_message_counts_once_for_the_excuse_that_it_needs() {
+    let excuses = |parts: &[Events]| super::order_excuses(&history(parts)).to_string();
+    let timeout = event(OrderEvent::TimedOut { subscriber: 0 });
+    assert_eq!(excuses(&[sent(7, &[A1, A2, QOS2]), timeout.clone(), got(0, &[A1, A2, QOS2])]), "none");
+    assert_eq!(excuses(&[sent(7, &[A1, A2, QOS2]), timeout, got(0, &[A2, QOS2, A1])]), "1 late by a timeout");
+    assert_eq!(excuses(&[sent(7, &[A1, A2]), sent(8, &[A2]), got(0, &[A2, A1])]), "1 late behind a repeat");
+    assert_eq!(excuses(&[sent(7, &[A1, A2]), got(0, &[A2, A1])]), "none", "a violation has no excuse");
+}

@@ -7,18 +7,25 @@ use std::time::Duration;
 use holdfast_node::log::GroupId;
 use holdfast_node::routing::{META, Partition};
 
+use super::excuses::{Excuse, Excuses};
 use super::order_facts::{Inversion, OrderFacts};
 use crate::history::{EventKind, History, Message, OrderEvent, ShareKey};
 
 pub(super) fn check(history: &History) -> Vec<String> {
+    judge(history, &mut Excuses::default())
+}
+
+pub(super) fn judge(history: &History, excuses: &mut Excuses) -> Vec<String> {
     let mut broken = Vec::new();
     for (name, key) in &history.share_keys {
         let members =
             (0u16..).zip(&history.subscribers).filter(|(_, facts)| facts.group.as_ref() == Some(name));
         let group = Group { history, key: *key, members: members.map(|(index, _)| index).collect() };
         let changes = group.changes();
-        let is_excused = |pair: &Inversion| group.is_excused(pair, &changes);
-        let inversions = OrderFacts::of(history).inversions(history, &group.members, is_excused);
+        let has_one_key = |pair: &Inversion| group.key == ShareKey::Publisher || group.is_same_path(pair);
+        let excuse = |pair: &Inversion| group.excuse(pair, &changes);
+        let inversions =
+            OrderFacts::of(history).inversions(history, &group.members, has_one_key, excuse, excuses);
         broken.extend(inversions.iter().map(|pair| pair.describe(history)));
         broken.extend(group.keys_at_two_members());
     }
@@ -90,21 +97,30 @@ impl Group<'_> {
         changes
     }
 
-    fn is_excused(&self, pair: &Inversion, changes: &Changes) -> bool {
+    fn qos(&self, message: Message) -> u8 {
+        self.history.publishers[usize::from(message.publisher)].qos
+    }
+
+    /// Whether both messages have one topic, and both or neither QoS 0.
+    fn is_same_path(&self, pair: &Inversion) -> bool {
+        let [earlier, later] = [pair.earlier.message, pair.later.message];
+        earlier.topic == later.topic && (self.qos(earlier) == 0) == (self.qos(later) == 0)
+    }
+
+    fn excuse(&self, pair: &Inversion, changes: &Changes) -> Option<Excuse> {
         let (earlier, later) = (pair.earlier, pair.later);
-        let qos = |message: Message| self.history.publishers[usize::from(message.publisher)].qos;
-        let [is_earlier_qos0, is_later_qos0] = [earlier, later].map(|delivery| qos(delivery.message) == 0);
-        let is_same_path = earlier.message.topic == later.message.topic && is_earlier_qos0 == is_later_qos0;
-        if !is_same_path && (self.key == ShareKey::Topic || pair.spans_any(&changes.dispatchers)) {
-            return true;
+        let is_same_path = self.is_same_path(pair);
+        if !is_same_path && pair.spans_any(&changes.dispatchers) {
+            return Some(Excuse::NewDispatcher);
         }
         // QoS 0 does not wait for a move, and a move does not wait for QoS 0.
-        if is_earlier_qos0 || is_later_qos0 {
-            return earlier.subscriber != later.subscriber
+        if self.qos(earlier.message) == 0 || self.qos(later.message) == 0 {
+            let has_moved = earlier.subscriber != later.subscriber
                 || !is_same_path && changes.members.values().any(|times| pair.spans_any(times));
+            return has_moved.then_some(Excuse::Qos0OfMovedKey);
         }
         // Nothing waits for QoS 2 of an absent member.
-        qos(earlier.message) == 2
+        let is_of_absent_member = self.qos(earlier.message) == 2
             && changes.members.iter().any(|(&subscriber, times)| {
                 let got = EventKind::Delivered { subscriber, message: earlier.message, retained: false };
                 // It may also return, and give the message back by leaving again before that is sent.
@@ -115,7 +131,8 @@ impl Group<'_> {
                     && pair.spans_any(times)
                     && (was_absent && has_come_and_gone
                         || self.history.events.iter().any(|event| event.kind == got))
-            })
+            });
+        is_of_absent_member.then_some(Excuse::AbsentMember)
     }
 
     fn keys_at_two_members(&self) -> Vec<String> {

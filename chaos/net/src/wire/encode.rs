@@ -161,6 +161,21 @@ pub fn subscribe(out: &mut Vec<u8>, level: Level, packet_id: u16, filters: &[(&s
     out.extend_from_slice(&body);
 }
 
+/// Appends a SUBSCRIBE of MQTT 5.0 that asks Holdfast for a replay, with `from` as the User Property `holdfast-from`.
+pub fn subscribe_from(out: &mut Vec<u8>, packet_id: u16, (filter, qos): (&str, u8), from: &str) {
+    let mut property = vec![0x26];
+    text(&mut property, "holdfast-from");
+    text(&mut property, from);
+    assert!(property.len() < 128, "its length has one byte");
+    let mut body = packet_id.to_be_bytes().to_vec();
+    body.push(property.len() as u8);
+    body.extend(property);
+    text(&mut body, filter);
+    body.push(qos);
+    head(out, 0x82, body.len());
+    out.extend_from_slice(&body);
+}
+
 /// Appends a DISCONNECT without reason code, which means normal disconnection.
 pub fn disconnect(out: &mut Vec<u8>) {
     out.extend_from_slice(&[0xE0, 0]);

@@ -6,6 +6,8 @@
 #[doc(hidden)]
 pub use decode::packet_len;
 pub use decode::{Packet, ProtocolError, take};
+#[doc(hidden)]
+pub use encode::subscribe_from;
 pub use encode::{
     Connect, Login, Publish, Will, ack, connect, connect_with, disconnect, ping, publish, subscribe,
 };

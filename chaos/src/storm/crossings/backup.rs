@@ -12,6 +12,7 @@ use nix::sys::signal::Signal;
 
 use super::super::context::StormContext;
 use super::world::{Books, World};
+use crate::audit::Auditor;
 use crate::cluster::send_signal;
 use crate::wait::wait_until;
 
@@ -23,13 +24,14 @@ const SUSPENSION: Duration = Duration::from_millis(100);
 pub(super) struct Backup {
     pub(super) directory: PathBuf,
     pub(super) books: Books,
+    pub(super) auditor: Auditor,
 }
 
 /// Runs `holdfast backup` on all members.
 ///
 /// # Errors
 /// [`io::Error`] with the output of the command. Faults may be the cause, so the caller may try again.
-pub(super) fn take(world: &World, context: &StormContext<'_>) -> io::Result<Backup> {
+pub(super) fn take(world: &World, context: &StormContext<'_>, auditor: &Auditor) -> io::Result<Backup> {
     let home = context.cluster.directory().ok_or(io::ErrorKind::Unsupported)?;
     let directory = home.join("backup");
     if directory.exists() {
@@ -49,6 +51,7 @@ pub(super) fn take(world: &World, context: &StormContext<'_>) -> io::Result<Back
 
     let acknowledged: Vec<_> =
         world.books().accounts.values().map(|account| account.acknowledged()).collect();
+    let began_at = context.now();
     let mut child = crate::children::spawn(&mut command)?;
     world.is_backing_up.store(true, Ordering::SeqCst);
     let has_ended = wait_until(BACKUP_MAX, || {
@@ -66,7 +69,7 @@ pub(super) fn take(world: &World, context: &StormContext<'_>) -> io::Result<Back
     for (account, acknowledged) in books.accounts.values_mut().zip(&acknowledged) {
         *account = account.after_restore(acknowledged);
     }
-    Ok(Backup { directory, books })
+    Ok(Backup { directory, books, auditor: auditor.after_restore(began_at) })
 }
 
 /// Slows the command down, as much data would. Only then do messages pass between its copies of two nodes.

@@ -23,8 +23,10 @@ use self::operator::Operator;
 use self::parts::HOOK;
 use self::world::World;
 use super::api;
+use super::audit::{self, Past};
 use super::context::{StormContext, random_duration};
 use super::side_client::{HEAL_MAX, is_running, wait_until_all_accept};
+use crate::audit::Auditor;
 use crate::cluster::{Cluster, ClusterConfig};
 use crate::seed::Seed;
 use crate::wait::wait_until;
@@ -78,11 +80,12 @@ impl Crossings {
         &'scope self,
         scope: &'scope Scope<'scope, '_>,
         context: &'scope StormContext<'_>,
+        auditor: &'scope Auditor,
         duration: Duration,
     ) {
         self.start_clients(scope, context);
         scope.spawn(move || {
-            let result = self.operate(context, duration);
+            let result = self.operate(context, auditor, duration);
             *self.operator_result.lock().unwrap_or_else(PoisonError::into_inner) = Some(result);
         });
     }
@@ -103,7 +106,12 @@ impl Crossings {
         }
     }
 
-    fn operate(&self, context: &StormContext<'_>, duration: Duration) -> io::Result<(u64, Backup)> {
+    fn operate(
+        &self,
+        context: &StormContext<'_>,
+        auditor: &Auditor,
+        duration: Duration,
+    ) -> io::Result<(u64, Backup)> {
         let has_traffic = || self.world.have_all_subscribed() && Signals::on(&context.signals.publish);
         if !wait_until(HEAL_MAX, || has_traffic() || !is_running(context)) {
             return Err(io::Error::other("not all consumers could subscribe"));
@@ -120,7 +128,7 @@ impl Crossings {
         let mut actions = 0;
         while !self.is_ending.load(Ordering::SeqCst) && is_running(context) {
             if backup.is_none() && Instant::now() > backup_at {
-                backup = backup::take(&self.world, context).ok();
+                backup = backup::take(&self.world, context, auditor).ok();
                 backup_at = Instant::now() + BACKUP_RETRY;
             }
             if reshape_times.last().is_some_and(|time| Instant::now() > *time) && operator.reshape() {
@@ -132,7 +140,7 @@ impl Crossings {
         }
         wait_for_reshape(context)?;
         // Without faults it has to succeed.
-        Ok((actions, backup.map_or_else(|| backup::take(&self.world, context), Ok)?))
+        Ok((actions, backup.map_or_else(|| backup::take(&self.world, context, auditor), Ok)?))
     }
 
     /// Lets the operator finish while the clients still publish. Returns a summary, or the action that has failed.
@@ -182,10 +190,11 @@ impl Crossings {
     }
 
     /// Starts one node on the backup, and lets the clients work with it. Returns lines as [`Crossings::settle`] does. The
-    /// directory of the node stays if there is a violation.
+    /// directory of the node stays if there is a violation. `start` is that of the storm.
     pub(super) fn restore(
         &self,
         config: &ClusterConfig,
+        start: Instant,
         timeout: Duration,
     ) -> io::Result<Vec<Result<String, String>>> {
         let result = self.operator_result.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -193,7 +202,11 @@ impl Crossings {
         *self.world.books() = backup.books;
         let mut cluster = Cluster::local(config, &mut self.seed.clone())?;
         cluster.nodes()[0].restore(&backup.directory)?;
-        let lines = self.run_restored(&cluster, timeout).unwrap_or_else(|error| vec![Err(error.to_string())]);
+        let context = StormContext::new(&cluster, &Signals::since(start), timeout);
+        let mut lines = self.run_restored(&context).unwrap_or_else(|error| vec![Err(error.to_string())]);
+        if lines.iter().all(Result::is_ok) {
+            lines.extend(audit::finish(&context, &backup.auditor, Past::Restore, None, self.seed.clone()));
+        }
         if lines.iter().any(Result::is_err) {
             cluster.keep();
         }
@@ -201,20 +214,19 @@ impl Crossings {
         Ok(lines.into_iter().map(|line| line.map(prefixed).map_err(prefixed)).collect())
     }
 
-    fn run_restored(&self, cluster: &Cluster, timeout: Duration) -> io::Result<Vec<Result<String, String>>> {
-        cluster.start_all(timeout)?;
-        let signals = Signals::new();
-        let context = StormContext::new(cluster, &signals, timeout);
+    fn run_restored(&self, context: &StormContext<'_>) -> io::Result<Vec<Result<String, String>>> {
+        context.cluster.start_all(context.recovery_timeout)?;
+        let signals = &context.signals;
         // The backup may be from a time in which they were paused.
-        api::on_all_integrations(&context, "resume")?;
+        api::on_all_integrations(context, "resume")?;
         Ok(thread::scope(|scope| {
-            self.start_clients(scope, &context);
+            self.start_clients(scope, context);
             // New messages are owed only if the node accepts them. `settle` reports one that does not.
-            wait_until_all_accept(&context).ok();
+            wait_until_all_accept(context).ok();
             signals.publish.store(true, Ordering::SeqCst);
             thread::sleep(RESTORED_TRAFFIC);
             signals.publish.store(false, Ordering::SeqCst);
-            let lines = self.settle(&context);
+            let lines = self.settle(context);
             signals.stop.store(true, Ordering::SeqCst);
             lines
         }))

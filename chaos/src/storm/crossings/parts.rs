@@ -173,8 +173,16 @@ pub(super) const ALL: &[Part] = &[
 /// The roles by their names.
 pub(super) fn roles() -> [(&'static str, Value); 3] {
     let allow = |topic: &str| json!({ "allow": "both", "topic": topic });
-    let own_topics =
-        ["$ballast", "$cross", "$dead_letter", "$dead_letter_shared", "$jobs", "$link", "$republish"];
+    let own_topics = [
+        "$audit",
+        "$ballast",
+        "$cross",
+        "$dead_letter",
+        "$dead_letter_shared",
+        "$jobs",
+        "$link",
+        "$republish",
+    ];
     let mut anonymous = vec![allow("#"), json!({ "deny": "both", "topic": "tenants/#" })];
     anonymous.extend(own_topics.map(|level| allow(&format!("{level}/#"))));
     [

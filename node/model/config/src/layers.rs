@@ -13,13 +13,14 @@ use crate::suggestion::{unknown_key, unknown_variable};
 use crate::value::{self, Kind, Value};
 
 /// Variables of this program in the environment that are no settings.
-const OTHER_NAMES: [&str; 7] = [
+const OTHER_NAMES: [&str; 8] = [
     "HOLDFAST_URL",
     "HOLDFAST_LOG",
     "HOLDFAST_IGNORE_LOCAL_REPLICAS",
     "HOLDFAST_CONFIG",
     "HOLDFAST_FAULT",
     "HOLDFAST_HOUSEKEEPING_SPEED",
+    "HOLDFAST_TINY_SIZES",
     "HOLDFAST_TOKEN",
 ];
 

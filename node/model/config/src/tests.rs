@@ -433,6 +433,18 @@ fn only_builds_with_assertions_shorten_their_housekeeping() {
 }
 
 #[test]
+fn only_builds_with_assertions_take_tiny_sizes() {
+    let seed = |text: &str| {
+        let environment = vec![("HOLDFAST_TINY_SIZES".into(), text.into())];
+        let config = Config::load(&Sources { environment, ..Sources::default() }).ok()?;
+        assert_eq!(config.warnings, [""; 0]);
+        Some(config.tiny_sizes)
+    };
+    let expected = if cfg!(debug_assertions) { [Some(Some(7)), None] } else { [Some(None); 2] };
+    assert_eq!(["7", "tiny"].map(seed), expected);
+}
+
+#[test]
 fn units_are_read_as_written() {
     use value::{Value, read};
     let time = Kind::Time { min: Duration::ZERO, max: Duration::MAX };

@@ -79,6 +79,7 @@ pub(crate) fn finish(layers: &Layers, sources: &Sources, mistakes: &mut Mistakes
         pretence,
         ignore_local_replicas: ignores_local_replicas(sources, mistakes),
         housekeeping_speed: housekeeping_speed(sources, mistakes),
+        tiny_sizes: tiny_sizes(sources, mistakes),
         settings: description::settings(layers),
         warnings: layers.warnings.iter().cloned().chain(unreadable_oidc_files(layers)).collect(),
         sources: sources.clone(),
@@ -353,6 +354,16 @@ fn housekeeping_speed(sources: &Sources, mistakes: &mut Mistakes) -> NonZeroU32 
         mistakes.add(Origin::Environment(name.clone()), "", text);
         NonZeroU32::MIN
     })
+}
+
+fn tiny_sizes(sources: &Sources, mistakes: &mut Mistakes) -> Option<u64> {
+    let given = sources.environment.iter().find(|(name, _)| name == "HOLDFAST_TINY_SIZES");
+    let (name, text) = given.filter(|_| cfg!(debug_assertions))?;
+    let seed = text.parse().ok();
+    if seed.is_none() {
+        mistakes.add(Origin::Environment(name.clone()), "", format!("`{text}` is no whole number"));
+    }
+    seed
 }
 
 fn fault(sources: &Sources, mistakes: &mut Mistakes) -> (Option<Fault>, Pretence) {
