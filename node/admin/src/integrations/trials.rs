@@ -14,6 +14,7 @@ use holdfast_node_api::rights::ADMIN;
 use holdfast_node_base::cluster_time;
 use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage};
 use holdfast_node_base::message::Record;
+use holdfast_node_base::offsets::{RECOVERY_GAP, messages_between};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::matches_filter;
 use holdfast_node_channel::history::{HistoryCursor, HistoryFilter, HistoryQuery, HistoryRequest, Watch};
@@ -325,6 +326,15 @@ fn keep_newest<T>(kept: &mut BTreeMap<HistoryPosition, T>, position: HistoryPosi
     }
 }
 
+/// The offset at which the last `count` messages of a partition begin. The gap of a recovery has none.
+fn start_of_last(partition: u32, stored: &std::ops::Range<u64>, count: u64) -> u64 {
+    let mut start = stored.end.saturating_sub(count);
+    while start > stored.start && messages_between(partition, start, stored.end) < count {
+        start = start.saturating_sub(RECOVERY_GAP);
+    }
+    start.max(stored.start)
+}
+
 async fn search_log(
     api: &ApiState,
     settings: &IntegrationSettings,
@@ -334,7 +344,7 @@ async fn search_log(
     let mut below: Vec<u64> = bounds.iter().map(|has| has.end).collect();
     for depth in DEPTHS {
         let starts: Vec<u64> =
-            bounds.iter().map(|has| has.end.saturating_sub(depth).max(has.start)).collect();
+            (0..).zip(&bounds).map(|(partition, has)| start_of_last(partition, has, depth)).collect();
         for (filter, _) in settings.subscriptions() {
             let mut next = Some(HistoryCursor { next: starts.clone(), ..HistoryCursor::default() });
             while let Some(from) = next {

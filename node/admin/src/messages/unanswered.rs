@@ -107,9 +107,7 @@ async fn search(api: &ApiState, request: &LoggedMessage, response_topic: &str) -
         return Ok(Cause::Forbidden.with(detail));
     }
     let topic = request.record().topic;
-    let search = SubscriptionSearch { topic: Some(topic.to_owned()), ..SubscriptionSearch::default() };
-    let page = PageQuery { limit: SUBSCRIPTIONS_MAX, after: None };
-    let subscriptions = api.subscriptions(&search, page).await?.unwrap_or_default().items;
+    let subscriptions = subscriptions_of(api, topic).await?;
     let best = subscriptions.iter().map(|subscription| specificity(&subscription.filter)).max();
     if let Some(diagnosis) = refused_subscriber(api, topic, best).await? {
         return Ok(diagnosis);
@@ -139,6 +137,22 @@ async fn search(api: &ApiState, request: &LoggedMessage, response_topic: &str) -
         Some(cause) => cause.with(sentences.join(" ")),
         None => Cause::Absent.with(format!("No client has a subscription to {topic}.")),
     })
+}
+
+/// The first subscriptions that match a topic. Among many sessions a page may end before it has any.
+async fn subscriptions_of(api: &ApiState, topic: &str) -> Result<Vec<Subscription>, Problem> {
+    let search = SubscriptionSearch { topic: Some(topic.to_owned()), ..SubscriptionSearch::default() };
+    let mut found = Vec::new();
+    let mut after = None;
+    loop {
+        let wanted = PageQuery { limit: SUBSCRIPTIONS_MAX - found.len(), after };
+        let page = api.subscriptions(&search, wanted).await?.unwrap_or_default();
+        found.extend(page.items);
+        after = page.next;
+        if after.is_none() || found.len() >= SUBSCRIPTIONS_MAX {
+            return Ok(found);
+        }
+    }
 }
 
 /// How closely a filter names a topic. The default is that of a filter with nothing but wildcards.

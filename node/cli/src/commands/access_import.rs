@@ -152,8 +152,8 @@ fn missing_providers(api: &ApiClient, plan: &AccessPlan) -> Result<Vec<String>, 
         .into_iter()
         .filter(|(kind, is_needed, _)| *is_needed && stored.iter().all(|provider| provider[kind].is_null()))
     {
-        let admits_others = !rows.is_empty()
-            && api.get::<Value>(&format!("/api/v1/access/{rows}?limit=1"))?["items"].get(0).is_some();
+        let admits_others =
+            !rows.is_empty() && api.pages(&format!("/api/v1/access/{rows}"), 1)?["items"].get(0).is_some();
         if admits_others || stored.iter().any(|provider| provider["name"] == kind) {
             return Err(refusal(format!(
                 "these clients need a provider of the kind `{kind}`, which would also concern what is stored already; add it first"

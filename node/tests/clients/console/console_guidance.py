@@ -10,7 +10,7 @@ import pytest
 from access_api import add_user, enter
 from broker import Broker, call, until
 from http_target import HttpTarget
-from integration_api import TIME_LIMIT
+from integration_api import TIME_LIMIT, publish_all, running
 from tab import Tab, chromium, expect
 from target_node import TargetNode
 
@@ -173,6 +173,38 @@ def test_an_integration_shows_its_url_without_secrets(tab_of, node):
         tab.open("integrations").open("integrations/hook", "URLpostgres://a:1,b:2/plant?***")
         tab.page.close()
         node.api("DELETE", "hook")
+
+
+def test_a_client_and_a_topic_show_their_newest_message_among_many_others(tab_of, tmp_path):
+    def publish_others():
+        publish_all(node, ((f"other/{number}", bytes(1000)) for number in range(20_000)))
+
+    with running(tmp_path, "partitions = 1\n") as node:
+        publish_others()
+        sensor = enter(node, "sensor", durable=True)
+        for number in range(201):
+            sensor.publish("tank/level", b"level %d" % number)
+        publish_others()
+        tab = tab_of(node).open("clients/sensor")
+        expect(tab.row("tank/level")).to_contain_text("level 200")
+        tab.open("topics/tank/level", "Published by")
+        tab.page.goto("about:blank")
+
+
+def test_a_search_that_does_not_finish_is_not_called_empty(tab_of, node):
+    def never_finish(pattern):
+        tab.page.route(re.compile(pattern), lambda route: route.fulfill(json={"items": [], "next_cursor": "more"}))
+
+    quiet = enter(node, "quiet", durable=True)
+    tab = tab_of(node).open("clients/quiet", "The log has no message from this client")
+    never_finish(r"/v1/messages\?")
+    tab.open("topics/never/used", "has found no message yet")
+    tab.open("clients/quiet", "The log is too large to search here")
+    assert not tab.violations()
+    never_finish(r"/v1/clients\?contains")
+    tab.press("/", *"zzz")
+    expect(tab.page.get_by_text("too many names to search")).to_be_visible()
+    quiet.close()
 
 
 def test_topics_on_a_phone_have_their_values_rates_and_subscribers(tab_of, node):

@@ -3,19 +3,21 @@
  * The API has no field for it. The rules here repeat those of `allow_anonymous` in docs/reference/configuration.md.
  */
 import { get, may } from './api.js';
+import { getFirst } from './list.js';
 import { useLoad } from './load.js';
 
 /**
- * @typedef {'allowed' | 'refused' | 'unknown'} AnonymousAccess `unknown`: the user's role may not read what decides it.
+ * @typedef {'allowed' | 'refused' | 'unknown'} AnonymousAccess `unknown`: the user's role may not read what decides it,
+ *   or the audit log is too long to search.
  * @typedef {{key: string, values: {node: number, value: string | null, source: string}[]}} Setting
  * @typedef {{node: number, name: string}} Listener
  */
 
 /** Audit records that are searched for a user who has been removed. */
-const AUDIT_RECORDS_MAX = 100;
+const AUDIT_RECORDS_MAX = 1000;
 
 /** @param {string} target */
-const hasItems = async (target) => (await get(target, { limit: 1 })).items.length > 0;
+const hasItems = async (target) => (await getFirst(target, { limit: 1 })).items.length > 0;
 
 /**
  * What applies if no setting decides: the first stored user, or any provider, locks anonymous clients out.
@@ -26,9 +28,10 @@ async function accessByStoredUsers() {
   if (!may('admin')) return 'unknown';
   if (await hasItems('access/providers')) return 'refused';
   // The cluster stays closed after its last user is removed.
-  /** @type {{items: {changes: {kind: string}[]}[]}} */
-  const { items } = await get('audit', { limit: AUDIT_RECORDS_MAX });
-  return items.some(({ changes }) => changes.some(({ kind }) => kind === 'credential')) ? 'refused' : 'allowed';
+  /** @type {{items: {changes: {kind: string}[]}[], next_cursor: string | null}} */
+  const { items, next_cursor: hasMore } = await getFirst('audit', { limit: AUDIT_RECORDS_MAX });
+  if (items.some(({ changes }) => changes.some(({ kind }) => kind === 'credential'))) return 'refused';
+  return hasMore ? 'unknown' : 'allowed';
 }
 
 /**

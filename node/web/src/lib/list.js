@@ -36,6 +36,22 @@ export function useList(target, query, tick) {
   };
 }
 
+/**
+ * The first `query.limit` items of a list. A page may end early, even without an item, so this reads up to `pagesMax` of them.
+ * @param {string} target
+ * @param {{limit: number} & Record<string, any>} query
+ * @returns {Promise<{items: any[], next_cursor: string | null}>} With a cursor there may be more items, also if there is none yet.
+ */
+export async function getFirst(target, query, pagesMax = EMPTY_PAGES_MAX) {
+  const items = [];
+  for (let pages = 1, cursor; ; pages++) {
+    const page = await get(target, { ...query, limit: query.limit - items.length, cursor });
+    items.push(...page.items);
+    cursor = page.next_cursor;
+    if (!cursor || items.length >= query.limit || pages === pagesMax) return { items, next_cursor: cursor };
+  }
+}
+
 /** All items of a list that is known to be short. */
 export async function getAll(target) {
   const items = [];

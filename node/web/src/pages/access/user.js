@@ -2,6 +2,7 @@
 import { get, may, path } from 'lib/api.js';
 import { count } from 'lib/format.js';
 import { html } from 'lib/html.js';
+import { getFirst } from 'lib/list.js';
 import { useLoad } from 'lib/load.js';
 import { parseList } from 'lib/parse.js';
 import { link, setQuery } from 'lib/router.js';
@@ -118,10 +119,10 @@ export function User({ query, roles, onSaved, children }) {
   </div>`;
 }
 
-/** A link to the connected clients of a user. It counts one page of them. */
+/** A link to the connected clients of a user. It counts up to 100 of them. */
 function Connected({ user, prefix }) {
   const filter = { user, prefix, state: 'connected' };
-  const { data } = useLoad(() => get('clients', { ...filter, limit: 100 }), []);
+  const { data } = useLoad(() => getFirst('clients', { ...filter, limit: 100 }), []);
   const text = data && `${data.next_cursor ? 'at least ' : ''}${count(data.items.length, 'client')} connected`;
   return data && html`<a class="soft fixed" href=${link('clients', '', filter)}>${text}</a>`;
 }

@@ -59,7 +59,7 @@ function Preview({ requests, matching: { qos0, qos1, qos2 } }) {
   return html`
     <p role="status">
       ${number(qos0 + qos1 + qos2)} messages/s match now, ${number(qos0)} of them with QoS 0.
-      ${requests.length ? ' The latest messages would be sent like this:' : ' No recent message matches.'}
+      ${requests.length ? ' The latest messages would be sent like this:' : ' None of the last 65,536 messages of each partition matches.'}
     </p>
     <div>${requests.map(request)}</div>
   `;

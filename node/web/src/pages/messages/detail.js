@@ -63,9 +63,12 @@ function Receivers({ topic, time, receivers, more_receivers: hasMore }) {
       <a class="ink cut" href=${link('clients', id, { topic, at: time })}>${id}</a>
       <span class="end soft">${before ? `${number(before)} ahead in the queue` : STATES[state]}</span>
     </li>`;
+  const none = hasMore
+    ? 'No recipient was found, but there may be some. Trace the message on the page of a client.'
+    : 'No durable session matches. Deliveries to other sessions are not recorded.';
   return html`<ul class="lines">
     ${receivers.map(entry)}
-    ${!receivers.length && html`<li class="soft">No durable session matches. Deliveries to other sessions are not recorded.</li>`}
+    ${!receivers.length && html`<li class="soft">${none}</li>`}
     ${hasMore && html`<li><a href=${link('subscriptions', '', { topic })}>All subscribers</a></li>`}
   </ul>`;
 }

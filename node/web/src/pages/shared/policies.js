@@ -1,7 +1,7 @@
 /** Policies of shared subscriptions: a deadline, a number of attempts and a strategy for each share name. */
-import { get } from 'lib/api.js';
 import { count } from 'lib/format.js';
 import { html } from 'lib/html.js';
+import { getFirst } from 'lib/list.js';
 import { useLoad } from 'lib/load.js';
 import { link } from 'lib/router.js';
 import { DocumentEditor, Documents } from 'ui/documents.js';
@@ -92,7 +92,7 @@ function Editor(props) {
 /** @param {string} [name] */
 async function find(name) {
   /** @type {Policy | undefined} */
-  const first = name && (await get('shared_policies', { prefix: name, limit: 1 })).items[0];
+  const first = name && (await getFirst('shared_policies', { prefix: name, limit: 1 })).items[0];
   return first?.name === name ? first : undefined;
 }
 

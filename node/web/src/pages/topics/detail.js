@@ -1,9 +1,9 @@
 /** One topic: its values from the log, its retained message, and its subscribers. */
 import { useMemo, useState } from 'preact/hooks';
-import { get, may, send } from 'lib/api.js';
+import { may, send } from 'lib/api.js';
 import { count } from 'lib/format.js';
 import { html } from 'lib/html.js';
-import { groupBy } from 'lib/list.js';
+import { getFirst, groupBy } from 'lib/list.js';
 import { useLoad } from 'lib/load.js';
 import { base64Size, fromBase64 } from 'lib/payload.js';
 import { link } from 'lib/router.js';
@@ -43,15 +43,16 @@ export function TopicDetail({ topic, onChanged, onClose }) {
 
 function Content({ topic, onClear }) {
   const values = useValues(topic);
-  const retained = useLoad(async () => (await get('retained', { filter: topic, limit: 1 })).items[0] ?? null, []);
+  const retained = useLoad(async () => (await getFirst('retained', { filter: topic, limit: 1 })).items[0] ?? null, []);
   const [isAsked, setAsked] = useState(false);
   const last = values.data?.last;
   const encoded = (last ?? retained.data)?.payload;
   const payload = useMemo(() => encoded != null && fromBase64(encoded), [encoded]);
 
-  function value({ samples, isSampled }) {
+  function value({ samples, isSampled, isSearching }) {
     if (samples.at(-1)?.fields.size) return html`<${ValueChart} samples=${samples} isSampled=${isSampled} />`;
     if (payload) return html`<${Payload} bytes=${payload} />`;
+    if (isSearching) return html`<p class="soft">The search in the log has found no message yet, and continues.</p>`;
     return html`<p class="soft">The log has no recent message for this topic. QoS 0 messages are not stored.</p>`;
   }
   const kept =
@@ -76,7 +77,7 @@ function Content({ topic, onClear }) {
 }
 
 function Subscribers({ topic }) {
-  const answer = useLoad(() => get('subscriptions', { topic, limit: SUBSCRIBERS_MAX }), []);
+  const answer = useLoad(() => getFirst('subscriptions', { topic, limit: SUBSCRIBERS_MAX }), []);
   const entry = ([, [{ client_id: id, share, filter }]]) =>
     html`<li class="row">
       ${share

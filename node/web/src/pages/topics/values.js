@@ -1,8 +1,9 @@
 /** The numbers in the JSON payloads of one topic, read from the log and drawn. */
 import { useMemo, useState } from 'preact/hooks';
-import { get } from 'lib/api.js';
+import { get, now } from 'lib/api.js';
 import { HOUR, short, timeOfDay } from 'lib/format.js';
 import { html } from 'lib/html.js';
+import { getFirst } from 'lib/list.js';
 import { latest } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
 import { fromBase64, numericFields } from 'lib/payload.js';
@@ -10,8 +11,14 @@ import { Choice } from 'ui/controls.js';
 import { Age } from 'ui/details.js';
 import { Plot, axis } from 'ui/timeline.js';
 
-/** Pages of the log that are read at a time. A topic that needs more is sampled. */
+/** Pages with messages that are read in a row. A topic that needs more is sampled. */
 const PAGES_MAX = 8;
+/** Pages of the log that one update searches. The next update continues. */
+const SEARCHED_PAGES_MAX = 50;
+/** The same for the last ten seconds of a topic that is sampled. */
+const RECENT_PAGES_MAX = 8;
+/** A new search begins this long before the last one has ended, because clocks differ and commits take time. */
+const OVERLAP_MS = 15_000;
 const SAMPLES = 60;
 
 /** The values of one topic in the last hour, at most one for each second. */
@@ -20,27 +27,36 @@ class Values {
   #topic;
   #last;
   #isSampled = false;
+  #search = { from: '-1h', cursor: null, pagesWithMessages: 0 };
 
   constructor(topic) {
     this.#topic = topic;
   }
 
-  /** Reads what is new. Returns `{samples: {time, fields}[], last, isSampled}`. */
+  /** Reads what is new. Returns `{samples: {time, fields}[], last, isSampled, isSearching}`. */
   async update() {
-    if (!this.#isSampled && !(await this.#readAll())) await this.#sampleAxis();
-    if (this.#isSampled) await this.#readPage({ from: '-10s', limit: 1 });
+    if (!this.#isSampled && !(await this.#searchOn())) await this.#sampleAxis();
+    if (this.#isSampled) this.#add(await getFirst('messages', { filter: this.#topic, from: '-10s', limit: 1 }, RECENT_PAGES_MAX));
     this.#seconds.forEach(({ time }, second) => time < axis.value.to - HOUR && this.#seconds.delete(second));
-    return { samples: [...this.#seconds.values()], last: this.#last, isSampled: this.#isSampled };
+    const isSearching = !this.#isSampled && Boolean(this.#search.cursor);
+    return { samples: [...this.#seconds.values()], last: this.#last, isSampled: this.#isSampled, isSearching };
   }
 
-  /** Returns whether it has reached the end of the log. */
-  async #readAll() {
-    const from = this.#last?.position ?? '-1h';
-    for (let pages = 0, cursor; pages < PAGES_MAX; pages++) {
-      cursor = await this.#readPage({ from, cursor, limit: 1000 });
-      if (!cursor) return true;
+  /** Reads towards the end of the log. Returns false if the topic has too many messages for that. */
+  async #searchOn() {
+    const search = this.#search;
+    for (let pages = 0; pages < SEARCHED_PAGES_MAX; pages++) {
+      const since = now() - OVERLAP_MS;
+      const page = await this.#readPage({ from: search.from, cursor: search.cursor, limit: 1000 });
+      search.cursor = page.next_cursor;
+      if (!search.cursor) {
+        const from = Date.parse(this.#last?.time) > since ? this.#last.position : new Date(since).toISOString();
+        this.#search = { from, cursor: null, pagesWithMessages: 0 };
+        break;
+      }
+      if (page.items.length && ++search.pagesWithMessages === PAGES_MAX) return false;
     }
-    return false;
+    return true;
   }
 
   async #sampleAxis() {
@@ -53,13 +69,16 @@ class Values {
   }
 
   async #readPage(query) {
-    const page = await get('messages', { filter: this.#topic, ...query });
+    return this.#add(await get('messages', { filter: this.#topic, ...query }));
+  }
+
+  #add(page) {
     for (const message of page.items) {
       const time = Date.parse(message.time);
       this.#seconds.set(Math.floor(time / 1000), { time, fields: numericFields(fromBase64(message.payload)) });
       this.#last = message;
     }
-    return page.next_cursor;
+    return page;
   }
 }
 
