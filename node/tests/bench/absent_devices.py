@@ -66,8 +66,9 @@ def subscribe(nodes: list[Broker], count: int) -> None:
             assert device.expect(mqtt.SUBACK)[-1] == 2
 
 
-def check_commands(nodes: list[Broker], count: int) -> None:
-    """Each device gets its command, and nothing else."""
+def check_commands(nodes: list[Broker], count: int) -> float:
+    """Each device gets its command, and nothing else. Returns the CPU seconds of the nodes."""
+    before = cpu_seconds(nodes)
     for devices in connected_batches(nodes, count):
         for number, device in devices.items():
             command = device.message()
@@ -77,6 +78,7 @@ def check_commands(nodes: list[Broker], count: int) -> None:
             device.send(mqtt.acknowledge(mqtt.PUBCOMP, int.from_bytes(device.expect(mqtt.PUBREL))) + mqtt.PING)
         for device in devices.values():
             device.expect(mqtt.PINGRESP)
+    return cpu_seconds(nodes) - before
 
 
 def publish_all(client: mqtt.Raw, messages: list[tuple[str, bytes]], qos: int) -> None:
@@ -187,11 +189,11 @@ def main() -> None:
         for node in (node for cluster in clusters.values() for node in cluster.nodes):
             node.kill()
         full.start()
-        check_commands(full.nodes, options.devices)
-        print("after kill -9 each device got its command once", flush=True)
+        seconds = check_commands(full.nodes, options.devices)
+        print(f"after kill -9 each device got its command once, for {seconds:.1f} CPU seconds", flush=True)
         full.stop()
-        check_commands(start(stack, root / "restored", 1).nodes, options.devices)
-        print("after a restore each device got its command once")
+        seconds = check_commands(start(stack, root / "restored", 1).nodes, options.devices)
+        print(f"after a restore each device got its command once, for {seconds:.1f} CPU seconds")
 
 
 if __name__ == "__main__":
