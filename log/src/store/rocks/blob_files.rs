@@ -4,13 +4,17 @@
 const AUTOMATIC_CUTOFF_MAX: f64 = 0.5;
 /// Bytes that may be rewritten to free one byte.
 pub(super) const REWRITE_FACTOR: u64 = 3;
+/// The same for garbage that RocksDB has not counted. Even a file without a live entry stays until all older ones are gone.
+const UNCOUNTED_REWRITE_FACTOR: u64 = 16;
 
 /// One blob file.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BlobFile {
     pub(super) number: u64,
-    live_bytes: u64,
-    garbage_bytes: u64,
+    pub(super) live_bytes: u64,
+    pub(super) garbage_bytes: u64,
+    /// The part of `garbage_bytes` that RocksDB takes for live.
+    pub(super) uncounted_bytes: u64,
 }
 
 impl BlobFile {
@@ -19,20 +23,47 @@ impl BlobFile {
         let field = |name: &str| line.split_once(name)?.1.split(' ').next()?.parse::<u64>().ok();
         let garbage_bytes = field("garbage_blob_bytes: ")?;
         let live_bytes = field("total_blob_bytes: ")?.saturating_sub(garbage_bytes);
-        Some(Self { number: field("blob_file_number: ")?, live_bytes, garbage_bytes })
+        Some(Self { number: field("blob_file_number: ")?, live_bytes, garbage_bytes, uncounted_bytes: 0 })
     }
+
+    /// Bytes of all its blobs.
+    pub(super) fn bytes(&self) -> u64 {
+        self.live_bytes + self.garbage_bytes
+    }
+
+    /// The figures of RocksDB, corrected by the bytes of deleted entries that were found in the file.
+    pub(super) fn with_deleted(self, deleted_bytes: u64) -> Self {
+        let uncounted_bytes = deleted_bytes.saturating_sub(self.garbage_bytes).min(self.live_bytes);
+        Self {
+            number: self.number,
+            live_bytes: self.live_bytes - uncounted_bytes,
+            garbage_bytes: self.garbage_bytes + uncounted_bytes,
+            uncounted_bytes,
+        }
+    }
+}
+
+/// Reads a line of the property `rocksdb.sstables` (RocksDB, `Version::DebugString`). Returns the name of its table, as the list of
+/// live files has it, if that table refers to a blob file.
+pub(super) fn table_with_blobs(line: &str) -> Option<String> {
+    let (table, _) = line.split_once(" blob_file:")?;
+    let number: u64 = table.trim_start().split_once(':')?.0.parse().ok()?;
+    Some(format!("/{number:06}.sst"))
 }
 
 /// The first files, as many as free most for their writes. None, if they have less garbage than `garbage_bytes_min`.
 pub(super) fn worth_rewriting(files: &[BlobFile], garbage_bytes_min: u64) -> &[BlobFile] {
     let mut garbage_bytes = 0;
     let mut live_bytes = 0;
+    let mut worth_bytes = 0;
     let mut best_gain = 0;
     let mut count = 0;
     for (at, file) in files.iter().enumerate() {
         garbage_bytes += file.garbage_bytes;
         live_bytes += file.live_bytes;
-        let gain = (garbage_bytes * REWRITE_FACTOR).saturating_sub(live_bytes);
+        worth_bytes += (file.garbage_bytes - file.uncounted_bytes) * REWRITE_FACTOR;
+        worth_bytes += file.uncounted_bytes * UNCOUNTED_REWRITE_FACTOR;
+        let gain = worth_bytes.saturating_sub(live_bytes);
         if gain > best_gain && garbage_bytes >= garbage_bytes_min {
             best_gain = gain;
             count = at + 1;
@@ -111,6 +142,7 @@ mod tests {
             number: 1,
             live_bytes: 100 - garbage_bytes,
             garbage_bytes,
+            uncounted_bytes: 0,
         });
         assert_eq!([0, 200].map(|least| worth_rewriting(&files, least).len()), [3, 0]);
         assert!(worth_rewriting(&files[3..], 0).is_empty());

@@ -3,6 +3,8 @@
 //! A compaction of tables drops the keys of deleted entries, and with them the blob files that have no other entry. Blob files
 //! that are deleted in part have to be rewritten. A write that fails ends the process, so each step first checks for room.
 
+use std::collections::BTreeSet;
+
 use rocksdb::{BottommostLevelCompaction, CompactOptions, LiveFile};
 
 use super::blob_files::{self, BlobFile, BlobFiles, REWRITE_FACTOR};
@@ -17,6 +19,8 @@ const STEP_BYTES_MAX: u64 = 1 << 30;
 const OUTPUT_FILES: u64 = 3;
 /// Garbage below this part of the live entries stays in its blob files. The next cuts delete those as a whole.
 const TOLERATED_GARBAGE_DIVISOR: u64 = 16;
+/// Memtables that have to fit beside a compaction, so that it still finds room when it is due.
+const AMPLE_ROOM_MEMTABLES: u64 = 8;
 
 /// Which blob files compactions rewrite: a part of them, from the oldest on.
 #[derive(Clone, Copy, Debug)]
@@ -29,6 +33,46 @@ enum BlobGc {
 }
 
 impl RocksStore {
+    /// Deletes the tables inside a deleted range of entries, unless they refer to blob files. Only a compaction counts the garbage
+    /// in those, so it gets these tables if the disk has room for it.
+    pub(super) fn reclaim_entries(&self, range: Range<'_>) -> Result<(), StoreError> {
+        if self.blob_files()?.count == 0 {
+            return self.delete_tables(range);
+        }
+        if self.automatic_compaction_room()? < Some(AMPLE_ROOM_MEMTABLES * self.memtable_bytes) {
+            return self.delete_tables_with_blobs(range);
+        }
+        // The list of all tables is expensive, and a small range has no whole one.
+        let may_have_table = self.bytes_in_tables(range) >= self.memtable_bytes / 2;
+        if may_have_table && !self.has_table_with_blobs(range)? {
+            self.delete_tables(range)?;
+        }
+        Ok(())
+    }
+
+    /// Frees the tables inside a range without any room, and leaves their blobs to the next collection.
+    pub(super) fn delete_tables_with_blobs(&self, range: Range<'_>) -> Result<(), StoreError> {
+        let table_bytes = self.log_table_bytes()?;
+        self.delete_tables(range)?;
+        if self.log_table_bytes()? != table_bytes {
+            let files = self.list_blob_files()?;
+            self.uncounted_garbage().tables_deleted(&files);
+        }
+        Ok(())
+    }
+
+    /// Whether a table inside the range refers to a blob file.
+    fn has_table_with_blobs(&self, range: Range<'_>) -> Result<bool, StoreError> {
+        let with_blobs: BTreeSet<String> =
+            self.describe_files()?.lines().filter_map(blob_files::table_with_blobs).collect();
+        let is_inside =
+            |key: &Option<Vec<u8>>| key.as_deref().is_some_and(|key| (range.from..=range.to).contains(&key));
+        let tables = self.tables(Space::Entry)?;
+        let mut inside =
+            tables.iter().filter(|table| is_inside(&table.start_key) && is_inside(&table.end_key));
+        Ok(inside.any(|table| with_blobs.contains(&table.name)))
+    }
+
     /// Turns the garbage collection of blob files on while more than a third of their bytes is deleted. With it, each compaction
     /// rewrites the older half of the files, or as many as the disk has room for, also those without garbage.
     pub(super) fn adjust_blob_gc(&self) -> Result<(), StoreError> {
@@ -77,7 +121,8 @@ impl RocksStore {
             if is_worthwhile || request.is_urgent {
                 deleted.iter().for_each(|range| self.compact_range(*range));
             }
-            self.collect_blob_garbage(cutoff, request)
+            let is_all_found = self.find_uncounted_garbage(&self.list_blob_files()?, request, STEP_BYTES_MAX);
+            Ok(self.collect_blob_garbage(cutoff, request)? && is_all_found)
         })
     }
 
@@ -91,28 +136,31 @@ impl RocksStore {
         let file_bytes = table_bytes + self.blob_files()?.bytes;
         // This misses what compression has saved, because `live_bytes` counts plain entries.
         let by_size = file_bytes.saturating_sub(live_bytes);
-        let in_tables = |range: &Range<'_>| {
-            let (db, cf) = self.db(range.space);
-            db.get_approximate_sizes_cf(cf, &[rocksdb::Range::new(range.from, range.to)]).iter().sum::<u64>()
-        };
         // This misses large blobs among small entries. RocksDB counts only whole blocks.
-        let deleted_bytes = deleted.iter().map(in_tables).sum::<u64>() + options::BLOCK_BYTES as u64;
+        let deleted_bytes =
+            deleted.iter().map(|range| self.bytes_in_tables(*range)).sum::<u64>() + self.block_bytes;
         let deleted_part = (deleted_bytes as f64 / table_bytes.max(1) as f64).min(1.0);
         Ok(by_size.max((file_bytes as f64 * deleted_part) as u64))
+    }
+
+    /// Approximate bytes of a range in tables, with its deleted keys.
+    fn bytes_in_tables(&self, range: Range<'_>) -> u64 {
+        let (db, cf) = self.db(range.space);
+        db.get_approximate_sizes_cf(cf, &[rocksdb::Range::new(range.from, range.to)]).iter().sum()
     }
 
     /// Rewrites the oldest blob files if much of them is deleted. Returns `false` if a step is left.
     fn collect_blob_garbage(&self, cutoff: &mut f64, request: GarbageCollection) -> Result<bool, StoreError> {
         // Any table may refer to them, so all tables are rewritten too.
         let table_bytes = self.log_table_bytes()?;
-        if table_bytes > STEP_BYTES_MAX {
+        let files = self.list_blob_files()?;
+        // RocksDB's own compactions collect the garbage that it has counted.
+        if table_bytes > STEP_BYTES_MAX && files.iter().all(|file| file.uncounted_bytes == 0) {
             return Ok(true);
         }
-        let files = self.list_blob_files()?;
-        let blobs = self.blob_files()?;
         // The garbage is compressed, so it is compared with the files and not with the plain entries.
         let live_bytes =
-            request.live_bytes.min(table_bytes + blobs.bytes.saturating_sub(blobs.garbage_bytes));
+            request.live_bytes.min(table_bytes + files.iter().map(|file| file.live_bytes).sum::<u64>());
         let tolerated_bytes = if request.is_full { 0 } else { live_bytes / TOLERATED_GARBAGE_DIVISOR };
         let garbage_bytes_min = tolerated_bytes.max(table_bytes / REWRITE_FACTOR);
         let wanted = blob_files::worth_rewriting(&files, garbage_bytes_min);
@@ -223,11 +271,18 @@ impl RocksStore {
         })
     }
 
-    /// The blob files, from the oldest on.
+    /// The blob files, from the oldest on, with all garbage that is known.
     fn list_blob_files(&self) -> Result<Vec<BlobFile>, StoreError> {
+        let text = self.describe_files()?;
+        let uncounted = self.uncounted_garbage();
+        Ok(text.lines().filter_map(BlobFile::parse).map(|file| uncounted.correct(file)).collect())
+    }
+
+    /// A line for each table and each blob file of the entries.
+    fn describe_files(&self) -> Result<String, StoreError> {
         let (db, cf) = self.db(Space::Entry);
         let text = db.property_value_cf(cf, c"rocksdb.sstables").map_err(|error| self.read_error(&error))?;
-        Ok(text.unwrap_or_default().lines().filter_map(BlobFile::parse).collect())
+        Ok(text.unwrap_or_default())
     }
 
     fn tables(&self, space: Space) -> Result<Vec<LiveFile>, StoreError> {

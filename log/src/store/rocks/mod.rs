@@ -4,9 +4,10 @@
 //! durable by flushes of all its spaces at one point.
 
 mod compaction;
+mod open;
+mod uncounted_garbage;
 mod blob_files;
 mod errors;
-mod open;
 mod options;
 mod unfinished_blobs;
 mod wal;
@@ -30,6 +31,7 @@ use errors::{io_error, store_error};
 use open::FolderLock;
 pub use open::create_dir_synced;
 pub use options::RocksConfig;
+use uncounted_garbage::UncountedGarbage;
 use wal::{SyncedFile, WalShrinker};
 use write_buffer::WriteBuffer;
 
@@ -49,10 +51,13 @@ pub struct RocksStore {
     compacts_state: AtomicBool,
     /// Part of the blob files, from the oldest on, whose garbage compactions collect.
     blob_gc_cutoff: Mutex<f64>,
+    uncounted_garbage: Mutex<UncountedGarbage>,
     /// Size of a memtable of the log, and so of its files.
     memtable_bytes: u64,
     /// See [`RocksConfig::compaction_bytes`].
     compaction_bytes: Option<u64>,
+    /// See [`RocksConfig::block_bytes`].
+    block_bytes: u64,
     /// Locked during a write of the log. Only the last write may be unsynced, or a start could not tell a power cut from damage.
     synced: Mutex<SyncedFile>,
     torn_files: Vec<PathBuf>,
@@ -155,6 +160,13 @@ impl RocksStore {
         // The next write-ahead log is preallocated for the memtable of the first space, so that is the small one.
         let spaces = [self.db(Space::Meta).1, self.db(Space::Entry).1];
         self.log.flush_cfs_opt(&spaces, &FlushOptions::default()).map_err(|error| self.fatal(&error))
+    }
+
+    /// Deletes the tables that are inside a range. Other tables shrink when RocksDB compacts them next.
+    fn delete_tables(&self, range: Range<'_>) -> Result<(), StoreError> {
+        let (db, cf) = self.current(range.space)?;
+        // RocksDB includes the end of the range, and that key stays.
+        db.delete_file_in_range_cf(cf, range.from, &key_below(range.to)).map_err(|error| self.fatal(&error))
     }
 
     /// The figures of the file system, without those of the store.
@@ -304,12 +316,11 @@ impl Store for RocksStore {
         if range.from >= range.to {
             return Ok(());
         }
-        let (db, cf) = self.current(range.space)?;
-        // Files that are inside the range are deleted at once. Other files shrink when RocksDB compacts them
-        // next.
-        // RocksDB includes the end of the range, and that key stays.
-        db.delete_file_in_range_cf(cf, range.from, &key_below(range.to))
-            .map_err(|error| self.fatal(&error))?;
+        if range.space == Space::Entry {
+            self.reclaim_entries(range)?;
+        } else {
+            self.delete_tables(range)?;
+        }
         self.adjust_blob_gc()
     }
 

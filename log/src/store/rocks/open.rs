@@ -11,7 +11,9 @@ use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;
 
 use super::errors::{io_error, store_error};
+use super::uncounted_garbage::UncountedGarbage;
 use super::wal::{SyncedFile, WalCheck, WalShrinker};
+use super::write_buffer::WriteBuffer;
 use super::{RocksConfig, RocksStore, options, unfinished_blobs};
 use crate::store::{Space, StoreError};
 
@@ -40,7 +42,7 @@ impl RocksStore {
     /// it until [`RocksStore::end_recovery`].
     #[doc(hidden)]
     pub fn open_cut(path: &Path) -> Result<Self, StoreError> {
-        Self::open_checked(path, &RocksConfig::default(), OnDamage::Cut)
+        Self::open_checked(path, &RocksConfig::offline(), OnDamage::Cut)
     }
 
     /// Lets the directory open again after [`RocksStore::open_cut`].
@@ -99,13 +101,15 @@ impl RocksStore {
             synced: SyncedFile::open(&log_path, flushed).map_err(|error| io_error(&log_path, &error))?.into(),
             log,
             state,
-            buffer: Mutex::default(),
+            buffer: Mutex::new(WriteBuffer::new(config.buffered_changes_max)),
             sync: config.sync,
             stopped: AtomicBool::new(false),
             compacts_state: false.into(),
             blob_gc_cutoff: Mutex::new(0.0),
+            uncounted_garbage: UncountedGarbage::at_start(blobs.iter().map(|(number, _)| *number)).into(),
             memtable_bytes: config.log_memtable_bytes as u64,
             compaction_bytes: config.compaction_bytes,
+            block_bytes: config.block_bytes as u64,
             torn_files,
             _shrinker: WalShrinker::start(log_path.clone()).map_err(|error| io_error(&log_path, &error))?,
             lock,

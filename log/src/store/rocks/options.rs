@@ -7,12 +7,8 @@ use rocksdb::{
 
 use super::super::Space;
 
-/// A key of the log begins with five bytes of kind and group, and lies next to the last one with those. So the memtable
-/// remembers that place and need not search.
-const INSERT_HINTS: &str = "memtable_insert_with_hint_prefix_extractor=fixed:5";
-
-/// Size of a block of a table before compression.
-pub(super) const BLOCK_BYTES: usize = 16 * 1024;
+/// A key of the log begins with so many bytes of kind and group.
+pub(super) const KEY_PREFIX_BYTES: usize = 5;
 
 /// Settings of the two databases. Unit: bytes, unless stated otherwise.
 #[derive(Clone, Debug)]
@@ -49,6 +45,14 @@ pub struct RocksConfig {
     /// are on the disk together, so a small disk needs this. Default none: a compaction may take up to 2 GiB.
     #[doc(hidden)]
     pub compaction_bytes: Option<u64>,
+    /// Size of a block of a table before compression. Default 16 KiB.
+    #[doc(hidden)]
+    pub block_bytes: usize,
+    /// Small changes of the state that are collected for one write. Default 4,096. Sorted keys that lie close together share most
+    /// of their search in the memtable. The hub writes them in one turn: four times as many save no CPU time, and more than double
+    /// its longest turn.
+    #[doc(hidden)]
+    pub buffered_changes_max: usize,
 }
 
 impl Default for RocksConfig {
@@ -65,6 +69,25 @@ impl Default for RocksConfig {
             background_jobs: 2,
             flush_step_bytes: 256 * 1024,
             compaction_bytes: None,
+            block_bytes: 16 * 1024,
+            buffered_changes_max: 4_096,
+        }
+    }
+}
+
+impl RocksConfig {
+    /// The settings for a directory whose node does not run, as in a restore or a recovery. These commands read and write in
+    /// order, so large buffers would gain little, and small ones fit every machine on which a node runs.
+    #[doc(hidden)]
+    pub fn offline() -> Self {
+        Self {
+            log_memtable_bytes: 8 * MIB,
+            wal_bytes_max: 24 * MIB as u64,
+            state_memtable_bytes: 4 * MIB,
+            block_cache_bytes: MIB,
+            // Each open table has its index in memory.
+            open_files_max: 64,
+            ..Self::default()
         }
     }
 }
@@ -105,7 +128,7 @@ pub(super) fn state(config: &RocksConfig) -> Options {
 }
 
 pub(super) fn log_spaces(config: &RocksConfig, cache: &Cache) -> Vec<ColumnFamilyDescriptor> {
-    let mut entry = space(parsed(INSERT_HINTS), cache);
+    let mut entry = space(with_insert_hints(), config, cache);
     entry.set_write_buffer_size(config.log_memtable_bytes);
     entry.set_max_write_buffer_number(4);
     entry.set_level_zero_file_num_compaction_trigger(config.log_level0_files);
@@ -121,18 +144,18 @@ pub(super) fn log_spaces(config: &RocksConfig, cache: &Cache) -> Vec<ColumnFamil
     entry.set_compression_type(DBCompressionType::Lz4);
     entry.set_blob_compression_type(DBCompressionType::Lz4);
     limit_compactions(&mut entry, config);
-    let mut meta = space(parsed(INSERT_HINTS), cache);
+    let mut meta = space(with_insert_hints(), config, cache);
     meta.set_write_buffer_size(config.log_memtable_bytes.min(8 * MIB));
     vec![default_space(), described(Space::Entry, entry), described(Space::Meta, meta)]
 }
 
 pub(super) fn state_spaces(config: &RocksConfig, cache: &Cache) -> Vec<ColumnFamilyDescriptor> {
-    let mut state = space(Options::default(), cache);
+    let mut state = space(Options::default(), config, cache);
     state.set_write_buffer_size(config.state_memtable_bytes);
     state.set_compression_type(DBCompressionType::Lz4);
     // A start reads all rows, and a compaction that the last process has left would share the disk. The first flush ends this.
     state.set_disable_auto_compactions(true);
-    let mut side = space(Options::default(), cache);
+    let mut side = space(Options::default(), config, cache);
     side.set_write_buffer_size(config.state_memtable_bytes);
     side.set_compression_type(DBCompressionType::Lz4);
     limit_compactions(&mut state, config);
@@ -181,13 +204,18 @@ fn paced(step_bytes: u64) -> Options {
     options
 }
 
-fn space(mut options: Options, cache: &Cache) -> Options {
+fn space(mut options: Options, config: &RocksConfig, cache: &Cache) -> Options {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(cache);
-    table.set_block_size(BLOCK_BYTES);
+    table.set_block_size(config.block_bytes);
     table.set_format_version(6);
     options.set_block_based_table_factory(&table);
     options
+}
+
+/// A key of the log lies next to the last one with its prefix. So the memtable remembers that place and need not search.
+fn with_insert_hints() -> Options {
+    parsed(&format!("memtable_insert_with_hint_prefix_extractor=fixed:{KEY_PREFIX_BYTES}"))
 }
 
 /// For options that the bindings have no method for.

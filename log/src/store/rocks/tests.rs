@@ -236,3 +236,88 @@ fn a_store_opens_again_after_its_manifest_was_replaced() {
     let store = RocksStore::open(dir.path(), &config).unwrap();
     assert_eq!(store.get(Space::Entry, b"key").unwrap().unwrap(), "value");
 }
+
+/// The groups of [`store_with_a_cut_group`]: one is cut, and one keeps an entry in each blob file.
+const CUT: Range<'static> =
+    Range { space: Space::Entry, from: &[1, 0, 0, 0, 2, 0, 0], to: &[1, 0, 0, 0, 3, 0, 0] };
+const KEPT: Range<'static> = Range { space: Space::Entry, from: &[1, 0, 0, 0, 1, 0, 0], to: CUT.from };
+
+fn small_files() -> RocksConfig {
+    RocksConfig { log_memtable_bytes: 64 << 10, compaction_bytes: Some(64 << 10), ..RocksConfig::default() }
+}
+
+/// Writes entries of these sizes to the group of [`CUT`], so that it has tables of its own, and deletes them. Before that, the
+/// group of [`KEPT`] gets `older_entries` of 20 kB.
+fn store_with_a_cut_group(dir: &Path, older_entries: u16, sizes: &[usize]) -> RocksStore {
+    let store = RocksStore::open(dir, &small_files()).unwrap();
+    let (db, cf) = store.db(Space::Entry);
+    let mut indices = 0_u16..;
+    let mut append = |group: Range<'_>, bytes| {
+        let index = indices.next().unwrap();
+        db.put_cf(cf, [&group.from[..5], &index.to_be_bytes()].concat(), noise(index as u8, bytes)).unwrap();
+    };
+    (0..older_entries).for_each(|_| append(KEPT, 20_000));
+    for _ in 0..20 {
+        append(KEPT, 1_100);
+        sizes.iter().for_each(|bytes| append(CUT, *bytes));
+    }
+    let mut options = rocksdb::CompactOptions::default();
+    options.set_bottommost_level_compaction(rocksdb::BottommostLevelCompaction::Force);
+    db.compact_range_cf_opt(cf, None::<&[u8]>, None::<&[u8]>, &options);
+    db.delete_range_cf(cf, CUT.from, CUT.to).unwrap();
+    store
+}
+
+const MIXED_SIZES: [usize; 9] = [800, 800, 800, 800, 800, 800, 800, 800, 30_000];
+
+/// Collects the garbage of such a store, whose entries claim to be well compressed. Returns the kilobytes of its blob files.
+fn blob_kilobytes_after_collection(store: &RocksStore, older_entries: u16) -> u64 {
+    assert!(store.collect_garbage(&[CUT], collection(1 << 30)).unwrap());
+    let mut kept = 0;
+    store
+        .scan(KEPT, &mut |key, value| {
+            kept += u16::from(value == noise(key[6], value.len()));
+            true
+        })
+        .unwrap();
+    assert_eq!(kept, older_entries + 20);
+    sum(store, [Space::Entry, Space::Meta], c"rocksdb.live-blob-file-size").unwrap() / 1_000
+}
+
+#[test]
+fn only_tables_without_blobs_are_deleted_at_once() {
+    let is_deleted = |sizes: &[usize]| {
+        let dir = tempfile::tempdir().unwrap();
+        let store = store_with_a_cut_group(dir.path(), 0, sizes);
+        let before = files(&store, "log", &["sst"]);
+        store.reclaim(CUT).unwrap();
+        let is_deleted = !before.is_subset(&files(&store, "log", &["sst"]));
+        assert!(blob_kilobytes_after_collection(&store, 0) < 30);
+        is_deleted
+    };
+    assert_eq!([&MIXED_SIZES[..8], &MIXED_SIZES].map(is_deleted), [true, false]);
+}
+
+#[test]
+fn the_blobs_of_tables_that_a_full_disk_has_deleted_are_freed() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = store_with_a_cut_group(dir.path(), 0, &MIXED_SIZES);
+    store.delete_tables_with_blobs(CUT).unwrap();
+    assert!(blob_kilobytes_after_collection(&store, 0) < 30);
+}
+
+#[test]
+fn the_blobs_of_tables_that_an_earlier_release_has_deleted_are_freed_also_behind_many_live_ones() {
+    for older_entries in [0, 150] {
+        let dir = tempfile::tempdir().unwrap();
+        let store = store_with_a_cut_group(dir.path(), older_entries, &MIXED_SIZES);
+        store.delete_tables(CUT).unwrap();
+        let live_kilobytes = u64::from(older_entries) * 20 + 22;
+        let unnoticed = blob_kilobytes_after_collection(&store, older_entries);
+        assert!(unnoticed > live_kilobytes + 300, "RocksDB counts this garbage now: {unnoticed}");
+        drop(store);
+        let store = RocksStore::open(dir.path(), &small_files()).unwrap();
+        let left = blob_kilobytes_after_collection(&store, older_entries);
+        assert!(left < live_kilobytes / 10 * 11 + 10, "{left} of {live_kilobytes}");
+    }
+}

@@ -10,17 +10,16 @@ use std::ops::Range;
 
 use crate::store::{Batch, Op, Space};
 
-/// Changes from which the buffer is full. Sorted keys that lie close together share most of their search in the memtable.
-/// The hub writes the buffer in one turn: four times as many changes save no CPU time, and more than double its longest turn.
-const CHANGES_MAX: usize = 4_096;
 /// Bytes of keys and values from which the buffer is full.
 const BYTES_MAX: usize = 2 << 20;
 /// Bytes from which a batch is not worth a copy.
 const BATCH_BYTES_MAX: usize = 256 * 1024;
 
 /// Puts and deletes that RocksDB does not have yet.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct WriteBuffer {
+    /// Changes from which the buffer is full.
+    changes_max: usize,
     /// Keys and values, in the order of their changes.
     bytes: Vec<u8>,
     changes: Vec<Change>,
@@ -35,9 +34,13 @@ struct Change {
 }
 
 impl WriteBuffer {
+    pub(super) fn new(changes_max: usize) -> Self {
+        Self { changes_max, bytes: Vec::new(), changes: Vec::new() }
+    }
+
     /// Adds a batch. Returns `false` and adds nothing if the batch is large, deletes a range, or changes another space.
     pub(super) fn try_add(&mut self, batch: &Batch) -> bool {
-        if batch.ops().len() >= CHANGES_MAX
+        if batch.ops().len() >= self.changes_max
             || batch.bytes() >= BATCH_BYTES_MAX as u64
             || batch.ops().iter().any(|op| op.space() != Space::State || matches!(op, Op::DeleteRange(..)))
         {
@@ -65,7 +68,7 @@ impl WriteBuffer {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.changes.len() >= CHANGES_MAX || self.bytes.len() >= BYTES_MAX
+        self.changes.len() >= self.changes_max || self.bytes.len() >= BYTES_MAX
     }
 
     /// The last change of each key, by key. A value of `None` deletes the key.
@@ -93,8 +96,7 @@ mod tests {
 
     #[test]
     fn only_the_last_change_of_a_key_is_written() {
-        let (mut buffer, mut first, mut second) =
-            (WriteBuffer::default(), Batch::default(), Batch::default());
+        let (mut buffer, mut first, mut second) = (WriteBuffer::new(10), Batch::default(), Batch::default());
         first.put(Space::State, b"c", "once");
         first.put(Space::State, b"b", "old");
         first.delete(Space::State, b"a");
@@ -110,7 +112,7 @@ mod tests {
 
     #[test]
     fn a_batch_is_added_whole_or_not_at_all() {
-        let (mut buffer, mut range, mut large) = (WriteBuffer::default(), Batch::default(), Batch::default());
+        let (mut buffer, mut range, mut large) = (WriteBuffer::new(10), Batch::default(), Batch::default());
         range.put(Space::State, b"a", "v");
         range.delete_range(Space::State, b"a", b"z");
         large.put(Space::State, b"a", vec![0; BATCH_BYTES_MAX]);

@@ -1,6 +1,7 @@
-//! When the store collects its garbage: after traffic has stopped, and before garbage makes the node full.
+//! When the store collects its garbage: where new writes would free it only late, and before it makes the node full.
 //!
-//! RocksDB frees deleted entries along with new writes, at little cost. So steady traffic with enough space causes no collection.
+//! RocksDB frees deleted entries along with new writes, at little cost. So heavy steady traffic with enough space causes no
+//! collection.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,6 +18,12 @@ const QUIET_BYTES: u64 = 128 * 1024;
 const QUIET_DIVISOR: u64 = 32;
 /// Bytes that have to be written or cut between two collections of a quiet node.
 const CHANGED_BYTES_MIN: u64 = 4 << 20;
+/// Traffic is light up to these bytes in a window. RocksDB then needs many minutes for a memtable, and a compaction waits for eight.
+const LIGHT_BYTES: u64 = 16 << 20;
+/// Under light traffic, garbage may be as large as the live entries, or as large as this.
+const LIGHT_GARBAGE_BYTES: u64 = 16 << 20;
+/// A log has shrunk if it has lost this part of the files, and more than it has got in the last window.
+const SHRUNK_DIVISOR: u64 = 8;
 /// Used part of the available space from which on space is short. It is below the default of `storage.low`.
 const SHORT_PERCENT: u64 = 70;
 /// Part of the available space that has to be cut between two collections while space is short.
@@ -35,6 +42,8 @@ pub(super) struct StoreSample {
     pub(super) live: u64,
     /// All files.
     pub(super) used: u64,
+    /// The files of the log.
+    pub(super) log_files: u64,
     /// The value of `used` above which the node is full.
     pub(super) available: u64,
     pub(super) is_full: bool,
@@ -57,6 +66,8 @@ pub(super) struct GarbageSchedule {
     samples: VecDeque<StoreSample>,
     /// Bytes of the busiest window since the last collection.
     peak_bytes: u64,
+    /// The highest [`StoreSample::live`] since the last collection. At the start the files stand for it.
+    peak_live: u64,
     /// The sample at the last collection. `None`: the store may have garbage from before the start.
     collected: Option<StoreSample>,
     /// Time of the next look at the garbage. `None`: after the next cuts.
@@ -76,6 +87,10 @@ impl GarbageSchedule {
 
     /// Adds a sample. Returns the collection that is due.
     pub(super) fn add_sample(&mut self, sample: StoreSample) -> Option<GarbageCollection> {
+        if self.samples.is_empty() {
+            self.peak_live = sample.log_files;
+        }
+        self.peak_live = self.peak_live.max(sample.live);
         self.samples.push_back(sample);
         while self.samples.get(1).is_some_and(|second| second.at + WINDOW <= sample.at) {
             self.samples.pop_front();
@@ -83,8 +98,12 @@ impl GarbageSchedule {
         let oldest = self.samples[0];
         let recent_bytes = sample.log_written - oldest.log_written;
         self.peak_bytes = self.peak_bytes.max(recent_bytes);
-        let is_quiet = oldest.at + WINDOW <= sample.at
-            && recent_bytes <= QUIET_BYTES.max(self.peak_bytes / QUIET_DIVISOR);
+        let has_window = oldest.at + WINDOW <= sample.at;
+        let is_quiet = has_window && recent_bytes <= QUIET_BYTES.max(self.peak_bytes / QUIET_DIVISOR);
+        let is_light = has_window && recent_bytes <= LIGHT_BYTES;
+        let lost_bytes = sample.stored_size(self.peak_live - sample.live);
+        let has_shrunk =
+            has_window && lost_bytes >= CHANGED_BYTES_MIN.max(sample.used / SHRUNK_DIVISOR).max(recent_bytes);
         let is_short = sample.used > sample.available / 100 * SHORT_PERCENT;
 
         // The files are compressed by an unknown factor, so at the start any part of them may be garbage.
@@ -96,11 +115,16 @@ impl GarbageSchedule {
         let cut_bytes = if sample.is_full { plain_cut_bytes } else { sample.stored_size(plain_cut_bytes) };
         let has_changed = (log_bytes + state_bytes + cut_bytes).min(sample.used) >= CHANGED_BYTES_MIN;
         let has_cut_much = cut_bytes > sample.available / SHORT_CUT_DIVISOR;
+        // What the last collection has left is no reason for another one.
+        let garbage_bytes = sample.log_files.saturating_sub(sample.live).min(plain_cut_bytes);
+        let has_much_garbage = garbage_bytes >= sample.live.max(LIGHT_GARBAGE_BYTES);
         // A few small deletions of retained messages may free much.
         let may_have_deleted_state = state_bytes > 0 && last.at + WINDOW <= sample.at;
         let is_urgent = is_short && has_cut_much;
         let is_due = is_urgent
             || (is_quiet && has_changed)
+            || (is_light && has_much_garbage)
+            || has_shrunk
             || (sample.is_full && may_have_deleted_state)
             || sample.has_garbage_left;
         if !is_due {
@@ -108,6 +132,7 @@ impl GarbageSchedule {
         }
         self.collected = Some(sample);
         self.peak_bytes = recent_bytes;
+        self.peak_live = sample.live;
         // The collection must not make the node refuse messages.
         let growth_bytes_max =
             if sample.is_full { u64::MAX } else { sample.available.saturating_sub(sample.used) };
@@ -136,6 +161,7 @@ mod tests {
             sample.at = Duration::from_secs(second);
             sample.log_written += 10 * rate_at(second);
             sample.used += 10 * rate_at(second);
+            sample.log_files = sample.used;
             assert!(sample.used < available / 10 * 8, "the disk is low after {second} s");
             if schedule.add_sample(sample).is_some() {
                 // Some garbage is not worth a rewrite.
@@ -156,6 +182,49 @@ mod tests {
     #[test]
     fn garbage_from_before_the_start_is_collected() {
         assert_eq!(collections(u64::MAX, 500 * MIB, |_| 0), [70]);
+    }
+
+    #[test]
+    fn garbage_from_before_the_start_is_collected_under_steady_traffic() {
+        assert_eq!(collections(u64::MAX, 100 * MIB, |_| MIB)[0], 70);
+    }
+
+    #[test]
+    fn light_traffic_keeps_the_files_of_a_short_log_small() {
+        let mut schedule = GarbageSchedule::default();
+        let live = 5 * MIB;
+        let mut sample = StoreSample { live, used: live, available: u64::MAX, ..StoreSample::default() };
+        let mut collections = 0;
+        for second in (10..=3_600).step_by(10) {
+            sample.at = Duration::from_secs(second);
+            sample.log_written += 700_000;
+            sample.used += 700_000;
+            sample.log_files = sample.used;
+            assert!(sample.used <= live + LIGHT_GARBAGE_BYTES + MIB, "{sample:?}");
+            if schedule.add_sample(sample).is_some() {
+                sample.used = live;
+                collections += 1;
+            }
+        }
+        assert_eq!(collections, 15);
+    }
+
+    #[test]
+    fn a_deleted_backlog_is_collected_once_although_traffic_goes_on_and_space_is_plenty() {
+        let mut schedule = GarbageSchedule::default();
+        let due = (10..=600).step_by(10).filter(|second| {
+            let sample = StoreSample {
+                at: Duration::from_secs(*second),
+                log_written: second * MIB,
+                live: if *second < 200 { 2_000 * MIB } else { 1_500 * MIB },
+                used: 2_000 * MIB,
+                log_files: 2_000 * MIB,
+                available: u64::MAX,
+                ..StoreSample::default()
+            };
+            schedule.add_sample(sample).is_some()
+        });
+        assert_eq!(due.collect::<Vec<_>>(), [200]);
     }
 
     #[test]

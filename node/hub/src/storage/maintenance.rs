@@ -302,6 +302,7 @@ impl Maintenance {
             state_written: written.state_bytes,
             live: groups.statuses().map(|status| status.log_bytes).sum(),
             used: usage.used,
+            log_files: usage.used.saturating_sub(usage.state),
             available: self.limits.available_bytes(usage),
             is_full: self.space.is_full(),
             has_garbage_left: groups.engine.has_garbage_left(),
