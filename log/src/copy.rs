@@ -7,7 +7,7 @@ use crate::load;
 use crate::store::{Batch, Range, RocksConfig, RocksStore, Space, Store, StoreError, StoreView};
 
 /// Bytes that are written to the new store at a time.
-const BATCH_BYTES: u64 = 4 * 1024 * 1024;
+const BATCH_BYTES: u64 = 1024 * 1024;
 
 /// Reasons why groups are not copied.
 #[derive(Debug, thiserror::Error)]
@@ -90,7 +90,7 @@ fn ranges(group: GroupId) -> Vec<(Space, Vec<u8>, Vec<u8>)> {
     ]
 }
 
-/// A new store that receives copied groups.
+/// A new store that receives copied groups. Its memory does not depend on their size.
 pub struct GroupWriter {
     store: RocksStore,
     log: Batch,
@@ -103,8 +103,10 @@ impl GroupWriter {
     /// # Errors
     /// [`CopyError`] if it cannot be created. The same for the other functions.
     pub fn create(dir: &std::path::Path) -> Result<Self, CopyError> {
-        let store = RocksStore::open(dir, &RocksConfig::default())?;
+        let store = RocksStore::open(dir, &RocksConfig::offline())?;
         load::check_format(&store)?;
+        // This starts the compactions of the state. Without them, each later read would have to open all its tables at once.
+        store.flush_state()?;
         Ok(Self { store, log: Batch::default(), state: Batch::default() })
     }
 
@@ -129,5 +131,25 @@ impl GroupWriter {
         self.store.write_log(&std::mem::take(&mut self.log), sync)?;
         self.store.write_state(&std::mem::take(&mut self.state))?;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_copy_keeps_little_in_memory_and_few_tables_on_level_0() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut writer = GroupWriter::create(dir.path()).unwrap();
+        for index in 0..1_000_u32 {
+            for space in [Space::Entry, Space::State] {
+                writer.put(space, &index.to_be_bytes(), vec![7; 100_000]).unwrap();
+            }
+            let [log, state] = writer.store.figures().unwrap();
+            assert!(log.memtable_bytes + state.memtable_bytes < 50 << 20, "{log:?} {state:?}");
+            assert!(state.level0_files < 21, "{state:?}");
+        }
+        writer.finish().unwrap();
     }
 }

@@ -89,7 +89,7 @@ impl Directory {
             copy_database(&dir.join(half), &copy.join(half)).map_err(io_error(dir))?;
         }
         let store =
-            Arc::new(RocksStore::open(copy, &RocksConfig::default()).map_err(|error| match error {
+            Arc::new(RocksStore::open(copy, &RocksConfig::offline()).map_err(|error| match error {
                 // `recover` does not read this layout.
                 StoreError::WalDamaged { detail, .. } => StoreError::Damaged { path: dir.to_owned(), detail },
                 error => error,

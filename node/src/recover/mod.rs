@@ -351,7 +351,7 @@ fn read_record(dir: &Path) -> Result<ClusterRecord, RecoverError> {
 
 fn open_store(dir: &Path) -> Result<(ClusterRecord, Arc<RocksStore>), RecoverError> {
     let record = read_record(dir)?;
-    let store = RocksStore::open(dir, &RocksConfig::default()).map_err(|error| match error {
+    let store = RocksStore::open(dir, &RocksConfig::offline()).map_err(|error| match error {
         StoreError::InUse { .. } => RecoverError::InUse { path: dir.to_owned() },
         error => error.into(),
     })?;
