@@ -9,6 +9,7 @@ mod schedule;
 mod losses;
 mod led_partition;
 mod targets;
+mod history_limit;
 mod reports;
 mod consumer_groups;
 mod floors;
@@ -38,7 +39,7 @@ use targets::{StorageView, has_low_disk};
 
 pub(crate) use claims::ReadClaims;
 pub(crate) use reports::ReadFloors;
-pub(crate) use targets::own_partition_bytes_max;
+pub(crate) use targets::own_history_limit;
 
 /// Interval between two rounds.
 const RETENTION_INTERVAL: Duration = Duration::from_secs(10);

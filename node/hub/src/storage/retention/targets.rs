@@ -4,6 +4,7 @@ use holdfast_log::{Offset, Stamp};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_time::millis;
 
+use super::history_limit::{History, HistoryLimit};
 use crate::groups::table::Groups;
 use crate::peers::link::Peers;
 use crate::storage::disk_space::{DiskSpace, StorageLimits};
@@ -28,7 +29,7 @@ pub(super) struct StorageView<'a> {
     limits: &'a StorageLimits,
     /// Group time, ms.
     now: u64,
-    own_bytes_max: Option<u64>,
+    own_limit: Option<HistoryLimit>,
 }
 
 impl<'a> StorageView<'a> {
@@ -39,7 +40,7 @@ impl<'a> StorageView<'a> {
         limits: &'a StorageLimits,
         now: u64,
     ) -> Self {
-        Self { groups, peers, space, limits, now, own_bytes_max: own_partition_bytes_max(groups, space) }
+        Self { groups, peers, space, limits, now, own_limit: own_history_limit(groups, space) }
     }
 
     pub(super) fn targets(&self, partition: Partition) -> Targets {
@@ -49,8 +50,11 @@ impl<'a> StorageView<'a> {
         let others = groups
             .members(group)
             .into_iter()
-            .filter_map(|member| peers.node_figures(member.node)?.partition_bytes_max);
-        let history_bytes = others.chain(self.own_bytes_max).fold(limits.bytes, u64::min);
+            .filter_map(|member| HistoryLimit::reported(peers.node_figures(member.node)?));
+        let history_bytes =
+            others.chain(self.own_limit).map(|limit| limit.bytes_of(partition)).fold(limits.bytes, u64::min);
+        // A limit in bytes spares what follows the last mark. In a sealed partition that is older than all open ones.
+        let end_without_room = groups.route.sealed_end(partition).filter(|_| history_bytes == 0).unwrap_or(0);
         let is_disk_low = has_low_disk(partition, groups, peers, self.space);
         let bytes = history_bytes.saturating_add(bytes_beside_history(partition, groups, is_disk_low));
         let start_for = |older_than, bytes| {
@@ -58,7 +62,7 @@ impl<'a> StorageView<'a> {
         };
         Targets {
             first: groups.reader.bounds(group).map_or(0, |(first, _)| first.get()),
-            soft: start_for(self.now.saturating_sub(millis(limits.age)), bytes),
+            soft: start_for(self.now.saturating_sub(millis(limits.age)), bytes).max(end_without_room),
             hard: start_for(0, limits.hard_bytes),
             is_disk_low,
         }
@@ -91,37 +95,15 @@ fn bytes_beside_history(partition: Partition, groups: &Groups, is_disk_low: bool
     if is_disk_low { 0 } else { groups.retention[partition.index()].owed.kept_bytes }
 }
 
-/// Bytes of history that each partition of this node may have, so that all together fit its limit. `None`: they fit.
-pub(crate) fn own_partition_bytes_max(groups: &Groups, space: &DiskSpace) -> Option<u64> {
-    let histories = groups.statuses().filter_map(|status| {
-        let beside = bytes_beside_history(Partition::of_group(status.group)?, groups, is_low(space));
-        Some(status.log_bytes.saturating_sub(beside))
-    });
-    let bytes = partition_bytes_max(histories.collect(), space.retention_bytes()?);
-    (bytes < u64::MAX).then_some(bytes)
-}
-
-/// The size to which the largest partitions are cut so that all together have `total` bytes (max-min fairness).
-fn partition_bytes_max(mut sizes: Vec<u64>, mut total: u64) -> u64 {
-    sizes.sort_unstable();
-    for (at, size) in sizes.iter().enumerate() {
-        let share = total / (sizes.len() - at) as u64;
-        if *size > share {
-            return share;
-        }
-        total -= size;
-    }
-    u64::MAX
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn large_partitions_share_what_the_small_ones_leave() {
-        assert_eq!(partition_bytes_max(vec![10, 80, 10], 100), u64::MAX);
-        assert_eq!(partition_bytes_max(vec![10, 500, 0], 100), 90);
-        assert_eq!(partition_bytes_max(vec![60, 500, 10], 100), 45);
-    }
+/// The limit with which the partitions of this node fit `retention.node_bytes`. `None`: they fit.
+pub(crate) fn own_history_limit(groups: &Groups, space: &DiskSpace) -> Option<HistoryLimit> {
+    let histories: Vec<History> = groups
+        .statuses()
+        .filter_map(|status| {
+            let partition = Partition::of_group(status.group)?;
+            let beside = bytes_beside_history(partition, groups, is_low(space));
+            Some(History { partition: partition.get(), bytes: status.log_bytes.saturating_sub(beside) })
+        })
+        .collect();
+    HistoryLimit::of(groups.route, &histories, space.retention_bytes()?)
 }
