@@ -19,7 +19,7 @@ const GAUGE_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct ProgressWatch {
     looked_at: Duration,
     gauges_due_at: Duration,
-    stuck: Vec<ThreadKind>,
+    stuck: Vec<(ThreadKind, Duration)>,
     meter: BottleneckMeter,
 }
 
@@ -40,22 +40,31 @@ impl ProgressWatch {
         }
         self.gauges_due_at = now + GAUGE_INTERVAL;
         shared.set_bottlenecks(self.meter.bottlenecks(now));
-        self.show_stuck(&shared.threads.stuck());
+        self.show_stuck(shared.threads.stuck());
         for kind in WaitKind::ALL {
             set_client_wait(kind.label(), Duration::from_millis(shared.client_waits(kind).longest()));
         }
     }
 
-    fn show_stuck(&mut self, stuck: &[(ThreadKind, Duration)]) {
+    /// The time for which a kind of thread had been stuck at the last update of the gauges.
+    pub(super) fn stuck_for(&self, kind: ThreadKind) -> Option<Duration> {
+        time_of(&self.stuck, kind)
+    }
+
+    fn show_stuck(&mut self, stuck: Vec<(ThreadKind, Duration)>) {
         for &kind in ThreadKind::ALL {
-            let time = stuck.iter().find(|(other, _)| *other == kind).map(|(_, time)| *time);
+            let time = time_of(&stuck, kind);
             set_thread_stuck(kind.name(), time.unwrap_or_default());
-            if time.is_some() != self.stuck.contains(&kind) {
+            if time.is_some() != self.stuck_for(kind).is_some() {
                 log_change(kind.name(), time.is_some());
             }
         }
-        self.stuck = stuck.iter().map(|(kind, _)| *kind).collect();
+        self.stuck = stuck;
     }
+}
+
+fn time_of(stuck: &[(ThreadKind, Duration)], kind: ThreadKind) -> Option<Duration> {
+    stuck.iter().find(|(other, _)| *other == kind).map(|(_, time)| *time)
 }
 
 /// Logs on a thread of its own. The log may be on a stalled disk, and the watchdog still has to end the node.

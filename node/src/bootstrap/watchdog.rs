@@ -76,6 +76,9 @@ impl Watchdog {
                 let stands_still = std::mem::replace(&mut commits, self.shared.liveness.commits()) == commits;
                 if stands_still && !self.shared.liveness.is_hub_asleep() {
                     stalled += TICK;
+                } else if let Some(time) = progress.stuck_for(ThreadKind::Hub).filter(|_| stands_still) {
+                    // It has not returned from its sleep.
+                    stalled = time;
                 } else {
                     stalled = Duration::ZERO;
                     keep_alive.send_if_due();

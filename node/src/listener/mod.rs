@@ -4,6 +4,7 @@ mod certificates;
 mod http;
 pub(crate) mod unix;
 
+use std::io::ErrorKind;
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,7 +20,7 @@ use holdfast_node_base::networks::Networks;
 use holdfast_node_base::threads;
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::sockets::Sockets;
-use holdfast_node_channel::thread_progress::ThreadKind;
+use holdfast_node_channel::thread_progress::{ThreadKind, WAIT_MAX};
 use holdfast_node_channel::{Accepted, Event, Mailbox};
 use socket2::{SockAddr, SockRef, Socket};
 
@@ -104,6 +105,8 @@ pub(crate) fn open(
     workers: Vec<Arc<Mailbox<Event>>>,
     sockets: Arc<Sockets>,
 ) -> std::io::Result<MqttListener> {
+    // On Linux this is also the timeout of `accept`.
+    listener.set_read_timeout(Some(WAIT_MAX))?;
     let (address, listener) = (listener.local_addr()?, Arc::new(listener));
     let socket = Arc::clone(&listener);
     let stop = Arc::new(AtomicBool::new(false));
@@ -125,7 +128,7 @@ pub(crate) fn open(
                         rules.refuse(peer, Connect::Transport, reason);
                         continue;
                     }
-                    progress.idle(|| rules.rate.wait(&stopped));
+                    progress.excused(|| rules.rate.wait(&stopped));
                     if let Err(error) = prepare(&stream, is_tcp) {
                         tracing::debug!(%peer, %error, "a connection failed before it was served");
                         continue;
@@ -146,6 +149,7 @@ pub(crate) fn open(
                 }
                 Ok(_) => {}
                 Err(_) if stopped.load(Ordering::Acquire) => {}
+                Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
                 Err(error) => {
                     // For example, there are no file descriptors left. Open connections continue.
                     tracing::warn!(%error, "cannot accept a connection");

@@ -402,12 +402,16 @@ impl Reply {
 }
 
 fn request(server: &HttpServer, method: &str, path: &str) -> Reply {
+    request_with(server, method, path, "")
+}
+
+fn request_with(server: &HttpServer, method: &str, path: &str, headers: &str) -> Reply {
     let mut stream = TcpStream::connect(server.address()).expect("connects");
     let body = match method {
         "PUT" | "PATCH" => "Content-Type: application/json\r\nContent-Length: 2\r\n\r\n{}",
         _ => "\r\n",
     };
-    write!(stream, "{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{body}")
+    write!(stream, "{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{headers}{body}")
         .expect("sends");
     let mut text = String::new();
     stream.read_to_string(&mut text).expect("answers");
@@ -553,6 +557,21 @@ fn a_broker_that_is_silent_or_gone_is_a_503() {
     let gone = open_server(Box::new(drop));
     assert_problem(&get(&gone, "/api/v1/cluster"), 503);
     gone.close().expect("closes");
+}
+
+#[test]
+fn a_stuck_hub_is_a_finding_for_the_operator_key_and_the_cause_of_a_503_for_those_whom_only_it_could_admit() {
+    let kept = std::sync::Mutex::new(Vec::new());
+    let state = setup(Box::new(move |query| kept.lock().expect("no panic holds it").push(query)));
+    state.access.operator_key.get_or_init(|| holdfast_node_api::secret::SecretDigest::of("key"));
+    state.monitor.stall.set(Duration::from_secs(31));
+    let server = open(TcpListener::bind("127.0.0.1:0").expect("a port"), state).expect("a server");
+    let reply = get(&server, "/api/v1/health");
+    assert_problem(&reply, 503);
+    assert!(reply.body.contains("has been stalled for 31 s"), "{}", reply.body);
+    let health = request_with(&server, "GET", "/api/v1/health", "Authorization: Bearer key\r\n").json();
+    assert_eq!((&health["level"], &health["findings"][0]["subject"]), (&json!("bad"), &json!("0/hub")));
+    server.close().expect("closes");
 }
 
 #[test]

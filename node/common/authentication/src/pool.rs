@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use holdfast_node_access::CredentialId;
 use holdfast_node_access::logins::RecentSet;
 use holdfast_node_channel::shared_state::SharedState;
-use holdfast_node_channel::thread_progress::ThreadKind;
+use holdfast_node_channel::thread_progress::{Progress, ThreadKind, WAIT_MAX};
 use holdfast_node_channel::{Event, Mailbox, Secret, SecretCheck, SecretResult};
 
 /// Priority of the threads, as a value of `nice`: lower than that of all other threads.
@@ -121,7 +121,7 @@ impl PasswordPool {
         // If this fails, hashing competes with delivery at equal priority.
         let _ = rustix::process::nice(NICE);
         let progress = self.shared.threads.watch(ThreadKind::Password);
-        while let Some(check) = progress.idle(|| self.next()) {
+        while let Some(check) = self.next(&progress) {
             // Many secrets can come at once, before the first one is known to be wrong.
             if check.stranger.is_some_and(|stranger| self.shared.logins.must_wait(stranger)) {
                 self.answer(&check, SecretResult::AddressMustWait);
@@ -163,13 +163,15 @@ impl PasswordPool {
         self.filled.notify_all();
     }
 
-    fn next(&self) -> Option<SecretCheck> {
+    fn next(&self, progress: &Progress) -> Option<SecretCheck> {
+        progress.step();
         let mut queue = self.lock();
         while !queue.stopping {
             if let Some(check) = queue.pop() {
                 return Some(check);
             }
-            queue = self.filled.wait(queue).unwrap_or_else(PoisonError::into_inner);
+            let waited = progress.idle(|| self.filled.wait_timeout(queue, WAIT_MAX));
+            queue = waited.unwrap_or_else(PoisonError::into_inner).0;
         }
         None
     }

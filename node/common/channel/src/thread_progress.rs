@@ -8,10 +8,12 @@ use std::time::Duration;
 
 /// Time without a step after which a thread with work is stuck.
 pub const STUCK_AFTER: Duration = Duration::from_secs(30);
-/// Interval between two steps of [`Progress::keep_stepping`].
-const STEP_INTERVAL: Duration = Duration::from_secs(5);
-/// The lowest bit of a counter is set while the thread waits for work. The others count its steps.
+/// Time after which a thread without work looks again. So one that misses its wake-up, or never gets a core, is found too.
+pub const WAIT_MAX: Duration = Duration::from_secs(5);
+/// The lowest two bits of a counter say whether the thread waits, and whether that may last. The others count its steps.
 const IS_WAITING: u64 = 1;
+const IS_EXCUSED: u64 = 2;
+const STEP: u64 = 4;
 
 macro_rules! thread_kinds {
     ($($variant:ident = $name:literal,)*) => {
@@ -73,12 +75,21 @@ impl Progress {
     #[inline]
     pub fn step(&self) {
         let counter = &self.0.0;
-        counter.store((counter.load(Ordering::Relaxed) | IS_WAITING) + 1, Ordering::Relaxed);
+        counter.store((counter.load(Ordering::Relaxed) / STEP + 1) * STEP, Ordering::Relaxed);
     }
 
-    /// Ends a step, and runs `wait`, in which the thread has no work and may stay for any time.
+    /// Ends a step, and runs `wait`, which waits for work and has a timeout of some seconds.
     pub fn idle<T>(&self, wait: impl FnOnce() -> T) -> T {
-        self.0.0.fetch_or(IS_WAITING, Ordering::Relaxed);
+        self.wait(IS_WAITING, wait)
+    }
+
+    /// Ends a step, and runs `wait`, which waits for its turn and may take any time.
+    pub fn excused<T>(&self, wait: impl FnOnce() -> T) -> T {
+        self.wait(IS_WAITING | IS_EXCUSED, wait)
+    }
+
+    fn wait<T>(&self, flags: u64, wait: impl FnOnce() -> T) -> T {
+        self.0.0.fetch_or(flags, Ordering::Relaxed);
         let result = wait();
         self.step();
         result
@@ -88,7 +99,7 @@ impl Progress {
     pub async fn keep_stepping(self) {
         loop {
             self.step();
-            tokio::time::sleep(STEP_INTERVAL).await;
+            tokio::time::sleep(WAIT_MAX).await;
         }
     }
 }
@@ -102,7 +113,7 @@ pub struct ThreadState {
     pub is_working: bool,
     /// Steps since the last look.
     pub steps: u64,
-    /// Time for which it has been in the same step.
+    /// Time for which it has been in the same step or wait.
     step_time: Duration,
 }
 
@@ -148,8 +159,8 @@ impl WatchedThreads {
             let before = std::mem::replace(&mut thread.seen, value);
             let state = &mut thread.state;
             state.is_working = value & IS_WAITING == 0;
-            state.steps = value / 2 - before / 2;
-            let is_same_step = state.is_working && value == before;
+            state.steps = value / STEP - before / STEP;
+            let is_same_step = value == before && value & IS_EXCUSED == 0;
             state.step_time = if is_same_step { state.step_time + elapsed } else { Duration::ZERO };
             true
         });
@@ -197,10 +208,17 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_that_waits_for_work_or_has_ended_is_not_stuck() {
+    fn a_thread_that_does_not_return_from_its_wait_for_work_is_stuck() {
+        let threads = WatchedThreads::default();
+        let writer = threads.watch(ThreadKind::LogWriter);
+        assert_eq!(writer.idle(|| stuck_after(&threads, 31, || ())), [(ThreadKind::LogWriter, 30)]);
+    }
+
+    #[test]
+    fn a_thread_that_waits_for_its_turn_or_has_ended_is_not_stuck() {
         let threads = WatchedThreads::default();
         let password = threads.watch(ThreadKind::Password);
-        assert_eq!(password.idle(|| stuck_after(&threads, 100, || ())), []);
+        assert_eq!(password.excused(|| stuck_after(&threads, 100, || ())), []);
         assert_eq!(stuck_after(&threads, 31, || ()), [(ThreadKind::Password, 30)]);
         drop(password);
         assert_eq!(stuck_after(&threads, 1, || ()), []);

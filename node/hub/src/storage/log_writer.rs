@@ -1,11 +1,11 @@
 //! The thread that writes and syncs the log, so that the hub does not wait for the disk.
 
 use std::sync::Arc;
-use std::sync::mpsc::Receiver;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Instant;
 
 use holdfast_log::LogWrite;
-use holdfast_node_channel::thread_progress::Progress;
+use holdfast_node_channel::thread_progress::{Progress, WAIT_MAX};
 use holdfast_node_channel::{Mailbox, Request};
 
 use crate::groups::error::HubError;
@@ -17,7 +17,12 @@ pub(crate) fn spawn(
     progress: Progress,
 ) -> Result<(), HubError> {
     let run = move || {
-        while let Ok(write) = progress.idle(|| writes.recv()) {
+        loop {
+            let write = match progress.idle(|| writes.recv_timeout(WAIT_MAX)) {
+                Ok(write) => write,
+                Err(RecvTimeoutError::Timeout) => continue,
+                Err(RecvTimeoutError::Disconnected) => return,
+            };
             let start = Instant::now();
             let finished = Box::new(write.run());
             hub.send_one(Request::Written(finished, start.elapsed()));

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use holdfast_node_authentication::Verifiers;
 use holdfast_node_base::threads::builder;
-use holdfast_node_channel::thread_progress::{Progress, ThreadKind};
+use holdfast_node_channel::thread_progress::{Progress, ThreadKind, WAIT_MAX};
 use holdfast_node_transport::TransportConfig;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -79,7 +79,7 @@ impl KafkaThreads {
             threads.push(builder(kind.name()).spawn(move || {
                 // If this fails, the thread competes with delivery at equal priority.
                 let _ = rustix::process::nice(nice);
-                while let Some(job) = progress.idle(|| jobs.lock().ok()?.recv().ok()) {
+                while let Some(job) = next_job(&jobs, &progress) {
                     job(&mut reader);
                 }
             })?);
@@ -131,5 +131,17 @@ impl KafkaThreads {
             if service.is_stopped { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
+    }
+}
+
+/// Waits for the next job of a reader. `None`: the service has ended.
+fn next_job(jobs: &Mutex<mpsc::Receiver<Job>>, progress: &Progress) -> Option<Job> {
+    // Only one reader at a time waits at the queue.
+    let jobs = progress.excused(|| jobs.lock()).ok()?;
+    loop {
+        match progress.idle(|| jobs.recv_timeout(WAIT_MAX)) {
+            Err(mpsc::RecvTimeoutError::Timeout) => {}
+            received => return received.ok(),
+        }
     }
 }
