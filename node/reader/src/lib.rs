@@ -5,6 +5,9 @@
 //!
 //! A partition that is not local is read by the same thread of a node with a replica, which sends only matching records.
 
+#[cfg(test)]
+mod random_logs;
+
 mod cleaner;
 mod history;
 mod merge;
@@ -23,8 +26,6 @@ mod index;
 mod pauses;
 mod advance;
 
-#[cfg(test)]
-mod random_logs;
 #[cfg(test)]
 mod tests;
 
