@@ -23,7 +23,7 @@ use holdfast_node_channel::history::{
 };
 use holdfast_node_channel::read_thresholds::ReadThresholds;
 use holdfast_node_channel::shared_state::SharedState;
-use holdfast_node_channel::thread_progress::ThreadKind;
+use holdfast_node_channel::thread_progress::{Progress, ThreadKind};
 use holdfast_node_channel::topic_rates::TopicRates;
 use holdfast_node_channel::{FetchKind, LogAccess, Mailbox};
 
@@ -62,6 +62,7 @@ pub struct HistoryReader {
     inbox: Arc<Mailbox<HistoryRequest>>,
     clock: Arc<dyn Clock>,
     shared: Arc<SharedState>,
+    progress: Progress,
 }
 
 impl HistoryReader {
@@ -77,10 +78,12 @@ impl HistoryReader {
             Arc::clone(&access.shared.cleaned),
             access.shared.read_thresholds(),
         );
+        let progress = access.shared.threads.watch(ThreadKind::History);
         let local = local.with_route(route).with_pauses(Pauses::new(Arc::clone(&clock)));
+        let local = local.with_progress(progress.clone());
         let shared = Arc::clone(&access.shared);
         let partitions = Partitions::new(local, FetchChannel::open(access, FetchKind::History, &inbox));
-        Self { partitions, route, inbox, clock, shared }
+        Self { partitions, route, inbox, clock, shared, progress }
     }
 
     /// Runs until `stop` is set.
@@ -89,7 +92,7 @@ impl HistoryReader {
         if let Err(error) = rustix::process::setpriority_process(None, NICE) {
             tracing::debug!(%error, "cannot lower the priority of the thread that reads the history");
         }
-        let progress = self.shared.threads.watch(ThreadKind::History);
+        let progress = &self.progress;
         let mut requests = Vec::new();
         let mut topics = TopicRates::with_bytes_max(self.shared.table_bytes_max());
         let mut open = FuturesUnordered::new();

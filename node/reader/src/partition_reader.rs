@@ -13,6 +13,7 @@ use holdfast_node_base::topic::is_wildcard;
 use holdfast_node_channel::cleaning::CleanedLog;
 use holdfast_node_channel::history::HistoryFilter;
 use holdfast_node_channel::read_thresholds::ReadThresholds;
+use holdfast_node_channel::thread_progress::Progress;
 use holdfast_node_integration::dead_letter::owner;
 
 use crate::advance::check_advance;
@@ -34,6 +35,7 @@ pub(crate) struct PartitionReader {
     reader: Reader,
     index: Index,
     dead_letters: DeadLetterIndex,
+    progress: Progress,
     cleaned: Arc<[CleanedLog]>,
     /// The last looks into the index, the newest one last.
     lookups: VecDeque<Lookup>,
@@ -134,6 +136,7 @@ impl PartitionReader {
         Self {
             cleaned,
             index: Index::new(reader.clone(), partitions, thresholds),
+            progress: Progress::default(),
             dead_letters: DeadLetterIndex::new(reader.clone(), partitions),
             reader,
             lookups: VecDeque::new(),
@@ -144,6 +147,11 @@ impl PartitionReader {
     /// The same reader for a cluster that may have been reshaped.
     pub(crate) fn with_route(self, route: Routing) -> Self {
         Self { route: Some(route), ..self }
+    }
+
+    /// The same reader, which marks the steps of long work for its thread.
+    pub(crate) fn with_progress(self, progress: Progress) -> Self {
+        Self { progress, ..self }
     }
 
     /// The same reader, with pauses between its reads of the log and of the index.
@@ -254,7 +262,7 @@ impl PartitionReader {
         let (partition, skips_retried) = (question.partition, question.filter.skips_retried);
         // The mark of a retry may be anywhere behind its letter.
         let (first, end) = self.bounds(partition);
-        while self.dead_letters.advance(partition, end, &mut self.index)? {}
+        self.index_dead_letters_below(partition, end)?;
         let mut answer = PartitionAnswer { next: question.from, ..PartitionAnswer::default() };
         if answer.next < first {
             self.read_entries(question, 1, &mut answer)?;
@@ -293,7 +301,7 @@ impl PartitionReader {
     ) -> Result<Vec<(u64, u64)>, ReadError> {
         // The present end, because new messages may come faster than they are indexed.
         let (_, end) = self.bounds(partition);
-        while self.dead_letters.advance(partition, end, &mut self.index)? {}
+        self.index_dead_letters_below(partition, end)?;
         let mut retried = Vec::new();
         for &offset in offsets {
             retried.extend(
@@ -301,6 +309,14 @@ impl PartitionReader {
             );
         }
         Ok(retried)
+    }
+
+    /// This takes long in a large log that has no index yet. Each round has advanced, so it counts as a step of the thread.
+    fn index_dead_letters_below(&mut self, partition: Partition, end: u64) -> Result<(), ReadError> {
+        while self.dead_letters.advance(partition, end, &mut self.index)? {
+            self.progress.step();
+        }
+        Ok(())
     }
 
     /// Indexes the next dead letters of a partition. Returns whether there may be more.
