@@ -126,3 +126,46 @@ def test_each_reason_of_a_drop_fires_the_one_alert_that_describes_it(tmp_path):
     assert set(re.findall(r"^\| `(\w+)` \|", table, re.M)) == set(expected)
     check_firing(tmp_path,
         [({f'holdfast_messages_dropped_total{{reason="{reason}"}}': "5+1"}, fired) for reason, fired in expected.items()])
+
+
+# The labels of two clusters in one Prometheus. Their nodes have the same address, as in two private networks.
+NEIGHBOURS = {
+    "jobs": ({"job": "holdfast"}, {"job": "holdfast-staging"}),
+    "namespaces": tuple({"job": "holdfast", "namespace": name, "service": "holdfast-nodes"} for name in ("production", "staging")),
+    "releases": tuple({"job": "holdfast", "namespace": "iot", "service": name} for name in ("a-holdfast-nodes", "b-holdfast-nodes")),
+    "one label": ({"job": "holdfast"}, {"job": "holdfast", "cluster": "staging"}),
+}
+
+
+@pytest.mark.parametrize("neighbours", NEIGHBOURS)
+def test_a_healthy_cluster_and_its_mutes_hide_no_alert_of_another(tmp_path, neighbours):
+    codes = re.findall(r"^\| `(\w+)` \| \w+ \| yes \|", (ROOT / "docs/reference/findings.md").read_text(), re.M)
+    assert len(codes) > 10
+
+    def text(labels):
+        return ",".join(f'{name}="{value}"' for name, value in labels.items())
+
+    def node(labels, values):
+        """A node has labels of its own too, which must not split its cluster."""
+        own = text(labels | {"instance": "node:8083", "pod": "holdfast-0"})
+        return [{"series": (name if "{" in name else name + "{}").replace("{", f"{{{own},"), "values": f"{steps}x15"}
+                for name, steps in values.items()]
+
+    def case(broken, healthy):
+        faults = OTHERS | {series: bad for series, _, bad in CASES.values()}
+        health = OTHERS | {series: good for series, good, _ in CASES.values()}
+        mutes = {f'holdfast_findings_muted{{code="{code}"}}': "1+0" for code in codes}
+        follower = {'holdfast_partition_leader{partition="0"}': "0+0", 'holdfast_groups_without_leader{group="meta"}': "1+0"}
+        second = [one | {"series": one["series"].replace("node:", "other:").replace("holdfast-0", "holdfast-1")}
+                  for one in node(healthy, follower)]
+        return {
+            "interval": "1m",
+            "input_series": node(broken, faults) + node(healthy, health | mutes) + second,
+            "promql_expr_test": [{
+                "expr": 'count by (alertname, job, namespace, service, cluster) (ALERTS{alertstate="firing"})', "eval_time": "15m",
+                "exp_samples": [{"labels": f'{{alertname="Holdfast{name}",{text(broken)}}}', "value": 1} for name in CASES]}],
+        }
+
+    first, second = NEIGHBOURS[neighbours]
+    (tmp_path / "test.json").write_text(json.dumps({"rule_files": [str(RULES)], "tests": [case(first, second), case(second, first)]}))
+    subprocess.run(["promtool", "test", "rules", tmp_path / "test.json"], check=True)

@@ -131,10 +131,17 @@ def queries():
 
 
 def shown(expression):
-    for variable, value in (("$instance", ".*"), ("$__rate_interval", "15s")):
+    for variable, value in (("$instance", ".*"), ("$__rate_interval", "15s"), ("$job", "holdfast"), ("$namespace", ""), ("$service", ""),
+                            ("$cluster", "")):
         expression = expression.replace(variable, value)
     # With `bool` a mute that is 0 would hide its alert too.
     return COMPARISON.sub(r" \1 bool ", expression.replace(" unless on ", " and on "))
+
+
+def test_every_series_of_the_dashboard_is_of_the_chosen_cluster():
+    for where, expression in queries():
+        for selector in re.findall(r"holdfast_\w+(\{.*?\})?", expression) if ".json" in where else []:
+            assert all(f'{label}="${label}"' in selector for label in ("job", "namespace", "service", "cluster")), where
 
 
 @pytest.fixture
