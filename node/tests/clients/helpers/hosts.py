@@ -5,8 +5,8 @@
         host.spawn("node", "holdfast start --seeds kelp-1,kelp-2 --link-key-file link.key")
         host.run("holdfast status")
 
-A host has its own /etc, /run and /var/lib, which are folders below `host.root`. Commands run in `host.home`. As on Debian, its own name
-resolves to 127.0.1.1. All its users are one, so it shows no fault of file permissions.
+A host has its own /etc, /run and /var/lib, which are folders below `host.root`. Commands run in `host.home`.
+As on Debian, its own name resolves to 127.0.1.1. All its users are one, so it shows no fault of file permissions.
 """
 
 import os
@@ -54,8 +54,8 @@ done
 
 def hold(command, script, *arguments, cwd=None):
     """Starts the first process of new namespaces, and returns it when `script` has run. Skips the test if that is not allowed."""
-    process = subprocess.Popen([*command, "bash", "-ec", f"{script}\n{HOLD}", "hold", *arguments], cwd=cwd, env={"PATH": PATH}, text=True,
-                               stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+    process = subprocess.Popen([*command, "bash", "-ec", f"{script}\n{HOLD}", "hold", *arguments], cwd=cwd, env={"PATH": PATH},
+                               text=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
     if process.stdout.readline() != "up\n":
         pytest.skip(f"this user may not create hosts in namespaces: {process.communicate()[1].strip()}")
     return process
@@ -118,8 +118,8 @@ class Host:
         namespaces = ["unshare", "--net", "--uts", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
         self._first = hold([*network.enter, *namespaces], BOOT, name, os.path.abspath(binary()), cwd=self.root)
         own = f"/proc/{self._first.pid}/ns"
-        self._enter = ["nsenter", "--target", str(self._first.pid), "--user", "--preserve-credentials", "--net", "--uts", "--mount",
-                       f"--pid={own}/pid_for_children"]
+        self._enter = ["nsenter", "--target", str(self._first.pid), "--user", "--preserve-credentials", "--net", "--uts",
+                       "--mount", f"--pid={own}/pid_for_children"]
 
     def _install_system(self):
         for folder in ("home", "etc", "run/bin", "run/units", "var/lib"):
@@ -157,8 +157,8 @@ class Host:
         """Runs lines of bash until one fails. Returns the `CompletedProcess`."""
         kept = ("HOLDFAST_WORKERS", "HOLDFAST_HOUSEKEEPING_SPEED", "HOLDFAST_IGNORE_LOCAL_REPLICAS", "LD_LIBRARY_PATH")
         variables = {name: os.environ[name] for name in kept if name in os.environ} | {"PATH": PATH, "HOME": str(self.home)}
-        return subprocess.run([*self._enter, "bash", "-ec", f"cd\n{script}"], env=variables, input=stdin, capture_output=True, text=True,
-                              timeout=seconds, check=False)
+        return subprocess.run([*self._enter, "bash", "-ec", f"cd\n{script}"], env=variables, input=stdin, text=True,
+                              capture_output=True, timeout=seconds, check=False)
 
     def run(self, script, **options):
         """The same for lines that must succeed. Returns their output."""
@@ -183,7 +183,8 @@ class Host:
             elif key == "LimitNOFILE":
                 script.append(f'ulimit -n {value} 2>/dev/null || ulimit -n "$(ulimit -H -n)"')
         start, = (value for key, _, value in lines if key == "ExecStart")
-        self.write(f"/run/units/{file.stem}", "\n".join([*script, "exec " + start.replace("/usr/bin/holdfast", "/run/bin/holdfast"), ""]))
+        script.append("exec " + start.replace("/usr/bin/holdfast", "/run/bin/holdfast"))
+        self.write(f"/run/units/{file.stem}", "\n".join(script))
 
     def spawn(self, name, command):
         """Starts one command in the background. `systemctl stop NAME` stops it."""

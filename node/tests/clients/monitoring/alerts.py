@@ -131,8 +131,10 @@ def test_each_reason_of_a_drop_fires_the_one_alert_that_describes_it(tmp_path):
 # The labels of two clusters in one Prometheus. Their nodes have the same address, as in two private networks.
 NEIGHBOURS = {
     "jobs": ({"job": "holdfast"}, {"job": "holdfast-staging"}),
-    "namespaces": tuple({"job": "holdfast", "namespace": name, "service": "holdfast-nodes"} for name in ("production", "staging")),
-    "releases": tuple({"job": "holdfast", "namespace": "iot", "service": name} for name in ("a-holdfast-nodes", "b-holdfast-nodes")),
+    "namespaces": tuple({"job": "holdfast", "namespace": name, "service": "holdfast-nodes"}
+                        for name in ("production", "staging")),
+    "releases": tuple({"job": "holdfast", "namespace": "iot", "service": name}
+                      for name in ("a-holdfast-nodes", "b-holdfast-nodes")),
     "one label": ({"job": "holdfast"}, {"job": "holdfast", "cluster": "staging"}),
 }
 
@@ -162,10 +164,12 @@ def test_a_healthy_cluster_and_its_mutes_hide_no_alert_of_another(tmp_path, neig
             "interval": "1m",
             "input_series": node(broken, faults) + node(healthy, health | mutes) + second,
             "promql_expr_test": [{
-                "expr": 'count by (alertname, job, namespace, service, cluster) (ALERTS{alertstate="firing"})', "eval_time": "15m",
+                "expr": 'count by (alertname, job, namespace, service, cluster) (ALERTS{alertstate="firing"})',
+                "eval_time": "15m",
                 "exp_samples": [{"labels": f'{{alertname="Holdfast{name}",{text(broken)}}}', "value": 1} for name in CASES]}],
         }
 
     first, second = NEIGHBOURS[neighbours]
-    (tmp_path / "test.json").write_text(json.dumps({"rule_files": [str(RULES)], "tests": [case(first, second), case(second, first)]}))
+    tests = [case(first, second), case(second, first)]
+    (tmp_path / "test.json").write_text(json.dumps({"rule_files": [str(RULES)], "tests": tests}))
     subprocess.run(["promtool", "test", "rules", tmp_path / "test.json"], check=True)

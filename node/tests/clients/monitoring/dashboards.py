@@ -131,8 +131,8 @@ def queries():
 
 
 def shown(expression):
-    for variable, value in (("$instance", ".*"), ("$__rate_interval", "15s"), ("$job", "holdfast"), ("$namespace", ""), ("$service", ""),
-                            ("$cluster", "")):
+    for variable, value in (("$instance", ".*"), ("$__rate_interval", "15s"), ("$job", "holdfast"), ("$namespace", ""),
+                            ("$service", ""), ("$cluster", "")):
         expression = expression.replace(variable, value)
     # With `bool` a mute that is 0 would hide its alert too.
     return COMPARISON.sub(r" \1 bool ", expression.replace(" unless on ", " and on "))

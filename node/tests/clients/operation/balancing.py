@@ -5,6 +5,7 @@ import contextlib
 import os
 import pathlib
 import re
+import resource
 import socket
 import subprocess
 import threading
@@ -21,6 +22,8 @@ from tools import need, program
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(400)]
 MANUAL = (pathlib.Path(__file__).parents[4] / "docs/guides/load-balancers.md").read_text()
 DEVICES = 61
+# The soft limit of open files that systemd sets.
+AS_A_SERVICE = ["prlimit", "--nofile=1024:"]
 
 
 @contextlib.contextmanager
@@ -33,17 +36,19 @@ def balancer(kind, nodes, folder):
         front.setblocking(False)
         port, descriptor = front.getsockname()[1], front.fileno()
         if kind == "haproxy":
-            text = "global\n    maxconn 200\n" + text.replace("bind :1883", f"bind fd@{descriptor}")
+            text = "global\n    fd-hard-limit 4000\n" + text.replace("bind :1883", f"bind fd@{descriptor}")
             command = [program("haproxy"), "-db", "-f", "balancer.conf"]
         else:
             module = "/usr/lib/nginx/modules/ngx_stream_module.so"
             need("libnginx-mod-stream", os.path.exists(module))
-            start = f"load_module {module}; daemon off; pid nginx.pid; events {{}}\n"
+            start = f"load_module {module}; daemon off; pid nginx.pid;\n"
+            hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+            text = re.sub(r"(?<=worker_rlimit_nofile )\d+", lambda wanted: str(min(int(wanted[0]), hard_limit)), text)
             text = start + text.replace("listen 1883", f"listen 127.0.0.1:{port}")
             command = [program("nginx"), "-p", folder, "-c", "balancer.conf", "-e", "stderr"]
         (folder / "balancer.conf").write_text(text)
         # nginx takes over the sockets that this variable names.
-        with subprocess.Popen(command, cwd=folder, pass_fds=[descriptor],
+        with subprocess.Popen([*AS_A_SERVICE, *command], cwd=folder, pass_fds=[descriptor],
                               env=os.environ | {"NGINX": f"{descriptor};"}) as process:
             try:
                 yield types.SimpleNamespace(host="127.0.0.1", port=port)
@@ -138,6 +143,14 @@ def test_a_rolling_restart_refuses_no_client_and_a_rebalance_fills_the_last_node
         events = holdfast("events", "--http", nodes[1].http)
         for number in nodes:
             assert f"Node {number} handed over" in events and f"Node {number} was stopped" in events, events
+
+
+@pytest.mark.parametrize("kind", ["haproxy", "nginx"])
+def test_a_balancer_carries_more_clients_than_the_files_of_a_service_allow(own, tmp_path, kind):
+    with balancer(kind, dict.fromkeys([1, 2, 3], own), tmp_path) as front, contextlib.ExitStack() as devices:
+        for number in range(600):
+            devices.callback(enter(front, f"device-{number}").close)
+        until(lambda: clients(own), lambda counts: counts == [600])
 
 
 def test_a_rebalance_ends_if_the_clients_come_back(tmp_path):
