@@ -12,10 +12,13 @@ use serde_json::Value;
 use ureq::http::request::Builder;
 use ureq::http::{Method, Request, StatusCode};
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
+use ureq::unversioned::resolver::DefaultResolver;
+use ureq::unversioned::transport::{Connector, TcpConnector};
 use ureq::{Agent, Error, Timeout};
 
-use crate::address::{plain_text_warning, url_of};
+use crate::address::{is_local, plain_text_warning, url_of};
 use crate::api_args::token;
+use crate::local_tls::{LocalTls, is_plain_server};
 use crate::warning::warn;
 
 pub use crate::api_args::ApiArgs;
@@ -45,6 +48,8 @@ pub struct ApiClient {
     address: String,
     token: Option<String>,
     tls: TlsConfig,
+    /// Takes the place of `tls` for a node on this machine whose settings have `http.tls`.
+    local_tls: Option<LocalTls>,
     /// Whether a person confirms a change that closes many connections.
     asks: bool,
     /// Whether `--json` is given, so that a command may ask for more than its text shows.
@@ -105,11 +110,22 @@ impl ApiClient {
     }
 
     fn of_address(args: &ApiArgs, address: &str) -> Result<Self, CallError> {
+        let has_scheme = address.contains("://");
         let address = url_of(address)?;
         let is_secure = address.starts_with("https://");
         let tls = tls_config(is_secure, args.ca.as_deref())?;
-        let node =
-            Self { address, token: None, tls, asks: false, prints_json: false, result: Mutex::default() };
+        let mut node = Self {
+            address,
+            token: None,
+            tls,
+            local_tls: None,
+            asks: false,
+            prints_json: false,
+            result: Mutex::default(),
+        };
+        if !has_scheme && is_local(&node.address) {
+            node.follow_local_settings();
+        }
         match token(args, &node.address) {
             Ok(token) => {
                 if token.is_some()
@@ -122,6 +138,20 @@ impl ApiClient {
             // A node writes its key only after the founding.
             Err(_) if args.token_file.is_none() && node.founding_state().is_some() => Ok(node),
             Err(error) => Err(error),
+        }
+    }
+
+    /// Changes to TLS if the settings of the node on this machine have `http.tls`.
+    fn follow_local_settings(&mut self) {
+        let Some(local_tls) = LocalTls::from_settings() else { return };
+        let secure = self.address.replacen("http://", "https://", 1);
+        let plain = std::mem::replace(&mut self.address, secure);
+        self.local_tls = Some(local_tls);
+        // The node may have started before the setting was made, or be another one on this machine.
+        let probe = self.ask(self.request(Method::GET, "/healthz"), String::new(), PROBE_MAX);
+        if probe.is_err_and(|error| is_plain_server(&error)) {
+            self.address = plain;
+            self.local_tls = None;
         }
     }
 
@@ -350,7 +380,9 @@ impl ApiClient {
             .tls_config(self.tls.clone())
             .user_agent(concat!("holdfast/", env!("CARGO_PKG_VERSION")))
             .build();
-        Agent::new_with_config(config)
+        let Some(local_tls) = &self.local_tls else { return Agent::new_with_config(config) };
+        let connector = ().chain(TcpConnector::default()).chain(local_tls.clone());
+        Agent::with_parts(config, connector, DefaultResolver::default())
     }
 
     fn ask(
@@ -416,7 +448,9 @@ fn cause(error: Error) -> String {
             "the server closed the connection; check that this is the HTTP port of a node".to_owned()
         }
         Error::Protocol(error) => {
-            format!("the response is not HTTP; a node with http.tls needs https://: {error}")
+            format!(
+                "the response is not HTTP; a node with http.tls needs https://, or its settings file in HOLDFAST_CONFIG: {error}"
+            )
         }
         Error::Io(error) => error.to_string(),
         Error::HostNotFound => "the host name has no IP address".to_owned(),

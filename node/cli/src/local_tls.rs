@@ -1,0 +1,188 @@
+//! TLS to a node on this machine whose HTTP port has `http.tls`.
+//!
+//! The node's certificate has the names that clients use, and seldom a loopback address. So the command verifies no name and no
+//! CA. It requires the very certificate that the node's settings name, and the proof that the server has its key.
+
+use std::io::{self, Read, Write};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use holdfast_node_base::pem;
+use holdfast_node_config::{Config, Sources};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{
+    ClientConfig, ClientConnection, DigitallySignedStruct, OtherError, SignatureScheme, StreamOwned,
+};
+use ureq::unversioned::transport::{
+    Buffers, ConnectionDetails, Connector, LazyBuffers, NextTimeout, Transport, TransportAdapter,
+};
+
+/// Variable of the environment with the settings file of a node.
+const CONFIG_VARIABLE: &str = "HOLDFAST_CONFIG";
+
+/// Variable of the environment for the setting `http.tls`.
+const TLS_VARIABLE: &str = "HOLDFAST_HTTP_TLS";
+
+/// Settings files of a node in the working directory, and of the one of the Debian package.
+const CONFIG_FILES: [&str; 2] = ["holdfast.toml", "/etc/holdfast/holdfast.toml"];
+
+/// Connects with TLS to a server that has one of the node's certificates.
+#[derive(Clone, Debug)]
+pub(crate) struct LocalTls {
+    /// The files of `tls.cert`. Each handshake reads them, because a certificate may be renewed during a long command.
+    files: Vec<PathBuf>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl LocalTls {
+    /// Reads the settings of the node on this machine. `None`: there are none with `http.tls`.
+    pub(crate) fn from_settings() -> Option<Self> {
+        let named = std::env::var_os(CONFIG_VARIABLE).map(PathBuf::from);
+        let files = named.map_or_else(|| CONFIG_FILES.map(PathBuf::from).to_vec(), |named| vec![named]);
+        let existing = files.into_iter().filter(|file| file.is_file()).map(Some);
+        let environment_alone = std::env::var_os(TLS_VARIABLE).map(|_| None);
+        let tls = existing.chain(environment_alone).find_map(|file| {
+            // A mistake in another setting must not keep a command from the node that runs.
+            let sources = Sources { file, ..Sources::default() }.with_environment();
+            Config::load_with_mistakes(&sources).0?.http.tls
+        })?;
+        Some(Self {
+            files: tls.pairs.into_iter().map(|(certificate, _)| certificate).collect(),
+            algorithms: aws_lc_rs::default_provider().signature_verification_algorithms,
+        })
+    }
+
+    fn check(&self, presented: &CertificateDer<'_>) -> io::Result<()> {
+        let mut cause =
+            "the server has another certificate than tls.cert of this machine's node; a running node \
+                         needs five seconds to read a new one"
+                .to_owned();
+        for file in &self.files {
+            match std::fs::read(file).and_then(|bytes| pem::certificates(&bytes)) {
+                Ok(own) if own.iter().any(|own| own[..] == presented[..]) => return Ok(()),
+                Ok(_) => {}
+                Err(error) => cause = format!("cannot verify the node with {}: {error}", file.display()),
+            }
+        }
+        Err(io::Error::other(format!(
+            "{cause}. To verify it by its CA, use --http https://HOST:PORT --ca FILE"
+        )))
+    }
+
+    fn client(&self) -> Result<ClientConnection, rustls::Error> {
+        let config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+            .with_safe_default_protocol_versions()?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(self.clone()))
+            .with_no_client_auth();
+        // An address is not sent as SNI, so the node presents its first certificate.
+        ClientConnection::new(Arc::new(config), ServerName::from(std::net::Ipv4Addr::LOCALHOST))
+    }
+}
+
+impl ServerCertVerifier for LocalTls {
+    fn verify_server_cert(
+        &self,
+        presented: &CertificateDer<'_>,
+        _intermediates: &[CertificateDer<'_>],
+        _name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        _now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        self.check(presented).map_err(|error| rustls::Error::Other(OtherError(Arc::new(error))))?;
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+impl<Tcp: Transport> Connector<Tcp> for LocalTls {
+    type Out = TlsTransport<Tcp>;
+
+    fn connect(
+        &self,
+        details: &ConnectionDetails<'_>,
+        tcp: Option<Tcp>,
+    ) -> Result<Option<Self::Out>, ureq::Error> {
+        let Some(tcp) = tcp else { return Ok(None) };
+        let mut socket = TransportAdapter::new(tcp, Arc::clone(&details.current_time));
+        socket.set_timeout(details.timeout);
+        let mut connection = self.client().map_err(io::Error::other)?;
+        connection.complete_io(&mut socket).map_err(|error| match tls_error(&error) {
+            Some(rustls::Error::Other(cause)) => io::Error::other(cause.to_string()),
+            _ => error,
+        })?;
+        let buffers =
+            LazyBuffers::new(details.config.input_buffer_size(), details.config.output_buffer_size());
+        Ok(Some(TlsTransport { stream: StreamOwned::new(connection, socket), buffers }))
+    }
+}
+
+fn tls_error(error: &io::Error) -> Option<&rustls::Error> {
+    error.get_ref()?.downcast_ref()
+}
+
+/// Whether a handshake has failed because the server does not use TLS.
+pub(crate) fn is_plain_server(error: &ureq::Error) -> bool {
+    matches!(error, ureq::Error::Io(error) if matches!(tls_error(error), Some(rustls::Error::InvalidMessage(_))))
+}
+
+/// A connection after its handshake.
+pub(crate) struct TlsTransport<Tcp: Transport> {
+    stream: StreamOwned<ClientConnection, TransportAdapter<Tcp>>,
+    buffers: LazyBuffers,
+}
+
+impl<Tcp: Transport> std::fmt::Debug for TlsTransport<Tcp> {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("TlsTransport").finish_non_exhaustive()
+    }
+}
+
+impl<Tcp: Transport> Transport for TlsTransport<Tcp> {
+    fn buffers(&mut self) -> &mut dyn Buffers {
+        &mut self.buffers
+    }
+
+    fn transmit_output(&mut self, amount: usize, timeout: NextTimeout) -> Result<(), ureq::Error> {
+        self.stream.sock.set_timeout(timeout);
+        Ok(self.stream.write_all(&self.buffers.output()[..amount])?)
+    }
+
+    fn await_input(&mut self, timeout: NextTimeout) -> Result<bool, ureq::Error> {
+        self.stream.sock.set_timeout(timeout);
+        let amount = self.stream.read(self.buffers.input_append_buf())?;
+        self.buffers.input_appended(amount);
+        Ok(amount > 0)
+    }
+
+    fn is_open(&mut self) -> bool {
+        self.stream.sock.get_mut().is_open()
+    }
+
+    fn is_tls(&self) -> bool {
+        true
+    }
+}
