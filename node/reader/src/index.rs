@@ -35,6 +35,8 @@ const SCAN: usize = 32;
 /// Results for wildcard filters that are kept, and the offsets and bytes of the filter that one may have.
 const KEPT_MAX: usize = 4_096;
 const KEPT_SIZE_MAX: usize = 256;
+/// Reads of [`ReadThresholds::indexing_bytes`] in one step of a build. A segment of large messages has gigabytes, and sessions wait.
+const STEP_READS: u64 = 64;
 /// Topic under which lost messages are indexed. Every lookup finds them, so that a session counts the gap.
 const LOST: &str = "";
 
@@ -56,6 +58,17 @@ pub struct Index {
     kept: Vec<u64>,
     /// Pauses between two scans; `None`: sessions wait for them.
     pub(crate) pauses: Option<Pauses>,
+    /// The segment that is read in part. There is only one, because its topics are in memory.
+    unfinished: Option<SegmentBuild>,
+}
+
+/// The index of a segment, as far as that is read.
+struct SegmentBuild {
+    partition: Partition,
+    segment: u64,
+    /// The first offset that is not read.
+    next: u64,
+    topics: Topics,
 }
 
 impl Index {
@@ -76,6 +89,7 @@ impl Index {
             gaps: BTreeMap::new(),
             kept: vec![0; usize::from(partitions)],
             pauses: None,
+            unfinished: None,
         }
     }
 
@@ -208,8 +222,12 @@ impl Index {
         }
     }
 
-    /// Builds the index of the next full segment of a partition, if there is one.
+    /// Takes a step in indexing the next full segment of a partition, if there is one. An unfinished segment of any partition comes first.
     pub(crate) fn build_next(&mut self, partition: Partition) -> Result<(), ReadError> {
+        if let Some(build) = self.unfinished.take().filter(|build| is_complete(&self.reader, build.partition))
+        {
+            return self.continue_build(build);
+        }
         // Segments that are still to be copied must not count as indexed.
         let bounds = is_complete(&self.reader, partition).then(|| self.reader.bounds(partition.group()));
         let bounds = bounds.flatten().filter(|_| is_complete(&self.reader, partition));
@@ -231,7 +249,8 @@ impl Index {
                 self.open[partition.index()] = thresholds.segment_of(next.get());
                 return Ok(());
             }
-            self.build(partition, segment)?;
+            let next = thresholds.segment_start(segment);
+            return self.continue_build(SegmentBuild { partition, segment, next, topics: Topics::default() });
         }
         self.open[partition.index()] = segment + 1;
         Ok(())
@@ -244,6 +263,7 @@ impl Index {
                 self.forget(partition, u64::MAX)?;
             }
         }
+        self.unfinished.take_if(|build| build.partition == partition);
         let at = partition.index();
         (self.open[at], self.kept[at]) = (0, 0);
         Ok(())
@@ -267,13 +287,18 @@ impl Index {
         Ok(())
     }
 
-    fn build(&self, partition: Partition, segment: u64) -> Result<(), ReadError> {
+    /// Reads on in a segment, and stores its index at its end. After an error the segment begins anew.
+    fn continue_build(&mut self, build: SegmentBuild) -> Result<(), ReadError> {
+        let SegmentBuild { partition, segment, mut next, mut topics } = build;
         let ReadThresholds { indexing_bytes, block_bytes, .. } = self.thresholds;
         let start = self.thresholds.segment_start(segment);
         let end = self.thresholds.segment_start(segment + 1);
-        let mut topics = Topics::default();
-        let mut next = start;
+        let mut read_bytes = 0;
         while next < end {
+            if read_bytes >= STEP_READS * indexing_bytes {
+                self.unfinished = Some(SegmentBuild { partition, segment, next, topics });
+                return Ok(());
+            }
             let entries = match self.reader.read(partition.group(), Offset::new(next), indexing_bytes) {
                 Ok(entries) => entries,
                 // The log was cut meanwhile. Removed messages need no index.
@@ -288,9 +313,11 @@ impl Index {
                 }
                 Err(error) => return Err(error),
             };
-            let Some(last) = entries.last() else { break };
+            // Only a replica that has replaced the one of the first step can end so early.
+            let Some(last) = entries.last() else { return Ok(()) };
             let reached = last.end().get();
             for entry in &entries {
+                read_bytes += entry.bytes();
                 for (offset, record) in (entry.base.get()..).zip(records(&entry.payload)) {
                     if (start..end).contains(&offset) && offset >= next {
                         add(&mut topics, record.topic, offset - start);
@@ -303,7 +330,9 @@ impl Index {
         let mut rows = blocks(&tagged(version, b'x', partition, segment), topics, block_bytes);
         rows.push((tagged(version, b'm', partition, segment), Some(Vec::new())));
         tracing::debug!("indexed a segment of partition {} below offset {end}", partition.get());
-        Ok(self.reader.side_write(rows)?)
+        self.reader.side_write(rows)?;
+        self.open[partition.index()] = segment + 1;
+        Ok(())
     }
 }
 

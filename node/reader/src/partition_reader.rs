@@ -615,6 +615,21 @@ mod tests {
     }
 
     #[test]
+    fn a_segment_of_many_bytes_is_indexed_in_steps() {
+        let (log, partition) = (log(1..=256, 4).reader, Partition::new(0));
+        let thresholds = ReadThresholds { segment_bits: 9, indexing_bytes: 8, ..ReadThresholds::default() };
+        let mut index = Index::new(log, 1, thresholds);
+        let is_unfinished = |_: &u32| {
+            index.build_next(partition).unwrap();
+            !index.whole(partition, 0).unwrap()
+        };
+        let steps = (0..128).take_while(is_unfinished).count();
+        assert!((2..128).contains(&steps), "{steps}");
+        let found = index.lookup(partition, 0, &["a/rare".to_owned()]).unwrap();
+        assert_eq!(found, Some(((0..512).step_by(4).collect(), 512)));
+    }
+
+    #[test]
     fn a_read_scans_the_index_of_one_segment_and_the_next_read_does_not_scan_it_again() {
         let (mut reader, partition) = (log(1..=256, 512), Partition::new(0));
         (0..2).for_each(|_| reader.index.build_next(partition).unwrap());

@@ -84,7 +84,7 @@ impl RecordReader {
         Ok(())
     }
 
-    /// Indexes the next full segment of a partition, if there is one.
+    /// Takes a step in indexing the next full segment of a partition, if there is one.
     ///
     /// # Errors
     /// [`ReadError`] if the store has failed. The caller ends the process.
