@@ -8,7 +8,7 @@ use axum::{Extension, Json};
 use holdfast_node_access::{Credential, RoleDocument, ScramKeys, StoredRole};
 use holdfast_node_access::{CredentialId, PasswordHash};
 use holdfast_node_api::rights::ADMIN;
-use holdfast_node_channel::query::Query;
+use holdfast_node_channel::query::{AccessScope, Query};
 use holdfast_node_state::access::{AccessChange, AccessKind, PASSWORDLESS_IN_USE};
 use holdfast_node_state::access::{AccessOp, Author};
 use serde::{Deserialize, Serialize};
@@ -76,6 +76,9 @@ pub(super) struct Imported {
     written: u64,
     failed: usize,
     errors: Vec<LineError>,
+    /// Nodes that have not confirmed the credentials that existed before. It is left out if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pending: Vec<u64>,
 }
 
 /// A line that was not stored.
@@ -97,16 +100,16 @@ struct CheckedLine {
 }
 
 impl Imported {
-    fn new(written: u64, mut errors: Vec<LineError>) -> Json<Self> {
+    fn new(written: u64, mut errors: Vec<LineError>, pending: Vec<u64>) -> Json<Self> {
         let failed = errors.len();
         errors.sort_unstable_by_key(|error| error.line);
         errors.truncate(ERRORS_MAX);
-        Json(Self { written, failed, errors })
+        Json(Self { written, failed, errors, pending })
     }
 }
 
 async fn check(State(api): Shared, body: TextBody<String>) -> Result<Json<Imported>, Problem> {
-    Ok(Imported::new(0, check_lines(&api, body.text).await?.1))
+    Ok(Imported::new(0, check_lines(&api, body.text).await?.1, Vec::new()))
 }
 
 async fn import(
@@ -117,14 +120,20 @@ async fn import(
     let (lines, mut errors) = check_lines(&api, body.text).await?;
     begin(&api, &author, lines.iter().any(|line| line.credential.no_password)).await?;
     let (mut written, mut lines) = (0, lines.into_iter());
+    let mut existing = Vec::new();
     while lines.len() > 0 {
         let writes = lines.by_ref().take(AT_ONCE).map(|line| write(Arc::clone(&api), author.clone(), line));
         for result in tokio::task::JoinSet::from_iter(writes).join_all().await {
             written += u64::from(result.is_ok());
-            errors.extend(result.err());
+            match result {
+                Ok(name) => existing.extend(name),
+                Err(error) => errors.push(error),
+            }
         }
     }
-    Ok(Imported::new(written, errors))
+    // No client has the rights of a new user yet, so no node has to confirm it.
+    let pending = api.unconfirmed(AccessScope::Credentials(existing)).await?;
+    Ok(Imported::new(written, errors, pending))
 }
 
 /// Notes that credentials are in use, and whether some of them need no password.
@@ -190,10 +199,12 @@ fn succeed(old: &Credential, new: &mut Credential) {
     }
 }
 
-async fn write(api: Arc<ApiState>, author: Author, line: CheckedLine) -> Result<(), LineError> {
+/// Stores a line. Returns the name of its row if that existed before.
+async fn write(api: Arc<ApiState>, author: Author, line: CheckedLine) -> Result<Option<String>, LineError> {
     let CheckedLine { number, id, mut credential, keeps_client_ids, keeps_disabled } = line;
     let failed = |problem: Problem| LineError { line: number, error: problem.detail().to_owned() };
     let (version, old) = users::stored(&api, &id).await.map_err(failed)?;
+    let existing = old.is_some().then(|| id.row_name());
     let old = old.unwrap_or_default();
     if keeps_client_ids {
         credential.client_ids.clone_from(&old.client_ids);
@@ -203,13 +214,13 @@ async fn write(api: Arc<ApiState>, author: Author, line: CheckedLine) -> Result<
     }
     succeed(&old, &mut credential);
     if credential == old {
-        return Ok(());
+        return Ok(existing);
     }
     let change = users::change(&id, &credential, Some(version)).map_err(failed)?;
     let op = AccessOp { changes: vec![change], author: Some(author), actions: Vec::new() };
     let answer = api.ask(|reply| Query::ChangeAccess { op, confirm: false, reply }).await;
     answer.map_err(failed)?.map_err(|error| failed(error.into()))?;
-    Ok(())
+    Ok(existing)
 }
 
 fn check_line(number: usize, line: &str) -> Result<CheckedLine, String> {

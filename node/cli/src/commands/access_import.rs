@@ -1,6 +1,6 @@
 //! Stores the users and rules of another broker through the admin API, after the node has checked all of them.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::path::Path;
 
 use holdfast_node_access::ANONYMOUS_ROLE;
@@ -10,7 +10,7 @@ use holdfast_node_import::{AccessPlan, ImportFailed, Source, User, mosquitto, tb
 use holdfast_node_state::access::AccessKind;
 use serde_json::{Value, json};
 
-use super::access::{AccessCommandError, all_rows, encode};
+use super::access::{AccessCommandError, all_rows, encode, pending};
 use crate::client::{ApiClient, CallError};
 
 /// Bytes at which a request is sent, half of what the API takes.
@@ -85,7 +85,7 @@ pub fn store(api: &ApiClient, mut plan: AccessPlan, dry_run: bool) -> Result<Str
     check_room(api, "roles", AccessKind::Role, plan.roles.keys())?;
     check_room(api, "certificates", AccessKind::CertificateRule, plan.certificate_rules.keys())?;
     let providers = missing_providers(api, &plan)?;
-    for (user, error) in send_users(api, "import/check", &plan.users)? {
+    for (user, error) in send_users(api, "import/check", &plan.users)?.refused {
         plan.report.error(&user.place, error);
     }
     plan.report.check(false)?;
@@ -100,9 +100,10 @@ pub fn store(api: &ApiClient, mut plan: AccessPlan, dry_run: bool) -> Result<Str
         return Ok(format!("{counts} would be stored\n{text}").trim_end().to_owned());
     }
     plan.hash_passwords(&cluster.cluster_id);
-    write(api, &plan, &providers)
+    let unconfirmed = write(api, &plan, &providers)
         .map_err(|error| ImportFailed(format!("the import is not complete, and can be repeated: {error}")))?;
-    Ok(format!("{counts} are stored\n{text}").trim_end().to_owned())
+    let done = pending(&json!({ "pending": unconfirmed }), &format!("{counts} are stored"));
+    Ok(format!("{done}\n{text}").trim_end().to_owned())
 }
 
 fn refusal(cause: String) -> AccessCommandError {
@@ -166,16 +167,25 @@ fn missing_providers(api: &ApiClient, plan: &AccessPlan) -> Result<Vec<String>, 
 }
 
 /// Roles come before those who have them, so that no client is without a `deny` for a moment.
-fn write(api: &ApiClient, plan: &AccessPlan, providers: &[String]) -> Result<(), AccessCommandError> {
+/// Returns the nodes that have not confirmed the roles and users.
+fn write(
+    api: &ApiClient,
+    plan: &AccessPlan,
+    providers: &[String],
+) -> Result<BTreeSet<u64>, AccessCommandError> {
     let put_provider =
         |kind: &String| api.put(&format!("/api/v1/access/providers/{kind}"), &json!({ kind: {} })).map(drop);
+    let mut unconfirmed = BTreeSet::new();
     for (name, role) in &plan.roles {
-        api.put(&format!("/api/v1/access/roles/{}", encode(name)), &json!(role))?;
+        let answer = api.put(&format!("/api/v1/access/roles/{}", encode(name)), &json!(role))?;
+        unconfirmed.extend(pending_nodes(&answer));
     }
     providers.iter().filter(|kind| *kind == "basic").try_for_each(put_provider)?;
-    if let Some((user, error)) = send_users(api, "import", &plan.users)?.first() {
+    let sent = send_users(api, "import", &plan.users)?;
+    if let Some((user, error)) = sent.refused.first() {
         return Err(ImportFailed(format!("{}: {error}", user.place)).into());
     }
+    unconfirmed.extend(sent.unconfirmed);
     // Behind the users, the first provider brings that for their passwords along.
     providers.iter().filter(|kind| *kind != "basic").try_for_each(put_provider)?;
     let stored = all_rows(api, "certificates", Value::clone)?;
@@ -189,7 +199,11 @@ fn write(api: &ApiClient, plan: &AccessPlan, providers: &[String]) -> Result<(),
             api.put(&format!("/api/v1/access/certificates/{name}"), &rule)?;
         }
     }
-    Ok(())
+    Ok(unconfirmed)
+}
+
+fn pending_nodes(answer: &Value) -> impl Iterator<Item = u64> {
+    answer["pending"].as_array().into_iter().flatten().filter_map(Value::as_u64)
 }
 
 fn line(User { id, credential, plain_password, .. }: &User) -> String {
@@ -202,12 +216,16 @@ fn line(User { id, credential, plain_password, .. }: &User) -> String {
     format!("{line}\n")
 }
 
-/// Returns the users that the node refuses, with the reasons.
-fn send_users<'a>(
-    api: &ApiClient,
-    path: &str,
-    users: &'a [User],
-) -> Result<Vec<(&'a User, String)>, CallError> {
+/// What the node has answered to all requests of [`send_users`].
+struct SentUsers<'a> {
+    /// The users that it refuses, with the reasons.
+    refused: Vec<(&'a User, String)>,
+    /// The nodes that have not confirmed the others.
+    unconfirmed: BTreeSet<u64>,
+}
+
+fn send_users<'a>(api: &ApiClient, path: &str, users: &'a [User]) -> Result<SentUsers<'a>, CallError> {
+    let mut unconfirmed = BTreeSet::new();
     let (mut refused, mut body, mut first) = (Vec::new(), String::new(), 0);
     for (count, user) in (1..).zip(users) {
         body += &line(user);
@@ -217,8 +235,9 @@ fn send_users<'a>(
                 let named = users.get(first + error["line"].as_u64().unwrap_or(1) as usize - 1);
                 refused.push((named.unwrap_or(user), error["error"].as_str().unwrap_or_default().to_owned()));
             }
+            unconfirmed.extend(pending_nodes(&answer));
             first = count;
         }
     }
-    Ok(refused)
+    Ok(SentUsers { refused, unconfirmed })
 }
