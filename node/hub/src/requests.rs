@@ -262,13 +262,13 @@ impl Hub {
         self.propose_for_operator(node_operation(number, action, usage, self.groups.meta()), reply);
     }
 
-    fn propose_for_operator(&mut self, operation: Result<Option<MetaKind>, NodeRefusal>, reply: NodeReply) {
+    fn propose_for_operator(&mut self, operation: Result<MetaKind, NodeRefusal>, reply: NodeReply) {
         match (operation, &mut self.serving) {
             (_, None) => drop(reply.send(Err(NodeRefusal::NotServing))),
-            (Ok(Some(operation)), Some(serving)) => {
+            (Ok(operation), Some(serving)) => {
                 serving.proposals.push_meta(operation, OnCommit::NodeAction(reply));
             }
-            (operation, _) => drop(reply.send(operation.map(|_| ()))),
+            (Err(refusal), _) => drop(reply.send(Err(refusal))),
         }
     }
 

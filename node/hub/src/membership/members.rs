@@ -342,7 +342,7 @@ pub(crate) struct NodeUsage {
     pub(crate) is_needed: bool,
 }
 
-/// The operation that carries out an action on a node; `None` if the node is already in that state.
+/// The operation that carries out an action on a node.
 ///
 /// # Errors
 /// [`NodeRefusal`] with the reason for the operator, if the action would do harm or the node is unknown.
@@ -351,7 +351,7 @@ pub(crate) fn node_operation(
     action: NodeAction,
     usage: NodeUsage,
     meta: &Meta,
-) -> Result<Option<MetaKind>, NodeRefusal> {
+) -> Result<MetaKind, NodeRefusal> {
     let row = meta.node(number).filter(|row| row.member_state() != MemberState::Removed);
     let state = row.ok_or(NodeRefusal::Unknown(number))?.member_state();
     let refuse = |reason: String| Err(NodeRefusal::Refused(reason));
@@ -364,11 +364,11 @@ pub(crate) fn node_operation(
             refuse(format!("node {number} is not dead: to move the replicas of a running node, drain it"))
         }
         NodeAction::Replace => place(NodeChange { replaced_boot: row.map(|row| row.boot), ..change }),
-        NodeAction::Drain { on } if on == (state == MemberState::Draining) => Ok(None),
         NodeAction::Drain { on: true } | NodeAction::Remove { .. } if meta.is_last_serving_member(number) => {
             Err(last_serving_member_refusal(number))
         }
-        NodeAction::Drain { on } => Ok(Some(MetaKind::Drain(Drain { node: number, on }))),
+        // Also if the node seems to be in that state: this replica may lack a change that another node has answered.
+        NodeAction::Drain { on } => Ok(MetaKind::Drain(Drain { node: number, on })),
         NodeAction::Remove { force } => {
             let votes = usage.votes;
             // A node has no lease for a moment after its start, and after the undo of its drain.
@@ -391,7 +391,7 @@ pub(crate) fn node_operation(
                      `holdfast recover`"
                 ));
             }
-            Ok(Some(MetaKind::Remove(Remove { node: number })))
+            Ok(MetaKind::Remove(Remove { node: number }))
         }
     }
 }
@@ -405,14 +405,14 @@ pub(crate) fn last_serving_member_refusal(number: u64) -> NodeRefusal {
 ///
 /// # Errors
 /// [`NodeRefusal::Refused`] while some nodes do not know the placement table.
-pub(crate) fn placement_operation(op: PlacementOp, meta: &Meta) -> Result<Option<MetaKind>, NodeRefusal> {
+pub(crate) fn placement_operation(op: PlacementOp, meta: &Meta) -> Result<MetaKind, NodeRefusal> {
     if !meta.allows(Feature::Placement) {
         let level = Feature::Placement.level();
         return Err(NodeRefusal::Refused(format!(
             "this needs feature level {level}: upgrade all nodes first"
         )));
     }
-    Ok(Some(MetaKind::Placement(op)))
+    Ok(MetaKind::Placement(op))
 }
 
 /// All nodes that belong to the cluster.
@@ -457,10 +457,25 @@ mod tests {
         let alive = NodeUsage { alive: true, up: true, answers: true, votes: 3, is_needed: false };
         let remove = |force, usage| node_operation(2, NodeAction::Remove { force }, usage, &meta);
         assert!(matches!(remove(false, alive), Err(NodeRefusal::Refused(_))));
-        assert!(matches!(remove(true, alive), Ok(Some(MetaKind::Remove(Remove { node: 2 })))));
+        assert!(matches!(remove(true, alive), Ok(MetaKind::Remove(Remove { node: 2 }))));
         let without_lease = NodeUsage { alive: false, ..alive };
         assert!(matches!(remove(false, without_lease), Err(NodeRefusal::Refused(_))));
-        assert!(matches!(remove(false, NodeUsage { answers: false, ..without_lease }), Ok(Some(_))));
+        assert!(matches!(
+            remove(false, NodeUsage { answers: false, ..without_lease }),
+            Ok(MetaKind::Remove(_))
+        ));
+    }
+
+    #[test]
+    fn a_drain_and_its_undo_are_proposed_also_if_this_replica_shows_them_done() {
+        let mut meta = cluster_of_two();
+        let usage = NodeUsage { alive: true, up: true, answers: true, votes: 3, is_needed: false };
+        for on in [false, true, true] {
+            let drain = MetaKind::Drain(Drain { node: 2, on });
+            let operation = node_operation(2, NodeAction::Drain { on }, usage, &meta);
+            assert!(matches!(operation, Ok(found) if found == drain), "{on}");
+            let _changed = meta.apply(AT, &drain, &mut Changes::default());
+        }
     }
 
     #[test]
@@ -468,9 +483,8 @@ mod tests {
         let mut meta = cluster_of_two();
         let usage = NodeUsage { alive: false, up: false, answers: false, votes: 0, is_needed: false };
         let drain = node_operation(2, NodeAction::Drain { on: true }, usage, &meta);
-        let Ok(Some(drain)) = drain else { panic!("{drain:?}") };
+        let Ok(drain) = drain else { panic!("{drain:?}") };
         let _changed = meta.apply(AT, &drain, &mut Changes::default());
-        assert!(matches!(node_operation(2, NodeAction::Drain { on: true }, usage, &meta), Ok(None)));
         for action in [NodeAction::Drain { on: true }, NodeAction::Remove { force: true }] {
             assert!(matches!(node_operation(1, action, usage, &meta), Err(NodeRefusal::Refused(_))));
         }

@@ -30,7 +30,7 @@ pub(super) struct Poll {
 ///
 /// # Errors
 /// [`NodeRefusal::Refused`] with the reason for the operator.
-pub(crate) fn first_operation(mut plan: ReshapePlan, meta: &Meta) -> Result<Option<MetaKind>, NodeRefusal> {
+pub(crate) fn first_operation(mut plan: ReshapePlan, meta: &Meta) -> Result<MetaKind, NodeRefusal> {
     let refuse = |reason: &str| Err(NodeRefusal::Refused(reason.to_owned()));
     if !meta.allows(Feature::Reshape) {
         let level = Feature::Reshape.level();
@@ -45,7 +45,7 @@ pub(crate) fn first_operation(mut plan: ReshapePlan, meta: &Meta) -> Result<Opti
         None => return refuse("the cluster has been reshaped meanwhile"),
     }
     let changes = meta.reshapes().last.changes;
-    Ok(Some(MetaKind::Reshape(ReshapeOp { changes, plan: Some(plan), ..ReshapeOp::default() })))
+    Ok(MetaKind::Reshape(ReshapeOp { changes, plan: Some(plan), ..ReshapeOp::default() }))
 }
 
 /// Asks the leader of a group whether it has finished a stage.
