@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use holdfast_log::ReplicaId;
 use serde::{Deserialize, Serialize};
 
 use crate::shape::{ClusterShape, SealedPartitions};
@@ -19,6 +20,8 @@ const STARTED: &str = "STARTED";
 const REMOVED: &str = "REMOVED";
 /// Name of the marker file that exists while a recovery in place changes the directory.
 const RECOVERING: &str = "RECOVERING";
+/// Name of the folder that exists while `holdfast set-aside` moves the files of the directory into it.
+pub const SETTING_ASIDE: &str = "set-aside-unfinished";
 
 /// Cluster and node that a data directory belongs to, and the shape of that cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,6 +66,19 @@ pub struct Member {
     /// `HOST:PORT` of the node's cluster link, as written in the seed list.
     #[prost(string, tag = "3")]
     pub address: String,
+    /// Id of its replica of the meta group. `None`: its number. From feature level 17 on.
+    #[prost(uint64, optional, tag = "4")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[doc(hidden)]
+    pub meta_replica: Option<u64>,
+}
+
+impl Member {
+    /// Id of its replica of the meta group.
+    #[doc(hidden)]
+    pub fn meta_replica_id(&self) -> ReplicaId {
+        ReplicaId::new(self.meta_replica.unwrap_or(self.node))
+    }
 }
 
 /// Content of the identity file: the identity, and the settings and members that the founding decided.
@@ -124,7 +140,8 @@ pub enum IdentityError {
     },
     /// The directory belongs to another node.
     #[error(
-        "{path} belongs to node {found}, not to node {wanted}; start it with --node-id {found} or give this node a directory of its own"
+        "{path} belongs to node {found}, not to node {wanted}; start it with --node-id {found}, or give this node a directory \
+         of its own. If node {found} is no longer needed, run `holdfast set-aside --data-dir {path}`"
     )]
     OtherNode {
         /// The directory.
@@ -144,7 +161,8 @@ pub enum IdentityError {
     },
     /// The node was removed from its cluster.
     #[error(
-        "{path} was node {node}, which was removed from its cluster; to rejoin, start the node with an empty directory"
+        "{path} was node {node}, which was removed from its cluster; to rejoin as a new node, run \
+         `holdfast set-aside --data-dir {path}` and start it again"
     )]
     Removed {
         /// The directory.
@@ -155,6 +173,15 @@ pub enum IdentityError {
     /// A recovery in place was interrupted.
     #[error("the recovery of {path} is not complete; run `holdfast recover` again, with the same lists")]
     Recovering {
+        /// The directory.
+        path: PathBuf,
+    },
+    /// `holdfast set-aside` was interrupted.
+    #[error(
+        "only a part of the data in {path} is set aside; run `holdfast set-aside --data-dir {path}` again"
+    )]
+    #[doc(hidden)]
+    SettingAside {
         /// The directory.
         path: PathBuf,
     },
@@ -173,6 +200,9 @@ impl ClusterRecord {
     /// [`IdentityError`] if the file cannot be read, is damaged or of another layout, or is missing beside existing data. The
     /// caller must not start the node.
     pub fn read(dir: &Path) -> Result<Option<Self>, IdentityError> {
+        if dir.join(SETTING_ASIDE).exists() {
+            return Err(IdentityError::SettingAside { path: dir.to_owned() });
+        }
         match read_json(&dir.join(FILE))? {
             Some(record) => Ok(Some(record)),
             None if dir.join("log").exists() || dir.join("state").exists() => {
@@ -239,9 +269,8 @@ impl ClusterRecord {
     /// The node of this directory. Its address is empty in a cluster of one.
     pub fn own_member(&self) -> Member {
         let node = self.identity.node_id;
-        let address = self.members.iter().find(|member| member.node == node);
-        let address = address.map_or_else(String::new, |member| member.address.clone());
-        Member { node, uuid: self.identity.node_uuid.clone(), address }
+        let listed = self.members.iter().find(|member| member.node == node).cloned().unwrap_or_default();
+        Member { node, uuid: self.identity.node_uuid.clone(), ..listed }
     }
 
     /// Whether other nodes know an address of a member. A cluster of one has none, and neither has a backup.
@@ -255,8 +284,7 @@ impl ClusterRecord {
     /// # Errors
     /// [`IdentityError`] if the file cannot be written. The caller can repeat the call.
     pub fn open_to_others(mut self, dir: &Path, address: String) -> Result<Self, IdentityError> {
-        let Identity { node_id: node, node_uuid: uuid, .. } = self.identity.clone();
-        self.members = vec![Member { node, uuid, address }];
+        self.members = vec![Member { address, ..self.own_member() }];
         self.replace(dir)?;
         Ok(self)
     }
@@ -469,7 +497,8 @@ mod tests {
     #[test]
     fn members_are_stored_and_a_file_without_them_is_read() {
         let dir = tempfile::tempdir().expect("a folder");
-        let member = Member { node: 3, uuid: "u".to_owned(), address: "a:1".to_owned() };
+        let member =
+            Member { node: 3, uuid: "u".to_owned(), address: "a:1".to_owned(), meta_replica: Some(5) };
         let cluster =
             ClusterRecord { identity: identity(), replicas: 3, members: vec![member], joined: true };
         cluster.create(dir.path()).expect("created");
@@ -485,7 +514,12 @@ mod tests {
     #[test]
     fn single_node_recovery_draws_a_new_cluster_id_and_keeps_the_former_one() {
         let dir = tempfile::tempdir().expect("a folder");
-        let member = |node: u64| Member { node, uuid: format!("u{node}"), address: format!("a:{node}") };
+        let member = |node: u64| Member {
+            node,
+            uuid: format!("u{node}"),
+            address: format!("a:{node}"),
+            meta_replica: None,
+        };
         let old = ClusterRecord {
             identity: identity(),
             replicas: 3,

@@ -20,6 +20,8 @@ pub mod files;
 pub mod time;
 
 pub use deprecated::*;
+#[doc(hidden)]
+pub use identity::SETTING_ASIDE;
 pub use identity::{ClusterRecord, FORMAT, Identity, IdentityError, Member};
 pub use placement::Placement;
 #[doc(hidden)]

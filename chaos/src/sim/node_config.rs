@@ -7,9 +7,9 @@ use holdfast_node::cluster::{FORMAT, Identity, Member};
 use holdfast_node::codec::Limits as PacketLimits;
 use holdfast_node::config::Fault;
 use holdfast_node::hub::{PlacementSettings, StorageLimits};
+use holdfast_node::read_thresholds::ReadThresholds;
 use holdfast_node::state::meta::ClusterKey;
 use holdfast_node::worker::Settings;
-use holdfast_node_channel::read_thresholds::ReadThresholds;
 
 use crate::seed::Seed;
 
@@ -195,7 +195,12 @@ impl NodeConfig {
 
     /// Settings of each node of a cluster. With more nodes than replicas, up to two of them join later.
     pub(super) fn of_cluster(self, nodes: usize, seed: &mut Seed) -> Vec<NodeConfig> {
-        let member = |node: u64| Member { node, uuid: uuid(1 + node), address: format!("node-{node}:7883") };
+        let member = |node: u64| Member {
+            node,
+            uuid: uuid(1 + node),
+            address: format!("node-{node}:7883"),
+            meta_replica: None,
+        };
         let members: Vec<Member> = (1..=nodes as u64).map(member).collect();
         let lease = Duration::from_millis([2_500, 4_000, 6_000][seed.below(3) as usize]);
         let (mut founders, mut zones, mut replace_after) = (nodes, 0, self.placement.replace_after);

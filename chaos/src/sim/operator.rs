@@ -1,10 +1,10 @@
 //! The operator of a simulated cluster with more nodes than replicas: nodes join, are drained, die for good, and are
 //! replaced. At the end each group has to be on exactly as many disks as it has replicas.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use holdfast_node::admin::{NodeAction, NodeRefusal, Query};
+use holdfast_node::cluster::Member;
 use holdfast_node::cluster::founding::{JoinAnswer, JoinGrant, JoinOutcome, JoinRequest};
 use holdfast_node::cluster::link::{Frame, Reply};
 use holdfast_node::cluster::shape::ClusterShape;
@@ -34,9 +34,12 @@ pub(super) struct Operator {
     actions: u64,
     /// The node that may be lost for good. Only its disk has damaged entries, so no entry loses two copies.
     node_to_lose: Option<usize>,
-    /// Whether the next node wants to join, and whether the cluster has added it.
+    /// Whether the node with the highest number joins first.
+    joins_downwards: bool,
+    /// Whether the next node wants to join.
     is_join_due: bool,
-    is_granted: Arc<AtomicBool>,
+    /// The members, once the cluster has added that node.
+    granted: Arc<OnceLock<Vec<Member>>>,
     /// Whether the storm is over.
     is_calm: bool,
     repeat_at: u64,
@@ -54,8 +57,9 @@ impl Operator {
             seed,
             actions,
             node_to_lose,
+            joins_downwards: sim.seed % 2 == 1,
             is_join_due: false,
-            is_granted: Arc::default(),
+            granted: Arc::default(),
             is_calm: false,
             repeat_at: 0,
             undrains: Vec::new(),
@@ -120,16 +124,19 @@ impl Operator {
     }
 
     fn join_next(&mut self, world: &mut World) {
-        let Some(host) = world.hosts.iter().position(|host| host.presence == Presence::Joining) else {
+        let mut waiting =
+            (0..world.hosts.len()).filter(|host| world.hosts[*host].presence == Presence::Joining);
+        let Some(host) = (if self.joins_downwards { waiting.next_back() } else { waiting.next() }) else {
             return;
         };
-        if self.is_granted.load(Ordering::Relaxed) {
-            (self.is_granted, self.is_join_due) = (Arc::default(), false);
+        if let Some(members) = self.granted.get() {
+            world.hosts[host].config.members.clone_from(members);
+            (self.granted, self.is_join_due) = (Arc::default(), false);
             world.counts.add("nodes that joined");
             world.recorder.record(EventKind::Struck(format!("node {} joins", host + 1)));
             world.hosts[host].presence = Presence::Member;
         } else if self.is_join_due || self.is_calm {
-            let (identity, is_granted) = (&world.hosts[host].config.identity, Arc::clone(&self.is_granted));
+            let (identity, granted) = (&world.hosts[host].config.identity, Arc::clone(&self.granted));
             let request = JoinRequest::new(
                 identity.node_uuid.clone(),
                 Some(identity.node_id),
@@ -139,8 +146,8 @@ impl Operator {
             let reply = Reply::new(move |frame| {
                 let Frame::App(answer) = frame else { return };
                 let Some(JoinOutcome::Joined(grant)) = JoinAnswer::outcome_of(&answer) else { return };
-                if !is_granted.swap(true, Ordering::Relaxed) {
-                    let JoinGrant { partitions, session_groups, routing_rules, sealed, .. } = grant;
+                let JoinGrant { partitions, session_groups, routing_rules, sealed, members, .. } = grant;
+                if granted.set(members).is_ok() {
                     let shape = ClusterShape { partitions, session_groups, routing_rules, sealed };
                     file.lock().expect("no panic under the lock").get_or_insert(shape);
                 }

@@ -38,6 +38,10 @@ pub struct JoinRequest {
     /// `HOST:PORT` of the node's cluster link.
     #[prost(string, tag = "23")]
     pub address: String,
+    /// Whether the node reads the ids of replicas in a [`JoinGrant`]. Versions below feature level 17 do not.
+    #[prost(bool, tag = "24")]
+    #[doc(hidden)]
+    pub reads_replica_ids: bool,
 }
 
 /// Answer of a member to a [`JoinRequest`].
@@ -116,7 +120,7 @@ pub enum JoinError {
 impl JoinRequest {
     /// Creates the request of the node with directory `uuid` and link `address`, for number `node` if one is set.
     pub fn new(uuid: String, node: Option<u64>, address: String) -> Self {
-        Self { version: VERSION, uuid, node: node.unwrap_or_default(), address }
+        Self { version: VERSION, uuid, node: node.unwrap_or_default(), address, reads_replica_ids: true }
     }
 
     /// Encodes the message for the link.

@@ -115,6 +115,7 @@ pub(super) fn assign_numbers(founders: Vec<Candidate>) -> Result<Vec<Member>, Fo
         node: founder.requested.unwrap_or_else(|| free.next().expect("fewer founders than numbers")),
         uuid: founder.uuid,
         address: founder.address,
+        meta_replica: None,
     });
     Ok(numbered.collect())
 }

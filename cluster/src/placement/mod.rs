@@ -87,7 +87,7 @@ impl Placement {
     }
 }
 
-/// The replica id of a node in a group without a row: its node number. Neither is ever reused.
+/// The replica id of a founder, and of a node in a session group or partition without a row: its node number.
 fn replica_of(node: NodeId) -> ReplicaId {
     ReplicaId::new(node.get())
 }
@@ -152,11 +152,27 @@ pub fn plan_changes(
     group_ordinal: usize,
     wanted: usize,
 ) -> Vec<Vec<Change>> {
+    plan_changes_with_ids(replicas, view, group_ordinal, wanted, replica_of)
+}
+
+/// As [`plan_changes`], for a group in which a node that has no replica yet gets the id `new_id(node)`.
+#[doc(hidden)]
+pub fn plan_changes_with_ids(
+    replicas: &[(ReplicaId, NodeId, Standing)],
+    view: &MemberView,
+    group_ordinal: usize,
+    wanted: usize,
+    new_id: impl Fn(NodeId) -> ReplicaId,
+) -> Vec<Vec<Change>> {
     let members = &view.states;
-    let has = |node: NodeId| replicas.iter().any(|(_, other, _)| *other == node);
-    let missing = members.iter().find(|(node, state)| **state != MemberState::Removed && !has(**node));
+    let ids: BTreeMap<NodeId, ReplicaId> =
+        replicas.iter().map(|(replica, node, _)| (*node, *replica)).collect();
+    let has = |node: NodeId| ids.contains_key(&node);
+    let missing = members.iter().filter(|(node, state)| **state != MemberState::Removed && !has(**node));
+    // The log refuses an id below one that it has had, so the lowest comes first.
+    let next = missing.map(|(node, _)| (new_id(*node), *node)).min();
     let mut plans: Vec<Vec<Change>> =
-        missing.map(|(node, _)| vec![Change::AddLearner(replica_of(*node), *node)]).into_iter().collect();
+        next.map(|(replica, node)| vec![Change::AddLearner(replica, node)]).into_iter().collect();
     let voting: Vec<NodeId> =
         replicas.iter().filter(|one| one.2 == Standing::Voter).map(|one| one.1).collect();
     let chosen = choose_voters(view, &voting, group_ordinal, wanted);
@@ -166,11 +182,11 @@ pub fn plan_changes(
     leaving.sort_by_key(|node| members.get(node) != Some(&MemberState::Removed));
     let withdraw = |node: NodeId| {
         let removed = members.get(&node) == Some(&MemberState::Removed);
-        if removed { Change::Remove(replica_of(node)) } else { Change::Demote(replica_of(node)) }
+        if removed { Change::Remove(ids[&node]) } else { Change::Demote(ids[&node]) }
     };
     let joining = chosen.iter().filter(|node| has(**node) && !voting.contains(node));
     for joining in joining {
-        let promote = Change::Promote(replica_of(*joining));
+        let promote = Change::Promote(ids[joining]);
         if voting.len() < wanted || leaving.is_empty() {
             plans.push(vec![promote]);
         }

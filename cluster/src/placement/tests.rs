@@ -157,3 +157,21 @@ fn the_voters_of_the_meta_group_are_spread_over_the_zones() {
     members.states.remove(&node(5));
     assert_eq!(voter_count_in_zones(3, true, &members), 3, "three of five would be in one zone");
 }
+
+#[test]
+fn replicas_are_added_in_the_order_of_their_ids_and_changed_by_those_ids() {
+    // The nodes have joined in the order 1, 3, 2.
+    let id = |node: NodeId| ReplicaId::new(if node.get() == 2 { 4 } else { node.get() });
+    let first_plan = |replicas: &Replicas, view: MemberView| {
+        plan_changes_with_ids(replicas, &view, 0, wanted(&view, 3), id).remove(0)
+    };
+    let all = || members(&[1, 2, 3], &[], &[]);
+    let second = ReplicaId::new(4);
+    assert_eq!(first_plan(&group(&[1], &[]), all()), [Change::AddLearner(ReplicaId::new(3), node(3))]);
+    let mut replicas = group(&[1, 3], &[]);
+    assert_eq!(first_plan(&replicas, all()), [Change::AddLearner(second, node(2))]);
+    replicas.push((second, node(2), Standing::Learner));
+    assert_eq!(first_plan(&replicas, all()), [Change::Promote(second)]);
+    replicas[2].2 = Standing::Voter;
+    assert_eq!(first_plan(&replicas, members(&[1, 3], &[], &[2])), [Change::Remove(second)]);
+}

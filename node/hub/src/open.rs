@@ -288,7 +288,8 @@ fn open_groups(config: &HubConfig, leaders: Leaders, route: Routing) -> Result<G
     let is_whole = config.members.is_empty() && machines.meta.reshapes().last.changes == 0;
     let is_needed = |group: &GroupId| *group == META || is_whole;
     for group in route.all_groups().filter(|group| is_needed(group) && !existing.contains(group)) {
-        engine.open(placement.blank_spec(group, is_partition(group)))?;
+        let spec = placement.blank_spec(group, is_partition(group));
+        engine.open(if group == META { with_meta_replica_ids(spec, node, &config.members) } else { spec })?;
     }
     let mut groups = Groups::new(engine, machines, leaders, route);
     groups.fault = config.fault;
@@ -335,6 +336,17 @@ fn initial_placement(node: NodeId, founders: &[Member]) -> Placement {
         [] => Placement::of_one(node),
         _ => Placement::of_founders(node, founders.iter().map(|member| NodeId::new(member.node)).collect()),
     }
+}
+
+/// Replaces the node numbers in the specification of a new replica of the meta group by the ids that the cluster has granted.
+fn with_meta_replica_ids(mut spec: GroupSpec, own: NodeId, members: &[Member]) -> GroupSpec {
+    let voters = spec.voters.iter_mut().map(|(replica, node)| (replica, *node));
+    for (replica, node) in voters.chain([(&mut spec.replica, own)]) {
+        if let Some(member) = members.iter().find(|member| member.node == node.get()) {
+            *replica = member.meta_replica_id();
+        }
+    }
+    spec
 }
 
 fn is_partition(group: GroupId) -> bool {

@@ -299,7 +299,7 @@ impl Hub {
     fn join(&mut self, request: &JoinRequest) -> JoinOutcome {
         let proposals = self.serving.as_mut().filter(|_| self.lease.serving());
         let proposals = proposals.map(|serving| &mut serving.proposals);
-        self.nodes.join(request, self.clock.monotonic(), &self.groups.machines.meta, proposals)
+        self.nodes.join(request, self.clock.monotonic(), &self.groups, proposals)
     }
 
     fn peer_connected(&mut self, node: NodeId) {

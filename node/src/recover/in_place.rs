@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use holdfast_cluster::ClusterRecord;
 use holdfast_cluster::rollback::refusal;
-use holdfast_log::{Continuation, GroupSpec, NodeId, Recovery, ReplicaId};
+use holdfast_log::{Continuation, GroupSpec, NodeId, Recovery};
 use holdfast_node_base::routing::{META, Partition};
 use holdfast_node_cli::commands::status::columns;
 
@@ -27,7 +27,7 @@ Then run this command with the same lists and --i-accept-data-loss on every rema
 
 const AFTERWARDS: &str = "\
 Run this command with the same lists on every remaining node. Then start them with the same command lines as before. The lost
-nodes have to join with empty directories.";
+nodes have to join as new ones, after `holdfast set-aside`.";
 
 /// Writes the list of the replicas in `dir` to `file`. Does not change the directory.
 ///
@@ -105,8 +105,11 @@ fn prepare(dir: &Path, lists: &[PathBuf], lost: &[u64]) -> Result<(Plan, Directo
 
 /// Plans the change of one group in the directory of node `own`.
 fn plan_group(plan: &Plan, group: &GroupPlan, own: u64, recovery: &mut Recovery) {
-    // A replica of the meta group has the number of its node for life, so the other nodes stay members.
-    let of_meta = |node: u64| (ReplicaId::new(node), NodeId::new(node));
+    // A node has one replica of the meta group for life, so the other nodes stay members.
+    let of_meta = |node: u64| {
+        let member = plan.members.iter().find(|member| member.node == node).expect("it has a list");
+        (member.meta_replica_id(), NodeId::new(node))
+    };
     let others = plan.members.iter().filter(|member| group.group == META && member.node != own);
     let learners = others.map(|member| of_meta(member.node)).collect();
     let continuation = Continuation { gap: Some(group.gap), learners, highest: group.highest };
@@ -116,7 +119,7 @@ fn plan_group(plan: &Plan, group: &GroupPlan, own: u64, recovery: &mut Recovery)
             recovery.create(group.group, Partition::of_group(group.group).is_some(), continuation)
         }
         (false, _) if group.group == META => {
-            let (replica, voters) = (ReplicaId::new(own), vec![of_meta(group.node)]);
+            let (replica, voters) = (of_meta(own).0, vec![of_meta(group.node)]);
             recovery.rejoin(&GroupSpec { id: META, history: false, replica, voters });
         }
         (false, _) => recovery.delete(group.group),

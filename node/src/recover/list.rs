@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use holdfast_cluster::{ClusterRecord, Member};
 use holdfast_log::{GroupReport, LogError, Members, Recovery, RecoveryOutcome, ReplicaId};
-use holdfast_node_base::routing::Routing;
+use holdfast_node_base::routing::{META, Routing};
 use holdfast_node_base::text;
 use serde::{Deserialize, Serialize};
 
@@ -127,12 +127,18 @@ impl ReplicaList {
                 replica: report.and_then(ListedReplica::new),
             })
         });
+        // The identity file of a restored backup does not have this id.
+        let meta = recovery.reports().iter().find(|report| report.group == META);
+        let mut member = record.own_member();
+        if let Some(report) = meta {
+            member.meta_replica = Some(report.replica.get()).filter(|id| *id != member.node);
+        }
         Ok(Self {
             format: FORMAT,
             cluster_id: identity.cluster_id.clone(),
             former_cluster_ids: identity.former_cluster_ids.clone(),
             lost_nodes: identity.lost_nodes.clone(),
-            member: record.own_member(),
+            member,
             refused,
             groups: groups.collect::<Result<_, LogError>>()?,
         })

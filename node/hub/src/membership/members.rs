@@ -7,7 +7,8 @@ use std::time::Duration;
 use holdfast_cluster::founding::{JoinGrant, JoinOutcome, JoinRequest};
 use holdfast_cluster::link::Peer;
 use holdfast_cluster::placement::{
-    MemberState, MemberView, choose_voters, plan_changes, plan_moves, voter_count_in_zones,
+    MemberState, MemberView, choose_voters, plan_changes, plan_changes_with_ids, plan_moves,
+    voter_count_in_zones,
 };
 use holdfast_cluster::{Identity, Member};
 use holdfast_log::{Change, GroupId, GroupStatus, NodeId, Standing};
@@ -128,7 +129,7 @@ impl ClusterNodes {
         let LocalNode { identity: own, advertised, founding_key, replicas, .. } = &self.local;
         let founders = if self.initial_members.is_empty() {
             let (node, uuid, address) = (own.node_id, own.node_uuid.clone(), advertised.clone());
-            vec![Member { node, uuid, address }]
+            vec![Member { node, uuid, address, meta_replica: None }]
         } else {
             self.initial_members.clone()
         };
@@ -237,14 +238,27 @@ impl ClusterNodes {
         &mut self,
         request: &JoinRequest,
         now: Duration,
-        meta: &Meta,
+        groups: &Groups,
         proposals: Option<&mut ProposalQueue>,
     ) -> JoinOutcome {
+        let meta = groups.meta();
+        let has_other_ids = meta.allows(Feature::AnyNodeNumber);
+        let meta_members = groups.engine.members(META).filter(|_| has_other_ids);
         let JoinRequest { uuid, node, address, .. } = request.clone();
-        let join = Join { uuid, node, address };
+        let join = Join { uuid, node, address, highest_replica: meta_members.map(|all| all.highest().get()) };
         let Some(proposals) = proposals else {
             return JoinOutcome::Wait("the node that was asked is not serving at the moment".to_owned());
         };
+        // It might open its replica under a wrong id, and would then never learn of the level.
+        if has_other_ids && !request.reads_replica_ids {
+            return JoinOutcome::Refused(format!(
+                "the cluster is at feature level {}, which the version of this node does not know; upgrade it",
+                meta.level()
+            ));
+        }
+        if let Some(reason) = meta.join_delay(&join) {
+            return JoinOutcome::Wait(reason);
+        }
         if let Err(reason) = meta.may_join(&join) {
             return JoinOutcome::Refused(reason);
         }
@@ -307,21 +321,28 @@ impl ClusterNodes {
                 // node get their votes together.
                 let stays = groups.meta().member_state(groups.node.get()) == MemberState::Full;
                 let wanted = if voters == 1 && wanted == 2 && replicas > 2 && stays { 1 } else { wanted };
-                let mut plans = match groups.meta().placement().row(group) {
+                let (meta, ordinal) = (groups.meta(), groups.route.ordinal(group));
+                let mut plans = match meta.placement().row(group) {
                     Some(row) => plan_moves(&current, row, &members.states, replicas, status.replica),
-                    None => plan_changes(&current, &members, groups.route.ordinal(group), wanted),
+                    None if group == META => {
+                        plan_changes_with_ids(&current, &members, ordinal, wanted, |node| {
+                            meta.replica_id(node)
+                        })
+                    }
+                    None => plan_changes(&current, &members, ordinal, wanted),
                 };
-                plans.retain(|plan| !self.is_removal_early(group, plan, now));
+                plans.retain(|plan| !self.is_removal_early(&status, plan, now));
                 groups.change_members(group, &plans);
             }
         }
     }
 
     /// Whether a change of the meta group removes a node that may not know of its removal yet.
-    fn is_removal_early(&self, group: GroupId, plan: &[Change], now: Duration) -> bool {
-        group == META
+    fn is_removal_early(&self, status: &GroupStatus, plan: &[Change], now: Duration) -> bool {
+        status.group == META
             && plan.iter().any(|change| {
-                let known = self.removed.get(&change.replica().get());
+                let replica = status.replicas.iter().find(|one| one.replica == change.replica());
+                let known = replica.and_then(|one| self.removed.get(&one.node.get()));
                 matches!(change, Change::Remove(_)) && known.is_none_or(|at| now < *at + REMOVAL_GRACE)
             })
     }
@@ -418,7 +439,13 @@ pub(crate) fn placement_operation(op: PlacementOp, meta: &Meta) -> Result<MetaKi
 /// All nodes that belong to the cluster.
 fn members(meta: &Meta) -> Vec<Member> {
     let rows = meta.nodes().filter(|(_, row)| row.member_state() != MemberState::Removed);
-    rows.map(|(node, row)| Member { node, uuid: row.uuid.clone(), address: row.address.clone() }).collect()
+    rows.map(|(node, row)| Member {
+        node,
+        uuid: row.uuid.clone(),
+        address: row.address.clone(),
+        meta_replica: row.meta_replica,
+    })
+    .collect()
 }
 
 fn has_no_pending_change(status: &GroupStatus) -> bool {
@@ -437,7 +464,7 @@ mod tests {
 
     fn cluster_of_two() -> Meta {
         let mut meta = Meta::default();
-        let founder = |node| Member { node, uuid: format!("uuid-{node}"), address: String::new() };
+        let founder = |node| Member { node, uuid: format!("uuid-{node}"), ..Member::default() };
         let founding = Founding {
             founders: vec![founder(1), founder(2)],
             key: Some(ClusterKey::new([1; 32])),

@@ -5,7 +5,7 @@
 
 /// Highest feature level that this version knows. It rises with each kind of entry, record or message that earlier
 /// versions do not know.
-pub const LEVEL: u32 = 16;
+pub const LEVEL: u32 = 17;
 
 /// Something that nodes know from one feature level on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,6 +115,8 @@ pub enum Feature {
     Apply,
     /// Hand-overs and orderly stops as events of the monitor.
     StopEvents,
+    /// A node joins with any unused number, so its replica of the meta group may have another id.
+    AnyNodeNumber,
 }
 
 impl Feature {
@@ -170,6 +172,7 @@ impl Feature {
             | Self::Mutes
             | Self::Apply
             | Self::StopEvents => 16,
+            Self::AnyNodeNumber => 17,
         }
     }
 
@@ -213,6 +216,7 @@ mod tests {
             16: Reshape NodeQueries SparseExcerpts OffsetGaps ResumeReports ExtendedExpressions RetryMarks
                 ShareShards ShareRuns ShareMemberRows ShareMountPoints BackupRelay BackupResults ClientMoves
                 Mutes Apply StopEvents;
+            17: AnyNodeNumber;
         };
         for (feature, level) in pinned {
             assert_eq!(feature.level(), level, "{feature:?}");

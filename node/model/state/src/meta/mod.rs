@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use holdfast_cluster::placement::{MemberState, MemberView, PlacementRow};
 use holdfast_cluster::time::DateOffsets;
-use holdfast_log::{GroupId, Index, NodeId};
+use holdfast_log::{GroupId, Index, NodeId, ReplicaId};
 use holdfast_node_base::feature::Feature;
 use holdfast_node_base::routing::Routing;
 use prost::Message as _;
@@ -287,14 +287,19 @@ impl Meta {
         MetaOutcome::Done
     }
 
-    /// Adds a node. Its number is higher than all earlier ones, because replicas are identified by it.
+    /// Adds a node. The log accepts only a replica whose id is above all earlier ones. That id is the number of the node if the
+    /// number is high enough, which it has to be below [`Feature::AnyNodeNumber`].
     fn join(&mut self, join: &Join, changes: &mut Changes) -> MetaOutcome {
         if self.may_join(join).is_err() || self.by_uuid(&join.uuid).is_some() {
             return MetaOutcome::Done;
         }
         let number = if join.node > 0 { join.node } else { self.highest() + 1 };
+        let ids = self.nodes().map(|(number, row)| row.meta_replica.unwrap_or(number));
+        let highest_id = ids.chain(join.highest_replica).max().unwrap_or_default();
+        let needs_other_id = self.allows(Feature::AnyNodeNumber) && number <= highest_id;
+        let meta_replica = needs_other_id.then(|| highest_id + 1);
         let (uuid, address) = (join.uuid.clone(), join.address.clone());
-        let row = Node { uuid, address, ..Node::default() };
+        let row = Node { uuid, address, meta_replica, ..Node::default() };
         changes.put(key(number), &row);
         self.nodes.insert(number, row);
         MetaOutcome::MemberChanged(number)
@@ -453,6 +458,12 @@ impl Meta {
         self.nodes.get(&number)
     }
 
+    /// Id of a node's replica of the meta group.
+    #[doc(hidden)]
+    pub fn replica_id(&self, node: NodeId) -> ReplicaId {
+        ReplicaId::new(self.node(node.get()).and_then(|row| row.meta_replica).unwrap_or(node.get()))
+    }
+
     /// State of a member. A node that is not known yet is regarded as a full one.
     pub fn member_state(&self, number: u64) -> MemberState {
         self.nodes.get(&number).map_or(MemberState::Full, Node::member_state)
@@ -512,12 +523,13 @@ impl Meta {
     /// Checks whether a node can join.
     ///
     /// # Errors
-    /// Reason for the operator of the node why it can never join with this directory and number.
+    /// Reason for the operator of the node why it cannot join with this directory and number. Only
+    /// [`Meta::join_delay`] may end that.
     pub fn may_join(&self, join: &Join) -> Result<(), String> {
         match self.by_uuid(&join.uuid) {
             Some((number, row)) if row.member_state() == MemberState::Removed => {
                 return Err(format!(
-                    "it was node {number} and was removed; start it with an empty directory"
+                    "it was node {number} and was removed; run `holdfast set-aside`, and start it again"
                 ));
             }
             Some(_) => return Ok(()),
@@ -531,13 +543,38 @@ impl Meta {
                 other.uuid,
                 self.highest()
             )),
-            None if join.node > 0 && join.node <= self.highest() => Err(format!(
-                "node id {} must be above {}, the highest id used so far",
+            None if self.needs_any_number(join) => Err(format!(
+                "node id {} is below {}, the highest id used so far, and that needs feature level {}; the cluster is at \
+                 level {}. Upgrade all its nodes first, or use a higher id",
                 join.node,
-                self.highest()
+                self.highest(),
+                Feature::AnyNodeNumber.level(),
+                self.level()
             )),
             None => Ok(()),
         }
+    }
+
+    /// Whether a new node asks for an unused number that the feature level does not allow yet.
+    fn needs_any_number(&self, join: &Join) -> bool {
+        let is_new = self.by_uuid(&join.uuid).is_none() && !self.nodes.contains_key(&join.node);
+        is_new && (1..self.highest()).contains(&join.node) && !self.allows(Feature::AnyNodeNumber)
+    }
+
+    /// Why a node has to wait, if [`Meta::may_join`] refuses it only for a feature level that no member is known to lack.
+    #[doc(hidden)]
+    pub fn join_delay(&self, join: &Join) -> Option<String> {
+        let level = Feature::AnyNodeNumber.level();
+        let members = || self.nodes().filter(|(_, row)| row.member_state() != MemberState::Removed);
+        let has_earlier_version = members().any(|(_, row)| (1..level).contains(&row.level));
+        if !self.needs_any_number(join) || has_earlier_version {
+            return None;
+        }
+        let when = match members().find(|(_, row)| row.level == 0) {
+            Some((number, _)) => format!("when node {number} has started, or is removed"),
+            None => "in a moment".to_owned(),
+        };
+        Some(format!("node id {} needs feature level {level}, which the cluster reaches {when}", join.node))
     }
 
     /// Whether a boot is closed.

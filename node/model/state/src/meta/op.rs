@@ -171,6 +171,11 @@ pub struct Join {
     /// `HOST:PORT` of its cluster link.
     #[prost(string, tag = "3")]
     pub address: String,
+    /// Highest id that a replica of the meta group ever had, as the proposer knows it. A recovery may have lost the join
+    /// that gave it out. From feature level 17 on.
+    #[prost(uint64, optional, tag = "4")]
+    #[doc(hidden)]
+    pub highest_replica: Option<u64>,
 }
 
 /// Drain of a node: it gets no clients, leads nothing, and votes only if other nodes are too few.
@@ -236,4 +241,8 @@ pub struct Node {
     /// Highest feature level that it knew at its last boot; 0 before its first boot.
     #[prost(uint32, tag = "8")]
     pub level: u32,
+    /// Id of its replica of the meta group. `None`: its number. From feature level 17 on.
+    #[prost(uint64, optional, tag = "9")]
+    #[doc(hidden)]
+    pub meta_replica: Option<u64>,
 }

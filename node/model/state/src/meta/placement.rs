@@ -71,7 +71,7 @@ pub struct PlacementTable {
 
 impl PlacementTable {
     /// Applies an operation at the group time `stamp`. `highest_node` is the highest number that a node ever had:
-    /// groups without a row use node numbers as replica ids.
+    /// session groups and partitions without a row use node numbers as replica ids.
     pub(super) fn apply(&mut self, op: &PlacementOp, stamp: u64, highest_node: u64, changes: &mut Changes) {
         for row in &op.rows {
             let group = GroupId::new(row.group);

@@ -94,6 +94,7 @@ fn founded(numbers: &[u64]) -> Meta {
         node: *number,
         uuid: format!("u{number}"),
         address: format!("a:{number}"),
+        meta_replica: None,
     };
     let founders = numbers.iter().map(founder).collect();
     meta.apply(AT, &MetaKind::Found(Founding { founders, key: key(1), ..Founding::default() }), &mut changes);
@@ -111,7 +112,68 @@ fn serving(numbers: &[u64]) -> Meta {
 }
 
 fn join(uuid: &str, node: u64) -> MetaKind {
-    MetaKind::Join(Join { uuid: uuid.to_owned(), node, address: "a:9".to_owned() })
+    MetaKind::Join(request(uuid, node))
+}
+
+fn request(uuid: &str, node: u64) -> Join {
+    Join { uuid: uuid.to_owned(), node, address: "a:9".to_owned(), highest_replica: None }
+}
+
+fn boot_at_level(meta: &mut Meta, node: u64, level: u32) {
+    let (uuid, nonce) = (format!("u{node}"), format!("of level {level}"));
+    let boot = Boot { node, uuid, nonce, level, ..Boot::default() };
+    granted(&meta.apply(AT, &MetaKind::Boot(boot), &mut Changes::default()));
+}
+
+fn raise(meta: &mut Meta, level: u32) {
+    let raised = meta.apply(AT, &MetaKind::RaiseLevel(FeatureLevel { level }), &mut Changes::default());
+    assert_eq!(raised, MetaOutcome::LevelRaised(level));
+}
+
+#[test]
+fn from_level_17_any_unused_number_joins_and_the_ids_of_replicas_only_rise() {
+    let (mut meta, mut changes) = (founded(&[1]), Changes::default());
+    boot_at_level(&mut meta, 1, 17);
+    raise(&mut meta, 17);
+    let mut joins = |request: Join| match meta.apply(AT, &MetaKind::Join(request), &mut changes) {
+        MetaOutcome::MemberChanged(number) => Some((number, meta.replica_id(NodeId::new(number)).get())),
+        _ => None,
+    };
+    assert_eq!(joins(request("u3", 3)), Some((3, 3)));
+    assert_eq!(joins(request("u2", 2)), Some((2, 4)));
+    assert_eq!(joins(request("u4", 0)), Some((4, 5)));
+    assert_eq!(joins(request("u9", 9)), Some((9, 9)));
+    let after_recovery = Join { highest_replica: Some(11), ..request("u10", 10) };
+    assert_eq!(joins(after_recovery), Some((10, 12)));
+    assert_eq!(joins(request("wiped", 2)), None);
+
+    meta.apply(AT, &MetaKind::Remove(Remove { node: 2 }), &mut changes);
+    for refused in [request("new", 2), request("u2", 2), request("u2", 7)] {
+        assert!(meta.may_join(&refused).is_err() && meta.join_delay(&refused).is_none(), "{refused:?}");
+    }
+    let mut loaded = Meta::default();
+    assert!(loaded.load(&super::key(4), &meta.node(4).expect("it has joined").encode_to_vec()));
+    assert_eq!(loaded.replica_id(NodeId::new(4)).get(), 5);
+}
+
+#[test]
+fn below_level_17_a_lower_number_waits_for_the_level_unless_a_member_lacks_it() {
+    let (mut meta, mut changes) = (founded(&[1]), Changes::default());
+    boot_at_level(&mut meta, 1, 16);
+    raise(&mut meta, 16);
+    meta.apply(AT, &MetaKind::Join(Join { highest_replica: Some(8), ..request("u3", 3) }), &mut changes);
+    assert_eq!(meta.node(3).expect("it has joined").meta_replica, None);
+    let second = request("u2", 2);
+    assert!(meta.may_join(&second).expect_err("too low").contains("Upgrade all its nodes"));
+    assert_eq!(meta.join_delay(&second), None);
+
+    boot_at_level(&mut meta, 1, 17);
+    assert!(meta.join_delay(&second).expect("it may rise").contains("when node 3 has started"));
+    boot_at_level(&mut meta, 3, 17);
+    assert!(meta.join_delay(&second).expect("it will rise").contains("in a moment"));
+    assert_eq!(meta.apply(AT, &join("u2", 2), &mut changes), MetaOutcome::Done, "as in an old log");
+    raise(&mut meta, 17);
+    assert_eq!((meta.may_join(&second), meta.join_delay(&second)), (Ok(()), None));
 }
 
 #[test]
@@ -141,12 +203,12 @@ fn a_number_is_given_once_and_above_all_before_it() {
 fn an_empty_directory_does_not_get_an_old_number() {
     let (mut meta, mut changes) = (founded(&[1, 2, 3]), Changes::default());
     assert_eq!(meta.apply(AT, &join("wiped", 2), &mut changes), MetaOutcome::Done);
-    let asked = Join { uuid: "wiped".to_owned(), node: 2, address: String::new() };
+    let asked = request("wiped", 2);
     let why = meta.may_join(&asked).expect_err("it is taken");
     assert!(why.contains("u2") && why.contains("above 3"), "{why}");
     meta.apply(AT, &join("new", 0), &mut changes);
     meta.apply(AT, &MetaKind::Remove(Remove { node: 4 }), &mut changes);
-    let asked = Join { uuid: "new".to_owned(), node: 0, address: String::new() };
+    let asked = request("new", 0);
     let why = meta.may_join(&asked).expect_err("it was removed");
     assert!(why.contains("was removed"), "{why}");
 }
