@@ -67,6 +67,9 @@ finding_codes! {
         "If its disk works, restart the node, and report this with its log.";
     ClientsWaiting = "clients_waiting", Warn, Acceptable, [NoMajority, Reshaping, NoLeader, ThreadStuck],
         "The nodes cannot tell what is scarce: none is short of CPU time, and no disk or link is at its limit. Check their logs.";
+    LinkFiles = "link_files", Warn, Threat, [], "The node loads changed files within ten seconds.";
+    LinkRefused = "link_refused", Warn, Threat, [LinkFiles],
+        "Give all nodes the same link key, or certificates of the same CA. They load changed files within ten seconds.";
     NodeDown = "node_down", Warn, Threat, [NoMajority, Reshaping],
         "Start it again, or replace it.";
     CopiesMissing = "copies_missing", Warn, Threat, [NoMajority, Reshaping, NodeDown, NodeCatchingUp],
@@ -90,8 +93,11 @@ finding_codes! {
         "Messages wait for it. Publish less, or give the nodes more bandwidth.";
     LinkLossy = "link_lossy", Warn, Acceptable, [],
         "Lost packets delay acknowledgements. Check the network between the nodes, and its limits for UDP.";
+    LinkKeyChange = "link_key_change", Warn, Acceptable, [], "";
     TwoNodes = "two_nodes", Warn, Acceptable, [],
         "The failure of one node can stop both. Add a third node.";
+    SeedsMissing = "seeds_missing", Warn, Acceptable, [],
+        "Start the missing nodes, and read their logs. One that has run alone joins only after `holdfast set-aside`.";
     FewZones = "few_zones", Warn, Acceptable, [],
         "The loss of a zone takes several replicas of a group. Add a node in another zone (cluster.zone).";
     FewPartitions = "few_partitions", Warn, Acceptable, [],

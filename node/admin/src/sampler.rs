@@ -112,6 +112,7 @@ async fn sample(api: &Arc<ApiState>) -> Result<u64, Problem> {
         has_ended || sample.is_serving && !before.is_serving
     };
     if is_due {
+        api.monitor.state().seeds.look_up(&sample.cluster);
         tokio::spawn(crate::cluster::backup::results::export_last(Arc::clone(api)));
         tokio::spawn(complete_step(Arc::clone(api), Arc::clone(&sample)));
     }

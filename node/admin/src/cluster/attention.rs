@@ -33,6 +33,7 @@ pub(crate) fn needs_attention(cluster: &Cluster, state: &MonitorState) -> Vec<Fi
     slow.sort_by_key(|client| std::cmp::Reverse(client.backlog));
     let mut findings = Vec::from_iter(missing_copies(cluster));
     findings.extend(cluster.stuck_threads.iter().map(stuck_thread));
+    findings.extend(super::trust_findings::trust_findings(cluster));
     findings.extend(mass_disconnect(state));
     findings.extend(cluster.nodes.iter().filter_map(|node| clients_waiting(cluster, node.id, &node.load)));
     findings.extend(super::retention::retention_findings(state));
@@ -46,6 +47,7 @@ pub(crate) fn needs_attention(cluster: &Cluster, state: &MonitorState) -> Vec<Fi
     findings.extend(growing_backlog(state, &findings));
     findings.extend(state.shares.findings());
     findings.extend_from_slice(&state.reconnects);
+    findings.extend(state.seeds.finding(cluster, state.sample.time));
     findings.extend(super::placement_findings::placement_findings(cluster));
     findings.extend(state.client_balance.finding(state.sample.time));
     findings.extend(versions(cluster, state.sample.time));

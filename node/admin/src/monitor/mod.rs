@@ -9,6 +9,7 @@ mod refused_logins;
 mod journal;
 mod clients;
 mod client_balance;
+pub(crate) mod seeds;
 pub(crate) mod balancers;
 pub(crate) mod backlogs;
 pub(crate) mod shares;
@@ -79,7 +80,11 @@ impl Monitor {
         let tls = listeners.iter().filter_map(|listener| listener.tls.as_ref()).chain(&config.http.tls);
         let link = config.cluster.tls.iter().flat_map(|tls| [&tls.cert, &tls.ca]);
         Self {
-            state: Mutex::default(),
+            state: MonitorState {
+                seeds: seeds::Seeds::new(&config.cluster.seeds),
+                ..MonitorState::default()
+            }
+            .into(),
             commits: Default::default(),
             balancers: Arc::default(),
             consumer_groups: Default::default(),
@@ -214,6 +219,7 @@ pub(crate) struct MonitorState {
     pub(crate) events: ClusterEvents,
     pub(crate) clients: ClientRates,
     pub(crate) client_balance: client_balance::ClientBalance,
+    pub(crate) seeds: seeds::Seeds,
     pub(crate) backlogs: backlogs::Backlogs,
     /// Findings about takeovers and reconnects.
     pub(crate) reconnects: Vec<Finding>,
