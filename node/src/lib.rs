@@ -8,6 +8,8 @@ mod deprecated;
 pub mod import;
 pub mod bootstrap;
 pub mod backup;
+#[doc(hidden)]
+pub mod set_aside;
 pub mod recover;
 #[doc(hidden)]
 pub mod layout_1;
@@ -26,3 +28,5 @@ pub use {holdfast_cluster as cluster, holdfast_codec as codec, holdfast_log as l
 
 #[doc(hidden)]
 pub use holdfast_node_base::strategy;
+#[doc(hidden)]
+pub use holdfast_node_channel::read_thresholds;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use clap::{CommandFactory, FromArgMatches};
 use holdfast_cluster::link::cert::{self, CertError};
+use holdfast_cluster::link::key as link_key;
 use holdfast_log::NodeId;
 use holdfast_node::admin::{self, AccessCommandError, ApiArgs, ApiClient, CallError, UserChange};
 use holdfast_node::bootstrap::chain;
@@ -32,6 +33,7 @@ use holdfast_node_import::emqx;
 use serde_json::json;
 
 mod backup_commands;
+mod set_aside_command;
 mod start;
 mod settings_check;
 mod log_output;
@@ -104,6 +106,7 @@ fn run(command: Command) -> u8 {
         Command::Apply { args, api } => apply(&args, &api),
         Command::Mute { args, api } => with_api(&api, |api| args.run(api)),
         Command::Recover(args) => recover(args),
+        Command::SetAside(args) => set_aside_command::run(args),
         Command::Convert { data_dir, other_dir } => convert(&data_dir, &other_dir),
         Command::Passwd { file, name, remove: true, .. } => change_password(&file, &name, Change::Remove),
         Command::Passwd { file, name, password_stdin, .. } => set_password(&file, &name, password_stdin),
@@ -313,6 +316,11 @@ fn certificates(command: &CertCommand) -> u8 {
             let written = cert::write_node_files(authority, out, NodeId::new(u64::from(*number)));
             let text = written.iter().flatten().map(|path| format!("Created {}\n", path.display())).collect();
             (written, text)
+        }
+        CertCommand::Key { out } => {
+            let id = link_key::write_file(out);
+            let text = id.iter().map(|id| holdfast_node_cli::link_key_text(out, id)).collect();
+            (id.map(|_| vec![out.clone()]), text)
         }
         CertCommand::New { out, nodes, .. } => (cert::write_files(out, *nodes), cert_text(out, *nodes)),
         CertCommand::Server { out, hosts, .. } => {

@@ -61,6 +61,7 @@ pub(crate) fn run(config: &Config) -> u8 {
                     | NodeError::NoAdvertise(_)
                     | NodeError::OtherCluster { .. }
                     | NodeError::Certificate { .. }
+                    | NodeError::RanAlone { .. }
                     | NodeError::ListenerCertificate { .. }
                     | NodeError::Access(_)
                     | NodeError::Form(_)

@@ -2,12 +2,12 @@
 
 use holdfast_log::GroupId;
 
-const OLD_COPY_ADVICE: &str = "Replace it with the current directory, or start this node with an empty one and run \
-    `holdfast remove` for its old node id. If most nodes were restored from snapshots, stop all and run `holdfast \
+const OLD_COPY_ADVICE: &str = "Replace it with the current directory, or run `holdfast set-aside`, start this node \
+    again, and run `holdfast remove` for its old node id. If most nodes were restored from snapshots, stop all and run `holdfast \
     recover`";
 const CONFLICT_ADVICE: &str = "The directory keeps its data, which may include acknowledged messages that the \
     cluster lacks. To read them, run `holdfast recover` on a copy and start the copy as a single node. To rejoin, \
-    start this node with an empty directory and run `holdfast remove` for its old node id";
+    run `holdfast set-aside`, start this node again, and run `holdfast remove` for its old node id";
 
 /// Evidence that a node has run from an old copy of its data directory. This node must not take part any more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

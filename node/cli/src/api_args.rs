@@ -14,10 +14,10 @@ use crate::context::Contexts;
 const TOKEN_VARIABLE: &str = "HOLDFAST_TOKEN";
 
 /// Variable of the environment with the data directory of a node.
-const DATA_DIR_VARIABLE: &str = "HOLDFAST_DATA_DIR";
+pub const DATA_DIR_VARIABLE: &str = "HOLDFAST_DATA_DIR";
 
 /// Data directories of a node that was started without `--data-dir`, and of the one of the Debian package.
-const DATA_DIRS: [&str; 2] = ["holdfast-data", "/var/lib/holdfast"];
+pub const DATA_DIRS: [&str; 2] = ["holdfast-data", "/var/lib/holdfast"];
 
 const DEFAULT_ADDRESS: &str = "127.0.0.1:8083";
 const HEADING: &str = "Connection";

@@ -14,7 +14,7 @@ const GROUPS: [(&str, &str); 9] = [
     ("Administrators", "admin token audit"),
     (
         "Nodes and data",
-        "hand-over drain maintenance replace remove moves reshape rebalance backup restore recover convert import",
+        "hand-over drain maintenance replace remove moves reshape rebalance backup restore recover set-aside convert import",
     ),
     ("Other", "context completions man version"),
 ];
@@ -42,6 +42,7 @@ const EXAMPLES: &[&str] = &[
     "apply cluster.toml --prune --dry-run",
     "mute few_zones --for 30d",
     "recover --data-dir data",
+    "set-aside --data-dir data",
     "convert --data-dir data",
     "publish plant/7/order --file order.json --property source=erp",
     "request plant/7/command status --timeout 10s",
@@ -131,6 +132,7 @@ const EXAMPLES: &[&str] = &[
     "access test --user pump-07 --client-id pump-07 --publish plant/7/order",
     "access import --mosquitto-passwords passwords --dry-run",
     "passwd passwords pump-07",
+    "cert key --out link.key",
     "cert new --out certs --nodes 3",
     "cert node 4 --authority certs --out node-4",
     "cert server --out certs --hosts mqtt.example",

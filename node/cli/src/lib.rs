@@ -15,13 +15,15 @@ use commands::messages::{ClientsArgs, MessagesArgs, PublishArgs, TopicsArgs, Tra
 use commands::request::RequestArgs;
 
 pub use access::{AccessCommand, BlockCommand, RoleCommand, UserCommand};
-pub use cert_texts::{cert_text, client_cert_text, server_cert_text};
+#[doc(hidden)]
+pub use api_args::{DATA_DIR_VARIABLE, DATA_DIRS};
+pub use cert_texts::{cert_text, client_cert_text, link_key_text, server_cert_text};
 pub use documents::{Shell, completions, write_manual};
 pub use import::{ImportCommand, MosquittoArgs};
 pub use placement::{MovesAction, PlacementCommand};
 pub use recovery::{BackupArgs, RecoverArgs};
 #[doc(hidden)]
-pub use recovery::{BackupCommand, RestoreArgs};
+pub use recovery::{BackupCommand, RestoreArgs, SetAsideArgs};
 pub use start_args::StartArgs;
 
 mod access;
@@ -40,6 +42,7 @@ mod api_args;
 #[doc(hidden)]
 pub mod context;
 mod address;
+mod local_tls;
 mod warning;
 mod call_error;
 mod times;
@@ -197,6 +200,9 @@ pub enum Command {
     /// only with --i-accept-data-loss. With --lists the remaining nodes continue together. Without --lists this node continues
     /// alone
     Recover(RecoverArgs),
+    /// Sets the data of a stopped node aside, so that it starts as a new node; the data moves to a folder of its data
+    /// directory, and nothing is deleted
+    SetAside(SetAsideArgs),
     /// Converts a stopped cluster of storage layout 1 into one node; the others then join it. A single node converts itself
     /// when it starts
     Convert {
@@ -272,7 +278,7 @@ pub enum Command {
         #[command(flatten)]
         api: ApiArgs,
     },
-    /// Creates certificates for the cluster link, and for MQTT over TLS
+    /// Creates the key or certificates for the cluster link, and certificates for MQTT over TLS
     Cert {
         /// The command.
         #[command(subcommand)]
@@ -369,6 +375,13 @@ pub enum Command {
 /// Commands for certificates.
 #[derive(Debug, Subcommand)]
 pub enum CertCommand {
+    /// Creates the link key, which admits nodes to a cluster; overwrites nothing
+    #[doc(hidden)]
+    Key {
+        /// File for the key
+        #[arg(long, value_name = "FILE")]
+        out: PathBuf,
+    },
     /// Creates a private certificate authority (CA) and certificates for the nodes 1 to N; overwrites nothing
     New {
         /// Directory for the files

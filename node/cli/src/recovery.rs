@@ -1,4 +1,4 @@
-//! Arguments of `holdfast backup`, `holdfast restore` and `holdfast recover`.
+//! Arguments of `holdfast backup`, `holdfast restore`, `holdfast recover` and `holdfast set-aside`.
 
 use std::path::PathBuf;
 
@@ -75,4 +75,16 @@ pub struct RecoverArgs {
     /// have is lost, and the directories of the other nodes can no longer be used
     #[arg(long)]
     pub i_accept_data_loss: bool,
+}
+
+/// Arguments of `holdfast set-aside`.
+#[derive(Debug, Args)]
+pub struct SetAsideArgs {
+    /// The data directory of the stopped node [default: the directory in the variable HOLDFAST_DATA_DIR, else that of --config,
+    /// else holdfast-data or /var/lib/holdfast]
+    #[arg(long, value_name = "DIR")]
+    pub data_dir: Option<PathBuf>,
+    /// TOML file with the settings of the node
+    #[arg(long, value_name = "FILE", env = "HOLDFAST_CONFIG")]
+    pub config: Option<PathBuf>,
 }

@@ -13,6 +13,7 @@ use super::error::BackupError;
 use super::interrupt;
 use super::stream::Record;
 use crate::recover::{self, PAUSE_MARKER};
+use crate::set_aside::is_set_aside;
 
 /// A new file system has this, and a volume often is the data directory.
 const LOST_AND_FOUND: &str = "lost+found";
@@ -102,7 +103,7 @@ pub(super) fn stand_in(backup: &Path) -> io::Result<TempDir> {
 
 fn entries(dir: &Path) -> io::Result<Vec<fs::DirEntry>> {
     let mut found = fs::read_dir(dir)?.collect::<io::Result<Vec<_>>>()?;
-    found.retain(|entry| entry.file_name() != LOST_AND_FOUND);
+    found.retain(|entry| entry.file_name() != LOST_AND_FOUND && !is_set_aside(&entry.file_name()));
     Ok(found)
 }
 

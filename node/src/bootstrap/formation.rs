@@ -1,5 +1,6 @@
 //! Membership: the identity of the data directory, and the founding or joining of a cluster.
 
+use std::fs::File;
 use std::net::UdpSocket;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,6 +31,9 @@ use super::own_address::{self, HeldLink};
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Time that a node waits after an error, so that its last messages reach the others.
 const FLUSH_TIME: Duration = Duration::from_secs(2);
+/// Warning of a node that has run alone, and has a single seed now.
+const ONE_SEED_ADVICE: &str = "this node has the data of a cluster of its own, so it does not join its seed. To join, stop it and \
+    run `holdfast set-aside`. To let others join it, list all nodes as seeds";
 
 /// Membership of a node, and its connection to the others.
 pub(super) struct Membership {
@@ -43,6 +47,8 @@ pub(super) struct Membership {
     /// Address of the cluster link, as other nodes reach it.
     pub(super) advertised: String,
     pub(super) link: Option<Arc<Link>>,
+    /// Keeps `holdfast set-aside` out of the data directory until the store has its own lock.
+    _directory_lock: Option<File>,
 }
 
 impl Membership {
@@ -80,6 +86,8 @@ impl Membership {
 /// The link as a network. It is shared with the check for foreign clusters.
 struct SharedLink(Arc<Link>);
 
+// A method with a default would silently hide that of the link.
+#[deny(clippy::missing_trait_methods)]
 impl Net for SharedLink {
     fn send(&mut self, to: NodeId, lane: link::Lane, frame: &link::Frame) -> Result<(), link::SendError> {
         self.0.queue(to, lane, frame)
@@ -105,6 +113,14 @@ impl Net for SharedLink {
         self.0.checks_lineage(node)
     }
 
+    fn bulk_senders(&self) -> Vec<NodeId> {
+        self.0.bulk_senders()
+    }
+
+    fn trust(&self) -> link::TrustReport {
+        self.0.trust()
+    }
+
     fn figures(&self) -> Vec<PeerFigures> {
         self.0.figures()
     }
@@ -125,10 +141,20 @@ impl FormationContext<'_> {
     /// [`NodeError`] if the directory belongs to another node, the link cannot be opened, the founders disagree, or
     /// the node is stopped. The caller ends the process.
     pub(super) fn join_or_found(&self, socket: UdpSocket, seed: u64) -> Result<Membership, NodeError> {
+        let dir = &self.config.data_dir;
+        crate::layout_1::convert_at_start(dir, self.config.replicas)?;
+        let _directory_lock = crate::set_aside::lock_for_start(dir)?;
+        Ok(Membership { _directory_lock, ..self.read_or_form(socket, seed)? })
+    }
+
+    fn read_or_form(&self, socket: UdpSocket, seed: u64) -> Result<Membership, NodeError> {
         let config = self.config;
         let address =
             socket.local_addr().map_or_else(|_| config.listeners.cluster.to_string(), |at| at.to_string());
-        crate::layout_1::convert_at_start(&config.data_dir, config.replicas)?;
+        if config.cluster.link_key_file.is_some() {
+            // A node without seeds opens no link, and should not keep a wrong file until it gets some.
+            link_certificates(config).check().map_err(LinkError::Tls)?;
+        }
         crate::recover::restore_if_backup(&config.data_dir)?;
         let start = DirectoryState::read(&config.data_dir)?;
         let of_many = match &start {
@@ -141,6 +167,9 @@ impl FormationContext<'_> {
                 }
                 if !record.is_open_to_others() && config.cluster.seeds.len() > 1 {
                     return self.open_to_others(record.clone(), socket, address, seed);
+                }
+                if !record.is_open_to_others() && !config.cluster.seeds.is_empty() {
+                    tracing::warn!("{ONE_SEED_ADVICE}");
                 }
                 !record.members.is_empty()
             }
@@ -179,7 +208,7 @@ impl FormationContext<'_> {
             let checked = check.step(&link, now(&**self.clock));
             match checked {
                 Ok(Some(own)) => break own,
-                Ok(None) => self.pass_time(&mut requests, &state)?,
+                Ok(None) => self.pass_time(&link, &mut requests, &state)?,
                 Err(other) if other.cluster_id == record.identity.cluster_id => {
                     return Err(NodeError::CopyOfSingleNode { path: dir.clone(), seed: other.seed });
                 }
@@ -220,12 +249,12 @@ impl FormationContext<'_> {
             answer: Box::new(|_| None),
             advertised,
             link: None,
+            _directory_lock: None,
         })
     }
 
     fn files(&self) -> Option<CertFiles> {
-        let tls = self.config.cluster.tls.as_ref()?;
-        Some(CertFiles { ca: tls.ca.clone(), cert: tls.cert.clone(), key: tls.key.clone() })
+        if let Certificates::Files(files) = link_certificates(self.config) { Some(files) } else { None }
     }
 
     /// The numbers with which this node may join: those of its certificate, unless one is configured.
@@ -244,9 +273,13 @@ impl FormationContext<'_> {
         let named: Vec<u64> = files.nodes().map_err(LinkError::Tls)?.into_iter().map(NodeId::get).collect();
         let known =
             if let DirectoryState::Founded(record) = start { Some(record.identity.node_id) } else { given };
+        let ran_alone = matches!(start, DirectoryState::Founded(record) if !record.is_open_to_others());
         match (known, &*named) {
             (Some(node), named) if named.contains(&node) => Ok(given),
             (None, [_, ..]) => Ok(named.iter().min().copied()),
+            (Some(node), [_, ..]) if ran_alone => {
+                Err(NodeError::RanAlone { path: self.config.data_dir.clone(), node, certificate: files.cert })
+            }
             (node, named) => Err(NodeError::Certificate {
                 path: files.cert,
                 names: named.iter().map(|node| format!(" {node}")).collect(),
@@ -263,7 +296,7 @@ impl FormationContext<'_> {
         seed: u64,
     ) -> Result<Link, NodeError> {
         let config = self.config;
-        let certificates = self.files().map_or(Certificates::Development, Certificates::Files);
+        let certificates = link_certificates(config);
         let (identity, node_uuid) = match start {
             DirectoryState::Founded(record) => {
                 let identity = &record.identity;
@@ -320,10 +353,7 @@ impl FormationContext<'_> {
             None => match self.wait_for_founding(&mut driver, &link)? {
                 FoundingOutcome::Founded(record) => record,
                 FoundingOutcome::Joining { through, cluster_id, uuid } => {
-                    if config.cluster.advertise.is_none() && config.listeners.cluster.ip().is_unspecified() {
-                        return Err(NodeError::NoAdvertise(config.listeners.cluster));
-                    }
-                    let own = config.cluster.advertise.clone().unwrap_or_else(|| address.clone());
+                    let own = own_address::find_for_join(config, &link)?;
                     let request = JoinRequest::new(uuid, number_wanted, own);
                     let record = self.wait_to_join(&link, (cluster_id, &through), request)?;
                     // This node answers other joining nodes from now on: it may be their only seed.
@@ -343,6 +373,7 @@ impl FormationContext<'_> {
             answer: Box::new(move |question| driver.answer(now(&*clock), &question)),
             advertised,
             link: Some(link),
+            _directory_lock: None,
         })
     }
 
@@ -387,7 +418,7 @@ impl FormationContext<'_> {
                     }
                 }
             }
-            self.pass_time(&mut requests, &state)?;
+            self.pass_time(link, &mut requests, &state)?;
         }
     }
 
@@ -414,23 +445,37 @@ impl FormationContext<'_> {
                 tracing::info!(node = record.identity.node_id, "this node belongs to the cluster");
                 return Ok(record);
             }
-            self.pass_time(&mut requests, &state)?;
+            self.pass_time(link, &mut requests, &state)?;
         }
     }
 
     /// Waits for a moment, and answers queries for the readiness of the node.
-    fn pass_time(&self, requests: &mut Vec<Request>, state: &str) -> Result<(), NodeError> {
+    fn pass_time(&self, link: &Link, requests: &mut Vec<Request>, state: &str) -> Result<(), NodeError> {
         if self.stopping.load(Ordering::Acquire) {
             return Err(NodeError::Stopped);
         }
         self.inbox.wait(POLL_INTERVAL, requests);
         for request in requests.drain(..) {
             if let Request::Query(Query::Ready { reply }) = request {
+                let fault = link.trust().fault.map(|fault| format!("{fault}; ")).unwrap_or_default();
                 // The receiver may have given up.
-                let _ = reply.send(vec![Reason { code: "founding".into(), detail: state.to_owned() }]);
+                let _ = reply.send(vec![Reason { code: "founding".into(), detail: fault + state }]);
             }
         }
         Ok(())
+    }
+}
+
+/// The source of the link's certificates.
+pub(super) fn link_certificates(config: &Config) -> Certificates {
+    match (&config.cluster.link_key_file, &config.cluster.tls) {
+        (Some(file), _) => Certificates::Key(file.clone()),
+        (None, Some(tls)) => Certificates::Files(CertFiles {
+            ca: tls.ca.clone(),
+            cert: tls.cert.clone(),
+            key: tls.key.clone(),
+        }),
+        (None, None) => Certificates::Development,
     }
 }
 

@@ -1,5 +1,6 @@
 //! Start and stop of a whole node.
 
+mod file_check;
 mod foreign_cluster;
 mod descriptors;
 mod disk_size;
@@ -12,7 +13,6 @@ mod cpu_times;
 mod start_watchdog;
 mod ports;
 mod listeners;
-mod file_check;
 mod kafka;
 mod integrations;
 mod access;
@@ -149,8 +149,9 @@ pub enum NodeError {
     Form(#[from] DriverError),
     /// The data directory belongs to a cluster of one, and a seed to another cluster.
     #[error(
-        "{path} belongs to a cluster of one, which cannot join another cluster; start the node without --seeds, or with \
-         another data directory"
+        "{path} belongs to a cluster of one, which cannot join another cluster. To join as a new node, run `holdfast set-aside \
+         --data-dir {path}` and start again. To continue with the data of this node instead, stop the other nodes and set their \
+         data aside, or start the node without --seeds. A seed has answered"
     )]
     Alone {
         /// The directory.
@@ -161,8 +162,8 @@ pub enum NodeError {
     /// The data directory is a copy of a single node, whose cluster runs at a seed.
     #[error(
         "{path} is an old copy, from the time when its cluster was a single node; that cluster now runs at {seed}. Replace it by \
-         the current directory, or start this node with an empty one and run `holdfast remove` for its old number. Without \
-         --seeds it would serve its old data beside the cluster"
+         the current directory. Or run `holdfast set-aside --data-dir {path}`, start this node again, and run \
+         `holdfast remove` for its old number. Without --seeds it would serve its old data beside the cluster"
     )]
     CopyOfSingleNode {
         /// The directory.
@@ -179,7 +180,7 @@ pub enum NodeError {
     /// Only nodes of another cluster can be reached.
     #[error(
         "this directory belongs to cluster {cluster_id}, and {through} to another one; put back the directory of that \
-         cluster, or give this node an empty one"
+         cluster, or run `holdfast set-aside` and start this node again"
     )]
     OtherCluster {
         /// Address of a node of the other cluster.
@@ -230,6 +231,21 @@ pub enum NodeError {
         names: String,
         /// Number of this node.
         node: String,
+    },
+    /// The node has run alone under another number than that of its certificate.
+    #[error(
+        "{path} still has the data of a cluster of its own, from the time when this node ran alone as node {node}. To join the \
+         seeds with the certificate {certificate}, run `holdfast set-aside --data-dir {path}` and start the node again. To let \
+         the others join this node and its data instead, give it the certificate of node {node}"
+    )]
+    #[doc(hidden)]
+    RanAlone {
+        /// The data directory.
+        path: PathBuf,
+        /// Number of its node.
+        node: u64,
+        /// Path of the certificate.
+        certificate: PathBuf,
     },
     /// The users or rules cannot be read.
     #[error(transparent)]

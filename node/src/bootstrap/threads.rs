@@ -157,7 +157,7 @@ impl NodeChannels {
         count_torn_writes(store.torn_files().len() as u64);
         Identity::mark_started(&config.data_dir)?;
         let held_link = membership.held_link(config);
-        let Membership { identity, members, joined, net, answer, advertised, link } = membership;
+        let Membership { identity, members, joined, net, answer, advertised, link, .. } = membership;
         let source = BackupSource::new(&store, Arc::clone(&self.inbox), identity.clone());
         backup.get_or_init(|| Box::new(move |request, send| source.read(request, send)));
         let store: Arc<dyn Store> = store;

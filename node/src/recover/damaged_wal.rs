@@ -19,7 +19,7 @@ pub(super) fn report(dir: &Path, damage: &str) -> Result<RecoveryReport, Recover
     let advice = if record.is_open_to_others() {
         format!(
             "If other nodes of its cluster are left, they have the data: run `holdfast remove {}` there, and let this\nnode join \
-             with an empty directory. Only if none is left, copy the directory, and let it continue as a cluster of its own:",
+             again after `holdfast set-aside`. Only if none is left, copy the directory, and let it continue as a cluster of its own:",
             record.identity.node_id
         )
     } else {

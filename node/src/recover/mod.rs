@@ -325,7 +325,7 @@ const COLUMNS: [&str; 8] =
 
 const AFTERWARDS: &str = "\
 Start the node with the same command line as before. Do not start the other nodes with their old directories: they
-have to join with empty ones.";
+have to join as new nodes, after `holdfast set-aside`.";
 
 fn command(dir: &Path) -> String {
     format!("holdfast recover --data-dir {} --i-accept-data-loss", dir.display())

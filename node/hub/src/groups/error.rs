@@ -53,7 +53,9 @@ pub enum HubError {
         uuid: String,
     },
     /// This node was removed from the cluster.
-    #[error("node {node} was removed from its cluster; to come back it has to join with an empty directory")]
+    #[error(
+        "node {node} was removed from its cluster; to rejoin as a new node, run `holdfast set-aside` and start it again"
+    )]
     Removed {
         /// Number of the node.
         node: u64,

@@ -28,7 +28,7 @@ fn wait_for_line(node: &Node, parts: &[&str]) {
     assert!(found.is_some(), "no line with {parts:?} in: {}", node.trace.text());
 }
 
-fn certificates(dir: &Path, nodes: &str) {
+pub(super) fn certificates(dir: &Path, nodes: &str) {
     let made = Command::new(env!("CARGO_BIN_EXE_holdfast"))
         .args(["cert", "new", "--nodes", nodes, "--out"])
         .arg(dir)
@@ -38,7 +38,7 @@ fn certificates(dir: &Path, nodes: &str) {
 }
 
 /// Settings with the certificate of `node`, from the authority in `of`.
-fn with_certificate(home: &Home, of: &Path, node: u64) {
+pub(super) fn with_certificate(home: &Home, of: &Path, node: u64) {
     let file = |name: &str| of.join(name).display().to_string();
     let [ca, cert, key] = ["ca.pem".to_owned(), format!("node-{node}.pem"), format!("node-{node}.key")];
     let tls = format!("ca = \"{}\"\ncert = \"{}\"\nkey = \"{}\"\n", file(&ca), file(&cert), file(&key));

@@ -1,6 +1,7 @@
 //! Nodes found a cluster, join, fail and leave.
 
 mod addresses;
+mod any_order;
 mod clocks;
 mod cluster;
 mod founding;
