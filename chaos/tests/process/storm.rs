@@ -43,7 +43,7 @@ fn one_node_in_a_storm_keeps_every_promise() {
     let cluster = Cluster::local(&config(1), &mut Seed::new(1)).expect("there is room for a node");
     let outcome = run_storm(cluster, number("STORM_SEED", 1), &[], number("STORM_SECONDS", 20));
     assert_passed(&outcome);
-    for line in ["excused: ", "health: ", "thresholds: each node has", "backlog_is_delivered: "] {
+    for line in ["excused: ", "health: ", "thresholds: crossed on", "backlog_is_delivered: "] {
         assert!(outcome.summary().contains(line), "{}", outcome.summary());
     }
     let page = outcome.page().expect("a report");
@@ -123,8 +123,7 @@ fn the_books_of_features_that_cross_balance_also_after_a_restore() {
         .expect("the command runs");
     let progress = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{progress}{}", String::from_utf8_lossy(&output.stdout));
-    for line in ["after the restore: thresholds: each node has", "after the restore: backlog_is_delivered: "]
-    {
+    for line in ["after the restore: thresholds: crossed on", "after the restore: backlog_is_delivered: "] {
         assert!(progress.contains(line), "{progress}");
     }
 }

@@ -15,15 +15,17 @@ use crate::wait::wait_until;
 const STREAM: u64 = 0x7469_6e79;
 /// Words of the line that a node logs when it takes tiny sizes.
 const TAKES_TINY_SIZES: &str = "thresholds are tiny";
+/// Nodes that have to cross their thresholds, if there are as many. A routing rule may send all messages to one partition.
+const REPLICAS: usize = 3;
 /// Time in which the nodes have to cross their thresholds.
 const CROSS_MAX: Duration = Duration::from_secs(60);
 /// Messages between two looks at the files, and the bytes that make each of them a blob.
-const LARGE_MESSAGES: u64 = 16;
-const LARGE_BYTES: usize = 4_096;
+const LARGE_MESSAGES: u64 = 8;
+const LARGE_BYTES: usize = 16_384;
 /// The topic of those messages. No search or replay asks for it.
 const LARGE_TOPIC: &str = "$audit/large";
-/// Messages that fill a tiny segment in most of 16 partitions.
-const SMALL_MESSAGES: u64 = 1_024;
+/// Offsets of the largest tiny segment, and small messages between two looks at the partitions.
+const SMALL_MESSAGES: u64 = 64;
 /// Offsets of a segment in a node without tiny sizes.
 const USUAL_SEGMENT: u64 = 65_536;
 /// Such a node is given this long to index it. An earlier release does not log that.
@@ -52,7 +54,7 @@ pub(in crate::storm) fn variables(seed: u64) -> [(String, String); 2] {
     variables.map(|(name, value)| (name.to_owned(), value))
 }
 
-/// Publishes until each member has crossed its thresholds anew. Returns that in words.
+/// Publishes until [`REPLICAS`] members have crossed each threshold anew. Returns that in words.
 ///
 /// # Errors
 /// Description of the threshold that a node does not cross. The caller reports it.
@@ -61,7 +63,7 @@ pub(super) fn cross(site: &mut StormSite<'_>, auditor: &Auditor, past: Past) -> 
     let members: Vec<&Node> = context.cluster.members().into_iter().map(|node| context.node(node)).collect();
     let mut index = IndexWatch::new(&members)?;
     if !members.iter().all(|node| node.log().contains(TAKES_TINY_SIZES)) {
-        auditor.fill(site, SMALL_MESSAGES / 8, None, 0)?;
+        auditor.fill(site, SMALL_MESSAGES, None, 0)?;
         if past != Past::Restore {
             return Ok("not crossed, because only a debug build takes tiny sizes".to_owned());
         }
@@ -71,7 +73,7 @@ pub(super) fn cross(site: &mut StormSite<'_>, auditor: &Auditor, past: Past) -> 
     }
     let deadline = Instant::now() + CROSS_MAX;
     let mut stores: Vec<StoreWatch> = members.iter().map(|node| StoreWatch::new(node)).collect();
-    while let Some(missing) = stores.iter_mut().filter_map(StoreWatch::look).last() {
+    while let Some(missing) = too_many(stores.iter_mut().map(StoreWatch::look).collect()) {
         if Instant::now() > deadline {
             return Err(missing);
         }
@@ -79,19 +81,47 @@ pub(super) fn cross(site: &mut StormSite<'_>, auditor: &Auditor, past: Past) -> 
     }
     // Where disks are small, retention may delete a message of any age.
     site.small_since = (past == Past::Faults).then(|| site.now());
-    auditor.fill(site, SMALL_MESSAGES, None, 0)?;
+    // A node indexes the partitions in turns, so many segments in one of them would take long.
+    let before = partition_ends(&members)?;
+    let has_segment =
+        |ends: Vec<u64>| ends.iter().zip(&before).any(|(end, old)| *end >= old + SMALL_MESSAGES);
+    loop {
+        auditor.fill(site, SMALL_MESSAGES, None, 0)?;
+        if has_segment(partition_ends(&members)?) || Instant::now() > deadline {
+            break;
+        }
+    }
     while let Some(missing) = index.look_when_quiet() {
         if Instant::now() > deadline {
             return Err(missing);
         }
-        auditor.fill(site, SMALL_MESSAGES / 8, None, 0)?;
+        auditor.fill(site, SMALL_MESSAGES, None, 0)?;
     }
     let written: usize = stores.iter().map(|store| store.new_files.len()).sum();
     let segments = index.new_segments;
+    let nodes = members.len().min(REPLICAS);
     Ok(format!(
-        "each node has flushed log and state, written a blob file, compacted tables and indexed a segment; together {written} files \
-         and {segments} segments"
+        "crossed on at least {nodes} of {} nodes: flushes of log and state, a blob file, a compaction and a segment of the index \
+         ({written} files, {segments} segments)",
+        members.len()
     ))
+}
+
+/// Takes for each member what it has not crossed yet. Returns one of these if too few members have crossed everything.
+fn too_many(missing: Vec<Option<String>>) -> Option<String> {
+    let spare = missing.len().saturating_sub(REPLICAS);
+    missing.into_iter().flatten().nth(spare)
+}
+
+/// The next offset of each partition.
+fn partition_ends(members: &[&Node]) -> Result<Vec<u64>, String> {
+    let mut view = None;
+    wait_until(CROSS_MAX, || {
+        view = members.iter().find_map(|node| node.view().ok());
+        view.is_some()
+    });
+    let partitions = view.ok_or("no node returns the state of the cluster")?.partitions;
+    Ok(partitions.iter().map(|partition| partition.next_offset).collect())
 }
 
 /// Looks for segments of the index that were not full at its creation.
@@ -107,19 +137,12 @@ struct IndexWatch<'a> {
 
 impl<'a> IndexWatch<'a> {
     fn new(members: &'a [&'a Node]) -> Result<Self, String> {
-        let mut view = None;
-        wait_until(CROSS_MAX, || {
-            view = members.iter().find_map(|node| node.view().ok());
-            view.is_some()
-        });
-        let partitions = view.ok_or("no node returns the state of the cluster")?.partitions;
-        let ends = partitions.iter().map(|partition| partition.next_offset).collect();
-        Ok(Self { members, ends, new_segments: 0, segments: 0 })
+        Ok(Self { members, ends: partition_ends(members)?, new_segments: 0, segments: 0 })
     }
 
-    /// Reads the logs of the nodes. Describes one that has no new segment.
+    /// Reads the logs of the nodes. Describes one that has no new segment, if too many have none.
     fn look(&mut self) -> Option<String> {
-        let mut missing = None;
+        let mut missing = Vec::new();
         (self.new_segments, self.segments) = (0, 0);
         for node in self.members {
             let log = node.log();
@@ -127,13 +150,13 @@ impl<'a> IndexWatch<'a> {
             let is_new =
                 |(partition, end): &&(usize, u64)| self.ends.get(*partition).is_some_and(|old| end > old);
             let new = segments.iter().filter(is_new).count();
-            if new == 0 {
-                missing = Some(format!("node {} has indexed no new segment", node.id().unwrap_or(0)));
-            }
+            missing.push(
+                (new == 0).then(|| format!("node {} has indexed no new segment", node.id().unwrap_or(0))),
+            );
             self.new_segments += new;
             self.segments += segments.len();
         }
-        missing
+        too_many(missing)
     }
 
     /// The same, when the nodes have indexed all that is full.
@@ -201,6 +224,15 @@ fn store_files(node: &Node) -> BTreeSet<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn as_many_nodes_as_a_group_has_replicas_have_to_cross() {
+        let is_enough = |nodes: usize, lagging: usize| {
+            too_many((0..nodes).map(|node| (node < lagging).then(String::new)).collect()).is_none()
+        };
+        assert!(is_enough(1, 0) && is_enough(3, 0) && is_enough(5, 2));
+        assert!(!is_enough(1, 1) && !is_enough(3, 1) && !is_enough(5, 3));
+    }
 
     #[test]
     fn a_line_of_the_log_names_partition_and_end_of_a_segment() {
