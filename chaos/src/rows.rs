@@ -1,13 +1,16 @@
 //! Rows on a node's disk, read without its engine.
 //!
 //! The keys are those of docs/internals/storage.md: entries `1 group index`;
-//! term, vote and commit `3 group`; applied index `5 group`; derived state `6 group ...`; marker of a snapshot `9 group`.
+//! term, vote and commit `3 group`; origin `4 group`; applied index `5 group`; derived state `6 group ...`; marker of a snapshot `9 group`.
 
 use holdfast_node::log::store::{Range, Space, Store};
 use holdfast_node::log::{Reader, StoreError};
 
 const ENTRY: u8 = 1;
 const VOTE: u8 = 3;
+const ORIGIN: u8 = 4;
+/// Position of the index in the row of an origin.
+const ORIGIN_INDEX_AT: usize = 10;
 const APPLIED: u8 = 5;
 const DERIVED: u8 = 6;
 const INSTALL: u8 = 9;
@@ -48,9 +51,12 @@ pub(crate) fn entry_at(store: &dyn Store, group: u32, index: u64) -> Result<Opti
     Ok(store.get(Space::Entry, &key)?.and_then(|value| entry(&key, &value)))
 }
 
-/// First index in the log of a group.
+/// First index in the log of a group. Rows up to its origin are left out: after a snapshot they are the part of the history that is copied
+/// so far, and need not reach the log.
 pub(crate) fn first(store: &dyn Store, group: u32) -> Result<Option<u64>, StoreError> {
-    let from = [&[ENTRY], &group.to_be_bytes()[..]].concat();
+    let origin = store.get(Space::Meta, &[&[ORIGIN], &group.to_be_bytes()[..]].concat())?;
+    let origin = origin.and_then(|row| u64_at(&row, ORIGIN_INDEX_AT)).unwrap_or(0);
+    let from = [&[ENTRY], &group.to_be_bytes()[..], &(origin + 1).to_be_bytes()].concat();
     let to = [&[ENTRY], &(group + 1).to_be_bytes()[..]].concat();
     let mut first = None;
     store.scan(Range { space: Space::Entry, from: &from, to: &to }, &mut |key, value| {
@@ -139,6 +145,19 @@ mod tests {
     use holdfast_node::log::store::Batch;
 
     use super::*;
+
+    #[test]
+    fn a_history_that_is_copied_in_part_is_not_the_start_of_the_log() {
+        let mut batch = Batch::default();
+        for index in [65_u64, 66, 137, 138] {
+            batch.put(Space::Entry, &[&[ENTRY, 0, 0, 0, 1][..], &index.to_be_bytes()].concat(), vec![0; 64]);
+        }
+        let origin = [&[0; ORIGIN_INDEX_AT][..], &136_u64.to_le_bytes()].concat();
+        batch.put(Space::Meta, &[ORIGIN, 0, 0, 0, 1], origin);
+        let store = MemoryStore::new();
+        store.write_log(&batch, true).unwrap();
+        assert_eq!(first(&store, 1).unwrap(), Some(137));
+    }
 
     #[test]
     fn the_state_that_a_crash_has_left_of_a_deleted_replica_is_not_compared() {
