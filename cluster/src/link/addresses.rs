@@ -1,5 +1,26 @@
 //! The addresses at which a peer may be: the one that the cluster has stored, and one that the link has learned.
 
+use std::net::SocketAddr;
+
+/// Whether `address` (`HOST:PORT`) names a socket that is bound to one interface, although it resolves to the loopback address `found`.
+/// Debian resolves the name of the machine itself to 127.0.1.1, where such a socket does not listen.
+#[doc(hidden)]
+pub fn is_own_host_name(address: &str, found: SocketAddr, bound: SocketAddr) -> bool {
+    let is_on_interface = !bound.ip().is_loopback() && !bound.ip().is_unspecified();
+    is_on_interface
+        && found.ip().is_loopback()
+        && found.port() == bound.port()
+        && !is_loopback_address(address)
+}
+
+/// Whether `address` (`HOST:PORT`) means on every machine that machine itself.
+#[doc(hidden)]
+pub fn is_loopback_address(address: &str) -> bool {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    host.eq_ignore_ascii_case("localhost")
+        || address.parse::<SocketAddr>().is_ok_and(|literal| literal.ip().is_loopback())
+}
+
 /// Addresses of one peer. Attempts alternate between them until one succeeds.
 pub(super) struct PeerAddresses {
     registered: String,
@@ -41,6 +62,18 @@ impl PeerAddresses {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_host_name_that_resolves_to_loopback_leads_to_the_bound_interface() {
+        let check = |address, found: &str, bound: &str| {
+            is_own_host_name(address, found.parse().unwrap(), bound.parse().unwrap())
+        };
+        assert!(check("kelp-1:7883", "127.0.1.1:7883", "10.0.0.1:7883"));
+        assert!(!check("kelp-1:7884", "127.0.1.1:7884", "10.0.0.1:7883"));
+        assert!(!check("kelp-2:7883", "10.0.0.2:7883", "10.0.0.1:7883"));
+        assert!(!check("kelp-2:7883", "127.0.0.2:7883", "127.0.0.1:7883"));
+        assert!(!check("localhost:7883", "127.0.0.1:7883", "10.0.0.1:7883"));
+    }
 
     #[test]
     fn a_learned_address_is_tried_after_the_registered_one_and_cannot_hide_it() {

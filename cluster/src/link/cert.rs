@@ -177,7 +177,7 @@ fn params_for(hosts: &[String]) -> Result<CertificateParams, CertError> {
     Ok(params)
 }
 
-fn authority(name: &str) -> Result<CertificateParams, CertError> {
+pub(super) fn authority(name: &str) -> Result<CertificateParams, CertError> {
     let mut params = params_for(&[])?;
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -186,9 +186,15 @@ fn authority(name: &str) -> Result<CertificateParams, CertError> {
 }
 
 fn node_params(node: NodeId) -> Result<CertificateParams, CertError> {
-    let mut params = params_for(&[])?;
-    params.distinguished_name.push(DnType::CommonName, format!("Holdfast node {}", node.get()));
+    let mut params = link_params(&format!("Holdfast node {}", node.get()))?;
     params.subject_alt_names = vec![SanType::URI(Ia5String::try_from(node_uri(node))?)];
+    Ok(params)
+}
+
+/// A certificate for both ends of a connection between nodes.
+pub(super) fn link_params(name: &str) -> Result<CertificateParams, CertError> {
+    let mut params = params_for(&[])?;
+    params.distinguished_name.push(DnType::CommonName, name);
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages =
         vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
@@ -200,7 +206,7 @@ fn read(path: PathBuf) -> Result<String, CertError> {
     text::read(&path).map_err(|source| CertError::Read { path, source })
 }
 
-fn write(path: PathBuf, text: &str, mode: u32) -> Result<PathBuf, CertError> {
+pub(super) fn write(path: PathBuf, text: &str, mode: u32) -> Result<PathBuf, CertError> {
     let written = OpenOptions::new()
         .write(true)
         .create_new(true)
@@ -215,7 +221,7 @@ fn write(path: PathBuf, text: &str, mode: u32) -> Result<PathBuf, CertError> {
 }
 
 const PUBLIC: u32 = 0o644;
-const SECRET: u32 = 0o600;
+pub(super) const SECRET: u32 = 0o600;
 
 #[cfg(test)]
 mod tests {

@@ -1,5 +1,6 @@
 //! Tasks of an open connection: one writer per queue, one reader per stream.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -55,8 +56,11 @@ pub(super) async fn receive_bulk(conn: PeerConnection) {
 }
 
 async fn read_streams(conn: &PeerConnection, tasks: &mut JoinSet<()>, allowed: fn(usize) -> bool) {
+    let mut revoked = pin!(conn.shared.trust.revoked(&conn.connection));
     loop {
         tokio::select! {
+            biased;
+            () = &mut revoked => return conn.close_on_violation(Err(CloseCode::KeyRemoved.into())),
             stream = conn.connection.accept_uni() => match stream {
                 Ok(stream) => {
                     let conn = conn.clone();
@@ -167,7 +171,11 @@ async fn send_bulk(conn: PeerConnection) {
             Ok(identified) => {
                 let bulk = PeerConnection { connection: identified.connection.clone(), ..conn.clone() };
                 peer.set_bulk(Some(identified.connection.clone()));
-                let sent = write_bulk(peer, &identified.connection, &mut batch).await;
+                let sent = tokio::select! {
+                    biased;
+                    () = shared.trust.revoked(&identified.connection) => Err(CloseCode::KeyRemoved.into()),
+                    sent = write_bulk(peer, &identified.connection, &mut batch) => sent,
+                };
                 peer.set_bulk(None);
                 bulk.close_on_violation(sent);
                 queue.count_dropped(batch.len());
@@ -245,9 +253,12 @@ pub(super) fn report(shared: &Shared, address: &str, failure: &ConnectionFailure
         ConnectionFailure::Rejected(CloseCode::NotConnected | CloseCode::Done)
         | ConnectionFailure::ClosedByPeer(CloseCode::Done | CloseCode::Leaving) => {}
         ConnectionFailure::ClosedByPeer(CloseCode::Replaced | CloseCode::NotConnected) => {}
+        // A part of each change of the link key. If the next handshake fails, that is reported.
+        ConnectionFailure::Rejected(CloseCode::KeyRemoved)
+        | ConnectionFailure::ClosedByPeer(CloseCode::KeyRemoved) => {}
         // Normal for a node that is about to get its identity.
         ConnectionFailure::Rejected(CloseCode::Blank) | ConnectionFailure::ClosedByPeer(CloseCode::Blank) => {
         }
-        failure => shared.warn_once(address, &failure.to_string()),
+        failure => shared.warn_once(address, &shared.trust.explain(failure)),
     }
 }

@@ -39,6 +39,9 @@ pub(super) async fn keep_connected(shared: Arc<Shared>, peer: Arc<PeerState>, mu
         } else {
             request_dial_back(&shared, &peer).await
         };
+        let refusal =
+            attempt.as_ref().err().filter(|failure| matches!(failure, ConnectionFailure::Untrusted(_)));
+        peer.set_refusal(refusal.map(|failure| shared.trust.explain(failure)));
         if let Err(failure) = attempt {
             dial_failed(&shared, &address, &failure);
         }
@@ -108,7 +111,7 @@ pub(super) async fn ask(shared: Arc<Shared>, address: String, question: Frame, t
         Ok(_) => shared.clear_warnings(&address),
         Err(failure) => dial_failed(&shared, &address, failure),
     }
-    let answer = asked.map_err(|failure| failure.to_string());
+    let answer = asked.map_err(|failure| shared.trust.explain(&failure));
     shared.open_questions().remove(&token);
     shared.inbox.push(Incoming::Answer { token, answer }, 64);
 }

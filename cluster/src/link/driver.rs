@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::time::{MissedTickBehavior, interval, timeout};
-use tracing::{error, info};
+use tracing::info;
 
 use super::close_code::CloseCode;
 use super::connection::{self, ANSWER_TIMEOUT, PeerConnection};
@@ -68,24 +68,19 @@ pub(super) fn server_config(credentials: &Credentials) -> quinn::ServerConfig {
 }
 
 pub(super) fn reload_certificates(shared: &Shared, file_versions: &mut FileVersions) {
-    let now = shared.certificates.file_versions();
+    let now = shared.trust.certificates.file_versions();
     if now == *file_versions {
         return;
     }
-    match shared.certificates.load() {
+    match shared.trust.certificates.load() {
         Ok(credentials) => {
-            // After a failure the next check tries again: new rights of a file change neither its time nor its size.
+            // After a failure the next check tries again: the cause may lie outside the files, such as the rights of their folder.
             *file_versions = now;
             shared.endpoint.set_server_config(Some(server_config(&credentials)));
-            shared.set_client(credentials.client);
+            shared.trust.replace(credentials);
             info!("cluster link: loaded the new certificates");
         }
-        Err(error) => {
-            error!(
-                error = &error as &dyn std::error::Error,
-                "cluster link: cannot load the new certificates, the old ones stay in use"
-            )
-        }
+        Err(error) => shared.trust.reload_failed(&error),
     }
 }
 
@@ -113,7 +108,7 @@ fn accept(shared: &Arc<Shared>, incoming: quinn::Incoming) {
             served
         };
         if let Err(failure) = served.await {
-            if matches!(failure, ConnectionFailure::Lost(_)) {
+            if matches!(failure, ConnectionFailure::Lost(_) | ConnectionFailure::Untrusted(_)) {
                 // An unknown sender uses another port each time. Without the port, the warning appears once.
                 address.set_port(0);
             }

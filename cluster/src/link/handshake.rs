@@ -7,6 +7,7 @@ use std::time::Duration;
 use holdfast_log::NodeId;
 use tokio::time::timeout;
 
+use super::addresses::is_own_host_name;
 use super::close_code::CloseCode;
 use super::congestion::LinkControllers;
 use super::frame;
@@ -92,8 +93,9 @@ async fn resolve(shared: &Shared, address: &str) -> Result<Vec<SocketAddr>, Conn
         .map_err(|_| ConnectionFailure::Lost("timed out while resolving the host name".to_owned()))?;
     let found =
         found.map_err(|error| ConnectionFailure::Lost(format!("cannot resolve the host name: {error}")))?;
-    let only_ipv4 = shared.endpoint.local_addr()?.is_ipv4();
-    Ok(found.filter(|address| address.is_ipv4() || !only_ipv4).collect())
+    let bound = shared.endpoint.local_addr()?;
+    let reachable = found.filter(|address| address.is_ipv4() || bound.is_ipv6());
+    Ok(reachable.map(|found| if is_own_host_name(address, found, bound) { bound } else { found }).collect())
 }
 
 async fn dial_at(
@@ -102,8 +104,12 @@ async fn dial_at(
     purpose: Purpose,
     expected: Option<NodeId>,
 ) -> Result<IdentifiedConnection, ConnectionFailure> {
-    shared.certificates.check_address(address).map_err(|error| ConnectionFailure::Lost(error.to_string()))?;
-    let mut config = quinn::ClientConfig::new(shared.client());
+    shared
+        .trust
+        .certificates
+        .check_address(address)
+        .map_err(|error| ConnectionFailure::Lost(error.to_string()))?;
+    let mut config = quinn::ClientConfig::new(shared.trust.client());
     config.transport_config(transport_config());
     let connecting = shared.endpoint.connect_with(config, address, "holdfast")?;
     let silent = |_| ConnectionFailure::Lost("no answer".to_owned());
@@ -128,7 +134,7 @@ async fn send_hello(
     send.write_all(&frame::seal(&greeting)?).await?;
     let mut reader = FrameReader::new(recv, HELLO_BYTES_MAX);
     let hello: Hello = frame::open(reader.next().await?.ok_or(CloseCode::Timeout)?)?;
-    hello.check(&local_node, &shared.certificates.allowed_nodes(&connection))?;
+    hello.check(&local_node, &shared.trust.certificates.allowed_nodes(&connection))?;
     if expected.is_some() && hello.node() != expected {
         return Err(CloseCode::OtherNode.into());
     }
@@ -154,7 +160,7 @@ async fn receive_hello(
     let (send, recv) = connection.accept_bi().await?;
     let mut reader = FrameReader::new(recv, HELLO_BYTES_MAX);
     let hello: Hello = frame::open(reader.next().await?.ok_or(CloseCode::Timeout)?)?;
-    hello.check(&shared.local_node(), &shared.certificates.allowed_nodes(&connection))?;
+    hello.check(&shared.local_node(), &shared.trust.certificates.allowed_nodes(&connection))?;
     Ok(IdentifiedConnection { connection, hello, send, reader })
 }
 

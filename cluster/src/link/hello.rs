@@ -85,7 +85,7 @@ pub(super) struct AddressHint {
 /// Nodes that a certificate is valid for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum AllowedNodes {
-    /// Any node. Used with the development identity.
+    /// Any node. Used with a link key, and with the development identity.
     Any,
     /// The nodes that the certificate names.
     Only(Vec<NodeId>),
@@ -123,6 +123,12 @@ impl Hello {
     /// The address at which to dial the sender. If it does not know one, that is the `source` of its packets.
     pub(super) fn dial_address(&self, source: SocketAddr) -> String {
         let is_wildcard = self.address.parse::<SocketAddr>().is_ok_and(|bound| bound.ip().is_unspecified());
+        // A socket for both families shows an IPv4 sender as IPv6, which other nodes may not be able to dial.
+        let source = if source.ip().to_canonical().is_ipv4() {
+            (source.ip().to_canonical(), source.port()).into()
+        } else {
+            source
+        };
         if is_wildcard || self.address.is_empty() { source.to_string() } else { self.address.clone() }
     }
 

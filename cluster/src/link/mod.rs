@@ -11,14 +11,18 @@ mod discovery;
 mod dialer;
 mod connection;
 mod handshake;
-mod stream;
 mod shared;
+mod trust;
+mod stream;
 mod peer;
 mod addresses;
 mod congestion;
 mod queue;
 mod inbox;
 mod tls;
+mod verifiers;
+#[doc(hidden)]
+pub mod key;
 pub mod cert;
 mod hello;
 mod net;
@@ -42,12 +46,17 @@ use tracing::{error, warn};
 use self::inbox::Inbox;
 use self::peer::PeerState;
 use self::shared::{PeerTask, Shared};
+use self::trust::Trust;
 
+#[doc(hidden)]
+pub use addresses::{is_loopback_address, is_own_host_name};
 pub use close_code::CloseCode;
 pub use frame::{EntryPosition, FRAME_BYTES_MAX, Frame, FrameError, Proposed};
 pub use hello::{LocalNode, PROTOCOLS};
 pub use inbox::Wake;
 pub use lane::{Lane, QUEUE_NAMES, QUEUES};
+#[doc(hidden)]
+pub use net::TrustReport;
 pub use net::{Incoming, Net, Peer, PeerFigures, Reply, SendError, SingleNodeNet};
 pub use tls::{CertFiles, Certificates, TlsError};
 
@@ -104,11 +113,6 @@ impl Link {
         config.certificates.check_address(address)?;
         let file_versions = config.certificates.file_versions();
         let credentials = config.certificates.load()?;
-        if matches!(config.certificates, Certificates::Development) {
-            warn!(
-                "cluster link: using a development identity, so any node on this machine may join; set [cluster.tls]"
-            );
-        }
         enlarge_buffers(&config.socket)?;
         let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
         let endpoint = {
@@ -118,13 +122,8 @@ impl Link {
             let server = Some(driver::server_config(&credentials));
             quinn::Endpoint::new(settings, server, config.socket, Arc::new(quinn::TokioRuntime))?
         };
-        let shared = Arc::new(Shared::new(
-            endpoint,
-            config.certificates,
-            credentials.client,
-            Inbox::new(wake),
-            config.local_node,
-        ));
+        let trust = Trust::new(config.certificates, credentials);
+        let shared = Arc::new(Shared::new(endpoint, trust, Inbox::new(wake), config.local_node));
         let stop = Arc::new(Notify::new());
         let handle = runtime.handle().clone();
         let task = driver::run(shared.clone(), stop.clone(), config.certificates_check, file_versions);
@@ -203,7 +202,9 @@ impl Link {
             }
             // A host name is resolved and checked when it is dialed.
             let literal = peer.address.parse();
-            if let Ok(Err(error)) = literal.map(|address| self.shared.certificates.check_address(address)) {
+            if let Ok(Err(error)) =
+                literal.map(|address| self.shared.trust.certificates.check_address(address))
+            {
                 error!(node = %peer.node, "cluster link: {error}");
                 continue;
             }
@@ -314,6 +315,14 @@ impl Net for Link {
 
     fn bulk_senders(&self) -> Vec<NodeId> {
         self.shared.bulk_senders().clone()
+    }
+
+    fn trust(&self) -> TrustReport {
+        let peers = self.shared.peers();
+        let mut refusals: Vec<_> =
+            peers.iter().filter_map(|(node, peer)| Some((*node, peer.state.refusal()?))).collect();
+        refusals.sort();
+        TrustReport { refusals, ..self.shared.trust.report() }
     }
 
     fn figures(&self) -> Vec<PeerFigures> {

@@ -127,6 +127,18 @@ pub struct PeerFigures {
     pub dropped: [u64; QUEUES],
 }
 
+/// Whom a node trusts on the link, and what stands in the way.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct TrustReport {
+    /// Ids of its link keys, first the one that signs.
+    pub key_ids: Vec<String>,
+    /// What is wrong with its own files.
+    pub fault: Option<String>,
+    /// The peers whose last handshake failed over a certificate, each with the cause.
+    pub refusals: Vec<(NodeId, String)>,
+}
+
 /// A network between nodes. No method blocks.
 pub trait Net {
     /// Queues a frame. Frames of one lane (and group) arrive in order, or are lost with the connection.
@@ -160,6 +172,12 @@ pub trait Net {
     #[doc(hidden)]
     fn bulk_senders(&self) -> Vec<NodeId> {
         Vec::new()
+    }
+
+    /// Whom this node trusts. Empty if the network authenticates nobody.
+    #[doc(hidden)]
+    fn trust(&self) -> TrustReport {
+        TrustReport::default()
     }
 
     /// Figures of each peer. Empty if the network does not measure them.

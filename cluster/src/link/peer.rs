@@ -54,6 +54,8 @@ struct PeerStatus {
     removed: bool,
     /// From the last hello of the peer.
     checks_lineage: bool,
+    /// Why the last attempt to connect failed, if a certificate was the cause.
+    refusal: Option<String>,
 }
 
 impl PeerStatus {
@@ -139,6 +141,14 @@ impl PeerState {
         }
     }
 
+    pub(super) fn set_refusal(&self, refusal: Option<String>) {
+        self.lock().refusal = refusal;
+    }
+
+    pub(super) fn refusal(&self) -> Option<String> {
+        self.lock().refusal.clone()
+    }
+
     pub(super) fn checks_lineage(&self) -> bool {
         self.lock().checks_lineage
     }
@@ -190,6 +200,7 @@ impl PeerState {
             _ => self.disconnect(&mut status, CloseCode::Replaced, inbox),
         }
         status.generations += 1;
+        status.refusal = None;
         status.checks_lineage = hello.checks_lineage;
         status.main = Some(MainConnection {
             connection: connection.clone(),

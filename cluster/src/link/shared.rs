@@ -4,7 +4,6 @@ use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use holdfast_log::NodeId;
-use quinn::crypto::rustls::QuicClientConfig;
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::AbortHandle;
 use tracing::{debug, warn};
@@ -14,7 +13,7 @@ use super::hello::LocalNode;
 use super::inbox::Inbox;
 use super::net::Peer;
 use super::peer::PeerState;
-use super::tls::Certificates;
+use super::trust::Trust;
 
 /// Maximum number of connections that are in the handshake or ask a question. More are refused before any
 /// cryptography.
@@ -25,13 +24,12 @@ const WARNINGS_MAX: usize = 1024;
 /// Shared state of a link.
 pub(super) struct Shared {
     pub endpoint: quinn::Endpoint,
-    pub certificates: Certificates,
+    pub trust: Trust,
     pub inbox: Inbox,
     /// Notified when frames were queued without a wake-up of their writers.
     pub flush: Notify,
     pub handshakes: Arc<Semaphore>,
     local_node: Mutex<LocalNode>,
-    client: Mutex<Arc<QuicClientConfig>>,
     peers: Mutex<HashMap<NodeId, PeerTask>>,
     /// The peers of which a frame of the bulk lane has arrived in part.
     bulk_senders: Mutex<Vec<NodeId>>,
@@ -52,21 +50,14 @@ pub(super) struct PeerTask {
 }
 
 impl Shared {
-    pub(super) fn new(
-        endpoint: quinn::Endpoint,
-        certificates: Certificates,
-        client: Arc<QuicClientConfig>,
-        inbox: Inbox,
-        local_node: LocalNode,
-    ) -> Self {
+    pub(super) fn new(endpoint: quinn::Endpoint, trust: Trust, inbox: Inbox, local_node: LocalNode) -> Self {
         Self {
             endpoint,
-            certificates,
+            trust,
             inbox,
             flush: Notify::new(),
             handshakes: Arc::new(Semaphore::new(HANDSHAKES_MAX)),
             local_node: Mutex::new(local_node),
-            client: Mutex::new(client),
             peers: Mutex::default(),
             bulk_senders: Mutex::default(),
             open_questions: Mutex::default(),
@@ -90,14 +81,6 @@ impl Shared {
 
     pub(super) fn set_address(&self, address: String) {
         lock(&self.local_node).address = address;
-    }
-
-    pub(super) fn client(&self) -> Arc<QuicClientConfig> {
-        lock(&self.client).clone()
-    }
-
-    pub(super) fn set_client(&self, client: Arc<QuicClientConfig>) {
-        *lock(&self.client) = client;
     }
 
     pub(super) fn peers(&self) -> MutexGuard<'_, HashMap<NodeId, PeerTask>> {

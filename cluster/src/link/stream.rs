@@ -4,6 +4,8 @@ use std::fmt;
 use std::io;
 
 use bytes::{Bytes, BytesMut};
+use quinn::TransportErrorCode;
+use rustls::AlertDescription;
 
 use super::close_code::CloseCode;
 use super::frame::{FrameError, LENGTH_BYTES};
@@ -18,8 +20,17 @@ pub(super) enum ConnectionFailure {
     Rejected(CloseCode),
     /// The peer closed the connection with the code.
     ClosedByPeer(CloseCode),
+    /// One end does not trust the certificate of the other. Anybody on the path can forge this, so it only explains.
+    Untrusted(Refuser),
     /// The connection could not be opened, or was lost.
     Lost(String),
+}
+
+/// The end of a connection that has refused a certificate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Refuser {
+    ThisNode,
+    Peer,
 }
 
 impl fmt::Display for ConnectionFailure {
@@ -27,6 +38,8 @@ impl fmt::Display for ConnectionFailure {
         match self {
             Self::Rejected(code) => write!(f, "closed: {code}"),
             Self::ClosedByPeer(code) => write!(f, "closed by the other end: {code}"),
+            Self::Untrusted(Refuser::ThisNode) => f.write_str("this node does not trust the other node"),
+            Self::Untrusted(Refuser::Peer) => f.write_str("the other node does not trust this node"),
             Self::Lost(why) => f.write_str(why),
         }
     }
@@ -49,9 +62,21 @@ impl From<quinn::ConnectionError> for ConnectionFailure {
         match &error {
             quinn::ConnectionError::ApplicationClosed(close) => CloseCode::new(close.error_code.into_inner())
                 .map_or(Self::Lost(error.to_string()), Self::ClosedByPeer),
+            quinn::ConnectionError::TransportError(own) if is_distrust(own.code) => {
+                Self::Untrusted(Refuser::ThisNode)
+            }
+            quinn::ConnectionError::ConnectionClosed(close) if is_distrust(close.error_code) => {
+                Self::Untrusted(Refuser::Peer)
+            }
             _ => Self::Lost(error.to_string()),
         }
     }
+}
+
+/// Whether the code is the TLS alert for an unknown issuer, or for a known name with another key (RFC 9001, 4.8).
+fn is_distrust(code: TransportErrorCode) -> bool {
+    let alerts = [AlertDescription::UnknownCA, AlertDescription::DecryptError];
+    alerts.into_iter().any(|alert| code == TransportErrorCode::crypto(alert.into()))
 }
 
 impl From<quinn::ReadError> for ConnectionFailure {

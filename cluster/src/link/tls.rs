@@ -1,28 +1,31 @@
-//! Authentication on the link: mutual TLS 1.3 with a private authority, or the development identity.
+//! Authentication on the link: mutual TLS 1.3 with a private authority, that of a link key, or the development identity.
 //!
 //! Invariant: 0-RTT and session resumption are off, so each connection shows a certificate and nothing can be
 //! replayed.
 
 use std::fs;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::Duration;
 
 use holdfast_log::NodeId;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
-use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
-use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
-use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme};
+use rustls::client::Resumption;
+use rustls::client::danger::ServerCertVerifier;
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, UnixTime};
+use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::{CertificateError, RootCertStore};
 
 use super::cert::{node_of_dns_name, node_of_uri};
 use super::hello::AllowedNodes;
+use super::key;
+use super::verifiers::{AnyCertificateVerifier, AuthorityVerifier};
 use crate::files::pem;
-use crate::time::TlsDate;
+use crate::time::{self, TlsDate};
 
 /// Source of the link's certificates.
 #[derive(Clone, Debug)]
@@ -32,6 +35,9 @@ pub enum Certificates {
     /// A certificate that is generated at the start. Any certificate of a peer is accepted, so only loopback
     /// addresses are allowed.
     Development,
+    /// A certificate that the node issues itself with the first link key in this file. A changed file is loaded again.
+    #[doc(hidden)]
+    Key(PathBuf),
 }
 
 /// Certificate files of a node, in PEM format.
@@ -77,18 +83,47 @@ pub enum TlsError {
     #[error("cannot generate a development certificate")]
     Development(#[from] rcgen::Error),
     /// The development identity was to be used beyond loopback.
-    #[error("{0} is not a loopback address: the cluster link needs certificates ([cluster.tls])")]
+    #[error(
+        "{0} is not a loopback address: the cluster link needs certificates ([cluster.tls]) or a key (--link-key-file)"
+    )]
     NotLoopback(SocketAddr),
+    /// None of the trusted authorities has signed the node's own certificate.
+    #[error(
+        "{cert} is not signed by a CA in {ca}; install the ca.pem that was created together with the node certificates, \
+         and not the one for clients"
+    )]
+    #[doc(hidden)]
+    OtherAuthority {
+        /// File of the certificate.
+        cert: PathBuf,
+        /// File of the authorities.
+        ca: PathBuf,
+    },
 }
 
 /// TLS settings for outgoing and incoming connections.
 pub(super) struct Credentials {
     pub client: Arc<QuicClientConfig>,
     pub server: Arc<QuicServerConfig>,
+    /// Ids of the link keys. The first one has signed the node's certificate.
+    pub key_ids: Vec<String>,
+    /// Why the node would not trust its own certificate. Its peers may still do so.
+    pub flaw: Option<TlsError>,
+    /// The authorities of the link keys, against which open connections are checked.
+    key_verifier: Option<Arc<AuthorityVerifier>>,
 }
 
-/// Modification time and size of each file. Differs after a change.
-pub(super) type FileVersions = [Option<(SystemTime, u64)>; 3];
+/// The version of each file. `None` if it is missing.
+pub(super) type FileVersions = Vec<Option<FileVersion>>;
+
+/// Differs after each change of a file, also if two keys change places in a copy that keeps its time.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct FileVersion {
+    inode: u64,
+    bytes: u64,
+    changed_seconds: i64,
+    changed_nanos: i64,
+}
 
 /// ALPN protocol name. The hello negotiates the version.
 const ALPN: &[u8] = b"holdfast-link";
@@ -99,18 +134,35 @@ impl Certificates {
         match self {
             Self::Files(files) => files.load(),
             Self::Development => development(),
+            Self::Key(path) => load_keys(path),
         }
     }
 
-    /// Modification times and sizes of the files.
+    /// Checks the files as a start does, and that the node would trust its own certificate.
+    ///
+    /// # Errors
+    /// [`TlsError`] with the first fault.
+    #[doc(hidden)]
+    pub fn check(&self) -> Result<(), TlsError> {
+        self.load()?.flaw.map_or(Ok(()), Err)
+    }
+
     pub(super) fn file_versions(&self) -> FileVersions {
-        let Self::Files(CertFiles { ca, cert, key }) = self else {
-            return FileVersions::default();
+        let paths = match self {
+            Self::Files(CertFiles { ca, cert, key }) => vec![ca, cert, key],
+            Self::Key(path) => vec![path],
+            Self::Development => Vec::new(),
         };
-        [ca, cert, key].map(|path| {
-            let metadata = fs::metadata(path).ok()?;
-            Some((metadata.modified().ok()?, metadata.len()))
-        })
+        let version = |path| {
+            let file = fs::metadata(path).ok()?;
+            Some(FileVersion {
+                inode: file.ino(),
+                bytes: file.size(),
+                changed_seconds: file.ctime(),
+                changed_nanos: file.ctime_nsec(),
+            })
+        };
+        paths.into_iter().map(version).collect()
     }
 
     /// Refuses addresses beyond loopback for the development identity.
@@ -123,12 +175,32 @@ impl Certificates {
 
     /// Nodes that the peer's certificate is valid for.
     pub(super) fn allowed_nodes(&self, connection: &quinn::Connection) -> AllowedNodes {
-        if matches!(self, Self::Development) {
-            return AllowedNodes::Any;
+        match self {
+            Self::Development | Self::Key(_) => AllowedNodes::Any,
+            Self::Files(_) => {
+                AllowedNodes::Only(peer_chain(connection).first().map(nodes_of).unwrap_or_default())
+            }
         }
-        let chain = connection.peer_identity().and_then(|any| any.downcast::<Vec<CertificateDer<'_>>>().ok());
-        AllowedNodes::Only(chain.and_then(|chain| Some(nodes_of(chain.first()?))).unwrap_or_default())
     }
+}
+
+impl Credentials {
+    /// Whether the link key that has admitted the other end is no longer trusted. Connections outlast a change of certificate files.
+    pub(super) fn has_revoked(&self, connection: &quinn::Connection) -> bool {
+        let Some(verifier) = &self.key_verifier else { return false };
+        let chain = peer_chain(connection);
+        chain.split_first().is_none_or(|(leaf, rest)| verifier.verify(leaf, rest, now()).is_err())
+    }
+}
+
+fn peer_chain(connection: &quinn::Connection) -> Vec<CertificateDer<'static>> {
+    let chain =
+        connection.peer_identity().and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
+    chain.map(|chain| *chain).unwrap_or_default()
+}
+
+fn now() -> UnixTime {
+    UnixTime::since_unix_epoch(Duration::from_millis(time::date()))
 }
 
 /// Nodes that a certificate names.
@@ -148,19 +220,49 @@ impl CertFiles {
     }
 
     fn load(&self) -> Result<Credentials, TlsError> {
-        let mut roots = RootCertStore::empty();
-        for certificate in read(&self.ca, pem::certificates)? {
-            roots.add(certificate)?;
-        }
-        let roots = Arc::new(roots);
+        let verifier = authority_verifier(read(&self.ca, pem::certificates)?)?;
         let chain = read(&self.cert, pem::chain)?;
         let key = read(&self.key, pem::private_key)?;
-        let provider = provider();
-        let verifier =
-            WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone()).build()?;
-        let server = Arc::new(AuthorityVerifier { roots, provider });
-        credentials(chain, key, (server, verifier))
+        let verified = chain.split_first().map(|(leaf, rest)| verifier.verify(leaf, rest, now()));
+        // Two authorities of `holdfast cert new` have the same name, so only the signature differs.
+        let has_other_authority = matches!(
+            verified,
+            Some(Err(rustls::Error::InvalidCertificate(
+                CertificateError::UnknownIssuer | CertificateError::BadSignature
+            )))
+        );
+        let flaw = has_other_authority
+            .then(|| TlsError::OtherAuthority { cert: self.cert.clone(), ca: self.ca.clone() });
+        Ok(Credentials { flaw, ..credentials(chain, key, both_directions(&verifier)?)? })
     }
+}
+
+fn load_keys(path: &Path) -> Result<Credentials, TlsError> {
+    let unusable = |source| TlsError::Content { path: path.to_owned(), source };
+    let authorities = key::read_authorities(path).map_err(unusable)?;
+    let (certificate, key) =
+        authorities[0].issue().map_err(|error| unusable(std::io::Error::other(error)))?;
+    let verifier = authority_verifier(authorities.iter().map(|authority| authority.certificate.clone()))?;
+    let credentials = credentials(vec![certificate], key, both_directions(&verifier)?)?;
+    let key_ids = authorities.into_iter().map(|authority| authority.id).collect();
+    Ok(Credentials { key_ids, key_verifier: Some(verifier), ..credentials })
+}
+
+fn authority_verifier(
+    authorities: impl IntoIterator<Item = CertificateDer<'static>>,
+) -> Result<Arc<AuthorityVerifier>, TlsError> {
+    let mut roots = RootCertStore::empty();
+    for certificate in authorities {
+        roots.add(certificate)?;
+    }
+    Ok(Arc::new(AuthorityVerifier { roots: Arc::new(roots), provider: provider() }))
+}
+
+/// Adds the verifier of clients that trusts the same authorities.
+fn both_directions(of_server: &Arc<AuthorityVerifier>) -> Result<Verifiers, TlsError> {
+    let of_client =
+        WebPkiClientVerifier::builder_with_provider(of_server.roots.clone(), provider()).build()?;
+    Ok((of_server.clone(), of_client))
 }
 
 fn read<T>(path: &PathBuf, parse: fn(&[u8]) -> std::io::Result<T>) -> Result<T, TlsError> {
@@ -199,133 +301,12 @@ fn credentials(
     Ok(Credentials {
         client: Arc::new(QuicClientConfig::try_from(client)?),
         server: Arc::new(QuicServerConfig::try_from(server)?),
+        key_ids: Vec::new(),
+        flaw: None,
+        key_verifier: None,
     })
 }
 
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(aws_lc_rs::default_provider())
-}
-
-/// Accepts servers with a certificate of the authority, whatever their host name. The hello names the node, and is
-/// checked against the certificate.
-#[derive(Debug)]
-pub(super) struct AuthorityVerifier {
-    pub roots: Arc<RootCertStore>,
-    pub provider: Arc<CryptoProvider>,
-}
-
-impl ServerCertVerifier for AuthorityVerifier {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        _name: &ServerName<'_>,
-        _ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        let certificate = ParsedCertificate::try_from(end_entity)?;
-        let algorithms = self.provider.signature_verification_algorithms.all;
-        verify_server_cert_signed_by_trust_anchor(&certificate, &self.roots, intermediates, now, algorithms)?;
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _message: &[u8],
-        _cert: &CertificateDer<'_>,
-        _signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Err(CertificateError::BadSignature.into())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, cert, signed, &self.provider.signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
-    }
-}
-
-/// Accepts any certificate. Only for loopback addresses.
-#[derive(Debug)]
-struct AnyCertificateVerifier {
-    provider: Arc<CryptoProvider>,
-}
-
-impl ServerCertVerifier for AnyCertificateVerifier {
-    fn verify_server_cert(
-        &self,
-        _end_entity: &CertificateDer<'_>,
-        _intermediates: &[CertificateDer<'_>],
-        _name: &ServerName<'_>,
-        _ocsp: &[u8],
-        _now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _message: &[u8],
-        _cert: &CertificateDer<'_>,
-        _signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Err(CertificateError::BadSignature.into())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, cert, signed, &self.provider.signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
-    }
-}
-
-impl ClientCertVerifier for AnyCertificateVerifier {
-    fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &[]
-    }
-
-    fn verify_client_cert(
-        &self,
-        _end_entity: &CertificateDer<'_>,
-        _intermediates: &[CertificateDer<'_>],
-        _now: UnixTime,
-    ) -> Result<ClientCertVerified, rustls::Error> {
-        Ok(ClientCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _message: &[u8],
-        _cert: &CertificateDer<'_>,
-        _signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Err(CertificateError::BadSignature.into())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, cert, signed, &self.provider.signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
-    }
 }

@@ -15,7 +15,7 @@ use holdfast_log::{Lineage, NodeId};
 
 use self::check::{Exchange, LocalState, PeerCheck};
 use self::report::{LineageReport, Verdict};
-use crate::link::{Frame, Incoming, Lane, Net, Peer, PeerFigures, SendError};
+use crate::link::{Frame, Incoming, Lane, Net, Peer, PeerFigures, SendError, TrustReport};
 
 pub use error::RollbackError;
 
@@ -165,6 +165,10 @@ impl Net for CheckedNet {
 
     fn bulk_senders(&self) -> Vec<NodeId> {
         self.net.bulk_senders()
+    }
+
+    fn trust(&self) -> TrustReport {
+        self.net.trust()
     }
 
     fn figures(&self) -> Vec<PeerFigures> {

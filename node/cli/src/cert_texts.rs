@@ -2,11 +2,22 @@
 
 use std::path::Path;
 
+/// Output of `holdfast cert key`: how the nodes use the file. `id` is the public name of the key.
+#[doc(hidden)]
+pub fn link_key_text(out: &Path, id: &str) -> String {
+    let file = out.display();
+    format!(
+        "Created the link key {id} in {file}. Copy the file to each machine, and run the same command on all of them:\n\n  \
+         holdfast start --seeds kelp-1,kelp-2,kelp-3 --link-key-file {file}\n\n\
+         Keep the file secret: whoever has it can join the cluster and read all its data."
+    )
+}
+
 /// Output of `holdfast cert new`: which files each node needs, and the settings that name them.
 pub fn cert_text(out: &Path, nodes: u16) -> String {
     let dir = out.display();
     let mut text = format!(
-        "Created certificates for {nodes} nodes. Copy to each node its files, e.g. to /etc/holdfast:\n\n"
+        "Created certificates for {nodes} nodes. Copy to each node its files, e.g. to /etc/holdfast/link:\n\n"
     );
     for node in 1..=nodes {
         text += &format!("  node {node:<5} {dir}/ca.pem  {dir}/node-{node}.pem  {dir}/node-{node}.key\n");
@@ -14,7 +25,7 @@ pub fn cert_text(out: &Path, nodes: u16) -> String {
     text +=
         "\nName them in the settings file of the node, here of node 1:\n\n  node_id = 1\n\n  [cluster.tls]\n";
     for (key, file) in [("ca", "ca.pem"), ("cert", "node-1.pem"), ("key", "node-1.key")] {
-        text += &format!("  {key} = \"/etc/holdfast/{file}\"\n");
+        text += &format!("  {key} = \"/etc/holdfast/link/{file}\"\n");
     }
     text += &format!(
         "\nNo node needs {dir}/ca.key. Keep it in a safe place: with it, anybody can add nodes to the cluster."

@@ -20,6 +20,10 @@ pub struct StartArgs {
     /// Cluster addresses of the nodes that bootstrap the cluster [default: none, a single node]
     #[arg(long, value_name = "HOST:PORT,...")]
     pub seeds: Option<String>,
+    /// File with the key that admits nodes to the cluster; `holdfast cert key` creates it [default: none]
+    #[arg(long, value_name = "FILE")]
+    #[doc(hidden)]
+    pub link_key_file: Option<String>,
     /// MQTT over TCP. In every ADDR, a port alone means 127.0.0.1:PORT [default: 127.0.0.1:1883]
     #[arg(long, value_name = "ADDR,...")]
     pub mqtt: Option<String>,
@@ -50,7 +54,7 @@ pub struct StartArgs {
     /// Console, admin API, metrics and health checks [default: 127.0.0.1:8083]
     #[arg(long, value_name = "ADDR")]
     pub http: Option<String>,
-    /// Connections between the nodes, UDP [default: 127.0.0.1:7883]
+    /// Connections between the nodes, UDP; all interfaces with a link key and remote seeds [default: 127.0.0.1:7883]
     #[arg(long, value_name = "ADDR")]
     pub cluster: Option<String>,
     /// Number of nodes that the cluster will grow to; used only at bootstrap [default: the number of seeds]
@@ -74,6 +78,7 @@ impl StartArgs {
             ("--node-id", &self.node_id),
             ("--data-dir", &self.data_dir),
             ("--seeds", &self.seeds),
+            ("--link-key-file", &self.link_key_file),
             ("--mqtt", &self.mqtt),
             ("--mqtts", &self.mqtts),
             ("--ws", &self.ws),

@@ -3,6 +3,7 @@
 use holdfast_node_config::{Config, Sources};
 
 use super::access::{first_password, read_secrets};
+use super::formation::link_certificates;
 use super::integrations::read_key;
 use super::{NodeError, chain};
 use crate::listener::{link_certificate_faults, listener_certificate_faults};
@@ -27,9 +28,7 @@ pub fn file_faults(config: &Config) -> Vec<String> {
             }
         }
     }
-    for fault in config.cluster.tls.iter().flat_map(link_certificate_faults) {
-        faults.push(format!("cluster.tls: {}", chain(&fault)));
-    }
+    faults.extend(link_faults(config));
     let access = &config.access;
     let of_access = [
         ("access.admin_password_file", first_password(config).err()),
@@ -39,4 +38,15 @@ pub fn file_faults(config: &Config) -> Vec<String> {
     faults
         .extend(of_access.into_iter().filter_map(|(key, fault)| Some(format!("{key}: {}", chain(&fault?)))));
     faults
+}
+
+/// The files of the cluster link that cannot be read, or else why they do not work together.
+fn link_faults(config: &Config) -> Vec<String> {
+    let key = if config.cluster.link_key_file.is_some() { "cluster.link_key_file" } else { "cluster.tls" };
+    let unreadable = config.cluster.tls.iter().flat_map(link_certificate_faults);
+    let mut faults: Vec<String> = unreadable.map(|fault| chain(&fault)).collect();
+    if faults.is_empty() {
+        faults.extend(link_certificates(config).check().err().map(|fault| chain(&fault)));
+    }
+    faults.iter().map(|fault| format!("{key}: {fault}")).collect()
 }

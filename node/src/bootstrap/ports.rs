@@ -1,12 +1,13 @@
 //! Binds all addresses of a node. It waits a while for a port that is in use, and for an address that is not up yet.
 
 use std::io::ErrorKind;
-use std::net::{TcpListener, UdpSocket};
+use std::net::{Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use holdfast_node_access::hosts::Hosts;
-use holdfast_node_config::Config;
+use holdfast_node_config::{Config, Source};
+use socket2::{Domain, Socket, Type};
 
 use super::listeners::Reserved;
 use super::{NodeError, chain};
@@ -45,11 +46,36 @@ impl Ports {
         let ports = Self {
             mqtt: Reserved::new(config, hosts)?,
             http: TcpListener::bind(http).map_err(failed_at("http", http))?,
-            cluster: UdpSocket::bind(cluster).map_err(failed_at("cluster", cluster))?,
+            cluster: bind_link(config).map_err(failed_at("cluster", cluster))?,
         };
         crate::listener::limit_unsent(&(&ports.http).into());
         Ok(ports)
     }
+}
+
+/// Binds the cluster link. Its default for all interfaces includes IPv6 if a seed needs that.
+fn bind_link(config: &Config) -> std::io::Result<UdpSocket> {
+    let address = config.listeners.cluster;
+    let is_default =
+        config.settings.iter().any(|one| one.key == "listeners.cluster" && one.source == Source::Default);
+    if !(is_default && address.ip().is_unspecified() && needs_ipv6(&config.cluster.seeds)) {
+        return UdpSocket::bind(address);
+    }
+    let socket = Socket::new(Domain::IPV6, Type::DGRAM, None)?;
+    // The name of this machine may still resolve to 127.0.1.1.
+    socket.set_only_v6(false)?;
+    socket.bind(&SocketAddr::from((Ipv6Addr::UNSPECIFIED, address.port())).into())?;
+    Ok(socket.into())
+}
+
+/// Whether a seed has only IPv6 addresses. The names are resolved side by side, since each may wait for a silent name server.
+fn needs_ipv6(seeds: &[String]) -> bool {
+    let is_only_ipv6 =
+        |seed: &String| seed.to_socket_addrs().is_ok_and(|mut found| found.all(|one| one.is_ipv6()));
+    std::thread::scope(|scope| {
+        let lookups: Vec<_> = seeds.iter().map(|seed| scope.spawn(move || is_only_ipv6(seed))).collect();
+        lookups.into_iter().any(|lookup| lookup.join().expect("it does not panic"))
+    })
 }
 
 fn is_temporary(error: &NodeError) -> bool {

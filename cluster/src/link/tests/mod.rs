@@ -9,6 +9,7 @@ use holdfast_log::GroupId;
 
 use super::*;
 
+mod keys;
 mod moved;
 mod pressure;
 mod refused;

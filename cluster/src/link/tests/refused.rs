@@ -187,7 +187,7 @@ fn without_certificate(dir: &Path) -> quinn::ClientConfig {
     roots.add(CertificateDer::from_pem_file(dir.join("ca.pem")).expect("there")).expect("good");
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let verifier =
-        super::super::tls::AuthorityVerifier { roots: Arc::new(roots), provider: provider.clone() };
+        super::super::verifiers::AuthorityVerifier { roots: Arc::new(roots), provider: provider.clone() };
     let mut tls = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .expect("known")

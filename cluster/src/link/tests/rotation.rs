@@ -41,10 +41,10 @@ fn invalid_new_certificates_leave_the_old_ones_in_use() {
     let dir = tempfile::tempdir().expect("a folder");
     cert::write_files(dir.path(), 3).expect("made");
     let mut one = Node::open(socket(), files(dir.path(), 1), local_node("cluster", 1, 1));
-    let file_versions = one.link.shared.certificates.file_versions();
+    let file_versions = one.link.shared.trust.certificates.file_versions();
     fs::write(dir.path().join("node-1.key"), "not a key").expect("written");
-    assert_ne!(one.link.shared.certificates.file_versions(), file_versions);
-    assert!(one.link.shared.certificates.load().is_err());
+    assert_ne!(one.link.shared.trust.certificates.file_versions(), file_versions);
+    assert!(one.link.shared.trust.certificates.load().is_err());
     let mut two = Node::open(socket(), files(dir.path(), 2), local_node("cluster", 2, 1));
     connect_all(&[&one, &two]);
     two.up(1);
@@ -61,6 +61,6 @@ fn certificates_that_could_not_be_loaded_still_count_as_new() {
     for (bytes, is_loaded) in [(Vec::new(), false), (key, true)] {
         fs::write(&path, bytes).expect("written");
         crate::link::driver::reload_certificates(shared, &mut in_use);
-        assert_eq!(in_use == shared.certificates.file_versions(), is_loaded);
+        assert_eq!(in_use == shared.trust.certificates.file_versions(), is_loaded);
     }
 }

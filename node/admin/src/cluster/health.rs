@@ -202,10 +202,14 @@ fn summarize(cluster: &Cluster, outage: Option<Finding>, mut findings: Vec<Findi
 /// The nodes whose silence leaves a group without a majority.
 fn lost_majority(cluster: &Cluster) -> Option<Finding> {
     let detail = LostMajority::find(cluster)?.sentence();
-    let advice = format!(
-        "Clients and messages wait for a majority. If the others run, check the network and the log of node {}.",
-        cluster.node_id
-    );
+    let own = cluster.node_id;
+    let is_refused = cluster.link_trust.iter().any(|trust| trust.node == own && !trust.refusals.is_empty());
+    let cause = if is_refused {
+        "Other nodes run, but their link key or CA is not that of node"
+    } else {
+        "If the others run, check the network and the log of node"
+    };
+    let advice = format!("Clients and messages wait for a majority. {cause} {own}.");
     Some(FindingCode::NoMajority.with_advice("", detail, &advice))
 }
 

@@ -243,9 +243,8 @@ pub fn remove(
 ) -> Result<String, NodeActionError> {
     api.call(Method::DELETE, &format!("/api/v1/cluster/nodes/{node}?force={force}"))?;
     let began = Instant::now();
-    let removed = watch(api, node, wait, report, |seen, _| {
-        let gone = || format!("node {node} is removed; its number and its directory are never used again");
-        seen.is_none().then(gone)
+    let removed = watch(api, node, wait, report, |seen, cluster| {
+        seen.is_none().then(|| removal_result(node, cluster))
     })?;
     let mut reported = 0;
     loop {
@@ -267,6 +266,16 @@ pub fn remove(
         }
         std::thread::sleep(POLL_INTERVAL);
     }
+}
+
+fn removal_result(node: u64, cluster: &Cluster) -> String {
+    let removed = format!("node {node} is removed; its number and its directory are never used again");
+    if cluster.link_trust.iter().all(|trust| trust.keys.is_empty()) {
+        return removed;
+    }
+    format!(
+        "{removed}\nits machine still has the link key, and can join as a new node until you replace that key"
+    )
 }
 
 /// Number of groups that would survive more failures with the votes that the running nodes can give them.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use holdfast_cluster::is_probe;
-use holdfast_cluster::link::{Frame, Incoming, Lane, Net, Peer, PeerFigures, SendError};
+use holdfast_cluster::link::{Frame, Incoming, Lane, Net, Peer, PeerFigures, SendError, TrustReport};
 use holdfast_cluster::rollback::{CheckedNet, RollbackError};
 use holdfast_log::{
     BootEpoch, Bulk, CommitNotices, GroupId, Message, NodeHeartbeat, NodeId, Proposal, Proposer, Refusal,
@@ -437,6 +437,11 @@ impl Peers {
     /// The nodes whose answers on the bulk lane are arriving just now.
     pub(crate) fn bulk_senders(&self) -> Vec<NodeId> {
         self.net.bulk_senders()
+    }
+
+    /// Whom this node trusts on the link.
+    pub(crate) fn trust(&self) -> TrustReport {
+        self.net.trust()
     }
 
     /// Figures of the connections.

@@ -239,6 +239,9 @@ pub(crate) struct NodeFigures {
     /// The resources that it is short of, each as the JSON of the admin API.
     #[prost(string, repeated, tag = "24")]
     pub(crate) bottlenecks: Vec<String>,
+    /// Whom it trusts on the link, as the JSON of the admin API. At most one item.
+    #[prost(string, repeated, tag = "25")]
+    pub(crate) link_trust: Vec<String>,
 }
 
 /// The generation of partitions in which a node reaches `retention.node_bytes`. Earlier ones get no room, and later ones fit.

@@ -2,12 +2,13 @@
 
 use std::sync::atomic::Ordering;
 
+use holdfast_cluster::link::TrustReport;
 use holdfast_cluster::placement::{MemberState, MemberView, is_majority};
 use holdfast_log::{GroupId, NodeId};
 use holdfast_node_api::answer::{
-    CatchUp, Client, Cluster, Group, LinkProblem, Moves, NO_LEASE, Node, NodeLoad, NodePlacement, NodeState,
-    Partition as PartitionView, Reason, Replica, ReplicaState, ReshapeProgress, SessionCounts, StuckThread,
-    Time,
+    CatchUp, Client, Cluster, Group, LinkProblem, LinkRefusal, LinkTrust, Moves, NO_LEASE, Node, NodeLoad,
+    NodePlacement, NodeState, Partition as PartitionView, Reason, Replica, ReplicaState, ReshapeProgress,
+    SessionCounts, StuckThread, Time,
 };
 use holdfast_node_base::metrics::CatchUpReport;
 use holdfast_node_base::offsets::messages_between;
@@ -104,6 +105,19 @@ impl ClusterView<'_> {
     ) -> impl Iterator<Item = T> {
         let others = self.peers.connected_nodes().filter_map(|node| self.peers.node_figures(node));
         others.flat_map(list).filter_map(|json| serde_json::from_str(json).ok())
+    }
+
+    /// Whom this node trusts on the link. `None` if there is nothing to tell.
+    fn link_trust(&self) -> Option<LinkTrust> {
+        let report = Some(self.peers.trust()).filter(|report| *report != TrustReport::default())?;
+        let refusals =
+            report.refusals.into_iter().map(|(peer, cause)| LinkRefusal { peer: peer.get(), cause });
+        Some(LinkTrust {
+            node: self.groups.node.get(),
+            keys: report.key_ids,
+            fault: report.fault,
+            refusals: refusals.collect(),
+        })
     }
 
     /// The stuck threads of this node.
@@ -258,6 +272,7 @@ impl ClusterView<'_> {
             slow_consumers: as_json(self.slow_consumers()),
             stuck_threads: as_json(self.stuck_threads()),
             bottlenecks: as_json(self.shared.bottlenecks()),
+            link_trust: as_json(self.link_trust()),
         }
     }
 
@@ -288,6 +303,11 @@ impl ClusterView<'_> {
             partitions: route.all_partitions().map(|partition| self.partition(partition, &members)).collect(),
             moves: self.moves(),
             link_problems: self.link_problems(),
+            link_trust: self
+                .link_trust()
+                .into_iter()
+                .chain(self.reported(|figures| &figures.link_trust))
+                .collect(),
             stuck_threads: self
                 .stuck_threads()
                 .chain(self.reported(|figures| &figures.stuck_threads))

@@ -145,6 +145,7 @@ pub const KEYS: &[Key] = &[
     key("http.plain_login", Kind::Switch, "false"),
     flag("cluster.seeds", "--seeds", Kind::List, ""),
     key("cluster.advertise", Kind::Text, ""),
+    flag("cluster.link_key_file", "--link-key-file", Kind::Text, ""),
     key("cluster.tls.ca", Kind::Text, ""),
     key("cluster.tls.cert", Kind::Text, ""),
     key("cluster.tls.key", Kind::Text, ""),

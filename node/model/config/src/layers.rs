@@ -1,8 +1,10 @@
 //! Value and origin of each setting, from flags, environment, file and defaults.
 
 use std::collections::{BTreeSet, HashMap};
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
+use holdfast_cluster::link::is_loopback_address;
 use holdfast_node_base::text;
 
 use crate::Sources;
@@ -11,6 +13,9 @@ use crate::key::{KEYS, Key, LISTENER};
 use crate::mistake::{Mistakes, Origin};
 use crate::suggestion::{unknown_key, unknown_variable};
 use crate::value::{self, Kind, Value};
+
+/// The usual UDP port of the cluster link.
+const LINK_PORT: u16 = 7883;
 
 /// Variables of this program in the environment that are no settings.
 const OTHER_NAMES: [&str; 8] = [
@@ -59,19 +64,47 @@ pub(crate) fn read(sources: &Sources, mistakes: &mut Mistakes) -> Layers {
         layers.put(key.name, value::read(key.kind, text), Origin::Flag(name), mistakes);
     }
     layers.complete_seeds();
+    layers.open_link_to_seeds(mistakes);
     layers.size_for_nodes();
     layers
 }
 
 impl Layers {
-    /// A seed may be a port alone, as the listener that it names may be.
+    fn has_link_key(&self) -> bool {
+        matches!(self.values.get("cluster.link_key_file"), Some((Value::Text(_), _)))
+    }
+
+    /// A seed may be a port alone, as the listener that it names may be. With a link key it may also be a host alone.
     fn complete_seeds(&mut self) {
+        let has_link_key = self.has_link_key();
         let Some((Value::List(seeds), _)) = self.values.get_mut("cluster.seeds") else { return };
         for seed in seeds {
             if let Some(address) = value::bare_port(seed) {
                 *seed = address.to_string();
+            } else if has_link_key && let Ok(ip) = seed.parse::<IpAddr>() {
+                *seed = SocketAddr::new(ip, LINK_PORT).to_string();
+            } else if has_link_key && is_host_alone(seed) {
+                *seed = format!("{seed}:{LINK_PORT}");
             }
         }
+    }
+
+    /// With a link key and seeds on other machines, the link listens by default on all interfaces, at the port of the seeds.
+    fn open_link_to_seeds(&mut self, mistakes: &mut Mistakes) {
+        const KEY: &str = "listeners.cluster";
+        let Some((Value::List(seeds), origin)) = self.values.get("cluster.seeds") else { return };
+        let is_default = matches!(self.values.get(KEY), Some((_, Origin::Default)));
+        if !is_default || !self.has_link_key() || seeds.iter().all(|seed| is_loopback_address(seed)) {
+            return;
+        }
+        let ports: BTreeSet<u16> =
+            seeds.iter().filter_map(|seed| seed.rsplit_once(':')?.1.parse().ok()).collect();
+        if ports.len() > 1 {
+            let text = "the seeds have different ports, so this node cannot tell its own; set it, as in --cluster 0.0.0.0:PORT";
+            return mistakes.add(origin.clone(), KEY, text);
+        }
+        let port = ports.first().copied().unwrap_or(LINK_PORT);
+        self.put(KEY, value::read(Kind::Address, &format!("0.0.0.0:{port}")), Origin::Default, mistakes);
     }
 
     /// Raises the default numbers of groups to two partitions and one session group for each node, as powers of two.
@@ -150,6 +183,11 @@ impl Layers {
             _ => None,
         });
     }
+}
+
+/// Whether a seed is a name or an IPv6 address in brackets, without a port. A number is a wrong port rather than a name.
+fn is_host_alone(seed: &str) -> bool {
+    (!seed.contains(':') || seed.ends_with(']')) && !seed.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 /// Describes a value without quotes that TOML does not know, such as `10GB` or `yes`.

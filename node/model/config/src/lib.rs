@@ -265,8 +265,11 @@ pub struct Cluster {
     pub seeds: Vec<String>,
     /// `HOST:PORT` under which the other nodes reach this one; `None`: its address among the seeds, or the bound one.
     pub advertise: Option<String>,
-    /// Certificates of the cluster link; `None`: all addresses are loopback addresses.
+    /// Certificates of the cluster link; `None`: it has a link key, or all addresses are loopback addresses.
     pub tls: Option<ClusterTls>,
+    /// File with the link keys, which replace `tls`.
+    #[doc(hidden)]
+    pub link_key_file: Option<PathBuf>,
     /// Duration of one Raft tick.
     pub tick: Duration,
     /// Interval between two heartbeats of a leader.

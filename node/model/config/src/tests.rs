@@ -347,6 +347,42 @@ fn the_admin_api_uses_the_certificates_of_the_listeners() {
 }
 
 #[test]
+fn with_a_link_key_the_link_listens_where_the_seeds_reach_it() {
+    let load = |seeds, more: &[(&'static str, &str)]| {
+        let flags = [&[("--link-key-file", "link.key"), ("--seeds", seeds)], more].concat();
+        load_flags(&flags).map_err(|error| error.to_string())
+    };
+    let config = load("kelp-1,10.0.0.2,fd00::3,[fd00::4],kelp-5:7883", &[]).unwrap();
+    assert_eq!(
+        config.cluster.seeds,
+        ["kelp-1:7883", "10.0.0.2:7883", "[fd00::3]:7883", "[fd00::4]:7883", "kelp-5:7883"]
+    );
+    assert!(config.listeners.http.ip().is_loopback());
+    assert!(config.listeners.mqtt.iter().all(|listener| listener.address.ip().is_loopback()));
+    for (seeds, more, bound) in [
+        ("kelp-1,kelp-2", &[][..], "0.0.0.0:7883"),
+        ("kelp-1:7000,kelp-2:7000", &[], "0.0.0.0:7000"),
+        ("kelp-1,kelp-2:7000", &[("--cluster", "10.0.0.2:7000")], "10.0.0.2:7000"),
+        ("localhost,127.0.0.2,7001", &[], "127.0.0.1:7883"),
+    ] {
+        assert_eq!(load(seeds, more).unwrap().listeners.cluster.to_string(), bound);
+    }
+    assert!(load("kelp-1,kelp-2:7000", &[]).unwrap_err().contains("listeners.cluster"));
+    assert!(load("kelp-1,kelp-1:7883", &[]).unwrap_err().contains("named twice"));
+    assert!(load("kelp-1,70000", &[]).unwrap_err().contains("`70000` is not HOST:PORT"));
+    assert!(load_flags(&[("--link-key-file", "link.key")]).unwrap().listeners.cluster.ip().is_loopback());
+    assert!(load_flags(&[("--seeds", "kelp-1:7883")]).unwrap().listeners.cluster.ip().is_loopback());
+}
+
+#[test]
+fn a_link_key_is_a_file_and_excludes_certificates() {
+    let both = "[cluster]\nlink_key_file = \"link.key\"\ntls = { ca = \"a\", cert = \"b\", key = \"c\" }\n";
+    assert_eq!(mistakes_of(both), [(2, "cluster.link_key_file".to_owned())]);
+    let error = load_flags(&[("--link-key-file", "holdfast-link-key-1:a1a1")]).unwrap_err().to_string();
+    assert!(error.contains("is the key itself") && !error.contains("a1a1"), "{error}");
+}
+
+#[test]
 fn other_machines_are_nodes_only_with_certificates() {
     let tls = "tls = { ca = \"a\", cert = \"b\", key = \"c\" }\n";
     for (key, text) in [

@@ -14,7 +14,7 @@ LONGEST_FILES = [
     "import_database", "history", "released_data", "retained_order", "outages", "import_bridges", "console_guidance",
     "client_diagnosis", "first_qos0", "integration_exactly_once", "sys_topics", "integration_delivery", "stalls", "clock_jumps",
     "database_certificates", "console_forms", "kafka_groups", "bad_night", "integration_failover", "owed_messages",
-    "integration_kafka", "retained_storage", "integration_bridge", "single_sign_on", "three_machines",
+    "integration_kafka", "retained_storage", "integration_bridge", "single_sign_on", "three_machines", "link_key",
 ]
 
 

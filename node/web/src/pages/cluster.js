@@ -123,13 +123,14 @@ function Nodes({ view }) {
   function detail(node) {
     if (asked?.id !== node.id) return progress(node, view.drains?.[node.id]);
     const [method, suffix, effect] = ACTIONS[asked.action];
+    const keepsKey = asked.action === 'Remove' && view.link_trust?.some(({ keys }) => keys.length > 0);
     return html`<${Confirm}
       key=${asked.action}
       action="${asked.action} node ${node.id}"
       onClose=${setAsked}
       onConfirm=${() => send(method, `cluster/nodes/${node.id}${suffix}`)}
     >
-      ${effect}
+      ${effect}${keepsKey && ' Its machine can join as a new node until you replace the link key.'}
     <//>`;
   }
   return html`<${Table}

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use utoipa::ToSchema;
 
 mod drain;
+mod link_trust;
 mod placement;
 mod progress;
 mod replication;
@@ -16,6 +17,8 @@ mod storage;
 mod time;
 
 pub use drain::Drain;
+#[doc(hidden)]
+pub use link_trust::{LinkRefusal, LinkTrust};
 pub use placement::{Moves, NodePlacement};
 #[doc(hidden)]
 pub use progress::{Bottleneck, ScarceResource, StuckThread};
@@ -81,6 +84,11 @@ pub struct Cluster {
     #[serde(default)]
     #[schema(required)]
     pub link_problems: Vec<LinkProblem>,
+    /// The connected nodes that have a link key, or a problem with their certificates.
+    #[serde(default)]
+    #[schema(required)]
+    #[doc(hidden)]
+    pub link_trust: Vec<LinkTrust>,
     /// Threads that have work and make no progress.
     #[serde(default)]
     #[schema(required)]

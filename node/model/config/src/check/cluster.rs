@@ -3,13 +3,14 @@
 use std::net::SocketAddr;
 
 use holdfast_cluster::founding::SEEDS_MAX;
-use holdfast_cluster::link::FRAME_BYTES_MAX;
+use holdfast_cluster::link::{FRAME_BYTES_MAX, key as link_key};
 
 use crate::layers::Layers;
 use crate::mistake::{Mistakes, Origin};
 use crate::{Cluster, ClusterTls};
 
 const TLS: [&str; 3] = ["cluster.tls.ca", "cluster.tls.cert", "cluster.tls.key"];
+const LINK_KEY: &str = "cluster.link_key_file";
 
 /// The cluster settings; `None` if one is invalid.
 pub(super) fn finish(layers: &Layers) -> Option<Cluster> {
@@ -18,6 +19,7 @@ pub(super) fn finish(layers: &Layers) -> Option<Cluster> {
         seeds: layers.list("cluster.seeds")?,
         advertise: layers.text("cluster.advertise").map(str::to_owned),
         tls: ca.zip(cert).zip(key).map(|((ca, cert), key)| ClusterTls { ca, cert, key }),
+        link_key_file: link_key_file(layers).map(Into::into),
         tick: layers.time("cluster.tick")?,
         heartbeat: layers.time("cluster.heartbeat")?,
         election_timeout_min: layers.time("cluster.election_timeout_min")?,
@@ -32,7 +34,11 @@ pub(super) fn finish(layers: &Layers) -> Option<Cluster> {
 /// Adds the mistakes in the cluster settings.
 pub(super) fn check(layers: &Layers, mistakes: &mut Mistakes) {
     check_seeds(layers, mistakes);
-    check_tls(layers, mistakes);
+    if layers.text(LINK_KEY).is_some() {
+        check_link_key(layers, mistakes);
+    } else {
+        check_tls(layers, mistakes);
+    }
     check_timing(layers, mistakes);
     check_packet(layers, mistakes);
 }
@@ -55,7 +61,10 @@ fn check_seeds(layers: &Layers, mistakes: &mut Mistakes) {
     let mut wrong = |key: &str, text: String| mistakes.add(layers.origin(key), key, text);
     for (at, seed) in seeds.iter().enumerate() {
         if !is_host_and_port(seed) {
-            wrong("cluster.seeds", format!("`{seed}` is not HOST:PORT"));
+            let lacks_port = is_host_and_port(&format!("{seed}:1")) && layers.text(LINK_KEY).is_none();
+            let advice =
+                if lacks_port { "; add the port, or set --link-key-file, with which it is 7883" } else { "" };
+            wrong("cluster.seeds", format!("`{seed}` is not HOST:PORT{advice}"));
         } else if seeds[..at].contains(seed) {
             wrong("cluster.seeds", format!("{seed} is named twice"));
         }
@@ -78,6 +87,21 @@ pub(super) fn is_host_and_port(text: &str) -> bool {
     known && port.bytes().all(|byte| byte.is_ascii_digit()) && port.parse::<u16>().is_ok_and(|port| port > 0)
 }
 
+/// `None` also if the key itself was given, which no later error may repeat as a path.
+fn link_key_file(layers: &Layers) -> Option<&str> {
+    layers.text(LINK_KEY).filter(|path| !path.to_ascii_lowercase().contains(link_key::PREFIX))
+}
+
+fn check_link_key(layers: &Layers, mistakes: &mut Mistakes) {
+    let mut wrong = |text: String| mistakes.add(layers.origin(LINK_KEY), LINK_KEY, text);
+    if link_key_file(layers).is_none() {
+        wrong("is the key itself; give the path of a file that holds it".to_owned());
+    }
+    if let Some(other) = TLS.into_iter().find(|key| layers.text(key).is_some()) {
+        wrong(format!("cannot be set together with {other}; use either a link key or node certificates"));
+    }
+}
+
 /// Without certificates any machine can connect to the cluster link as a node, so that is allowed only on loopback
 /// addresses.
 fn check_tls(layers: &Layers, mistakes: &mut Mistakes) {
@@ -95,8 +119,8 @@ fn check_tls(layers: &Layers, mistakes: &mut Mistakes) {
     let open = |text: &str| text.parse::<SocketAddr>().ok().filter(|address| !address.ip().is_loopback());
     let mut wrong = |key: &str, address: SocketAddr| {
         let text = format!(
-            "{address} is not a loopback address, so the link between nodes needs certificates; set them in \
-             [cluster.tls] (`holdfast cert new` creates them)"
+            "{address} is not a loopback address, so the link between nodes needs a key or certificates; set --link-key-file \
+             (`holdfast cert key` creates it), or [cluster.tls] (`holdfast cert new` creates them)"
         );
         mistakes.add(layers.origin(key), key, text);
     };

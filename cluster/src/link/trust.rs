@@ -1,0 +1,126 @@
+//! The credentials that a link uses at present, and what an operator is told about them.
+
+use std::error::Error;
+use std::os::unix::fs::MetadataExt;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use quinn::crypto::rustls::QuicClientConfig;
+use tokio::sync::watch;
+use tracing::{error, info, warn};
+
+use super::net::TrustReport;
+use super::stream::{ConnectionFailure, Refuser};
+use super::tls::{Certificates, Credentials, TlsError};
+
+/// Permission of users other than the owner and its group to read a file.
+const READABLE_BY_OTHERS: u32 = 0o004;
+
+/// The source of a link's certificates, and what was last loaded from it.
+pub(super) struct Trust {
+    pub certificates: Certificates,
+    credentials: watch::Sender<Credentials>,
+    /// Why the files have not been loaded since their last change.
+    reload_failure: Mutex<Option<String>>,
+}
+
+impl Trust {
+    pub(super) fn new(certificates: Certificates, credentials: Credentials) -> Self {
+        log_loaded(&certificates, &credentials);
+        Self { certificates, credentials: watch::Sender::new(credentials), reload_failure: Mutex::default() }
+    }
+
+    /// TLS settings for a new outgoing connection.
+    pub(super) fn client(&self) -> Arc<QuicClientConfig> {
+        self.credentials.borrow().client.clone()
+    }
+
+    /// Uses newly loaded credentials. That closes the connections of a removed link key.
+    pub(super) fn replace(&self, credentials: Credentials) {
+        log_loaded(&self.certificates, &credentials);
+        self.credentials.send_replace(credentials);
+        *self.reload_failure.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+
+    /// Notes that changed files cannot be loaded.
+    pub(super) fn reload_failed(&self, error: &TlsError) {
+        let what =
+            if matches!(self.certificates, Certificates::Key(_)) { "link keys" } else { "certificates" };
+        error!(
+            error = error as &dyn Error,
+            "cluster link: cannot load the new {what}, the old ones stay in use"
+        );
+        let cause = error.source().map(|source| format!(": {source}")).unwrap_or_default();
+        *self.reload_failure.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some(format!("its old {what} stay in use, because it {}{cause}", unusable(error)));
+    }
+
+    /// Waits until the link key that has admitted `connection` is removed, which may have happened during its handshake.
+    pub(super) async fn revoked(&self, connection: &quinn::Connection) {
+        let mut changes = self.credentials.subscribe();
+        // The sender is in `self`, so the wait cannot fail.
+        let _ = changes.wait_for(|credentials| credentials.has_revoked(connection)).await;
+    }
+
+    /// The report without the refusals, which the peers know.
+    pub(super) fn report(&self) -> TrustReport {
+        let credentials = self.credentials.borrow();
+        let reload_failure = self.reload_failure.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        TrustReport {
+            key_ids: credentials.key_ids.clone(),
+            fault: reload_failure.or_else(|| credentials.flaw.as_ref().map(ToString::to_string)),
+            refusals: Vec::new(),
+        }
+    }
+
+    /// A failure in words, with the likely cause of a refused certificate.
+    pub(super) fn explain(&self, failure: &ConnectionFailure) -> String {
+        let ConnectionFailure::Untrusted(refuser) = failure else { return failure.to_string() };
+        let credentials = self.credentials.borrow();
+        let cause = match (&self.certificates, refuser) {
+            (Certificates::Key(_), Refuser::ThisNode) => {
+                format!("it does not sign with the link key {}", credentials.key_ids.join(" or "))
+            }
+            (Certificates::Key(_), Refuser::Peer) => format!("it lacks the link key {}", credentials.key_ids[0]),
+            (Certificates::Files(files), Refuser::ThisNode) => {
+                format!("its certificate is not signed by a CA in {}", files.ca.display())
+            }
+            (Certificates::Files(files), Refuser::Peer) => {
+                format!("its cluster.tls.ca lacks the CA of {}, or it uses a link key", files.cert.display())
+            }
+            (Certificates::Development, _) => {
+                "it requires a link key (--link-key-file) or a node certificate, and this node has only the development identity"
+                    .to_owned()
+            }
+        };
+        format!("{failure}: {cause}")
+    }
+}
+
+/// The end of a sentence whose subject is the node.
+fn unusable(error: &TlsError) -> String {
+    match error {
+        TlsError::File { .. } | TlsError::Content { .. } => error.to_string(),
+        _ => "cannot use the new ones".to_owned(),
+    }
+}
+
+fn log_loaded(certificates: &Certificates, credentials: &Credentials) {
+    match certificates {
+        Certificates::Development => warn!(
+            "cluster link: using a development identity, so any node on this machine may join; set --link-key-file or [cluster.tls]"
+        ),
+        Certificates::Key(path) => {
+            info!("cluster link: using the link key {}", credentials.key_ids.join(", and also trusting "));
+            if path.metadata().is_ok_and(|file| file.mode() & READABLE_BY_OTHERS != 0) {
+                warn!(
+                    "cluster link: every user can read the link key {}; remove this permission (chmod o-r)",
+                    path.display()
+                );
+            }
+        }
+        Certificates::Files(_) => {}
+    }
+    if let Some(flaw) = &credentials.flaw {
+        error!("cluster link: {flaw}");
+    }
+}
