@@ -15,6 +15,7 @@ use super::hello::{AddressHint, HELLO_BYTES_MAX, HINTS_MAX, Hello, Purpose};
 use super::peer::PeerState;
 use super::shared::Shared;
 use super::stream::{ConnectionFailure, FrameReader};
+use super::tls::Certificates;
 
 /// Time limit for the TLS handshake, and for the hello after it. Both take a few round trips, so after this time
 /// it is better to dial again.
@@ -95,7 +96,13 @@ async fn resolve(shared: &Shared, address: &str) -> Result<Vec<SocketAddr>, Conn
         found.map_err(|error| ConnectionFailure::Lost(format!("cannot resolve the host name: {error}")))?;
     let bound = shared.endpoint.local_addr()?;
     let reachable = found.filter(|address| address.is_ipv4() || bound.is_ipv6());
-    Ok(reachable.map(|found| if is_own_host_name(address, found, bound) { bound } else { found }).collect())
+    let mut targets: Vec<SocketAddr> =
+        reachable.map(|found| if is_own_host_name(address, found, bound) { bound } else { found }).collect();
+    // With a link key a peer listens by default on IPv4, and seldom on IPv6 too. Each silent address costs a timeout.
+    if bound.ip().is_unspecified() && matches!(shared.trust.certificates, Certificates::Key(_)) {
+        targets.sort_by_key(SocketAddr::is_ipv6);
+    }
+    Ok(targets)
 }
 
 async fn dial_at(

@@ -53,28 +53,58 @@ impl Ports {
     }
 }
 
-/// Binds the cluster link. Its default for all interfaces includes IPv6 if a seed needs that.
+/// Binds the cluster link. Its default for all interfaces includes IPv6 if a seed needs that, or may need it later.
 fn bind_link(config: &Config) -> std::io::Result<UdpSocket> {
     let address = config.listeners.cluster;
     let is_default =
         config.settings.iter().any(|one| one.key == "listeners.cluster" && one.source == Source::Default);
-    if !(is_default && address.ip().is_unspecified() && needs_ipv6(&config.cluster.seeds)) {
+    if !(is_default && address.ip().is_unspecified()) {
         return UdpSocket::bind(address);
     }
+    match ipv6_need(&resolve_all(&config.cluster.seeds)) {
+        Ipv6Need::No => UdpSocket::bind(address),
+        // The machine may have no IPv6.
+        Ipv6Need::Unknown => bind_both_families(address.port()).or_else(|_| UdpSocket::bind(address)),
+        Ipv6Need::Yes => bind_both_families(address.port()),
+    }
+}
+
+fn bind_both_families(port: u16) -> std::io::Result<UdpSocket> {
     let socket = Socket::new(Domain::IPV6, Type::DGRAM, None)?;
     // The name of this machine may still resolve to 127.0.1.1.
     socket.set_only_v6(false)?;
-    socket.bind(&SocketAddr::from((Ipv6Addr::UNSPECIFIED, address.port())).into())?;
+    socket.bind(&SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)).into())?;
     Ok(socket.into())
 }
 
-/// Whether a seed has only IPv6 addresses. The names are resolved side by side, since each may wait for a silent name server.
-fn needs_ipv6(seeds: &[String]) -> bool {
-    let is_only_ipv6 =
-        |seed: &String| seed.to_socket_addrs().is_ok_and(|mut found| found.all(|one| one.is_ipv6()));
+/// Whether the link needs IPv6 to reach the seeds.
+enum Ipv6Need {
+    No,
+    /// A name does not resolve yet, and the others do not tell which family the cluster uses.
+    Unknown,
+    /// A seed has only IPv6 addresses.
+    Yes,
+}
+
+fn ipv6_need(seeds: &[Vec<SocketAddr>]) -> Ipv6Need {
+    let is_only_ipv6 = |seed: &Vec<SocketAddr>| !seed.is_empty() && seed.iter().all(SocketAddr::is_ipv6);
+    let uses_ipv4 = seeds.iter().flatten().any(|address| address.is_ipv4() && !address.ip().is_loopback());
+    if seeds.iter().any(is_only_ipv6) {
+        Ipv6Need::Yes
+    } else if !uses_ipv4 && seeds.iter().any(Vec::is_empty) {
+        Ipv6Need::Unknown
+    } else {
+        Ipv6Need::No
+    }
+}
+
+/// The addresses of each seed; none if its name does not resolve. The lookups run side by side, since each may wait for a silent
+/// name server.
+fn resolve_all(seeds: &[String]) -> Vec<Vec<SocketAddr>> {
+    let resolve = |seed: &String| seed.to_socket_addrs().map(Iterator::collect).unwrap_or_default();
     std::thread::scope(|scope| {
-        let lookups: Vec<_> = seeds.iter().map(|seed| scope.spawn(move || is_only_ipv6(seed))).collect();
-        lookups.into_iter().any(|lookup| lookup.join().expect("it does not panic"))
+        let lookups: Vec<_> = seeds.iter().map(|seed| scope.spawn(move || resolve(seed))).collect();
+        lookups.into_iter().map(|lookup| lookup.join().expect("it does not panic")).collect()
     })
 }
 

@@ -33,6 +33,12 @@ def secret_of(file):
     return file.read_text().strip().rpartition(":")[2][:16]
 
 
+def members(host):
+    done = host.attempt("holdfast status --json")
+    found = json.loads(done.stdout)["cluster"]["nodes"] if done.returncode == 0 else []
+    return [node["address"] for node in found if node["state"] == "alive"]
+
+
 @pytest.fixture
 def nodes(tmp_path):
     """Three nodes that are not started yet."""
@@ -58,7 +64,9 @@ def use_key(key, node):
 def test_the_key_is_replaced_under_load_and_a_node_with_the_old_one_is_shut_out(tmp_path, nodes):
     first, second, third = nodes.nodes
     holdfast("cert", "key", "--out", tmp_path / "link.key")
-    printed = subprocess.check_output(["sh", "-ec", BLOCKS[1].replace("holdfast", binary())], cwd=tmp_path, text=True)
+    printed = subprocess.check_output(["sh", "-ec", BLOCKS[1].replace("holdfast", binary())], cwd=tmp_path, text=True,
+                                      umask=0o022)
+    assert {file.stat().st_mode & 0o777 for file in tmp_path.glob("*.key")} == {0o600}
     new_id = re.search(r"link key (\w{8})", printed)[1]
     for node in nodes.nodes:
         use_key(tmp_path / "link.key", node)
@@ -151,11 +159,6 @@ def test_a_file_without_a_whole_key_is_refused_and_not_repeated(tmp_path):
 def test_four_machines_run_the_same_line_and_find_their_addresses(tmp_path):
     create, start = BLOCKS[0].splitlines()
 
-    def members(host):
-        done = host.attempt("holdfast status --json")
-        found = json.loads(done.stdout)["cluster"]["nodes"] if done.returncode == 0 else []
-        return [node["address"] for node in found if node["state"] == "alive"]
-
     with Network(tmp_path, ["kelp-1", "kelp-2", "kelp-3", "kelp-4"]) as network:
         *seeds, fourth = hosts = list(network.hosts.values())
         fourth.run(create)
@@ -168,3 +171,26 @@ def test_four_machines_run_the_same_line_and_find_their_addresses(tmp_path):
         until(lambda: members(fourth), lambda found: found == expected)
         listening = sorted(line.split()[3] for line in fourth.run("ss -Hltn").splitlines())
         assert listening == ["127.0.0.1:1883", "127.0.0.1:8083"]
+
+
+@pytest.mark.parametrize("addresses", [["fd00::{}"], ["fd00::{}", "fd00::1:{}", "10.0.0.{}"]], ids=["IPv6", "both"])
+def test_a_node_that_starts_before_its_name_service_reaches_the_seeds_in_any_family(tmp_path, addresses):
+    create, start = BLOCKS[0].splitlines()
+    with Network(tmp_path, ["kelp-1", "kelp-2", "kelp-3"]) as network:
+        *others, early = hosts = list(network.hosts.values())
+        names = "".join(f"{form.format(number)} kelp-{number}\n" for number in (1, 2, 3) for form in addresses)
+        early.run(create)
+        for number, host in enumerate(hosts, 1):
+            if host.attempt(f"for a in fd00::{number} fd00::1:{number}; do ip address add $a/64 dev eth0 nodad; done").returncode:
+                pytest.skip("this machine has no IPv6")
+            host.write("/etc/host.conf", "multi on\n")
+            host.write("link.key", early.path("link.key").read_text())
+
+        early.write("/etc/hosts", "127.0.1.1 kelp-3\n")
+        early.spawn("node", start)
+        until(lambda: early.log("node"), lambda log: "cannot resolve the host name" in log)
+        for host in hosts:
+            host.write("/etc/hosts", names)
+        for host in others:
+            host.spawn("node", start)
+        until(lambda: members(early), lambda found: found == ["kelp-1:7883", "kelp-2:7883", "kelp-3:7883"])
