@@ -8,7 +8,7 @@ import time
 
 import pytest
 from access_api import add_user, enter
-from broker import Broker, call, until
+from broker import Broker, call, holdfast, until
 from http_target import HttpTarget
 from integration_api import TIME_LIMIT, publish_all, running
 from tab import Tab, chromium, expect
@@ -257,6 +257,29 @@ def test_without_a_majority_no_client_is_called_connected(tab_of, tmp_path):
         tab.sees("The number of connected clients is unknown, because the cluster has no majority.")
         expect(tab.main).not_to_contain_text("3 connected")
         expect(tab.page.locator("tbody .dot.good")).to_have_count(0)
+        tab.page.close()
+    finally:
+        cluster.stop()
+
+
+def test_adding_and_removing_a_node_name_the_link_key_only_if_there_is_one(tab_of, node, tmp_path):
+    tab = tab_of(node).open("cluster")
+    tab.click("Add a node")
+    tab.sees("needs the cluster certificates")
+    expect(tab.main).not_to_contain_text("link-key")
+
+    holdfast("cert", "key", "--out", tmp_path / "link.key")
+    cluster = Cluster(tmp_path)
+    for one in cluster.nodes:
+        one.config = f'cluster.link_key_file = "{tmp_path}/link.key"'
+    try:
+        cluster.start()
+        cluster.nodes[2].kill()
+        tab = tab_of(cluster.nodes[0]).open("cluster")
+        tab.click("Add a node")
+        tab.sees(" --link-key-file link.key ")
+        tab.click("Remove")
+        tab.sees("can join as a new node until you replace the link key")
         tab.page.close()
     finally:
         cluster.stop()

@@ -60,7 +60,7 @@ export default function Cluster() {
     ${view
       ? html`
           ${isReshaping && html`<${Reshape} view=${view} onClose=${() => setReshaping(false)} />`}
-          ${isAdding && html`<${AddNode} nodes=${view.nodes} />`}
+          ${isAdding && html`<${AddNode} view=${view} />`}
           <${Nodes} view=${view} />
           <${Legend} view=${view} />
           ${view.link_problems.length > 0 && html`<${Links} links=${view.link_problems} />`}
@@ -71,9 +71,12 @@ export default function Cluster() {
   `;
 }
 
-function AddNode({ nodes }) {
-  const seeds = nodes.filter(({ state }) => state === 'alive').map(({ address }) => address);
-  const command = `holdfast start --seeds ${shellWord(seeds.join(','))} --cluster NEW_ADDRESS:7883 --data-dir EMPTY_DIRECTORY`;
+const hasLinkKey = (view) => view.link_trust?.some(({ keys }) => keys.length > 0);
+
+function AddNode({ view }) {
+  const seeds = view.nodes.filter(({ state }) => state === 'alive').map(({ address }) => address);
+  const keyFlag = hasLinkKey(view) ? ' --link-key-file link.key' : '';
+  const command = `holdfast start --seeds ${shellWord(seeds.join(','))}${keyFlag} --cluster NEW_ADDRESS:7883 --data-dir EMPTY_DIRECTORY`;
   return html`<div class="panel stack spaced">
     <div class="row">
       <p>Start the new node with the existing nodes as seeds. It joins the cluster and takes its share of the replicas and leaders.</p>
@@ -81,7 +84,8 @@ function AddNode({ nodes }) {
     </div>
     <pre>${command}</pre>
     <small>
-      On another machine, the node needs the cluster certificates. On the same machine, it needs its own --mqtt and --http ports.
+      On another machine, the node needs ${keyFlag ? 'a copy of the link key' : 'the cluster certificates'}. On the same machine, it needs
+      its own --mqtt and --http ports.
     </small>
   </div>`;
 }
@@ -123,7 +127,7 @@ function Nodes({ view }) {
   function detail(node) {
     if (asked?.id !== node.id) return progress(node, view.drains?.[node.id]);
     const [method, suffix, effect] = ACTIONS[asked.action];
-    const keepsKey = asked.action === 'Remove' && view.link_trust?.some(({ keys }) => keys.length > 0);
+    const keepsKey = asked.action === 'Remove' && hasLinkKey(view);
     return html`<${Confirm}
       key=${asked.action}
       action="${asked.action} node ${node.id}"
