@@ -61,12 +61,12 @@ def set_up_node(desk, host):
 
 
 def set_up_balancer(desk, first, front):
-    copy(desk, front, "ca.pem")
+    front.write("/etc/haproxy/ca.pem", desk.path("ca.pem").read_text())
     copy(first, front, "prometheus.token")
     shutil.copy(ROOT / "grafana/alerts.yml", front.home)
-    front.write("haproxy.cfg", *blocks("4", "haproxy"))
+    front.write("/etc/haproxy/haproxy.cfg", *blocks("4", "haproxy"))
     front.write("prometheus.yml", *blocks("4", "yaml"))
-    front.run("mkdir /etc/haproxy /etc/prometheus /var/lib/prometheus")
+    front.run("mkdir /etc/prometheus /var/lib/prometheus")
     # Debian builds these two defaults into its Prometheus, and others do not.
     front.write("/etc/default/prometheus",
                 'ARGS="--config.file=/etc/prometheus/prometheus.yml --storage.tsdb.path=/var/lib/prometheus"')
