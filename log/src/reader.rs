@@ -174,6 +174,14 @@ impl Reader {
         self.journal.find(group).map(|tail| tail.spans()).unwrap_or_default()
     }
 
+    /// The first offset that the group has. Unlike the first of [`Reader::bounds`], it does not count a history that is still being copied
+    /// here as cut. `None` for an unknown group.
+    #[doc(hidden)]
+    pub fn log_start(&self, group: GroupId) -> Option<Offset> {
+        let tail = self.journal.find(group)?;
+        Some(if tail.missing_below.is_some() { tail.start } else { tail.first_offset() })
+    }
+
     /// The log start of the applied entries. A replica that gets no entries may have been cut beyond it.
     #[doc(hidden)]
     pub fn applied_start(&self, group: GroupId) -> Option<Offset> {

@@ -17,3 +17,10 @@ fn the_books_balance_and_the_cluster_heals_with_further_seeds() {
         assert!(violations.is_empty(), "{}\n{summary}\n{}", sim.rerun_command(), violations.join("\n"));
     }
 }
+
+#[test]
+fn a_leader_that_still_copies_its_history_takes_no_owed_message_for_deleted() {
+    let sim = Sim { scenario: Scenario::Crossings, steps: 10_000, ..Sim::new(27_010_400_034, 3) };
+    let violations = sim.run().violations;
+    assert!(violations.is_empty(), "{}\n{}", sim.rerun_command(), violations.join("\n"));
+}

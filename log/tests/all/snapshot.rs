@@ -324,6 +324,8 @@ fn a_history_is_copied_after_the_snapshot_and_is_the_same_bytes() {
             let outcome = reader.read(GROUP, Offset::new(200), 1);
             assert!(matches!(outcome, Err(ReadError::NotHeld { .. })), "{outcome:?}");
             assert!(matches!(reader.read(GROUP, Offset::new(1), 1), Err(ReadError::Truncated { .. })));
+            let start = reader.log_start(GROUP).unwrap();
+            assert!((2..=200).contains(&start.get()), "what is not copied yet is not cut: {start:?}");
         }
     }
     assert!(refused > 0, "it is not whole at once");

@@ -369,7 +369,9 @@ impl Groups {
         }
         let report =
             GroupReport::new(&self.engine.status(group)?, self.stored_in(group), self.lost_entries(group));
-        Some(GroupReport { shares: self.shares_in(group), ..report })
+        // A full follower cuts its log there, also while this leader has not copied its own history yet.
+        let first_offset = self.reader.log_start(group).unwrap_or_default().get();
+        Some(GroupReport { first_offset, shares: self.shares_in(group), ..report })
     }
 
     /// Number of shared subscriptions in a group, as old as [`Groups::figures`].
@@ -431,7 +433,7 @@ impl Groups {
     pub(crate) fn follow_log_starts(&mut self) {
         for partition in self.route.all_partitions() {
             let group = partition.group();
-            let first = self.reader.bounds(group).map_or(0, |(first, _)| first.get());
+            let first = self.reader.log_start(group).unwrap_or_default().get();
             // A follower on a full disk cuts its log without the entries that have moved its bundles.
             let applied = if self.leads(group) {
                 first

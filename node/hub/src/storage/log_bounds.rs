@@ -43,8 +43,8 @@ impl LeaderQuery for ReadBounds {
 
     fn answer(self, QueryOrigin { group, .. }: QueryOrigin, hub: &mut Hub) -> LogBounds {
         let (groups, retention) = (&hub.groups, &mut hub.maintenance.retention);
-        let (Some(partition), Some((first, next))) =
-            (Partition::of_group(group), groups.reader.bounds(group))
+        let (Some(partition), Some(first), Some((_, next))) =
+            (Partition::of_group(group), groups.reader.log_start(group), groups.reader.bounds(group))
         else {
             return LogBounds::default();
         };
