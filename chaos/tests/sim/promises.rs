@@ -141,3 +141,10 @@ pub(crate) fn further_seeds(count: u64) -> std::ops::Range<u64> {
 fn number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok().map(|text| text.parse().expect("the variable holds a number"))
 }
+
+#[test]
+fn a_node_whose_meta_group_is_damaged_during_a_reshape_still_creates_its_new_replicas() {
+    let sim = Sim { steps: 10_000, ..Sim::new(27_010_402_015, 5) };
+    let violations = sim.run().violations;
+    assert!(violations.is_empty(), "{}\n{}", sim.rerun_command(), violations.join("\n"));
+}

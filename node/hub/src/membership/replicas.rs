@@ -104,8 +104,8 @@ fn follow_report(hub: &mut Hub, group: GroupId) -> Result<(), HubError> {
             groups.engine.raise_log_start(group, Offset::new(report.first_offset));
             Ok(())
         }
-        // Until then this node does not know whether it is a founder of the group.
-        (None, Some(member)) if groups.has_current_shape() => {
+        // Until then this node does not know whether it is a founder of the group. Its meta group is empty while it recovers from damage.
+        (None, Some(member)) if groups.meta().founding().is_some() && groups.has_current_shape() => {
             let voters = others.iter().map(|other| (other.replica, other.node)).collect();
             let history = Partition::of_group(group).is_some();
             match groups.engine.open(GroupSpec { id: group, history, replica: member.replica, voters }) {
