@@ -300,6 +300,8 @@ pub enum OrderEvent {
     Started(u16),
     /// A node lost its connection to another one.
     LinkBroken,
+    /// A cluster whose shared subscriptions have several dispatchers has sealed its partitions.
+    DispatchersReshaped,
 }
 
 /// What the messages have in common that go to one member of a shared subscription.

@@ -11,7 +11,7 @@ use super::host::Host;
 use super::node_config::ROUTING_RULES;
 use super::recorder::Recorder;
 use crate::seed::Seed;
-use holdfast_chaos_checkers::history::EventKind;
+use holdfast_chaos_checkers::history::{EventKind, OrderEvent};
 
 /// Added to the seed, to get another random stream.
 const STREAM: u64 = 0x7368_6170;
@@ -35,6 +35,8 @@ pub(super) struct Reshapes {
     /// The plan that is requested until a node has its shape.
     plan: Option<ReshapePlan>,
     repeat_at: u64,
+    /// Reshapes with new partitions that are in the history.
+    recorded: usize,
 }
 
 impl Reshapes {
@@ -43,7 +45,16 @@ impl Reshapes {
         let mut seed = Seed::new(sim.seed ^ STREAM);
         let is_on = sim.fault.map_or(seed.below(2) == 0, |fault| FAULTS.contains(&fault));
         let left = if is_on { 1 + seed.below(2) } else { 0 };
-        Self { seed, left, plan: None, repeat_at: 0 }
+        Self { seed, left, plan: None, repeat_at: 0, recorded: 0 }
+    }
+
+    /// A node has got a new shape. The first one to have new partitions tells the checkers, if there are several dispatchers.
+    pub(super) fn record_new_shape(&mut self, host: &Host, recorder: &mut Recorder) {
+        let generations = host.shape().sealed.len();
+        if generations > self.recorded && host.config.settings.share_dispatchers > 1 {
+            self.recorded = generations;
+            recorder.order(OrderEvent::DispatchersReshaped);
+        }
     }
 
     /// Called once in each of the `steps` of a storm.

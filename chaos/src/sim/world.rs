@@ -189,8 +189,10 @@ impl World {
 
     /// A node has ended by itself, which is a failure unless its disk has failed or it has a new shape.
     pub(super) fn node_ended(&mut self, host: usize, error: &str) {
+        tracing::debug!("the node has ended: {error}");
         if error == RESHAPED {
             self.counts.add("starts with a new shape");
+            self.reshapes.record_new_shape(&self.hosts[host], &mut self.recorder);
         } else if !self.hosts[host].environment.disk.may_fail() {
             self.failures.push(format!("node {} ended by itself: {error}", host + 1));
         }

@@ -21,6 +21,7 @@ pub(super) enum Excuse {
     NewDispatcher,
     Qos0OfMovedKey,
     AbsentMember,
+    OtherDispatcher,
 }
 
 impl Excuse {
@@ -41,6 +42,7 @@ impl Excuse {
             Self::NewDispatcher => "late by a new dispatcher",
             Self::Qos0OfMovedKey => "late by a moved key at QoS 0",
             Self::AbsentMember => "late by an absent member",
+            Self::OtherDispatcher => "late by a reshape with several dispatchers",
         }
     }
 }

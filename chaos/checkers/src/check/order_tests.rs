@@ -247,3 +247,18 @@ fn each_late_message_counts_once_for_the_excuse_that_it_needs() {
     assert_eq!(excuses(&[sent(7, &[A1, A2]), sent(8, &[A2]), got(0, &[A2, A1])]), "1 late behind a repeat");
     assert_eq!(excuses(&[sent(7, &[A1, A2]), got(0, &[A2, A1])]), "none", "a violation has no excuse");
 }
+
+#[test]
+fn only_a_reshape_between_two_messages_lets_several_dispatchers_change_their_order() {
+    let reshape = || event(OrderEvent::DispatchersReshaped);
+    let of = |key, log: [Events; 3], deliveries: [Events; 2]| {
+        shared_violations(key, &[sent(1, &[A1, A3]), log.concat(), deliveries.concat()])
+    };
+    let (first, second) = (|| stored(false, &[A1]), || stored(false, &[A3]));
+    for deliveries in [[got(1, &[A3]), got(1, &[A1])], [held(1, A1), held(2, A3)]] {
+        assert_eq!(of(ShareKey::Topic, [first(), reshape(), second()], deliveries.clone()), 0);
+        assert_eq!(of(ShareKey::Topic, [first(), second(), reshape()], deliveries.clone()), 1);
+        assert_eq!(of(ShareKey::Topic, [reshape(), first(), second()], deliveries.clone()), 1);
+        assert_eq!(of(ShareKey::Publisher, [first(), reshape(), second()], deliveries), 1);
+    }
+}

@@ -27,7 +27,7 @@ pub(super) fn judge(history: &History, excuses: &mut Excuses) -> Vec<String> {
         let inversions =
             OrderFacts::of(history).inversions(history, &group.members, has_one_key, excuse, excuses);
         broken.extend(inversions.iter().map(|pair| pair.describe(history)));
-        broken.extend(group.keys_at_two_members());
+        broken.extend(group.keys_at_two_members(&changes));
     }
     broken
 }
@@ -46,6 +46,15 @@ struct Changes {
     members: HashMap<u16, Vec<Duration>>,
     /// A session group got a new leader, or its leader began to serve anew.
     dispatchers: Vec<Duration>,
+    /// For each stored message, the number of reshapes before it that may have given its topic to another dispatcher.
+    generations: HashMap<Message, usize>,
+}
+
+impl Changes {
+    /// Whether two dispatchers may have read these messages of one key (docs/reference/placement.md, Reshape).
+    fn may_have_two_dispatchers(&self, one: Message, other: Message) -> bool {
+        self.generations.get(&one).zip(self.generations.get(&other)).is_some_and(|(one, other)| one != other)
+    }
 }
 
 /// An unacknowledged message.
@@ -70,8 +79,16 @@ impl Group<'_> {
     fn changes(&self) -> Changes {
         let (mut changes, mut leaders) = (Changes::default(), HashMap::new());
         let is_session_group = |group| group != META && Partition::of_group(group).is_none();
+        let mut generation = 0;
         for event in &self.history.events {
             match &event.kind {
+                // The order of a publisher always has one dispatcher.
+                EventKind::Order(OrderEvent::DispatchersReshaped) if self.key == ShareKey::Topic => {
+                    generation += 1
+                }
+                EventKind::Order(OrderEvent::Stored { message, .. }) => {
+                    changes.generations.entry(*message).or_insert(generation);
+                }
                 EventKind::Opened { client, .. } | EventKind::Closed { client, .. } => {
                     for member in self.members.iter().filter(|member| self.name_of(**member) == client) {
                         changes.members.entry(*member).or_default().push(event.at);
@@ -113,6 +130,9 @@ impl Group<'_> {
         if !is_same_path && pair.spans_any(&changes.dispatchers) {
             return Some(Excuse::NewDispatcher);
         }
+        if changes.may_have_two_dispatchers(earlier.message, later.message) {
+            return Some(Excuse::OtherDispatcher);
+        }
         // QoS 0 does not wait for a move, and a move does not wait for QoS 0.
         if self.qos(earlier.message) == 0 || self.qos(later.message) == 0 {
             let has_moved = earlier.subscriber != later.subscriber
@@ -135,7 +155,7 @@ impl Group<'_> {
         is_of_absent_member.then_some(Excuse::AbsentMember)
     }
 
-    fn keys_at_two_members(&self) -> Vec<String> {
+    fn keys_at_two_members(&self, changes: &Changes) -> Vec<String> {
         let mut held: Vec<Held> = Vec::new();
         let mut gone = HashSet::new();
         let mut link_broken_at = None;
@@ -159,8 +179,11 @@ impl Group<'_> {
                     let mut others = held.iter().filter(|held| {
                         held.subscriber != subscriber && !meets_break(held.message) && !meets_break(message)
                     });
-                    if let Some(other) = others.find(|held| self.key_of(held.message) == self.key_of(message))
-                    {
+                    let has_same_key = |held: &&Held| {
+                        self.key_of(held.message) == self.key_of(message)
+                            && !changes.may_have_two_dispatchers(held.message, message)
+                    };
+                    if let Some(other) = others.find(has_same_key) {
                         broken.push(format!(
                             "{}, reached {} at {:.4} s, while {} had not acknowledged {}",
                             self.history.describe(message),
