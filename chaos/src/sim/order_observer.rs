@@ -28,6 +28,8 @@ pub(super) struct OrderObserver {
     last_opened: BTreeMap<usize, u64>,
     /// Offset up to which the log was read, by partition.
     read_up_to: BTreeMap<u16, u64>,
+    /// Stages of reshapes that any node has seen begin.
+    reshape_stages: u64,
     /// Waits that all workers have given up.
     pub(super) timeouts: u64,
 }
@@ -64,6 +66,13 @@ impl OrderObserver {
 
     /// Records the connections of nodes that may have lost their lease.
     pub(super) fn record_lost_nodes(&mut self, hosts: &[Host], recorder: &mut Recorder) {
+        // A reshape also ends the boot of a node that is cut off, and has not heard of it yet.
+        let stages =
+            hosts.iter().filter_map(|host| Some(host.node.as_ref()?.hub.reshape_stages())).max().unwrap_or(0);
+        if stages > self.reshape_stages {
+            self.reshape_stages = stages;
+            self.interrupt(|_| true, recorder);
+        }
         for (index, host) in (0u16..).zip(hosts) {
             if host.frozen() || host.node.as_ref().is_none_or(|node| !node.is_serving() || node.is_stalled())
             {

@@ -138,6 +138,12 @@ impl Hub {
         self.lease.serving()
     }
 
+    /// Number of the stages of reshapes that this node has seen begin. Each closes all boots.
+    #[doc(hidden)]
+    pub fn reshape_stages(&self) -> u64 {
+        self.groups.meta().reshapes().last.changes
+    }
+
     /// Monotonic time at which the next renewal of the lease is due.
     #[doc(hidden)]
     pub fn renewal_due_at(&self) -> Duration {
