@@ -213,6 +213,8 @@ impl PartitionReader {
     /// # Errors
     /// [`ReadError`] if this node does not have the messages, or if they are damaged.
     pub(crate) fn read(&mut self, question: &PartitionQuestion<'_>) -> Result<PartitionAnswer, ReadError> {
+        // One turn of the thread may have thousands of reads, and at its low priority they take long on a busy machine.
+        self.progress.step();
         let bytes_max = question.bytes_max.min(self.index.thresholds.answer_bytes);
         let question = &PartitionQuestion { bytes_max, ..*question };
         let topics = &*question.filter.topics;
