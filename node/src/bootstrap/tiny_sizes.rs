@@ -18,8 +18,13 @@ impl TinySizes {
     }
 
     pub(super) fn readers(self) -> ReadThresholds {
-        // The index of a real node would fall behind with smaller segments.
-        ReadThresholds { segment_bits: self.pick("segment", [4, 5, 6]), ..ReadThresholds::tiny(self.0) }
+        ReadThresholds {
+            // The index of a real node would fall behind with smaller segments.
+            segment_bits: self.pick("segment", [4, 5, 6]),
+            // With one entry in each answer, a subscriber that lags reads more slowly than a storm publishes.
+            answer_bytes: self.pick("answer", [4 * KIB, 16 * KIB]),
+            ..ReadThresholds::tiny(self.0)
+        }
     }
 
     pub(super) fn log(self, usual: holdfast_log::Config) -> holdfast_log::Config {

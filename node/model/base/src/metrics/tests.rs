@@ -224,6 +224,8 @@ fn the_series_of_a_removed_owner_end_with_its_last_handle_and_begin_again_at_0()
 }
 
 fn set_health() {
+    set_thread_stuck("history", Duration::ZERO);
+    set_client_wait("connect", Duration::ZERO);
     forget_peer(NodeId::new(3));
     CatchUpMeter::default().publish();
     count_torn_writes(0);
