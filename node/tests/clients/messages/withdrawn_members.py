@@ -11,6 +11,8 @@ from access_api import EVERYTHING, add_user, enter, metric, put
 from broker import call, holdfast, until
 from integration_api import running_cluster
 
+from cluster import wait_for_preferred_leaders
+
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(240)]
 BURST = 50
 
@@ -18,6 +20,7 @@ BURST = 50
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory):
     with running_cluster(tmp_path_factory.mktemp("members")) as nodes:
+        wait_for_preferred_leaders(nodes.values())
         yield nodes
 
 
