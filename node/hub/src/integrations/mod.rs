@@ -116,7 +116,7 @@ impl Integrations {
         let wanted = self.supervisors.iter().filter(|(name, _)| only.is_none_or(|only| only == *name));
         let statuses = wanted.map(|(name, one)| {
             let mut status = one.status.lock().clone();
-            status.progress = one.progress(now, groups, &self.samples);
+            status.progress = one.progress(status.waiting.as_ref(), now, groups, &self.samples);
             (name.clone(), status)
         });
         statuses.collect()

@@ -247,10 +247,18 @@ impl Supervisor {
     }
 
     /// State and lag; `None` if another node reports them.
-    pub(super) fn progress(&self, now: Now, groups: &Groups, samples: &EndSamples) -> Option<Progress> {
+    ///
+    /// `waiting` is from the copy of the status that is reported with them. The run may have changed the original since.
+    pub(super) fn progress(
+        &self,
+        waiting: Option<&Waiting>,
+        now: Now,
+        groups: &Groups,
+        samples: &EndSamples,
+    ) -> Option<Progress> {
         let own = self.configuration.as_ref().filter(|_| groups.leads(self.group(groups)))?;
         let record = session(groups, &self.client_id);
-        let state = match (&self.phase, &self.status.lock().waiting) {
+        let state = match (&self.phase, waiting) {
             _ if own.row.paused => IntegrationState::Paused,
             (Phase::Running(..) | Phase::Held, Some(waiting)) if waiting.is_misconfigured => {
                 IntegrationState::Misconfigured
@@ -306,7 +314,8 @@ impl Supervisor {
         self.rates.truncate(9);
         self.rates.push_front(new as f64 / passed.as_secs_f64());
         self.rate = self.rates[0].round() as u64;
-        match self.progress(now, groups, samples) {
+        let waiting = self.status.lock().waiting.clone();
+        match self.progress(waiting.as_ref(), now, groups, samples) {
             Some(Progress { state, lag, .. }) => {
                 self.status.metrics.set(Some(state), lag.messages, lag.seconds)
             }
