@@ -161,7 +161,7 @@ pub(crate) fn connect_limited(
 
 /// Removes the sessions of durable clients from the broker.
 pub(crate) fn remove_sessions(args: &LoadArgs, clients: &[LoadClient]) -> io::Result<()> {
-    let durable = clients.iter().filter(|client| client.durable);
+    let durable = clients.iter().filter(|client| client.durable && !args.keeps_sessions);
     let clean: Vec<LoadClient> =
         durable.map(|client| LoadClient { durable: false, filters: Vec::new(), ..client.clone() }).collect();
     let mut connections = args.connections(0)?;

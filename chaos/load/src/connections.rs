@@ -17,6 +17,9 @@ const WRITE_BYTES_MAX: usize = 64 * 1024;
 
 /// Receiver of packets and connection events.
 pub(crate) trait Handler {
+    /// Whether it opens a connection again that has ended or was refused. Otherwise a refusal is an error.
+    const RECONNECTS: bool = false;
+
     /// Bytes were read. Their packets follow.
     fn on_read(&mut self) {}
 
@@ -90,7 +93,22 @@ impl Connections {
 
     /// Opens a connection again under the number of a closed one.
     pub(crate) fn reopen(&mut self, connection: usize, connect: &Connect<'_>) -> io::Result<()> {
-        let endpoint = &self.endpoints[connection % self.endpoints.len()];
+        self.reopen_at(connection, connection % self.endpoints.len(), connect)
+    }
+
+    /// Adds the numbers of connections that are not open yet.
+    pub(crate) fn add_closed(&mut self, count: usize) {
+        self.by_number.resize_with(self.by_number.len() + count, Connection::default);
+    }
+
+    /// Like [`Connections::reopen`], to the node with this index.
+    pub(crate) fn reopen_at(
+        &mut self,
+        connection: usize,
+        node: usize,
+        connect: &Connect<'_>,
+    ) -> io::Result<()> {
+        let endpoint = &self.endpoints[node];
         let mut stream = TcpStream::connect(endpoint.address)?;
         stream.set_nodelay(true)?;
         let interest = Interest::READABLE | Interest::WRITABLE;
@@ -126,13 +144,18 @@ impl Connections {
         (connection_state.writable && waiting < WRITE_BYTES_MAX).then_some(&mut connection_state.out)
     }
 
+    /// Output buffer of a connection whose owner limits its output by itself.
+    pub(crate) fn output(&mut self, connection: usize) -> &mut Vec<u8> {
+        &mut self.by_number[connection].out
+    }
+
     /// Writes to the socket. Returns whether everything was written.
     pub(crate) fn flush(&mut self, connection: usize) -> io::Result<bool> {
         flush(&mut self.by_number[connection])
     }
 
     /// Waits up to `timeout` for events, and handles all that have arrived.
-    pub(crate) fn poll_events(&mut self, timeout: Duration, handler: &mut impl Handler) -> io::Result<()> {
+    pub(crate) fn poll_events<H: Handler>(&mut self, timeout: Duration, handler: &mut H) -> io::Result<()> {
         match self.poll.poll(&mut self.events, Some(timeout)) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => return Ok(()),
             other => other?,
@@ -146,7 +169,12 @@ impl Connections {
             let mut open = connection.stream.is_some();
             if open && (event.is_readable() || event.is_read_closed() || event.is_error()) {
                 let receive = if connection.layer.is_some() { receive_layered } else { receive };
-                open = receive(connection, &mut self.scratch, (index, self.level), handler)?;
+                open = match receive(connection, &mut self.scratch, (index, self.level), handler) {
+                    // The end of a connection may come with its last bytes, and has no further event then.
+                    Ok(is_open) if H::RECONNECTS => is_open && !event.is_read_closed(),
+                    Err(error) if H::RECONNECTS && error.kind() == io::ErrorKind::ConnectionRefused => false,
+                    other => other?,
+                };
             }
             // A failed write to a connection that the broker has just closed counts as its end.
             if open && flush(connection).is_err() {

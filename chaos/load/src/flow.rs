@@ -7,6 +7,7 @@ use std::time::Instant;
 use hdrhistogram::Histogram;
 use holdfast_chaos_net::wire::{self, Ack, Level, Packet, Publish};
 
+use crate::ack_wait::AckWait;
 use crate::connections::{Connections, Handler};
 use crate::delayed_acks::DelayedAcks;
 
@@ -76,6 +77,7 @@ pub(crate) struct Source {
     unacked: u64,
     /// Time at which the oldest unacknowledged message was sent, if none was unacknowledged then. Unit: nanoseconds.
     oldest_sent_at: Option<u64>,
+    ack_wait: AckWait,
     packet_id: u16,
     next: u64,
     /// Messages left to send.
@@ -113,6 +115,7 @@ impl Source {
             inflight_max: sending.inflight_max,
             unacked: 0,
             oldest_sent_at: None,
+            ack_wait: AckWait::default(),
             packet_id: 0,
             next: 0,
             left: sending.count,
@@ -172,6 +175,8 @@ pub(crate) struct Flow {
     pub(crate) latency: Histogram<u64>,
     /// Time from a publish to its acknowledgement, of publishers that waited for no other, in microseconds.
     pub(crate) ack_latency: Histogram<u64>,
+    /// The longest finished wait of a publisher for any acknowledgement, in nanoseconds.
+    pub(crate) ack_wait_max: u64,
     pub(crate) fault: Option<String>,
     /// Messages that the rate permits now; `None` without a rate.
     pub(crate) tokens: Option<u64>,
@@ -196,6 +201,7 @@ impl Flow {
             delivered: 0,
             ack_latency: latency.clone(),
             latency,
+            ack_wait_max: 0,
             fault: None,
             tokens: None,
             burst_max: u64::MAX,
@@ -242,6 +248,9 @@ impl Flow {
             self.next_publisher = connection + 1;
             source.left -= count;
             source.unacked += if self.qos > 0 { count } else { 0 };
+            if source.unacked > 0 {
+                source.ack_wait.on_publish(now);
+            }
             group.sent += count;
             self.sent += count;
             self.tokens = self.tokens.map(|tokens| tokens - count);
@@ -264,6 +273,21 @@ impl Flow {
         self.groups.iter().map(FlowGroup::pending).sum()
     }
 
+    /// The longest time for which one publisher had a publish open and got no acknowledgement, in nanoseconds.
+    pub(crate) fn longest_ack_wait(&self) -> u64 {
+        let now = self.start.elapsed().as_nanos() as u64;
+        let present_wait = |role: &Role| match role {
+            Role::Source(source) => source.ack_wait.length(now),
+            Role::Sink(_) => 0,
+        };
+        self.roles.iter().map(present_wait).fold(self.ack_wait_max, u64::max)
+    }
+
+    fn end_ack_wait(&mut self, connection: usize) {
+        let Role::Source(source) = &mut self.roles[connection] else { return };
+        self.ack_wait_max = self.ack_wait_max.max(source.ack_wait.on_ack(self.now, source.unacked > 0));
+    }
+
     fn on_delivery(&mut self, group: usize, payload: &[u8]) {
         self.groups[group].delivered += 1;
         self.delivered += 1;
@@ -281,6 +305,7 @@ impl Flow {
         if let Some(sent_at) = source.oldest_sent_at.take() {
             self.ack_latency.saturating_record(self.now.saturating_sub(sent_at) / 1000);
         }
+        self.end_ack_wait(connection);
         if code < 0x80 {
             self.acked += 1;
         } else {
@@ -309,7 +334,10 @@ impl Handler for Flow {
             }
             Packet::Ack { kind: Ack::Puback | Ack::Pubcomp, code, .. } => self.on_ack(connection, code),
             Packet::Ack { kind: Ack::Pubrec, code, .. } if code >= 0x80 => self.on_ack(connection, code),
-            Packet::Ack { kind: Ack::Pubrec, packet_id, .. } => wire::ack(out, Ack::Pubrel, packet_id),
+            Packet::Ack { kind: Ack::Pubrec, packet_id, .. } => {
+                self.end_ack_wait(connection);
+                wire::ack(out, Ack::Pubrel, packet_id);
+            }
             Packet::Ack { kind: Ack::Pubrel, packet_id, .. } => wire::ack(out, Ack::Pubcomp, packet_id),
             Packet::Disconnect { code } => {
                 self.fault = Some(format!("the broker ended connection {connection} with {code:#x}"));

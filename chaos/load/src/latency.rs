@@ -27,7 +27,11 @@ pub(crate) fn run(args: &LoadArgs) -> io::Result<Figures> {
     let pairs = LoadArgs { workload: Workload::P2p, duration: 0.0, ..args.clone() };
     std::thread::scope(|scope| {
         let thread = OnceCell::new();
-        steady::run(&pairs, &|| thread.get_or_init(|| scope.spawn(|| measure(args))).is_finished())?;
+        steady::run(
+            &pairs,
+            &|| thread.get_or_init(|| scope.spawn(|| measure(args))).is_finished(),
+            &mut |_| Ok(()),
+        )?;
         thread.into_inner().expect("the pairs have waited for it").join().expect("it does not panic")
     })
 }

@@ -5,6 +5,8 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
@@ -17,8 +19,13 @@ pub use figures::Figures;
 #[doc(hidden)]
 pub use forward::forward;
 #[doc(hidden)]
+pub use habits::Habits;
+#[doc(hidden)]
 pub use sessions::{DurableClients, store_backlog};
+#[doc(hidden)]
+pub use stage::Stage;
 
+mod devices;
 mod latency;
 mod steady;
 mod connect;
@@ -30,12 +37,18 @@ mod retained;
 mod forward;
 mod sessions;
 mod bulk;
+#[doc(hidden)]
+pub mod device_fleet;
 mod flow;
 mod delayed_acks;
 mod clients;
 mod connections;
 mod meter;
 mod figures;
+mod habits;
+mod stage;
+mod ack_wait;
+mod shuffle;
 #[doc(hidden)]
 pub mod process;
 
@@ -62,6 +75,8 @@ pub enum Workload {
     Retained,
     /// Latency of single requests of each kind, while pairs send at --rate
     Latency,
+    /// Durable devices (8,000) that send random bytes at QoS 1 to random partners; fails if a message is missing
+    Devices,
 }
 
 /// Arguments of `holdfast-chaos load`.
@@ -81,7 +96,7 @@ pub struct LoadArgs {
     /// How the clients connect
     #[command(flatten)]
     pub clients: ClientArgs,
-    /// Number of publishers (p2p: pairs; connect: clients at a time)
+    /// Number of publishers (p2p: pairs; connect: clients at a time; devices: devices)
     #[arg(long)]
     pub publishers: Option<usize>,
     /// Number of subscribers (idle: connections; resumes: sessions)
@@ -99,7 +114,7 @@ pub struct LoadArgs {
     /// Maximum unacknowledged messages per publisher at QoS 1 and 2
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=60_000))]
     pub inflight: u32,
-    /// Total messages in transit to subscribers before publishers wait
+    /// Total messages in transit to subscribers before publishers wait (resumes: clients that connect at a time)
     #[arg(long)]
     pub window: Option<u64>,
     /// Length of the measurement, in seconds
@@ -140,6 +155,26 @@ pub struct LoadArgs {
     #[arg(long, value_name = "NAME", value_parser = topic_level)]
     #[doc(hidden)]
     pub run_name: Option<String>,
+    /// Draw the subscriber of each pair at random, so that the partners of a node are on all nodes (p2p)
+    #[arg(long)]
+    #[doc(hidden)]
+    pub scatter: bool,
+    /// What the devices do: plain, real, or some of quick+reconnects+late-acks+wildcards (devices)
+    #[arg(long, default_value_t)]
+    #[doc(hidden)]
+    pub habits: Habits,
+    /// Seed of the random partners and habits
+    #[arg(long, default_value_t = 1)]
+    #[doc(hidden)]
+    pub seed: u64,
+    /// After --duration, continue until the standard input is closed (fan-in, fan-out, p2p, devices)
+    #[arg(long)]
+    #[doc(hidden)]
+    pub until_eof: bool,
+    /// Leave the durable sessions in the broker, which saves time if it is about to be removed
+    #[arg(skip)]
+    #[doc(hidden)]
+    pub keeps_sessions: bool,
     /// Protocol level: 4 for MQTT 3.1.1, 5 for MQTT 5.0
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u8).range(4..=5))]
     pub mqtt: u8,
@@ -185,6 +220,11 @@ impl LoadArgs {
             topics: 1,
             filter_per_topic: false,
             run_name: None,
+            scatter: false,
+            habits: Habits::PLAIN,
+            seed: 1,
+            until_eof: false,
+            keeps_sessions: false,
             mqtt: 4,
             messages: None,
             matching: 1000,
@@ -207,14 +247,23 @@ impl LoadArgs {
     /// [`io::Error`] if the broker refuses or closes a connection, sends malformed packets, or makes no progress. The
     /// caller reports it; there are no figures then.
     pub fn measure(&self) -> io::Result<Figures> {
+        self.measure_observed(&mut |_| Ok(()))
+    }
+
+    /// Like [`LoadArgs::measure`]. Fan-in, fan-out, pairs, devices and resumes tell `observer` their stages.
+    #[doc(hidden)]
+    pub fn measure_observed(&self, observer: &mut dyn FnMut(Stage) -> io::Result<()>) -> io::Result<Figures> {
         process::raise_open_files();
+        let is_input_closed = self.until_eof.then(watch_input);
+        let is_done = || is_input_closed.as_ref().is_none_or(|is_closed| is_closed.load(Ordering::Relaxed));
         match self.workload {
-            Workload::FanIn | Workload::FanOut | Workload::P2p => steady::run(self, &|| true),
+            Workload::FanIn | Workload::FanOut | Workload::P2p => steady::run(self, &is_done, observer),
+            Workload::Devices => devices::run(self, &is_done, observer),
             Workload::Connect => connect::run(self),
             Workload::Idle => idle::run(self),
             Workload::Backlog => backlog::run(self),
             Workload::Resume => resume::run(self),
-            Workload::Resumes => resumes::run(self),
+            Workload::Resumes => resumes::run(self, observer),
             Workload::Retained => retained::run(self),
             Workload::Latency => latency::run(self),
         }
@@ -223,7 +272,7 @@ impl LoadArgs {
     /// Runs fan-in, fan-out or pairs for `duration`, and then until `is_done`. Errors as for [`LoadArgs::measure`].
     #[doc(hidden)]
     pub fn measure_until(&self, is_done: &dyn Fn() -> bool) -> io::Result<Figures> {
-        steady::run(self, is_done)
+        steady::run(self, is_done, &mut |_| Ok(()))
     }
 
     /// All nodes. The first one is used where there is a single connection.
@@ -252,6 +301,18 @@ impl LoadArgs {
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         format!("{:x}{:x}", std::process::id(), now.map_or(0, |now| now.as_micros() as u64))
     }
+}
+
+/// Returns a flag that is set when the standard input has ended.
+fn watch_input() -> Arc<AtomicBool> {
+    let is_closed = Arc::new(AtomicBool::new(false));
+    let flag = Arc::clone(&is_closed);
+    std::thread::spawn(move || {
+        // An input that cannot be read has ended too.
+        io::copy(&mut io::stdin(), &mut io::sink()).ok();
+        flag.store(true, Ordering::Relaxed);
+    });
+    is_closed
 }
 
 fn topic_level(text: &str) -> Result<String, &'static str> {

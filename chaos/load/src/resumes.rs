@@ -4,14 +4,17 @@ use std::io;
 
 use crate::meter::Meter;
 use crate::sessions::DurableClients;
+use crate::stage::{Observer, Stage};
 use crate::{Figures, LoadArgs};
 
 const SESSIONS: usize = 5_000;
 
 /// The figures include the end of the connection before each resume.
-pub(crate) fn run(args: &LoadArgs) -> io::Result<Figures> {
+pub(crate) fn run(args: &LoadArgs, observer: Observer<'_>) -> io::Result<Figures> {
     let count = args.subscribers.unwrap_or(SESSIONS).max(1);
     let mut clients = DurableClients::connect(args, count)?;
+    observer(Stage::WarmUp)?;
+    observer(Stage::Measurement)?;
     let meter = Meter::start(&args.pid)?;
     let mut resumes = 0;
     let reading = loop {
@@ -23,6 +26,7 @@ pub(crate) fn run(args: &LoadArgs) -> io::Result<Figures> {
             break reading;
         }
     };
+    observer(Stage::Drain)?;
     clients.remove(args)?;
     let mut figures = Figures::default();
     figures.set("resumes", resumes);

@@ -7,7 +7,7 @@ use crate::bulk::{self, BulkPublish};
 use crate::clients::{self, LoadClient};
 use crate::connections::Connections;
 
-/// Clients that connect at a time when all return together.
+/// Clients that connect at a time when all return together, unless the load has a window.
 const RETURNING_MAX: usize = 500;
 
 /// Connected clients with durable sessions and one subscription each. A drop closes their sockets.
@@ -49,8 +49,9 @@ impl DurableClients {
     pub fn resume(&mut self, args: &LoadArgs) -> io::Result<()> {
         self.clients.iter_mut().for_each(|client| client.filters.clear());
         self.connections = args.connections(0)?;
+        let returning_max = args.window.map_or(RETURNING_MAX, |window| window.max(1) as usize);
         let present =
-            clients::connect_limited(&mut self.connections, &self.clients, RETURNING_MAX)?.sessions_present;
+            clients::connect_limited(&mut self.connections, &self.clients, returning_max)?.sessions_present;
         if present < self.clients.len() {
             return Err(io::Error::other(format!(
                 "only {present} of {} sessions are present",

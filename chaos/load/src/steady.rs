@@ -3,10 +3,14 @@
 use std::io;
 use std::time::{Duration, Instant};
 
+use holdfast_chaos_net::seed::Seed;
+
 use crate::clients::{self, LoadClient};
 use crate::connections::Connections;
 use crate::flow::{Flow, FlowGroup, Role, Sending, Source};
 use crate::meter::{Meter, Reading};
+use crate::shuffle::shuffled;
+use crate::stage::{Observer, Stage};
 use crate::{Figures, LoadArgs, Workload};
 
 /// Messages on their way at QoS 0, in all: sockets are busy, and a healthy broker drops nothing.
@@ -37,7 +41,11 @@ struct Participants {
 }
 
 /// Runs the load. The measurement lasts `args.duration`, and then until `is_done`.
-pub(crate) fn run(args: &LoadArgs, is_done: &dyn Fn() -> bool) -> io::Result<Figures> {
+pub(crate) fn run(
+    args: &LoadArgs,
+    is_done: &dyn Fn() -> bool,
+    observer: Observer<'_>,
+) -> io::Result<Figures> {
     let participants = participants(args);
     let mut connections = args.connections(args.payload as usize)?;
     let mut flow = Flow::new(args.qos, participants.groups.clone());
@@ -49,7 +57,11 @@ pub(crate) fn run(args: &LoadArgs, is_done: &dyn Fn() -> bool) -> io::Result<Fig
     let limits = clients::connect_all(&mut connections, &participants.publishers)?;
     let group = |index: usize| if participants.groups.len() > 1 { index } else { 0 };
     flow.roles.extend((0..participants.subscribers.len()).map(|index| Role::Sink(group(index))));
-    for (index, limit) in limits.iter().enumerate() {
+    let order = match args.scatter {
+        true => shuffled(limits.len(), &mut Seed::new(args.seed)),
+        false => Vec::from_iter(0..limits.len()),
+    };
+    for (index, limit) in order.into_iter().zip(&limits) {
         let sending = Sending {
             topics: &participants.topics[index],
             first_every: 0,
@@ -62,6 +74,7 @@ pub(crate) fn run(args: &LoadArgs, is_done: &dyn Fn() -> bool) -> io::Result<Fig
         };
         flow.roles.push(Role::Source(Source::new(group(index), args.level(), &sending)));
     }
+    observer(Stage::WarmUp)?;
     let mut load =
         SteadyLoad { args, connections, flow, last_progress: Progress::new(), started: Instant::now() };
     // Live messages wait for the searches for retained ones, which take a while with thousands of filters.
@@ -70,6 +83,8 @@ pub(crate) fn run(args: &LoadArgs, is_done: &dyn Fn() -> bool) -> io::Result<Fig
         load.run_for(DONE_INTERVAL)?;
     }
     load.run_for(Duration::from_secs_f64(args.warmup))?;
+    observer(Stage::Measurement)?;
+    load.flow.ack_wait_max = 0;
     load.flow.latency.reset();
     load.flow.ack_latency.reset();
     let (published, delivered) = (load.flow.published(), load.flow.delivered);
@@ -81,6 +96,7 @@ pub(crate) fn run(args: &LoadArgs, is_done: &dyn Fn() -> bool) -> io::Result<Fig
     let reading = meter.read()?;
     let counts = (load.flow.published() - published, load.flow.delivered - delivered);
     let figures = describe(args, &load.flow, &reading, counts);
+    observer(Stage::Drain)?;
     let figures = load.finish(figures)?;
     clients::remove_sessions(args, &participants.subscribers)?;
     Ok(figures)
@@ -247,6 +263,9 @@ fn describe(args: &LoadArgs, flow: &Flow, reading: &Reading, (published, deliver
         for (name, quantile) in [("p50", 0.5), ("p99", 0.99), ("max", 1.0)] {
             figures.set(&format!("ack_latency_{name}_us"), flow.ack_latency.value_at_quantile(quantile));
         }
+    }
+    if args.qos > 0 {
+        figures.set("longest_ack_wait_ms", flow.longest_ack_wait() / 1_000_000);
     }
     figures.set_round("payload_mb_per_second", (published * u64::from(args.payload)) as f64 / seconds / 1e6);
     reading.describe(&mut figures);

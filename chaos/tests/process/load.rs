@@ -5,7 +5,7 @@ use std::time::Duration;
 use holdfast_chaos::bench::MovesArgs;
 use holdfast_chaos::broker::{Broker, Instance, Launcher};
 use holdfast_chaos::endpoint::ClientArgs;
-use holdfast_chaos::load::{Figures, LoadArgs, Workload};
+use holdfast_chaos::load::{Figures, Habits, LoadArgs, Stage, Workload};
 use holdfast_chaos::transport::Transport;
 
 use crate::binary;
@@ -125,4 +125,45 @@ fn no_client_is_disconnected_and_no_message_is_lost_while_a_node_joins_is_draine
     for row in ["joins", "is drained", "dies"] {
         assert!(table.contains(row), "{row}:\n{table}");
     }
+}
+
+#[test]
+fn real_devices_outlive_a_kill_of_the_broker_and_report_how_long_they_waited() {
+    const PAUSE: Duration = Duration::from_millis(300);
+    let instance = Instance::new(None).expect("there is room for a directory");
+    let mut broker = Some(start(&instance));
+    let load = LoadArgs {
+        publishers: Some(200),
+        rate: 400,
+        habits: Habits::REAL,
+        pid: Vec::new(),
+        duration: 1.0,
+        warmup: 0.5,
+        ..LoadArgs::new(Workload::Devices, instance.address(), 0)
+    };
+    let figures = std::thread::scope(|scope| {
+        let mut restart = None;
+        let figures = load.measure_observed(&mut |stage| {
+            if stage == Stage::Measurement {
+                broker.take().expect("it runs").kill()?;
+                restart = Some(scope.spawn(|| {
+                    std::thread::sleep(PAUSE);
+                    start(&instance)
+                }));
+            }
+            Ok(())
+        });
+        drop(restart.expect("the load has begun").join());
+        figures
+    });
+    let figures = figures.unwrap_or_else(|error| panic!("{error}\n{}", instance.log_tail()));
+    assert!(figures.get("broken_connections") >= Some(200.0), "{}", figures.json());
+    assert!(figures.get("longest_ack_wait_ms") >= Some(PAUSE.as_millis() as f64), "{}", figures.json());
+}
+
+#[test]
+fn scattered_pairs_get_their_messages_and_report_the_longest_wait() {
+    let figures = run(Workload::P2p, |load| (load.qos, load.scatter, load.rate) = (2, true, 1_000));
+    nothing_lost(&figures);
+    assert!(figures.get("longest_ack_wait_ms").is_some(), "{}", figures.json());
 }
