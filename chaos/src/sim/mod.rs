@@ -61,7 +61,7 @@ mod disk;
 mod clock;
 
 #[doc(hidden)]
-pub use costs::CostsArgs;
+pub use costs::{CostsArgs, LoadCounts, OpenLoad};
 pub use scenario::Scenario;
 
 /// Violations of one seed that are printed, at most.

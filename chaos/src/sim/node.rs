@@ -20,6 +20,7 @@ use holdfast_node::log_reader::LogReader;
 use holdfast_node::routing::Routing;
 use holdfast_node::shared_state::SharedState;
 use holdfast_node::state::meta::LEVEL;
+use holdfast_node::state::session::op::Kind;
 use holdfast_node::worker::{Now, Outgoing, WorkerContext};
 
 use super::clock::{SimClock, Time};
@@ -43,7 +44,11 @@ const SYS_INTERVAL: Duration = Duration::from_secs(10);
 
 fn commit_interval(config: &NodeConfig, seed: u64) -> Duration {
     let [.., longest] = COMMIT_INTERVALS;
-    if config.is_fleet { longest } else { COMMIT_INTERVALS[seed as usize % COMMIT_INTERVALS.len()] }
+    match config.timing {
+        Some(timing) => timing.commit_interval,
+        None if config.is_fleet => longest,
+        None => COMMIT_INTERVALS[seed as usize % COMMIT_INTERVALS.len()],
+    }
 }
 
 /// A backlog keeps the order of a connection only while group times agree as closely.
@@ -154,6 +159,9 @@ pub(super) struct Node {
     pub(super) route: Routing,
     pub(super) shared: Arc<SharedState>,
     pub(super) kafka: Option<Service>,
+    /// Operations that the workers have given to session groups, and those of them that commit a window.
+    pub(super) session_operations: u64,
+    pub(super) window_commits: u64,
 }
 
 impl Node {
@@ -226,13 +234,19 @@ impl Node {
         let threads = worker_threads(&opened, config, inboxes);
         let writes = opened.hub.detach_writes();
         config.step.into_iter().for_each(|step| opened.hub.set_sweep_step(step as u32));
+        let draws_pace = !config.is_fleet && config.timing.is_none();
         // A quarter of the starts. Fleets count their syncs by a fixed interval.
-        if !config.is_fleet && seed.is_multiple_of(4) {
+        if draws_pace && seed.is_multiple_of(4) {
             opened.hub.adapt_commit_interval();
         }
         Node {
             kafka: config.has_kafka.then(|| environment.kafka(&mut opened, config, seed)),
-            writer: SimWriter::new(writes, Arc::clone(&environment.disk), seed),
+            writer: SimWriter::new(
+                writes,
+                Arc::clone(&environment.disk),
+                seed,
+                config.timing.map(|timing| timing.sync),
+            ),
             hub: opened.hub,
             requests: Inbox::new(hub_inbox),
             hub_tick_at: 0,
@@ -248,6 +262,8 @@ impl Node {
             reader,
             route,
             shared: opened.shared,
+            session_operations: 0,
+            window_commits: 0,
         }
     }
 
@@ -444,7 +460,10 @@ impl Node {
 
     fn send(&mut self, number: usize, batch: Batch, sockets: &mut Sockets) {
         match batch {
-            Batch::Hub(mut requests) => self.requests.mailbox.send(&mut requests),
+            Batch::Hub(mut requests) => {
+                requests.iter().for_each(|request| self.count_session_operation(request));
+                self.requests.mailbox.send(&mut requests);
+            }
             Batch::Reads(mut reads) => {
                 self.threads[number].reads += reads.len() as u64;
                 self.reads.mailbox.send(&mut reads);
@@ -452,6 +471,24 @@ impl Node {
             Batch::Peer(peer, mut events) => self.threads[peer].inbox.mailbox.send(&mut events),
             Batch::Write(slot) => self.threads[number].write(slot, sockets),
         }
+    }
+
+    fn count_session_operation(&mut self, request: &Request) {
+        match request {
+            Request::SessionOp { op, .. } | Request::UnansweredSessionOp { op, .. } => {
+                self.session_operations += 1;
+                self.window_commits += u64::from(matches!(**op, Kind::Window(_)));
+            }
+            Request::OrderedDetach(..) | Request::Reconnect(_) => self.session_operations += 1,
+            _ => {}
+        }
+    }
+
+    /// The socket that the next part of a worker's turn writes to.
+    pub(super) fn next_written_socket(&self, number: usize) -> Option<u64> {
+        let thread = &self.threads[number];
+        let Batch::Write(slot) = thread.batches.front()? else { return None };
+        thread.slots.get(*slot as usize).copied().flatten()
     }
 
     /// Hands a new connection to its worker.

@@ -26,6 +26,13 @@ const TINY_STREAM: u64 = 0x7469_6e79;
 /// Replicas of each group.
 pub(super) const REPLICAS: usize = 3;
 
+/// Times that no seed changes, for counts that are compared.
+#[derive(Clone, Copy)]
+pub(super) struct FixedTiming {
+    pub(super) commit_interval: Duration,
+    pub(super) sync: Duration,
+}
+
 /// Settings of a node, the same at each start.
 #[derive(Clone)]
 pub(super) struct NodeConfig {
@@ -49,6 +56,8 @@ pub(super) struct NodeConfig {
     pub(super) has_kafka: bool,
     /// Whether the few publishers stand for many that seldom send: none is urgent, and all nodes have the same commit interval.
     pub(super) is_fleet: bool,
+    /// `None`: each start draws the commit interval, and each write its time.
+    pub(super) timing: Option<FixedTiming>,
     /// Whether a checker needs the counts of all processes of the node.
     pub(super) keeps_counts: bool,
     /// `None`: those of a real node, which no simulation reaches.
@@ -157,6 +166,7 @@ impl NodeConfig {
             joins: false,
             has_kafka: false,
             is_fleet: false,
+            timing: None,
             keeps_counts: false,
             read_thresholds: None,
             step: [None, None, Some(1), Some(2)][key_seed.below(4) as usize],

@@ -20,6 +20,8 @@ pub(super) struct SimWriter {
     writes: Receiver<LogWrite>,
     disk: Arc<SimDisk>,
     seed: Seed,
+    /// Time of each write. `None`: the seed draws it.
+    fixed_time: Option<Duration>,
     renewal_due_at: Option<Duration>,
     in_flight: Option<InFlight>,
     pub(super) syncs: u64,
@@ -36,9 +38,22 @@ struct InFlight {
 }
 
 impl SimWriter {
-    pub(super) fn new(writes: Receiver<LogWrite>, disk: Arc<SimDisk>, seed: u64) -> Self {
+    pub(super) fn new(
+        writes: Receiver<LogWrite>,
+        disk: Arc<SimDisk>,
+        seed: u64,
+        fixed_time: Option<Duration>,
+    ) -> Self {
         disk.set_stalled(false);
-        Self { writes, disk, seed: Seed::new(seed), renewal_due_at: None, in_flight: None, syncs: 0 }
+        Self {
+            writes,
+            disk,
+            seed: Seed::new(seed),
+            fixed_time,
+            renewal_due_at: None,
+            in_flight: None,
+            syncs: 0,
+        }
     }
 
     pub(super) fn is_due(&self, now: u64) -> bool {
@@ -55,7 +70,7 @@ impl SimWriter {
         self.syncs += 1;
         let finished = self.disk.without_delay(|| write.run());
         hub.send_one(Request::Written(Box::new(finished), Duration::from_micros(ends_at - began_at)));
-        self.seed.below(4) == 0
+        self.fixed_time.is_none() && self.seed.below(4) == 0
     }
 
     /// Takes the write of a turn of the hub, and checks that a node with a stalled one renews no lease.
@@ -68,7 +83,9 @@ impl SimWriter {
         }
         if let Some(write) = self.writes.try_iter().last() {
             let limit = WRITE_MICROS[self.seed.below(4) as usize];
-            let ends_at = now + self.disk.next_sync_micros() + self.seed.below(limit);
+            let micros =
+                self.fixed_time.map_or_else(|| self.seed.below(limit), |time| time.as_micros() as u64);
+            let ends_at = now + self.disk.next_sync_micros() + micros;
             self.in_flight = Some(InFlight { write, began_at: now, ends_at, ticks: 0, ticked_at: now });
         }
         if let Some(write) = self.in_flight.as_mut().filter(|write| now >= write.ticked_at + TICK_MICROS) {

@@ -1,5 +1,6 @@
 //! Simulations. Their time is virtual, so other work on the machine changes no result.
 
+mod costs;
 mod crossings;
 mod faults;
 mod kafka;

@@ -15,6 +15,7 @@ mod bandwidth;
 mod link;
 mod send_queues;
 mod frame;
+mod contents;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -28,6 +29,7 @@ use super::durability;
 use super::raft::LeaderSightings;
 use crate::seed::Seed;
 use bandwidth::{Bandwidth, Departure};
+use contents::FrameContents;
 use frame::OutgoingFrame;
 use link::{Degradation, Link};
 
@@ -82,6 +84,7 @@ struct State {
     opened: u64,
     leaders: LeaderSightings,
     frame_counts: FrameCounts,
+    frame_contents: FrameContents,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -112,6 +115,7 @@ impl SimNetwork {
             opened: 0,
             leaders: LeaderSightings::default(),
             frame_counts: FrameCounts::default(),
+            frame_contents: FrameContents::default(),
         }))
     }
 
@@ -253,6 +257,10 @@ impl SimNetwork {
         self.lock().frame_counts
     }
 
+    pub(super) fn frame_contents(&self) -> FrameContents {
+        self.lock().frame_contents
+    }
+
     fn lock(&self) -> MutexGuard<'_, State> {
         self.0.lock().expect("no holder of this lock panics")
     }
@@ -360,6 +368,7 @@ impl State {
             other => matches!(other, Frame::Raft(_)),
         };
         let bytes = frame.encode().map_err(|_| SendError::TooLarge)?.slice(LENGTH_BYTES..);
+        self.frame_contents.add(frame, LENGTH_BYTES + bytes.len());
         let frame = OutgoingFrame { lane, bytes, of_raft };
         let link = self.at(from, to);
         match self.bandwidth {

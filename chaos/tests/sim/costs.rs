@@ -1,0 +1,52 @@
+//! A fleet with the habits of real devices costs about what a plain one costs, on clusters of any size.
+
+use std::time::Duration;
+
+use holdfast_chaos::load::Habits;
+use holdfast_chaos::sim::{LoadCounts, OpenLoad};
+
+/// Messages a second on each node: 4,000 on three.
+const RATE: u32 = 1_333;
+
+fn count(load: OpenLoad) -> LoadCounts {
+    load.count().unwrap_or_else(|error| panic!("{load:?}: {error}"))
+}
+
+#[test]
+fn the_real_fleet_needs_at_most_twice_the_syncs_of_the_plain_one() {
+    let [plain, real] = [Habits::PLAIN, Habits::REAL].map(|habits| count(OpenLoad::new(3, RATE, habits)));
+    assert!(real.syncs <= 2.0 * plain.syncs, "{plain:?}\n{real:?}");
+}
+
+/// A small fleet, because most of the time goes into founding the cluster.
+fn small_fleet(nodes: u16, habits: Habits) -> LoadCounts {
+    count(OpenLoad {
+        devices_per_node: 100,
+        warmup: Duration::from_millis(600),
+        duration: Duration::from_millis(320),
+        ..OpenLoad::new(nodes, 400, habits)
+    })
+}
+
+fn check_growth(nodes: u16) {
+    let plain_three = small_fleet(3, Habits::PLAIN);
+    let three = small_fleet(3, Habits::REAL);
+    let many = small_fleet(nodes, Habits::REAL);
+    let all = format!("{plain_three:?}\n{three:?}\n{many:?}");
+    assert!(many.syncs <= 2.0 * plain_three.syncs, "{all}");
+    assert!(many.entries <= 1.5 * three.entries, "{all}");
+    assert!(many.raft_messages <= 1.5 * three.raft_messages, "{all}");
+    assert!(many.link_bytes <= 2.5 * three.link_bytes, "{all}");
+    // Three nodes have all partitions. On more, most messages reach their device through a feed.
+    assert!(three.feed_pieces == 0.0 && (1.0..2_000.0).contains(&many.feed_pieces), "{all}");
+}
+
+#[test]
+fn a_message_of_the_real_fleet_costs_little_more_on_nine_nodes() {
+    check_growth(9);
+}
+
+#[test]
+fn a_message_of_the_real_fleet_costs_little_more_on_27_nodes() {
+    check_growth(27);
+}
