@@ -115,6 +115,11 @@ impl PublishBudget {
         self.partitions[partition.index()].unsettled_bytes
     }
 
+    /// Recently settled bytes of all partitions.
+    pub(crate) fn settled_bytes(&self) -> usize {
+        self.settled_bytes
+    }
+
     /// Recently settled bytes of a partition.
     pub(crate) fn settled_bytes_of(&self, partition: Partition) -> usize {
         self.partitions[partition.index()].settled_bytes

@@ -21,11 +21,13 @@ use super::publish_budget::{BASE_BYTES, PublishBudget, Room};
 use crate::worker::connection::conn::List;
 use crate::worker::connection::connections::Connections;
 
-/// Bytes of small messages that a connection may publish after one look at the budget.
+/// Bytes of small messages that a connection may publish after one look at the budget, unless very many wait.
 const TURN_BYTES_MIN: usize = 8 * 1024;
 const TURN_BYTES_MAX: usize = 64 * 1024;
 /// Between them a turn has one of so many parts of its partition's budget.
 const TURNS_IN_BUDGET: usize = 64;
+/// One turn of each paused connection takes at most so many times the recently settled bytes, which is about 0.8 s.
+const BUDGETS_IN_CYCLE: usize = 2;
 
 /// Bytes that a connection may still publish from one read, without another look at the budget.
 #[derive(Debug, Default)]
@@ -125,9 +127,7 @@ impl BackPressure {
             None
         };
         let env = &conns.env;
-        let turn_bytes = partition.map_or(TURN_BYTES_MAX, |partition| {
-            (budget.settled_bytes_of(partition) / TURNS_IN_BUDGET).clamp(TURN_BYTES_MIN, TURN_BYTES_MAX)
-        });
+        let turn_bytes = partition.map_or(TURN_BYTES_MAX, |partition| self.turn_bytes(budget, partition));
         // One that has nothing under way is likely to send only this message.
         let cost = bytes.max(earlier_bytes.min(turn_bytes));
         let tag = env.context.shared.publish_load.virtual_time() + cost as u64;
@@ -145,6 +145,15 @@ impl BackPressure {
         self.enqueue(key, place, Waiting { bytes, buffered_bytes: next.input.len() - bytes });
         pause(conns, key);
         None
+    }
+
+    /// Bytes of a turn in a partition. Its first message may be larger.
+    fn turn_bytes(&self, budget: &PublishBudget, partition: Partition) -> usize {
+        let usual =
+            (budget.settled_bytes_of(partition) / TURNS_IN_BUDGET).clamp(TURN_BYTES_MIN, TURN_BYTES_MAX);
+        // With usual turns, the last of thousands would wait for many seconds.
+        let share = (BUDGETS_IN_CYCLE * budget.settled_bytes()).checked_div(self.places.len());
+        share.map_or(usual, |share| share.min(usual))
     }
 
     /// Whether the budget has room for a publish, and nobody waits for that room.

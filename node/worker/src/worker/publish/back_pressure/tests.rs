@@ -326,6 +326,19 @@ fn a_flood_on_a_thin_link_delays_another_client_by_less_than_a_second() {
 }
 
 #[test]
+fn each_of_a_thousand_floods_of_small_messages_is_acknowledged_every_few_seconds() {
+    // The link carries about 2,000 of them a second.
+    let mut node = Node::new(2, 200, 10);
+    let floods = node.flood(1_000, qos1(0, 80));
+    node.run(3_000);
+    for _ in 0..2 {
+        node.clients.iter_mut().for_each(|client| client.received.clear());
+        node.run(3_000);
+        assert_eq!(floods.clone().filter(|client| node.clients[*client].received.is_empty()).count(), 0);
+    }
+}
+
+#[test]
 fn a_flood_over_all_partitions_has_one_budget() {
     let mut node = Node::new(4, THIN, 10);
     let quiet = node.connect(0);
