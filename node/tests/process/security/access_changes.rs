@@ -124,7 +124,7 @@ fn replace_under_load(cluster: &mut Cluster, clients: [(&str, &str); 2], (name, 
     let publishers: Vec<Client> = (0..3)
         .map(|number| enter(cluster.node(number), publisher, Connect::clean(&format!("c{number}"))))
         .collect();
-    let (is_answered, is_overdue) = (&AtomicBool::new(false), &AtomicBool::new(false));
+    let is_answered = &AtomicBool::new(false);
     std::thread::scope(|scope| {
         let unanswered = StopOnDrop(is_answered);
         let floods: Vec<_> = publishers
@@ -134,10 +134,6 @@ fn replace_under_load(cluster: &mut Cluster, clients: [(&str, &str); 2], (name, 
                     let mut batches_left = 50;
                     while batches_left > 0 {
                         let is_late = is_answered.load(Ordering::SeqCst);
-                        if !is_late && is_overdue.load(Ordering::SeqCst) {
-                            std::thread::sleep(Duration::from_millis(10));
-                            continue;
-                        }
                         let payload: &[u8] = if is_late { b"late" } else { b"soon" };
                         client.send(&Message::new("t/x", 0, payload).bytes(5).repeat(200));
                         batches_left -= i32::from(is_late);
@@ -148,15 +144,10 @@ fn replace_under_load(cluster: &mut Cluster, clients: [(&str, &str); 2], (name, 
             })
             .collect();
         (0..20_000).for_each(|_| assert_eq!(subscriber.expect_message().payload, b"soon"));
-        eventually("all nodes confirm the change", || {
-            let (status, answer) =
-                request(cluster.node(0), "PUT", &format!("/api/v1/access/roles/{name}"), closed);
-            assert!(matches!(status, 202 | 204), "{status} {answer}");
-            // 202 promises nothing: the flood has starved a node for five seconds. The publishers then let it catch up.
-            is_overdue.fetch_or(status == 202, Ordering::SeqCst);
-            status == 204
-        });
+        let (status, answer) =
+            request(cluster.node(0), "PUT", &format!("/api/v1/access/roles/{name}"), closed);
         drop(unanswered);
+        assert!(matches!(status, 200 | 204), "{status} {answer}");
         scope.spawn(move || {
             floods.into_iter().for_each(|flood| flood.join().expect("it ends"));
             last.store("end", b"end");

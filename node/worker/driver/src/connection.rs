@@ -18,7 +18,7 @@ use tokio::net::tcp::OwnedReadHalf;
 
 use crate::layered::{Layered, Shared};
 use crate::task::{self, Name};
-use crate::{Driver, READ_BYTES, reasons};
+use crate::{Driver, READ_BYTES, events, reasons};
 
 /// Maximum number of reads from a connection before others are read.
 const READS_MAX: usize = 4;
@@ -314,6 +314,7 @@ impl Future for ConnectionReader {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        events::handle_if_overdue(&self.driver);
         for _ in 0..READS_MAX {
             if !ready!(self.ready(context)) {
                 break;

@@ -1,6 +1,7 @@
 //! Passes the events of the mailbox to the worker.
 //!
-//! Invariant: a mailbox that never runs empty does not keep the thread from its sockets and timers.
+//! Invariant: a mailbox that never runs empty does not keep the thread from its sockets and timers, and sockets that never
+//! run empty do not keep it from the mailbox.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -25,21 +26,40 @@ pub(crate) async fn run(driver: Rc<Driver>) {
             slice_end = channels.clock.monotonic() + TIME_SLICE;
         }
         yield_if_due(&driver, &mut slice_end).await;
-        channels.inbox.take(&mut batch);
-        begin_turn(&driver);
-        for event in batch.drain(..) {
-            match event {
-                Event::Accepted(accepted) => driver.accept(accepted),
-                Event::DrainInput { connection, by } => driver.drain_input(connection, by),
-                event => driver.worker.borrow_mut().event(event),
-            }
-        }
-        driver.progress.step();
-        driver.end_turn_soon();
+        handle_mailbox(&driver, &mut batch);
         if driver.worker.borrow().has_ended() {
             return;
         }
     }
+}
+
+/// Handles the mailbox if reading has gone on for a time slice. Tokio polls [`run`] only after 61 other tasks, and each of them may
+/// read 256 KiB of a flood.
+pub(crate) fn handle_if_overdue(driver: &Rc<Driver>) {
+    let now = Duration::from_millis(driver.worker.borrow().now.monotonic);
+    if now < driver.mailbox_due_at.get() {
+        return;
+    }
+    if driver.channels.inbox.is_empty() {
+        driver.mailbox_due_at.set(now + TIME_SLICE);
+    } else {
+        handle_mailbox(driver, &mut Vec::new());
+    }
+}
+
+fn handle_mailbox(driver: &Rc<Driver>, batch: &mut Vec<Event>) {
+    driver.channels.inbox.take(batch);
+    begin_turn(driver);
+    for event in batch.drain(..) {
+        match event {
+            Event::Accepted(accepted) => driver.accept(accepted),
+            Event::DrainInput { connection, by } => driver.drain_input(connection, by),
+            event => driver.worker.borrow_mut().event(event),
+        }
+    }
+    driver.progress.step();
+    driver.end_turn_soon();
+    driver.mailbox_due_at.set(driver.channels.clock.monotonic() + TIME_SLICE);
 }
 
 /// After the end of a time slice, lets all tasks run that are ready, and begins the next slice.

@@ -149,6 +149,8 @@ pub(crate) struct Driver {
     listeners: Vec<metrics::Gauge>,
     /// Time of the first event of this turn.
     turn_began: Cell<Option<Duration>>,
+    /// Time from which on no socket is read before the mailbox is handled.
+    mailbox_due_at: Cell<Duration>,
 }
 
 struct Socket {
@@ -207,6 +209,7 @@ pub fn run(worker: Worker, channels: Channels) -> std::io::Result<()> {
             channels,
             deliver: Latencies::new().deliver,
             turn_began: Cell::new(None),
+            mailbox_due_at: Cell::default(),
         });
         task::spawn_local(Name::EndTurn, end_turns(Rc::clone(&driver)));
         task::spawn_local(Name::Tick, tick(Rc::clone(&driver)));
