@@ -12,6 +12,7 @@ import broker
 import pytest
 from client import Client
 from cluster import Cluster
+from real_fleet import RealFleet
 
 OLD, NEW = os.environ["HOLDFAST_OLD"], os.environ["HOLDFAST_NEW"]
 PATIENCE = 60
@@ -118,11 +119,13 @@ def test_a_rolling_upgrade_and_a_way_back_lose_nothing(tmp_path, count):
         assert diver.subscribe("kelp/#", 1) == 1
         diver.publish("reef", "sharp", 1, retain=True)
         diver.disconnect()
+        fleet = RealFleet([node.port for node in nodes])
         load = Load(nodes)
         load.start()
         try:
             for node, program in ((0, NEW), (1, NEW), (1, OLD), *((node, NEW) for node in range(1, count))):
                 load.wait_for_more()
+                fleet.wait_for_more()
                 restart(nodes[node], program)
                 check_all_nodes(nodes)
             load.wait_for_more()
@@ -130,10 +133,15 @@ def test_a_rolling_upgrade_and_a_way_back_lose_nothing(tmp_path, count):
             wait_for_shares(nodes[0])
             load.wait_for_more()
             check_all_nodes(nodes)
+            fleet.wait_for_more()
+            figures = fleet.finish()
         finally:
+            fleet.kill()
             load.ended.set()
             load.join(PATIENCE)
         print(f"{load.stored} messages stored, the longest took {load.longest:.2f} s")
+        print(f"the fleet got {figures['delivered']} messages through {figures['broken_connections']} broken connections, "
+              f"and a device waited at most {figures['longest_ack_wait_ms']} ms for an acknowledgement")
         diver = Client(nodes[2], "diver", session=True).connect()
         assert diver.session_present
         missing = set(range(load.stored))
