@@ -17,13 +17,14 @@ Without a name: the codec, matching, and all workloads beside mosquitto (--round
   at-size    pages of a large history, and what integrations and events cost other clients
   console    three nodes under load, with and without twenty open pages of the console
   fleet      millions of clients through traffic and failures; the report is fleet.html (--clients 100000,4000000, --nodes 3)
+  habits     a plain fleet beside one with the habits of real devices (--habits plain,quick, --commit-interval 16ms)
   kafka      records a second, latency and idle cost of the Kafka listener
   links      three nodes on thin and lossy links, and a node that returns (--only flood,lossy, --duration 20, --mbit 50)
   moves      acknowledgements at half load while a node joins, is drained and dies (--rate N, --messages N)
   postgres   the integration for PostgreSQL beside psql's \copy (the number of rows)
   retained   a million retained topics, and 10 GB of retained payloads (--only many)
   rules      the rules for messages (HOLDFAST_BASE_BIN names an earlier build to compare with)
-  scale      what the same work costs on 3 and 9 nodes (--nodes 3,6,9, --quick)
+  scale      what the same work costs on 3 and 9 nodes, and what they carry (--nodes 3,6,9, --only nodes, --quick)
   sizes      whether cost follows the traffic or the size of the fleet (--list, --only shares/rest, --nodes 1, --quick)
   sockets    nine nodes full of clients on real sockets (--nodes 3, --clients 100000)
 TEXT
@@ -80,7 +81,7 @@ at-size | kafka | rules)
     set -- "$(echo "$name" | tr - _)"
     ;;
 console) shift && set -- program open_pages "$@" ;;
-fleet | links | moves | scale) set -- "$CARGO_TARGET_DIR/release/holdfast-chaos" "$@" ;;
+fleet | habits | links | moves | scale) set -- "$CARGO_TARGET_DIR/release/holdfast-chaos" "$@" ;;
 postgres | sizes | sockets) set -- program "$@" ;;
 retained) shift && set -- python3 node/tests/bench/retained_topics.py "$CARGO_TARGET_DIR/release/holdfast" "$@" ;;
 *)

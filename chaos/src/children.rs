@@ -1,7 +1,9 @@
 //! Ends the nodes and brokers that this program has started, when a signal ends the program.
 
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::sync::Mutex;
+use std::time::Duration;
 use std::{fs, io, thread};
 
 use nix::sys::signal::{Signal, kill};
@@ -9,6 +11,13 @@ use nix::unistd::Pid;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
+use crate::wait::wait_until;
+
+/// Time in which the killed processes of a cgroup have ended.
+const EXIT_WAIT: Duration = Duration::from_secs(5);
+
+/// The cgroups that this program has made for its children.
+static CGROUPS: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
 /// Locked while a child starts, and for good after a signal.
 static STARTING: Mutex<()> = Mutex::new(());
 
@@ -16,6 +25,21 @@ static STARTING: Mutex<()> = Mutex::new(());
 pub(crate) fn spawn(command: &mut Command) -> io::Result<Child> {
     let _starting = STARTING.lock();
     command.spawn()
+}
+
+/// Makes a cgroup that a signal removes too.
+pub(crate) fn create_cgroup(path: &Path) -> io::Result<()> {
+    let _starting = STARTING.lock();
+    fs::create_dir(path)?;
+    CGROUPS.lock().expect("no holder of this lock panics").push(path.to_owned());
+    Ok(())
+}
+
+/// Removes a cgroup whose processes have been killed, or warns.
+pub(crate) fn remove_cgroup(path: &Path) {
+    if !wait_until(EXIT_WAIT, || fs::remove_dir(path).is_ok() || !path.exists()) {
+        eprintln!("cannot remove the cgroup {}", path.display());
+    }
 }
 
 /// Starts the thread that kills all children at SIGTERM, SIGINT or SIGHUP, and then ends the program by that signal. A signal
@@ -33,6 +57,7 @@ pub fn kill_at_signal() -> io::Result<()> {
             // It may have ended by itself.
             let _ = kill(child, Signal::SIGKILL);
         }
+        CGROUPS.lock().expect("no holder of this lock panics").iter().for_each(|path| remove_cgroup(path));
         drop(signal_hook::low_level::emulate_default_handler(signal));
     };
     thread::Builder::new().name("signals".to_owned()).spawn(run).map(drop)

@@ -9,7 +9,7 @@ use clap::{Args, Parser, Subcommand};
 use holdfast_chaos::fleet::{self, FleetArgs};
 use holdfast_chaos::sim::CostsArgs;
 
-use holdfast_chaos::bench::{BenchArgs, LinksArgs, MovesArgs, ScaleArgs};
+use holdfast_chaos::bench::{BenchArgs, HabitsArgs, LinksArgs, MovesArgs, ScaleArgs};
 use holdfast_chaos::broker::{Launcher, find_holdfast};
 use holdfast_chaos::failover::FailoverArgs;
 use holdfast_chaos::kill::KillTest;
@@ -38,6 +38,8 @@ enum Command {
     Bench(BenchArgs),
     /// Measure costs and capacity with different numbers of nodes and workers; prints Markdown tables
     Scale(ScaleArgs),
+    /// Measure what the habits of real devices cost, beside a plain fleet; prints a Markdown table
+    Habits(HabitsArgs),
     /// Measure acknowledgements while a node joins, is drained or dies; prints a Markdown table
     Moves(MovesArgs),
     /// Measure three nodes on slow and lossy links, and a node that rejoins; prints a Markdown table
@@ -103,6 +105,7 @@ fn main() -> ExitCode {
         Command::Links(args) => args.run(&mut io::stdout()).map(|()| true),
         Command::Moves(args) => args.run().and_then(|table| print(&table)).map(|()| true),
         Command::Scale(args) => args.run().and_then(|table| print(&table)).map(|()| true),
+        Command::Habits(args) => args.run().and_then(|table| print(&table)).map(|()| true),
         Command::Bench(args) => args.run().and_then(|table| print(&table)).map(|()| true),
     });
     match outcome {

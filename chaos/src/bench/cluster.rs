@@ -12,12 +12,15 @@ use holdfast_node::state::meta::PLACEMENT_LEVEL;
 use super::metrics::metric;
 use super::table::{Setup, Workload};
 use super::{BenchArgs, TIMEOUT};
-use crate::cluster::{Cluster, ClusterConfig, Node};
+use crate::cluster::{Cluster, ClusterConfig, Moves, Node, wait_for_preferred_leaders};
 use crate::http;
 use crate::seed::Seed;
+use crate::wait::wait_for;
 
 /// Time for which a load runs before it is measured.
 pub(super) const WARMUP: Duration = Duration::from_secs(1);
+/// Pause between two looks at a cluster that starts.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Starts the nodes with default settings, waits until leaders are balanced, and runs the load.
 pub(super) fn measure(
@@ -53,6 +56,16 @@ pub(super) fn start_configured(config: &ClusterConfig) -> io::Result<Cluster> {
     let cluster = Cluster::local(config, &mut Seed::new(1))?;
     cluster.start_all(TIMEOUT)?;
     wait_for_balanced_leaders(&cluster)?;
+    Ok(cluster)
+}
+
+/// Like [`start_configured`], and waits for the session groups too. No replica and no leader moves afterwards.
+pub(super) fn start_settled(config: &ClusterConfig) -> io::Result<Cluster> {
+    let cluster = start_configured(config)?;
+    let first = &cluster.nodes()[0];
+    let is_placed = || Ok(first.view().is_ok_and(|view| view.moves == Moves::default()));
+    wait_for("the replicas to reach their nodes", (TIMEOUT, POLL_INTERVAL), is_placed)?;
+    wait_for_preferred_leaders(&[first], TIMEOUT)?;
     Ok(cluster)
 }
 
@@ -102,7 +115,7 @@ pub(super) fn wait_for_balanced_leaders(cluster: &Cluster) -> io::Result<()> {
                 return Ok(());
             }
         }
-        std::thread::sleep(Duration::from_millis(100));
+        std::thread::sleep(POLL_INTERVAL);
     }
     Err(io::Error::other("the leaders were not balanced over the nodes in time"))
 }

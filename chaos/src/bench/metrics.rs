@@ -34,6 +34,13 @@ pub(super) fn total(nodes: &[Node], wanted: fn(&str) -> bool) -> io::Result<f64>
     apis.map(|api| Ok(sum(&http::get(api, "/metrics", TIMEOUT)?.1, wanted))).sum()
 }
 
+/// Several sums as of [`total`], with one request to each node.
+pub(super) fn totals<const N: usize>(nodes: &[Node], wanted: [fn(&str) -> bool; N]) -> io::Result<[f64; N]> {
+    let read = |api| Ok(http::get(api, "/metrics", TIMEOUT)?.1);
+    let texts: Vec<String> = nodes.iter().filter_map(Node::api).map(read).collect::<io::Result<_>>()?;
+    Ok(wanted.map(|wanted| texts.iter().map(|text| sum(text, wanted)).sum()))
+}
+
 /// As [`total`], after the next update of the gauges.
 pub(super) fn updated_total(nodes: &[Node], wanted: fn(&str) -> bool) -> io::Result<f64> {
     std::thread::sleep(GAUGE_DELAY);

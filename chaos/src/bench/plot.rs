@@ -26,6 +26,7 @@ pub(super) struct Line {
 /// One picture.
 pub(super) struct Plot {
     pub(super) title: &'static str,
+    pub(super) subtitle: String,
     /// What the horizontal axis counts.
     pub(super) across: &'static str,
     pub(super) lines: Vec<Line>,
@@ -55,12 +56,7 @@ impl Plot {
              font-family=\"sans-serif\" font-size=\"13\" fill=\"#555\">\n<rect width=\"100%\" height=\"100%\" fill=\"#fff\"/>\n"
         );
         svg += &text(16.0, 28.0, "font-size=\"16\" font-weight=\"bold\" fill=\"#222\"", self.title);
-        svg += &text(
-            16.0,
-            48.0,
-            "",
-            "Deliveries or resumes a second, from the CPU time of the threads on one machine",
-        );
+        svg += &text(16.0, 48.0, "", &self.subtitle);
         for rate in (lowest..=highest).map(|power| 10_f64.powi(power)) {
             svg += &format!("<path d=\"M{LEFT} {:.0}H{RIGHT}\" stroke=\"#ddd\"/>\n", y(rate));
             svg += &text(LEFT - 12.0, y(rate) + 4.0, "text-anchor=\"end\"", &number(rate));
@@ -97,7 +93,13 @@ mod tests {
     #[test]
     fn points_lie_on_logarithmic_axes_and_names_do_not_cover_each_other() {
         let line = |name| Line { name, points: vec![(1, 1_000.0), (3, 10_000.0), (9, 10_000.0)] };
-        let svg = Plot { title: "t", across: "nodes", lines: vec![line("one"), line("two")] }.svg();
+        let svg = Plot {
+            title: "t",
+            subtitle: String::new(),
+            across: "nodes",
+            lines: vec![line("one"), line("two")],
+        }
+        .svg();
         assert!(svg.contains("points=\"96.0,336.0 313.0,204.0 530.0,204.0\""), "{svg}");
         assert!(
             svg.contains("y=\"208\" fill=\"#0072b2\">one") && svg.contains("y=\"224\" fill=\"#d55e00\">two"),

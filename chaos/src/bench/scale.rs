@@ -10,10 +10,13 @@ use std::time::{Duration, Instant};
 use clap::{Args, ValueEnum};
 use holdfast_chaos_load::{DurableClients, LoadArgs, store_backlog};
 
-use super::capacity::{Capacity, Load};
+use super::capacity::Capacity;
 use super::cluster::{pairs_load, start_balanced, wait_for_balanced_leaders};
+use super::full_loads::Load;
 use super::message_costs::{self, MessageCosts, RATE, Trial};
 use super::metrics::updated_total;
+use super::quotas::Quotas;
+use super::rounds::builds;
 use super::{TIMEOUT, number};
 use crate::broker::find_holdfast;
 use crate::cluster::{Cluster, Node};
@@ -40,7 +43,7 @@ pub struct ScaleArgs {
     /// Measured seconds of a steady load; use a multiple of 10, because nodes exchange their rates every 10 seconds
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     pub duration: u64,
-    /// Measurements of the slow load on each cluster; the medians are reported
+    /// Measurements of the slow load and of each load with quotas; the medians are reported
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
     pub rounds: u16,
     /// Durable sessions whose clients are offline
@@ -55,7 +58,7 @@ pub struct ScaleArgs {
     /// Parent of the data directories, which are removed after each run
     #[arg(long)]
     pub dir: Option<PathBuf>,
-    /// Run only one of the two parts
+    /// Run only a part
     #[arg(long, value_enum)]
     #[doc(hidden)]
     pub only: Option<Part>,
@@ -75,6 +78,22 @@ pub struct ScaleArgs {
     #[arg(long, value_name = "DIR")]
     #[doc(hidden)]
     pub plots: Option<PathBuf>,
+    /// Capacity by nodes: CPU quota of each node, in cores
+    #[arg(long, default_value_t = 0.15, value_name = "CORES", value_parser = cores)]
+    #[doc(hidden)]
+    pub quota: f64,
+    /// Capacity by nodes: messages in flight for each node, of pairs and of the shared subscription
+    #[arg(long, default_value_t = 8_000, value_parser = clap::value_parser!(u32).range(100..=100_000))]
+    #[doc(hidden)]
+    pub window: u32,
+    /// Capacity by nodes: another holdfast binary to compare with, such as the build before a change
+    #[arg(long)]
+    #[doc(hidden)]
+    pub baseline: Option<PathBuf>,
+}
+
+fn cores(text: &str) -> Result<f64, &'static str> {
+    text.parse().ok().filter(|cores| (0.01..=64.0).contains(cores)).ok_or("expected a number from 0.01 to 64")
 }
 
 /// A part of the report.
@@ -82,8 +101,12 @@ pub struct ScaleArgs {
 pub enum Part {
     /// Disk, memory and CPU time of the same work
     Costs,
-    /// CPU time of each kind of thread at full load, and the capacity that follows
+    /// Both of the following
     Capacity,
+    /// CPU time of each kind of thread of one node at full load, and the capacity that follows for more cores
+    Cores,
+    /// Measured capacity of clusters whose nodes have equal CPU quotas
+    Nodes,
 }
 
 /// Label and value of each figure.
@@ -97,23 +120,55 @@ impl ScaleArgs {
     pub fn run(&self) -> io::Result<String> {
         process::raise_open_files();
         let mut parts = Vec::new();
-        if self.only != Some(Part::Capacity) {
+        if let Some(directory) = &self.plots {
+            let named = |error: io::Error| {
+                io::Error::new(error.kind(), format!("cannot create {}: {error}", directory.display()))
+            };
+            std::fs::create_dir_all(directory).map_err(named)?;
+        }
+        if matches!(self.only, None | Some(Part::Costs)) {
             parts.push(self.costs()?);
         }
-        if self.only != Some(Part::Costs) {
-            parts.push(self.capacity()?);
+        if matches!(self.only, None | Some(Part::Capacity | Part::Cores)) {
+            parts.push(self.capacity_by_cores()?);
+        }
+        if matches!(self.only, None | Some(Part::Capacity | Part::Nodes)) {
+            parts.push(self.capacity_by_nodes()?);
         }
         Ok(parts.join("\n"))
     }
 
-    fn capacity(&self) -> io::Result<String> {
+    fn capacity_duration(&self) -> Duration {
+        Duration::from_secs(if self.quick { self.duration.min(2) } else { self.duration })
+    }
+
+    /// Without the permission for cgroups the text says so, unless this is the only part.
+    fn capacity_by_nodes(&self) -> io::Result<String> {
+        let quotas = Quotas {
+            builds: &builds(self.holdfast.as_deref(), self.baseline.as_deref())?,
+            directory: self.dir.clone(),
+            loads: &self.loads,
+            nodes: &self.nodes,
+            cores: self.quota,
+            window: self.window,
+            duration: self.capacity_duration(),
+            rounds: if self.quick { 1 } else { self.rounds },
+            dispatchers: self.dispatchers,
+        };
+        match quotas.check_permission() {
+            Ok(()) => quotas.run(self.plots.as_deref()),
+            Err(error) if self.only == Some(Part::Nodes) => Err(error),
+            Err(error) => Ok(format!("Note: {error}\n")),
+        }
+    }
+
+    fn capacity_by_cores(&self) -> io::Result<String> {
         let capacity = Capacity {
             binary: find_holdfast(self.holdfast.as_deref())?,
             directory: self.dir.clone(),
             loads: &self.loads,
             workers: &self.workers,
-            nodes: &self.nodes,
-            duration: Duration::from_secs(if self.quick { self.duration.min(2) } else { self.duration }),
+            duration: self.capacity_duration(),
             sessions: self.count(self.sessions as usize),
             dispatchers: self.dispatchers,
         };

@@ -379,7 +379,7 @@ impl DeviceFleet {
 
     /// The connection of a device has ended.
     pub fn on_closed(&mut self, device: usize, now: u64) {
-        self.give_up_connection(device, now, "lost its connection");
+        self.give_up_connection(device, now, "could not connect, or has lost its connection");
     }
 
     /// Before the fleet is ready this is a fault, because the address or the password may be wrong.

@@ -1,6 +1,7 @@
 //! Small cases of the benchmarks complete, and print their figures.
 
-use std::process::Command;
+use std::path::Path;
+use std::process::{Command, Output, Stdio};
 
 use holdfast_chaos::bench::{BenchArgs, ScaleArgs};
 
@@ -42,6 +43,9 @@ fn costs_of_a_cluster_are_measured_and_the_sessions_of_a_killed_node_return() {
         loads: Vec::new(),
         dispatchers: None,
         plots: None,
+        quota: 0.15,
+        window: 1_000,
+        baseline: None,
     };
     let table = args.run().expect("all loads complete");
     for row in
@@ -54,22 +58,70 @@ fn costs_of_a_cluster_are_measured_and_the_sessions_of_a_killed_node_return() {
     }
 }
 
-#[test]
-fn the_capacity_of_each_load_is_derived_and_plotted() {
-    let plots = tempfile::tempdir().expect("a directory");
-    let output = Command::new(env!("CARGO_BIN_EXE_holdfast-chaos"))
-        .args(["scale", "--only", "capacity", "--quick", "--nodes", "3", "--workers", "2", "--duration", "1"])
+const LOADS: [&str; 4] = ["pairs", "one shared subscription", "broadcast", "resumes"];
+
+/// Runs a command on the binary of the tests. Returns its process id too.
+fn run(words: &str, directory: &Path) -> (u32, Output) {
+    let child = Command::new(env!("CARGO_BIN_EXE_holdfast-chaos"))
+        .args(words.split(' '))
         .arg("--holdfast")
         .arg(binary::holdfast())
-        .arg("--plots")
-        .arg(plots.path())
-        .output()
+        .current_dir(directory)
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
         .expect("the program can be started");
+    (child.id(), child.wait_with_output().expect("the program ends"))
+}
+
+/// The cells of the row that begins so, in the table of a command that has succeeded.
+fn row(output: &Output, beginning: &str) -> Vec<String> {
     let table = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{table}{}", String::from_utf8_lossy(&output.stderr));
-    let plot = std::fs::read_to_string(plots.path().join("capacity-nodes.svg")).expect("the plot exists");
-    for load in ["pairs", "one shared subscription", "broadcast", "resumes"] {
-        assert!(table.contains(&format!("| {load} | 3 | 2 |")) && plot.contains(load), "{load}:\n{table}");
+    let line = table.lines().find(|line| line.starts_with(beginning));
+    let line = line.unwrap_or_else(|| panic!("{beginning}:\n{table}"));
+    line.split('|').skip(1).map(|cell| cell.trim().replace(',', "")).collect()
+}
+
+#[test]
+fn the_capacity_by_cores_is_derived_and_plotted() {
+    let plots = tempfile::tempdir().expect("a directory");
+    let (_, output) = run("scale --only cores --quick --workers 2 --duration 1 --plots .", plots.path());
+    for load in LOADS {
+        row(&output, &format!("| {load} | 1 | 2 |"));
+        let plot = std::fs::read_to_string(plots.path().join("capacity-cores.svg")).expect("the plot exists");
+        assert!(plot.contains(load), "{load}");
+    }
+}
+
+#[test]
+fn the_capacity_by_nodes_is_measured_within_quotas_or_the_missing_permission_is_named() {
+    let plots = tempfile::tempdir().expect("a directory");
+    let (pid, output) = run("scale --only nodes --quick --nodes 3 --window 500 --plots .", plots.path());
+    if String::from_utf8_lossy(&output.stderr).contains("needs the permission to make cgroups") {
+        assert!(!output.status.success());
+        return;
+    }
+    for load in LOADS {
+        let quota_used: f64 = row(&output, &format!("| {load} | 3 |"))[6].parse().expect("a number");
+        assert!((1.0..125.0).contains(&quota_used), "{load} used {quota_used} % of the quota");
+        let plot = std::fs::read_to_string(plots.path().join("capacity-nodes.svg")).expect("the plot exists");
+        assert!(plot.contains(load), "{load}");
+    }
+    let left =
+        Command::new("find").args(["/sys/fs/cgroup", "-name", &format!("holdfast-chaos-{pid}-*")]).output();
+    assert_eq!(String::from_utf8_lossy(&left.expect("find can be started").stdout), "");
+}
+
+#[test]
+fn the_real_fleet_is_measured_beside_the_plain_one() {
+    let words = "habits --commit-interval 16ms --devices 300 --rate 300 --warmup 1 --duration 2 --rounds 1";
+    let (_, output) = run(words, Path::new("."));
+    let [plain, real] =
+        ["plain", "real"].map(|habits| row(&output, &format!("| holdfast | 16ms | {habits} |")));
+    // CPU time, syncs and Raft messages; then the figures that only quick clients and reconnects have.
+    for cell in [&plain[5], &plain[7], &plain[9], &real[13], &real[14]] {
+        assert!(cell.parse::<f64>().is_ok_and(|figure| figure > 0.0), "{plain:?} {real:?}");
     }
 }
 

@@ -1,0 +1,76 @@
+//! The loads by which the capacity of a node or a cluster is judged.
+
+use std::io;
+use std::time::Duration;
+
+use clap::ValueEnum;
+use holdfast_chaos_load::{Figures, LoadArgs, Workload};
+use holdfast_node::admin::ApiClient;
+use serde_json::json;
+
+use crate::cluster::Node;
+use crate::wait::wait_until;
+
+/// The most that a policy accepts.
+const DISPATCHERS_MAX: u16 = 16;
+const LEVEL_WAIT: Duration = Duration::from_secs(10);
+
+/// A load at QoS 1.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Load {
+    /// Each publisher sends to many topics of its own subscriber
+    Pairs,
+    /// Many publishers send to one shared subscription
+    Share,
+    /// Each message goes to all subscribers
+    Broadcast,
+    /// All durable sessions resume at once
+    Resumes,
+}
+
+impl Load {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Pairs => "pairs",
+            Self::Share => "one shared subscription",
+            Self::Broadcast => "broadcast",
+            Self::Resumes => "resumes",
+        }
+    }
+}
+
+/// Lets publishers keep this many messages in flight together.
+pub(super) fn with_window(load: LoadArgs, workload: Workload, publishers: u32, messages: u32) -> LoadArgs {
+    LoadArgs {
+        workload,
+        publishers: Some(publishers as usize),
+        inflight: messages.div_ceil(publishers),
+        window: Some(messages.into()),
+        ..load
+    }
+}
+
+/// Gives the shared subscription of the load its dispatchers. `None`: one for each node.
+pub(super) fn set_dispatchers(nodes: &[Node], count: Option<u16>) -> io::Result<()> {
+    let count = count.unwrap_or((nodes.len() as u16).min(DISPATCHERS_MAX));
+    if count == 1 {
+        return Ok(());
+    }
+    let api = nodes[0].api().ok_or(io::ErrorKind::Unsupported)?;
+    let policy = json!({ "strategy": "round_robin", "dispatchers": count });
+    let put = || ApiClient::new(api)?.put("/api/v1/shared_policies/load", &policy);
+    // A new cluster may not have raised its feature level yet.
+    if !wait_until(LEVEL_WAIT, || put().is_ok()) {
+        put().map_err(|error| io::Error::other(format!("cannot set {count} dispatchers: {error}")))?;
+    }
+    Ok(())
+}
+
+/// Passes on the figures of a load that has delivered all its messages.
+pub(super) fn check_delivered(figures: Figures) -> io::Result<Figures> {
+    match (figures.get("lost_deliveries"), figures.get("each_busiest_thread_us")) {
+        (Some(lost), _) if lost > 0.0 => Err(io::Error::other(format!("{lost} messages did not arrive"))),
+        (_, None) => Err(io::Error::other("no message was delivered in the measured time")),
+        _ => Ok(figures),
+    }
+}
