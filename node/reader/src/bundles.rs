@@ -34,6 +34,8 @@ pub(crate) struct KeptRecords {
     pub(crate) is_gap: bool,
     /// Bytes that were read.
     pub(crate) bytes: u64,
+    /// The offsets of the bundles that were read and had no match.
+    pub(crate) read_in_vain: Vec<Range<u64>>,
 }
 
 /// The records of the bundle at an offset. `None`: no replica can read it.
@@ -78,6 +80,16 @@ impl<'a> Bundles<'a> {
 
     /// The next records from `from` on that match, or the gap that begins there.
     pub(crate) fn search(&self, from: u64, filters: &[String]) -> Result<KeptRecords, ReadError> {
+        self.search_narrowed(from, filters, |_, _| true)
+    }
+
+    /// The same, but a bundle is read only for a filter that `may_match` some of its offsets.
+    pub(crate) fn search_narrowed(
+        &self,
+        from: u64,
+        filters: &[String],
+        may_match: impl Fn(&str, Range<u64>) -> bool,
+    ) -> Result<KeptRecords, ReadError> {
         let gap = |through| KeptRecords { through, is_gap: true, ..KeptRecords::default() };
         let end = self.cut.index.end().min(self.cut.start);
         if from >= end {
@@ -86,7 +98,12 @@ impl<'a> Bundles<'a> {
         let levels: Vec<Vec<u64>> = filters.iter().map(|filter| level_hashes(filter).collect()).collect();
         let mut found = KeptRecords { through: end, ..KeptRecords::default() };
         for range in self.cut.index.ranges_from(from).take_while(|range| range.from < end) {
-            if !levels.iter().any(|levels| range.may_match(levels)) {
+            let offsets = range.from.max(from)..range.to.min(end);
+            let is_gap = self.bundle_of(range).is_none();
+            let is_wanted = |(filter, levels): (&String, &Vec<u64>)| {
+                range.may_match(levels) && (is_gap || may_match(filter, offsets.clone()))
+            };
+            if !filters.iter().zip(&levels).any(is_wanted) {
                 continue;
             }
             let excerpts = if found.bytes < SEARCH_BYTES { self.read(range)? } else { None };
@@ -99,9 +116,30 @@ impl<'a> Bundles<'a> {
                 });
             };
             found.bytes += range.bytes;
+            let entries_before = found.entries.len();
             found.entries.extend(self.matching(excerpts, from..end, filters));
+            if found.entries.len() == entries_before {
+                found.read_in_vain.push(offsets);
+            }
         }
         Ok(found)
+    }
+
+    /// All records from the bundle at an offset, or the gap there. The first ones may lie before that offset.
+    pub(crate) fn next_bundle(&self, from: u64) -> Result<KeptRecords, ReadError> {
+        let mut kept = KeptRecords { through: self.cut.start, ..KeptRecords::default() };
+        match self.cut.index.ranges_from(from).next() {
+            Some(range) if range.from > from => kept.through = kept.through.min(range.from),
+            Some(range) => {
+                let excerpts = self.read(range)?;
+                kept.through = kept.through.min(range.to);
+                kept.is_gap = excerpts.is_none();
+                let into_entry = |excerpt: Excerpt| excerpt.into_entry(self.partition.group());
+                kept.entries.extend(excerpts.into_iter().flatten().filter_map(into_entry));
+            }
+            None => {}
+        }
+        Ok(kept)
     }
 
     /// The excerpts of the bundle that has the record at an offset, if there is one.
@@ -160,9 +198,13 @@ impl<'a> Bundles<'a> {
 
     /// `None`: the range is a gap.
     fn read(&self, range: &IndexedRange) -> Result<Option<Vec<Excerpt>>, ReadError> {
+        self.bundle_of(range).map_or(Ok(None), |offset| read_bundle(self.reader, self.partition, offset))
+    }
+
+    /// The offset of the bundle of a range, if the log has it.
+    fn bundle_of(&self, range: &IndexedRange) -> Option<u64> {
         // A recovery may have continued from a replica that lacked the start of the log.
-        let offset = range.bundle.filter(|offset| *offset >= self.cut.start);
-        offset.map_or(Ok(None), |offset| read_bundle(self.reader, self.partition, offset))
+        range.bundle.filter(|offset| *offset >= self.cut.start)
     }
 
     /// The matching records within some offsets. They are copied, so that one of them does not keep its bundle in memory.

@@ -60,6 +60,9 @@ pub struct Index {
     pub(crate) pauses: Option<Pauses>,
     /// The segment that is read in part. There is only one, because its topics are in memory.
     unfinished: Option<SegmentBuild>,
+    /// Scans of rows so far.
+    #[cfg(test)]
+    pub(crate) reads: std::cell::Cell<usize>,
 }
 
 /// The index of a segment, as far as that is read.
@@ -90,6 +93,8 @@ impl Index {
             kept: vec![0; usize::from(partitions)],
             pauses: None,
             unfinished: None,
+            #[cfg(test)]
+            reads: Default::default(),
         }
     }
 
@@ -151,12 +156,10 @@ impl Index {
         if !self.gaps.contains_key(&segment) {
             let mut lost = Vec::new();
             self.search(prefix, LOST, &mut lost)?;
-            let runs =
-                lost.chunk_by(|one, next| one + 1 == *next).map(|run| run[0]..run[0] + run.len() as u64);
             if self.gaps.len() == KEPT_MAX {
                 self.gaps.clear();
             }
-            self.gaps.insert(segment, runs.collect());
+            self.gaps.insert(segment, runs_of(&lost));
         }
         Ok(self.gaps[&segment].iter().find(|gap| from < gap.end).map(|gap| gap.start.max(from)))
     }
@@ -198,18 +201,59 @@ impl Index {
                     && str::from_utf8(topic).is_ok_and(|topic| matches_filter(filter, topic))
             }
         };
+        self.scan(prefix, literal, is_exact, |topic, found| {
+            if matches(topic) {
+                decode(found, offsets);
+            }
+        })
+    }
+
+    /// Reports each topic of a segment with its offsets among these, and returns the runs of lost ones. The segment is that of the
+    /// first offset. `None`: it has no index. Only the thread that deletes rows may call this.
+    pub(crate) fn report_topics(
+        &mut self,
+        partition: Partition,
+        offsets: Range<u64>,
+        report: &mut impl FnMut(&[u8], &[u64]),
+    ) -> Result<Option<Vec<Range<u64>>>, ReadError> {
+        let segment = self.thresholds.segment_of(offsets.start);
+        let Some(version) = self.version(partition, segment)? else { return Ok(None) };
+        let start = self.thresholds.segment_start(segment);
+        let mut lost = Vec::new();
+        let mut of_topic = Vec::new();
+        self.scan(&tagged(version, b'x', partition, segment), &[], false, |topic, found| {
+            of_topic.clear();
+            decode(found, &mut of_topic);
+            of_topic.iter_mut().for_each(|offset| *offset += start);
+            of_topic.retain(|offset| offsets.contains(offset));
+            if topic == LOST.as_bytes() {
+                lost = runs_of(&of_topic);
+            } else if !of_topic.is_empty() {
+                report(topic, &of_topic);
+            }
+        })?;
+        Ok(Some(lost))
+    }
+
+    /// Reports topics with their encoded offsets, from the rows that may have one that is `literal` or begins with it.
+    fn scan(
+        &self,
+        prefix: &[u8],
+        literal: &[u8],
+        is_exact: bool,
+        mut report: impl FnMut(&[u8], &[u8]),
+    ) -> Result<(), ReadError> {
         let (mut from, mut limit) = (literal.to_vec(), 1);
         loop {
+            #[cfg(test)]
+            self.reads.set(self.reads.get() + 1);
             let rows = self.reader.side_scan(prefix, &from, limit)?;
             for (key, value) in &rows {
                 let last = &key[prefix.len()..];
                 let has_blocks = prefix[0] != VERSION_WITHOUT_BLOCKS;
                 let (single, block) =
                     if has_blocks { (None, &**value) } else { (Some((last, &**value)), &[][..]) };
-                topics_of(block)
-                    .chain(single)
-                    .filter(|(topic, _)| matches(topic))
-                    .for_each(|(_, found)| decode(found, offsets));
+                topics_of(block).chain(single).for_each(|(topic, found)| report(topic, found));
                 if is_exact || !last.starts_with(literal) {
                     return Ok(());
                 }
@@ -341,6 +385,11 @@ pub fn is_complete(reader: &Reader, partition: Partition) -> bool {
     let Some((first, next)) = reader.bounds(partition.group()) else { return false };
     let before = || reader.read(partition.group(), Offset::new(first.get().saturating_sub(1)), 1);
     first.get() == 0 && next > first || matches!(before(), Ok(_) | Err(ReadError::Truncated { .. }))
+}
+
+/// The runs of consecutive offsets.
+fn runs_of(offsets: &[u64]) -> Vec<Range<u64>> {
+    offsets.chunk_by(|one, next| one + 1 == *next).map(|run| run[0]..run[0] + run.len() as u64).collect()
 }
 
 type Topics = HashMap<Box<str>, (u64, Vec<u8>), foldhash::fast::RandomState>;

@@ -1,10 +1,13 @@
 //! Reads the log for sessions that lag, on a thread of its own, so that a slow disk does not block a worker.
 //!
 //! Each full segment of the log has an index from topics to offsets, so only entries with a match are read. The index
-//! is local: it is built from the log when a segment is full, and built again if it is missing.
+//! is local: it is built from the log when a segment is full, and built again if it is missing. Summaries in memory tell
+//! a session with narrow filters where its messages are, so that it need not ask the index of each segment.
 //!
 //! A partition that is not local is read by the same thread of a node with a replica, which sends only matching records.
 
+#[cfg(test)]
+mod sleeping_devices;
 #[cfg(test)]
 mod random_logs;
 
@@ -17,6 +20,11 @@ mod partition_reader;
 mod remote_reads;
 mod retained;
 mod record_reader;
+mod summaries;
+mod summary;
+mod topic_source;
+mod postings;
+mod filter_shape;
 mod bundles;
 mod records_message;
 mod fetch_channel;
@@ -35,6 +43,7 @@ use std::time::Duration;
 
 use holdfast_log::{GroupId, ReadError};
 use holdfast_node_base::routing::Partition;
+use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::thread_progress::{Progress, ThreadKind};
 use holdfast_node_channel::{
     Event, FetchEvent, FetchKind, FetchRequest, LogAccess, Mailbox, ReadAnswer, ReadRequest,
@@ -53,6 +62,8 @@ pub use index::{Index, is_complete};
 const IDLE: Duration = Duration::from_millis(200);
 /// The same with the tiny segments of a test, which fill much sooner.
 const TINY_IDLE: Duration = Duration::from_millis(10);
+/// The summaries get the memory of so many tables, which is a sixteenth of `memory_max`.
+const SUMMARY_TABLES: usize = 2;
 
 /// The thread that reads the log.
 pub struct LogReader {
@@ -60,6 +71,7 @@ pub struct LogReader {
     remote: RemoteReads,
     cleaner: Cleaner,
     recent_rows: RecentRows,
+    shared: Arc<SharedState>,
     channel: FetchChannel,
     inbox: Arc<Mailbox<ReadRequest>>,
     /// Requests that wait until a damaged entry is repaired or given up, by its group and index.
@@ -98,6 +110,7 @@ impl LogReader {
             cleaner: Cleaner::default(),
             recent_rows: RecentRows::default(),
             remote: RemoteReads::default(),
+            shared: Arc::clone(&access.shared),
             channel: FetchChannel::open(access, FetchKind::Records, &inbox),
             inbox,
             waiting: BTreeMap::new(),
@@ -119,8 +132,16 @@ impl LogReader {
         while !self.stop.load(std::sync::atomic::Ordering::Acquire) {
             self.progress.idle(|| self.inbox.wait(self.idle, &mut requests));
             self.turn(&mut requests)?;
+            while self.is_free() && self.local.summarise_next()? {
+                self.progress.step();
+            }
         }
         Ok(())
+    }
+
+    /// Whether nothing waits for this thread.
+    fn is_free(&self) -> bool {
+        self.inbox.is_empty() && !self.has_events() && !self.stop.load(std::sync::atomic::Ordering::Acquire)
     }
 
     /// Whether questions or answers of other nodes wait for the next turn.
@@ -179,12 +200,23 @@ impl LogReader {
         }
         if !busy || self.next == 0 {
             self.retry_waiting()?;
-            self.local.index_next(Partition::new(if busy {
-                self.rounds % self.partitions
-            } else {
-                number
-            }))?;
+            let partition = Partition::new(if busy { self.rounds % self.partitions } else { number });
+            self.local.index_next(partition)?;
+            self.update_summaries(partition)?;
         }
+        Ok(())
+    }
+
+    /// Takes a step in summarising a partition for the sessions that are absent.
+    fn update_summaries(&mut self, partition: Partition) -> Result<(), ReadError> {
+        // Summaries only save time, so they must not be the reason why the node refuses new state.
+        let tables = if self.shared.memory.is_low_here() { 0 } else { SUMMARY_TABLES };
+        self.local.summaries.set_bytes_max(self.shared.table_bytes_max().saturating_mul(tables));
+        for filter in self.shared.absent_filters.take() {
+            self.local.summaries.expect(&filter);
+        }
+        self.local.visit_summaries(partition);
+        self.local.summarise_next()?;
         Ok(())
     }
 

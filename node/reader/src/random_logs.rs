@@ -26,12 +26,25 @@ use crate::questions::{FindMatches, FindOldest, LastMessage, Question, ReadMessa
 use crate::record_reader::{Found, RecordReader};
 use crate::remote_reads::RemoteReads;
 
-const PARTITION: Partition = Partition::new(0);
+pub(crate) const PARTITION: Partition = Partition::new(0);
 const NODE: NodeId = NodeId::new(1);
 /// Most records have this topic, so that an index is of use for the others.
 const COMMON: &str = "z";
 const RARE: [&str; 6] = ["a", "a/1", "a/2", "a/2/x", "b/1", "$dead_letter_shared/crew/jobs"];
-const FILTERS: [&str; 9] = ["a", "a/1", "b/1", "a/#", "+/1", "none", "z", "#", "$dead_letter_shared/crew/#"];
+const FILTERS: [&str; 12] = [
+    "a",
+    "a/1",
+    "b/1",
+    "a/#",
+    "+/1",
+    "none",
+    "z",
+    "#",
+    "$dead_letter_shared/crew/#",
+    "+/2/#",
+    "a/+/x",
+    "+/+",
+];
 /// Reads of the same offsets in one comparison. The later ones use the index in memory.
 const REREADS: usize = 6;
 
@@ -47,40 +60,53 @@ enum Step {
     Cut(Choice),
     /// The next segments are indexed.
     Index(usize),
-    /// All readers read a filter, from a record or from some offsets behind it.
-    Compare(&'static str, Choice, u64),
+    /// A session with this filter disconnects.
+    Expect(&'static str),
+    /// The summaries take so many steps.
+    Summarise(usize),
+    /// The summaries get so much memory.
+    Limit(usize),
+    /// A session reads filters and the other readers the first of them, from a record or from some offsets behind it.
+    Compare(Vec<&'static str>, Choice, u64),
 }
 
 fn step() -> impl Strategy<Value = Step> {
     let topic = prop_oneof![2 => Just(COMMON), 1 => select(&RARE[..])];
     let entries = prop::collection::vec(prop::collection::vec(topic, 1..8), 1..8);
-    let place = (select(&FILTERS[..]), any::<Choice>(), 0..3_u64);
+    let place = (prop::collection::vec(select(&FILTERS[..]), 1..4), any::<Choice>(), 0..3_u64);
     prop_oneof![
         8 => entries.prop_map(Step::Append),
         2 => prop_oneof![1..70_u64, Just(RECOVERY_GAP)].prop_map(Step::Recover),
         2 => any::<Choice>().prop_map(Step::Lose),
         1 => any::<Choice>().prop_map(Step::Cut),
         6 => (1..20_usize).prop_map(Step::Index),
-        6 => place.prop_map(|(filter, record, behind)| Step::Compare(filter, record, behind)),
+        3 => select(&FILTERS[..]).prop_map(Step::Expect),
+        4 => (1..40_usize).prop_map(Step::Summarise),
+        1 => prop_oneof![0..400_usize, Just(usize::MAX)].prop_map(Step::Limit),
+        8 => place.prop_map(|(filters, record, behind)| Step::Compare(filters, record, behind)),
     ]
 }
 
 /// A replica with its readers, from a start to the next.
-struct Replica {
+pub(crate) struct Replica {
     engine: Engine,
-    sessions: RecordReader,
+    pub(crate) sessions: RecordReader,
     history: PartitionReader,
 }
 
-struct Log {
+pub(crate) struct Log {
     store: Arc<MemoryStore>,
     thresholds: ReadThresholds,
     cleaned: Arc<[CleanedLog]>,
-    replica: Replica,
+    pub(crate) replica: Replica,
     /// Proposals so far. Each has a boot of its own, and this number as its stamp.
     proposed: u64,
     /// Offset and topic of each record that was appended, also of those that are gone.
-    appended: Vec<(u64, &'static str)>,
+    appended: Vec<(u64, String)>,
+    /// Offsets that were lost before their segment was full. No index can know that they do not match.
+    lost_unseen: Vec<u64>,
+    /// Entries in the answers to sessions.
+    pub(crate) entries_read: usize,
 }
 
 impl Replica {
@@ -134,14 +160,23 @@ impl Replica {
 }
 
 impl Log {
-    fn new(thresholds: ReadThresholds) -> Self {
+    pub(crate) fn new(thresholds: ReadThresholds) -> Self {
         let store = Arc::new(MemoryStore::new());
         let cleaned: Arc<[CleanedLog]> = [CleanedLog::default()].into();
         let replica = Replica::open(&store, &cleaned, thresholds);
-        Self { store, thresholds, cleaned, replica, proposed: 0, appended: Vec::new() }
+        Self {
+            store,
+            thresholds,
+            cleaned,
+            replica,
+            proposed: 0,
+            appended: Vec::new(),
+            lost_unseen: Vec::new(),
+            entries_read: 0,
+        }
     }
 
-    fn offsets(&self) -> Range<u64> {
+    pub(crate) fn offsets(&self) -> Range<u64> {
         let (first, end) = self.replica.history.bounds(PARTITION);
         first..end
     }
@@ -155,10 +190,11 @@ impl Log {
         self.replica.turn();
     }
 
-    fn append(&mut self, topics: &[&'static str]) {
+    pub(crate) fn append(&mut self, topics: &[impl AsRef<str>]) {
         let mut bytes = vec![EntryFlags::default().get()];
-        topics.iter().for_each(|topic| Record::sample(topic, b"").encode(&mut bytes));
-        self.appended.extend((self.offsets().end..).zip(topics.iter().copied()));
+        topics.iter().for_each(|topic| Record::sample(topic.as_ref(), b"").encode(&mut bytes));
+        self.appended
+            .extend((self.offsets().end..).zip(topics.iter().map(|topic| topic.as_ref().to_owned())));
         self.commit(Body::Records { count: topics.len() as u32, bytes: bytes.into() });
     }
 
@@ -177,11 +213,21 @@ impl Log {
         assert!(self.store.rot(Space::Entry, &key));
         self.replica = Replica::open(&self.store, &self.cleaned, self.thresholds);
         let last = Offset::new(entry.end().get() - 1);
+        if self.thresholds.segment_of(last.get()) == self.thresholds.segment_of(self.offsets().end) {
+            self.lost_unseen.push(last.get());
+        }
         for tick in 1..=4 {
             assert!(self.replica.engine.reader().read(entry.group, last, 1).is_err());
             self.replica.engine.tick(Config::default().tick * tick);
             self.replica.turn();
         }
+    }
+
+    /// Gives the summaries up to so many steps.
+    pub(crate) fn summarise(&mut self, steps: usize) {
+        let sessions = &mut self.replica.sessions;
+        sessions.visit_summaries(PARTITION);
+        (0..steps).take_while(|_| sessions.summarise_next().unwrap()).for_each(drop);
     }
 
     fn apply(&mut self, step: &Step) {
@@ -191,9 +237,12 @@ impl Log {
             Step::Index(count) => {
                 (0..*count).for_each(|_| self.replica.sessions.index_next(PARTITION).unwrap())
             }
+            Step::Expect(filter) => self.replica.sessions.summaries.expect(filter),
+            Step::Summarise(steps) => self.summarise(*steps),
+            Step::Limit(bytes) => self.replica.sessions.summaries.set_bytes_max(*bytes),
             _ if self.appended.is_empty() => {}
             Step::Lose(choice) => {
-                let (offset, _) = *choice.get(&self.appended);
+                let offset = choice.get(&self.appended).0;
                 if let Some(entry) = self.replica.scan(offset).first() {
                     self.lose(entry);
                 }
@@ -202,28 +251,39 @@ impl Log {
                 let start = choice.get(&self.appended).0.max(self.offsets().start);
                 self.commit(Body::LogStart(Offset::new(start)));
             }
-            Step::Compare(filter, choice, behind) => {
-                self.compare(filter, (choice.get(&self.appended).0 + behind).min(self.offsets().end));
+            Step::Compare(filters, choice, behind) => {
+                let from = (choice.get(&self.appended).0 + behind).min(self.offsets().end);
+                self.compare_session(&Vec::from_iter(filters.iter().map(|filter| filter.to_string())), from);
+                self.compare(filters[0], from);
             }
         }
         // As the hub does. A recovery of an empty log moves its start too.
         self.cleaned[0].publish(self.offsets().start, Default::default());
     }
 
-    fn compare(&mut self, filter: &str, from: u64) {
-        let offsets = from..self.offsets().end;
+    /// Returns the offsets that match.
+    fn compare_session(&mut self, filters: &[String], from: u64) -> Vec<u64> {
         // A cut may divide an entry.
-        let wanted = matching(&self.replica.scan(from), filter, from.max(self.offsets().start));
-        let is_gone = |(offset, topic): &&(u64, &str)| {
-            *offset >= from && matches_filter(filter, topic) && !wanted.contains(offset)
+        let wanted = matching(&self.replica.scan(from), filters, from.max(self.offsets().start));
+        let is_gone = |(offset, topic): &&(u64, String)| {
+            *offset >= from && matches_any(filters, topic) && !wanted.contains(offset)
         };
         let gone: Vec<u64> = self.appended.iter().filter(is_gone).map(|(offset, _)| *offset).collect();
         for reread in 0..REREADS {
-            let (found, gaps) = self.read_as_session(filter, offsets.clone(), reread % 2 == 1);
+            let (found, gaps) = self.read_as_session(filters, from..self.offsets().end, reread % 2 == 1);
             assert_eq!(found, wanted, "a session");
             let is_reported = |offset: &u64| gaps.iter().any(|gap| gap.contains(offset));
             assert!(gone.iter().all(is_reported), "a session learns of {gone:?} by {gaps:?}");
+            let mut unseen = self.lost_unseen.iter().filter(|offset| **offset >= from);
+            assert!(unseen.all(is_reported), "any filter learns of {:?} by {gaps:?}", self.lost_unseen);
         }
+        wanted
+    }
+
+    fn compare(&mut self, filter: &str, from: u64) {
+        let offsets = from..self.offsets().end;
+        let filters = [filter.to_owned()];
+        let wanted = self.compare_session(&filters, from);
         assert_eq!(self.read_as_history(filter, offsets.clone()), wanted, "the history");
         assert_eq!(self.count(filter, offsets), wanted, "a count");
         let all = self.replica.scan(0);
@@ -233,7 +293,7 @@ impl Log {
         if !is_wildcard(filter) {
             let question = LastMessage { topic: filter.to_owned(), until: u64::MAX };
             let (last, is_complete) = question.answer(PARTITION, history).unwrap();
-            let wanted = matching(&all, filter, history.bounds(PARTITION).0).pop();
+            let wanted = matching(&all, &filters, history.bounds(PARTITION).0).pop();
             if is_complete {
                 assert_eq!(last.map(|message| message.offset), wanted, "a trace");
             }
@@ -241,29 +301,30 @@ impl Log {
     }
 
     /// The matches that a session gets, on this node or another one, and the gaps that it learns of.
-    fn read_as_session(
+    pub(crate) fn read_as_session(
         &mut self,
-        filter: &str,
+        filters: &[String],
         mut unread: Range<u64>,
         is_remote: bool,
     ) -> (Vec<u64>, Vec<Range<u64>>) {
         let mut all = Vec::new();
         let mut gaps = Vec::new();
         while !unread.is_empty() {
-            let (from, filters) = (unread.start, [filter.to_owned()].into());
+            let from = unread.start;
             let request = ReadRequest {
                 worker: 0,
                 connection: None,
                 tag: 0,
                 partition: PARTITION,
                 from,
-                filters,
+                filters: filters.into(),
                 offsets: Vec::new(),
             };
             let found =
                 if is_remote { self.fetch(request) } else { self.replica.sessions.read(&request).unwrap() };
             assert!(found.through > from, "each read advances");
-            all.extend(matching(&found.entries, filter, from));
+            self.entries_read += found.entries.len();
+            all.extend(matching(&found.entries, filters, from));
             gaps.push(from..found.truncated);
             unread.start = found.entries.last().map_or(0, |last| last.end().get()).max(found.through);
         }
@@ -311,10 +372,14 @@ impl Log {
     }
 }
 
+fn matches_any(filters: &[String], topic: &str) -> bool {
+    filters.iter().any(|filter| matches_filter(filter, topic))
+}
+
 /// The offsets from `from` on whose records match.
-fn matching(entries: &[Arc<Entry>], filter: &str, from: u64) -> Vec<u64> {
+fn matching(entries: &[Arc<Entry>], filters: &[String], from: u64) -> Vec<u64> {
     let all = entries.iter().flat_map(|entry| (entry.base.get()..).zip(records(&entry.payload)));
-    let wanted = all.filter(|(offset, record)| *offset >= from && matches_filter(filter, record.topic));
+    let wanted = all.filter(|(offset, record)| *offset >= from && matches_any(filters, record.topic));
     wanted.map(|(offset, _)| offset).collect()
 }
 
@@ -334,6 +399,8 @@ proptest! {
         log.apply(&Step::Index(200));
         for filter in FILTERS {
             log.compare(filter, 0);
+            log.summarise(usize::MAX);
+            log.compare_session(&[filter.to_owned()], 0);
         }
     }
 }

@@ -1,12 +1,13 @@
 //! Reads records for sessions from the replicas of this node: whole entries for its workers, excerpts for other nodes.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_log::{Entry, Offset, ReadError, Reader};
-use holdfast_node_base::message::{Excerpt, Record};
+use holdfast_node_base::message::{Excerpt, Record, records};
 use holdfast_node_base::routing::Partition;
-use holdfast_node_base::topic::Trie;
+use holdfast_node_base::topic::{Trie, matches_filter};
 use holdfast_node_channel::ReadRequest;
 use holdfast_node_channel::cleaning::CleanedLog;
 use holdfast_node_channel::read_thresholds::ReadThresholds;
@@ -17,9 +18,16 @@ use crate::bundles::Bundles;
 use crate::index::{Index, is_complete};
 use crate::memory_index::MemoryIndex;
 use crate::records_message::{FetchRecords, FetchedRecords};
+use crate::summaries::{Narrowed, Summaries};
+use crate::topic_source::TopicSource;
 
 /// Reads of [`ReadThresholds::answer_bytes`] for one fetch, at most. A narrow filter needs fewer round trips with them.
 const FETCH_READS_MAX: usize = 8;
+/// A search is worth a summary if at most one of so many messages matches, in at least this part of a segment.
+const SPARSE: u64 = 256;
+const SPARSE_SEGMENT_DIVISOR: u64 = 16;
+/// Filters with which entries are matched here to find that out. The session has to match them again.
+const MATCHED_FILTERS_MAX: usize = 16;
 
 /// Reads the replicas of this node.
 pub(crate) struct RecordReader {
@@ -28,6 +36,7 @@ pub(crate) struct RecordReader {
     index: Index,
     cleaned: Arc<[CleanedLog]>,
     pub(crate) recent: MemoryIndex,
+    pub(crate) summaries: Summaries,
     /// Whether the index may have rows of each partition.
     is_indexed: Vec<bool>,
 }
@@ -61,6 +70,7 @@ impl RecordReader {
             index: Index::new(reader.clone(), partitions, thresholds),
             reader,
             recent: MemoryIndex::default(),
+            summaries: Summaries::new(thresholds),
             is_indexed: vec![true; usize::from(partitions)],
         }
     }
@@ -79,6 +89,7 @@ impl RecordReader {
             let has_replica = self.has_replica(partition);
             if std::mem::replace(&mut self.is_indexed[partition.index()], has_replica) && !has_replica {
                 self.index.remove(partition)?;
+                self.summaries.remove(partition);
             }
         }
         Ok(())
@@ -94,6 +105,31 @@ impl RecordReader {
             Err(ReadError::Damaged { .. } | ReadError::NotHeld { .. } | ReadError::Unknown(_)) => Ok(()),
             other => other,
         }
+    }
+
+    /// See [`Summaries::visit`].
+    pub(crate) fn visit_summaries(&mut self, partition: Partition) {
+        let (summaries, source) = self.summaries_with_source();
+        summaries.visit(&source, partition);
+    }
+
+    /// See [`Summaries::step`].
+    pub(crate) fn summarise_next(&mut self) -> Result<bool, ReadError> {
+        let (summaries, mut source) = self.summaries_with_source();
+        summaries.step(&mut source)
+    }
+
+    fn summaries_with_source(&mut self) -> (&mut Summaries, TopicSource<'_>) {
+        (
+            &mut self.summaries,
+            TopicSource { reader: &self.reader, index: &mut self.index, cleaned: &self.cleaned },
+        )
+    }
+
+    /// Scans of the stored index so far.
+    #[cfg(test)]
+    pub(crate) fn index_reads(&self) -> usize {
+        self.index.reads.get()
     }
 
     /// Answers the request of a worker.
@@ -191,11 +227,17 @@ impl RecordReader {
     /// As [`RecordReader::search`]. Only a complete replica reports a gap: another one may have what this one lacks.
     fn matching(&mut self, partition: Partition, from: u64, filters: &[String]) -> Result<Found, ReadError> {
         let was_complete = is_complete(&self.reader, partition);
+        self.summaries.touch(filters);
         let found = match self.search(partition, from, filters) {
             // The cut may have come during the search.
             Err(ReadError::Truncated { first }) => {
                 let bundles = Bundles::below(first.get(), &self.reader, &self.cleaned, partition)?;
-                let kept = bundles.search(from, filters)?;
+                let may_match =
+                    |filter: &str, offsets| self.summaries.may_be_owed(partition, offsets, filter);
+                let kept = bundles.search_narrowed(from, filters, may_match)?;
+                for offsets in kept.read_in_vain {
+                    self.summaries.want_bundle(partition, offsets, filters);
+                }
                 let truncated = if kept.is_gap { kept.through } else { 0 };
                 Found {
                     entries: kept.entries,
@@ -277,18 +319,32 @@ impl RecordReader {
             return Err(ReadError::Truncated { first });
         }
         let mut bytes = 0;
+        let mut has_summarised = false;
         while found.through < end.get() && bytes < self.thresholds.answer_bytes {
             let start = found.through;
             if self.pass_skipped(partition, from, &mut found) {
                 continue;
             }
+            // One step for each answer keeps a summary at the end of the log, and builds it while this thread is never free.
+            if !has_summarised {
+                let (summaries, mut source) = self.summaries_with_source();
+                has_summarised = summaries.catch_up(&mut source, partition, start..end.get(), filters)?;
+            }
             let entries_before = found.entries.len();
-            let lost_below = match self.candidates(partition, start, filters)? {
+            let lost_below = match self.candidates(partition, start..end.get(), filters)? {
                 Some(candidates) => {
                     let bytes_left = self.thresholds.answer_bytes - bytes;
                     self.take_candidates(partition, candidates, bytes_left, &mut found)?
                 }
-                None => self.take_all(partition, &mut found)?,
+                None => {
+                    let lost_below = self.take_all(partition, &mut found)?;
+                    if self.summaries.lacks(partition, start, filters)
+                        && self.is_read_in_vain(&found.entries[entries_before..], filters)
+                    {
+                        self.summaries.want(partition, start, end.get(), filters);
+                    }
+                    lost_below
+                }
             };
             bytes += found.entries[entries_before..].iter().map(|entry| entry.bytes()).sum::<u64>();
             if let Some(next) = lost_below
@@ -319,13 +375,53 @@ impl RecordReader {
         true
     }
 
-    /// As [`Index::lookup`], from the stored index or from that in memory.
+    /// Whether these entries fill much of an answer, and have no match.
+    fn is_read_in_vain(&self, entries: &[Arc<Entry>], filters: &[String]) -> bool {
+        let matches = |record: Record<'_>| filters.iter().any(|filter| matches_filter(filter, record.topic));
+        filters.len() <= MATCHED_FILTERS_MAX
+            && entries.iter().map(|entry| entry.bytes()).sum::<u64>() >= self.thresholds.answer_bytes / 4
+            && !entries.iter().flat_map(|entry| records(&entry.payload)).any(matches)
+    }
+
+    /// As [`Index::lookup`]. If the summaries know all filters, the search may end many segments later. `unread` ends with the log.
     fn candidates(
         &mut self,
         partition: Partition,
-        from: u64,
+        unread: Range<u64>,
         filters: &[String],
     ) -> Result<Option<(Vec<u64>, u64)>, ReadError> {
+        let from = unread.start;
+        let candidates = match self.summaries.lookup(partition, from, filters) {
+            None => self.segment_candidates(partition, unread, filters)?,
+            Some(Narrowed { mut offsets, mut end, unresolved }) => {
+                if !unresolved.is_empty() {
+                    let Some((others, others_end)) =
+                        self.segment_candidates(partition, unread, &unresolved)?
+                    else {
+                        return Ok(None);
+                    };
+                    offsets.extend(others);
+                    end = end.min(others_end);
+                }
+                offsets.retain(|offset| *offset < end);
+                offsets.sort_unstable();
+                offsets.dedup();
+                Some((offsets, end))
+            }
+        };
+        // The log may have been cut meanwhile, and the session has to learn of its gap.
+        let is_kept = self.reader.bounds(partition.group()).is_some_and(|(first, _)| first.get() <= from);
+        Ok(if is_kept { candidates } else { None })
+    }
+
+    /// As [`Index::lookup`], from the stored index or from that in memory.
+    fn segment_candidates(
+        &mut self,
+        partition: Partition,
+        unread: Range<u64>,
+        filters: &[String],
+    ) -> Result<Option<(Vec<u64>, u64)>, ReadError> {
+        let from = unread.start;
         let group = partition.group();
         let segment = self.thresholds.segment_of(from);
         let last = Offset::new(self.thresholds.segment_start(segment + 1) - 1);
@@ -338,9 +434,13 @@ impl RecordReader {
         if candidates.is_none() {
             candidates = self.index.lookup(partition, from, filters)?;
         }
-        // The log may have been cut meanwhile, and the session has to learn of its gap.
-        let is_kept = self.reader.bounds(group).is_some_and(|(first, _)| first.get() <= from);
-        Ok(if is_kept { candidates } else { None })
+        if let Some((offsets, end)) = &candidates {
+            let searched_min = self.thresholds.segment_offsets() / SPARSE_SEGMENT_DIVISOR;
+            if end - from >= searched_min.max(offsets.len() as u64 * SPARSE) {
+                self.summaries.want(partition, from, unread.end, filters);
+            }
+        }
+        Ok(candidates)
     }
 
     /// Takes the entries at the offsets of an index, up to `bytes_max`. If the search stops at a gap, returns the end of the gap.

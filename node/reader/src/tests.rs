@@ -312,6 +312,8 @@ fn distinct_topics_are_found_in_blocks_and_in_the_open_segment() {
     }
     fixture.replica.index_next(PARTITION).unwrap();
     assert!(fixture.replica.reader.side_scan(&[2], &[], usize::MAX).unwrap().len() < 1_000);
+    // Summaries would answer in place of both indexes.
+    fixture.replica.summaries.set_bytes_max(0);
     (0..5).for_each(|_| drop(read_all(&mut fixture, "none", 70_000)));
     let cases = [
         ("d/9/9999", 9_999..10_000),

@@ -37,6 +37,7 @@ pub mod thread_progress;
 pub mod memory_pressure;
 pub mod retained_usage;
 mod slow_readers;
+mod absent_filters;
 pub mod share_policy;
 pub mod share_limit;
 pub mod refused_deliveries;

@@ -18,6 +18,7 @@ use holdfast_node_base::metrics::NodeTotals;
 use holdfast_node_base::routing::{META, Partition, Routing};
 use holdfast_node_integration::topic_rules::TopicRuleCell;
 
+use crate::absent_filters::AbsentFilters;
 use crate::byte_count::ByteCount;
 use crate::capture::Captures;
 use crate::cleaning::CleanedLog;
@@ -146,6 +147,9 @@ pub struct SharedState {
     /// Windows of slow clients between their connections.
     #[doc(hidden)]
     pub slow_readers: SlowReaders,
+    /// Filters of sessions that have just disconnected.
+    #[doc(hidden)]
+    pub absent_filters: AbsentFilters,
     /// The policies of shared subscriptions.
     #[doc(hidden)]
     pub share_policies: SharePolicyCell,
@@ -261,6 +265,7 @@ impl SharedState {
             full: route.all_partitions().map(|_| AtomicBool::new(false)).collect(),
             retained_usages: RetainedUsages::default(),
             slow_readers: SlowReaders::default(),
+            absent_filters: AbsentFilters::default(),
             feature_level: AtomicU32::new(0),
             expects_dead_letters: AtomicBool::new(false),
             recovered_at: AtomicU64::new(0),

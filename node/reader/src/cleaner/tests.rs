@@ -1,5 +1,6 @@
 //! Rounds of cleaning on a real log, and what sessions read afterwards.
 
+use std::cell::RefCell;
 use std::sync::Arc;
 
 use holdfast_codec::Qos;
@@ -12,12 +13,14 @@ use holdfast_node_base::routing::{Partition, hash};
 use holdfast_node_base::topic::matches_filter;
 use holdfast_node_channel::ReadRequest;
 use holdfast_node_channel::cleaning::{CleanedLog, CleaningLimits, Loss, LossCause};
+use holdfast_node_channel::read_thresholds::ReadThresholds;
 use holdfast_node_state::changes::Changes;
 use holdfast_node_state::session::claims::{Claim, ClaimedFilter};
 use holdfast_node_state::session::record::{Position, Positions};
 use prost::Message;
 
 use super::*;
+use crate::bundles::Bundles;
 use crate::record_reader::{Found, RecordReader};
 
 const PARTITION: Partition = Partition::new(0);
@@ -29,6 +32,8 @@ struct Log {
     proposed: u64,
     index: BundleIndex,
     cleaned: Arc<[CleanedLog]>,
+    /// It keeps its summaries across the rounds.
+    sessions: RefCell<RecordReader>,
     copy_bytes_max: u64,
     sample_bytes: u64,
     estimate: OwedEstimate,
@@ -44,11 +49,15 @@ impl Log {
         let mut startup = Startup::new(Arc::new(MemoryStore::new()), config, 1, vec![spec]).unwrap();
         startup.state(id, &mut |_, _| {}).unwrap();
         while startup.replay(id, 1_000).unwrap().is_some() {}
+        let engine = startup.start(std::time::Duration::ZERO).unwrap();
+        let cleaned: Arc<[CleanedLog]> = [CleanedLog::default()].into();
+        let thresholds = ReadThresholds { segment_bits: 3, ..ReadThresholds::default() };
         let mut log = Self {
-            engine: startup.start(std::time::Duration::ZERO).unwrap(),
+            sessions: RecordReader::new(engine.reader(), Arc::clone(&cleaned), thresholds).into(),
+            engine,
             proposed: 0,
             index: BundleIndex::default(),
-            cleaned: [CleanedLog::default()].into(),
+            cleaned,
             copy_bytes_max: u64::MAX,
             sample_bytes: u64::MAX,
             estimate: OwedEstimate::default(),
@@ -172,7 +181,14 @@ impl Log {
             filters: filters.into(),
             offsets,
         };
-        RecordReader::new(self.engine.reader(), Arc::clone(&self.cleaned), Default::default()).read(&request)
+        self.sessions.borrow_mut().read(&request)
+    }
+
+    /// Gives the summaries up to so many steps.
+    fn summarise(&mut self, steps: u64) {
+        let sessions = self.sessions.get_mut();
+        sessions.visit_summaries(PARTITION);
+        (0..steps).take_while(|_| sessions.summarise_next().unwrap()).for_each(drop);
     }
 
     /// The offsets that a session reads, and the end of its last gap.
@@ -290,6 +306,34 @@ fn a_sample_estimates_the_owed_bytes_and_their_holder() {
 }
 
 #[test]
+fn a_device_reads_no_bundle_that_has_only_its_telemetry_and_the_commands_of_others() {
+    let mut log = Log::new();
+    let mut commands = Vec::new();
+    for round in 0..8 {
+        for topic in ["device/1/telemetry", "device/2/telemetry", "device/3/cmd"] {
+            log.publish(topic, 40);
+        }
+        if round == 4 {
+            commands = log.publish("device/2/cmd", 1);
+        }
+        log.publish("camera", 200);
+    }
+    log.clean(&[claim("backend", "device/#", 0)], log.limits());
+    let reader = log.engine.reader();
+    let read_in_vain = |log: &Log| {
+        let bundles = Bundles::below(0, &reader, &log.cleaned, PARTITION).unwrap();
+        let summaries = &log.sessions.borrow().summaries;
+        let may_match = |filter: &str, offsets| summaries.may_be_owed(PARTITION, offsets, filter);
+        bundles.search_narrowed(0, &["+/2/cmd".to_owned()], may_match).unwrap().read_in_vain.len()
+    };
+    assert!(read_in_vain(&log) > 0);
+    assert_eq!(log.read("+/2/cmd", 0), (commands.clone(), 0));
+    log.summarise(u64::MAX);
+    assert_eq!(read_in_vain(&log), 0);
+    assert_eq!(log.read("+/2/cmd", 0), (commands, 0));
+}
+
+#[test]
 fn a_cut_that_the_hub_has_not_applied_is_no_gap() {
     let mut log = Log::new();
     log.publish("t", 10);
@@ -336,6 +380,9 @@ fn sessions_read_all_that_they_are_owed_wherever_rounds_stop() {
                 },
             );
             for (filter, from) in FILTERS.iter().zip(positions) {
+                // With summaries of the log and of bundles, which end anywhere.
+                log.sessions.get_mut().summaries.want(PARTITION, from, end, &[filter.to_string()]);
+                log.summarise(below(4));
                 let owed = published
                     .iter()
                     .filter(|(offset, topic)| *offset >= from && matches_filter(filter, topic));

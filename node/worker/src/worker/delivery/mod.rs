@@ -422,6 +422,10 @@ impl Delivery {
 
     /// Removes the subscriptions of a session whose connection ends.
     pub(crate) fn forget_subscriptions(&mut self, conns: &mut Connections, key: ConnectionKey) {
+        if let Some(open) = conns.open_at(key.slot).filter(|open| open.session.lifetime.is_durable()) {
+            let filters = open.session.plain_subscriptions().map(|subscription| &subscription.filter);
+            open.env.context.shared.absent_filters.add(filters);
+        }
         let session = conns.open_session(key);
         let subscriptions = std::mem::take(&mut session.subscriptions);
         let restoring = session.requests.restoring.take();

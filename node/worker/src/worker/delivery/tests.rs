@@ -324,3 +324,17 @@ fn retained_qos_0_waits_in_the_log_behind_an_unwritten_flight_or_for_room_in_a_d
         assert_eq!(fixture.session().outbound.is_lagging(0), waits, "flight: {has_flight}, expiry: {expiry}");
     }
 }
+
+#[test]
+fn the_log_reader_learns_the_filters_of_a_session_that_leaves_only_if_it_may_return() {
+    for (expiry, expected) in [(0, vec![]), (60, vec![Arc::<str>::from("+/7/set")])] {
+        let Fixture { mut conns, mut delivery, .. } = Fixture::new("t");
+        let key = conns.add_client("sleeper", Version::V5, expiry);
+        let filter = TopicFilter::parse("+/7/set", &conns.env.settings.limits).unwrap();
+        let new = Subscription::new(&filter, SubscribeOptions::new(Qos::AtLeastOnce), None);
+        let started = Subscription { starts: Some(Positions::default()), ..new };
+        delivery.subscriptions.add(&mut conns, key, started);
+        delivery.forget_subscriptions(&mut conns, key);
+        assert_eq!(conns.env.context.shared.absent_filters.take(), expected);
+    }
+}
