@@ -25,7 +25,9 @@ pub(crate) enum Timer {
     Barriers,
     /// Scans of retained messages wait until the workers have taken large ones.
     RetainedScans,
-    /// The held publishes have to be proposed.
+    /// The questions of surveys have waited for their pace.
+    Surveys,
+    /// The held round has to be released.
     CommitInterval,
     /// Held appends have to leave, or the held write has to begin.
     Lockstep,

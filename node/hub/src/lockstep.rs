@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use holdfast_log::{Message, NodeId};
+use holdfast_log::{GroupId, Message, NodeId};
+use holdfast_node_base::routing::{META, Partition};
 
 /// Proposals of one node in quick succession, from which on a client there is taken to wait for each commit.
 const URGENT_STREAK: u32 = 2;
@@ -16,6 +17,8 @@ const URGENT_STREAK: u32 = 2;
 pub(crate) struct Lockstep {
     /// Length of the commit interval.
     interval: Duration,
+    /// Whether the entries of session groups wait for intervals too.
+    is_paced: bool,
     /// The end of the last interval, while anything is held.
     began_at: Option<Duration>,
     /// Whether [`Lockstep::end`] was called in this turn.
@@ -26,7 +29,7 @@ pub(crate) struct Lockstep {
     appends: Vec<Message>,
 }
 
-/// When another node last sent entries of partitions.
+/// When another node last sent entries that wait for intervals.
 #[derive(Debug, Default)]
 struct Arrivals {
     proposed_at: Option<Duration>,
@@ -42,6 +45,15 @@ impl Lockstep {
 
     pub(crate) fn set_interval(&mut self, interval: Duration) {
         self.interval = interval;
+    }
+
+    pub(crate) fn set_paced(&mut self, is_paced: bool) {
+        self.is_paced = is_paced;
+    }
+
+    /// Whether the entries of a group wait for intervals.
+    pub(crate) fn includes(&self, group: GroupId) -> bool {
+        Partition::of_group(group).is_some() || self.is_paced && group != META
     }
 
     /// An interval has ended.

@@ -1,7 +1,6 @@
 //! The output of the log engine: messages for other nodes, and writes for the log writer.
 
 use holdfast_log::{Effects, Message};
-use holdfast_node_base::routing::Partition;
 use holdfast_node_time::HubClock;
 
 use crate::delivery::commit_waiters::send_raft_messages;
@@ -30,7 +29,7 @@ pub(crate) fn send_and_write(
     let (Replication { groups, peers, feeds, lockstep, maintenance }, start) = (parts, clock.monotonic());
     groups.engine.collect(effects)?;
     effects.send_after.append(&mut effects.send_now);
-    let is_urgent = |message: &Message| message.is_append() && Partition::of_group(message.group()).is_none();
+    let is_urgent = |message: &Message| message.is_append() && !lockstep.includes(message.group());
     if groups.writer.is_none() || effects.send_after.iter().any(is_urgent) {
         lockstep.end();
     }

@@ -19,8 +19,9 @@ use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
 use crate::commit_interval::CommitInterval;
+use crate::request_order::weight;
 
-/// Requests that one turn handles. Each changed filter counts as one.
+/// Weight of the new requests that one turn takes.
 const TURN_REQUESTS_MAX: usize = 2_048;
 /// Records after which a list of arrivals ends. A worker delivers one without a break.
 const ARRIVALS_RECORDS: usize = 1_024;
@@ -98,8 +99,6 @@ impl WorkerQueues {
     /// Exchanges new requests for those that this turn handles. The requests of workers keep their order. The end of a write
     /// never waits, because leases depend on it. The last turns handle all.
     pub(crate) fn limit_turn(&mut self, requests: &mut Vec<Request>, is_last: bool) {
-        let weight =
-            |request: &Request| if let Request::Interest(changes) = request { changes.len() } else { 1 };
         let mut room = if is_last { usize::MAX } else { TURN_REQUESTS_MAX };
         if self.backlog.is_empty() && requests.iter().map(weight).sum::<usize>() <= room {
             return;

@@ -203,6 +203,12 @@ impl Peers {
         known.map(|(status, _)| status)
     }
 
+    /// The sum of the fleet rates that the other nodes have reported lately.
+    pub(crate) fn fleet_rate(&self) -> u64 {
+        let statuses = self.statuses.keys().filter_map(|node| self.recent_status(*node));
+        statuses.fold(0, |sum, status| sum.saturating_add(status.fleet_rate))
+    }
+
     /// The figures that a node has reported lately.
     pub(crate) fn node_figures(&self, node: NodeId) -> Option<&NodeFigures> {
         self.recent_status(node)?.figures.as_ref()

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use holdfast_cluster::{PendingProposal, Proposals};
+use holdfast_cluster::{PendingProposal, Proposals, is_probe};
 use holdfast_log::{Body, BootEpoch, CommittedEntry, GroupId, NodeId, Refusal, Sequence, Stamp};
 use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::{Dependencies, Dependency, PathMasks, Via, append_dependencies};
@@ -22,6 +22,7 @@ use prost::Message;
 use super::commit_times::CommitTimes;
 use super::on_commit::{OnApplied, OnCommit, RecordRun, runs};
 use super::sent_paths::SentPaths;
+use crate::commit_interval::CommitInterval;
 use crate::groups::table::Groups;
 use crate::peers::link::Peers;
 use crate::worker_queues::WorkerQueues;
@@ -390,6 +391,7 @@ impl ProposalQueue {
         &mut self,
         now: Now,
         gate: ProducerGate<'_>,
+        interval: &mut CommitInterval,
         groups: &mut Groups,
         peers: &mut Peers,
     ) -> Result<bool, Refusal> {
@@ -408,7 +410,13 @@ impl ProposalQueue {
             self.pending.use_probes();
         }
         let stamp = Stamp::new(now.group);
-        self.pending.send(stamp, now.monotonic, |proposal| peers.route(groups, gate.pass(proposal)?))?;
+        self.pending.send(stamp, now.monotonic, |proposal| {
+            // The proposal has its sequence already, so to all that depends on it the wait is only a slower network.
+            if !is_probe(proposal.seq) && !interval.admit_proposal(proposal.group) {
+                return Err(Refusal::NotReady);
+            }
+            peers.route(groups, gate.pass(proposal)?)
+        })?;
         Ok(new)
     }
 
