@@ -29,6 +29,7 @@ const FAULTS: &[(Fault, &str, u8, u64)] = &[
     (Fault::LiveBeforeRetained, "retained_before_live", 1, 5),
     (Fault::ScanOmitsReplaced, "retained_before_live", 1, 33),
     (Fault::RetainedRowUnchecked, "retained_before_live", 1, 41),
+    (Fault::SurveyLosesMessage, "retained_converges", 3, 2),
     (Fault::SkipReadIndex, "nothing_from_the_minority", 3, 69),
     (Fault::AcceptFormerFeed, "acked_is_delivered", 3, 29),
     (Fault::DenySession, "session_present_is_honest", 3, 1),
@@ -85,7 +86,7 @@ const FOUND_AT_ONCE: &[(Fault, &str, u8, u64)] = &[
     (Fault::ForgetCursor, "backlog_is_delivered", 1, 1),
 ];
 /// Faults in code that runs only without a local replica.
-const WITHOUT_REPLICAS: &[Fault] = &[Fault::AcceptFormerFeed];
+const WITHOUT_REPLICAS: &[Fault] = &[Fault::SurveyLosesMessage, Fault::AcceptFormerFeed];
 /// Simulations of each fault, at most.
 const SEEDS_MAX: u64 = 200;
 

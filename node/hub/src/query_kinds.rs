@@ -13,6 +13,7 @@ use prost::Message;
 use crate::Hub;
 use crate::delivery::retained::ScanQuery;
 use crate::delivery::retained_reads::{self, RetainedQuery};
+use crate::delivery::retained_searches::{self, SurveyQuestion};
 use crate::groups::table::Groups;
 use crate::peers::lanes;
 use crate::peers::leader_queries::{LeaderQuery, QueryKind, QueryOrigin, QueryPart, QueryParts};
@@ -100,6 +101,7 @@ pub(crate) fn answer_ready(hub: &mut Hub) -> bool {
         let origin = QueryOrigin { group: GroupId::new(group), from };
         let handled = match kind {
             ScanQuery::NUMBER => answer_after_read::<ScanQuery>(hub, body, origin, number),
+            SurveyQuestion::NUMBER => answer_survey(hub, body, origin, number),
             ListRetained::NUMBER => answer_after_read::<ListRetained>(hub, body, origin, number),
             ListDelayed::NUMBER => answer_after_read::<ListDelayed>(hub, body, origin, number),
             _ => KINDS
@@ -140,18 +142,30 @@ fn answer_after_read<Q: RetainedQuery>(
             hub.maintenance.retention.led_partitions(),
         );
         retained_reads::read(hub, found, move |hub, hits| {
-            hub.peers.queries.received.reading.remove(&(origin.from, number));
-            let Some(hits) = hits else { return };
-            let part = QueryPart {
-                number,
-                group: origin.group.get(),
-                body: Q::reply(hits, next).encode_to_vec().into(),
-                ..QueryPart::default()
-            };
-            send_answers([(origin.from, vec![part])].into(), &mut hub.peers);
+            finish_read(&mut hub.peers, origin, number, hits.map(|hits| Q::reply(hits, next)));
         });
     }
     Some(())
+}
+
+/// The same for the question of a survey, which may also wait for its turn.
+fn answer_survey(hub: &mut Hub, body: Bytes, origin: QueryOrigin, number: u64) -> Option<()> {
+    let question = SurveyQuestion::decode(body).ok()?;
+    if hub.peers.queries.received.reading.insert((origin.from, number)) {
+        retained_searches::answer(hub, question, move |hub, answer| {
+            finish_read(&mut hub.peers, origin, number, answer)
+        });
+    }
+    Some(())
+}
+
+/// Sends the answer to a query that has waited for the disk. `None`: the read has failed.
+fn finish_read(peers: &mut Peers, origin: QueryOrigin, number: u64, answer: Option<impl Message>) {
+    peers.queries.received.reading.remove(&(origin.from, number));
+    let Some(answer) = answer else { return };
+    let body = answer.encode_to_vec().into();
+    let part = QueryPart { number, group: origin.group.get(), body, ..QueryPart::default() };
+    send_answers([(origin.from, vec![part])].into(), peers);
 }
 
 /// Sends the queries that are due.
@@ -205,11 +219,9 @@ mod tests {
     #[test]
     fn each_kind_of_query_has_a_number_of_its_own() {
         assert_eq!(KINDS.iter().copied().collect::<BTreeMap<_, _>>().len(), KINDS.len());
-        assert!(
-            KINDS
-                .iter()
-                .all(|(kind, _)| ![ScanQuery::NUMBER, ListRetained::NUMBER, ListDelayed::NUMBER]
-                    .contains(kind))
-        );
+        assert!(KINDS.iter().all(|(kind, _)| {
+            ![ScanQuery::NUMBER, SurveyQuestion::NUMBER, ListRetained::NUMBER, ListDelayed::NUMBER]
+                .contains(kind)
+        }));
     }
 }

@@ -10,6 +10,7 @@ use holdfast_node_state::session::op::Kind;
 
 use crate::credentials::CredentialView;
 use crate::delivery::barriers::Barriers;
+use crate::delivery::retained_surveys::Surveys;
 use crate::delivery::shared_pages::SharedPages;
 use crate::groups::reads::Reads;
 use crate::groups::table::Groups;
@@ -32,6 +33,7 @@ pub(crate) struct Serving {
     pub(crate) watermarks: WatermarkCommits,
     pub(crate) barriers: Barriers,
     pub(crate) pages: SharedPages,
+    pub(crate) surveys: Surveys,
     pub(crate) reads: Reads,
     pub(crate) outbox: OutboxProgress,
     pub(crate) dispatchers: DispatcherTerms,
@@ -64,6 +66,7 @@ impl Serving {
             watermarks: WatermarkCommits::default(),
             barriers: Barriers::default(),
             pages: SharedPages::default(),
+            surveys: Surveys::default(),
             reads: Reads::default(),
             outbox: OutboxProgress::new(route),
             dispatchers: DispatcherTerms::default(),

@@ -89,6 +89,7 @@ impl Hub {
             // Raft has a tick of its own, which may be shorter.
             self.groups.engine.tick(start);
         }
+        retained::advance_surveys(self);
         if !self.peers.queries.is_idle() {
             query_kinds::advance(self);
         }
@@ -203,6 +204,7 @@ impl Hub {
             self.agenda.set(Timer::Barriers, serving.and_then(|serving| serving.barriers.due_at()));
         }
         self.agenda.set(Timer::RetainedScans, self.retained_scans.due_at(now));
+        self.agenda.set(Timer::Surveys, self.serving.as_ref().and_then(|serving| serving.surveys.due_at()));
         self.agenda.set(Timer::CommitInterval, self.workers.interval.due_at());
         self.agenda.set(Timer::Lockstep, self.lockstep.due_at(now));
     }

@@ -3,6 +3,8 @@
 mod open_load;
 mod device_sockets;
 mod phases;
+#[cfg(test)]
+mod wildcards;
 mod cluster;
 
 use std::io::{self, Write};

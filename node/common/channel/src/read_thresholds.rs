@@ -13,6 +13,8 @@ pub struct ReadThresholds {
     pub answer_bytes: u64,
     /// Rows of the index of dead letters that are read at once.
     pub dead_letter_rows: usize,
+    /// Retained topics after which a search of a survey pauses, and an answer ends. No search brings more messages.
+    pub survey_topics: usize,
 }
 
 impl Default for ReadThresholds {
@@ -23,6 +25,7 @@ impl Default for ReadThresholds {
             indexing_bytes: 1 << 20,
             answer_bytes: 256 << 10,
             dead_letter_rows: 128,
+            survey_topics: 2_048,
         }
     }
 }
@@ -38,6 +41,7 @@ impl ReadThresholds {
             indexing_bytes: 64 << (indexing % 8),
             answer_bytes: 256 << (answer % 8),
             dead_letter_rows: 1 << (rows % 4),
+            survey_topics: 1 << (rows / 4 % 4),
         }
     }
 

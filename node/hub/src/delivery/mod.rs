@@ -8,6 +8,8 @@ mod pauses;
 mod qos0;
 pub(crate) mod sys_topics;
 pub(crate) mod retained;
+pub(crate) mod retained_surveys;
+pub(crate) mod retained_searches;
 mod large_pages;
 pub(crate) mod retained_reads;
 pub(crate) mod shared_pages;

@@ -1,12 +1,16 @@
 //! Retained messages for a subscription, in pages of limited size: from local replicas, else from the leaders.
+//!
+//! A filter that reads all partitions begins with a survey if some are not local. A partition is scanned by itself only where that stops.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_log::NodeId;
 use holdfast_node_base::fault::Fault;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::Record;
-use holdfast_node_base::routing::Partition;
+use holdfast_node_base::routing::{Cover, Partition};
 use holdfast_node_base::topic::bridge_state::{reads_states, reads_statistics};
 use holdfast_node_channel::sys_topics::reads_sys_topics;
 use holdfast_node_channel::{Event, IndexHit, RetainedHit, RetainedPage, RetainedPosition, RetainedScan};
@@ -14,6 +18,8 @@ use holdfast_node_state::partition::Bounds;
 
 use super::large_pages::{LARGE_BYTES, LargeHit, LargePages};
 use super::retained_reads::{self, RetainedQuery};
+use super::retained_searches::{self, PREFETCH_LOOKED_MAX, QuestionQueue, SurveyAnswer};
+use super::retained_surveys::{DueQuestion, EndedSurvey, PREFETCH_BYTES};
 use super::shared_pages::{PageKey, copy};
 use crate::Hub;
 use crate::groups::table::Groups;
@@ -28,10 +34,7 @@ const LOOKED_MAX: usize = 2_048;
 const TURN_LOOKED_MAX: usize = 2 * LOOKED_MAX;
 /// Scans that wait at most. Beyond them a turn takes longer, which slows down those who ask.
 const WAITING_MAX: usize = 16_384;
-/// The limits of bytes and topics for a prefetched page. A session has up to 64 of them.
-const PREFETCH_BYTES: usize = ANSWER_BYTES / 64;
-const PREFETCH_LOOKED_MAX: usize = LOOKED_MAX / 64;
-/// Partitions whose leaders are asked at once. They share a page.
+/// Partitions whose leaders are asked at once, below the feature level of surveys. They share a page.
 const PARTITIONS_AHEAD: usize = 8;
 /// Time after which leaders are asked anew, if this node still serves.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -183,8 +186,9 @@ pub(crate) fn is_at_statistics(scan: &RetainedScan) -> bool {
 }
 
 /// The scans that wait for a turn of the hub.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct ScanQueue {
+    pub(super) questions: QuestionQueue,
     waiting: VecDeque<RetainedScan>,
     large: LargePages,
     /// Those whose next page has a large message that found no room.
@@ -206,6 +210,7 @@ impl ScanQueue {
 
 /// Begins a turn with the scans that the last one has left.
 pub(crate) fn continue_scans(hub: &mut Hub) {
+    retained_searches::continue_answers(hub);
     hub.retained_scans.looked = 0;
     while hub.retained_scans.large.has_room()
         && hub.retained_scans.has_room_in_turn()
@@ -225,6 +230,9 @@ pub(crate) fn continue_scans(hub: &mut Hub) {
 
 /// Sends the next page of the retained messages that a filter matches to the worker: now, in a later turn, or when leaders have answered.
 pub(crate) fn send_page(hub: &mut Hub, scan: RetainedScan) {
+    if hub.serving.is_some() && needs_survey(&hub.groups, &scan) {
+        return start_survey(hub, scan);
+    }
     if !hub.retained_scans.has_room_in_turn() {
         hub.retained_scans.waiting.push_back(scan);
         return hub.workers.wake_hub();
@@ -233,10 +241,7 @@ pub(crate) fn send_page(hub: &mut Hub, scan: RetainedScan) {
     let covers = route.covers(&scan.filter);
     let rest = (scan.after.partition.max(route.first_open())..route.partitions()).map(Partition::new);
     let mut rest = rest.filter(|partition| covers.contains(*partition)).peekable();
-    let is_here = |partition: &Partition| {
-        hub.groups.is_local(partition.group())
-            && below(&scan, *partition) <= Some(hub.groups.machines.next_offsets[partition.index()])
-    };
+    let is_here = |partition: &Partition| is_here(&hub.groups, &scan.below, *partition);
     while next.is_none()
         && page.looked < LOOKED_MAX
         && let Some(partition) = rest.next_if(is_here)
@@ -270,6 +275,119 @@ pub(crate) fn send_page(hub: &mut Hub, scan: RetainedScan) {
     });
 }
 
+/// Whether this node has a replica of a partition that has applied all messages below the offset for it.
+fn is_here(groups: &Groups, below: &[u64], partition: Partition) -> bool {
+    groups.is_local(partition.group())
+        && below
+            .get(partition.index())
+            .is_none_or(|below| *below <= groups.machines.next_offsets[partition.index()])
+}
+
+/// Whether the page begins with a partition, and may go on through all others, of which one at least is not here.
+fn needs_survey(groups: &Groups, scan: &RetainedScan) -> bool {
+    let route = groups.route;
+    let mut rest = (scan.after.partition.max(route.first_open())..route.partitions()).map(Partition::new);
+    scan.after.topic.is_empty()
+        && scan.below.len() == usize::from(route.partitions())
+        && route.covers(&scan.filter) == Cover::All
+        && rest.any(|partition| !is_here(groups, &scan.below, partition))
+        && groups.meta().allows(Feature::RetainedSurveys)
+}
+
+fn start_survey(hub: &mut Hub, mut scan: RetainedScan) {
+    let Hub { serving: Some(serving), groups, clock, .. } = hub else { return };
+    let is_first_page = scan.after == RetainedPosition::default();
+    scan.after.partition = scan.after.partition.max(groups.route.first_open());
+    let ends = (0..).zip(&scan.below).skip(scan.after.partition.into());
+    // A prefetched page is so small that sharing it would cost more than its searches.
+    let key = (scan.includes_replaced && !scan.is_prefetch).then(|| PageKey {
+        filter: scan.filter.clone(),
+        below: ends.map(|(partition, below)| (partition, Some(*below))).collect(),
+        after: String::new(),
+        is_prefetch: scan.is_prefetch,
+        is_survey: true,
+    });
+    if let Some(key) = &key {
+        if let Some(page) = serving.pages.get(key, clock.monotonic()) {
+            let page = copy(page, scan.from);
+            return continue_after_survey(hub, scan, page);
+        }
+        let Some(first) = serving.pages.join(key, scan) else { return };
+        scan = first;
+    }
+    let source = |partition: Partition, below: &[u64]| {
+        if is_here(groups, below, partition) {
+            Some(groups.node)
+        } else {
+            groups.leaders.leader(partition.group())
+        }
+    };
+    let hits_max = groups.leaders.shared().read_thresholds().survey_topics;
+    serving.surveys.start(scan, key, hits_max, clock.monotonic(), source);
+    if !is_first_page {
+        serving.surveys.hurry();
+    }
+}
+
+/// Sends the questions of the surveys that are due. All requests of the turn have been handled, so they share them.
+pub(crate) fn advance_surveys(hub: &mut Hub) {
+    let Some(serving) = hub.serving.as_mut().filter(|serving| !serving.surveys.is_idle()) else { return };
+    let groups = &hub.groups;
+    let may_ask = |node, partition: Partition| {
+        node == groups.node || groups.leaders.leader(partition.group()) == Some(node)
+    };
+    serving.surveys.give_up_overdue(hub.clock.monotonic(), may_ask);
+    let boot = serving.boot;
+    for DueQuestion { node, number, partition, question } in serving.surveys.take_due(hub.clock.monotonic()) {
+        let then = move |hub: &mut Hub, answer| survey_answered(hub, boot, node, number, answer);
+        if node == hub.groups.node {
+            retained_searches::answer(hub, question, then);
+        } else {
+            leader_queries::ask_node(hub, node, partition.group(), &question, TIMEOUT, then);
+        }
+    }
+    finish_surveys(hub);
+}
+
+fn survey_answered(hub: &mut Hub, boot: u64, node: NodeId, number: u64, answer: Option<SurveyAnswer>) {
+    if let Some(serving) = hub.serving.as_mut().filter(|serving| serving.boot == boot) {
+        serving.surveys.answered(node, number, answer, hub.clock.monotonic());
+        finish_surveys(hub);
+    }
+}
+
+/// Gives the page of each survey that has ended to all scans that wait for it.
+fn finish_surveys(hub: &mut Hub) {
+    let ended = hub.serving.as_mut().map(|serving| serving.surveys.take_ended());
+    let now = hub.clock.monotonic();
+    for EndedSurvey { scan, key, page } in ended.unwrap_or_default() {
+        let kept = page.as_ref().map(|page| copy(page, scan.from));
+        let others = key.zip(hub.serving.as_mut()).map(|(key, serving)| serving.pages.finish(key, kept, now));
+        for scan in [scan].into_iter().chain(others.unwrap_or_default()) {
+            match page.as_ref().map(|page| copy(page, scan.from)) {
+                Some(page) => continue_after_survey(hub, scan, page),
+                None => send_page(hub, scan),
+            }
+        }
+    }
+}
+
+/// Sends the page of a survey. If that has stopped before its first message, the partition is scanned by itself.
+fn continue_after_survey(hub: &mut Hub, scan: RetainedScan, page: RetainedPage) {
+    match page.next {
+        // The node that was asked cannot tell, so another survey might not get further.
+        Some(after) if page.hits.is_empty() && after.topic.is_empty() => {
+            let asked = vec![Partition::new(after.partition)];
+            let following = hub.groups.route.numbered(u32::from(after.partition) + 1);
+            ask_leaders(hub, RetainedScan { after, ..scan }, asked, following);
+        }
+        Some(after) if page.hits.is_empty() && !scan.is_prefetch => {
+            send_page(hub, RetainedScan { after, ..scan })
+        }
+        _ => finish(&mut hub.workers, &scan, page, None),
+    }
+}
+
 /// Makes a page from the answers of the leaders of `asked`. The scan continues with the partition `following`.
 fn ask_leaders(hub: &mut Hub, scan: RetainedScan, asked: Vec<Partition>, following: Option<Partition>) {
     let key = scan.includes_replaced.then(|| PageKey {
@@ -277,6 +395,7 @@ fn ask_leaders(hub: &mut Hub, scan: RetainedScan, asked: Vec<Partition>, followi
         filter: scan.filter.clone(),
         after: ScanQuery::new(&scan, asked[0], 0).from,
         is_prefetch: scan.is_prefetch,
+        is_survey: false,
     });
     let scan = match (&key, &mut hub.serving) {
         (Some(key), Some(serving)) => {

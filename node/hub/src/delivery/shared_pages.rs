@@ -14,11 +14,13 @@ const KEPT_BYTES: usize = 4 << 20;
 /// What decides the content of a page.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct PageKey {
+    pub(super) filter: String,
     /// Number of each partition that is asked, and its barrier.
     pub(super) below: Vec<(u16, Option<u64>)>,
-    pub(super) filter: String,
     pub(super) after: String,
     pub(super) is_prefetch: bool,
+    /// The page of a survey may end before its first partition.
+    pub(super) is_survey: bool,
 }
 
 /// The shared pages of one boot.

@@ -97,6 +97,20 @@ pub(crate) fn ask_nodes<Q: QueryKind>(
     hub.peers.queries.sent.start(nodes.iter().map(part).collect(), deadline, decoding::<Q>(then));
 }
 
+/// As [`ask`], but `node` answers at once, whether it leads `group` or not. From feature level 16 on.
+pub(crate) fn ask_node<Q: QueryKind>(
+    hub: &mut Hub,
+    node: NodeId,
+    group: GroupId,
+    query: &Q,
+    timeout: Duration,
+    then: impl FnOnce(&mut Hub, Option<Q::Reply>) + Send + 'static,
+) {
+    let part = QueryPart { node: Some(node.get()), ..QueryPart::new(group, query) };
+    let then = decoding::<Q>(|hub, answers| then(hub, answers.and_then(|mut answers| answers.pop())));
+    hub.peers.queries.sent.start(vec![part], hub.clock.monotonic() + timeout, then);
+}
+
 /// Runs `then` after a pause, to ask again a leader whose answer was "not yet".
 pub(crate) fn after(hub: &mut Hub, pause: Duration, then: impl FnOnce(&mut Hub) + Send + 'static) {
     let deadline = hub.clock.monotonic() + pause;

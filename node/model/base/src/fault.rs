@@ -121,11 +121,13 @@ pub enum Fault {
     SessionKeptTwice,
     /// A reshape leaves the retained messages behind.
     RetainedNotMoved,
+    /// The answer to a survey lacks its last retained message.
+    SurveyLosesMessage,
 }
 
 impl Fault {
     /// All faults with their names.
-    pub const ALL: [(&str, Fault); 58] = [
+    pub const ALL: [(&str, Fault); 59] = [
         ("ack-before-sync", Fault::AckBeforeSync),
         ("never-sync", Fault::NeverSync),
         ("forget-cursor", Fault::ForgetCursor),
@@ -184,6 +186,7 @@ impl Fault {
         ("intent-not-marked", Fault::IntentNotMarked),
         ("session-kept-twice", Fault::SessionKeptTwice),
         ("retained-not-moved", Fault::RetainedNotMoved),
+        ("survey-loses-message", Fault::SurveyLosesMessage),
     ];
 
     /// The fault with this name.

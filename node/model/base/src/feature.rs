@@ -117,6 +117,12 @@ pub enum Feature {
     StopEvents,
     /// A node joins with any unused number, so its replica of the meta group may have another id.
     AnyNodeNumber,
+    /// A session with many open QoS 2 publishes stores their intents in rows beside its core, and a partition their tokens.
+    IntentRows,
+    /// A QoS 0 message is routed before the retained one that it follows is committed, and has a mark for shared subscriptions.
+    MixedQos0,
+    /// One question asks a node for the retained messages of many filters in the partitions that it leads.
+    RetainedSurveys,
 }
 
 impl Feature {
@@ -172,7 +178,7 @@ impl Feature {
             | Self::Mutes
             | Self::Apply
             | Self::StopEvents => 16,
-            Self::AnyNodeNumber => 17,
+            Self::AnyNodeNumber | Self::IntentRows | Self::MixedQos0 | Self::RetainedSurveys => 17,
         }
     }
 
@@ -216,7 +222,7 @@ mod tests {
             16: Reshape NodeQueries SparseExcerpts OffsetGaps ResumeReports ExtendedExpressions RetryMarks
                 ShareShards ShareRuns ShareMemberRows ShareMountPoints BackupRelay BackupResults ClientMoves
                 Mutes Apply StopEvents;
-            17: AnyNodeNumber;
+            17: AnyNodeNumber IntentRows MixedQos0 RetainedSurveys;
         };
         for (feature, level) in pinned {
             assert_eq!(feature.level(), level, "{feature:?}");
