@@ -98,7 +98,7 @@ impl SessionGroup {
                 client_id: id(),
                 epoch,
                 intents: intents.collect(),
-                refused: Vec::new(),
+                ..Intents::default()
             }),
         );
         let reserved = queue.flights.last().map_or(0, |flight| flight.packet_id.into());

@@ -25,7 +25,7 @@ workers = 2
 # At full size one client reconnects more often than the default allows.
 limits.connects.client_id = "1000/10s"
 mqtt.shared_strategy = "hash_topic"
-mqtt.shared_strategies = ["workers=sticky", "clients=hash_clientid"]
+mqtt.shared_strategies = ["workers=sticky", "clients=hash_clientid", "any=round_robin"]
 """
 
 

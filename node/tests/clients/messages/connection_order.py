@@ -7,7 +7,7 @@ import socket
 
 import pytest
 import raw as mqtt
-from access_api import enter
+from access_api import enter, metric
 from http_target import HttpTarget
 from integration_api import Integration
 from ordered_traffic import (
@@ -88,6 +88,43 @@ def test_qos_0_follows_retained_qos_0_of_its_topic_for_a_new_and_slow_subscriber
         publisher.publish(f"{name}/t", payload, 1 if number % 4 == 0 else 0, retain=number % 2 == 1)
     assert [take(client).payload for _ in range(11)] == [b"x", b"x", *payloads]
     client.close()
+
+
+def mixed_write(topics, forms, count):
+    """Numbered messages that take the topics and the forms in turn: a QoS, or "r" for QoS 0 with RETAIN."""
+    packets = []
+    for number in range(count):
+        topic, form = topics[number % len(topics)], forms[number % len(forms)]
+        qos = 0 if form == "r" else int(form)
+        packets.append(mqtt.publish(topic, b"%d" % number, qos, number + 1, version=5, retain=form == "r"))
+    return b"".join(packets)
+
+
+@pytest.mark.parametrize(("forms", "topic_count"), [("r0", 1), ("r0", 7), ("r010", 7), ("2r0", 7)])
+def test_a_mix_of_retained_and_plain_qos_0_shares_its_syncs(nodes, name, subscriber, forms, topic_count):
+    publisher, count = enter(nodes[-1], f"{name}-mixer", durable=True), 1200
+    before = metric(nodes[-1], "holdfast_fsync_seconds_count")
+    publisher.send(mixed_write([f"{name}/{number}" for number in range(topic_count)], forms, count))
+    assert [int(take(subscriber).payload) for _ in range(count)] == list(range(count))
+    # With a commit for each change they would be 300 or more.
+    assert metric(nodes[-1], "holdfast_fsync_seconds_count") - before < 100
+    publisher.close()
+
+
+@pytest.mark.parametrize("share", ["topics", "clients", "any"])
+def test_a_share_gets_the_retained_and_plain_qos_0_of_a_topic_in_order(nodes, name, share):
+    if share == "any" and len(nodes) > 1:
+        pytest.skip("without a key, stored and routed messages take different lanes to the node of a member")
+    member = prompt(enter(nodes[0], name)).subscribe(f"$share/{share}/{name}/#", 0)
+    topics, count = [f"{name}/{number}" for number in range(5)], 121
+    for node in nodes:
+        publisher = enter(node, "").send(mixed_write(topics, "r00", count))
+        messages = [take(member) for _ in range(count)]
+        for first, topic in enumerate(topics):
+            numbers = [int(message.payload) for message in messages if message.topic == topic]
+            assert numbers == list(range(first, count, len(topics)))
+        publisher.close()
+    member.close()
 
 
 def test_the_state_follows_retained_config_when_disconnect_is_in_the_same_write(nodes, name, subscriber):

@@ -11,6 +11,7 @@ mod loaded;
 mod pages;
 mod read_ahead;
 mod live;
+mod postponed;
 pub mod receiver;
 
 #[cfg(test)]

@@ -11,7 +11,9 @@ use bytes::Bytes;
 use foldhash::fast::RandomState;
 use holdfast_log::{Entry, Proposer};
 use holdfast_node_base::fault::Fault;
-use holdfast_node_base::message::{Awaits, Dependencies, Path, PathPoint, Record, Via, dependencies};
+use holdfast_node_base::message::{
+    Awaits, Dependencies, Extension, Path, PathPoint, Record, Via, dependencies,
+};
 use holdfast_node_base::metrics::count_order_timeouts;
 use holdfast_node_channel::{Event, Request};
 use holdfast_node_context::environment::Environment;
@@ -19,6 +21,7 @@ use holdfast_node_order::{Key, Progress, Reorder, Ticket, Wait};
 use holdfast_node_tail::origin::{LogPosition, LogRecord, Message, Origin};
 
 use crate::WAIT_MAX;
+use crate::postponed::Postponed;
 use crate::receiver::{Matches, Target};
 
 /// Bytes that wait in one worker. Beyond them the oldest waits are given up.
@@ -133,6 +136,9 @@ pub struct LiveOrder {
     of_slot: HashMap<u32, VecDeque<Ticket>, RandomState>,
     /// Answers to barriers, each behind the records that came before it.
     barriers: VecDeque<(Ticket, Event)>,
+    postponed: Postponed,
+    /// The records below this ticket leave before the last notice of a pause is confirmed.
+    pause_after: Ticket,
     /// Bytes of the sources.
     bytes: usize,
     /// Whether a record may have become free to leave since the last pass.
@@ -230,6 +236,42 @@ impl LiveOrder {
             matches.receivers.iter().filter_map(Target::slot).for_each(|slot| self.note_for(slot, ticket));
         }
         true
+    }
+
+    /// Whether no shared subscription may get a routed record at its arrival.
+    #[inline]
+    pub fn must_postpone(&self, record: &Record<'_>) -> bool {
+        record.extension == Extension::BEHIND_RETAINED || self.postponed.has_topic_of(record)
+    }
+
+    /// Postpones the record that was held last, for the shared subscriptions that do not wait for its turn.
+    pub fn postpone(&mut self, record: &Record<'_>, shares: Option<Rc<[u32]>>) {
+        self.postponed.push(record, self.reorder.tickets().end - 1, shares);
+    }
+
+    /// Whether any record is postponed.
+    #[inline]
+    pub fn has_postponed(&self) -> bool {
+        !self.postponed.is_empty()
+    }
+
+    /// The next postponed record that `record` must not pass, or that one itself. It has the shared subscriptions of
+    /// [`LiveOrder::postpone`], and still waits for all other receivers.
+    pub fn take_postponed(&mut self, record: &Record<'_>) -> Option<LiveRecord> {
+        let postponed = self.postponed.pop_through(record)?;
+        let (waiting, _) = self.reorder.get(postponed.ticket).expect("it is taken before it leaves");
+        Some(LiveRecord { shares: postponed.shares, ..waiting.clone() })
+    }
+
+    /// A notice of a pause has come. The dispatchers may end when it is confirmed.
+    pub fn note_pause(&mut self) {
+        self.pause_after = self.postponed.end;
+    }
+
+    /// Whether a record that was postponed before the last notice may still wait.
+    #[inline]
+    pub fn holds_up_pause(&self) -> bool {
+        self.reorder.tickets().start < self.pause_after
     }
 
     /// Notes that a waiting record is for the session in a slot.
@@ -346,6 +388,7 @@ impl LiveOrder {
         if self.of_slot.is_empty() {
             self.of_slot.shrink_to_fit();
             self.reorder.free_memory();
+            self.postponed.free_memory();
         }
         self.of_slot
             .retain(|_, tickets| tickets.iter().rev().any(|ticket| self.reorder.get(*ticket).is_some()));

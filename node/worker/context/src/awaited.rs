@@ -11,8 +11,8 @@ pub enum Awaited {
     Connect,
     /// The commit of the intents of QoS 2 messages from a client.
     Intents,
-    /// The commit of a PUBREL from a client.
-    Release { packet_id: u16 },
+    /// The commit of the next PUBRELs from a client.
+    Release { count: usize },
     /// The barrier or a commit of a SUBSCRIBE or UNSUBSCRIBE.
     Request { number: u64 },
     /// The barrier of a resumed session.
@@ -52,7 +52,7 @@ impl Awaited {
         let (kind, value): (u64, u64) = match self {
             Self::Connect => (0, 0),
             Self::Intents => (1, 0),
-            Self::Release { packet_id } => (2, packet_id.into()),
+            Self::Release { count } => (2, count as u64),
             Self::Request { number } => (3, number),
             Self::Restore => (4, 0),
             Self::Window { commit } => (5, commit),
@@ -78,7 +78,7 @@ impl Awaited {
         Some(match tag >> VALUE_BITS {
             0 => Self::Connect,
             1 => Self::Intents,
-            2 => Self::Release { packet_id: value as u16 },
+            2 => Self::Release { count: value as usize },
             3 => Self::Request { number: value },
             4 => Self::Restore,
             5 => Self::Window { commit: value },

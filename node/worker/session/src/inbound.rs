@@ -8,7 +8,7 @@
 //! QoS 2:   PUBLISH -> Intending -> Stored -> (PUBREC) -> PUBREL -> (PUBCOMP), forgotten
 //! ```
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 
 use holdfast_codec::ReasonCode;
 use holdfast_node_base::message::{EntryFlags, Record, Token};
@@ -56,6 +56,10 @@ pub struct Inbound {
 struct Qos2Messages {
     /// Between PUBLISH and PUBREL, by Packet Identifier.
     open: HashMap<u16, InboundQos2, foldhash::fast::RandomState>,
+    /// The tokens of those that are not known to be stored.
+    unstored: BTreeSet<u64>,
+    /// The Packet Identifiers of the PUBRELs that are being committed, in order.
+    committing_releases: VecDeque<u16>,
     /// Refused on an earlier connection of the session: Packet Identifier and hash.
     refused: Vec<(u16, u64)>,
     /// The PUBRECs of repeats, and the PUBCOMPs that must not pass them.
@@ -66,6 +70,23 @@ struct Qos2Messages {
     rule_names: VecDeque<(u16, String)>,
     /// PUBRELs that have come so far, without repeats, and those of them that are finished.
     releases: RequestCounts,
+}
+
+impl Qos2Messages {
+    fn insert(&mut self, packet_id: u16, message: InboundQos2) {
+        if let Some(replaced) = self.open.insert(packet_id, message) {
+            self.unstored.remove(&replaced.token);
+        }
+        if !message.stored {
+            self.unstored.insert(message.token);
+        }
+    }
+
+    fn remove(&mut self, packet_id: u16) {
+        if let Some(message) = self.open.remove(&packet_id).filter(|message| !message.stored) {
+            self.unstored.remove(&message.token);
+        }
+    }
 }
 
 /// The PUBLISH and PUBREL packets of a connection so far.
@@ -207,7 +228,17 @@ impl Inbound {
     /// waiting for each acknowledgement.
     #[doc(hidden)]
     pub fn note_publish(&mut self, now: u64) -> bool {
-        (now as u16).wrapping_sub(std::mem::replace(&mut self.published_at, now as u16)) < URGENT_GAP_MS
+        self.take_gap_ms(now) < URGENT_GAP_MS
+    }
+
+    /// The same for a deferred publish. A client that waits for each one of QoS 2 needs three commits for it.
+    #[doc(hidden)]
+    pub fn note_deferred_publish(&mut self, now: u64) -> bool {
+        self.take_gap_ms(now) < 3 * URGENT_GAP_MS
+    }
+
+    fn take_gap_ms(&mut self, now: u64) -> u16 {
+        (now as u16).wrapping_sub(std::mem::replace(&mut self.published_at, now as u16))
     }
 
     /// Continues from the record of a resumed session. `can_refuse`: the client can be told of refusals.
@@ -223,7 +254,7 @@ impl Inbound {
             // Only a reshape finds out whether its record was appended. Otherwise a repeat proposes the same token again.
             let open =
                 InboundQos2 { stored: intent.is_stored, ..InboundQos2::new(intent.hash, intent.token) };
-            inbound.qos2().open.insert(packet_id, open);
+            inbound.qos2().insert(packet_id, open);
         }
         inbound
     }
@@ -277,7 +308,7 @@ impl Inbound {
         self.logged_qos0 > 0 || self.deferred.iter().rev().any(|deferred| deferred.ack == Ack::None)
     }
 
-    /// Number of deferred publishes that may continue. QoS 0 without RETAIN waits until earlier retained ones are settled.
+    /// Number of deferred publishes before the first QoS 0 message without RETAIN that follows an unsettled retained one.
     pub fn ready_deferred(&self) -> usize {
         let mut follows_logged = self.logged_qos0 > 0;
         let is_ready = |deferred: &&DeferredPublish| {
@@ -357,7 +388,7 @@ impl Inbound {
                 let token = self.next_token;
                 self.next_token += 1;
                 let once = InboundQos2 { proposed: true, superseded, ..InboundQos2::new(hash, token) };
-                self.qos2().open.insert(packet_id, once);
+                self.qos2().insert(packet_id, once);
                 Qos2Arrival::Propose(token)
             }
         }
@@ -367,14 +398,7 @@ impl Inbound {
     pub fn token(&self, incarnation: u64, token: u64) -> Token {
         // A stored message is settled, and its partition takes its token for a repeat. If it counted until its PUBREL, a client
         // that never sends one would make the partitions keep all later tokens.
-        let lowest_open = self
-            .qos2
-            .iter()
-            .flat_map(|qos2| qos2.open.values())
-            .filter(|once| !once.stored)
-            .map(|once| once.token)
-            .min()
-            .unwrap_or(token);
+        let lowest_open = self.qos2.as_ref().and_then(|qos2| qos2.unstored.first().copied()).unwrap_or(token);
         Token { incarnation, token, lowest_open }
     }
 
@@ -457,11 +481,13 @@ impl Inbound {
         if once.superseded > 0 {
             once.superseded -= 1;
         } else if reason.is_error() {
-            self.qos2().open.remove(&packet_id);
+            self.qos2().remove(packet_id);
             return Some(packet_id);
         } else {
             once.stored = true;
             once.proposed = false;
+            let token = once.token;
+            self.qos2().unstored.remove(&token);
         }
         None
     }
@@ -510,11 +536,21 @@ impl Inbound {
 
     /// Forgets all QoS 2 messages of a resumed session, before its first PUBLISH. Returns their Packet Identifiers.
     pub fn forget_qos2(&mut self) -> Vec<u32> {
-        self.qos2
-            .iter_mut()
-            .flat_map(|qos2| qos2.open.drain())
-            .map(|(packet_id, _)| u32::from(packet_id))
-            .collect()
+        let Some(qos2) = &mut self.qos2 else { return Vec::new() };
+        qos2.unstored.clear();
+        qos2.open.drain().map(|(packet_id, _)| u32::from(packet_id)).collect()
+    }
+
+    /// Notes a PUBREL that is sent to be committed.
+    #[doc(hidden)]
+    pub fn push_committing_release(&mut self, packet_id: u16) {
+        self.qos2().committing_releases.push_back(packet_id);
+    }
+
+    /// The Packet Identifier of the oldest such PUBREL, whose commit has come.
+    #[doc(hidden)]
+    pub fn pop_committing_release(&mut self) -> Option<u16> {
+        self.qos2.as_mut()?.committing_releases.pop_front()
     }
 
     /// Whether a PUBREL of this identifier is being committed.
@@ -536,7 +572,7 @@ impl Inbound {
 
     /// The PUBREL is committed, or needs no commit: the identifier is forgotten.
     pub fn released(&mut self, packet_id: u16) {
-        self.qos2().open.remove(&packet_id);
+        self.qos2().remove(packet_id);
         self.qos2().releases.answered += 1;
     }
 }

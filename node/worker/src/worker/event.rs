@@ -164,6 +164,7 @@ impl Worker {
 
     /// Lets publishes and their results continue, unless the new notice still pauses them.
     fn follow_pause(&mut self, pause: Arc<Qos0Pause>) {
+        self.delivery.order.note_pause();
         self.publisher.deferring.extend(self.qos0.set_pause(pause));
         self.publisher.paused_results.take().for_each(|result| self.publishes_settled(result));
     }
@@ -385,7 +386,7 @@ impl Worker {
                 let (publisher, conns, mut qos0) = self.publishing();
                 publisher.intents_committed(conns, &mut qos0, key);
             }
-            Awaited::Release { packet_id } => qos2_inbound::pubrel_committed(&mut self.conns, key, packet_id),
+            Awaited::Release { count } => qos2_inbound::pubrels_committed(&mut self.conns, key, count),
             Awaited::Request { number } => {
                 let request = RequestKey { connection: key, number };
                 self.requests.committed(&mut self.conns, &mut self.delivery, request, outcome.err());

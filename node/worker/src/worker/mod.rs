@@ -224,7 +224,9 @@ impl Worker {
             self.finish_work();
         }
         self.delivery.subscriptions.send_filter_changes(&mut self.conns.env);
-        self.qos0.confirm_pause(&mut self.conns.env);
+        if !self.delivery.order.holds_up_pause() {
+            self.qos0.confirm_pause(&mut self.conns.env);
+        }
         self.delivery.events.work = 0;
         self.waits.reads.note_requests(&self.conns.env);
         std::mem::swap(&mut self.conns.env.out, outgoing);

@@ -19,6 +19,9 @@ pub struct EntryFlags(u8);
 impl EntryFlags {
     /// A record is retained, is delayed or has a token, so the records have to be read.
     pub const STATEFUL: Self = Self(1);
+    /// The entry may move older tokens to rows of their own. From feature level 17 on.
+    #[doc(hidden)]
+    pub const TOKEN_ROWS: Self = Self(4);
 
     /// The flags as a byte.
     pub fn get(self) -> u8 {
@@ -38,6 +41,12 @@ impl EntryFlags {
     /// Whether the records have to be read when the entry is applied.
     pub fn stateful(self) -> bool {
         self.0 & 1 != 0
+    }
+
+    /// Whether it has [`EntryFlags::TOKEN_ROWS`].
+    #[doc(hidden)]
+    pub fn allows_token_rows(self) -> bool {
+        self.0 & Self::TOKEN_ROWS.0 != 0
     }
 }
 

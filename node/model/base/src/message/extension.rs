@@ -64,6 +64,10 @@ impl<'a> Extension<'a> {
     #[doc(hidden)]
     pub const SILENT: Self = Self(&[COPY | QUEUED]);
 
+    /// The block of a routed QoS 0 message that has left before an earlier, stored one of QoS 0 was settled. From feature level 17 on.
+    #[doc(hidden)]
+    pub const BEHIND_RETAINED: Self = Self(&[0, 1]);
+
     /// The block of a bundle. It is queued for no recipient too.
     #[doc(hidden)]
     pub const BUNDLE: Self = Self(&[COPY | QUEUED | BUNDLE]);

@@ -169,10 +169,12 @@ impl PartitionState {
                 }
             }
         }
-        // A row has all open tokens of its incarnation, so it is written once for the entry.
+        // A row has many tokens of its incarnation, so it is written once for the entry.
         incarnations.sort_unstable();
         incarnations.dedup();
-        incarnations.into_iter().for_each(|incarnation| self.tokens.save(incarnation, changes));
+        incarnations
+            .into_iter()
+            .for_each(|incarnation| self.tokens.save(incarnation, flags.allows_token_rows(), changes));
     }
 
     /// An offset above all retained QoS 0 records. `None`: no record was applied since the state was loaded.

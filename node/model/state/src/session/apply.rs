@@ -23,7 +23,7 @@ use super::record::{Core, SessionRecord, Subscription, Window};
 use super::subscription_change::{ClientOps, client_ops};
 use super::watermarks::Watermarks;
 use super::windows::{add_replay, put_window, replace_window};
-use super::{intents, key, reshape, sweep};
+use super::{key, reshape, sweep};
 use crate::access::OperationTime;
 use crate::changes::Changes;
 
@@ -58,14 +58,12 @@ impl Sessions {
                 this.set_window(&op.client_id, op.window.clone(), changes);
             }),
             Kind::Intents(op) => self.if_owner(&op.client_id, op.epoch, changes, |this, changes| {
-                let core = &mut this.session(&op.client_id).core;
-                intents::add(core, op);
-                changes.put(key::core(&op.client_id), core);
+                let record = this.sessions.get_mut(&op.client_id).expect("it has an owner");
+                this.intent_rows.add(&mut record.core, op, changes);
             }),
             Kind::Release(op) => self.if_owner(&op.client_id, op.epoch, changes, |this, changes| {
-                let core = &mut this.session(&op.client_id).core;
-                intents::release(core, &op.packet_ids);
-                changes.put(key::core(&op.client_id), core);
+                let record = this.sessions.get_mut(&op.client_id).expect("it has an owner");
+                this.intent_rows.release(&mut record.core, op, changes);
             }),
             Kind::RecordTarget(op) => self.record_target(op, changes),
             Kind::Sweep(op) => sweep::apply(self, stamp, *op, changes),
@@ -125,6 +123,7 @@ impl Sessions {
         changes.put_counter(self.counter);
         for id in &Vec::from_iter(self.sessions.slots_after(None).map(|(id, _)| Arc::clone(id))) {
             self.sessions.encode_oldest();
+            self.intent_rows.remove_session(id, changes);
             let record = self.session(id);
             record.core.next_token += gap;
             record.core.intents.clear();
@@ -393,6 +392,7 @@ impl Sessions {
         self.users.remove(&record.core);
         self.vectors.release_record(&record, changes);
         self.publishers.remove(id);
+        self.intent_rows.remove_session(id, changes);
         for subscription in &record.subscriptions {
             changes.delete(key::subscription(id, &subscription.filter));
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::boots::OwnerBoots;
 use super::consumer_groups::ConsumerGroups;
+use super::intent_rows::IntentRows;
 use super::offset_vectors::OffsetVectors;
 use super::outbox::Outbox;
 use super::previous_owners::OwnerHistory;
@@ -22,6 +23,7 @@ pub struct Sessions {
     /// Number of the group, in the high bits of all its incarnations.
     pub(super) number: u64,
     pub(super) sessions: SessionTable,
+    pub(super) intent_rows: IntentRows,
     pub(super) boots: OwnerBoots,
     /// Totals of `sessions`.
     pub(super) totals: Totals,

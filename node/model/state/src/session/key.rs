@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `V` number, big endian | offset vector; it sorts before the rows that refer to it |
 //! | `s` client id | `Core` |
+//! | `I` client id, 0, number, big endian | intents of 32 Packet Identifiers that are not in the core, from feature level 17 on |
 //! | `w` client id | `Window` without replays |
 //! | `r` client id, 0, number, big endian | `PendingRetained` |
 //! | `f` client id, 0, filter | `Subscription` |
@@ -35,6 +36,11 @@ pub(super) const INTERRUPTED: u8 = b'i';
 /// Core of a session.
 pub fn core(client_id: &str) -> Vec<u8> {
     tagged(b's', client_id.as_bytes())
+}
+
+/// A row of intents of a session.
+pub(super) fn intents(client_id: &str, number: u32) -> Vec<u8> {
+    [b"I", client_id.as_bytes(), b"\0", &number.to_be_bytes()].concat()
 }
 
 /// Window of a session.

@@ -49,11 +49,9 @@ impl Sessions {
         let invalid = || Damaged { key: key.to_vec(), source: None };
         let (tag, rest) = key.split_first().ok_or_else(invalid)?;
         let text = || std::str::from_utf8(rest).map_err(|_| invalid());
+        let number = || rest.try_into().map(u64::from_be_bytes).map_err(|_| invalid());
         match tag {
-            b'V' => {
-                let number = u64::from_be_bytes(rest.try_into().map_err(|_| invalid())?);
-                self.vectors.load(number, Positions::decode(value).map_err(damaged)?);
-            }
+            b'V' => self.vectors.load(number()?, Positions::decode(value).map_err(damaged)?),
             b's' => {
                 let core = Core::decode(value).map_err(damaged)?;
                 if core.client_id != text()? {
@@ -61,6 +59,7 @@ impl Sessions {
                 }
                 self.load_core(core);
             }
+            b'I' => self.intent_rows.load(rest, value).ok_or_else(invalid)?,
             b'r' => {
                 let replay = self.decode_row::<PendingRetained>(key, value)?;
                 let client_id = client_of_replay(rest, replay.number).ok_or_else(invalid)?;
@@ -82,12 +81,11 @@ impl Sessions {
                 self.loading(client_id).add([subscription].into_iter());
             }
             b'o' => {
-                let number = u64::from_be_bytes(rest.try_into().map_err(|_| invalid())?);
                 let entry = Entry::decode(value).map_err(damaged)?;
                 if entry.task.is_none() {
                     return Err(invalid());
                 }
-                self.outbox.insert(number, entry);
+                self.outbox.insert(number()?, entry);
             }
             b't' => match Watermark::decode(value).map_err(damaged)? {
                 watermark if key::watermark(watermark.node) == key => self.watermarks.load(watermark),
@@ -320,7 +318,8 @@ impl Sessions {
 
     /// The answer to the CONNECT of the owner of a session. Every leader gives the same one.
     pub fn attached(&self, client_id: &str) -> Option<Box<Attached>> {
-        let record = self.get(client_id)?.clone();
+        let mut record = self.get(client_id)?.clone();
+        self.intent_rows.complete(&mut record.core);
         let session_present = record.core.incarnation != self.number | record.core.epoch;
         let unfenced_boots = self.previous_owners.unfenced_boots().collect();
         Some(Box::new(Attached { record, session_present, publisher: 0, unfenced_boots }))

@@ -18,6 +18,7 @@ mod boots;
 mod kept_outcomes;
 mod outcome;
 mod subscription_change;
+mod intent_rows;
 pub mod intents;
 mod windows;
 mod offset_vectors;

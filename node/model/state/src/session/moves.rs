@@ -132,6 +132,7 @@ impl SessionMove<'_> {
             subscriptions: Vec::new(),
             window: record.window.clone(),
         };
+        self.sessions.intent_rows.complete(&mut head.core);
         let replays = std::mem::take(&mut head.window.retained_replays);
         // The last messages of its connection are in sealed partitions, which every reader drains first.
         if let Some(order) =

@@ -324,7 +324,7 @@ pub struct Core {
     /// Next token for an incoming QoS 2 message.
     #[prost(uint64, tag = "12")]
     pub next_token: u64,
-    /// Incoming QoS 2 messages without PUBREL.
+    /// Incoming QoS 2 messages without PUBREL. Within its group, a session with many has further ones in rows of their own.
     #[prost(message, repeated, tag = "13")]
     pub intents: Vec<Intent>,
     /// Partitions that may hold tokens of the session, rising.

@@ -70,6 +70,8 @@ fn import(group: &mut Sessions, stamp: u64, row: &RowKind, changes: &mut Changes
 
 fn import_session(group: &mut Sessions, record: &SessionRecord, changes: &mut Changes) {
     let id = &record.core.client_id;
+    // The moved core has all intents.
+    group.intent_rows.remove_session(id, changes);
     match group.sessions.get_mut(id) {
         // A move changes neither the user nor the deadlines of a session.
         Some(known) => known.core = record.core.clone(),

@@ -203,26 +203,57 @@ fn deliver_or_hold(
     message: Message<'_>,
     bytes: &[u8],
 ) {
+    let is_stored = message.origin.position().is_some();
+    if is_stored && delivery.order.has_postponed() {
+        dispatch_postponed(conns, delivery, dispatcher, message.record);
+    }
     let matches = delivery.subscriptions.receivers(message.record.topic, conns);
+    let is_postponed = !is_stored
+        && delivery.order.must_postpone(message.record)
+        && matches.receivers.iter().any(|receiver| receiver.share().is_some());
     let waits =
         |receiver: &&_| delivery.audience(conns, dispatcher, receiver, message.origin) == Audience::InTurn;
     let (waiting, is_broadcast) =
         (matches.receivers.iter().filter(waits).count(), matches.broadcast.is_some());
-    let shares = || waiting_shares(dispatcher, &matches, message.origin);
-    let is_held = (waiting > 0 || is_broadcast)
+    let shares = || shares_among(&matches, |at| dispatcher.waits_for_turn(at, message.origin));
+    let is_held = (waiting > 0 || is_broadcast || is_postponed)
         && delivery.order.hold(&conns.env, arrival, message, bytes, &matches, shares);
-    if !is_held || is_broadcast || waiting < matches.receivers.len() {
+    if is_held && is_postponed {
+        // Integrations, the other receivers at the arrival, read only the copy of a routed message.
+        let others = shares_among(&matches, |at| !dispatcher.waits_for_turn(at, message.origin));
+        delivery.order.postpone(message.record, others);
+    } else if !is_held || is_broadcast || waiting < matches.receivers.len() {
         let audience = if is_held { Audience::AtArrival } else { Audience::All };
         delivery.deliver_matched(conns, dispatcher, message, matches, audience);
     }
 }
 
-/// The sorted indices of the shared subscriptions that get a message only when its turn has come.
-fn waiting_shares(dispatcher: &Dispatcher, matches: &Matches, origin: Origin<'_>) -> Option<Rc<[u32]>> {
+/// The sorted indices of some of the shared subscriptions that match.
+fn shares_among(matches: &Matches, is_chosen: impl Fn(u32) -> bool) -> Option<Rc<[u32]>> {
     let shares = matches.receivers.iter().filter_map(Target::share);
-    let mut waiting: Vec<u32> = shares.filter(|at| dispatcher.waits_for_turn(*at, origin)).collect();
-    waiting.sort_unstable();
-    (!waiting.is_empty()).then(|| waiting.into())
+    let mut chosen: Vec<u32> = shares.filter(|at| is_chosen(*at)).collect();
+    chosen.sort_unstable();
+    (!chosen.is_empty()).then(|| chosen.into())
+}
+
+/// Gives shared subscriptions the postponed messages of the publisher and topic of `last`, up to that record.
+#[inline(never)]
+fn dispatch_postponed(
+    conns: &mut Connections,
+    delivery: &mut Delivery,
+    dispatcher: &mut Dispatcher,
+    last: &Record<'_>,
+) {
+    while let Some(waiting) = delivery.order.take_postponed(last) {
+        let (record, origin) = waiting.decode();
+        // An expired one is counted in its turn.
+        let Some(expiry) = conns.env.expiry_left(&record, origin.stamp()) else { continue };
+        let matches = delivery.subscriptions.receivers(record.topic, conns);
+        let own_terms = Arc::clone(dispatcher.router_terms());
+        let message = Message { record: &record, expiry, origin };
+        dispatch_in_turn(conns, delivery, dispatcher, &waiting, message, &matches);
+        dispatcher.set_router_terms(own_terms);
+    }
 }
 
 /// Delivers the waiting records whose turn has come.
@@ -233,6 +264,9 @@ pub(crate) fn release(conns: &mut Connections, delivery: &mut Delivery, dispatch
             let version = delivery.subscriptions.version();
             let receivers = waiting.receivers.take().filter(|_| waiting.version == version);
             let (record, origin) = waiting.decode();
+            if delivery.order.has_postponed() && origin.position().is_none() {
+                dispatch_postponed(conns, delivery, dispatcher, &record);
+            }
             let matches = match receivers {
                 Some(receivers) => Matches { receivers, broadcast: None, version },
                 None => delivery.subscriptions.receivers(record.topic, conns),

@@ -6,6 +6,7 @@ pub(crate) mod ended_publishers;
 pub(crate) mod on_demand;
 mod delayed;
 pub(crate) mod qos2_inbound;
+mod deferred_qos0;
 pub(crate) mod publisher;
 pub(crate) mod back_pressure;
 pub(crate) mod publish_budget;
@@ -17,3 +18,6 @@ pub(crate) mod numbering;
 pub(crate) mod partition_batch;
 pub(crate) mod paused_results;
 mod retained_qos0;
+
+#[cfg(test)]
+mod tests;

@@ -6,10 +6,12 @@
 //! ```
 
 use std::hash::Hasher;
+use std::sync::Arc;
 
 use holdfast_codec::{Ack as AckPacket, AckKind, PacketId, Publish, Qos, ReasonCode, Version, encode_ack};
-use holdfast_node_base::message::Record;
-use holdfast_node_channel::ConnectionKey;
+use holdfast_node_base::feature::Feature;
+use holdfast_node_base::message::{EntryFlags, Extension, Record};
+use holdfast_node_channel::{ConnectionKey, Request};
 use holdfast_node_context::awaited::Awaited;
 use holdfast_node_context::close::Close;
 use holdfast_node_session::{Ack, DeferredPublish, Qos2Arrival, Session};
@@ -17,10 +19,14 @@ use holdfast_node_state::session::op::{Intents, Kind, Release};
 use holdfast_node_state::session::record::Intent;
 use siphasher::sip::SipHasher13;
 
+use super::deferred_qos0;
 use super::ended_publishers::release_if_settled;
 use super::publisher::{AckForm, Publisher};
 use super::qos0::Qos0Path;
 use crate::worker::connection::connections::Connections;
+
+/// Steps of a worker for each intent that a session keeps in its core: 32 intents, and one in a simulation with small steps.
+const STEP_PER_CORE_INTENT: usize = 32;
 
 /// Tells a repeated message from another one with its Packet Identifier, also after a reconnect to another node. The
 /// key is secret, so nobody can choose a payload that is taken for another message.
@@ -80,10 +86,12 @@ impl Publisher {
                     partition: Some(u32::from(partition.get())),
                     is_stored: false,
                 };
+                let has_rows = conns.env.context.shared.allows(Feature::IntentRows);
+                let further_flags = if has_rows { EntryFlags::TOKEN_ROWS } else { EntryFlags::default() };
                 let deferred = DeferredPublish {
                     partition: Some(partition),
                     record: bytes,
-                    flags: record.entry_flags(),
+                    flags: record.entry_flags().or(further_flags),
                     ack: form.ack,
                     packet_id: form.packet_id,
                     intent: Some(intent),
@@ -99,9 +107,13 @@ impl Publisher {
     pub(crate) fn defer(&mut self, conns: &mut Connections, key: ConnectionKey, deferred: DeferredPublish) {
         let inbound = &mut conns.open_session(key).inbound;
         self.budget.add(deferred.partition, deferred.record.len());
+        // Later ones continue with the first, but a stored one ends the wait of the QoS 0 before it.
+        let is_news = inbound
+            .deferred
+            .back()
+            .is_none_or(|last| last.partition.is_none() && deferred.partition.is_some());
         inbound.defer(deferred);
-        // Later ones continue with the first.
-        if inbound.committing.is_none() && inbound.deferred.len() == 1 {
+        if is_news && inbound.committing.is_none() && self.deferring.last() != Some(&key) {
             self.deferring.push(key);
         }
     }
@@ -127,7 +139,10 @@ impl Publisher {
 
     /// End of turn: deferred publishes continue as far as they may, with one commit for all intents of a session.
     pub(crate) fn continue_deferred(&mut self, conns: &mut Connections, qos0: &mut Qos0Path<'_>) {
-        let route = conns.env.context.route;
+        if self.deferring.is_empty() {
+            return;
+        }
+        let (route, shared) = (conns.env.context.route, Arc::clone(&conns.env.context.shared));
         while let Some(key) = self.deferring.pop() {
             let Some(session) = conns.publisher(key) else { continue };
             if session.inbound.committing.is_some() {
@@ -142,7 +157,11 @@ impl Publisher {
             {
                 continue;
             }
-            let ready = inbound.ready_deferred();
+            let ready = if self.retained_qos0.has(key) {
+                inbound.ready_deferred()
+            } else {
+                deferred_qos0::ready_count(inbound, &shared)
+            };
             let intents: Vec<Intent> =
                 inbound.deferred.iter().take(ready).filter_map(|deferred| deferred.intent).collect();
             if intents.is_empty() && inbound.refusals.is_empty() {
@@ -185,17 +204,22 @@ impl Publisher {
             if self.waits_for_refusals(conns, key) {
                 return;
             }
-            let queue = &mut conns.known_publisher(key).inbound.deferred;
-            if qos0.router.waits_for_pause(route, key, queue.front()) {
+            let inbound = &mut conns.known_publisher(key).inbound;
+            // A partition may have become full since the count. Its refused message has to be routed first.
+            let follows_refused = inbound.deferred.front().is_some_and(|first| first.partition.is_none())
+                && self.retained_qos0.has(key);
+            if follows_refused || qos0.router.waits_for_pause(route, key, inbound.deferred.front()) {
                 return;
             }
-            let Some(deferred) = queue.pop_front() else { break };
+            let Some(deferred) = inbound.deferred.pop_front() else { break };
+            let mark = (inbound.logged_qos0 > 0).then_some(Extension::BEHIND_RETAINED);
             self.budget.remove(deferred.partition, deferred.record.len());
             if let Some(partition) = deferred.partition {
                 self.send_deferred_record(conns, key, partition, &deferred);
             } else {
                 let (record, _) = Record::decode(&deferred.record).expect("it was encoded here");
-                self.publish_qos0(conns, qos0, key, &record);
+                let extension = mark.unwrap_or(record.extension);
+                self.publish_qos0(conns, qos0, key, &Record { extension, ..record });
             }
         }
     }
@@ -225,7 +249,9 @@ fn commit_intents(conns: &mut Connections, key: ConnectionKey, ready: usize, int
     session.inbound.committing = Some(ready);
     let refused = std::mem::take(&mut session.inbound.refusals);
     let (client_id, epoch, group) = (session.client_id.to_string(), session.epoch, session.group);
-    let op = Kind::Intents(Intents { client_id, epoch, intents, refused });
+    let has_rows = conns.env.context.shared.allows(Feature::IntentRows);
+    let core_intents_max = if has_rows { conns.env.step.div_ceil(STEP_PER_CORE_INTENT) as u32 } else { 0 };
+    let op = Kind::Intents(Intents { client_id, epoch, intents, refused, core_intents_max });
     conns.env.send_session_op(key, Awaited::Intents, group, op);
 }
 
@@ -240,15 +266,35 @@ pub(crate) fn pubrel(conns: &mut Connections, key: ConnectionKey, ack: &AckPacke
         return send_pubcomp(conns, key, id, ReasonCode::PacketIdentifierNotFound);
     }
     if !session.durable() {
-        return pubrel_committed(conns, key, id);
+        return finish_release(conns, key, id);
     }
+    session.inbound.push_committing_release(id);
+    // Only the last request may grow, so that the PUBREL passes no other operation.
+    if let Some(Request::SessionOp { from, op, .. }) = conns.env.out.requests.last_mut()
+        && from.connection == key
+        && let Kind::Release(release) = &mut **op
+    {
+        release.packet_ids.push(u32::from(id));
+        from.tag = Awaited::Release { count: release.packet_ids.len() }.tag();
+        return;
+    }
+    let session = conns.open_session(key);
     let (client_id, epoch, group) = (session.client_id.to_string(), session.epoch, session.group);
     let release = Release { client_id, epoch, packet_ids: vec![u32::from(id)] };
-    conns.env.send_session_op(key, Awaited::Release { packet_id: id }, group, Kind::Release(release));
+    conns.env.send_session_op(key, Awaited::Release { count: 1 }, group, Kind::Release(release));
+}
+
+/// The oldest `count` PUBRELs of a connection are committed. A session group answers in order.
+pub(crate) fn pubrels_committed(conns: &mut Connections, key: ConnectionKey, count: usize) {
+    for _ in 0..count {
+        let next = conns.session(key).and_then(|session| session.inbound.pop_committing_release());
+        let Some(packet_id) = next else { return };
+        finish_release(conns, key, packet_id);
+    }
 }
 
 /// A PUBREL is committed, or needs no commit: the identifier is forgotten, and PUBCOMP follows.
-pub(crate) fn pubrel_committed(conns: &mut Connections, key: ConnectionKey, packet_id: u16) {
+fn finish_release(conns: &mut Connections, key: ConnectionKey, packet_id: u16) {
     let Some(session) = conns.session(key) else { return };
     let was_paused = session.inbound.has_too_many_repeats();
     let repeats = session.inbound.take_repeated_releases(packet_id);

@@ -16,12 +16,13 @@ use super::*;
 struct World {
     machine: PartitionState,
     rows: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// Flags that every entry has.
+    flags: EntryFlags,
 }
 
 impl World {
     fn publish(&mut self, offset: u64, stamp: u64, records: &[Record<'_>]) {
-        let flags =
-            records.iter().fold(EntryFlags::default(), |flags, record| flags.or(record.entry_flags()));
+        let flags = records.iter().fold(self.flags, |flags, record| flags.or(record.entry_flags()));
         let mut payload = vec![flags.get()];
         for record in records {
             record.encode(&mut payload);
@@ -184,6 +185,27 @@ fn settled_tokens_cost_nothing() {
     // A late proposal with a lower `lowest_open` does not reopen settled tokens.
     world.publish(1_000, 0, &[Record { token: Some(token(1, 1_000, 1)), ..retained("a", b"1") }]);
     assert!(world.machine.is_repeated(token(1, 500, 1)) && !world.machine.is_repeated(token(1, 1_001, 1)));
+}
+
+#[test]
+fn tokens_behind_one_that_stays_open_are_written_once_and_end_when_it_is_settled() {
+    let mut world = World { flags: EntryFlags::TOKEN_ROWS, ..World::default() };
+    let once = |token| Record { retain: false, token: Some(token), ..retained("a", b"1") };
+    // Tokens 300 and 302 come late, and the odd ones are in another partition.
+    let applied = || (2..600).step_by(2).filter(|number| ![300, 302].contains(number)).chain([302, 300]);
+    for incarnation in [1, 2] {
+        for number in applied() {
+            world.publish(0, 0, &[once(token(incarnation, number, 1))]);
+        }
+    }
+    assert!(world.rows.values().all(|row| row.len() <= 8 * 65));
+    let reloaded = world.reloaded();
+    for number in 1..600 {
+        assert_eq!(reloaded.is_repeated(token(1, number, 1)), number % 2 == 0, "{number}");
+    }
+    world.publish(0, 0, &[once(token(1, 600, 600))]);
+    world.command(CommandKind::Forget(Forget { incarnations: vec![2] }));
+    assert_eq!(world.rows.len(), 1);
 }
 
 #[test]

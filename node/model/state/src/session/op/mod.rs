@@ -382,6 +382,10 @@ pub struct Intents {
     /// Packet Identifiers of earlier messages that were refused.
     #[prost(uint32, repeated, tag = "4")]
     pub refused: Vec<u32>,
+    /// Intents above which all move from the core to rows of their own; 0: they stay. From feature level 17 on.
+    #[prost(uint32, tag = "5")]
+    #[doc(hidden)]
+    pub core_intents_max: u32,
 }
 
 /// PUBRELs.

@@ -101,12 +101,8 @@ fn operation(machine: &Sessions, (what, who, x, y): Step) -> Option<Kind> {
                 partition: Some(u32::from(y % 3)),
                 is_stored: false,
             };
-            Kind::Intents(Intents {
-                client_id,
-                epoch,
-                intents: vec![intent],
-                refused: vec![u32::from(x % 4)],
-            })
+            let (intents, refused) = (vec![intent], vec![u32::from(x % 4)]);
+            Kind::Intents(Intents { client_id, epoch, intents, refused, core_intents_max: u32::from(y % 2) })
         }
         13 => Kind::Release(Release { client_id, epoch, packet_ids: vec![u32::from(x % 4)] }),
         15 if x > 127 => Kind::Sweep(Sweep { sessions_max: 1 }),

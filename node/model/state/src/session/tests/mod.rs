@@ -1,6 +1,7 @@
 //! The state machine of sessions: its guarantees as tables, and comparison with a reloaded copy.
 
 mod generations;
+mod intent_rows;
 mod law;
 mod offsets;
 mod past;
@@ -345,7 +346,7 @@ fn owned(epoch: u64) -> Vec<Kind> {
         subscribe(epoch, vec![subscription("late", &[])]).into(),
         Unsubscribe { client_id: client_id(), epoch, filters: vec!["a".into()], number: 1 }.into(),
         window_op(epoch, Window { reserved: 1, ..Window::default() }).into(),
-        Intents { client_id: client_id(), epoch, intents: vec![intent], refused: vec![] }.into(),
+        Intents { client_id: client_id(), epoch, intents: vec![intent], ..Intents::default() }.into(),
         release.into(),
     ]
 }
@@ -367,7 +368,7 @@ fn a_lower_epoch_changes_nothing() {
     let old = world.epoch();
     world.apply(1, subscribe(old, vec![subscription("a", &[0])]));
     let intents = vec![intent(1, 1, 1)];
-    world.apply(1, Intents { client_id: ID.into(), epoch: old, intents, refused: vec![] });
+    world.apply(1, Intents { client_id: ID.into(), epoch: old, intents, ..Intents::default() });
     world.attach(2, Attach { owner: owner(1, 2), ..attach(60) });
     // The late end of the old owner only shows that it has no open publishes.
     let before = world.record().clone();
@@ -609,7 +610,8 @@ fn mqtt_4_3_3_9_what_was_refused_is_no_intent_and_is_remembered_until_its_identi
     let mut world = World::new();
     world.attach(0, attach(60));
     let epoch = world.epoch();
-    let intents = |intents, refused| Intents { client_id: ID.into(), epoch, intents, refused };
+    let intents =
+        |intents, refused| Intents { client_id: ID.into(), epoch, intents, refused, core_intents_max: 0 };
     world.apply(1, intents(vec![intent(5, 50, 1), intent(6, 60, 2), intent(7, 70, 3)], vec![]));
     world.apply(2, intents(vec![], vec![5, 6, 9]));
     let refused = |packet_id, hash| Refusal { packet_id, hash };
@@ -627,7 +629,7 @@ fn mqtt_4_3_3_10_intents_are_added_replaced_by_identifier_and_released() {
     let mut world = World::new();
     world.attach(0, attach(60));
     let epoch = world.epoch();
-    let intents = |intents| Intents { client_id: ID.into(), epoch, intents, refused: vec![] };
+    let intents = |intents| Intents { client_id: ID.into(), epoch, intents, ..Intents::default() };
     assert_eq!(world.record().core.lowest_open(), 1);
     world.apply(1, intents(vec![intent(5, 50, 1), intent(6, 60, 2)]));
     assert_eq!((world.record().core.next_token, world.record().core.lowest_open()), (3, 1));
