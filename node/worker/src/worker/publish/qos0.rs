@@ -370,6 +370,10 @@ impl Qos0Router {
         self.seal_all(env, dispatcher);
         self.own.drain(..).for_each(|batch| events.push(Event::Qos0(batch), env));
         self.has_own_records = false;
+        // The hub may hold a batch that follows unsettled records. No other one of the turn may pass it.
+        if self.sealed.iter_mut().filter_map(order_of).any(|order| order.follows_unsettled) {
+            self.sealed.iter_mut().filter_map(order_of).for_each(|order| order.follows_unsettled = true);
+        }
         env.out.requests.append(&mut self.sealed);
     }
 
@@ -424,6 +428,13 @@ impl Qos0Router {
                 env.counters.dropped_some(Dropped::QueueFull, *count);
             }
         }
+    }
+}
+
+fn order_of(request: &mut Request) -> Option<&mut BatchOrder> {
+    match request {
+        Request::Qos0(batch) | Request::RouteQos0(_, batch) => Some(&mut batch.order),
+        _ => None,
     }
 }
 
