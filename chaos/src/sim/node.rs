@@ -39,6 +39,8 @@ const TICK_MICROS: u64 = 50_000;
 const STALL_MICROS_MIN: u64 = 1_000_000;
 /// Each start takes one of them. Steps are slow, so only a long interval holds publishes for several turns.
 const COMMIT_INTERVALS: [Duration; 3] = [Duration::ZERO, Duration::from_millis(4), Duration::from_millis(40)];
+/// Records that a paced node expects in a round. Bursts of quick clients still reach them.
+const ROUND_RECORDS: u64 = 8;
 /// Time between two publications of the `$SYS` topics.
 const SYS_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -239,6 +241,10 @@ impl Node {
         if draws_pace && seed.is_multiple_of(4) {
             opened.hub.adapt_commit_interval();
         }
+        // Two fifths of the starts, so paced nodes meet each other and unpaced ones.
+        if draws_pace && seed % 5 < 2 {
+            opened.hub.assume_fleet(ROUND_RECORDS);
+        }
         Node {
             kafka: config.has_kafka.then(|| environment.kafka(&mut opened, config, seed)),
             writer: SimWriter::new(
@@ -342,8 +348,11 @@ impl Node {
         }
         self.requests.fill();
         for request in &mut self.requests.taken {
-            if let Request::Publish(batch) = request {
-                batch.is_urgent &= !self.is_fleet;
+            if let Request::Publish(batch) = request
+                && self.is_fleet
+            {
+                batch.is_urgent = false;
+                batch.quick_records = 0;
             }
         }
         let serving_base = self.hub.serving().then(|| self.ahead.load(Ordering::Relaxed));

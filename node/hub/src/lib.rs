@@ -35,6 +35,8 @@ mod peers;
 mod groups;
 mod worker_queues;
 mod commit_interval;
+mod request_order;
+mod fleet_rate;
 mod adaptive_interval;
 mod lockstep;
 mod stop_phase;
@@ -245,6 +247,12 @@ impl Hub {
     pub fn adapt_commit_interval(&mut self) {
         self.workers.interval.make_adaptive(&mut self.lockstep);
         set_commit_interval(self.workers.interval.length());
+    }
+
+    /// Paces the rounds as if a fleet put so many records into each, for a simulation.
+    #[doc(hidden)]
+    pub fn assume_fleet(&mut self, round_records: u64) {
+        self.workers.interval.round_records_min = round_records;
     }
 
     /// Lets a sweep change so few sessions that a simulation needs several.

@@ -35,35 +35,36 @@ use crate::proposals::on_commit::{OnApplied, OnCommit};
 use crate::proposals::{publishes, results};
 use crate::queries::list::find_missing;
 use crate::queries::{lookups, subscription_changes};
+use crate::request_order::Treatment;
 use crate::sessions::{role_quotas, takeover_driver as takeover};
 use crate::shared::exchange::member_event;
 use crate::stop_phase::StopPhase;
 use crate::{Hub, access, credentials, query_kinds};
 
 impl Hub {
-    /// Handles the requests of a turn, and the publishes that are due.
+    /// Handles or holds the requests of a turn, and handles the round that is due.
     pub(crate) fn handle_requests(&mut self, requests: &mut Vec<Request>) -> Result<(), HubError> {
         for request in requests.drain(..) {
-            self.agenda.note_request(&request);
-            for batch in
-                self.workers.interval.release_before(&mut self.lockstep, &request, || self.clock.monotonic())
-            {
-                publishes::accept(self, batch);
+            match self.workers.interval.treatment(&request) {
+                Treatment::Hold => self.workers.interval.hold(request),
+                Treatment::Pass => self.handle_request(request)?,
+                Treatment::Release => {
+                    if !self.workers.interval.is_empty() {
+                        let round = self.workers.interval.release(&mut self.lockstep, self.clock.monotonic());
+                        round.into_iter().try_for_each(|held| self.handle_request(held))?;
+                    }
+                    self.handle_request(request)?;
+                }
             }
-            self.handle_request(request)?;
         }
-        for batch in self.workers.interval.release_due(
-            &mut self.lockstep,
-            self.clock.monotonic(),
-            self.groups.engine.is_writing(),
-        ) {
-            publishes::accept(self, batch);
-        }
-        Ok(())
+        let is_writing = self.groups.engine.is_writing();
+        let round = self.workers.interval.release_due(&mut self.lockstep, self.clock.monotonic(), is_writing);
+        round.into_iter().try_for_each(|held| self.handle_request(held))
     }
 
     /// Handles a request of a worker, of the admin API, or of the process.
     fn handle_request(&mut self, request: Request) -> Result<(), HubError> {
+        self.agenda.note_request(&request);
         if self.serving.is_none() && request.needs_boot() {
             // The connection is closed already, or will be when its worker learns that this node does not serve.
             return Ok(());
@@ -78,7 +79,7 @@ impl Hub {
                 path_progress::await_paths(&mut self.feeds, &mut self.workers, worker, points, now);
             }
             Request::Interest(changes) => self.feeds.change_filters(changes, self.groups.route),
-            Request::Publish(batch) => self.workers.interval.hold(batch),
+            Request::Publish(batch) => publishes::accept(self, batch),
             Request::SessionOp { from, group, op } => self.propose_for_session(from, group, *op),
             Request::Reconnect(attach) => takeover::connect(self, attach, true),
             Request::UnansweredSessionOp { group, op } => self.push_op(group, *op, OnApplied::Nothing),
@@ -470,6 +471,7 @@ impl Hub {
             serving: boot.is_some(),
             kafka: self.kafka.endpoints.clone(),
             stopping: self.stop.is_leaving(),
+            fleet_rate: self.workers.interval.fleet.local(),
             report: Some(self.sys_topics.report(boot, now, &mut self.groups)),
             verified_secrets: self.shared.logins.take_new_digests(),
             groups: self.groups.make_reports(),

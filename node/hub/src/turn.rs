@@ -214,8 +214,10 @@ impl Hub {
         let now = self.clock.monotonic();
         self.maintenance.busy.hub += now - start;
         self.workers.interval.work.busy += now - start;
+        self.workers.interval.fleet.update(now, || self.peers.fleet_rate());
+        let may_pace = self.lease.serving() && !self.stop.is_leaving();
         let link = || self.peers.net().busy_time().unwrap_or_default();
-        self.workers.interval.follow_load(&mut self.lockstep, now, link);
+        self.workers.interval.follow_load(&mut self.lockstep, now, may_pace, link);
     }
 
     /// Proposes and applies until all that is left waits for the disk or for another node.
@@ -253,7 +255,8 @@ impl Hub {
         let Some(serving) = self.serving.as_mut().filter(|_| self.clock.is_settled()) else {
             return Ok(false);
         };
-        serving.proposals.send(self.clock.now(), serving.takeovers.gate(), &mut self.groups, &mut self.peers)
+        let (now, gate) = (self.clock.now(), serving.takeovers.gate());
+        serving.proposals.send(now, gate, &mut self.workers.interval, &mut self.groups, &mut self.peers)
     }
 
     /// Writes the log and applies committed entries. They may lead to new proposals.

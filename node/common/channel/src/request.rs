@@ -280,8 +280,11 @@ pub struct PublishBatch {
     /// Number of its records that the hub has to refuse for lack of disk space: all or none. The worker decides that when it
     /// sends them, because later messages of their clients must not overtake the refused ones.
     pub refusals: u64,
-    /// Whether a client may be waiting for it before it sends more. Then it does not wait for the commit interval.
+    /// Whether a client may be waiting for it before it sends more. Then it waits for the commit interval only on a paced node.
     pub is_urgent: bool,
+    /// Number of its records whose client has published just before.
+    #[doc(hidden)]
+    pub quick_records: u32,
     /// Records that fit one entry. They are acknowledged cumulatively, in order.
     pub records: PackedRecords,
     /// The paths that its records depend on.

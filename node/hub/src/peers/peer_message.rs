@@ -144,6 +144,9 @@ pub(crate) struct NodeStatus {
     /// It is stopping, and should lead nothing.
     #[prost(bool, tag = "4")]
     pub(crate) stopping: bool,
+    /// Records a second from its clients that are not quick.
+    #[prost(uint64, tag = "11")]
+    pub(crate) fleet_rate: u64,
     /// Its figures for the `$SYS` topics. `None`: its version does not report them.
     #[prost(message, optional, tag = "6")]
     pub(crate) report: Option<Report>,

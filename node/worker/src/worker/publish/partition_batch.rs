@@ -44,6 +44,8 @@ pub(crate) enum Admission {
 /// Records of this turn for one partition, and earlier ones that are not settled.
 #[derive(Debug, Default)]
 pub(crate) struct PartitionBatch {
+    /// Records of this turn whose client has published just before.
+    pub(super) quick_records: u32,
     pub(crate) entries: Vec<PackedRecords>,
     /// The paths that they depend on.
     pub(crate) paths: PathMasks,

@@ -403,7 +403,9 @@ impl Publisher {
             };
             return self.defer(conns, key, deferred);
         }
-        self.is_urgent |= session.inbound.note_publish(now);
+        let is_quick = session.inbound.note_publish(now);
+        self.is_urgent |= is_quick;
+        self.batches[partition.index()].quick_records += u32::from(is_quick);
         record.order = self.number_logged(&mut session.inbound, partition);
         let number = session.inbound.push(packet_id, ack);
         let waiter = self.client_waiter(key, number, partition, &record);
@@ -418,7 +420,9 @@ impl Publisher {
         partition: Partition,
         deferred: &DeferredPublish,
     ) {
+        let now = conns.env.now.monotonic;
         let inbound = &mut conns.known_publisher(key).inbound;
+        self.batches[partition.index()].quick_records += u32::from(inbound.note_deferred_publish(now));
         let (record, _) = Record::decode(&deferred.record).expect("it was encoded here");
         let record = Record { order: self.number_logged(inbound, partition), ..record };
         let number = deferred.number.unwrap_or_else(|| inbound.push(deferred.packet_id, deferred.ack));
@@ -527,6 +531,8 @@ impl Publisher {
             let paths = std::mem::take(&mut batch.paths);
             let is_refused = batch.admission != Admission::Store;
             for records in batch.entries.drain(..) {
+                let quick_records = batch.quick_records.min(records.count());
+                batch.quick_records -= quick_records;
                 env.settle_times.sent(partition, records.count(), env.now.monotonic);
                 env.out.requests.push(Request::Publish(PublishBatch {
                     worker,
@@ -534,6 +540,7 @@ impl Publisher {
                     partition,
                     refusals: if is_refused { records.count().into() } else { 0 },
                     is_urgent,
+                    quick_records,
                     records,
                     paths,
                 }));
