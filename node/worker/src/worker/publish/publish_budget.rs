@@ -14,6 +14,8 @@ use crate::worker::connection::connections::Connections;
 pub(crate) const BASE_BYTES: usize = 256 * 1024;
 /// The smallest part of them for one partition.
 const PARTITION_BASE_BYTES_MIN: usize = BASE_BYTES / 16;
+/// The least by which the tags of one worker may get ahead of the others: about one turn of each of its connections.
+const LEAD_BYTES_MIN: usize = 8 * 1024;
 /// Time for which settled bytes count on average, ms. It is several times a commit on a slow disk or between distant sites.
 const WINDOW_MS: u64 = 400;
 /// Recent bytes lose one of so many parts, so many times in a window.
@@ -215,11 +217,15 @@ impl PublishBudget {
     }
 
     /// The highest finish tag that may use the budget of the node now. `None`: that is exhausted.
-    pub(crate) fn highest_admitted_tag(&mut self, env: &Environment) -> Option<u64> {
+    ///
+    /// `paused` is the number of this worker's connections that wait for a turn.
+    pub(crate) fn highest_admitted_tag(&mut self, env: &Environment, paused: usize) -> Option<u64> {
         self.report(env, 0);
         let load = &env.context.shared.publish_load;
-        // A worker may get a little ahead of the others, which may see their turn only with their next tick.
-        let highest = || load.first_tag_of_others(env.context.worker).saturating_add(BASE_BYTES as u64);
+        // A worker may get a little ahead of the others, which may see their turn only with their next tick. A tag counts the
+        // bytes of one connection, so its connections share that lead.
+        let lead = (BASE_BYTES / paused.max(1)).max(LEAD_BYTES_MIN) as u64;
+        let highest = || load.first_tag_of_others(env.context.worker).saturating_add(lead);
         let links_have_room = env.context.shared.is_single_node() || load.excess_bytes() < BASE_BYTES as i64;
         // A message may be larger than the bound of its worker. A small machine has no memory for one in each worker.
         let overshoot_bytes_max =

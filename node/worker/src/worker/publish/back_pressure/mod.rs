@@ -149,11 +149,17 @@ impl BackPressure {
 
     /// Bytes of a turn in a partition. Its first message may be larger.
     fn turn_bytes(&self, budget: &PublishBudget, partition: Partition) -> usize {
-        let usual =
-            (budget.settled_bytes_of(partition) / TURNS_IN_BUDGET).clamp(TURN_BYTES_MIN, TURN_BYTES_MAX);
+        let usual = usual_turn_bytes(budget, partition);
         // With usual turns, the last of thousands would wait for many seconds.
         let share = (BUDGETS_IN_CYCLE * budget.settled_bytes()).checked_div(self.places.len());
         share.map_or(usual, |share| share.min(usual))
+    }
+
+    /// The virtual time that a shortened turn adds, so that a cycle counts as much as one of usual turns. Otherwise a connection
+    /// that got its tag while few were waiting would be passed in many cycles.
+    fn shortening(&self, budget: &PublishBudget, partition: Partition, workers: u32) -> u64 {
+        let missing_bytes = usual_turn_bytes(budget, partition) - self.turn_bytes(budget, partition);
+        missing_bytes.div_ceil(self.places.len() * workers as usize) as u64
     }
 
     /// Whether the budget has room for a publish, and nobody waits for that room.
@@ -173,7 +179,9 @@ impl BackPressure {
             Room::Exhausted => false,
             Room::Node => {
                 let is_admitted = self.queues.is_empty()
-                    && budget.highest_admitted_tag(env).is_some_and(|highest| place.tag <= highest);
+                    && budget
+                        .highest_admitted_tag(env, self.places.len())
+                        .is_some_and(|highest| place.tag <= highest);
                 if is_admitted {
                     budget.report(env, bytes);
                 }
@@ -214,7 +222,7 @@ impl BackPressure {
             load.set_first_tag(env.context.worker, None);
             return None;
         }
-        let highest_tag = budget.highest_admitted_tag(env);
+        let highest_tag = budget.highest_admitted_tag(env, self.places.len());
         let mut next = None;
         let mut first_for_node = None;
         for (partition, queue) in &self.queues {
@@ -227,17 +235,19 @@ impl BackPressure {
                     first_for_node = Some(first_for_node.map_or(tag, |first| tag.min(first)));
                 }
                 Room::Node | Room::Partition => {
-                    let candidate = (tag, key, waiting.bytes);
+                    let candidate = (tag, key, waiting.bytes, *partition);
                     next = Some(next.map_or(candidate, |best| candidate.min(best)));
                 }
             }
         }
         load.set_first_tag(env.context.worker, first_for_node);
-        let Some((tag, key, bytes)) = next else {
+        let Some((tag, key, bytes, partition)) = next else {
             self.is_at_bound = false;
             return None;
         };
-        load.advance_virtual_time(tag);
+        let shortening =
+            partition.map_or(0, |partition| self.shortening(budget, partition, env.context.workers));
+        load.advance_virtual_time(tag.max(load.virtual_time() + shortening));
         budget.report(env, bytes);
         self.remove(key);
         if let Some(conn) = conns.get(key) {
@@ -263,6 +273,10 @@ impl BackPressure {
     pub(crate) fn buffered_bytes(&self) -> usize {
         self.buffered_bytes
     }
+}
+
+fn usual_turn_bytes(budget: &PublishBudget, partition: Partition) -> usize {
+    (budget.settled_bytes_of(partition) / TURNS_IN_BUDGET).clamp(TURN_BYTES_MIN, TURN_BYTES_MAX)
 }
 
 fn pause(conns: &mut Connections, key: ConnectionKey) {
