@@ -311,7 +311,12 @@ impl RecordReader {
     }
 
     /// Reads entries that may contain a match, from `from` on, up to [`ReadThresholds::answer_bytes`].
-    fn search(&mut self, partition: Partition, from: u64, filters: &[String]) -> Result<Found, ReadError> {
+    pub(crate) fn search(
+        &mut self,
+        partition: Partition,
+        from: u64,
+        filters: &[String],
+    ) -> Result<Found, ReadError> {
         let group = partition.group();
         let mut found = Found { through: from, ..Found::default() };
         let (first, end) = self.reader.bounds(group).ok_or(ReadError::Unknown(group))?;
@@ -394,6 +399,8 @@ impl RecordReader {
         let candidates = match self.summaries.lookup(partition, from, filters) {
             None => self.segment_candidates(partition, unread, filters)?,
             Some(Narrowed { mut offsets, mut end, unresolved }) => {
+                // A replica that was retired and created again may be shorter than its summaries.
+                end = end.min(unread.end);
                 if !unresolved.is_empty() {
                     let Some((others, others_end)) =
                         self.segment_candidates(partition, unread, &unresolved)?

@@ -109,3 +109,25 @@ fn at_the_limit_of_memory_the_oldest_summaries_go_and_are_not_built_again_by_eac
     assert_eq!(log.replica.sessions.index_reads(), index_reads);
     assert_eq!(log.replica.sessions.summaries.bytes(), bytes);
 }
+
+#[test]
+fn one_search_with_thousands_of_filters_replaces_no_shape_of_a_fleet() {
+    let mut log = empty_log();
+    log.replica.sessions.summaries.expect("+/7/set");
+    append_traffic(&mut log, 4, "app/N/set");
+    let filter = |number: usize| format!("{}{number}/#", "other/".repeat(number % 30));
+    log.replica.sessions.summaries.want(PARTITION, 0, 0, &Vec::from_iter((0..5_000).map(filter)));
+    assert_eq!(wake(&mut log, &["+/0/set".to_owned()], false), (0, 1));
+}
+
+#[test]
+fn a_summary_of_a_retired_replica_answers_only_up_to_the_end_of_the_new_one() {
+    let mut retired = empty_log();
+    retired.replica.sessions.summaries.expect("+/7/set");
+    append_traffic(&mut retired, 2, "app/N/set");
+    let mut log = empty_log();
+    log.append(&["job/0/done"]);
+    std::mem::swap(&mut log.replica.sessions.summaries, &mut retired.replica.sessions.summaries);
+    let found = log.replica.sessions.search(PARTITION, 0, &["+/0/set".to_owned()]).unwrap();
+    assert_eq!(found.through, log.offsets().end);
+}

@@ -119,6 +119,11 @@ impl Summaries {
     pub(crate) fn expect(&mut self, filter: &str) {
         let Some(shape) = FilterShape::of(filter) else { return };
         self.uses += 1;
+        self.admit(shape);
+    }
+
+    /// Makes a shape part of the current use, if there is room for it.
+    fn admit(&mut self, shape: FilterShape) {
         if self.shapes.len() == SHAPES_MAX && !self.shapes.contains_key(&shape) {
             let oldest = self.shapes.iter().min_by_key(|(_, last)| last.at);
             match oldest {
@@ -153,12 +158,15 @@ impl Summaries {
     /// Begins summaries around an offset, where a search with these filters has found little. The log ends at `end`.
     pub(crate) fn want(&mut self, partition: Partition, offset: u64, end: u64, filters: &[String]) {
         let span = self.span_of(partition, offset);
+        // One use, or a search with thousands of filters would age all other shapes.
+        self.uses += u64::from(self.lacks(partition, offset, filters));
         for filter in filters {
             if self.summary_of(span, filter).is_some() {
                 continue;
             }
-            self.expect(filter);
-            if let Some(shape) = FilterShape::of(filter).filter(|shape| self.shapes.contains_key(shape)) {
+            let Some(shape) = FilterShape::of(filter) else { continue };
+            self.admit(shape);
+            if self.shapes.contains_key(&shape) {
                 self.begin(span, shape);
                 self.due.insert(span, end);
             }
