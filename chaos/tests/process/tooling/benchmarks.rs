@@ -97,7 +97,9 @@ fn the_capacity_by_cores_is_derived_and_plotted() {
 #[test]
 fn the_capacity_by_nodes_is_measured_within_quotas_or_the_missing_permission_is_named() {
     let plots = tempfile::tempdir().expect("a directory");
-    let (pid, output) = run("scale --only nodes --quick --nodes 3 --window 500 --plots .", plots.path());
+    // With the default quota, a busy machine may deliver nothing in the two seconds of a quick run.
+    let words = "scale --only nodes --quick --nodes 3 --quota 0.5 --window 500 --plots .";
+    let (pid, output) = run(words, plots.path());
     if String::from_utf8_lossy(&output.stderr).contains("needs the permission to make cgroups") {
         assert!(!output.status.success());
         return;
