@@ -471,6 +471,7 @@ impl Hub {
             serving: boot.is_some(),
             kafka: self.kafka.endpoints.clone(),
             stopping: self.stop.is_leaving(),
+            has_shares: self.shares.exist_locally,
             fleet_rate: self.workers.interval.fleet.local(),
             report: Some(self.sys_topics.report(boot, now, &mut self.groups)),
             verified_secrets: self.shared.logins.take_new_digests(),

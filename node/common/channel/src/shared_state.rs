@@ -97,6 +97,7 @@ pub enum Unwanted {
 #[derive(Debug)]
 pub struct SharedState {
     single_node: bool,
+    has_shares: AtomicBool,
     ignore_local_replicas: bool,
     /// Whether each session group is local, and each partition.
     local: [Box<[AtomicBool]>; 2],
@@ -232,6 +233,7 @@ impl SharedState {
     pub fn new(route: Routing, workers: usize, single_node: bool) -> Self {
         Self {
             single_node,
+            has_shares: AtomicBool::new(false),
             ignore_local_replicas: false,
             local: [route.session_groups(), route.partitions()]
                 .map(|count| (0..count).map(|_| AtomicBool::new(true)).collect()),
@@ -436,6 +438,18 @@ impl SharedState {
     #[inline]
     pub fn is_single_node(&self) -> bool {
         self.single_node
+    }
+
+    /// Whether the cluster has a shared subscription.
+    #[doc(hidden)]
+    pub fn has_shares(&self) -> bool {
+        self.has_shares.load(Ordering::Relaxed)
+    }
+
+    /// Sets [`SharedState::has_shares`].
+    #[doc(hidden)]
+    pub fn set_has_shares(&self, has_shares: bool) {
+        self.has_shares.store(has_shares, Ordering::Relaxed);
     }
 
     /// Leader of a partition.

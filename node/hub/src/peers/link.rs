@@ -209,6 +209,11 @@ impl Peers {
         statuses.fold(0, |sum, status| sum.saturating_add(status.fleet_rate))
     }
 
+    /// Whether another node has lately reported a shared subscription.
+    pub(crate) fn has_shares(&self) -> bool {
+        self.statuses.keys().filter_map(|node| self.recent_status(*node)).any(|status| status.has_shares)
+    }
+
     /// The figures that a node has reported lately.
     pub(crate) fn node_figures(&self, node: NodeId) -> Option<&NodeFigures> {
         self.recent_status(node)?.figures.as_ref()

@@ -147,6 +147,9 @@ pub(crate) struct NodeStatus {
     /// Records a second from its clients that are not quick.
     #[prost(uint64, tag = "11")]
     pub(crate) fleet_rate: u64,
+    /// One of its replicas has a shared subscription.
+    #[prost(bool, tag = "12")]
+    pub(crate) has_shares: bool,
     /// Its figures for the `$SYS` topics. `None`: its version does not report them.
     #[prost(message, optional, tag = "6")]
     pub(crate) report: Option<Report>,

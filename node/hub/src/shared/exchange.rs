@@ -40,6 +40,8 @@ pub(crate) struct ShareExchange {
     /// Messages to other nodes. They are limited by the number of members here and by what these may hold.
     outgoing: BTreeMap<NodeId, Outgoing>,
     pub(crate) orphans: Orphans,
+    /// Whether a replica of this node has a shared subscription.
+    pub(crate) exist_locally: bool,
 }
 
 #[derive(Debug)]
@@ -93,6 +95,17 @@ impl ShareExchange {
             }
             false
         });
+    }
+
+    /// Tells the workers whether the cluster has shared subscriptions, and the other nodes at once when this one gets its first.
+    pub(crate) fn report_existence(&mut self, groups: &Groups, peers: &mut Peers, workers: &WorkerQueues) {
+        let exist_locally = groups.machines.sessions.iter().any(|sessions| sessions.share_count() > 0);
+        if exist_locally && !self.exist_locally {
+            peers.send_status_soon();
+            workers.wake_hub();
+        }
+        self.exist_locally = exist_locally;
+        groups.leaders.shared().set_has_shares(exist_locally || peers.has_shares());
     }
 
     /// Drops the messages for a node that is no longer connected.

@@ -127,6 +127,17 @@ def test_a_share_gets_the_retained_and_plain_qos_0_of_a_topic_in_order(nodes, na
     member.close()
 
 
+def test_a_share_by_topic_keeps_the_order_of_small_retained_and_large_plain_messages(nodes, name):
+    member = prompt(enter(nodes[0], name)).subscribe(f"$share/topics/{name}", 0)
+    payloads = [b"%d" % number + b" " * 6000 * (number % 2) for number in range(200)]
+    packets = [mqtt.publish(name, payload, 0, version=5, retain=len(payload) < 6000) for payload in payloads]
+    for node in nodes:
+        publisher = enter(node, "").send(b"".join(packets))
+        assert [int(take(member).payload) for _ in payloads] == list(range(len(payloads)))
+        publisher.close()
+    member.close()
+
+
 def test_the_state_follows_retained_config_when_disconnect_is_in_the_same_write(nodes, name, subscriber):
     for turn in range(REPEATS):
         config, state = [f"{name}/{turn}/config/{part}" for part in range(4)], [f"{name}/{turn}/state"]

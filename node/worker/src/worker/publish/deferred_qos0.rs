@@ -9,8 +9,10 @@ use holdfast_node_base::message::Record;
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_session::{Ack, DeferredPublish, Inbound};
 
+use super::recent_retained::RecentRetained;
+
 /// Number of the deferred publishes of a connection that may continue. None of its retained messages is being refused.
-pub(super) fn ready_count(inbound: &Inbound, shared: &SharedState) -> usize {
+pub(super) fn ready_count(inbound: &Inbound, recent: &RecentRetained, shared: &SharedState) -> usize {
     let without_wait = inbound.ready_deferred();
     if without_wait == inbound.deferred.len() || !shared.allows(Feature::MixedQos0) {
         return without_wait;
@@ -24,14 +26,16 @@ pub(super) fn ready_count(inbound: &Inbound, shared: &SharedState) -> usize {
                 ready = ready.max(at + 1);
                 follows_refused |= deferred.ack == Ack::None && shared.is_full(partition);
             }
-            None if follows_refused || at >= without_wait && replaces_retained(deferred) => break,
+            None if follows_refused || at >= without_wait && needs_commit(deferred, recent, shared) => break,
             None => {}
         }
     }
     ready
 }
 
-/// Whether the nodes had no room to retain the message. Nobody may get it before the deletion of the older value is committed.
-fn replaces_retained(routed: &DeferredPublish) -> bool {
-    Record::decode(&routed.record).is_some_and(|(record, _)| record.retain)
+/// Whether a routed message waits for the commits before it even if a stored one follows.
+fn needs_commit(routed: &DeferredPublish, recent: &RecentRetained, shared: &SharedState) -> bool {
+    // With RETAIN, the nodes had no room to retain it. Nobody may get it before the deletion of the older value is committed.
+    Record::decode(&routed.record)
+        .is_some_and(|(record, _)| record.retain || recent.holds_back(shared, &record))
 }

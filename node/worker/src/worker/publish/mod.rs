@@ -18,6 +18,7 @@ pub(crate) mod numbering;
 pub(crate) mod partition_batch;
 pub(crate) mod paused_results;
 mod retained_qos0;
+mod recent_retained;
 
 #[cfg(test)]
 mod tests;

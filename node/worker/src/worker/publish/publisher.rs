@@ -30,6 +30,7 @@ use super::publish_checks::{
     check, check_receive_maximum, check_violation, exceeded_limit, report_forbidden, write_refusal,
 };
 use super::qos0::Qos0Path;
+use super::recent_retained::RecentRetained;
 use super::retained_limits;
 use super::retained_qos0::RetainedQos0;
 use super::rule_pauses::RulePauses;
@@ -49,6 +50,7 @@ pub(crate) struct Publisher {
     /// Ended connections whose last deferred publish was settled in this turn.
     pub(crate) released: Vec<ConnectionKey>,
     pub(crate) retained_qos0: RetainedQos0,
+    pub(super) recent_retained: RecentRetained,
     pub(crate) paused_results: PausedResults,
     pub(crate) budget: PublishBudget,
     pub(crate) back_pressure: BackPressure,
@@ -104,6 +106,7 @@ impl Publisher {
             deferring: Vec::new(),
             released: Vec::new(),
             retained_qos0: RetainedQos0::default(),
+            recent_retained: RecentRetained::default(),
             paused_results: PausedResults::default(),
             budget: PublishBudget::new(partitions),
             back_pressure: BackPressure::default(),
@@ -235,6 +238,7 @@ impl Publisher {
                 return self.refuse_retained(conns, key, &record, publish, limit);
             }
             conns.open_session(key).inbound.note_retained();
+            self.recent_retained.note(&conns.env, &record);
             if record.extension == Extension::SILENT {
                 return self.store(conns, key, record, publish);
             }

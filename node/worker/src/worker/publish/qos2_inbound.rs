@@ -160,7 +160,7 @@ impl Publisher {
             let ready = if self.retained_qos0.has(key) {
                 inbound.ready_deferred()
             } else {
-                deferred_qos0::ready_count(inbound, &shared)
+                deferred_qos0::ready_count(inbound, &self.recent_retained, &shared)
             };
             let intents: Vec<Intent> =
                 inbound.deferred.iter().take(ready).filter_map(|deferred| deferred.intent).collect();

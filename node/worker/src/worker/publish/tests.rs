@@ -210,6 +210,17 @@ fn qos_0_waits_for_each_commit_while_a_node_of_an_earlier_release_may_dispatch_i
 }
 
 #[test]
+fn beside_shared_subscriptions_of_a_cluster_qos_0_waits_only_for_retained_messages_of_its_own_topic() {
+    let commits = |is_single: bool, topics: &[&str]| {
+        let mut model = Model::new(is_single, false);
+        model.shared.set_has_shares(true);
+        model.exchange(&burst(&[Form::Retained, Form::Plain], topics));
+        model.commits
+    };
+    assert_eq!([commits(false, &["a"]), commits(false, &["a", "b"]), commits(true, &["a"])], [30, 1, 1]);
+}
+
+#[test]
 fn qos_0_does_not_pass_a_retained_message_that_a_full_partition_refuses() {
     for is_full_from_the_start in [true, false] {
         let mut model = Model::new(false, true);
