@@ -230,7 +230,9 @@ pub(crate) fn continue_scans(hub: &mut Hub) {
 
 /// Sends the next page of the retained messages that a filter matches to the worker: now, in a later turn, or when leaders have answered.
 pub(crate) fn send_page(hub: &mut Hub, scan: RetainedScan) {
-    if hub.serving.is_some() && needs_survey(&hub.groups, &scan) {
+    let now = hub.clock.monotonic();
+    let is_slow = hub.serving.as_mut().is_some_and(|serving| serving.surveys.is_slow(&scan.filter, now));
+    if hub.serving.is_some() && !is_slow && needs_survey(&hub.groups, &scan) {
         return start_survey(hub, scan);
     }
     if !hub.retained_scans.has_room_in_turn() {
@@ -253,8 +255,8 @@ pub(crate) fn send_page(hub: &mut Hub, scan: RetainedScan) {
     }
     hub.retained_scans.looked += page.looked;
     if next.is_none() && page.found.is_empty() && rest.peek().is_some_and(|next| !is_here(next)) {
-        // A partition that did not fit its share of the last page gets a whole one.
-        let count = if scan.after.topic.is_empty() { PARTITIONS_AHEAD } else { 1 };
+        // A partition that did not fit its share of the last page gets a whole one. A slow filter would use only the first answer.
+        let count = if scan.after.topic.is_empty() && !is_slow { PARTITIONS_AHEAD } else { 1 };
         let asked = rest.by_ref().take(count).collect();
         return ask_leaders(hub, scan, asked, rest.next());
     }

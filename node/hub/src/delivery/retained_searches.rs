@@ -20,6 +20,8 @@ use crate::peers::leader_queries::QueryKind;
 const ANSWER_BYTES: usize = 64 << 10;
 /// Topics that are compared for questions in one turn, about. Further questions wait for the next one.
 const TURN_LOOKED_MAX: usize = 4_096;
+/// Topics that a search may compare before it pauses, however many share its question.
+const SLICE_MIN: usize = 32;
 /// Topics of one partition that are compared for a prefetched page.
 pub(super) const PREFETCH_LOOKED_MAX: usize = 32;
 
@@ -138,7 +140,7 @@ struct Searcher {
     /// Group time, ms.
     now: u64,
     fault: Option<Fault>,
-    /// Compared topics after which a search pauses, and after which no further one begins.
+    /// Compared topics after which no further search begins. None compares more.
     looked_max: usize,
     looked: usize,
     /// The messages of all results, in order.
@@ -155,11 +157,15 @@ impl Searcher {
         replica: &impl Fn(u32) -> Option<Replica<'a>>,
     ) -> Option<SurveyAnswer> {
         let mut answer = SurveyAnswer::default();
+        let share = (self.looked_max / question.searches.len().max(1)).max(SLICE_MIN).min(self.looked_max);
         for search in &question.searches {
             if self.looked >= self.looked_max || self.bytes >= ANSWER_BYTES {
                 break;
             }
-            let result = self.search(search, question.scopes.get(search.scope as usize)?, replica)?;
+            // Only a `+` makes a search compare many topics in vain, and a prefetch has its own limit.
+            let may_scan = !search.is_prefetch && search.filter.contains(&b'+');
+            let slice = if may_scan { share } else { self.looked_max };
+            let result = self.search(search, question.scopes.get(search.scope as usize)?, slice, replica)?;
             if result.next.is_some() || !result.hits.is_empty() {
                 answer.results.push(SearchResult { search: answer.searched, ..result });
             }
@@ -168,10 +174,12 @@ impl Searcher {
         Some(answer)
     }
 
+    /// Pauses after `slice` compared topics.
     fn search<'a>(
         &mut self,
         search: &Search,
         scope: &Scope,
+        slice: usize,
         replica: &impl Fn(u32) -> Option<Replica<'a>>,
     ) -> Option<SearchResult> {
         let filter = std::str::from_utf8(&search.filter).ok()?;
@@ -179,7 +187,7 @@ impl Searcher {
         let follows_replaced = search.includes_replaced && !Fault::ScanOmitsReplaced.is_in(self.fault);
         let hits_max = (search.hits_max as usize).min(RetainedScan::HITS_MAX);
         let mut bytes_left = (search.bytes_max as usize).min(RetainedScan::BYTES_MAX);
-        let pause_at = self.looked + self.looked_max;
+        let pause_at = self.looked + slice;
         let mut hits = Vec::new();
         let ends = scope.partitions.iter().copied().zip(scope.below.iter().copied());
         for (number, below) in ends.filter(|(number, _)| *number >= start.partition) {
@@ -388,8 +396,10 @@ pub(super) mod tests {
     fn the_work_for_a_question_is_bounded() {
         let mut replicas = Replicas::default();
         (0..1_000).for_each(|number| replicas.retain(0, &format!("{number}/state"), b"x"));
-        let (answer, looked) = replicas.answer(&question(&["+/set"; 50], [1_000, 0]), 100);
-        assert_eq!((answer.searched, answer.results[0].is_paused, looked), (1, true, 100));
+        for (searches, searched) in [(1, 1), (2, 2), (50, 4)] {
+            let (answer, looked) = replicas.answer(&question(&vec!["+/set"; searches], [1_000, 0]), 128);
+            assert_eq!((answer.searched, answer.results[0].is_paused, looked), (searched, true, 128));
+        }
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! A survey has one search for each node that it needs. The searches of all surveys wait in a queue for each node, and leave it in
 //! one question at a time. Invariant: a page ends at the first position that one of its searches has not passed.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,6 +31,8 @@ const QUESTION_INTERVAL: Duration = Duration::from_millis(10);
 const BURST: Duration = Duration::from_millis(100);
 /// Time after which a survey continues no paused search. A session must get pages, or it gives up waiting for them.
 const CONTINUED_MAX: Duration = Duration::from_secs(1);
+/// Time for which a filter is remembered as slow, at most.
+const SLOW_FOR: Duration = Duration::from_secs(60);
 /// Time without an answer after which a question is given up if one of its partitions has another leader.
 const OVERDUE: Duration = Duration::from_millis(250);
 
@@ -44,6 +46,14 @@ pub(crate) struct Surveys {
     /// That of the last survey of this turn.
     plan: Option<Plan>,
     ended: Vec<EndedSurvey>,
+    slow: SlowFilters,
+}
+
+/// The filters whose searches have outlasted [`CONTINUED_MAX`]. They are forgotten together.
+#[derive(Debug, Default)]
+struct SlowFilters {
+    filters: BTreeSet<String>,
+    until: Duration,
 }
 
 #[derive(Debug)]
@@ -131,6 +141,25 @@ impl Plan {
     }
 }
 
+impl SlowFilters {
+    fn contains(&mut self, filter: &str, now: Duration) -> bool {
+        if now >= self.until {
+            self.filters.clear();
+        }
+        self.filters.contains(filter)
+    }
+
+    fn insert(&mut self, filter: &str, now: Duration) {
+        if self.contains(filter, now) {
+            return;
+        }
+        if self.filters.is_empty() {
+            self.until = now + SLOW_FOR;
+        }
+        self.filters.insert(filter.to_owned());
+    }
+}
+
 impl NodeQueue {
     fn due_at(&self) -> Option<Duration> {
         let due = if self.is_urgent { Duration::ZERO } else { self.paced_until.saturating_sub(BURST) };
@@ -159,6 +188,10 @@ impl NodeQueue {
 }
 
 impl Survey {
+    fn is_out_of_time(&self, now: Duration) -> bool {
+        now >= self.started_at + CONTINUED_MAX
+    }
+
     /// Adds what a search has found. Returns whether the search goes on.
     fn add(&mut self, search: &mut Search, result: SearchResult, now: Duration) -> bool {
         for SearchHit { partition, offset, stamp, record } in result.hits {
@@ -176,7 +209,7 @@ impl Survey {
         let Some(next) = result.next.filter(|next| self.stop.as_ref().is_none_or(|stop| next < stop)) else {
             return false;
         };
-        let goes_on = result.is_paused && now < self.started_at + CONTINUED_MAX;
+        let goes_on = result.is_paused && !self.is_out_of_time(now);
         if goes_on {
             search.from = Some(next);
         } else {
@@ -282,6 +315,11 @@ impl Surveys {
         }
     }
 
+    /// Whether a recent survey for this filter has run out of time. A further one would again discard what lies behind its stop.
+    pub(super) fn is_slow(&mut self, filter: &str, now: Duration) -> bool {
+        self.slow.contains(filter, now)
+    }
+
     /// Lets the waiting searches leave without regard to the pace.
     pub(super) fn hurry(&mut self) {
         self.queues.values_mut().for_each(|queue| queue.is_urgent = !queue.waiting.is_empty());
@@ -340,6 +378,9 @@ impl Surveys {
         for (index, mut queued) in (0..).zip(searches) {
             let result = results.next_if(|result| result.search == index);
             let Some(survey) = self.open.get_mut(&queued.survey) else { continue };
+            if result.as_ref().is_some_and(|result| result.is_paused) && survey.is_out_of_time(now) {
+                self.slow.insert(&survey.scan.filter, now);
+            }
             if result.is_some_and(|result| survey.add(&mut queued.search, result, now)) {
                 // At the back, so that a long search delays no short one.
                 queue.waiting.push_back(queued);
@@ -496,6 +537,32 @@ mod tests {
             assert_eq!(pages.iter().filter(|page| page.next.is_none()).count(), filters);
             assert_eq!(pages.iter().map(|page| page.hits.len()).sum::<usize>(), 3 * filters.min(200));
         }
+    }
+
+    #[test]
+    fn scanning_filters_delay_a_cheap_one_by_few_questions_and_leave_the_surveys_after_a_second() {
+        let mut replicas = Replicas::default();
+        (0..18_000).for_each(|number| replicas.retain(number % 6, &format!("d{number}/state"), b"x"));
+        replicas.retain(4, "light/1/x", b"x");
+        let mut surveys = Surveys::default();
+        let scanning: Vec<_> = (0..1_000).map(|number| format!("+/{number}/set")).collect();
+        for filter in scanning.iter().map(String::as_str).chain(["light/1/#", "light/+/x"]) {
+            surveys.start(scan(filter, &replicas), None, usize::MAX, START, leader);
+        }
+        // Each of three nodes takes 64 searches from a question.
+        let ask_all_once = |surveys: &mut Surveys, now| {
+            let questions: usize = (0..16).map(|_| exchange(surveys, &replicas, 2_048, now)).sum();
+            assert_eq!(questions, 3 * 16);
+            Vec::from_iter(surveys.take_ended().into_iter().filter_map(|ended| ended.page))
+        };
+        let cheap = ask_all_once(&mut surveys, START);
+        assert_eq!(Vec::from_iter(cheap.iter().map(topics)), vec![vec![(4, "light/1/x".to_owned())]; 2]);
+        assert!(!surveys.is_slow(&scanning[0], START));
+
+        assert_eq!(ask_all_once(&mut surveys, CONTINUED_MAX).len(), scanning.len());
+        assert!(scanning.iter().all(|filter| surveys.is_slow(filter, CONTINUED_MAX)));
+        assert!(!surveys.is_slow("light/+/x", CONTINUED_MAX));
+        assert!(!surveys.is_slow(&scanning[0], CONTINUED_MAX + SLOW_FOR));
     }
 
     #[test]
