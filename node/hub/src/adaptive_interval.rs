@@ -57,6 +57,10 @@ impl AdaptiveInterval {
         Self { length_max, ..Self::default() }
     }
 
+    pub(crate) fn is_near_full_length(&self) -> bool {
+        self.fraction >= 0.75
+    }
+
     pub(crate) fn is_period_over(&self, now: Duration) -> bool {
         now >= self.period_began_at + PERIOD
     }

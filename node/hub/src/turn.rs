@@ -164,6 +164,7 @@ impl Hub {
         self.confirm_access_changes();
         takeover_driver::flush(self);
         leaves::begin_started(self);
+        self.shares.report_existence(&self.groups, &mut self.peers, &self.workers);
         if let Some(serving) = &mut self.serving {
             serving.dispatchers.check_deadlines(self.clock.monotonic(), &mut self.workers);
         }
@@ -218,6 +219,10 @@ impl Hub {
         let may_pace = self.lease.serving() && !self.stop.is_leaving();
         let link = || self.peers.net().busy_time().unwrap_or_default();
         self.workers.interval.follow_load(&mut self.lockstep, now, may_pace, link);
+        let proposals = self.serving.as_mut().filter(|_| may_pace).map(|serving| &mut serving.proposals);
+        self.workers
+            .interval
+            .follow_queue(proposals.map_or(Duration::ZERO, |queue| queue.queueing_delay(now)));
     }
 
     /// Proposes and applies until all that is left waits for the disk or for another node.

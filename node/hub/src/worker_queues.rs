@@ -90,7 +90,7 @@ impl WorkerQueues {
 
     /// Waits for requests, for at most `timeout`. During a commit interval, those that can wait for its end do so.
     pub(crate) fn wait(&self, now: Duration, timeout: Duration, requests: &mut Vec<Request>) {
-        let left = self.interval.left(now).min(timeout);
+        let left = self.interval.next_round_at().saturating_sub(now).min(timeout);
         if !self.inbox.poll(left, requests) && self.interval.is_empty() {
             self.inbox.wait(timeout - left, requests);
         }

@@ -3,6 +3,9 @@
 //! What is released together is a *round*. A message after a pause does not wait. A node is *paced* while the fleet puts several
 //! records into each round. Sessions and quick clients then wait for the round too, because one of their own would cost as much as
 //! that of the fleet. Quick clients still get one as soon as it is as large.
+//!
+//! A node is *congested* while its commits queue for several intervals. More rounds would only lengthen that queue, so the next one
+//! waits here instead, where it still grows.
 
 #[cfg(test)]
 mod tests;
@@ -25,6 +28,11 @@ const HELD_WEIGHT_MAX: usize = 1_024;
 /// Records of the fleet in a round, from which on a node is paced.
 const PACED_RECORDS_MIN: u64 = 2;
 
+/// Queueing delay from which on a node is congested, in intervals of the full length.
+const CONGESTED_INTERVALS: u32 = 3;
+/// The longest time between two rounds of a congested node. It is half of what the publish budget lets a message wait.
+const SPACING_MAX: Duration = Duration::from_millis(200);
+
 /// The requests that wait. Times are monotonic.
 #[derive(Debug, Default)]
 pub(crate) struct CommitInterval {
@@ -38,6 +46,9 @@ pub(crate) struct CommitInterval {
     /// The least value of that. A simulation has too few clients to be paced by itself.
     pub(crate) round_records_min: u64,
     ends_at: Duration,
+    released_at: Duration,
+    /// The least time between two rounds that are not full. It is zero unless the node is congested.
+    spacing: Duration,
     held: HeldRound,
     /// Whether entries of another node have come in this turn.
     has_peer_entries: bool,
@@ -93,6 +104,13 @@ impl CommitInterval {
         self.is_released = false;
     }
 
+    /// Spaces the rounds by the queueing delay of commits, if the interval follows the load and that is high.
+    pub(crate) fn follow_queue(&mut self, delay: Duration) {
+        let is_loaded = self.adaptive.as_ref().is_some_and(AdaptiveInterval::is_near_full_length);
+        let is_congested = is_loaded && delay >= CONGESTED_INTERVALS * self.length;
+        self.spacing = if is_congested { delay.min(SPACING_MAX) } else { Duration::ZERO };
+    }
+
     pub(crate) fn length(&self) -> Duration {
         self.length
     }
@@ -139,10 +157,15 @@ impl CommitInterval {
         }
     }
 
+    /// Whether all proposals may be sent in this turn.
+    pub(crate) fn is_open(&self) -> bool {
+        self.is_released || !self.is_paced()
+    }
+
     /// Whether a proposal for this group may be sent now. Otherwise it is sent with the next round.
     pub(crate) fn admit_proposal(&mut self, group: GroupId) -> bool {
         // Leases depend on the meta group.
-        let may_leave = self.is_released || !self.is_paced() || group == META;
+        let may_leave = self.is_open() || group == META;
         self.held.has_proposals |= !may_leave;
         may_leave
     }
@@ -153,11 +176,16 @@ impl CommitInterval {
 
     /// The time at which the next round has to be released. `None`: it is empty.
     pub(crate) fn due_at(&self) -> Option<Duration> {
-        (!self.is_empty()).then_some(self.ends_at)
+        (!self.is_empty()).then_some(self.next_round_at())
+    }
+
+    /// The time at which a round is due that is neither full nor early.
+    pub(crate) fn next_round_at(&self) -> Duration {
+        self.ends_at.max(self.released_at + self.spacing)
     }
 
     /// The rest of the current interval.
-    pub(crate) fn left(&self, now: Duration) -> Duration {
+    fn left(&self, now: Duration) -> Duration {
         self.ends_at.saturating_sub(now)
     }
 
@@ -202,7 +230,8 @@ impl CommitInterval {
         let is_over = !self.is_empty() && now >= self.ends_at;
         let is_full = self.held.bytes >= HELD_BYTES_MAX || self.held.weight >= HELD_WEIGHT_MAX;
         let has_left_pace = !self.is_paced() && self.held.weight > 0;
-        let is_due = follows_peer || is_over || is_full || has_left_pace || self.is_urgent() && !is_writing;
+        let is_wanted = follows_peer || is_over || self.is_urgent() && !is_writing;
+        let is_due = is_wanted && now >= self.released_at + self.spacing || is_full || has_left_pace;
         if is_due { self.release(lockstep, now) } else { Vec::new() }
     }
 
@@ -220,6 +249,7 @@ impl CommitInterval {
         }
         self.work.releases += u64::from(self.held.has_publishes);
         self.ends_at = now + self.length;
+        self.released_at = now;
         self.is_released = true;
         std::mem::take(&mut self.held).requests
     }

@@ -126,3 +126,21 @@ fn a_round_has_no_more_operations_than_a_turn_can_handle() {
     interval.hold(window());
     assert_eq!(due(&mut interval, 1, true), HELD_WEIGHT_MAX);
 }
+
+#[test]
+fn a_loaded_node_whose_commits_queue_spaces_its_rounds_unless_they_are_full_or_the_interval_is_set() {
+    let released = |is_adaptive: bool, delay_ms: u32, bytes: usize| {
+        let mut interval = CommitInterval::new(4 * MS);
+        if is_adaptive {
+            interval.make_adaptive(&mut Lockstep::default());
+        }
+        interval.work = CommitWork { busy: 1_000 * MS, published: 1_000, ..CommitWork::default() };
+        interval.follow_load(&mut Lockstep::default(), 1_000 * MS, true, || Duration::ZERO);
+        interval.follow_queue(delay_ms * MS);
+        interval.release(&mut Lockstep::default(), 1_000 * MS);
+        interval.hold(publish(true, bytes));
+        (1_000..2_000).position(|at| due(&mut interval, at, false) == 1)
+    };
+    assert_eq!([11, 50, 900].map(|delay_ms| released(true, delay_ms, 1)), [0, 50, 200].map(Some));
+    assert_eq!([released(true, 50, HELD_BYTES_MAX), released(false, 50, 1)], [Some(0); 2]);
+}

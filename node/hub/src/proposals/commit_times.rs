@@ -7,16 +7,23 @@ use holdfast_cluster::Proposals;
 use holdfast_log::GroupId;
 use holdfast_node_base::metrics::Latencies;
 
+use super::queueing_delay::QueueingDelay;
+
 /// Sequence and time of the measured proposals that are pending, by group.
 #[derive(Debug)]
 pub(super) struct CommitTimes {
     proposed: BTreeMap<GroupId, VecDeque<(u64, Duration)>>,
     histogram: metrics::Histogram,
+    pub(super) delay: QueueingDelay,
 }
 
 impl CommitTimes {
     pub(super) fn new() -> Self {
-        Self { proposed: BTreeMap::new(), histogram: Latencies::new().commit }
+        Self {
+            proposed: BTreeMap::new(),
+            histogram: Latencies::new().commit,
+            delay: QueueingDelay::default(),
+        }
     }
 
     /// Begins to measure the newest proposal of a group.
@@ -31,7 +38,9 @@ impl CommitTimes {
         while let Some((_, at)) =
             proposed.pop_front_if(|(sequence, _)| *sequence <= proposals.completed(group).get())
         {
-            self.histogram.record(now.saturating_sub(at));
+            let commit_time = now.saturating_sub(at);
+            self.histogram.record(commit_time);
+            self.delay.record(group, commit_time);
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Proposals of one boot epoch. The requests of a turn are packed into one entry per partition and per session group.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_cluster::{PendingProposal, Proposals, is_probe};
@@ -58,6 +59,8 @@ pub(crate) struct ProposalQueue {
     closed_boots: HighestEpochs,
     /// Number of the last entry that ends what has expired, by group.
     expiries: BTreeMap<GroupId, u64>,
+    /// Number of the last entry of each session group that has had its round. [`SENT_OPS_MAX`] may still hold it back.
+    released: BTreeMap<GroupId, u64>,
     /// Batches that an injected fault has acknowledged and not proposed.
     delayed_by_fault: Vec<PublishBatch>,
     /// See [`ProposalQueue::restrict_to_reshape`].
@@ -95,6 +98,7 @@ impl ProposalQueue {
             deferred: BTreeMap::new(),
             closed_boots: HighestEpochs::default(),
             expiries: BTreeMap::new(),
+            released: BTreeMap::new(),
             delayed_by_fault: Vec::new(),
             is_restricted: false,
         }
@@ -409,10 +413,17 @@ impl ProposalQueue {
         if groups.meta().allows(Feature::Probes) {
             self.pending.use_probes();
         }
+        if interval.is_open() {
+            for group in groups.route.all_session_groups().filter(|group| self.pending.pending(*group) > 0) {
+                self.released.insert(group, self.completed_entries(group) + self.pending(group) as u64);
+            }
+        }
         let stamp = Stamp::new(now.group);
         self.pending.send(stamp, now.monotonic, |proposal| {
             // The proposal has its sequence already, so to all that depends on it the wait is only a slower network.
-            if !is_probe(proposal.seq) && !interval.admit_proposal(proposal.group) {
+            let was_released =
+                self.released.get(&proposal.group).is_some_and(|last| proposal.seq.get() <= *last);
+            if !was_released && !is_probe(proposal.seq) && !interval.admit_proposal(proposal.group) {
                 return Err(Refusal::NotReady);
             }
             peers.route(groups, gate.pass(proposal)?)
@@ -474,6 +485,11 @@ impl ProposalQueue {
     /// Number of proposals of all groups that are not committed yet.
     pub(crate) fn pending_total(&self) -> usize {
         self.pending.pending_total()
+    }
+
+    /// How much longer than necessary most commits take now. `now` is monotonic.
+    pub(crate) fn queueing_delay(&mut self, now: Duration) -> Duration {
+        self.times.delay.current(now)
     }
 
     /// Number of proposals that were sent again since the last call.

@@ -3,7 +3,7 @@
 //! A worker names the points that its records wait for. The hub knows them from a replica, or asks the leader or router, which reports
 //! each step until the point is passed. Invariant: a point reaches the workers behind all records before it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use holdfast_cluster::link::Lane;
@@ -168,6 +168,7 @@ pub(super) fn receive_answers(
     workers: &WorkerQueues,
     marks: &[PathMark],
 ) {
+    let mut lagging = BTreeSet::new();
     for (path, mark) in marks.iter().filter_map(|mark| Some((mark.path()?, mark))) {
         let Some(partition) = partition_of(path, groups) else { continue };
         if !feeds.sinks[partition.index()].follows_replica() {
@@ -178,10 +179,13 @@ pub(super) fn receive_answers(
                 is_awaited: false,
             });
         } else if applied(groups, partition, path.sender, mark.point().boot) < mark.point() {
-            // The leader has left the commit notice out. Its answer to a read brings the commit index.
-            groups.read_index(&[partition.group()]);
-            workers.wake_hub();
+            lagging.insert(partition.group());
         }
+    }
+    if !lagging.is_empty() {
+        // The leader has left the commit notice out. Its answer to a read brings the commit index.
+        groups.read_index(&Vec::from_iter(lagging));
+        workers.wake_hub();
     }
 }
 
