@@ -45,6 +45,16 @@ struct PageDraft {
 }
 
 impl PageDraft {
+    /// Counts the messages that a read has not found.
+    fn count_missing(&mut self, answer: &PartitionAnswer) {
+        self.page.removed += answer.removed;
+        self.page.lost += answer.lost;
+        if answer.removed > 0 {
+            // Retention has cut the log since the page began. No removed message is younger than what follows the answer.
+            self.page.complete_since = self.page.complete_since.max(Some(answer.time));
+        }
+    }
+
     /// Whether a bound of the query ends the page. `must_read`: the next message is not read yet.
     fn is_complete(&self, query: &HistoryQuery, must_read: bool, now: Duration) -> bool {
         let is_full = self.page.messages.len() >= query.messages_max || self.message_bytes >= query.bytes_max;
@@ -232,8 +242,7 @@ impl Merge {
         self.draft.has_advanced |= answer.messages.is_empty() && answer.next > head.next;
         head.bytes = (head.bytes * 4).min(READ_BYTES_MAX);
         (head.next, head.time) = (answer.next, answer.time);
-        self.draft.page.removed += answer.removed;
-        self.draft.page.lost += answer.lost;
+        self.draft.count_missing(&answer);
         self.draft
             .page
             .retried
@@ -249,5 +258,20 @@ impl Merge {
         let after = self.query.from.after;
         self.draft.page.next = continues.then_some(HistoryCursor { after, next });
         std::mem::take(&mut self.draft.page)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_does_not_call_itself_complete_if_the_log_is_cut_while_it_is_read() {
+        let mut draft = PageDraft::default();
+        let since = [(0, 5), (10, 7), (1, 6)].map(|(removed, time)| {
+            draft.count_missing(&PartitionAnswer { removed, time, ..PartitionAnswer::default() });
+            draft.page.complete_since
+        });
+        assert_eq!((since, draft.page.removed), ([None, Some(7), Some(7)], 11));
     }
 }
