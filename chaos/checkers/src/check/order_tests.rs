@@ -216,6 +216,19 @@ fn a_member_that_leaves_excuses_qos_0_and_its_own_qos_2_but_not_qos_1() {
 }
 
 #[test]
+fn a_dispatcher_that_begins_while_a_node_is_isolated_excuses_qos_2_but_not_qos_1() {
+    let of = |earlier, cut: &[EventKind]| {
+        let led = vec![EventKind::Led { group: 1, node: 0, term: 2, holds: Vec::new() }];
+        let parts =
+            [closed(2), sent(7, &[earlier, A3]), cut.to_vec(), led, got(1, &[A3]), got(2, &[earlier])];
+        shared_violations(ShareKey::Publisher, &parts)
+    };
+    let [isolated, rejoined] = [EventKind::Isolated(2), EventKind::Rejoined(2)];
+    let cuts = [vec![isolated.clone()], vec![isolated, rejoined]];
+    assert_eq!([of(QOS2, &cuts[0]), of(QOS2, &cuts[1]), of(A1, &cuts[0])], [0, 1, 1]);
+}
+
+#[test]
 fn an_absent_member_excuses_its_qos_2_at_another_one_only_if_it_has_come_and_gone_again() {
     let of = |earlier, before, between| {
         let parts = [sent(7, &[earlier, A2]), before, got(1, &[A2]), between, got(1, &[earlier])];

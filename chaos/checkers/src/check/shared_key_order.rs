@@ -46,6 +46,8 @@ struct Changes {
     members: HashMap<u16, Vec<Duration>>,
     /// A session group got a new leader, or its leader began to serve anew.
     dispatchers: Vec<Duration>,
+    /// Those at which a node was isolated. The new dispatcher takes the members there for absent, although no link has broken yet.
+    dispatchers_in_isolation: Vec<Duration>,
     /// For each stored message, the number of reshapes before it that may have given its topic to another dispatcher.
     generations: HashMap<Message, usize>,
 }
@@ -80,6 +82,7 @@ impl Group<'_> {
         let (mut changes, mut leaders) = (Changes::default(), HashMap::new());
         let is_session_group = |group| group != META && Partition::of_group(group).is_none();
         let mut generation = 0;
+        let mut isolations = HashSet::new();
         for event in &self.history.events {
             match &event.kind {
                 // The order of a publisher always has one dispatcher.
@@ -97,7 +100,12 @@ impl Group<'_> {
                 EventKind::Led { group, node, .. } if is_session_group(GroupId::new(*group)) => {
                     leaders.insert(*group, *node);
                     changes.dispatchers.push(event.at);
+                    if !isolations.is_empty() {
+                        changes.dispatchers_in_isolation.push(event.at);
+                    }
                 }
+                EventKind::Isolated(nodes) => _ = isolations.insert(*nodes),
+                EventKind::Rejoined(nodes) => _ = isolations.remove(nodes),
                 EventKind::Order(OrderEvent::LinkBroken) => {
                     for member in &self.members {
                         changes.members.entry(*member).or_default().push(event.at);
@@ -148,7 +156,7 @@ impl Group<'_> {
                 let has_come_and_gone = while_passed.count() >= 2;
                 let was_absent = times.iter().any(|at| (earlier.sent_at..later.at).contains(at));
                 self.history.subscribers[usize::from(subscriber)].qos == 2
-                    && pair.spans_any(times)
+                    && (pair.spans_any(times) || pair.spans_any(&changes.dispatchers_in_isolation))
                     && (was_absent && has_come_and_gone
                         || self.history.events.iter().any(|event| event.kind == got))
             });
