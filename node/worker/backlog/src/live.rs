@@ -12,7 +12,7 @@ use foldhash::fast::RandomState;
 use holdfast_log::{Entry, Proposer};
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::{
-    Awaits, Dependencies, Extension, Path, PathPoint, Record, Via, dependencies,
+    Awaits, Dependencies, Extension, Path, PathMasks, PathPoint, Record, Via, dependencies,
 };
 use holdfast_node_base::metrics::count_order_timeouts;
 use holdfast_node_channel::{Event, Request};
@@ -128,6 +128,8 @@ impl LiveRecord {
 /// The waiting records of one worker.
 #[derive(Debug, Default)]
 pub struct LiveOrder {
+    /// Age of the last entry when it reached the worker.
+    arrival_delay_ms: u64,
     reorder: Reorder<(LiveRecord, Wait)>,
     progress: Progress,
     /// By partition: offsets and tickets of stored records. Only the first one certainly waits.
@@ -311,6 +313,16 @@ impl LiveOrder {
         Some(self.offsets.get(usize::from(partition))?.front()?.0)
     }
 
+    /// An entry with this stamp reaches the worker.
+    pub fn entry_arriving(&mut self, env: &Environment, stamp: u64) {
+        self.arrival_delay_ms = env.now.group_time().saturating_sub(stamp);
+    }
+
+    /// Whether the dependencies of an entry with this stamp may still be on their way. The worker itself may be far behind.
+    pub(crate) fn is_recent(&self, env: &Environment, stamp: u64) -> bool {
+        stamp + self.arrival_delay_ms + 1_000 * u64::from(PathMasks::IDLE_SECONDS) > env.now.group_time()
+    }
+
     /// All records of an entry have come.
     pub fn entry_arrived(&mut self, partition: u16, proposer: Proposer) {
         let (path, point) = point_of(partition, proposer);
@@ -425,6 +437,17 @@ mod tests {
     use holdfast_node_base::message::Dependency;
 
     use super::*;
+
+    #[test]
+    fn an_old_entry_is_recent_for_a_worker_that_gets_its_entries_as_late() {
+        let (mut order, mut env) = (LiveOrder::default(), Environment::sample());
+        env.now.wall = 60_000;
+        let recent = [59_990, 45_200].map(|arriving| {
+            order.entry_arriving(&env, arriving);
+            [55_000, 45_000, 30_000].map(|stamp| order.is_recent(&env, stamp))
+        });
+        assert_eq!(recent, [[true, false, false], [true, true, false]]);
+    }
 
     #[test]
     fn a_wait_is_given_up_after_three_seconds() {

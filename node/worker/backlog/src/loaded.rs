@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use foldhash::fast::RandomState;
 use holdfast_log::Entry;
-use holdfast_node_base::message::{Awaits, Dependencies, Path, PathMasks, PathPoint, Record, Via};
+use holdfast_node_base::message::{Awaits, Dependencies, Path, PathPoint, Record, Via};
 use holdfast_node_context::environment::Environment;
 use holdfast_node_order::{Key, Reorder, Ticket, Wait};
 use holdfast_node_session::{Head, Lag};
@@ -42,11 +42,8 @@ pub(crate) enum Condition {
 
 impl Condition {
     pub(crate) fn of_entry(env: &Environment, live: &mut LiveOrder, source: &Source, awaits: Awaits) -> Self {
-        let is_recent = |entry: &Entry| {
-            entry.stamp.get() + 1_000 * u64::from(PathMasks::IDLE_SECONDS) > env.now.group_time()
-        };
         let wait = match source {
-            Source::Log(_, entry) if awaits != Awaits::Nothing && is_recent(entry) => {
+            Source::Log(_, entry) if awaits != Awaits::Nothing && live.is_recent(env, entry.stamp.get()) => {
                 live.wait(env, source, awaits)
             }
             _ => Wait::default(),

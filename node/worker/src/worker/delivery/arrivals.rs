@@ -38,6 +38,9 @@ pub(crate) fn receive_piece(
     piece: &Piece,
     passed: Option<&[Place]>,
 ) {
+    if let Some(last) = piece.entries().last() {
+        delivery.order.entry_arriving(&conns.env, last.stamp.get());
+    }
     match piece {
         Piece::Entry(partition, entry) => {
             deliver_entries(conns, delivery, dispatcher, *partition, piece.entries(), passed);
