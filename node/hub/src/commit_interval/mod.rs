@@ -111,6 +111,10 @@ impl CommitInterval {
         self.spacing = if is_congested { delay.min(SPACING_MAX) } else { Duration::ZERO };
     }
 
+    pub(crate) fn is_congested(&self) -> bool {
+        !self.spacing.is_zero()
+    }
+
     pub(crate) fn length(&self) -> Duration {
         self.length
     }
