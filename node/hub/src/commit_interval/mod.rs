@@ -201,11 +201,9 @@ impl CommitInterval {
         group: GroupId,
         now: Duration,
     ) {
-        if !lockstep.includes(group) {
-            return lockstep.end();
+        if self.note_peer_entry(lockstep, group) {
+            lockstep.proposal_arrived(from, now);
         }
-        self.has_peer_entries = true;
-        lockstep.proposal_arrived(from, now);
     }
 
     /// The same for the entries of a leader.
@@ -216,11 +214,20 @@ impl CommitInterval {
         group: GroupId,
         now: Duration,
     ) {
-        if !lockstep.includes(group) {
-            return lockstep.end();
+        if self.note_peer_entry(lockstep, group) {
+            lockstep.append_arrived(from, now);
         }
-        self.has_peer_entries = true;
-        lockstep.append_arrived(from, now);
+    }
+
+    /// Returns whether the entry belongs to a round. Any other ends the lockstep.
+    fn note_peer_entry(&mut self, lockstep: &mut Lockstep, group: GroupId) -> bool {
+        let is_of_round = lockstep.includes(group);
+        if is_of_round {
+            self.has_peer_entries = true;
+        } else {
+            lockstep.end();
+        }
+        is_of_round
     }
 
     /// The round that is due after the input of a turn. `is_writing`: a write of the log is in flight.
