@@ -13,6 +13,8 @@ use crate::peers::peer_message::Renewal;
 
 /// Age of a renewal from which on the next one is overdue, ms.
 const OVERDUE_MS: u64 = 1_500;
+/// Time in which a repeated renewal reaches the other nodes: the interval between two statuses, and as much for the way, ms.
+const REPEAT_MS: u64 = 2_000;
 /// Time beyond a lease until the end of a boot has reached all groups, also with elections, ms.
 const CLOSING_MS: u64 = 10_000;
 
@@ -20,6 +22,9 @@ const CLOSING_MS: u64 = 10_000;
 #[derive(Debug)]
 pub(crate) struct KnownRenewals {
     by_node: BTreeMap<u64, Known>,
+    /// Age from which on a renewal is repeated. A node that has missed it must have it when the lease ends, or an earlier one
+    /// would drop a will in doubt.
+    repeat_age: u64,
     /// Age above which a renewal does not count: this node has probably missed later ones.
     age_max: u64,
 }
@@ -33,7 +38,9 @@ struct Known {
 
 impl KnownRenewals {
     pub(crate) fn new(lease: Duration) -> Self {
-        Self { by_node: BTreeMap::new(), age_max: millis(lease) + CLOSING_MS }
+        let lease = millis(lease);
+        let repeat_age = OVERDUE_MS.min(lease.saturating_sub(REPEAT_MS));
+        Self { by_node: BTreeMap::new(), repeat_age, age_max: lease + CLOSING_MS }
     }
 
     /// Keeps a renewal, unless a later one of its node is known.
@@ -51,11 +58,11 @@ impl KnownRenewals {
         }
     }
 
-    /// The renewals for the status of `sender`. While all nodes renew, that is only its own.
+    /// The renewals for the status of `sender`. While all nodes renew, that is only its own, unless the lease is short.
     pub(crate) fn for_status(&self, sender: u64, now: u64) -> Vec<Renewal> {
         let is_wanted = |Known { renewal, has_reconnected }: &&Known| {
             let age = now.saturating_sub(renewal.stamp);
-            age <= self.age_max && (renewal.node == sender || *has_reconnected || age >= OVERDUE_MS)
+            age <= self.age_max && (renewal.node == sender || *has_reconnected || age >= self.repeat_age)
         };
         self.by_node.values().filter(is_wanted).map(|known| known.renewal).collect()
     }
@@ -97,6 +104,17 @@ mod tests {
         informed.for_status(2, 6_500).into_iter().for_each(|renewal| behind.insert(renewal));
         assert_eq!(behind.last_of(3, 1, 11_000).stamp, Some(5_000));
         assert_eq!(informed.for_status(2, 21_001), []);
+    }
+
+    #[test]
+    fn a_missed_renewal_is_repeated_within_any_lease() {
+        let last = Renewal { node: 3, boot: 1, stamp: 5_000 };
+        for lease in [2_000, 2_400, 3_000, 6_000] {
+            let mut informed = KnownRenewals::new(Duration::from_millis(lease));
+            informed.insert(last);
+            // A status is sent each second, so the last one that is a second ahead of the end may be two ahead.
+            assert_eq!(informed.for_status(2, last.stamp + lease - 2_000), [last], "lease of {lease} ms");
+        }
     }
 
     #[test]
