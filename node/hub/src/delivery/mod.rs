@@ -10,7 +10,7 @@ pub(crate) mod sys_topics;
 pub(crate) mod retained;
 pub(crate) mod retained_surveys;
 pub(crate) mod retained_searches;
-mod scan_queries;
+mod scan_jobs;
 mod large_pages;
 pub(crate) mod retained_reads;
 pub(crate) mod shared_pages;

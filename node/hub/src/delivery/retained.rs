@@ -18,9 +18,9 @@ use holdfast_node_state::partition::Bounds;
 
 use super::large_pages::{LARGE_BYTES, LargeHit, LargePages};
 use super::retained_reads;
-use super::retained_searches::{self, PREFETCH_LOOKED_MAX, QuestionQueue, SurveyAnswer};
+use super::retained_searches::{self, PREFETCH_LOOKED_MAX, SurveyAnswer};
 use super::retained_surveys::{DueQuestion, EndedSurvey, PREFETCH_BYTES};
-use super::scan_queries::{self, QueryQueue, ScanJob};
+use super::scan_jobs::{self, JobQueue, ScanJob};
 use super::shared_pages::{PageKey, copy};
 use crate::Hub;
 use crate::groups::table::Groups;
@@ -188,7 +188,7 @@ pub(crate) fn answer_query(
         });
         page.looked
     };
-    scan_queries::run_in_turn(hub, Box::new(job));
+    scan_jobs::run_in_turn(hub, |hub| &mut hub.retained_scans.queries, Box::new(job));
 }
 
 fn below(scan: &RetainedScan, partition: Partition) -> Option<u64> {
@@ -204,8 +204,9 @@ pub(crate) fn is_at_statistics(scan: &RetainedScan) -> bool {
 /// The scans that wait for a turn of the hub.
 #[derive(Default)]
 pub(crate) struct ScanQueue {
-    pub(super) questions: QuestionQueue,
-    pub(super) queries: QueryQueue<ScanJob>,
+    /// The questions of surveys. Each node asks one at a time.
+    pub(super) questions: JobQueue<ScanJob>,
+    queries: JobQueue<ScanJob>,
     waiting: VecDeque<RetainedScan>,
     large: LargePages,
     /// Those whose next page has a large message that found no room.
@@ -227,8 +228,8 @@ impl ScanQueue {
 
 /// Begins a turn with the scans that the last one has left.
 pub(crate) fn continue_scans(hub: &mut Hub) {
-    retained_searches::continue_answers(hub);
-    scan_queries::continue_answers(hub);
+    scan_jobs::begin_turn(hub, |hub| &mut hub.retained_scans.questions);
+    scan_jobs::begin_turn(hub, |hub| &mut hub.retained_scans.queries);
     hub.retained_scans.looked = 0;
     while hub.retained_scans.large.has_room()
         && hub.retained_scans.has_room_in_turn()

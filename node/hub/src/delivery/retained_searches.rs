@@ -3,8 +3,6 @@
 //! It needs no ReadIndex. A search names the offsets of its barrier, and a replica that has applied them knows every message
 //! below them, whether it still leads or not. Invariant: a search stops before a partition whose replica has not.
 
-use std::collections::VecDeque;
-
 use bytes::Bytes;
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::routing::Partition;
@@ -12,14 +10,12 @@ use holdfast_node_channel::{IndexHit, RetainedHit, RetainedScan};
 use holdfast_node_state::partition::{Bounds, PartitionState};
 
 use super::large_pages::LARGE_BYTES;
-use super::retained_reads;
+use super::{retained_reads, scan_jobs};
 use crate::Hub;
 use crate::peers::leader_queries::QueryKind;
 
 /// Bytes of messages after which an answer begins no further search.
 const ANSWER_BYTES: usize = 64 << 10;
-/// Topics that are compared for questions in one turn, about. Further questions wait for the next one.
-const TURN_LOOKED_MAX: usize = 4_096;
 /// Topics that a search may compare before it pauses, however many share its question.
 const SLICE_MIN: usize = 32;
 /// Topics of one partition that are compared for a prefetched page.
@@ -250,36 +246,13 @@ impl SurveyAnswer {
     }
 }
 
-type Continuation = Box<dyn FnOnce(&mut Hub, Option<SurveyAnswer>) + Send>;
-
-/// The questions that wait for a turn. Each node asks one at a time.
-#[derive(Default)]
-pub(super) struct QuestionQueue {
-    waiting: VecDeque<(SurveyQuestion, Continuation)>,
-    /// Topics that were compared in this turn.
-    looked: usize,
-}
-
-/// Begins a turn with the questions that the last one has left.
-pub(super) fn continue_answers(hub: &mut Hub) {
-    hub.retained_scans.questions.looked = 0;
-    answer_waiting(hub);
-}
-
 /// Answers a question now or in a later turn. `then` gets `None` if the question has to be repeated.
 pub(crate) fn answer(
     hub: &mut Hub,
     question: SurveyQuestion,
     then: impl FnOnce(&mut Hub, Option<SurveyAnswer>) + Send + 'static,
 ) {
-    hub.retained_scans.questions.waiting.push_back((question, Box::new(then)));
-    answer_waiting(hub);
-}
-
-fn answer_waiting(hub: &mut Hub) {
-    while hub.retained_scans.questions.looked < TURN_LOOKED_MAX
-        && let Some((question, then)) = hub.retained_scans.questions.waiting.pop_front()
-    {
+    let job = move |hub: &mut Hub| {
         let groups = &hub.groups;
         let replica = |number| {
             let partition = groups.route.numbered(number)?;
@@ -296,17 +269,15 @@ fn answer_waiting(hub: &mut Hub) {
             ..Searcher::default()
         };
         let answer = searcher.search_all(&question, &replica);
-        hub.retained_scans.questions.looked += searcher.looked;
         if Fault::SurveyLosesMessage.is_in(searcher.fault) {
             searcher.found.pop();
         }
         retained_reads::read(hub, searcher.found, move |hub, records| {
             then(hub, answer.zip(records).map(|(answer, records)| answer.with_records(records)));
         });
-    }
-    if !hub.retained_scans.questions.waiting.is_empty() {
-        hub.workers.wake_hub();
-    }
+        searcher.looked
+    };
+    scan_jobs::run_in_turn(hub, |hub| &mut hub.retained_scans.questions, Box::new(job));
 }
 
 #[cfg(test)]
