@@ -1,9 +1,10 @@
 //! The harm of the requests that end a session or move a cursor.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_node_api::answer::SessionState;
 use holdfast_node_api::harm::PlannedRequest;
+use holdfast_node_channel::query::status::{SessionCursor, SessionStatus};
 use serde_json::Value;
 
 use super::planning::Target;
@@ -38,11 +39,7 @@ pub(super) async fn find(
             of_disconnect(api, ids, body["forget"] == true, report).await
         }
         ("DELETE", ["clients", id, "subscriptions"]) => {
-            let filters = Vec::from_iter(target.parameter("filter").map(str::to_owned));
-            let only = BTreeMap::from([((*id).to_owned(), filters)]);
-            let count = sessions::count_messages(api, &[(*id).to_owned()], &only, report).await?;
-            report.gives_up_messages(count, &format!("the client {id}"));
-            Ok(())
+            of_unsubscribe(api, id, target.parameter("filter").unwrap_or_default(), report).await
         }
         ("POST", ["integrations", name, "seek"]) => {
             let offsets = seek_offsets(api, body["to"].clone()).await?;
@@ -76,10 +73,29 @@ async fn of_disconnect(
     let found = api.recorded_sessions(client_ids, None).await?;
     let connected = found.iter().filter(|session| session.client.state == SessionState::Connected);
     report.disconnects(connected.count() as u64);
-    let durable = found.into_iter().filter(|session| session.client.session_expiry_seconds != Some(0));
-    let ended: Vec<String> = durable.filter(|_| forgets).map(|session| session.client.client_id).collect();
+    let is_durable = |session: &&SessionStatus| session.client.session_expiry_seconds != Some(0);
+    let durable = found.iter().filter(is_durable).map(|session| session.client.client_id.clone());
+    let ended: Vec<String> = if forgets { durable.collect() } else { Vec::new() };
     report.gives_up_sessions(ended.len() as u64);
     let count = sessions::count_messages(api, &ended, &BTreeMap::new(), report).await?;
     report.gives_up_messages(count, if ended.len() == 1 { "that session" } else { "those sessions" });
+    let leaving = found.iter().filter(|session| (forgets || !is_durable(session)) && may_be_member(session));
+    let leaving = leaving.map(|session| session.client.client_id.as_str()).collect();
+    consumers::of_departures(api, &leaving, None, report).await
+}
+
+/// Whether a session may have a shared subscription. Its cursor has only its first subscriptions.
+fn may_be_member(SessionStatus { client, cursor, .. }: &SessionStatus) -> bool {
+    client.subscriptions > SessionCursor::SUBSCRIPTIONS_MAX as u64
+        || cursor.subscriptions.iter().any(|subscription| subscription.filter.starts_with("$share/"))
+}
+
+async fn of_unsubscribe(api: &ApiState, id: &str, filter: &str, report: &mut Report) -> Result<(), Problem> {
+    if filter.starts_with("$share/") {
+        return consumers::of_departures(api, &BTreeSet::from([id]), Some(filter), report).await;
+    }
+    let only = BTreeMap::from([(id.to_owned(), vec![filter.to_owned()])]);
+    let count = sessions::count_messages(api, &[id.to_owned()], &only, report).await?;
+    report.gives_up_messages(count, &format!("the client {id}"));
     Ok(())
 }

@@ -1,5 +1,7 @@
 //! The harm to consumers that share a cursor: Kafka groups with their views, and shared subscriptions with their policies.
 
+use std::collections::BTreeSet;
+
 use holdfast_node_api::answer::SharedSubscription;
 use holdfast_node_api::format::listed;
 use holdfast_node_api::page::PageQuery;
@@ -78,10 +80,39 @@ pub(super) async fn of_share_reset(
     target: Option<&[u64]>,
     report: &mut Report,
 ) -> Result<(), Problem> {
-    for share in shares(api, |share| full_name(share) == name).await? {
+    of_shares(api, |share| full_name(share) == name, target, report).await
+}
+
+/// The backlogs of the shared subscriptions that end with their last members. The clients leave `only` that one, or else all.
+pub(super) async fn of_departures(
+    api: &ApiState,
+    client_ids: &BTreeSet<&str>,
+    only: Option<&str>,
+    report: &mut Report,
+) -> Result<(), Problem> {
+    if client_ids.is_empty() {
+        return Ok(());
+    }
+    let is_ended = |share: &SharedSubscription| {
+        let all_leave = share.members.iter().all(|member| client_ids.contains(member.client_id.as_str()));
+        // Only the first members are listed. If all of them leave, it counts as ended unless there are surely more.
+        let may_be_all = (1..=client_ids.len() as u64).contains(&share.member_count);
+        all_leave && may_be_all && only.is_none_or(|name| full_name(share) == name)
+    };
+    of_shares(api, is_ended, None, report).await
+}
+
+async fn of_shares(
+    api: &ApiState,
+    is_wanted: impl Fn(&SharedSubscription) -> bool,
+    target: Option<&[u64]>,
+    report: &mut Report,
+) -> Result<(), Problem> {
+    for share in shares(api, is_wanted).await? {
+        let name = full_name(&share);
         let ranges = passed(vec![MatchRange { filter: share.filter, offsets: share.unread }], target);
         let count = BacklogCounter::new(api, report.count_deadline()).await?.count(&ranges, &[]).await?;
-        report.gives_up_messages(count, name);
+        report.gives_up_messages(count, &name);
     }
     Ok(())
 }

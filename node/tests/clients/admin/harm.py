@@ -259,6 +259,25 @@ def test_views_shares_and_topic_rules_state_their_backlogs_and_promises(node):
         assert call(node, "POST", "harm", body, operator)[0] == status
 
 
+def test_the_last_member_of_a_share_takes_its_backlog_with_it(node):
+    for name in ("first", "second"):
+        member = enter(node, name, durable=True)
+        member.subscribe("$share/crew/plant/#", 1)
+        member.subscribe("$share/clerks/office/#", 1)
+        member.close()
+        until(lambda name=name: call(node, "GET", f"clients/{name}")[1]["state"] == "disconnected")
+    publish_all(node, [("plant/1", b"")] * 7 + [("office/1", b"")] * 5)
+
+    assert harm(node, "client", "disconnect", "--forget", "first") == ["gives up 1 session"]
+    until(lambda: {share["member_count"] for share in call(node, "GET", "shared_subscriptions")[1]["items"]} == {1})
+    assert harm(node, "client", "disconnect", "second") == []
+    assert harm(node, "client", "unsubscribe", "second", "$share/clerks/office/#") == [
+        "gives up 5 waiting messages of $share/clerks/office/#"]
+    until(lambda: len(call(node, "GET", "shared_subscriptions")[1]["items"]) == 1)
+    assert harm(node, "client", "disconnect", "--forget", "second") == [
+        "gives up 1 session", "gives up 7 waiting messages of $share/crew/plant/#"]
+
+
 def test_safe_refuses_a_node_that_cannot_tell_and_other_commands_go_on(node):
     class EarlierRelease(http.server.BaseHTTPRequestHandler):
         def relay(self):
