@@ -76,16 +76,28 @@ impl Lease {
     }
 
     fn renew_until(&self, ended: &Receiver<()>, progress: &AtomicU64) {
-        let mut seen = progress.load(Ordering::Relaxed);
-        let mut progressed_at = Instant::now();
+        let mut last = LastProgress { count: progress.load(Ordering::Relaxed), at: Instant::now() };
         while ended.recv_timeout(RENEW_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-            if std::mem::replace(&mut seen, progress.load(Ordering::Relaxed)) != seen {
-                progressed_at = Instant::now();
-            }
-            if progressed_at.elapsed() < IDLE_MAX {
+            if last.update(progress.load(Ordering::Relaxed), Instant::now()) < IDLE_MAX {
                 self.renew();
             }
         }
+    }
+}
+
+/// When the count of a backup's progress has last risen.
+struct LastProgress {
+    count: u64,
+    at: Instant,
+}
+
+impl LastProgress {
+    /// Takes the present count, and returns the time without progress.
+    fn update(&mut self, count: u64, now: Instant) -> Duration {
+        if count != self.count {
+            *self = Self { count, at: now };
+        }
+        now - self.at
     }
 }
 
@@ -96,4 +108,22 @@ fn at_any_node(
 ) -> Result<(), CallError> {
     request(&apis[0])
         .or_else(|error| if apis[1..].iter().any(|api| request(api).is_ok()) { Ok(()) } else { Err(error) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_backup_without_progress_for_fifteen_minutes_is_not_renewed() {
+        let began = Instant::now();
+        let mut last = LastProgress { count: 0, at: began };
+        // The minute, the count of the progress, and whether the attempt is renewed.
+        for (minute, count, is_renewed) in
+            [(14, 0, true), (20, 1, true), (34, 1, true), (35, 1, false), (90, 2, true)]
+        {
+            let idle = last.update(count, began + Duration::from_secs(60 * minute));
+            assert_eq!(idle < IDLE_MAX, is_renewed, "minute {minute}");
+        }
+    }
 }
