@@ -69,9 +69,8 @@ pub(crate) struct NextPublish<'a> {
 /// The paused connections of a worker.
 #[derive(Debug, Default)]
 pub(crate) struct BackPressure {
-    /// By the partition of their PUBLISH, in the order of their turns. `None`: QoS 0, which only the hard bound stops. No queue is
-    /// empty.
-    queues: BTreeMap<Option<Partition>, BTreeMap<(u64, ConnectionKey), Waiting>>,
+    /// By the partition of their PUBLISH. `None`: QoS 0, which only the hard bound stops. No queue is empty.
+    queues: BTreeMap<Option<Partition>, Queue>,
     places: HashMap<ConnectionKey, Place, RandomState>,
     /// Connections whose QoS 0 waits until their own deferred publishes have continued.
     behind_deferred: Vec<ConnectionKey>,
@@ -81,6 +80,31 @@ pub(crate) struct BackPressure {
     is_at_bound: bool,
     /// Connections that had a turn at the end of the worker's last one.
     pub(crate) resumed: Vec<ConnectionKey>,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    /// By finish tag, which is the order of their turns.
+    waiting: BTreeMap<(u64, ConnectionKey), Waiting>,
+    /// Bytes of the light publishers that have passed the queue since its last turn.
+    passed_bytes: usize,
+}
+
+impl Queue {
+    fn first(&self, partition: Option<Partition>) -> (Turn, Waiting) {
+        let (&(tag, key), &waiting) = self.waiting.first_key_value().expect("no queue is empty");
+        (Turn { tag, key, bytes: waiting.bytes, partition }, waiting)
+    }
+}
+
+/// The turn of the first connection of a queue. The lowest one is next.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Turn {
+    tag: u64,
+    key: ConnectionKey,
+    /// Size of its PUBLISH.
+    bytes: usize,
+    partition: Option<Partition>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -151,6 +175,9 @@ impl BackPressure {
             }
             let backlog_bytes = earlier_bytes.saturating_add(bytes);
             if partition.is_none_or(|partition| budget.admit_light(env, partition, bytes, backlog_bytes)) {
+                if let Some(queue) = self.queues.get_mut(&partition) {
+                    queue.passed_bytes += bytes;
+                }
                 return Some(0);
             }
         }
@@ -205,7 +232,7 @@ impl BackPressure {
 
     fn enqueue(&mut self, key: ConnectionKey, place: Place, waiting: Waiting) {
         self.buffered_bytes += waiting.buffered_bytes;
-        self.queues.entry(place.partition).or_default().insert((place.tag, key), waiting);
+        self.queues.entry(place.partition).or_default().waiting.insert((place.tag, key), waiting);
         self.places.insert(key, place);
     }
 
@@ -213,8 +240,9 @@ impl BackPressure {
     pub(crate) fn remove(&mut self, key: ConnectionKey) {
         let Some(Place { partition, tag }) = self.places.remove(&key) else { return };
         let queue = self.queues.get_mut(&partition).expect("a place is in a queue");
-        self.buffered_bytes -= queue.remove(&(tag, key)).expect("a place is in a queue").buffered_bytes;
-        if queue.is_empty() {
+        self.buffered_bytes -=
+            queue.waiting.remove(&(tag, key)).expect("a place is in a queue").buffered_bytes;
+        if queue.waiting.is_empty() {
             self.queues.remove(&partition);
         }
     }
@@ -239,22 +267,19 @@ impl BackPressure {
         let mut next = None;
         let mut first_for_node = None;
         for (partition, queue) in &self.queues {
-            let (&(tag, key), waiting) = queue.first_key_value().expect("no queue is empty");
-            let room =
-                partition.map_or(Room::Partition, |partition| budget.room(env, partition, waiting.bytes));
+            let (turn, _) = queue.first(*partition);
+            let room = partition.map_or(Room::Partition, |partition| budget.room(env, partition, turn.bytes));
             match room {
                 Room::Exhausted => {}
-                Room::Node if highest_tag.is_none_or(|highest| tag > highest) => {
-                    first_for_node = Some(first_for_node.map_or(tag, |first| tag.min(first)));
+                Room::Node if highest_tag.is_none_or(|highest| turn.tag > highest) => {
+                    first_for_node = Some(first_for_node.map_or(turn.tag, |first| turn.tag.min(first)));
                 }
-                Room::Node | Room::Partition => {
-                    let candidate = (tag, key, waiting.bytes, *partition);
-                    next = Some(next.map_or(candidate, |best| candidate.min(best)));
-                }
+                Room::Node | Room::Partition => next = Some(next.map_or(turn, |best| turn.min(best))),
             }
         }
         load.set_first_tag(env.context.worker, first_for_node);
-        let Some((tag, key, bytes, partition)) = next.or_else(|| self.admit_light_waiter(budget, env)) else {
+        let next = next.or_else(|| self.passed_waiter(env)).or_else(|| self.admit_light_waiter(budget, env));
+        let Some(Turn { tag, key, bytes, partition }) = next else {
             self.is_at_bound = false;
             return None;
         };
@@ -262,6 +287,7 @@ impl BackPressure {
             partition.map_or(0, |partition| self.shortening(budget, partition, env.context.workers));
         load.advance_virtual_time(tag.max(load.virtual_time() + shortening));
         budget.report(env, bytes);
+        self.queues.entry(partition).and_modify(|queue| queue.passed_bytes = 0);
         self.remove(key);
         if let Some(conn) = conns.get(key) {
             conn.listed.leave(List::Paused);
@@ -270,25 +296,30 @@ impl BackPressure {
         Some(key)
     }
 
-    /// Admits the first connection of a queue beyond the budget, if it is light. Returns its tag, key, bytes and partition.
+    /// The first connection of a queue that light publishers have passed by as many bytes as its turn has. It needs no budget.
     ///
-    /// Light newcomers pass the queues. A fleet of them can keep a partition above its budget, so that no turn would ever come.
-    fn admit_light_waiter(
-        &self,
-        budget: &mut PublishBudget,
-        env: &Environment,
-    ) -> Option<(u64, ConnectionKey, usize, Option<Partition>)> {
-        let firsts = self
-            .queues
-            .iter()
-            .filter_map(|(partition, queue)| Some(((*partition)?, queue.first_key_value()?)));
-        let (partition, (&(tag, key), waiting)) = firsts
-            .filter(|(partition, (_, waiting))| {
-                budget.has_light_room(env, *partition, waiting.backlog_bytes())
-            })
-            .min_by_key(|(_, (place, _))| **place)?;
-        let is_admitted = budget.admit_light(env, partition, waiting.read_bytes(), waiting.backlog_bytes());
-        is_admitted.then_some((tag, key, waiting.bytes, Some(partition)))
+    /// A fleet of them can keep a partition above its budget, so that no other turn would ever come.
+    fn passed_waiter(&self, env: &Environment) -> Option<Turn> {
+        let earned = self.queues.iter().filter_map(|(partition, queue)| {
+            let (turn, _) = queue.first(*partition);
+            // Only the budget of the node limits how many larger messages are in memory.
+            let fits_worker = turn.bytes <= env.settings.outstanding_bytes_max;
+            (fits_worker && queue.passed_bytes >= turn.bytes.max(TURN_BYTES_MAX)).then_some(turn)
+        });
+        earned.min()
+    }
+
+    /// Admits the first connection of a queue beyond the budget if it is light, as a newcomer would be.
+    fn admit_light_waiter(&self, budget: &mut PublishBudget, env: &Environment) -> Option<Turn> {
+        let firsts = self.queues.iter().map(|(partition, queue)| queue.first(*partition));
+        let is_light = |(turn, waiting): &(Turn, Waiting)| {
+            turn.partition
+                .is_some_and(|partition| budget.has_light_room(env, partition, waiting.backlog_bytes()))
+        };
+        let (turn, waiting) = firsts.filter(is_light).min_by_key(|(turn, _)| *turn)?;
+        budget
+            .admit_light(env, turn.partition?, waiting.read_bytes(), waiting.backlog_bytes())
+            .then_some(turn)
     }
 
     /// Ends the pauses of the connections whose deferred publishes have all continued.

@@ -356,6 +356,23 @@ fn light_devices_that_fill_a_slow_partition_starve_none_that_was_paused() {
 }
 
 #[test]
+fn light_devices_that_fill_a_slow_partition_starve_no_large_message() {
+    let mut node = Node::new(1, FAST, 6_000);
+    let devices: Vec<usize> = (0..150).map(|_| node.connect(0)).collect();
+    let camera = node.connect(0);
+    for second in 1..=30 {
+        if second == 10 {
+            node.clients[camera].socket = qos1(0, 50_000).encode(1);
+        }
+        for device in &devices {
+            node.clients[*device].socket.extend(qos1(0, 500).encode(second));
+            node.run(7);
+        }
+    }
+    assert_eq!(node.clients[camera].received, [0x40, 2, 0, 1]);
+}
+
+#[test]
 fn a_flood_over_all_partitions_has_one_budget() {
     let mut node = Node::new(4, THIN, 10);
     let quiet = node.connect(0);
