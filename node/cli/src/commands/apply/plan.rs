@@ -102,6 +102,10 @@ impl Plan {
 
     fn add_mistake(&mut self, input: &Input, kind: ResourceKind, name: &str, error: &str) {
         let label = kind.label(name);
+        // The file does not have this field, and an earlier release gives its errors only as text.
+        let is_too_old = error.contains("unknown field `secret_url`");
+        let error =
+            if is_too_old { "a reference for a whole URL needs release 0.6.0 on all nodes" } else { error };
         self.mistakes.push(match input.resources.get(&(kind, name.to_owned())) {
             Some(declared) => declared.origin.describe(Some(&label), &declared.without_secrets(error)),
             None => format!("{label}: {error}"),
