@@ -12,6 +12,7 @@ use holdfast_node_api::answer::{
 use holdfast_node_api::findings::{Finding, Health, Level};
 use holdfast_node_api::format::{listed, size};
 use holdfast_node_api::rights::VIEWER;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::thread_progress::{STUCK_AFTER, ThreadKind};
 
@@ -30,7 +31,9 @@ use crate::monitor::{LostMajority, MonitorState};
 use crate::openapi::Operation;
 
 /// It is also true where the setting is on, and connected subscribers fill the disk.
-const DROP_OLDEST_ADVICE: &str = "With retention.when_full = \"drop_oldest\" on all nodes, offline sessions lose their oldest messages before publishers are refused.";
+const DROP_OLDEST_ADVICE: &str = "With retention.when_full = \"drop_oldest\" on all nodes, offline sessions lose their oldest messages before publishers are refused. Connected sessions, integrations and Kafka consumer groups keep theirs.";
+/// An operator may have set it on the upgraded nodes.
+const DROP_OLDEST_WAITS: &str = " That setting takes effect when all nodes run version 0.6.0 or later.";
 
 /// Adds the routes of this module.
 pub(super) fn add(routes: &mut Routes) {
@@ -80,10 +83,15 @@ impl ApiState {
         super::mutes::hide(&mut attention, &mut muted);
 
         let mut health = Health { muted, ..assess(&cluster, &reasons, &backlogs, attention) };
-        if let Some(owed) = super::retention::owed_sentence(&state.sample.retention) {
+        let reports = &state.sample.retention;
+        let group_backlog = self.monitor.largest_group_backlog.borrow();
+        let of_group =
+            group_backlog.as_ref().and_then(|backlog| super::retention::group_advice(backlog, reports));
+        // Where a group holds the log, it would not help to remove the session that is owed most.
+        if let Some(holder) = of_group.or_else(|| super::retention::owed_sentence(reports)) {
             for finding in health.findings.iter_mut().filter(|finding| FindingCode::DiskFull.matches(finding))
             {
-                finding.advice = format!("{owed} {}", finding.advice);
+                finding.advice = format!("{holder} {}", finding.advice);
             }
         }
         health.last_finding = state.last_finding.filter(|_| health.findings.is_empty()).map(Time);
@@ -262,7 +270,11 @@ fn full_disk(cluster: &Cluster, node: &Node, backlogs: &[IntegrationBacklog]) ->
         format!("{more_space}, or delete retained messages or sessions.")
     } else {
         integration_backlogs::advice(backlogs, storage.message_bytes, &more_space).unwrap_or_else(|| {
-            format!("{more_space}, or remove absent sessions that hold messages back. {DROP_OLDEST_ADVICE}")
+            let waits =
+                if Feature::DropOldest.is_allowed_at(cluster.feature_level) { "" } else { DROP_OLDEST_WAITS };
+            format!(
+                "{more_space}, or remove absent sessions that hold messages back. {DROP_OLDEST_ADVICE}{waits}"
+            )
         })
     };
     Finding { advice: format!("It holds {}. {ways_out}", storage.contents()), ..general }

@@ -12,7 +12,7 @@ use holdfast_node_channel::cleaning::{Holder, LossCause, RetentionReport};
 use crate::auth::routes::Routes;
 use crate::context::input::Shared;
 use crate::findings::FindingCode;
-use crate::monitor::{MonitorState, Subject};
+use crate::monitor::{GroupBacklog, MonitorState, Subject};
 use crate::openapi::Operation;
 
 /// Share of the hard limit from which owed messages need attention.
@@ -65,6 +65,18 @@ pub(super) fn owed_sentence(reports: &[RetentionReport]) -> Option<String> {
         size(owed_bytes),
         largest.name
     ))
+}
+
+/// The advice for a full disk, if a Kafka consumer group holds more than half of the messages.
+pub(super) fn group_advice(backlog: &GroupBacklog, reports: &[RetentionReport]) -> Option<String> {
+    let GroupBacklog { group, view, bytes } = backlog;
+    let log_bytes: u64 = reports.iter().map(|report| report.log_bytes).sum();
+    (*bytes > log_bytes / 2).then(|| {
+        format!(
+            "Consumer group {group} holds back {} of messages. Let it read them, lower backlog_max of the view {view}, or remove the group.",
+            size(*bytes)
+        )
+    })
 }
 
 /// Recent losses, and the partitions in which one is near. A session is named once in each kind.

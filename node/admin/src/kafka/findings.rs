@@ -11,13 +11,14 @@ use holdfast_node_channel::query::Query;
 use crate::context::state::ApiState;
 use crate::findings::FindingCode;
 use crate::http::problem::Problem;
+use crate::monitor::GroupBacklog;
 
 /// Findings of each kind, at most.
 const FINDINGS_MAX: usize = 5;
 /// Time for which a loss is a finding, ms.
 const LOSS_AGE_MAX: u64 = 24 * 3_600_000;
 
-/// Renews the findings of the monitor.
+/// Renews the findings and the largest backlog in the monitor.
 pub(crate) async fn sample_groups(api: Arc<ApiState>) -> Result<(), Problem> {
     let groups = api.ask(|reply| Query::Kafka(KafkaQuery::Groups { is_fresh: false, reply })).await?;
     let now = api.monitor.state().sample.time;
@@ -26,6 +27,13 @@ pub(crate) async fn sample_groups(api: Arc<ApiState>) -> Result<(), Problem> {
     let near = lags().filter(|(_, lag)| lag.near_limit);
     let findings = losses.map(lost).take(FINDINGS_MAX).chain(near.map(behind).take(FINDINGS_MAX)).collect();
     api.monitor.consumer_groups.send_replace(findings);
+    let largest = lags().max_by_key(|(_, lag)| lag.bytes);
+    let backlog = largest.map(|(id, lag)| GroupBacklog {
+        group: id.to_owned(),
+        view: lag.view.clone(),
+        bytes: lag.bytes,
+    });
+    api.monitor.largest_group_backlog.send_replace(backlog);
     Ok(())
 }
 

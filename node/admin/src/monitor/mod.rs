@@ -69,8 +69,18 @@ pub struct Monitor {
     pub stall: stall::Stall,
     /// Kafka consumer groups that need attention.
     pub(crate) consumer_groups: tokio::sync::watch::Sender<Vec<Finding>>,
+    /// The Kafka consumer group that is furthest behind.
+    pub(crate) largest_group_backlog: tokio::sync::watch::Sender<Option<GroupBacklog>>,
     /// Providers that some node cannot use.
     pub(crate) unusable_providers: tokio::sync::watch::Sender<Vec<Finding>>,
+}
+
+/// The part of the log that a Kafka consumer group keeps from retention for one view.
+#[derive(Debug)]
+pub(crate) struct GroupBacklog {
+    pub(crate) group: String,
+    pub(crate) view: String,
+    pub(crate) bytes: u64,
 }
 
 impl Monitor {
@@ -88,6 +98,7 @@ impl Monitor {
             commits: Default::default(),
             balancers: Arc::default(),
             consumer_groups: Default::default(),
+            largest_group_backlog: Default::default(),
             unusable_providers: Default::default(),
             archive: Arc::new(archive::Archive::new(config.data_dir.join("monitor")).into()),
             certificates: tls.flat_map(|tls| &tls.pairs).map(|(cert, _)| cert).chain(link).cloned().collect(),
