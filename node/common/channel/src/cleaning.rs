@@ -85,6 +85,9 @@ pub struct RoomUse {
     /// Those that are owed only to offline sessions and shared subscriptions.
     #[prost(uint64, tag = "3")]
     pub offline_bytes: u64,
+    /// The part of `fixed_bytes` above the horizon. Nobody knows yet whether it is history.
+    #[prost(uint64, tag = "4")]
+    pub recent_bytes: u64,
 }
 
 /// The result of one request.

@@ -123,7 +123,7 @@ impl Stage {
             bytes: estimate.owed_bytes(),
             kept_bytes: estimate.kept_bytes(),
             holders: source.claims.take_holders(),
-            room: task.limits.room.map(|room| room_use(&estimate, room)),
+            room: task.limits.room.map(|room| room_use(&estimate, room, task.limits.horizon)),
         };
         let offline_bytes_max = task.limits.room.map_or(u64::MAX, |room| room.offline_bytes_max);
         let cutoffs = match choose_cutoffs(&estimate, offline_bytes_max) {

@@ -54,12 +54,14 @@ impl Plan {
 }
 
 /// What it takes to free the bytes of a log.
-pub(super) fn room_use(estimate: &Estimate, room: RoomLimits) -> RoomUse {
+pub(super) fn room_use(estimate: &Estimate, room: RoomLimits, horizon: u64) -> RoomUse {
     let freed_bytes = best_cut(&prefixes(estimate, 0), room.cut_below).map_or(0, |best| best.freed_bytes);
     let history_bytes = freed_bytes + estimate.replaced_bytes;
     let offline_bytes = estimate.offline_bytes();
     let fixed_bytes = estimate.log_bytes().saturating_sub(history_bytes + offline_bytes);
-    RoomUse { fixed_bytes, history_bytes, offline_bytes }
+    let recent = estimate.regions.iter().filter(|region| region.offsets.end > horizon);
+    let recent_bytes = recent.map(|region| region.bytes).sum::<u64>().saturating_sub(estimate.replaced_bytes);
+    RoomUse { fixed_bytes, history_bytes, offline_bytes, recent_bytes }
 }
 
 /// The offset up to which the log is cleaned, if the records below `lost_below` are given up.

@@ -11,6 +11,9 @@ from access_api import enter, findings, metric, store
 from broker import Broker, call, until
 from http_target import HttpTarget
 from integration_api import LOOPBACK, Integration
+from kafka_clients import LISTENER, put_view
+from kafka_wire import Wire
+from reshaping import reshape
 
 from cluster import Cluster
 
@@ -59,6 +62,11 @@ def lost(nodes):
     return int(sum(metric(node, GAP) for node in nodes))
 
 
+def wait_for_room(node):
+    publisher = enter(node, "")
+    until(lambda: store(publisher, "probe") != QUOTA_EXCEEDED and stored(node) < 32 * MIB)
+
+
 def is_read_ahead(messages):
     """Whether a session that returns between a drop and its cut can have read so many of the counted messages."""
     return 0 <= messages * PAYLOAD_BYTES < 5 * MIB
@@ -82,6 +90,11 @@ class Sensor:
         else:
             self.accepted.setdefault(topic.split("/")[0], []).append(self.count)
         self.count += 1
+
+    def fill(self, root):
+        """Publishes as fast as it can, until the first refusal."""
+        while not self.refused:
+            self.publish(f"{root}/{self.count % 50}")
 
     def run(self, seconds, roots):
         """Publishes 1 MB a second, to 50 topics below each root in turn. It stops at the first refusal."""
@@ -127,8 +140,7 @@ def test_a_full_node_names_the_setting_and_with_it_only_the_largest_offline_back
         node.start()
         slow = stuck(node, "slow")
         member = stuck(node, "member")
-        publisher = enter(node, "")
-        until(lambda: store(publisher, "probe") != QUOTA_EXCEEDED and stored(node) < 32 * MIB)
+        wait_for_room(node)
         removed = until(lambda: findings(node).get("messages_removed"))
         assert "forgotten" in removed["detail"] and "retention.when_full is drop_oldest" in removed["detail"]
 
@@ -157,6 +169,54 @@ def test_an_integration_keeps_its_range_and_so_does_the_forgotten_session_within
         assert numbers_until(durable(node, "forgotten"), sent[-1])[-len(sent):] == sent
         target.script = lambda request: 200
         assert sorted(int(request.body[:10]) for request in target.wait_accepted(len(sent))) == sent
+
+
+def test_a_consumer_group_that_fills_the_disk_is_named_and_nothing_is_lost_until_it_is_removed(tmp_path):
+    with nodes_with(tmp_path, [LISTENER + SMALL + DROP]) as [node]:
+        forget(node, "forgotten", "plant/#")
+        put_view(node, "plant")
+        consumer = Wire(node)
+        until(lambda: consumer.commit("billing", "plant", {0: 0, 1: 0}) == {0})
+        Sensor(node).fill("plant")
+        until(lambda: findings(node).get("disk_full", {}).get("advice", ""), lambda text: "Consumer group billing" in text)
+        assert lost([node]) == 0
+        assert call(node, "DELETE", "kafka/groups/billing")[0] < 300
+        wait_for_room(node)
+        assert lost([node]) > 0
+
+
+def test_a_burst_of_history_costs_a_modest_backlog_nothing(tmp_path):
+    with nodes_with(tmp_path, [SMALL + DROP]) as [node]:
+        forget(node, "modest", "meter/#")
+        sensor = Sensor(node)
+        for number in range(800):
+            sensor.publish(f"meter/{number}")
+        until(lambda: call(node, "GET", "retention")[1]["owed_bytes"] > 700 * PAYLOAD_BYTES)
+        while store(sensor.client, "camera", sensor.chance.randbytes(250_000)) != QUOTA_EXCEEDED:
+            pass
+        wait_for_room(node)
+        assert lost([node]) == 0
+
+
+def test_sealed_partitions_make_room_too_and_each_loss_is_counted(tmp_path):
+    with nodes_with(tmp_path, [SMALL + DROP]) as [node]:
+        forget(node, "forgotten", "plant/#")
+        forget(node, "sleeper", "command/7")
+        sensor = Sensor(node)
+        sensor.publish("command/7")
+        for number in range(2_500):
+            sensor.publish(f"plant/{number}")
+        reshape([node], "--partitions", "3")
+        sensor.client = enter(node, "")
+        for number in range(1_100):
+            sensor.publish(f"plant/{number}")
+        until(lambda: lost([node]))
+        wait_for_room(node)
+        sent = sensor.accepted["plant"]
+        kept = numbers_until(durable(node, "forgotten"), sent[-1])
+        assert kept == sorted(kept) and kept[0] > sent[100]
+        until(lambda: lost([node]) - (len(sent) - len(kept)), is_read_ahead)
+        assert numbers_until(durable(node, "sleeper"), 0) == [0]
 
 
 def test_a_small_backlog_in_one_partition_outlasts_a_large_one_that_is_spread_over_all(tmp_path):

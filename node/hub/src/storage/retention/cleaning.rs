@@ -197,7 +197,7 @@ fn due_partitions(hub: &mut Hub) -> (VecDeque<DuePartition>, Urgency) {
         );
         if limits.session_floor >= limits.horizon {
             // With a horizon of 0 nothing is known.
-            caught_up.extend((limits.horizon > 0).then_some((partition, limits.room)));
+            caught_up.extend((limits.horizon > 0).then_some((partition, limits)));
             led.failing_since = led.failing_since.filter(|_| targets.hard > limits.horizon);
             continue;
         }
@@ -221,15 +221,20 @@ fn due_partitions(hub: &mut Hub) -> (VecDeque<DuePartition>, Urgency) {
             },
         });
     }
-    for (partition, room) in caught_up {
-        let room = room.map(|room| room_use_without_claims(&groups.reader, partition, room.cut_below));
+    for (partition, limits) in caught_up {
+        let room = room_use_without_claims(&groups.reader, partition, &limits);
         groups.retention[partition.index()].owed = OwedEstimate { room, ..OwedEstimate::default() };
     }
     (due, urgency)
 }
 
-/// The bytes of a log that owes nothing below an offset.
-fn room_use_without_claims(reader: &Reader, partition: Partition, cut_below: u64) -> RoomUse {
+/// The bytes of a log that owes nothing below its horizon. `None`: its disks are not short of room.
+fn room_use_without_claims(
+    reader: &Reader,
+    partition: Partition,
+    limits: &CleaningLimits,
+) -> Option<RoomUse> {
+    let cut_below = limits.room?.cut_below;
     let mut used = RoomUse::default();
     for (offsets, bytes) in reader.spans(partition.group()) {
         if offsets.end <= cut_below {
@@ -237,8 +242,11 @@ fn room_use_without_claims(reader: &Reader, partition: Partition, cut_below: u64
         } else {
             used.fixed_bytes += bytes;
         }
+        if offsets.end > limits.horizon {
+            used.recent_bytes += bytes;
+        }
     }
-    used
+    Some(used)
 }
 
 /// Continues the round. Returns a partition that has just been cleaned, whose log can be cut now.

@@ -14,6 +14,9 @@ use crate::peers::peer_message::Shortage;
 
 /// Offline sessions may keep this part of a node's room. If others fill the rest, their loss would gain too little.
 const OFFLINE_DIVISOR_MAX: u64 = 8;
+/// The newest records take at most this part of a node's room from offline sessions. More is a burst, which may be history in
+/// a few seconds. Traffic that the node can take without a refusal stays below it.
+const RECENT_DIVISOR: u64 = 3;
 
 /// A partition, as its leader has last reported it.
 #[derive(Clone, Debug)]
@@ -91,11 +94,15 @@ fn of_majority(partition: &PartitionLoad, limit_of: impl Fn(NodeId) -> Option<u6
 
 /// The limits with which these partitions fit a node.
 fn room_of_node(shortage: Shortage, uses: &[RoomUse]) -> PartitionRoom {
-    let room = shortage.log_bytes_max.saturating_sub(uses.iter().map(|used| used.fixed_bytes).sum());
+    let fixed_bytes: u64 = uses.iter().map(|used| used.fixed_bytes).sum();
+    let recent_bytes: u64 = uses.iter().map(|used| used.recent_bytes).sum();
+    let burst_bytes = recent_bytes.saturating_sub(shortage.log_bytes_max / RECENT_DIVISOR);
+    let room = shortage.log_bytes_max.saturating_sub(fixed_bytes);
+    let room_after_burst = shortage.log_bytes_max.saturating_sub(fixed_bytes.saturating_sub(burst_bytes));
     let histories: Vec<u64> = uses.iter().map(|used| used.history_bytes).collect();
     let backlogs: Vec<u64> = uses.iter().map(|used| used.offline_bytes).collect();
     let for_history = room.saturating_sub(backlogs.iter().sum());
-    let for_backlogs = room.max(shortage.log_bytes_max / OFFLINE_DIVISOR_MAX);
+    let for_backlogs = room_after_burst.max(shortage.log_bytes_max / OFFLINE_DIVISOR_MAX);
     let offline_bytes_max = fair_share(backlogs, for_backlogs).filter(|_| shortage.is_nearly_full);
     PartitionRoom {
         history_bytes_max: if for_history == 0 {
@@ -125,7 +132,7 @@ mod tests {
         PartitionLoad {
             members: nodes.iter().map(voter).collect(),
             log_bytes: fixed_bytes + history_bytes + offline_bytes,
-            used: Some(RoomUse { fixed_bytes, history_bytes, offline_bytes }),
+            used: Some(RoomUse { fixed_bytes, history_bytes, offline_bytes, recent_bytes: 0 }),
         }
     }
 
@@ -169,6 +176,16 @@ mod tests {
         assert_eq!(limits(&partitions, &shortages), [Some((0, 70)), None, None]);
         let unmeasured = PartitionLoad { used: None, ..short.clone() };
         assert_eq!(limits(&[short, unmeasured], &shortages)[0], Some((ALL, ALL)));
+    }
+
+    #[test]
+    fn a_burst_takes_at_most_a_third_of_the_room_from_offline_sessions() {
+        let after = |recent_bytes| {
+            let mut load = partition(&[0], [recent_bytes, 0, 900]);
+            load.used = load.used.map(|used| RoomUse { recent_bytes, ..used });
+            limits(&[load], &[(900, true)])[0]
+        };
+        assert_eq!([100, 300, 2_000].map(after), [Some((0, 800)), Some((0, 600)), Some((0, 600))]);
     }
 
     #[test]
