@@ -142,7 +142,12 @@ def test_a_pod_without_its_volume_returns_with_a_spare_number(release, pods):
     pods.wait_for("node 102 has all votes", lambda: re.search(r"^ *102 +\S+ +alive +\d+ +25 ", pods[0].run("status"), re.M))
     assert '"cluster link: connection ended","node":"n102"' not in pods[0].log(), "dialing node 2 has cut the link to node 102"
 
-    # Pod 0 has no number above 102.
+    # A number below that of another node serves too, and it is the last one of pod 0.
+    lose_volumes(release, pods, 0)
+    pods.roll_out()
+    assert numbers(pods) == [101, 102, 3] and serves_message(pods[0])
+    pods.wait_for("node 1 is removed", lambda: "is removed" in pods[1].run("remove", "1", check=False))
+    pods.wait_for("node 101 has all votes", lambda: re.search(r"^ *101 +\S+ +alive +\d+ +25 ", pods[1].run("status"), re.M))
     lose_volumes(release, pods, 0)
     pods.wait_for("pod 0 is refused", lambda: len(pods.containers) == 3 and "refused this node" in pods[0].log())
     release.upgrade("link.numbersPerPod=3")
