@@ -15,6 +15,7 @@ mod copy;
 mod engine;
 mod reader;
 mod load;
+mod first_mark;
 mod replica;
 mod error;
 mod journal;

@@ -6,16 +6,15 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use crate::error::LogError;
+use crate::first_mark::{put_first_mark, restore_first_mark};
 use crate::group::{Contacts, GroupSpec};
 use crate::id::{GroupId, Index, NodeId, ReplicaId, Term};
-use crate::journal::{self, Journal, JournalError};
+use crate::journal::{Journal, JournalError};
 use crate::key::chunk::Direction;
 use crate::key::history::HistoryRecord;
 use crate::key::install::InstallMarker;
-use crate::key::mark::Mark;
 use crate::key::{self, RecordError, applied::Applied, hard_state::HardState, origin::Origin};
 use crate::ledger::Ledger;
-use crate::log_item::LogItem;
 use crate::members::Members;
 use crate::progress::Progress;
 use crate::replica::ReplicaStart;
@@ -244,16 +243,17 @@ pub(crate) fn load_group(journal: &Journal, spec: &GroupSpec) -> Result<LoadedGr
     }
     let wrong = |index, detail: &str| LogError::Damaged { group: id, index, detail: detail.into() };
     let open = || {
+        restore_first_mark(&**journal.store(), id, origin.index)?;
         let start = (origin.index, origin.term);
-        journal.open(id, start, hard_state.commit.max(flushed.index), spec.history)
+        Ok::<_, LogError>(journal.open(id, start, hard_state.commit.max(flushed.index), spec.history))
     };
-    match open() {
+    match open()? {
         // No replica can read these entries, and the state covers them.
         Err(JournalError::DamagedEntries(indices, _)) if alone && indices.last() <= Some(&flushed.index) => {
             for index in indices {
                 give_up_entry(journal, spec, index)?;
             }
-            open().map_err(|error| LogError::of(id, error))?;
+            open()?.map_err(|error| LogError::of(id, error))?;
         }
         Err(JournalError::DamagedEntries(indices, _)) if !alone => {
             return Ok(LoadedGroup::NeedsEntries(indices, contacts()));
@@ -436,29 +436,6 @@ fn restart_log(
     }
     store.write_log(&batch, true)?;
     Ok(())
-}
-
-/// Adds a mark for the first entry after `end`, where the log will begin, because a log needs a mark at its
-/// first entry. Returns the mark; `None` if the entry is damaged or missing.
-pub(crate) fn put_first_mark(
-    store: &dyn Store,
-    group: GroupId,
-    end: Index,
-    batch: &mut Batch,
-) -> Result<Option<Mark>, LogError> {
-    let mut first = None;
-    stored_entries::scan(store, group, (end.next(), Index::new(u64::MAX)), &mut |index, value| {
-        first = stored_entries::verify(group, index, value).ok();
-        matches!(first, Some(LogItem::Raft(_)))
-    })?;
-    let Some(LogItem::Entry(entry)) = first else { return Ok(None) };
-    // `before` only has to lie between the values of the marks around it.
-    let marks = journal::marks(store, group, (Index::new(0), entry.index.next()));
-    let marks = marks.map_err(|error| LogError::of(group, error))?;
-    let before = marks.back().map_or(0, |mark| mark.before);
-    let mark = Mark { index: entry.index, base: entry.base, stamp: entry.stamp, before };
-    batch.put(Space::Meta, &key::mark::key(group, mark.index), mark.encode());
-    Ok(Some(mark))
 }
 
 fn damaged(group: GroupId, error: RecordError) -> LogError {

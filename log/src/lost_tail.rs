@@ -4,6 +4,7 @@
 //! their place, so the earlier entries stay readable.
 
 use crate::error::LogError;
+use crate::first_mark::put_first_mark;
 use crate::id::{GroupId, Index};
 use crate::key::applied::Applied;
 use crate::key::entry::RaftEntry;
@@ -73,7 +74,7 @@ fn follow_deleted_front(
         before_first = before_first.min(index.before());
         false
     })?;
-    load::put_first_mark(store, group, before_first.max(origin.index), batch)?;
+    put_first_mark(store, group, before_first.max(origin.index), batch)?;
     if before_first > origin.index {
         origin.index = before_first;
         if before_first == flushed.index {

@@ -10,15 +10,16 @@ use bytes::Bytes;
 use super::peer_rotation::PeerRotation;
 use super::transfer_queue::PeerFrame;
 use crate::error::LogError;
+use crate::first_mark::put_first_mark;
 use crate::group::Contacts;
 use crate::id::{GroupId, Index, ReplicaId, Term};
 use crate::journal::Journal;
+use crate::key;
 use crate::key::origin::Origin;
 use crate::log_item::LogItem;
 use crate::replica::Replica;
 use crate::store::{Batch, Space, StoreError};
 use crate::write_queue::WriteQueue;
-use crate::{key, load};
 
 /// Limit of damaged entries that are requested at a time. The others are found again by the next read.
 const REPAIRS_MAX: usize = 64;
@@ -161,7 +162,7 @@ impl EntryRepairs {
         writes.sync()?;
         let mut batch = Batch::default();
         let store = self.journal.store();
-        let mark = load::put_first_mark(&**store, group, origin.0, &mut batch)?;
+        let mark = put_first_mark(&**store, group, origin.0, &mut batch)?;
         let Some(mark) = mark else { return Ok(()) };
         self.journal.insert_mark(group, mark);
         self.journal.cut(group, origin, &mut batch);

@@ -543,6 +543,27 @@ fn damage_found_at_startup_is_repaired_before_the_replica_takes_part() {
     assert_eq!(trio.entries(2, Offset::new(0)), trio.entries(0, Offset::new(0)));
 }
 
+#[test]
+fn a_log_whose_first_entry_was_damaged_when_its_front_was_deleted_is_repaired() {
+    let mark_key = |index: u64| [&[2][..], &entry_key(index)[1..]].concat();
+    for has_later_marks in [false, true] {
+        let mut trio = Trio::new(true);
+        trio.append(60);
+        let first = trio.entries(2, Offset::new(0))[0].index.get();
+        let last = trio.status(2).last.get();
+        let damaged = if has_later_marks { vec![] } else { vec![last - first] };
+        damage(&mut trio, 2, last, &damaged);
+        // Such an entry has got no mark, because its offset could not be read.
+        let end = if has_later_marks { first + 1 } else { last + 1 };
+        let mut batch = store::Batch::default();
+        batch.delete_range(store::Space::Meta, &mark_key(0), &mark_key(end));
+        trio.members[2].store.write_log(&batch, true).unwrap();
+        trio.start(2).unwrap();
+        trio.come_back(200);
+        assert_eq!(trio.entries(2, Offset::new(0)), trio.entries(0, Offset::new(0)));
+    }
+}
+
 /// Damages entries of a stopped replica, counted from the last one.
 fn damage(trio: &mut Trio, at: usize, last: u64, from_end: &[u64]) {
     trio.members[at].engine = None;
