@@ -202,6 +202,8 @@ impl Client {
     fn on_packet(&mut self, packet: &Packet<'_>, out: &mut Vec<u8>, recorder: &mut Recorder) -> bool {
         match *packet {
             Packet::Connack { code: 0, session_present, .. } => {
+                let connect_sent =
+                    self.connection.as_ref().map_or(recorder.at(), |connection| connection.asked);
                 if let Some(connection) = &mut self.connection {
                     connection.online = true;
                     recorder.served(connection.asked);
@@ -210,7 +212,7 @@ impl Client {
                     recorder.record(EventKind::Connected { client: self.name.clone(), session_present });
                 }
                 match &mut self.role {
-                    Role::Publisher(role) => role.on_connected(session_present, out, recorder),
+                    Role::Publisher(role) => role.on_connected(connect_sent, session_present, out, recorder),
                     Role::Subscriber(role) => role.on_connected(session_present, out, recorder),
                     Role::Consumer(role) => role.subscriber.on_connected(session_present, out, recorder),
                     Role::Reader { asked, .. } => {

@@ -40,6 +40,8 @@ struct Flight {
     step: Step,
     /// Time at which it was last sent.
     sent: Duration,
+    /// Time after which its node must have reached a majority to acknowledge it.
+    asked: Duration,
 }
 
 /// What a publisher sends.
@@ -128,7 +130,14 @@ impl Publisher {
         self.flights.is_empty()
     }
 
-    pub(super) fn on_connected(&mut self, session_present: bool, out: &mut Vec<u8>, recorder: &mut Recorder) {
+    /// `connect_sent` is the time of the CONNECT.
+    pub(super) fn on_connected(
+        &mut self,
+        connect_sent: Duration,
+        session_present: bool,
+        out: &mut Vec<u8>,
+        recorder: &mut Recorder,
+    ) {
         if self.impatient {
             self.flights.clear();
             let count = if matches!(self.source, Source::Bursts(_)) { 1 } else { BACKLOG };
@@ -137,7 +146,12 @@ impl Publisher {
         if !session_present {
             self.flights.retain(|flight| flight.step == Step::Publish);
         }
-        self.flights.iter_mut().for_each(|flight| flight.sent = recorder.at());
+        for flight in &mut self.flights {
+            flight.sent = recorder.at();
+            // After a reshape, the session that the CONNECT has resumed knows which QoS 2 messages are stored.
+            let may_be_known = session_present && flight.qos == 2;
+            flight.asked = if may_be_known { connect_sent } else { flight.sent };
+        }
         for flight in &self.flights {
             match flight.step {
                 Step::Publish => self.send(flight, session_present, out, recorder),
@@ -156,7 +170,7 @@ impl Publisher {
                     recorder.record(EventKind::Acked(self.flights[at].message));
                 }
                 if !refused && !self.has_silent_refusals {
-                    recorder.served(self.flights[at].sent);
+                    recorder.served(self.flights[at].asked);
                 }
                 self.flights.remove(at);
             }
@@ -166,7 +180,7 @@ impl Publisher {
             (Ack::Pubrec, Some(at)) => {
                 if self.flights[at].step == Step::Publish {
                     recorder.record(EventKind::Acked(self.flights[at].message));
-                    recorder.served(self.flights[at].sent);
+                    recorder.served(self.flights[at].asked);
                     self.flights[at].step = Step::Release;
                 }
                 wire::ack(out, Ack::Pubrel, packet_id);
@@ -196,7 +210,8 @@ impl Publisher {
             self.sent += 1;
             recorder.record(EventKind::Sent(message));
             let packet_id = if qos > 0 { self.free_packet_id() } else { 0 };
-            let flight = Flight { packet_id, message, qos, retain, step: Step::Publish, sent: recorder.at() };
+            let sent = recorder.at();
+            let flight = Flight { packet_id, message, qos, retain, step: Step::Publish, sent, asked: sent };
             self.send(&flight, false, out, recorder);
             if qos > 0 {
                 self.flights.push_back(flight);

@@ -157,7 +157,8 @@ impl ClientThread {
         }
         recorder.served(began);
         self.abandoned = None;
-        let ended = self.run_until_closed(&mut client, (connack.session_present, disconnects), recorder);
+        let ended =
+            self.run_until_closed(&mut client, began, (connack.session_present, disconnects), recorder);
         if !matches!(ended, Ok(Ending::Disconnect))
             && let Some(will_message) = &self.will_message
         {
@@ -173,11 +174,12 @@ impl ClientThread {
     fn run_until_closed(
         &mut self,
         client: &mut Client,
+        connect_sent: Duration,
         (session_present, disconnects): (bool, u64),
         recorder: &mut Recorder,
     ) -> io::Result<Ending> {
         let mut out = Vec::new();
-        self.on_connack(session_present, &mut out, recorder);
+        self.on_connack(connect_sent, session_present, &mut out, recorder);
         client.send(&out)?;
         let leave_at = self.leave_at();
         let mut ping_at = Instant::now() + PING_INTERVAL;
@@ -202,12 +204,18 @@ impl ClientThread {
         Ok(Ending::Disconnect)
     }
 
-    fn on_connack(&mut self, session_present: bool, out: &mut Vec<u8>, recorder: &mut Recorder) {
+    fn on_connack(
+        &mut self,
+        connect_sent: Duration,
+        session_present: bool,
+        out: &mut Vec<u8>,
+        recorder: &mut Recorder,
+    ) {
         if !self.clean {
             recorder.record(EventKind::Connected { client: self.name.clone(), session_present });
         }
         match &mut self.role {
-            Role::Publisher(role) => role.on_connected(session_present, out, recorder),
+            Role::Publisher(role) => role.on_connected(connect_sent, session_present, out, recorder),
             Role::Subscriber(role) => role.on_connected(session_present, out, recorder),
             Role::Reader(role) => role.on_connected(self.level, out, recorder),
             Role::WillOnly if !self.counted => {

@@ -31,7 +31,7 @@ struct Flight {
     packet_id: u16,
     message: Message,
     step: Step,
-    /// Time at which it was sent on this connection.
+    /// Time after which its node must have reached a majority to acknowledge it.
     at: Duration,
 }
 
@@ -86,14 +86,23 @@ impl Publisher {
         self.flights.is_empty()
     }
 
-    pub(super) fn on_connected(&mut self, session_present: bool, out: &mut Vec<u8>, recorder: &mut Recorder) {
+    /// `connect_sent` is the time of the CONNECT.
+    pub(super) fn on_connected(
+        &mut self,
+        connect_sent: Duration,
+        session_present: bool,
+        out: &mut Vec<u8>,
+        recorder: &mut Recorder,
+    ) {
         if !session_present {
             let before = self.flights.len();
             self.flights.retain(|flight| flight.step == Step::Publish);
             (self.flights.len()..before).for_each(|_| recorder.flight_finished());
         }
-        let now = recorder.now();
-        self.flights.iter_mut().for_each(|flight| flight.at = now);
+        // After a reshape, the session that the CONNECT has resumed knows which QoS 2 messages are stored.
+        let may_be_known = session_present && self.facts.qos == 2;
+        let at = if may_be_known { connect_sent } else { recorder.now() };
+        self.flights.iter_mut().for_each(|flight| flight.at = at);
         for flight in &self.flights {
             match flight.step {
                 Step::Publish => self.encode(flight, session_present, out),

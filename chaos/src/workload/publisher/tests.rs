@@ -22,7 +22,7 @@ impl Bench {
         let mut bench = Bench { publisher, recorder: Recorder::new(&signals), signals };
         let mut out = Vec::new();
         let start = Instant::now();
-        bench.publisher.on_connected(false, &mut out, &mut bench.recorder);
+        bench.publisher.on_connected(Duration::ZERO, false, &mut out, &mut bench.recorder);
         bench.publisher.pump(start, &mut out, &mut bench.recorder);
         bench.publisher.pump(start + Duration::from_millis(2), &mut out, &mut bench.recorder);
         (bench, out)
@@ -30,7 +30,7 @@ impl Bench {
 
     fn reconnect(&mut self, session_present: bool) -> Vec<String> {
         let mut out = Vec::new();
-        self.publisher.on_connected(session_present, &mut out, &mut self.recorder);
+        self.publisher.on_connected(Duration::ZERO, session_present, &mut out, &mut self.recorder);
         sent(&out)
     }
 
