@@ -83,10 +83,10 @@ make_for_architecture() {
         --commit "$commit" --epoch "$SOURCE_DATE_EPOCH" --out "$dist/$name-image.tar"
 }
 
-# What both the archive and the package have.
+# The files of the archive. The package takes some of them.
 make_tree() {
     cp LICENSE packaging/holdfast.toml packaging/holdfast.service packaging/holdfast-backup.* "$work/tree"
-    git archive HEAD packaging/compose packaging/helm packaging/kubernetes grafana | tar -C "$work/tree" -x
+    git archive HEAD README.md CHANGELOG.md docs packaging/compose packaging/helm packaging/kubernetes grafana | tar -C "$work/tree" -x
     sed -i -e '/^ *# scripts.release.sh /d' -e "/[vV]ersion: /s/0\.0\.0/$chart_version/" -e "/revision: /s/unknown/$commit/" \
         "$work/tree/packaging/helm/holdfast/Chart.yaml" "$work/tree/packaging/kubernetes/statefulset.yaml"
     $emulator "$program" man --out "$work/tree/man"
