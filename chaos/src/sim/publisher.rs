@@ -15,6 +15,7 @@ use super::bursts::{Bursts, Publication};
 use super::recorder::Recorder;
 use crate::wire::{self, Ack, Level, Packet, Publish};
 use crate::workload::payload;
+use crate::workload::publisher::may_ack_without_commit;
 use holdfast_chaos_checkers::history::{EventKind, Message};
 
 /// Messages that an impatient publisher sends when it reconnects, so that each topic gets some.
@@ -148,9 +149,8 @@ impl Publisher {
         }
         for flight in &mut self.flights {
             flight.sent = recorder.at();
-            // After a reshape, the session that the CONNECT has resumed knows which QoS 2 messages are stored.
-            let may_be_known = session_present && flight.qos == 2;
-            flight.asked = if may_be_known { connect_sent } else { flight.sent };
+            let counts_from_connect = may_ack_without_commit(flight.qos, session_present);
+            flight.asked = if counts_from_connect { connect_sent } else { flight.sent };
         }
         for flight in &self.flights {
             match flight.step {

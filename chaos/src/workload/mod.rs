@@ -5,7 +5,7 @@
 
 mod client_thread;
 mod subscriber;
-mod publisher;
+pub(crate) mod publisher;
 mod reader;
 mod will_message;
 pub(crate) mod clients;

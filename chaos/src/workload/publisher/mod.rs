@@ -32,7 +32,14 @@ struct Flight {
     message: Message,
     step: Step,
     /// Time after which its node must have reached a majority to acknowledge it.
-    at: Duration,
+    asked: Duration,
+}
+
+/// Whether a node may acknowledge a message that is resent after a CONNACK without another commit.
+///
+/// After a reshape, the session that the CONNECT has resumed knows which QoS 2 messages a majority has stored.
+pub(crate) fn may_ack_without_commit(qos: u8, session_present: bool) -> bool {
+    session_present && qos == 2
 }
 
 pub(crate) struct Publisher {
@@ -99,10 +106,9 @@ impl Publisher {
             self.flights.retain(|flight| flight.step == Step::Publish);
             (self.flights.len()..before).for_each(|_| recorder.flight_finished());
         }
-        // After a reshape, the session that the CONNECT has resumed knows which QoS 2 messages are stored.
-        let may_be_known = session_present && self.facts.qos == 2;
-        let at = if may_be_known { connect_sent } else { recorder.now() };
-        self.flights.iter_mut().for_each(|flight| flight.at = at);
+        let counts_from_connect = may_ack_without_commit(self.facts.qos, session_present);
+        let asked = if counts_from_connect { connect_sent } else { recorder.now() };
+        self.flights.iter_mut().for_each(|flight| flight.asked = asked);
         for flight in &self.flights {
             match flight.step {
                 Step::Publish => self.encode(flight, session_present, out),
@@ -155,7 +161,7 @@ impl Publisher {
             let seq = self.sent / self.topics.len() as u64 + 1;
             let message = Message { publisher: self.index, topic, seq };
             let packet_id = if self.is_acknowledged() { self.free_packet_id() } else { 0 };
-            let flight = Flight { packet_id, message, step: Step::Publish, at: recorder.now() };
+            let flight = Flight { packet_id, message, step: Step::Publish, asked: recorder.now() };
             self.sent += 1;
             recorder.record(EventKind::Sent(message));
             self.encode(&flight, false, out);
@@ -167,7 +173,7 @@ impl Publisher {
     }
 
     fn acked(&self, at: usize, recorder: &mut Recorder) {
-        recorder.served(self.flights[at].at);
+        recorder.served(self.flights[at].asked);
         recorder.record(EventKind::Acked(self.flights[at].message));
     }
 
