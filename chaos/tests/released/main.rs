@@ -1,8 +1,7 @@
-//! What a release has offered stays in every later one. A release adds its names to these lists; no change removes any.
+//! What the manual of a release shows keeps working. A release adds its names to `interface.txt`, and a name leaves that list
+//! only together with its upgrade step in the changelog.
 
-mod first_release;
 mod interface;
-mod rust_paths;
 
 #[path = "../process/binary/mod.rs"]
 mod binary;
