@@ -6,7 +6,7 @@
 set -eu
 root=$(cd "$(dirname "$0")/.." && pwd)
 (cd "$root" && cargo build --workspace --bins --examples)
-[ $# -gt 0 ] || set -- 80d465c ca304a1e 62c16269 c3d6eb9a
+[ $# -gt 0 ] || set -- 80d465c ca304a1e 62c16269 c3d6eb9a 7d4bb589
 export HOLDFAST_NEW="$CARGO_TARGET_DIR/debug/holdfast"
 export PYTHONPATH="$root/.tools/python:$root/node/tests/clients/helpers" PYTHONDONTWRITEBYTECODE=1
 cd "$root/packaging/upgrade"

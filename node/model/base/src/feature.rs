@@ -5,7 +5,7 @@
 
 /// Highest feature level that this version knows. It rises with each kind of entry, record or message that earlier
 /// versions do not know.
-pub const LEVEL: u32 = 17;
+pub const LEVEL: u32 = 18;
 
 /// Something that nodes know from one feature level on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -135,6 +135,10 @@ pub enum Feature {
     ReplaceableSessions,
     /// `secret_url` of integrations and providers.
     SecretUrls,
+    /// The stored fields that closed defaults of access need, such as the permission to replay.
+    ClosedDefaults,
+    /// The stored fields and entries that keep an owed message until it has an end.
+    OwedMessages,
 }
 
 impl Feature {
@@ -200,6 +204,7 @@ impl Feature {
             | Self::DropOldest
             | Self::OutdatedWills
             | Self::ReplaceableSessions => 17,
+            Self::ClosedDefaults | Self::OwedMessages => 18,
         }
     }
 
@@ -245,6 +250,7 @@ mod tests {
                 Mutes Apply StopEvents;
             17: AnyNodeNumber IntentRows MixedQos0 RetainedSurveys BackupAttempts BacklogEvents DropOldest
                 OutdatedWills ReplaceableSessions SecretUrls;
+            18: ClosedDefaults OwedMessages;
         };
         for (feature, level) in pinned {
             assert_eq!(feature.level(), level, "{feature:?}");
