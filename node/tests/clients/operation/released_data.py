@@ -20,6 +20,7 @@ import raw as mqtt
 import released_levels
 import released_levels_15
 import released_levels_16
+import released_levels_17
 from access_api import EVERYTHING, add_user, enter, findings, store
 from broker import Broker, binary, call, until
 from slow_disk import PRELOAD_CC, Disk
@@ -33,7 +34,12 @@ FOR_EVER, NO_LOCAL, CONTENT_TYPE = b"\x11\xff\xff\xff\xff", 4, b"\x03\0\x04kelp"
 # The first part is in the flushed state, and the second only in the log of a node that was killed.
 PARTS = ("flushed", "logged")
 # The stored forms that each release has added.
-LEVELS = {"ca304a1e": released_levels, "62c16269": released_levels_15, "c3d6eb9a": released_levels_16}
+LEVELS = {
+    "ca304a1e": released_levels,
+    "62c16269": released_levels_15,
+    "c3d6eb9a": released_levels_16,
+    "7d4bb589": released_levels_17,
+}
 
 
 def session(node, client_id, present=False, **options):
@@ -138,7 +144,7 @@ def check_single_node(directory):
             node.kill()
 
 
-@pytest.mark.parametrize("commit", ["4ffbf04", "80d465c", "ca304a1e", "62c16269", "c3d6eb9a"])
+@pytest.mark.parametrize("commit", ["4ffbf04", "80d465c", "ca304a1e", "62c16269", "c3d6eb9a", "7d4bb589"])
 def test_the_directory_of_a_release_opens_whole(tmp_path, unpack, commit):
     unpack(commit, tmp_path)
     check_single_node(tmp_path / "single")
