@@ -10,7 +10,8 @@ from owed_messages import leave, receive
 from provider_examples import token
 from released_levels import SESSIONS_STAY, session
 
-CONFIG = SESSIONS_STAY + LOOPBACK + "partitions = 2\nsession_groups = 1\nallow_anonymous = true\nmqtt.drop_outdated_wills = true\n"
+CONFIG = SESSIONS_STAY + LOOPBACK + (
+    "partitions = 2\nsession_groups = 1\nallow_anonymous = true\nmqtt.drop_outdated_wills = true\n")
 KEY = b"kelp" * 8
 OWNER = ("owner", "kelp")
 # More than a session keeps in its core, and than a partition keeps in one row.
