@@ -152,7 +152,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "a subscriber lost messages to retention"
-          description: "They were deleted before it read them, because of retention.hard_bytes or a low disk. `holdfast events` says which."
+          description: "They were deleted before it read them, because of retention.hard_bytes or retention.when_full. `holdfast events` says which."
       - alert: HoldfastEntriesLost
         expr: holdfast_log_lost_entries_total > 0
         labels: {severity: critical}

@@ -98,7 +98,6 @@ pub(super) fn limits(config: &Config) -> StorageLimits {
         bytes: config.retention.bytes,
         node_bytes: config.retention.node_bytes,
         hard_bytes: config.retention.hard_bytes,
-        low_disk_hold: config.retention.low_disk_hold,
         drops_oldest: config.retention.drops_oldest,
         retained_index_bytes: config.storage.retained_index_bytes,
         retained_cache_bytes: config.storage.memory.retained_cache as u64,

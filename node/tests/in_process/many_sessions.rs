@@ -75,7 +75,6 @@ impl Bench {
                 store_bytes_max: 0,
                 reserve_bytes: 0,
                 low_percent: 80,
-                low_disk_hold: None,
                 drops_oldest: false,
                 queues_qos0: true,
                 retained_index_bytes: u64::MAX,

@@ -196,7 +196,6 @@ pub(crate) fn plan(
             store_bytes_max: 0,
             reserve_bytes: 0,
             low_percent: 80,
-            low_disk_hold: None,
             drops_oldest: false,
             queues_qos0: true,
             retained_index_bytes: u64::MAX,

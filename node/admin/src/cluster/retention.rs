@@ -43,7 +43,7 @@ fn usage(reports: &[RetentionReport]) -> RetentionUsage {
         id,
         history_bytes: report.history_bytes(),
         owed_bytes: report.owed_bytes(),
-        hard_bytes: report.hard_bytes,
+        hard_bytes: if report.hard_bytes == u64::MAX { 0 } else { report.hard_bytes },
     });
     RetentionUsage {
         history_bytes: reports.iter().map(RetentionReport::history_bytes).sum(),

@@ -50,14 +50,12 @@ pub struct CleaningLimits {
     pub wanted_start: u64,
     /// The claims are complete for the offsets below this one.
     pub horizon: u64,
-    /// `retention.hard_bytes`.
+    /// `retention.hard_bytes`; `u64::MAX` if it is unset.
     pub hard_bytes: u64,
     /// The offset at which a log of that size would begin. 0: it fits.
     pub hard_start: u64,
     /// Whether a replica is on a low disk.
     pub is_disk_low: bool,
-    /// On a low disk: the offset below which owed records may be given up.
-    pub expendable_below: u64,
     /// `None`: a majority of its replicas has room, or refuses messages when it is full.
     pub room: Option<RoomLimits>,
 }
@@ -178,7 +176,7 @@ pub struct RetentionReport {
     /// Bytes of the log.
     #[prost(uint64, tag = "2")]
     pub log_bytes: u64,
-    /// `retention.hard_bytes` of the leader.
+    /// `retention.hard_bytes` of the leader; `u64::MAX` if it is unset.
     #[prost(uint64, tag = "3")]
     pub hard_bytes: u64,
     /// Messages in bundles.
@@ -212,7 +210,7 @@ impl RetentionReport {
 pub enum LossCause {
     /// A partition has reached `retention.hard_bytes`.
     HardLimit,
-    /// A disk is low, and their sessions have been absent for long.
+    /// A disk was low. Only stored events and nodes of releases up to 0.6.0 have this cause.
     LowDisk,
     /// The disks of a majority are about to be full, and their sessions are offline. From feature level 17 on.
     DropOldest,

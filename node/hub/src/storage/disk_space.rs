@@ -26,10 +26,8 @@ pub struct StorageLimits {
     pub bytes: u64,
     /// The same for all partitions together. `None`: it follows from the size of the disk.
     pub node_bytes: Option<u64>,
-    /// Bytes of a partition beyond which the oldest messages are removed even if a session needs them.
+    /// Bytes of a partition beyond which the oldest messages are removed even if a session needs them. `u64::MAX`: no limit.
     pub hard_bytes: u64,
-    /// Time for which an absent session holds the log of a node that is low on disk. `None`: as long as it exists.
-    pub low_disk_hold: Option<Duration>,
     /// Whether offline sessions lose their oldest messages before this node is full.
     #[doc(hidden)]
     pub drops_oldest: bool,
@@ -252,7 +250,6 @@ mod tests {
         store_bytes_max: 1_000,
         reserve_bytes: 100,
         low_percent: 80,
-        low_disk_hold: None,
         drops_oldest: false,
         queues_qos0: true,
         retained_index_bytes: u64::MAX,

@@ -36,6 +36,6 @@ pub struct PartitionUsage {
     pub history_bytes: u64,
     /// Messages that are owed.
     pub owed_bytes: u64,
-    /// `retention.hard_bytes` on the partition's leader; 0 until that has reported.
+    /// `retention.hard_bytes` on the partition's leader; 0 if it is unset, and until the leader has reported.
     pub hard_bytes: u64,
 }

@@ -229,7 +229,7 @@ pub const KEYS: &[Key] = &[
     key("retention.age", seconds(60, 3650 * DAY), "7d"),
     key("retention.node_bytes", size(MIB, PIB), ""),
     key("retention.bytes", size(MIB, PIB), ""),
-    key("retention.hard_bytes", size(MIB, PIB), "16GiB"),
+    key("retention.hard_bytes", size(MIB, PIB), ""),
     key("retention.when_full", Kind::Choice(&["refuse", "drop_oldest"]), "refuse"),
     key("storage.bytes_max", size(0, PIB), "0"),
     key("storage.reserve_bytes", size(0, PIB), ""),

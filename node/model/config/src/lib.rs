@@ -451,12 +451,11 @@ pub struct Retention {
     /// needs them. `None`: a tenth of the disk.
     pub node_bytes: Option<u64>,
     /// Size of a partition, in bytes, above which its oldest messages are deleted, unless a durable session needs them.
+    /// `u64::MAX`: no limit.
     pub bytes: u64,
     /// Size of a partition, in bytes, above which its oldest messages are deleted in any case. Sessions that needed
-    /// them count a gap.
+    /// them count a gap. `u64::MAX`: no limit.
     pub hard_bytes: u64,
-    /// Time for which an absent session holds the log of a node that is low on disk. `None`: as long as it exists.
-    pub low_disk_hold: Option<Duration>,
     /// Whether offline sessions lose their oldest messages before the disk is full (`retention.when_full`).
     #[doc(hidden)]
     pub drops_oldest: bool,

@@ -426,8 +426,9 @@ fn limits_must_fit_together() {
     );
     assert_eq!(
         mistakes_of("[mqtt]\nconnect_bytes_max = \"9MiB\"\n[retention]\nbytes = \"32GiB\"\n"),
-        [(4, "retention.hard_bytes".to_owned()), (2, "mqtt.connect_bytes_max".to_owned())]
+        [(2, "mqtt.connect_bytes_max".to_owned())]
     );
+    assert_eq!(load_file("").expect("the defaults").retention.hard_bytes, u64::MAX);
     let config = load_file("mqtt.packet_bytes_max = \"16KiB\"\n").expect("a small limit");
     assert_eq!(config.mqtt.connect_bytes_max, 16 << 10);
 }

@@ -10,8 +10,6 @@ const COPIES_MAX: u64 = 7;
 const ROOM_COPIES_MAX: u64 = 3;
 /// Bytes that a copy must free beyond that. Its own entries leave a little garbage, which must not start the next copy.
 const GAIN_BYTES_MIN: u64 = 1_024;
-/// Owed bytes of a partition below which a low disk would gain nothing by their loss.
-const EXPENDABLE_BYTES_MIN: u64 = 1 << 20;
 
 /// What a round does with one log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,11 +38,9 @@ impl Prefix {
 impl Plan {
     pub(super) fn new(estimate: &Estimate, limits: &CleaningLimits) -> Self {
         let excess = estimate.log_bytes().saturating_sub(limits.hard_bytes);
-        let hard_loss = hard_loss(estimate, limits, excess).map(|below| (below, LossCause::HardLimit));
-        let is_mostly_owed = estimate.owed_bytes() > (estimate.log_bytes() / 2).max(EXPENDABLE_BYTES_MIN);
-        let disk_loss = is_mostly_owed.then_some((limits.expendable_below, LossCause::LowDisk));
-        let loss = hard_loss.max(disk_loss).filter(|(below, _)| *below > limits.session_floor);
-        Self { loss, clean_below: clean_below(estimate, limits, loss.map_or(0, |(below, _)| below)) }
+        let lost_below = hard_loss(estimate, limits, excess).filter(|below| *below > limits.session_floor);
+        let loss = lost_below.map(|below| (below, LossCause::HardLimit));
+        Self { loss, clean_below: clean_below(estimate, limits, lost_below.unwrap_or(0)) }
     }
 
     /// A plan that gives up nothing of what the estimate counts as owed.

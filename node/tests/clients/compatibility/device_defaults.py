@@ -191,7 +191,7 @@ def restart_after(node, days, settings=""):
 
 
 @holdfast_only
-def test_a_session_outlasts_a_month_but_holds_no_low_disk_after_a_week(tmp_path, speak):
+def test_a_session_outlasts_a_month_and_keeps_its_backlog_on_a_low_disk(tmp_path, speak):
     def first_offset():
         return call(node, "GET", "cluster")[1]["partitions"][0]["first_offset"]
 
@@ -206,7 +206,11 @@ def test_a_session_outlasts_a_month_but_holds_no_low_disk_after_a_week(tmp_path,
         restart_after(node, 28)
         leave_with_backlog("days")
         restart_after(node, 30, 'storage.bytes_max = "300MiB"\nstorage.low = 1\n')
-        until(first_offset)
-        assert speak(4, "days", node, clean=False).message().payload.startswith(b"days 0 ")
-        assert speak(4, "month", node, clean=False).connack[0] == 1
-        until(lambda: dropped(node, "retention_gap") == 40)
+        publisher = enter(node, "")
+        for number in range(100):
+            publisher.publish("history", random.Random(number).randbytes(100_000))
+        until(first_offset, lambda offset: offset > 80)
+        assert [one["hard_bytes"] for one in call(node, "GET", "retention")[1]["partitions"]] == [0]
+        for client_id in ("days", "month"):
+            assert speak(4, client_id, node, clean=False).message().payload.startswith(f"{client_id} 0 ".encode())
+        assert dropped(node, "retention_gap") == 0

@@ -121,7 +121,7 @@ pub(super) fn effects(cluster: &Cluster, to: &Shape, shares: &ShareLosses) -> Ve
     }
     effects.push(format!(
         "The old partitions are sealed: they keep their messages, and take no new ones. Each of the {} old and new partitions \
-         may hold up to retention.hard_bytes.",
+         may hold up to retention.bytes and retention.hard_bytes, if they are set.",
         number((to.partitions + to.sealed_partitions).into())
     ));
     effects

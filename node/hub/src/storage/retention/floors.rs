@@ -26,13 +26,11 @@ pub(super) struct Floors {
     pub(super) sessions: u64,
     /// Of replays, integrations and consumer groups, which need whole ranges.
     pub(super) ranges: u64,
-    /// Of all of these. On a low disk it leaves out the sessions that have been absent for long.
-    pub(super) protected: u64,
 }
 
 impl Floors {
     fn at(offset: u64) -> Self {
-        Self { horizon: offset, sessions: offset, ranges: offset, protected: offset }
+        Self { horizon: offset, sessions: offset, ranges: offset }
     }
 
     fn lowest(self, other: Self) -> Self {
@@ -40,7 +38,6 @@ impl Floors {
             horizon: self.horizon.min(other.horizon),
             sessions: self.sessions.min(other.sessions),
             ranges: self.ranges.min(other.ranges),
-            protected: self.protected.min(other.protected),
         }
     }
 }

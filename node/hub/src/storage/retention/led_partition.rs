@@ -61,12 +61,10 @@ impl LedPartition {
         self.hard_since = pending.or((targets.hard > 0).then_some((now, targets.hard)));
         let overdue = self.hard_since.filter(|(since, _)| now >= *since + HORIZON_WAIT_MAX);
         let room = self.room.map(|room| RoomLimits {
-            cut_below: range_floor(floors),
+            cut_below: floors.ranges,
             history_bytes_max: room.history_bytes_max,
             offline_bytes_max: room.offline_bytes_max,
         });
-        // The rule of a low disk would also take the one command of a device that sleeps for long.
-        let expendable_below = if room.is_some() { 0 } else { targets.soft.max(index.end()) };
         CleaningLimits {
             session_floor: floors.sessions,
             wanted_start: wanted_start(targets, floors, index),
@@ -74,7 +72,6 @@ impl LedPartition {
             hard_bytes,
             hard_start: targets.hard,
             is_disk_low: targets.is_disk_low,
-            expendable_below: expendable_below.min(floors.protected),
             room,
         }
     }
@@ -87,12 +84,7 @@ impl LedPartition {
 
 /// The start that age and size want, as far as the readers of whole ranges allow it. What is cleaned goes too.
 fn wanted_start(targets: Targets, floors: Floors, index: &BundleIndex) -> u64 {
-    targets.soft.max(targets.for_room).max(index.end()).min(range_floor(floors))
-}
-
-/// The lowest offset that the readers of whole ranges keep.
-fn range_floor(floors: Floors) -> u64 {
-    floors.ranges.max(floors.protected)
+    targets.soft.max(targets.for_room).max(index.end()).min(floors.ranges)
 }
 
 /// The start of a log at which no session loses a record.
@@ -109,24 +101,20 @@ mod tests {
     #[test]
     fn the_hard_limit_passes_a_consumer_group_at_once_and_a_session_only_by_cleaning() {
         let start = |sessions: u64, ranges| {
-            let floors = Floors { horizon: 90, sessions, ranges, protected: sessions.min(ranges) };
+            let floors = Floors { horizon: 90, sessions, ranges };
             lossless_start(TARGETS, floors, &BundleIndex::default())
         };
         assert_eq!([start(90, 90), start(90, 60), start(90, 10), start(10, 90)], [80, 60, 50, 10]);
     }
 
     #[test]
-    fn a_shortage_passes_no_consumer_group_and_replaces_the_rule_of_a_low_disk() {
+    fn a_shortage_passes_no_consumer_group() {
         let mut led = LedPartition::new(Term::new(1), Duration::from_secs(5));
-        let floors = Floors { horizon: 90, sessions: 10, ranges: 60, protected: 40 };
+        let floors = Floors { horizon: 90, sessions: 10, ranges: 60 };
         let targets = Targets { soft: 30, for_room: 85, ..TARGETS };
-        let limits = |led: &mut LedPartition| {
-            led.cleaning_limits(Duration::ZERO, targets, floors, &BundleIndex::default(), 1)
-        };
-        assert_eq!(limits(&mut led).expendable_below, 30);
         led.room = Some(PartitionRoom { history_bytes_max: 0, offline_bytes_max: 0, copy_bytes_max: 0 });
-        let CleaningLimits { wanted_start, expendable_below, room, .. } = limits(&mut led);
-        assert_eq!((wanted_start, expendable_below, room.map(|room| room.cut_below)), (60, 0, Some(60)));
+        let limits = led.cleaning_limits(Duration::ZERO, targets, floors, &BundleIndex::default(), 1);
+        assert_eq!((limits.wanted_start, limits.room.map(|room| room.cut_below)), (60, Some(60)));
     }
 
     #[test]

@@ -19,14 +19,13 @@ mod floors;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use holdfast_log::{Body, GroupId, Offset, Stamp};
+use holdfast_log::{Body, GroupId, Offset};
 use holdfast_node_base::feature::Feature;
 use holdfast_node_base::housekeeping;
 use holdfast_node_base::metrics::{count_cleaning_copies, set_cleaning_round};
 use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::cleaning::{Loss, LossCause};
-use holdfast_node_time::millis;
 
 use crate::Hub;
 use crate::groups::table::Groups;
@@ -38,7 +37,7 @@ use led_partition::{LedPartition, lossless_start};
 use losses::Losses;
 use reports::{FloorReport, FloorSearches};
 use room::{PartitionLoad, divide_room};
-use targets::{StorageView, has_low_disk};
+use targets::StorageView;
 
 pub(crate) use claims::ReadClaims;
 pub(crate) use reports::ReadFloors;
@@ -176,15 +175,12 @@ impl Retention {
                 let limited =
                     integrations.map(|one| one.kept_from(*partition, groups)).fold(u64::MAX, u64::min);
                 let replays = report.replays.get(&number).copied().unwrap_or(sessions);
-                let recent =
-                    report.on_low_disk.get(&number).map_or(sessions, |low| low.sessions.min(low.shares));
                 // A reader that has drained a sealed partition stays at its end, and must not hold the bundles behind it.
                 let held = |floor| if groups.route.is_drained(number, floor) { u64::MAX } else { floor };
                 let floors = Floors {
                     horizon: u64::MAX,
                     sessions: held(sessions),
                     ranges: held(replays.min(limited)),
-                    protected: held(recent.min(limited)),
                 };
                 led.floor.report(group, floors, searched_at);
             }
@@ -231,10 +227,7 @@ pub(crate) fn advance(hub: &mut Hub, now: Duration) {
         ReadFloors { partitions: own.partitions.keys().map(|partition| partition.get().into()).collect() };
     let due: Vec<GroupId> = own.missing.iter().copied().filter(|group| own.asked.insert(*group)).collect();
     for group in due {
-        leader_queries::ask(hub, group, &query, ANSWER_MAX, move |hub, mut report| {
-            if let Some(report) = &mut report {
-                raise_floors_on_low_disks(hub, report);
-            }
+        leader_queries::ask(hub, group, &query, ANSWER_MAX, move |hub, report| {
             hub.maintenance.retention.reported(group, report, now, &hub.groups);
         });
     }
@@ -284,19 +277,6 @@ fn update_figures(groups: &mut Groups, partition: Partition, hard_bytes: u64) {
     report.counted_below = groups.leaders.shared().cleaned[partition.index()].counted_below();
 }
 
-/// Keeps the floors without long absences only for the partitions with a replica on a low disk, and completes them.
-fn raise_floors_on_low_disks(hub: &mut Hub, report: &mut FloorReport) {
-    let Hub { groups, peers, maintenance, clock, .. } = hub;
-    let Some(hold) = maintenance.limits.low_disk_hold else { return report.on_low_disk.clear() };
-    let held_from = Stamp::new(clock.now().group.saturating_sub(millis(hold)));
-    report.on_low_disk.retain(|number, floor| {
-        let Some(partition) = groups.route.numbered(*number) else { return false };
-        let recent = groups.engine.log_start_for(partition.group(), held_from, u64::MAX);
-        floor.shares = floor.shares.max(recent.map_or(0, Offset::get));
-        has_low_disk(partition, groups, peers, &maintenance.space)
-    });
-}
-
 /// Proposes new starts of some logs. A session loses records by that only where the log cannot be cleaned.
 fn propose_log_starts(hub: &mut Hub, is_chosen: impl Fn(Partition) -> bool) {
     let Hub { groups, peers, maintenance, clock, serving: Some(serving), .. } = hub else { return };
@@ -311,7 +291,7 @@ fn propose_log_starts(hub: &mut Hub, is_chosen: impl Fn(Partition) -> bool) {
         let lossless = lossless_start(targets, floors, groups.bundles(partition));
         // This node's replica of the meta group may not know the level yet.
         let start = if !may_clean && groups.bundles(partition).end() == 0 {
-            targets.soft.min(floors.protected).max(targets.hard)
+            targets.soft.min(floors.sessions).min(floors.ranges).max(targets.hard)
         } else if led.has_given_up_cleaning(now.monotonic) {
             lossless.max(targets.hard)
         } else {

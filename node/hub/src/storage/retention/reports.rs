@@ -20,7 +20,7 @@ use crate::peers::leader_queries::{LeaderQuery, QueryOrigin};
 const SEARCHED_MAX: usize = 2_048;
 /// Time for which the result of a search answers all nodes.
 const REUSE_MAX: Duration = Duration::from_secs(5);
-/// The same if the group has applied no entry since. Only the absences grow meanwhile.
+/// The same if the group has applied no entry since.
 const UNCHANGED_REUSE_MAX: Duration = Duration::from_secs(120);
 /// Time from an election to the first search. Proposals that have waited for a leader are committed meanwhile.
 const FIRST_SEARCH_DELAY: Duration = Duration::from_secs(2);
@@ -33,7 +33,7 @@ pub(crate) struct ReadFloors {
     pub(super) partitions: Vec<u32>,
 }
 
-/// Answer to [`ReadFloors`].
+/// Answer to [`ReadFloors`]. Releases up to 0.6.0 use tag 4.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct FloorReport {
     /// Time since the search began, ms. `None`: it is not finished, and the sender asks again.
@@ -45,9 +45,6 @@ pub(crate) struct FloorReport {
     /// Floors of integrations and consumer groups.
     #[prost(message, repeated, tag = "3")]
     pub(super) integrations: Vec<LimitedFloor>,
-    /// The parts of `floors` that count where a disk is low. Empty: all of it counts.
-    #[prost(btree_map = "uint32, message", tag = "4")]
-    pub(super) on_low_disk: BTreeMap<u32, LowDiskFloor>,
     /// The parts of `floors` that are replays of the log. Empty: all of it may be.
     #[prost(btree_map = "uint32, uint64", tag = "5")]
     pub(super) replays: BTreeMap<u32, u64>,
@@ -56,27 +53,17 @@ pub(crate) struct FloorReport {
     pub(super) applied: u64,
 }
 
-/// The floors of a partition without the sessions that have been absent for long.
-#[derive(Clone, Copy, PartialEq, prost::Message)]
-pub(crate) struct LowDiskFloor {
-    #[prost(uint64, tag = "1")]
-    pub(super) sessions: u64,
-    /// The members of a shared subscription are in other groups, so the age of its messages decides.
-    #[prost(uint64, tag = "2")]
-    pub(super) shares: u64,
-}
-
 impl LeaderQuery for ReadFloors {
     const KIND: u32 = 90;
     type Answer = FloorReport;
 
     fn answer(self, origin: QueryOrigin, hub: &mut Hub) -> FloorReport {
-        let (now, groups, hold) = (hub.clock.now(), &hub.groups, hub.maintenance.limits.low_disk_hold);
+        let now = hub.clock.now();
+        let groups = &hub.groups;
         if !groups.is_session_group(origin.group) || groups.machines.sessions_of(origin.group).is_frozen() {
             return FloorReport::default();
         }
-        let Some((began_at, all)) =
-            hub.maintenance.retention.searches.result(origin.group, now, hold, groups)
+        let Some((began_at, all)) = hub.maintenance.retention.searches.result(origin.group, now, groups)
         else {
             return FloorReport::default();
         };
@@ -91,15 +78,9 @@ impl LeaderQuery for ReadFloors {
             integrations.extend(limited_floors(stored, &hub.integrations.views, now.group));
         }
         integrations.retain(|one| floors.contains_key(&one.partition));
-        let on_low_disk = floors
-            .keys()
-            .filter(|_| hold.is_some())
-            .map(|number| (*number, all[*number as usize].on_low_disk))
-            .collect();
         FloorReport {
             replays: floors.keys().map(|number| (*number, all[*number as usize].replays)).collect(),
             applied: groups.applied(origin.group).get(),
-            on_low_disk,
             age: Some(millis(now.monotonic.saturating_sub(began_at)) + 1),
             floors,
             integrations,
@@ -127,7 +108,6 @@ struct GroupSearch {
 struct SearchedFloor {
     all: u64,
     replays: u64,
-    on_low_disk: LowDiskFloor,
 }
 
 #[derive(Debug)]
@@ -151,13 +131,7 @@ impl FloorSearches {
     }
 
     /// Start time and floors of a recent search. Without one it begins a search.
-    fn result(
-        &mut self,
-        group: GroupId,
-        now: Now,
-        hold: Option<Duration>,
-        groups: &Groups,
-    ) -> Option<(Duration, &[SearchedFloor])> {
+    fn result(&mut self, group: GroupId, now: Now, groups: &Groups) -> Option<(Duration, &[SearchedFloor])> {
         let one =
             self.groups.get_mut(&group).filter(|one| groups.leaders.leads_in(group) == Some(one.term))?;
         let is_unchanged = one.applied == groups.applied(group);
@@ -169,7 +143,6 @@ impl FloorSearches {
         };
         if now.monotonic >= due_at {
             let mut search = FloorSearch::new(vec![u64::MAX; usize::from(groups.route.partitions())]);
-            search.recent_since = hold.map_or(0, |hold| now.group.saturating_sub(millis(hold)));
             if Fault::FloorIgnoresSession.is_in(groups.fault) {
                 search.ignore_sessions_since(now.group.saturating_sub(60_000));
             }
@@ -195,11 +168,10 @@ impl FloorSearches {
                 .step(groups.machines.sessions_of(group), groups.route, SEARCHED_MAX)
                 .map(<[u64]>::to_vec)
         {
-            let floors = floors.into_iter().enumerate().map(|(at, all)| SearchedFloor {
-                all,
-                replays: search.of_replays[at],
-                on_low_disk: LowDiskFloor { sessions: search.of_recent[at], shares: search.of_shares[at] },
-            });
+            let floors = floors
+                .into_iter()
+                .enumerate()
+                .map(|(at, all)| SearchedFloor { all, replays: search.of_replays[at] });
             one.stage = SearchStage::Done { began_at, ended_at: now, floors: floors.collect() };
         }
         true

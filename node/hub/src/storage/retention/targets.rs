@@ -85,7 +85,7 @@ impl<'a> StorageView<'a> {
 }
 
 /// Whether a replica of the partition is on a disk above `storage.low`.
-pub(super) fn has_low_disk(partition: Partition, groups: &Groups, peers: &Peers, space: &DiskSpace) -> bool {
+fn has_low_disk(partition: Partition, groups: &Groups, peers: &Peers, space: &DiskSpace) -> bool {
     let mut others =
         groups.members(partition.group()).into_iter().filter_map(|member| peers.node_figures(member.node));
     is_low(space) || others.any(|figures| figures.low_bytes.is_some_and(|low| figures.stored_bytes > low))

@@ -28,8 +28,6 @@ mod cluster;
 mod limits;
 mod listeners;
 
-const LOW_DISK_HOLD: Duration = Duration::from_hours(7 * 24);
-
 /// Creates the configuration; `None` if a setting has an invalid value.
 pub(crate) fn finish(layers: &Layers, sources: &Sources, mistakes: &mut Mistakes) -> Option<Config> {
     let for_clients = listeners::finish(layers, mistakes);
@@ -190,7 +188,7 @@ fn shared_strategies(layers: &Layers, mistakes: &mut Mistakes) -> SharedStrategi
 fn mqtt(layers: &Layers, memory_max: u64) -> Option<Mqtt> {
     let budget = |key| wide(layers.number(key).unwrap_or((memory_max / 16).clamp(32 << 20, 256 << 20)));
     Some(Mqtt {
-        packet_bytes_max: narrow(layers.number("mqtt.packet_bytes_max")?.min(partition_bytes(layers)?)),
+        packet_bytes_max: narrow(layers.number("mqtt.packet_bytes_max")?.min(partition_bytes(layers))),
         connect_bytes_max: narrow(
             layers.number("mqtt.connect_bytes_max")?.min(layers.number("mqtt.packet_bytes_max")?),
         ),
@@ -231,16 +229,19 @@ fn retention(layers: &Layers) -> Option<Retention> {
     Some(Retention {
         age: layers.time("retention.age")?,
         node_bytes: layers.number("retention.node_bytes"),
-        bytes: partition_bytes(layers)?,
-        hard_bytes: layers.number("retention.hard_bytes")?,
-        low_disk_hold: (layers.origin("mqtt.session_expiry_max") == Origin::Default).then_some(LOW_DISK_HOLD),
+        bytes: partition_bytes(layers),
+        hard_bytes: hard_bytes(layers),
         drops_oldest: layers.text("retention.when_full")? == "drop_oldest",
     })
 }
 
 /// `retention.bytes`, or the hard limit if it is unset.
-fn partition_bytes(layers: &Layers) -> Option<u64> {
-    layers.number("retention.bytes").or_else(|| layers.number("retention.hard_bytes"))
+fn partition_bytes(layers: &Layers) -> u64 {
+    layers.number("retention.bytes").unwrap_or_else(|| hard_bytes(layers))
+}
+
+fn hard_bytes(layers: &Layers) -> u64 {
+    layers.number("retention.hard_bytes").unwrap_or(u64::MAX)
 }
 
 fn storage(layers: &Layers, workers: usize, memory_max: u64) -> Option<Storage> {
@@ -315,17 +316,12 @@ fn check_hosts(layers: &Layers, mistakes: &mut Mistakes) {
 }
 
 fn check_retention(layers: &Layers, mistakes: &mut Mistakes) {
-    let (Some(soft), Some(hard)) = (partition_bytes(layers), layers.number("retention.hard_bytes")) else {
-        return;
-    };
+    let soft = partition_bytes(layers);
+    let hard = hard_bytes(layers);
     if hard < soft {
         let text =
             format!("{hard} bytes is less than retention.bytes ({soft} bytes); raise this hard limit too");
-        let origin = match layers.origin("retention.hard_bytes") {
-            Origin::Default => layers.origin("retention.bytes"),
-            given => given,
-        };
-        mistakes.add(origin, "retention.hard_bytes", text);
+        mistakes.add(layers.origin("retention.hard_bytes"), "retention.hard_bytes", text);
     }
     let (Some(packet), Some(connect)) =
         (layers.number("mqtt.packet_bytes_max"), layers.number("mqtt.connect_bytes_max"))

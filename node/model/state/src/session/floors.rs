@@ -15,18 +15,9 @@ pub(super) const SESSION_POSITIONS: usize = 8;
 #[derive(Debug)]
 pub struct FloorSearch {
     floors: Vec<u64>,
-    /// The floors of the sessions that are connected or have left since `recent_since`.
-    #[doc(hidden)]
-    pub of_recent: Vec<u64>,
-    /// The floors of the shared subscriptions.
-    #[doc(hidden)]
-    pub of_shares: Vec<u64>,
     /// The floors of the replays of the log, which need whole ranges.
     #[doc(hidden)]
     pub of_replays: Vec<u64>,
-    /// Group time, ms.
-    #[doc(hidden)]
-    pub recent_since: u64,
     /// Injected fault: group time in ms from which sessions are left out.
     ignored_since: u64,
     /// Client id of the last session of the group that was read; `None` at the start.
@@ -36,15 +27,7 @@ pub struct FloorSearch {
 impl FloorSearch {
     /// `ends`: the floor of each partition that no session reads.
     pub fn new(ends: Vec<u64>) -> Self {
-        Self {
-            of_recent: ends.clone(),
-            of_shares: ends.clone(),
-            of_replays: ends.clone(),
-            recent_since: 0,
-            floors: ends,
-            ignored_since: u64::MAX,
-            after: None,
-        }
+        Self { of_replays: ends.clone(), floors: ends, ignored_since: u64::MAX, after: None }
     }
 
     /// Injected fault: leaves out the sessions that have connected or left since this group time, ms.
@@ -63,13 +46,7 @@ impl FloorSearch {
                 for replay in &record.window.retained_replays {
                     lower(&mut self.of_replays, replayed_partitions(replay, route));
                 }
-                let is_recent = record.core.owner.is_some() || record.core.since >= self.recent_since;
-                lower_for_session(
-                    group,
-                    record,
-                    route,
-                    if is_recent { &mut self.of_recent } else { &mut self.floors },
-                );
+                lower_for_session(group, record, route, &mut self.floors);
             }
             let starts: usize = record.subscriptions.iter().map(|one| one.starts.len()).sum();
             positions += SESSION_POSITIONS + starts + record.window.flights.len();
@@ -79,14 +56,10 @@ impl FloorSearch {
             }
         }
         for (_, share) in group.shares() {
-            lower(&mut self.of_shares, share.window.next.iter().copied());
+            lower(&mut self.floors, share.window.next.iter().copied());
             for assignment in &share.window.assignments {
-                lower_one(&mut self.of_shares, assignment.partition, assignment.offset);
+                lower_one(&mut self.floors, assignment.partition, assignment.offset);
             }
-        }
-        for (floor, (recent, share)) in self.floors.iter_mut().zip(self.of_recent.iter().zip(&self.of_shares))
-        {
-            *floor = (*floor).min(*recent).min(*share);
         }
         Some(&self.floors)
     }
