@@ -135,6 +135,7 @@ finding_codes! {
         "Let these devices publish their state again. To prevent it, set mqtt.drop_outdated_wills = true on all nodes, or give each device a fixed client id.";
     BacklogNearLimit = "backlog_near_limit", Warn, Threat, [],
         "At the limit the oldest are deleted. Start or speed up the consumer, remove its session, or raise the limit.";
+    HistoryKept = "history_kept", Warn, Acceptable, [NoMajority, Reshaping, NoLeader], "";
     MessagesRemoved = "messages_removed", Warn, Threat, [], "";
     SharedMembersAbsent = "shared_members_absent", Warn, Acceptable, [],
         "Start its members, or delete their sessions if they will not return.";

@@ -54,7 +54,7 @@ impl KafkaRelay {
                 peers.send_status_soon();
             }
             KafkaRequest::Bounds(partition, hold_offset, reply) => {
-                let query = vec![(partition.group(), ReadBounds { hold_offset, hold_time: None })];
+                let query = vec![(partition.group(), ReadBounds::holding(hold_offset))];
                 ask_all_until(&mut peers.queries.sent, query, now + ANSWER_MAX, |_, answers| {
                     let _ = answers.map(|bounds| reply.send(bounds[0].first..bounds[0].next));
                 });

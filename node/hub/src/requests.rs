@@ -157,7 +157,7 @@ impl Hub {
             Kind::Attach(attach) => takeover::connect(self, Box::new(attach), false),
             Kind::ShareJoin(join) => crate::sessions::share_limit::propose_join(self, from, group, join),
             Kind::Subscribe(op) if op.owed.iter().any(|replay| !replay.log.is_empty()) => {
-                let tag = OnApplied::Replay(from, crate::storage::log_bounds::replays_of(&op));
+                let tag = OnApplied::Replay(from, crate::storage::log_bounds::replays_of(&op).into());
                 self.push_op(group, Kind::Subscribe(op), tag);
             }
             op => self.push_op(group, op, OnApplied::Reply(from)),

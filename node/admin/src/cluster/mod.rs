@@ -13,6 +13,7 @@ mod mutes;
 mod attention;
 mod integration_backlogs;
 mod retention;
+mod kept_history;
 mod delay_findings;
 mod thread_findings;
 mod will_findings;

@@ -51,6 +51,7 @@ fn usage(reports: &[RetentionReport]) -> RetentionUsage {
         holders: holders
             .map(|Holder { name, is_shared, bytes }| RetentionHolder { name, shared: is_shared, bytes })
             .collect(),
+        keepers: super::kept_history::keepers(reports),
         partitions: partitions.collect(),
     }
 }

@@ -21,7 +21,7 @@ pub(super) fn usage(cluster: &Cluster, step: Option<&Value>, retention: Option<&
     }
     let members = cluster.nodes.iter().filter(|node| node.state != NodeState::Removed);
     lines.extend(members.map(|node| ("disk", format!("node {}: {}", node.id, disk(node)))));
-    if let Some(RetentionUsage { history_bytes, owed_bytes, holders, .. }) = retention {
+    if let Some(RetentionUsage { history_bytes, owed_bytes, holders, keepers, .. }) = retention {
         lines.push((
             "stored",
             format!("{} of history, {} owed to sessions", size(*history_bytes), size(*owed_bytes)),
@@ -31,6 +31,16 @@ pub(super) fn usage(cluster: &Cluster, step: Option<&Value>, retention: Option<&
                 .iter()
                 .map(|holder| ("owed", format!("{} to {}", size(holder.bytes), printable(&holder.name)))),
         );
+        lines.extend(keepers.iter().map(|keeper| {
+            (
+                "kept",
+                format!(
+                    "{} of history beyond the limits, for {}",
+                    size(keeper.bytes),
+                    printable(&keeper.description)
+                ),
+            )
+        }));
     }
     lines.iter().map(|(name, text)| format!("{name:<10}{text}\n")).collect()
 }

@@ -8,6 +8,8 @@ use holdfast_node_base::routing::Partition;
 use holdfast_node_state::partition::bundles::{BundleIndex, BundleUpdate};
 use holdfast_node_state::session::claims::Claim;
 
+use crate::kept_history::KeptHistory;
+
 /// Sessions that a report names.
 pub const HOLDERS_MAX: usize = 5;
 
@@ -185,6 +187,9 @@ pub struct RetentionReport {
     /// See [`CleanedLog::counted_below`].
     #[prost(uint64, tag = "5")]
     pub counted_below: u64,
+    /// `None`: its history is within the limits.
+    #[prost(message, optional, tag = "6")]
+    pub kept_history: Option<KeptHistory>,
 }
 
 impl RetentionReport {

@@ -29,6 +29,7 @@ pub mod topic_rates;
 pub mod dropped_messages;
 pub mod shared_state;
 pub mod cleaning;
+pub mod kept_history;
 pub mod read_thresholds;
 pub mod shared_payloads;
 pub mod byte_count;

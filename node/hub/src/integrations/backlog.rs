@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use holdfast_log::{GroupId, Offset, Stamp};
 use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::Partition;
+use holdfast_node_channel::kept_history::Keeper;
 use holdfast_node_integration::row::CLIENT_ID_PREFIX;
 use holdfast_node_integration::settings::IntegrationSettings;
 use holdfast_node_integration::status::IntegrationLag;
@@ -93,7 +94,7 @@ impl LeaderQuery for MeasureLog {
 
 impl MeasureLog {
     /// Measures the replica of this node.
-    fn read(&self, group: GroupId, groups: &Groups) -> LogSize {
+    pub(crate) fn read(&self, group: GroupId, groups: &Groups) -> LogSize {
         LogSize {
             end: groups.reader.bounds(group).map_or(0, |(_, next)| next.get()),
             bytes: bytes_from(groups, group, self.from).unwrap_or(0),
@@ -102,8 +103,8 @@ impl MeasureLog {
     }
 }
 
-/// The floor of an integration in one partition. The leader of the partition applies the limits.
-#[derive(Clone, Copy, PartialEq, prost::Message)]
+/// The floor of a reader of whole ranges in one partition. The leader of the partition applies the limits.
+#[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct LimitedFloor {
     /// Number of the partition.
     #[prost(uint32, tag = "1")]
@@ -116,6 +117,9 @@ pub(crate) struct LimitedFloor {
     /// Bytes of the log that are kept.
     #[prost(uint64, tag = "4")]
     pub(crate) bytes_max: u64,
+    /// Whose it is.
+    #[prost(message, required, tag = "9")]
+    pub(crate) keeper: Keeper,
 }
 
 impl LimitedFloor {
@@ -208,6 +212,7 @@ impl Backlog {
             floor: one.floor,
             older_than: settings.map_or(0, |settings| now.saturating_sub(millis(settings.backlog_age))),
             bytes_max: one.size.filter(|_| all > backlog_max).map_or(u64::MAX, share),
+            ..LimitedFloor::default()
         });
         floors.collect()
     }

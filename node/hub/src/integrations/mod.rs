@@ -13,6 +13,7 @@ use holdfast_log::GroupId;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::routing::META;
 use holdfast_node_channel::demand::IntegrationDemand;
+use holdfast_node_channel::kept_history::{Keeper, KeeperKind};
 use holdfast_node_channel::query::append::Writer;
 use holdfast_node_channel::query::integration::{IntegrationFacts, IntegrationQuery};
 use holdfast_node_channel::query::publish_outcome::PublishOutcome;
@@ -91,11 +92,18 @@ impl Integrations {
     /// The offsets that the integrations of a session group keep from retention. This node leads the group. `now` is group
     /// time, ms.
     pub(crate) fn floors(&self, group: GroupId, now: u64, groups: &Groups) -> Vec<LimitedFloor> {
-        let known = self.supervisors.values().filter(|one| one.group(groups) == group);
-        let mut floors: Vec<_> = known.flat_map(|one| one.floors(now, groups)).collect();
+        let named = |name: &str, floors: Vec<LimitedFloor>| {
+            let keeper = Keeper::named(KeeperKind::Integration, name);
+            floors.into_iter().map(move |floor| LimitedFloor { keeper: keeper.clone(), ..floor })
+        };
+        let known = self.supervisors.iter().filter(|(_, one)| one.group(groups) == group);
+        let mut floors: Vec<_> = known.flat_map(|(name, one)| named(name, one.floors(now, groups))).collect();
         // The row of a session may not have reached this node yet.
-        for (_, record) in sessions(groups, group).filter(|(name, _)| !self.supervisors.contains_key(*name)) {
-            floors.extend(Backlog::of(&record.core.client_id, &LogSizes::new(), groups).floors(None, now));
+        for (name, record) in
+            sessions(groups, group).filter(|(name, _)| !self.supervisors.contains_key(*name))
+        {
+            let backlog = Backlog::of(&record.core.client_id, &LogSizes::new(), groups);
+            floors.extend(named(name, backlog.floors(None, now)));
         }
         floors
     }

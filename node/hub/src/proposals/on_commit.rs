@@ -68,8 +68,8 @@ pub(crate) enum OnApplied {
     Nothing,
     /// A worker gets the outcome.
     Reply(ReplyTo),
-    /// A worker gets the outcome when the logs are held for these replays: Topic Filter, and group time of the start.
-    Replay(ReplyTo, Vec<(String, u64)>),
+    /// A worker gets the outcome when the logs are held for these replays.
+    Replay(ReplyTo, Box<crate::storage::log_bounds::NewReplays>),
     /// The window of a shared subscription.
     ShareFlush {
         /// Worker that dispatches it.

@@ -4,9 +4,10 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use holdfast_log::{Offset, Stamp};
+use holdfast_log::Stamp;
 use holdfast_node_base::logged_message::HistoryPosition;
 use holdfast_node_base::routing::Partition;
+use holdfast_node_channel::kept_history::{Keeper, KeeperKind};
 use holdfast_node_state::session::op::Subscribe;
 use holdfast_node_state::session::record::{Position, position};
 
@@ -25,6 +26,16 @@ pub(crate) struct ReadBounds {
     /// The leader holds the log from this group time, ms.
     #[prost(uint64, optional, tag = "2")]
     pub(crate) hold_time: Option<u64>,
+    /// For whom it holds the log.
+    #[prost(message, required, tag = "3")]
+    pub(crate) keeper: Keeper,
+}
+
+impl ReadBounds {
+    /// The query that holds the log from an offset, if there is one.
+    pub(crate) fn holding(hold_offset: Option<u64>) -> Self {
+        Self { hold_offset, hold_time: None, keeper: Keeper::of(KeeperKind::Hold) }
+    }
 }
 
 /// Answer to [`ReadBounds`].
@@ -49,9 +60,9 @@ impl LeaderQuery for ReadBounds {
             return LogBounds::default();
         };
         let offset_at =
-            |time| groups.engine.log_start_for(group, Stamp::new(time), u64::MAX).map_or(0, Offset::get);
+            |time| groups.engine.log_start_for(group, Stamp::new(time), u64::MAX).unwrap_or(first).get();
         if let Some(offset) = self.hold_offset.or(self.hold_time.map(offset_at)) {
-            retention.hold(partition, offset);
+            retention.hold(partition, offset, &self.keeper);
         }
         LogBounds { first: first.get().max(retention.proposed_start(partition, groups)), next: next.get() }
     }
@@ -65,10 +76,7 @@ pub(crate) fn read(
     then: impl FnOnce(&mut Hub, Vec<Range<u64>>) + Send + 'static,
 ) {
     let query = |partition: Partition| {
-        (
-            partition.group(),
-            ReadBounds { hold_offset: position(hold, partition.get().into()), hold_time: None },
-        )
+        (partition.group(), ReadBounds::holding(position(hold, partition.get().into())))
     };
     let queries = hub.groups.route.all_partitions().map(query).collect();
     ask_all::<ReadBounds>(hub, queries, ANSWER_MAX, |hub, answers| {
@@ -78,25 +86,33 @@ pub(crate) fn read(
     });
 }
 
-/// Topic Filter and start, group time in ms, of each replay of the log that an operation begins.
-pub(crate) fn replays_of(op: &Subscribe) -> Vec<(String, u64)> {
+/// The replays of the log that an operation begins.
+#[derive(Debug)]
+pub(crate) struct NewReplays {
+    keeper: Keeper,
+    /// Topic Filter and start of each. The start is a group time, ms.
+    starts: Vec<(String, u64)>,
+}
+
+pub(crate) fn replays_of(op: &Subscribe) -> NewReplays {
     let of_log = op.owed.iter().filter(|replay| !replay.log.is_empty());
-    of_log
-        .filter_map(|replay| Some((replay.filter.clone(), replay.log.parse::<HistoryPosition>().ok()?.time)))
-        .collect()
+    let starts = of_log
+        .filter_map(|replay| Some((replay.filter.clone(), replay.log.parse::<HistoryPosition>().ok()?.time)));
+    NewReplays { keeper: Keeper::named(KeeperKind::Replay, &op.client_id), starts: starts.collect() }
 }
 
 /// Holds the logs for committed replays. `then` also runs if a leader is missing: its successor asks for new floors.
 pub(crate) fn hold_replays(
     hub: &mut Hub,
-    replays: &[(String, u64)],
+    replays: &NewReplays,
     then: impl FnOnce(&mut Hub) + Send + 'static,
 ) {
     let route = &hub.groups.route;
     let query = |partition: Partition| {
-        let covering = replays.iter().filter(|(filter, _)| route.stored_cover(filter).contains(partition));
+        let covering =
+            replays.starts.iter().filter(|(filter, _)| route.stored_cover(filter).contains(partition));
         let hold_time = Some(covering.map(|(_, time)| *time).min()?);
-        Some((partition.group(), ReadBounds { hold_offset: None, hold_time }))
+        Some((partition.group(), ReadBounds { hold_offset: None, hold_time, keeper: replays.keeper.clone() }))
     };
     let queries = route.all_partitions().filter_map(query).collect();
     ask_all::<ReadBounds>(hub, queries, ANSWER_MAX, |hub, _| then(hub));

@@ -161,7 +161,7 @@ impl Maintenance {
                 .set_low_elsewhere(peers.connected_nodes().any(|node| peers.is_memory_low(node)));
             actions.push(MaintenanceAction::ProposeExpired);
             self.backlogs.retain(|group, _| groups.leads(*group));
-            if self.retention.tick(now.monotonic, groups) {
+            if self.retention.tick(now.monotonic, groups, peers) {
                 actions.push(MaintenanceAction::CleanUp);
                 self.garbage.round_began(now.monotonic);
             }

@@ -1,6 +1,6 @@
 //! Commits of members, and resets by operators. A first or lower offset counts only after the leader of its partition holds the log.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use holdfast_node_base::fault::Fault;
@@ -25,6 +25,7 @@ pub(super) async fn commit(
     let context = &coordinator.context;
     // The first offsets of the logs that are held. The group may change during that wait, so all is checked again.
     let mut starts = BTreeMap::new();
+    let mut held = BTreeMap::new();
     loop {
         let missing = {
             let mut table = coordinator.table.borrow_mut();
@@ -34,44 +35,52 @@ pub(super) async fn commit(
                     if Fault::CommitOfOldGeneration.is_in(context.config.fault) => {}
                 checked => checked?,
             }
-            let missing = partitions_to_hold(context, group, &commits)?;
-            if missing.iter().all(|partition| starts.contains_key(partition)) {
+            let missing = offsets_to_hold(context, group, &commits)?;
+            if missing
+                .iter()
+                .all(|(partition, offset)| held.get(partition).is_some_and(|held| held <= offset))
+            {
                 apply(context, group, caller, commits, &starts);
                 return Ok(());
             }
             missing
         };
-        let holds = missing
-            .iter()
-            .map(|partition| context.ask_hub(|reply| KafkaRequest::Bounds(*partition, Some(0), reply)));
-        for (partition, bounds) in missing.iter().zip(join_all(holds).await) {
+        let holds = missing.iter().map(|(partition, offset)| {
+            context.ask_hub(|reply| KafkaRequest::Bounds(*partition, Some(*offset), reply))
+        });
+        for (partition, bounds) in missing.keys().zip(join_all(holds).await) {
             starts.insert(*partition, bounds.ok_or(ErrorCode::CoordinatorNotAvailable)?.start);
         }
+        held = missing;
     }
 }
 
-fn partitions_to_hold(
+/// The offsets from which the group needs more of the logs after these commits than before.
+fn offsets_to_hold(
     context: &Context,
     group: &Group,
     commits: &Commits,
-) -> Result<BTreeSet<Partition>, ErrorCode> {
-    let mut partitions = BTreeSet::new();
+) -> Result<BTreeMap<Partition, u64>, ErrorCode> {
+    let mut lowest = BTreeMap::new();
     for (view, commits) in commits {
-        match group.offsets.get(view).filter(|offsets| offsets.row.view_created >= commits.created) {
-            None => partitions.extend(context.config.route.all_partitions()),
-            Some(offsets) if offsets.row.view_created > commits.created => {
-                return Err(ErrorCode::UnknownTopicOrPartition);
-            }
-            Some(offsets) => {
-                let lower = commits
-                    .partitions
-                    .iter()
-                    .filter(|(number, commit)| offsets.goes_back(usize::from(**number), commit.offset));
-                partitions.extend(lower.map(|(number, _)| Partition::new(*number)));
+        let known = group.offsets.get(view).filter(|offsets| offsets.row.view_created >= commits.created);
+        if known.is_some_and(|offsets| offsets.row.view_created > commits.created) {
+            return Err(ErrorCode::UnknownTopicOrPartition);
+        }
+        for partition in context.config.route.all_partitions() {
+            let commit = commits.partitions.get(&partition.get());
+            let needs_more = known.is_none_or(|offsets| {
+                commit.is_some_and(|commit| offsets.goes_back(partition.index(), commit.offset))
+            });
+            if needs_more {
+                // Without an offset the group reads from the start.
+                let offset = commit.and_then(|commit| commit.offset).unwrap_or(0);
+                let held = lowest.entry(partition).or_insert(offset);
+                *held = offset.min(*held);
             }
         }
     }
-    Ok(partitions)
+    Ok(lowest)
 }
 
 fn apply(

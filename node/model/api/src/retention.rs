@@ -12,6 +12,10 @@ pub struct RetentionUsage {
     pub owed_bytes: u64,
     /// The sessions and shared subscriptions that are owed most, the largest first.
     pub holders: Vec<RetentionHolder>,
+    /// What keeps history beyond the limits of retention, the largest first.
+    #[serde(default)]
+    #[schema(required)]
+    pub keepers: Vec<HistoryKeeper>,
     /// The sizes of each partition.
     pub partitions: Vec<PartitionUsage>,
 }
@@ -24,6 +28,15 @@ pub struct RetentionHolder {
     /// Whether it is a shared subscription.
     pub shared: bool,
     /// Topics, properties and payloads of the messages that it is owed.
+    pub bytes: u64,
+}
+
+/// Something that keeps history which the limits of retention would delete.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct HistoryKeeper {
+    /// What it is, such as `the replay of dashboard` or `consumer group billing`.
+    pub description: String,
+    /// The history beyond the limits, in the partitions in which it keeps the oldest messages.
     pub bytes: u64,
 }
 

@@ -9,6 +9,7 @@ use holdfast_node_base::message::{Excerpt, Record};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::Trie;
 use holdfast_node_channel::cleaning::{HOLDERS_MAX, Holder, Loss, LossCause};
+use holdfast_node_channel::kept_history::reported_name;
 use holdfast_node_state::session::claims::{Claim, ClaimedFilter};
 use holdfast_node_state::session::record::{Position, Positions};
 
@@ -16,8 +17,6 @@ use super::backlogs::{BacklogId, Cutoffs, OwedSample};
 
 /// Memory of a distinct filter in the trie and the tables, beside its text. Unit: bytes.
 const FILTER_BYTES: usize = 256;
-/// Bytes of a name in a report, which goes to all nodes every second.
-const NAME_BYTES_MAX: usize = 256;
 
 /// The number of a claim in its round.
 type ClaimId = u32;
@@ -320,7 +319,7 @@ fn largest_holders(holders: &[Holder], bytes: &mut ClaimBytes) -> Vec<Holder> {
     largest.sort_unstable_by_key(|(bytes, claim)| (std::cmp::Reverse(*bytes), *claim));
     let named = |(bytes, claim): (u64, ClaimId)| {
         let Holder { name, is_shared, .. } = &holders[claim as usize];
-        let name = name[..name.floor_char_boundary(NAME_BYTES_MAX)].to_owned();
+        let name = reported_name(name).to_owned();
         Holder { name, is_shared: *is_shared, bytes }
     };
     largest.into_iter().take(HOLDERS_MAX).map(named).collect()

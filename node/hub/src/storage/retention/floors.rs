@@ -5,17 +5,22 @@
 //! an offset that it holds here. So a report counts only up to the lowest offset that could be chosen a span before its
 //! search. With this limit it stays valid for the whole term.
 //!
-//! A new leader knows no holds of the last one. It has no floor until all reports are a span younger than its term.
+//! A new leader has no samples of the span before its term, and knows no holds of the last one. A span grows with the lease, and
+//! leaders may change more often than that. So it waits only until those who have asked for these holds could commit them,
+//! and until it has a span of samples, it tells from the stamps of the log where a SUBSCRIBE may have begun.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use holdfast_log::GroupId;
+use holdfast_node_channel::kept_history::{Keeper, KeeperKind};
 
 /// Intervals between samples in one span. A stalled node takes no samples, so a stall counts as one interval.
 const SPAN_INTERVALS: u32 = 15;
 /// Samples that are kept. A report whose search is older than all of them is ignored.
 const SAMPLES_MAX: usize = 1_024;
+/// Time in which a node that is connected commits a position that it has held. It is above the span of the default lease.
+const CONNECTED_COMMIT_MAX: Duration = Duration::from_secs(20);
 
 /// The lowest offsets of a partition that may be needed. None is above `horizon`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,54 +47,127 @@ impl Floors {
     }
 }
 
+/// What a session group needs of a partition.
+#[derive(Clone, Debug)]
+pub(super) struct GroupFloors {
+    pub(super) floors: Floors,
+    /// Whose floor `floors.ranges` is.
+    pub(super) keeper: Keeper,
+}
+
+impl GroupFloors {
+    fn lower(&mut self, offset: u64, keeper: &Keeper) {
+        if offset < self.floors.ranges {
+            self.keeper.clone_from(keeper);
+        }
+        self.floors = self.floors.lowest(Floors::at(offset));
+    }
+}
+
+/// An offset below which no position was chosen since a time.
+#[derive(Debug)]
+struct Sample {
+    time: Duration,
+    lowest: u64,
+    keeper: Keeper,
+}
+
 /// Reports of the session groups and holds for one partition. All times are monotonic.
 #[derive(Debug)]
 pub(super) struct PartitionFloor {
     interval: Duration,
-    /// Times, oldest first, each with an offset below which no position was chosen since.
-    samples: VecDeque<(Duration, u64)>,
-    reports: BTreeMap<GroupId, Floors>,
+    /// The oldest first. Their offsets never fall.
+    samples: VecDeque<Sample>,
+    reports: BTreeMap<GroupId, GroupFloors>,
+    /// Time from which on the positions that earlier leaders have held are committed. `None`: a node is out of reach.
+    earlier_holds_end: Option<Duration>,
 }
 
 impl PartitionFloor {
     /// `span`: longest time from the choice of a position to its commit.
     pub(super) fn new(span: Duration) -> Self {
-        Self { interval: span / SPAN_INTERVALS, samples: VecDeque::new(), reports: BTreeMap::new() }
+        Self {
+            interval: span / SPAN_INTERVALS,
+            samples: VecDeque::new(),
+            reports: BTreeMap::new(),
+            earlier_holds_end: None,
+        }
     }
 
     /// Notes the next offset of the partition, if the last sample is old enough.
     pub(super) fn sample(&mut self, now: Duration, next: u64) {
-        if self.samples.back().is_none_or(|(last, _)| now >= *last + self.interval) {
+        if self.samples.back().is_none_or(|last| now >= last.time + self.interval) {
             if self.samples.len() == SAMPLES_MAX {
                 self.samples.pop_front();
             }
-            self.samples.push_back((now, next));
+            self.samples.push_back(Sample {
+                time: now,
+                lowest: next,
+                keeper: Keeper::of(KeeperKind::Recent),
+            });
         }
+    }
+
+    /// Notes that every node that may serve is connected, so that none has to wait with a commit.
+    pub(super) fn all_nodes_connected(&mut self, now: Duration) {
+        self.earlier_holds_end.get_or_insert(now + CONNECTED_COMMIT_MAX);
     }
 
     /// Keeps the log from `offset` until every session group has reported a search that began a span from now.
-    pub(super) fn hold(&mut self, offset: u64) {
-        self.samples.iter_mut().for_each(|(_, lowest)| *lowest = offset.min(*lowest));
-        self.reports.values_mut().for_each(|floors| *floors = floors.lowest(Floors::at(offset)));
+    pub(super) fn hold(&mut self, offset: u64, keeper: &Keeper) {
+        for sample in self.samples.iter_mut().rev().take_while(|sample| offset < sample.lowest) {
+            sample.lowest = offset;
+            sample.keeper.clone_from(keeper);
+        }
+        self.reports.values_mut().for_each(|report| report.lower(offset, keeper));
     }
 
-    /// Notes the lowest offsets that a session group needs. Its search did not begin before `searched_at`.
-    pub(super) fn report(&mut self, group: GroupId, floors: Floors, searched_at: Duration) {
-        let earlier = self.samples.partition_point(|(time, _)| *time < searched_at);
-        if let Some(at) = earlier.checked_sub(1 + SPAN_INTERVALS as usize) {
-            self.reports.insert(group, floors.lowest(Floors::at(self.samples[at].1)));
-        }
+    /// Notes the lowest offsets that a session group needs. Its search did not begin before `searched_at`. By the stamps of the
+    /// log, no SUBSCRIBE has begun below `subscribed_from` in the span before that.
+    pub(super) fn report(
+        &mut self,
+        group: GroupId,
+        mut report: GroupFloors,
+        searched_at: Duration,
+        subscribed_from: u64,
+    ) {
+        let earlier = self.samples.partition_point(|sample| sample.time < searched_at);
+        let has_first_sample = (1..SAMPLES_MAX).contains(&self.samples.len());
+        let have_earlier_holds_ended = self.earlier_holds_end.is_some_and(|end| searched_at >= end);
+        let sample = match earlier.checked_sub(1 + SPAN_INTERVALS as usize) {
+            Some(at) => &self.samples[at],
+            None if has_first_sample && have_earlier_holds_ended => {
+                report.lower(subscribed_from, &Keeper::of(KeeperKind::Recent));
+                // It has all holds of this term.
+                &self.samples[0]
+            }
+            None => return,
+        };
+        report.lower(sample.lowest, &sample.keeper);
+        self.reports.insert(group, report);
+    }
+
+    /// What keeps the floor of the ranges where it is.
+    pub(super) fn keeper(&self, session_groups: u16) -> Keeper {
+        let is_complete = self.reports.len() == usize::from(session_groups);
+        let lowest = self.reports.values().min_by_key(|report| report.floors.ranges).filter(|_| is_complete);
+        lowest.map_or_else(|| Keeper::of(KeeperKind::Reports), |report| report.keeper.clone())
     }
 
     /// The floors of all session groups; 0 until all have reported.
     pub(super) fn floors(&self, session_groups: u16) -> Floors {
         let is_complete = self.reports.len() == usize::from(session_groups);
-        self.reports.values().copied().reduce(Floors::lowest).filter(|_| is_complete).unwrap_or_default()
+        self.reports
+            .values()
+            .map(|report| report.floors)
+            .reduce(Floors::lowest)
+            .filter(|_| is_complete)
+            .unwrap_or_default()
     }
 
     /// Whether a session group may have a position below an offset.
     pub(super) fn may_be_below(&self, group: GroupId, offset: u64) -> bool {
-        self.reports.get(&group).is_none_or(|floors| floors.sessions < offset)
+        self.reports.get(&group).is_none_or(|report| report.floors.sessions < offset)
     }
 }
 
@@ -104,6 +182,10 @@ mod tests {
         Duration::from_secs(seconds)
     }
 
+    fn needing(offset: u64) -> GroupFloors {
+        GroupFloors { floors: Floors::at(offset), keeper: Keeper::named(KeeperKind::Integration, "orders") }
+    }
+
     /// A partition that gets one message a second.
     fn sampled(seconds: impl Iterator<Item = u64>) -> PartitionFloor {
         let mut partition = PartitionFloor::new(time(SPAN));
@@ -114,30 +196,58 @@ mod tests {
     #[test]
     fn a_floor_needs_all_groups_and_the_report_of_a_silent_group_stays_valid() {
         let mut partition = sampled(0..100);
-        partition.report(GROUPS[0], Floors::at(u64::MAX), time(50));
-        partition.report(GROUPS[1], Floors::at(u64::MAX), time(SPAN));
+        partition.report(GROUPS[0], needing(u64::MAX), time(50), 0);
+        partition.report(GROUPS[1], needing(u64::MAX), time(SPAN), 0);
         assert_eq!(partition.floors(2).sessions, 0);
-        partition.report(GROUPS[1], Floors::at(20), time(90));
+        partition.report(GROUPS[1], needing(20), time(90), 0);
         assert_eq!(partition.floors(2).sessions, 20);
-        partition.report(GROUPS[1], Floors::at(70), time(99));
+        partition.report(GROUPS[1], needing(70), time(99), 0);
         assert_eq!(partition.floors(2).sessions, 49 - SPAN);
     }
 
     #[test]
     fn a_hold_ends_with_a_search_that_begins_a_span_later() {
         let mut partition = sampled(0..50);
-        partition.hold(3);
+        partition.hold(3, &Keeper::of(KeeperKind::Hold));
         (50..100).for_each(|second| partition.sample(time(second), second));
         for (searched_at, floor) in [(50 + SPAN, 3), (51 + SPAN, 50)] {
-            partition.report(GROUPS[0], Floors::at(u64::MAX), time(searched_at));
+            partition.report(GROUPS[0], needing(u64::MAX), time(searched_at), 0);
             assert_eq!(partition.floors(1).sessions, floor);
         }
     }
 
     #[test]
+    fn the_keeper_is_whatever_has_the_lowest_floor() {
+        let mut partition = sampled(0..100);
+        assert_eq!(partition.keeper(1).kind(), KeeperKind::Reports);
+        partition.report(GROUPS[0], needing(90), time(99), 0);
+        assert_eq!(partition.keeper(1).kind(), KeeperKind::Recent);
+        partition.report(GROUPS[0], needing(20), time(99), 0);
+        partition.hold(30, &Keeper::named(KeeperKind::Replay, "late"));
+        assert_eq!(partition.keeper(1).name, "orders");
+        partition.report(GROUPS[0], needing(90), time(99), 0);
+        assert_eq!((partition.keeper(1).name.as_str(), partition.floors(1).ranges), ("late", 30));
+    }
+
+    #[test]
+    fn a_new_leader_waits_for_a_long_span_only_while_a_node_is_out_of_reach() {
+        let mut partition = PartitionFloor::new(time(245));
+        (0..100).for_each(|second| partition.sample(time(second), 1_000 + second));
+        let floor_at = |partition: &mut PartitionFloor, second| {
+            partition.report(GROUPS[0], needing(u64::MAX), time(second), 500);
+            partition.floors(1).horizon
+        };
+        assert_eq!(floor_at(&mut partition, 50), 0);
+        partition.all_nodes_connected(time(50));
+        assert_eq!([69, 70].map(|second| floor_at(&mut partition, second)), [0, 500]);
+        partition.hold(400, &Keeper::default());
+        assert_eq!(floor_at(&mut partition, 99), 400);
+    }
+
+    #[test]
     fn a_pause_of_the_node_is_one_step() {
         let mut partition = sampled((0..16).chain([1_000]));
-        partition.report(GROUPS[0], Floors::at(u64::MAX), time(1_001));
+        partition.report(GROUPS[0], needing(u64::MAX), time(1_001), 0);
         assert_eq!(partition.floors(1).sessions, 1);
     }
 
@@ -159,7 +269,7 @@ mod tests {
                 0 => partition = PartitionFloor::new(time(SPAN)),
                 1..5 => {
                     let offset = first + below(now - first + 1);
-                    partition.hold(offset);
+                    partition.hold(offset, &Keeper::default());
                     cursors.push((group, offset, now + below(SPAN + 1)));
                 }
                 5..10 => cursors.push((group, now, now + below(SPAN + 1))),
@@ -171,7 +281,7 @@ mod tests {
                 _ if reports.is_empty() => {}
                 _ => {
                     let (group, floor, at) = reports.swap_remove(below(reports.len() as u64) as usize);
-                    partition.report(group, Floors::at(floor.unwrap_or(u64::MAX)), time(at));
+                    partition.report(group, needing(floor.unwrap_or(u64::MAX)), time(at), 0);
                 }
             }
             first = first.max(partition.floors(2).sessions);

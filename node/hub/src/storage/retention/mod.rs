@@ -4,6 +4,7 @@
 //! in the way, log cleaning first copies what they are owed.
 
 mod cleaning;
+mod kept_history;
 mod claims;
 mod schedule;
 mod losses;
@@ -19,20 +20,23 @@ mod floors;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use holdfast_log::{Body, GroupId, Offset};
+use holdfast_log::{Body, GroupId, NodeId, Offset, Stamp};
 use holdfast_node_base::feature::Feature;
 use holdfast_node_base::housekeeping;
 use holdfast_node_base::metrics::{count_cleaning_copies, set_cleaning_round};
 use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::cleaning::{Loss, LossCause};
+use holdfast_node_channel::kept_history::Keeper;
+use holdfast_node_time::{Now, millis};
 
 use crate::Hub;
 use crate::groups::table::Groups;
 use crate::peers::leader_queries;
+use crate::peers::link::Peers;
 use crate::proposals::on_commit::OnCommit;
 use cleaning::Cleaning;
-use floors::Floors;
+use floors::{Floors, GroupFloors};
 use led_partition::{LedPartition, lossless_start};
 use losses::Losses;
 use reports::{FloorReport, FloorSearches};
@@ -119,8 +123,12 @@ impl Retention {
     }
 
     /// Notes which groups this node leads, and the ends of its partitions. Returns whether a round begins.
-    pub(crate) fn tick(&mut self, now: Duration, groups: &Groups) -> bool {
+    pub(crate) fn tick(&mut self, now: Duration, groups: &Groups, peers: &Peers) -> bool {
         self.searches.follow_leaders(now, groups);
+        let may_serve = groups.meta().nodes().filter(|(_, node)| node.boot > node.closed);
+        let are_all_connected = may_serve
+            .map(|(number, _)| NodeId::new(number))
+            .all(|node| node == groups.node || peers.is_up(node));
         self.partitions.retain(|partition, led| groups.leaders.leads_in(partition.group()) == Some(led.term));
         for (group, term) in groups.led() {
             let Some(partition) = Partition::of_group(group) else { continue };
@@ -129,6 +137,9 @@ impl Retention {
                 .entry(partition)
                 .or_insert_with(|| LedPartition::new(term, self.subscribe_time_max));
             led.floor.sample(now, groups.machines.next_offsets[partition.index()]);
+            if are_all_connected {
+                led.floor.all_nodes_connected(now);
+            }
         }
         if now < self.next_round {
             return false;
@@ -147,9 +158,9 @@ impl Retention {
     }
 
     /// Keeps a log from `offset` until the session groups report the positions that are chosen now.
-    pub(crate) fn hold(&mut self, partition: Partition, offset: u64) {
+    pub(crate) fn hold(&mut self, partition: Partition, offset: u64, keeper: &Keeper) {
         if let Some(led) = self.partitions.get_mut(&partition) {
-            led.floor.hold(offset);
+            led.floor.hold(offset, keeper);
             led.lowest_hold = led.lowest_hold.min(offset);
         }
     }
@@ -162,18 +173,20 @@ impl Retention {
     }
 
     /// Handles the answer to a query that began at `asked_at`; `None`: the group is silent.
-    fn reported(&mut self, group: GroupId, report: Option<FloorReport>, asked_at: Duration, groups: &Groups) {
+    fn reported(&mut self, group: GroupId, report: Option<FloorReport>, asked_at: Now, groups: &Groups) {
         self.asked.remove(&group);
         if let Some(report) = report {
             let Some(age) = report.age else { return };
-            let searched_at = asked_at.saturating_sub(Duration::from_millis(age));
+            let searched_at = asked_at.monotonic.saturating_sub(Duration::from_millis(age));
+            // One span for the SUBSCRIBE, and one in which a record that is stamped may wait for its commit.
+            let committed_before = asked_at.group.saturating_sub(age + 2 * millis(self.subscribe_time_max));
             self.applied.insert(group, report.applied);
             for (partition, led) in &mut self.partitions {
                 let number = u32::from(partition.get());
                 let Some(&sessions) = report.floors.get(&number) else { continue };
-                let integrations = report.integrations.iter().filter(|one| one.partition == number);
-                let limited =
-                    integrations.map(|one| one.kept_from(*partition, groups)).fold(u64::MAX, u64::min);
+                let readers = report.integrations.iter().filter(|one| one.partition == number);
+                let lowest = readers.map(|one| (one.kept_from(*partition, groups), &one.keeper)).min();
+                let limited = lowest.map_or(u64::MAX, |(floor, _)| floor);
                 let replays = report.replays.get(&number).copied().unwrap_or(sessions);
                 // A reader that has drained a sealed partition stays at its end, and must not hold the bundles behind it.
                 let held = |floor| if groups.route.is_drained(number, floor) { u64::MAX } else { floor };
@@ -182,7 +195,13 @@ impl Retention {
                     sessions: held(sessions),
                     ranges: held(replays.min(limited)),
                 };
-                led.floor.report(group, floors, searched_at);
+                let keeper = lowest.filter(|_| limited <= replays).map(|(_, keeper)| keeper.clone());
+                let subscribed_from = groups
+                    .engine
+                    .log_start_for(partition.group(), Stamp::new(committed_before), u64::MAX)
+                    .map_or(0, Offset::get);
+                let report = GroupFloors { floors, keeper: keeper.unwrap_or_default() };
+                led.floor.report(group, report, searched_at, subscribed_from);
             }
         }
         self.is_cut_due |= self.missing.remove(&group) && self.missing.is_empty();
@@ -196,6 +215,7 @@ pub(crate) fn advance(hub: &mut Hub, now: Duration) {
         update_rooms(hub);
         let in_use = hub.maintenance.retention.cleaning.current();
         propose_log_starts(hub, |partition| Some(partition) != in_use);
+        kept_history::report_kept_history(hub);
         if hub.groups.meta().allows(Feature::Cleaning) {
             cleaning::begin_if_due(hub);
         }
@@ -226,9 +246,12 @@ pub(crate) fn advance(hub: &mut Hub, now: Duration) {
     let query =
         ReadFloors { partitions: own.partitions.keys().map(|partition| partition.get().into()).collect() };
     let due: Vec<GroupId> = own.missing.iter().copied().filter(|group| own.asked.insert(*group)).collect();
+    // A group time that is not settled may be ahead, and 0 keeps everything.
+    let asked_at =
+        Now { monotonic: now, group: if hub.clock.is_settled() { hub.clock.now().group } else { 0 } };
     for group in due {
         leader_queries::ask(hub, group, &query, ANSWER_MAX, move |hub, report| {
-            hub.maintenance.retention.reported(group, report, now, &hub.groups);
+            hub.maintenance.retention.reported(group, report, asked_at, &hub.groups);
         });
     }
 }

@@ -6,7 +6,8 @@ use std::time::Duration;
 use holdfast_log::{GroupId, Index, Term};
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::housekeeping;
-use holdfast_node_state::session::FloorSearch;
+use holdfast_node_channel::kept_history::{Keeper, KeeperKind};
+use holdfast_node_state::session::{FloorSearch, OldestReplay};
 use holdfast_node_time::{Now, millis};
 
 use super::consumer_groups::limited_floors;
@@ -42,10 +43,10 @@ pub(crate) struct FloorReport {
     /// Floor of sessions and shared subscriptions, by the number of the partition.
     #[prost(btree_map = "uint32, uint64", tag = "2")]
     pub(super) floors: BTreeMap<u32, u64>,
-    /// Floors of integrations and consumer groups.
+    /// Floors of integrations, consumer groups and replays.
     #[prost(message, repeated, tag = "3")]
     pub(super) integrations: Vec<LimitedFloor>,
-    /// The parts of `floors` that are replays of the log. Empty: all of it may be.
+    /// The parts of `floors` that are replays of the log, which only releases up to 0.6.0 put there. Empty: all of it may be.
     #[prost(btree_map = "uint32, uint64", tag = "5")]
     pub(super) replays: BTreeMap<u32, u64>,
     /// The applied index of the group. While it stays, so do the claims.
@@ -78,14 +79,24 @@ impl LeaderQuery for ReadFloors {
             integrations.extend(limited_floors(stored, &hub.integrations.views, now.group));
         }
         integrations.retain(|one| floors.contains_key(&one.partition));
+        for number in floors.keys() {
+            integrations
+                .extend(all[*number as usize].replay.iter().map(|replay| replay_floor(*number, replay)));
+        }
         FloorReport {
-            replays: floors.keys().map(|number| (*number, all[*number as usize].replays)).collect(),
+            replays: floors.keys().map(|number| (*number, u64::MAX)).collect(),
             applied: groups.applied(origin.group).get(),
             age: Some(millis(now.monotonic.saturating_sub(began_at)) + 1),
             floors,
             integrations,
         }
     }
+}
+
+/// The floor of a replay: the leader of the partition finds the offset of its time.
+fn replay_floor(partition: u32, replay: &OldestReplay) -> LimitedFloor {
+    let keeper = Keeper::named(KeeperKind::Replay, &replay.client_id);
+    LimitedFloor { partition, floor: 0, older_than: replay.time, bytes_max: u64::MAX, keeper }
 }
 
 /// The searches of the session groups that this node leads.
@@ -104,10 +115,10 @@ struct GroupSearch {
 }
 
 /// The result of a search for one partition.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 struct SearchedFloor {
     all: u64,
-    replays: u64,
+    replay: Option<OldestReplay>,
 }
 
 #[derive(Debug)]
@@ -168,10 +179,8 @@ impl FloorSearches {
                 .step(groups.machines.sessions_of(group), groups.route, SEARCHED_MAX)
                 .map(<[u64]>::to_vec)
         {
-            let floors = floors
-                .into_iter()
-                .enumerate()
-                .map(|(at, all)| SearchedFloor { all, replays: search.of_replays[at] });
+            let replays = std::mem::take(&mut search.replays);
+            let floors = floors.into_iter().zip(replays).map(|(all, replay)| SearchedFloor { all, replay });
             one.stage = SearchStage::Done { began_at, ended_at: now, floors: floors.collect() };
         }
         true

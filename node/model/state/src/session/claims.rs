@@ -5,7 +5,7 @@ use holdfast_codec::{Qos, SubscribeOptions};
 use holdfast_node_base::routing::Routing;
 use holdfast_node_base::share_shard::subscription_of;
 
-use super::floors::{SESSION_POSITIONS, replayed_partitions, unread_positions};
+use super::floors::{SESSION_POSITIONS, unread_positions};
 use super::group::Sessions;
 use super::record::{Position, Positions, SessionRecord};
 use super::share::Share;
@@ -139,17 +139,11 @@ impl ClaimSearch<'_> {
                 except_qos0,
             })
         });
-        // A replay holds its whole range anyway. With a claim the operator sees whose it is.
-        let replayed = record.window.retained_replays.iter().map(|replay| ClaimedFilter {
-            filter: replay.filter.clone(),
-            from: self.cleaned(replayed_partitions(replay, self.route)),
-            ..ClaimedFilter::default()
-        });
         let flights = record.window.flights.iter().filter(|flight| flight.retained.is_none());
         Some(Claim {
             name: core.client_id.clone(),
             is_shared: false,
-            filters: subscribed.chain(replayed).filter(|claimed| !claimed.from.is_empty()).collect(),
+            filters: subscribed.filter(|claimed| !claimed.from.is_empty()).collect(),
             flights: self
                 .cleaned(flights.map(|flight| Position { partition: flight.partition, next: flight.offset })),
             is_offline: self.group.live_owner(core).is_none(),

@@ -1,5 +1,6 @@
 //! Search for the oldest message of each partition that a durable session or a shared subscription may still need.
 
+use holdfast_node_base::logged_message::HistoryPosition;
 use holdfast_node_base::routing::{Cover, Partition, Routing};
 use holdfast_node_base::topic::bridge_state::reads_statistics;
 
@@ -9,15 +10,23 @@ use super::record::{PendingRetained, Position, SessionRecord, Subscription};
 /// Positions that take as long as the look at a session itself, about.
 pub(super) const SESSION_POSITIONS: usize = 8;
 
+/// The replay of the log that is furthest behind in a partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OldestReplay {
+    /// It needs no message before this group time, ms.
+    pub time: u64,
+    /// Its session.
+    pub client_id: String,
+}
+
 /// Searches the sessions of a group in steps.
 ///
 /// The offsets that a session needs fall only with a hold, so the results of earlier steps stay valid.
 #[derive(Debug)]
 pub struct FloorSearch {
     floors: Vec<u64>,
-    /// The floors of the replays of the log, which need whole ranges.
-    #[doc(hidden)]
-    pub of_replays: Vec<u64>,
+    /// By partition. A replay needs a whole range, and its position is a time, so it is no part of the floors.
+    pub replays: Vec<Option<OldestReplay>>,
     /// Injected fault: group time in ms from which sessions are left out.
     ignored_since: u64,
     /// Client id of the last session of the group that was read; `None` at the start.
@@ -27,7 +36,7 @@ pub struct FloorSearch {
 impl FloorSearch {
     /// `ends`: the floor of each partition that no session reads.
     pub fn new(ends: Vec<u64>) -> Self {
-        Self { of_replays: ends.clone(), floors: ends, ignored_since: u64::MAX, after: None }
+        Self { replays: vec![None; ends.len()], floors: ends, ignored_since: u64::MAX, after: None }
     }
 
     /// Injected fault: leaves out the sessions that have connected or left since this group time, ms.
@@ -44,7 +53,7 @@ impl FloorSearch {
             if record.core.durable() && record.core.configured == 0 && record.core.since < self.ignored_since
             {
                 for replay in &record.window.retained_replays {
-                    lower(&mut self.of_replays, replayed_partitions(replay, route));
+                    self.note_replay(replay, &record.core.client_id, route);
                 }
                 lower_for_session(group, record, route, &mut self.floors);
             }
@@ -63,29 +72,26 @@ impl FloorSearch {
         }
         Some(&self.floors)
     }
+
+    fn note_replay(&mut self, replay: &PendingRetained, client_id: &str, route: Routing) {
+        // A replay of retained messages has no position in the log.
+        let Ok(HistoryPosition { time, .. }) = replay.log.parse() else { return };
+        let cover = route.stored_cover(&replay.filter);
+        for (partition, oldest) in route.all_partitions().zip(&mut self.replays) {
+            if cover.contains(partition) && oldest.as_ref().is_none_or(|oldest| time < oldest.time) {
+                *oldest = Some(OldestReplay { time, client_id: client_id.to_owned() });
+            }
+        }
+    }
 }
 
 fn lower_for_session(group: &Sessions, record: &SessionRecord, route: Routing, floors: &mut [u64]) {
     for flight in record.window.flights.iter().filter(|flight| flight.retained.is_none()) {
         lower_one(floors, flight.partition, flight.offset);
     }
-    for replay in &record.window.retained_replays {
-        lower(floors, replayed_partitions(replay, route));
-    }
     for subscription in &record.subscriptions {
         lower(floors, unread_positions(group, record, subscription, route));
     }
-}
-
-/// The partitions that a replay of the log reads, each from offset 0: its position is a time and no offset.
-pub(super) fn replayed_partitions(
-    replay: &PendingRetained,
-    route: Routing,
-) -> impl Iterator<Item = Position> {
-    let cover = (!replay.log.is_empty()).then(|| route.stored_cover(&replay.filter));
-    let partitions =
-        route.all_partitions().filter(move |one| cover.is_some_and(|cover| cover.contains(*one)));
-    partitions.map(|partition| Position { partition: partition.get().into(), next: 0 })
 }
 
 /// The first offset that a subscription has still to read, in each partition that it covers.

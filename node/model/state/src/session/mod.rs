@@ -40,7 +40,7 @@ pub mod key;
 #[cfg(test)]
 mod tests;
 
-pub use floors::FloorSearch;
+pub use floors::{FloorSearch, OldestReplay};
 pub use group::Sessions;
 pub use integration::cursor;
 pub use kept_outcomes::{EntryOutcomes, KeptOutcomes};

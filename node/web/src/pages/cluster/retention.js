@@ -10,7 +10,8 @@ import { Table } from 'ui/table.js';
 
 /**
  * @typedef {{name: string, shared: boolean, bytes: number}} Holder
- * @typedef {{history_bytes: number, owed_bytes: number, holders: Holder[]}} Usage
+ * @typedef {{description: string, bytes: number}} Keeper
+ * @typedef {{history_bytes: number, owed_bytes: number, holders: Holder[], keepers: Keeper[]}} Usage
  */
 
 /** @type {{title: string, width?: number, kind?: string, cell: (holder: Holder) => unknown}[]} */
@@ -24,13 +25,16 @@ const COLUMNS = [
 ];
 
 /** @param {Usage} usage */
-function Division({ history_bytes: history, owed_bytes: owed, holders }) {
+function Division({ history_bytes: history, owed_bytes: owed, holders, keepers }) {
   return html`
     <div class="division">
       <div class="parts">${owed > 0 && html`<i class="owed" style=${{ width: percent(owed / (owed + history)) }} />`}</div>
       <p><i class="swatch owed" /><b>${bytes(owed)}</b> owed to sessions</p>
       <p><i class="swatch" /><b>${bytes(history)}</b> of history</p>
     </div>
+    ${keepers.map(
+      (keeper) => html`<p class="small soft">${bytes(keeper.bytes)} of history beyond the limits is kept for ${keeper.description}.</p>`,
+    )}
     ${holders.length > 0 &&
     html`<${Table}
       label="Sessions that are owed most"
