@@ -78,7 +78,7 @@ services:
     depends_on: {certificate-3: *completed}
     ports: ["1883:1883", "127.0.0.1:8083:8083"]
 
-  # Creates the token of Prometheus. It tries again until the cluster has an administrator.
+  # Creates the token of Prometheus. It tries again if the cluster cannot store it yet.
   token:
     <<: *service
     command: [token, new, prometheus, --role, metrics, --out, /etc/holdfast/prometheus.token]

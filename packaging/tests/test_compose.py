@@ -51,7 +51,6 @@ def test_the_services_form_a_cluster_that_prometheus_reads_and_that_outlasts_dow
         keys = {file.name for mount in mounts for file in pathlib.Path(mount["Source"]).glob("*.key")}
         assert keys == {f"{name}.key", "operator.key"}
 
-    wait_until("the token waits", lambda: "create an administrator first" in compose.container("token").log())
     compose.run("exec", "node-1", "holdfast", "admin", "add", "eve")
     wait_until("Prometheus reads all nodes", lambda: serving_nodes() == {f"{name}:8083" for name in NODES})
     for port in (8081, 8082, 8083):

@@ -1,6 +1,6 @@
 //! The address of a node, as `--http`, HOLDFAST_URL and contexts give it.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use ureq::http::Uri;
 
@@ -30,9 +30,18 @@ pub(crate) fn url_of(address: &str) -> Result<String, CallError> {
 
 /// Whether a URL is on this machine.
 pub(crate) fn is_local(url: &str) -> bool {
-    let uri = url.parse::<Uri>().ok();
-    let host = uri.as_ref().and_then(Uri::host).unwrap_or_default().trim_matches(['[', ']']);
-    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+    !loopback_addresses(url).is_empty()
+}
+
+/// The addresses that a URL stands for. Empty unless it is on loopback.
+pub(crate) fn loopback_addresses(url: &str) -> Vec<SocketAddr> {
+    let Ok(uri) = url.parse::<Uri>() else { return Vec::new() };
+    let port = uri.port_u16().unwrap_or(if uri.scheme_str() == Some("https") { 443 } else { 80 });
+    let ips = match uri.host().unwrap_or_default().trim_matches(['[', ']']) {
+        "localhost" => vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()],
+        host => Vec::from_iter(host.parse().ok().filter(IpAddr::is_loopback)),
+    };
+    ips.into_iter().map(|ip: IpAddr| SocketAddr::new(ip, port)).collect()
 }
 
 /// The warning before a token or key goes to this URL. `None`: the network cannot read it.

@@ -6,9 +6,10 @@ use clap::Args;
 use holdfast_node_api::secret::OPERATOR_KEY_FILE;
 use holdfast_node_base::text;
 
-use crate::address::is_local;
+use crate::address::{is_local, loopback_addresses};
 use crate::call_error::CallError;
 use crate::context::Contexts;
+use crate::local_key;
 
 /// Variable of the environment with an API token.
 const TOKEN_VARIABLE: &str = "HOLDFAST_TOKEN";
@@ -35,8 +36,8 @@ pub struct ApiArgs {
     /// File with an API token [default: the token in the variable HOLDFAST_TOKEN, else the key of the data directory]
     #[arg(long, value_name = "FILE", global = true, help_heading = HEADING)]
     pub token_file: Option<PathBuf>,
-    /// Data directory of a node on this machine; its operator.key is used if there is no token [default: the directory in
-    /// the variable HOLDFAST_DATA_DIR, else holdfast-data or /var/lib/holdfast]
+    /// Data directory of a node on this machine; its operator.key is used if there is no token [default: that of the
+    /// node on loopback, else the directory in the variable HOLDFAST_DATA_DIR, else holdfast-data or /var/lib/holdfast]
     #[arg(long, value_name = "DIR", global = true, help_heading = HEADING)]
     pub data_dir: Option<PathBuf>,
     /// Use this context; see `holdfast context`
@@ -101,7 +102,7 @@ pub(crate) fn token(args: &ApiArgs, address: &str) -> Result<Option<String>, Cal
         None if is_local(address) => {
             let named = std::env::var_os(DATA_DIR_VARIABLE).map(PathBuf::from);
             let dirs = named.map_or_else(|| DATA_DIRS.map(PathBuf::from).to_vec(), |named| vec![named]);
-            Ok(dirs.into_iter().find_map(|dir| read(dir.join(OPERATOR_KEY_FILE)).ok()?))
+            Ok(local_key::find(&loopback_addresses(address), &dirs))
         }
         None => Ok(None),
     }

@@ -430,7 +430,7 @@ impl ApiClient {
         let mut detail = problem["detail"].as_str().map(|detail| format!(": {detail}")).unwrap_or_default();
         if status == StatusCode::UNAUTHORIZED {
             detail += "\nGive a valid token with --token-file FILE, HOLDFAST_TOKEN, or `holdfast context set`. On the machine of this node, \
-                       --data-dir DIR uses its key (that of another node does not work), and `holdfast token new` creates a token.";
+                       its user and root need no token, but --data-dir DIR if the address is not on loopback. `holdfast token new` creates a token.";
         }
         CallError::Refused { address: self.address.clone(), status: status.to_string(), detail }
     }

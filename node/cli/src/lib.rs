@@ -42,6 +42,7 @@ mod api_args;
 #[doc(hidden)]
 pub mod context;
 mod address;
+mod local_key;
 mod local_tls;
 #[doc(hidden)]
 pub mod tls_transport;

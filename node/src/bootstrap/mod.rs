@@ -287,6 +287,8 @@ pub struct Node {
     cluster: SocketAddr,
     /// Keeps the port in use, so that a second node cannot start with it.
     _socket: Option<UdpSocket>,
+    /// Commands find the key among the open files of this process.
+    _operator_key: std::fs::File,
     hub: Arc<Mailbox<Request>>,
     workers: Vec<Arc<Mailbox<Event>>>,
     listeners: listeners::Open,
@@ -384,7 +386,8 @@ impl Node {
         reserved.describe(config, &membership.advertised, admin.address());
         let mut opened = channels.open(config, membership, resources)?;
         // The directory is locked now, so this is not the key of another process.
-        let _ = operator_key.set(write_operator_key(&config.data_dir).map_err(NodeError::OperatorKey)?);
+        let key = write_operator_key(&config.data_dir).map_err(NodeError::OperatorKey)?;
+        let _ = operator_key.set(key.digest);
         let serving = Arc::clone(&opened.serving);
         let rate = AcceptRate { shared: Arc::clone(&opened.shared), clock: Arc::clone(&channels.clock) };
         let access = AccessThreads::start(config, &files, &channels, &opened.shared)?;
@@ -403,6 +406,7 @@ impl Node {
             http: admin.address(),
             cluster,
             _socket,
+            _operator_key: key.file,
             hub: channels.inbox,
             workers: channels.workers,
             listeners,

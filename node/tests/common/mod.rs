@@ -148,7 +148,9 @@ impl Home {
             lines.end();
         });
         let nowhere = LOOPBACK.parse().expect("an address");
-        Node { child, trace, mqtt: nowhere, http: nowhere }
+        let named = args.iter().skip_while(|arg| **arg != "--data-dir").nth(1);
+        let data = named.map_or_else(|| self.data(), PathBuf::from);
+        Node { child, trace, data, mqtt: nowhere, http: nowhere }
     }
 }
 
@@ -200,6 +202,7 @@ impl Trace {
 pub(crate) struct Node {
     child: Child,
     pub(crate) trace: Arc<Trace>,
+    data: PathBuf,
     pub(crate) mqtt: SocketAddr,
     pub(crate) http: SocketAddr,
 }
@@ -214,6 +217,12 @@ impl Node {
             word.and_then(|word| word.parse().ok()).unwrap_or_else(|| panic!("no {key} in {line}"))
         };
         (self.mqtt, self.http) = (address("mqtt="), address("http="));
+    }
+
+    /// The header line with the key of the node's operator.
+    pub(crate) fn operator_header(&self) -> String {
+        let key = std::fs::read_to_string(self.data.join("operator.key")).expect("the node has written it");
+        format!("Authorization: Bearer {}\r\n", key.trim())
     }
 
     pub(crate) fn pid(&self) -> u32 {
@@ -365,12 +374,32 @@ pub(crate) fn metric(node: &Node, series: &str) -> u64 {
 
 /// Sends a GET request to the admin API. Returns the response.
 pub(crate) fn ask(node: &Node, path: &str) -> String {
+    exchange(node, &format!("GET {path}"), "", "")
+}
+
+/// Sends a request with these header lines to the admin API, and returns the response. A node with access control and no
+/// administrator gets the operator's key, unless the request has a credential of its own.
+pub(crate) fn exchange(node: &Node, line: &str, headers: &str, body: &str) -> String {
     use std::io::{Read, Write};
-    let mut stream = std::net::TcpStream::connect(node.http).expect("it listens");
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n", node.http).expect("open");
-    let mut text = String::new();
-    stream.read_to_string(&mut text).expect("an answer");
-    text
+    let send = |headers: &str| {
+        let mut stream = std::net::TcpStream::connect(node.http).expect("it listens");
+        let request = format!(
+            "{line} HTTP/1.1\r\nHost: {}\r\nConnection: close\r\nContent-Type: application/json\r\n\
+             {headers}Content-Length: {}\r\n\r\n{body}",
+            node.http,
+            body.len()
+        );
+        stream.write_all(request.as_bytes()).expect("open");
+        let mut text = String::new();
+        stream.read_to_string(&mut text).expect("an answer");
+        text
+    };
+    let text = send(headers);
+    let needs_key = text.starts_with("HTTP/1.1 401") && text.contains("no_administrator");
+    if !needs_key || headers.contains("Authorization:") || headers.contains("Cookie:") {
+        return text;
+    }
+    send(&format!("{headers}{}", node.operator_header()))
 }
 
 /// Sends a request with a JSON body to the admin API. Returns the status and the JSON of the response.
@@ -386,19 +415,7 @@ pub(crate) fn request_with(
     header: (&str, &str),
     body: &str,
 ) -> (u16, serde_json::Value) {
-    use std::io::{Read, Write};
-    let mut stream = std::net::TcpStream::connect(node.http).expect("it listens");
-    let head = format!(
-        "{method} {path} HTTP/1.1\r\nHost: {}\r\nConnection: close\r\nContent-Type: application/json\r\n\
-         {}: {}\r\nContent-Length: {}\r\n\r\n{body}",
-        node.http,
-        header.0,
-        header.1,
-        body.len()
-    );
-    stream.write_all(head.as_bytes()).expect("open");
-    let mut text = String::new();
-    stream.read_to_string(&mut text).expect("an answer");
+    let text = exchange(node, &format!("{method} {path}"), &format!("{}: {}\r\n", header.0, header.1), body);
     let status = text.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
     let (_, body) = text.split_once("\r\n\r\n").expect("a head");
     (status, serde_json::from_str(body).unwrap_or_default())

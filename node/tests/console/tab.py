@@ -87,6 +87,11 @@ class Tab:
         # The page itself aborts a stream that it needs no longer.
         page.on("requestfailed", lambda request: "ERR_ABORTED" in request.failure or self._failed(0, request.url))
 
+    @classmethod
+    def of_operator(cls, browser, node, **options):
+        """A page whose requests have the operator's key, so that the node needs no administrator."""
+        return cls(browser, f"http://{node.http}/", user=None, extra_http_headers=node.operator(), **options)
+
     def _logged(self, message):
         if message.type == "error" and not message.text.startswith("Failed to load resource"):
             self.faults.append(message.text)

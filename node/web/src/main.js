@@ -1,7 +1,7 @@
 /** The start of the console: the login, the frame, and the page that the address names. */
 import { render } from 'preact';
 import { useEffect, useErrorBoundary } from 'preact/hooks';
-import { get, identity, may, needsLogin } from 'lib/api.js';
+import { awaitedAdministrator, get, identity, may, needsLogin } from 'lib/api.js';
 import { capital, duration, timeOfDay } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import 'lib/keys.js';
@@ -21,6 +21,7 @@ const NAMES =
 const PAGES = new Map(NAMES.split(' ').map((name) => [name, lazy(`pages/${name}`)])).set('overview', Overview);
 const Client = lazy('pages/client');
 const Login = lazy('ui/login');
+const FirstAdministrator = lazy('ui/first-administrator');
 
 function Page({ page, item, query }) {
   const [error] = useErrorBoundary((thrown) => reportError(thrown));
@@ -54,6 +55,7 @@ function App() {
   const states = cluster.value?.nodes.map((node) => node.state).join();
   useLoad(async () => states && (listeners.value = (await get('listeners')).nodes), [states]);
   const { page } = route.value;
+  const showsLogin = needsLogin.value || /[?&]state=/.test(location.search);
   return html`
     ${identity.value && html`<${Header} ...${route.value} />`}
     <main class=${outage.value && 'stale'}>
@@ -61,7 +63,7 @@ function App() {
       ${identity.value ? html`<${Page} key=${page} ...${route.value} />` : login.error && html`<${Failure} ...${login} />`}
     </main>
     ${cluster.value && html`<${Footer} view=${cluster.value} />`}
-    ${(needsLogin.value || /[?&]state=/.test(location.search)) && html`<${Login} />`}
+    ${awaitedAdministrator.value ? html`<${FirstAdministrator} />` : showsLogin && html`<${Login} />`}
   `;
 }
 

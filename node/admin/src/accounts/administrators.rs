@@ -43,7 +43,7 @@ pub(super) fn add(routes: &mut Routes) {
             .named(
                 "putAdmin",
                 "Creates or changes an administrator. A new password logs the administrator out. Creating the first \
-                 administrator needs no authentication on the machine of a node.",
+                 administrator needs no authentication on the machine of a node, unless there is access control for MQTT clients.",
             )
             .description(
                 "`name`: Name of the administrator: up to 64 letters, digits, `.`, `-`, `_` and `@`.",

@@ -67,7 +67,7 @@ struct LoginBody {
 /// Who sends the request.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Identity {
-    /// Empty: there is no administrator, and nobody has to authenticate.
+    /// Empty: there is neither an administrator nor access control, so nobody has to authenticate.
     name: String,
     role: AdminRole,
     /// Whether payloads of retained messages may be read. `admin` includes it.

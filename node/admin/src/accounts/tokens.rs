@@ -124,7 +124,8 @@ async fn create(
 ) -> Result<Created<Token>, Problem> {
     let TokenBody { name, role, payloads, topic_roles, expires_in } = checked_body(body)?;
     let name = checked_name(name)?;
-    if api.row(AccessKind::Setting, ADMINISTERED).await?.is_none() {
+    // A token that a stranger has created would still work when the API is closed.
+    if api.row(AccessKind::Setting, ADMINISTERED).await?.is_none() && !api.controls_access().await? {
         let detail = "create an administrator first: until there is one, nobody needs a token";
         return Err(Problem::new(StatusCode::CONFLICT, detail).with_code("no_administrator"));
     }

@@ -13,7 +13,7 @@ use futures_util::{StreamExt, stream};
 use holdfast_node_api::rights::{Least, METRICS, Rights};
 use tokio::time::timeout;
 
-use super::requester::{Requester, Shown};
+use super::requester::{Proof, Requester, Shown};
 use super::scrapers;
 use crate::context::state::ApiState;
 use crate::http::peer::Peer;
@@ -92,9 +92,11 @@ pub(super) async fn check(State(guard): State<Guard>, mut request: Request, next
 
 impl Guard {
     async fn admit(&self, shown: Option<Shown>, peer: Peer) -> Result<Requester, Problem> {
-        let may_be_open = self.least == METRICS && self.api.access.open_metrics;
-        let requester = self.api.requester(shown, peer, may_be_open).await?;
-        if self.least != METRICS && !OVERVIEW.contains(&self.path) && requester.may_be_withdrawn() {
+        let requester = self.api.requester(shown, peer, self.path == "/metrics").await?;
+        // A node that has not served since its start may not know yet that the cluster has users or administrators.
+        let is_stranger_at_start = matches!(requester.proof, Proof::None) && self.api.node.get().is_err();
+        let needs_lease = requester.may_be_withdrawn() || is_stranger_at_start;
+        if self.least != METRICS && !OVERVIEW.contains(&self.path) && needs_lease {
             self.api.check_lease().await?;
         }
         if requester.topic_roles().is_some() && !WITH_TOPIC_ACCESS.contains(&self.path) {

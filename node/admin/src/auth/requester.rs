@@ -39,7 +39,7 @@ pub(crate) struct Requester {
 /// How somebody has shown who they are.
 #[derive(Clone, Debug)]
 pub(crate) enum Proof {
-    /// Not at all: there is no administrator yet.
+    /// Not at all: there is no administrator yet, and no access control.
     None,
     /// By the key of the operator, or by a token for all topics.
     Token,
@@ -138,7 +138,7 @@ pub(crate) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> 
 }
 
 impl ApiState {
-    /// Finds out who sends a request.
+    /// Finds out who sends a request. `is_scrape`: it asks for `/metrics`, which needs no token until there is an administrator.
     ///
     /// # Errors
     /// [`Problem`]: they must authenticate, or the broker does not answer.
@@ -146,7 +146,7 @@ impl ApiState {
         &self,
         shown: Option<Shown>,
         peer: Peer,
-        may_be_open: bool,
+        is_scrape: bool,
     ) -> Result<Requester, Problem> {
         let address = peer.address.to_string();
         let found = match shown {
@@ -161,13 +161,31 @@ impl ApiState {
             let detail = "log in, or send a token: `Authorization: Bearer hf_...`";
             return Err(Problem::new(StatusCode::UNAUTHORIZED, detail).with_code("not_authenticated"));
         }
-        if may_be_open || peer.is_local() {
-            let author = Author { name: String::new(), address };
-            return Ok(Requester { author, rights: Rights::ALL, proof: Proof::None });
+        let may_be_remote = is_scrape && self.access.open_metrics;
+        if !may_be_remote && !peer.is_local() {
+            let detail = "the cluster has no administrator, so the admin API responds only on the machine of a node; create one \
+             there with `holdfast admin add NAME`";
+            return Err(Problem::new(StatusCode::FORBIDDEN, detail).with_code("no_administrator"));
         }
-        let detail = "the cluster has no administrator, so the admin API responds only on the machine of a node; create one there \
-         with `holdfast admin add NAME`";
-        Err(Problem::new(StatusCode::FORBIDDEN, detail).with_code("no_administrator"))
+        if !is_scrape && self.controls_access().await? {
+            let detail = "MQTT clients are subject to access control, so the admin API needs a credential too; on the machine of a \
+             node, create a login with `holdfast admin add NAME`, or a token with `holdfast token new NAME --role ROLE`";
+            return Err(Problem::new(StatusCode::UNAUTHORIZED, detail).with_code("no_administrator"));
+        }
+        Ok(Requester {
+            author: Author { name: String::new(), address },
+            rights: Rights::ALL,
+            proof: Proof::None,
+        })
+    }
+
+    /// Whether a stranger may not do everything over MQTT. Then the API must not let that stranger do it either.
+    ///
+    /// # Errors
+    /// [`Problem`] with status 503 if the broker does not answer.
+    pub(crate) async fn controls_access(&self) -> Result<bool, Problem> {
+        let policy = self.ask(|reply| Query::Policy { reply }).await?;
+        Ok(policy.is_some_and(|policy| policy.controls_access()))
     }
 
     /// Checks that this node belongs to the cluster now: otherwise it does not learn which tokens and logins are withdrawn.

@@ -13,7 +13,8 @@ use crate::monitor::Scrapers;
 /// Remembers who may read the metrics now.
 pub(crate) async fn remember(api: &ApiState) -> Result<(), Problem> {
     let has_administrator = api.row(AccessKind::Setting, ADMINISTERED).await?.is_some();
-    let (mut tokens, mut after) = (Vec::new(), has_administrator.then(String::new));
+    let mut tokens = Vec::new();
+    let mut after = Some(String::new());
     while after.is_some() {
         let (kind, prefix, page) = (AccessKind::Token, String::new(), PageQuery { limit: 1_000, after });
         let page = api.ask(|reply| Query::AccessRows { kind, prefix, page, reply }).await?;
@@ -27,7 +28,11 @@ pub(crate) async fn remember(api: &ApiState) -> Result<(), Problem> {
 /// Whether this request would have been admitted at the last call of [`remember`].
 pub(super) fn was_admitted(api: &ApiState, shown: Option<Shown>, peer: Peer) -> bool {
     match (&api.monitor.state().scrapers, shown) {
-        (Some(Scrapers { has_administrator: false, .. }), _) => api.access.open_metrics || peer.is_local(),
+        (Some(Scrapers { has_administrator: false, .. }), _)
+            if api.access.open_metrics || peer.is_local() =>
+        {
+            true
+        }
         (Some(Scrapers { tokens, .. }), Some(Shown::Token(digest))) => {
             let id = token_id(digest);
             let token = tokens

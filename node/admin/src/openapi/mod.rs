@@ -18,7 +18,7 @@ use crate::http::problem::ProblemDetails;
 
 const TOKEN: &str = "An API token, or the key of the operator. The names after it are the least role that the operation needs (metrics, \
  viewer, operator, admin; each includes those before it), and the permission `payloads` if it is needed. Until there is \
- an administrator, requests from the machine of the node need nothing.";
+ an administrator or access control for MQTT clients, requests from the machine of the node need nothing.";
 
 /// The description of these operations. `cookie` is the name of a login's cookie.
 pub(crate) fn document(operations: impl Iterator<Item = Operation>, cookie: &str) -> Value {
@@ -61,8 +61,7 @@ fn add_guard_responses(operation: &mut Operation) {
         operation.add_problem(503, "The broker does not respond, or this node does not serve.");
     }
     if operation.least != Least::Anyone {
-        let cause =
-            "There are administrators, and the request has neither a valid token nor the cookie of a login.";
+        let cause = "The request has neither a valid token nor the cookie of a login.";
         operation.add_problem(401, cause);
         operation.add_header(401, "WWW-Authenticate");
     }

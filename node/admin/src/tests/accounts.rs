@@ -84,9 +84,9 @@ fn node(access: HttpAccess) -> ApiState {
     ApiState { access, ..setup(Box::new(move |query| rows.answer(query))) }
 }
 
-async fn ask(setup: &ApiState, address: &str, may_be_open: bool) -> Result<Requester, Problem> {
+async fn ask(setup: &ApiState, address: &str, is_scrape: bool) -> Result<Requester, Problem> {
     let peer = Peer { address: address.parse::<SocketAddr>().expect("an address"), is_secure: false };
-    setup.requester(None, peer, may_be_open).await
+    setup.requester(None, peer, is_scrape).await
 }
 
 async fn add_administrator(setup: &ApiState) {
@@ -103,7 +103,7 @@ fn run(test: impl Future<Output = ()>) {
 #[test]
 fn without_an_administrator_only_this_machine_is_let_in() {
     run(async {
-        let setup = node(HttpAccess::default());
+        let setup = node(HttpAccess { open_metrics: true, ..HttpAccess::default() });
         for address in [HERE, "[::1]:5", "[::ffff:127.0.0.1]:5"] {
             let requester = ask(&setup, address, false).await.expect(address);
             assert_eq!((requester.author.name.as_str(), requester.author.address.as_str()), ("", address));
@@ -114,8 +114,8 @@ fn without_an_administrator_only_this_machine_is_let_in() {
         }
         assert!(ask(&setup, ELSEWHERE, true).await.is_ok(), "metrics with allow_anonymous");
         add_administrator(&setup).await;
-        for (address, may_be_open) in [(HERE, false), (ELSEWHERE, false), (ELSEWHERE, true)] {
-            let problem = ask(&setup, address, may_be_open).await.expect_err(address);
+        for (address, is_scrape) in [(HERE, false), (ELSEWHERE, false), (ELSEWHERE, true)] {
+            let problem = ask(&setup, address, is_scrape).await.expect_err(address);
             assert_eq!(problem.status(), StatusCode::UNAUTHORIZED);
         }
     });
@@ -138,7 +138,7 @@ fn the_key_of_the_operator_has_all_rights_and_a_damaged_row_has_none() {
     run(async {
         let dir = tempfile::tempdir().expect("a folder");
         let access = HttpAccess::default();
-        access.operator_key.set(write_operator_key(dir.path()).expect("written")).expect("once");
+        access.operator_key.set(write_operator_key(dir.path()).expect("written").digest).expect("once");
         let setup = node(access);
         add_administrator(&setup).await;
         let key = std::fs::read_to_string(dir.path().join(OPERATOR_KEY_FILE)).expect("it is there");

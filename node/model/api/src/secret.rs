@@ -2,7 +2,7 @@
 //! stored.
 
 use std::fmt::{self, Write as _};
-use std::fs::{self, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
@@ -72,11 +72,20 @@ pub fn generate_secret() -> Result<String, getrandom::Error> {
     Ok(format!("{PREFIX}{}", BASE64_URL_SAFE_NO_PAD.encode(bytes)))
 }
 
+/// The key for commands on this machine.
+#[derive(Debug)]
+pub struct OperatorKey {
+    /// Its digest.
+    pub digest: SecretDigest,
+    /// Its file. The node keeps it open, so that a command finds it among the files of the process that it calls.
+    pub file: File,
+}
+
 /// Generates a new key for commands on this machine, and writes it into the data directory.
 ///
 /// # Errors
 /// [`io::Error`] if it cannot be written, or the system gives no random numbers.
-pub fn write_operator_key(dir: &Path) -> io::Result<SecretDigest> {
+pub fn write_operator_key(dir: &Path) -> io::Result<OperatorKey> {
     let secret = generate_secret()?;
     let (path, new) = (dir.join(OPERATOR_KEY_FILE), dir.join(format!("{OPERATOR_KEY_FILE}.new")));
     match fs::remove_file(&new) {
@@ -86,7 +95,7 @@ pub fn write_operator_key(dir: &Path) -> io::Result<SecretDigest> {
     let mut file = OpenOptions::new().write(true).create_new(true).mode(OPERATOR_KEY_MODE).open(&new)?;
     writeln!(file, "{secret}")?;
     fs::rename(new, path)?;
-    Ok(SecretDigest::of(&secret))
+    Ok(OperatorKey { digest: SecretDigest::of(&secret), file })
 }
 
 #[cfg(test)]
@@ -99,8 +108,8 @@ mod tests {
     fn each_start_writes_a_new_key_that_only_its_owner_can_read() {
         let dir = tempfile::tempdir().expect("a folder");
         let path = dir.path().join(OPERATOR_KEY_FILE);
-        let first = write_operator_key(dir.path()).expect("written");
-        let second = write_operator_key(dir.path()).expect("written again");
+        let first = write_operator_key(dir.path()).expect("written").digest;
+        let second = write_operator_key(dir.path()).expect("written again").digest;
         let text = fs::read_to_string(&path).expect("it is there");
         assert!(first != second && SecretDigest::of(text.trim_end()) == second);
         assert_eq!(fs::metadata(&path).expect("it is there").permissions().mode() & 0o777, 0o600);

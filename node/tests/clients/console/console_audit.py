@@ -27,7 +27,7 @@ def test_a_backup_is_a_backup_and_a_command_is_no_change(node, tmp_path):
     publish(node, range(3))
     out.post("seek", to="now")
     with chromium() as browser:
-        page = Tab(browser, f"http://{node.http}/", user=None).page
+        page = Tab.of_operator(browser, node).page
         page.goto(f"http://{node.http}/#/access/audit")
         for words in [r"made a backup to \S*night\.backup", "exported all resources", "added integration out",
                       "paused the integration out", "moved the cursor of the integration out, which gave up 1 backlog"]:

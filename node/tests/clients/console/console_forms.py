@@ -27,7 +27,7 @@ def node(started):
 
 @pytest.fixture
 def tab(started, node):
-    tab = Tab(started[1], f"http://{node.http}/", user=None)
+    tab = Tab.of_operator(started[1], node)
     yield tab
     faults = list(tab.faults)
     tab.context.close()

@@ -37,7 +37,7 @@ def tab_of(browser):
     tabs = []
 
     def make(node, **options):
-        tabs.append(Tab(browser, f"http://{node.http}/", user=None, **options))
+        tabs.append(Tab.of_operator(browser, node, **options))
         return tabs[-1]
 
     yield make

@@ -57,7 +57,7 @@ def metric(node, series, headers=None):
 def administer(node):
     """Creates the administrator ann, and returns the headers of an operator."""
     until(lambda: call(node, "PUT", "admins/ann", {"role": "admin", "password": "kelp and seaweed"})[0] < 300)
-    return bearer((node.directory / "data/operator.key").read_text().strip())
+    return node.operator()
 
 
 def bearer(token):

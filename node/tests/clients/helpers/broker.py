@@ -63,6 +63,8 @@ def reserve_port(port=0):
 class Broker:
     """A process and its data directory. Ports are chosen at the first start and kept afterwards."""
 
+    DATA = "data"
+
     def __init__(self, directory, *arguments, config=None):
         """`arguments` go to `holdfast start`, and `config` is the text of its file of settings."""
         self.arguments, self.config = arguments, config
@@ -76,9 +78,18 @@ class Broker:
         self.lines = []
         # The SSLContext of a client, if the HTTP port has TLS.
         self.tls = None
+        # Whether `get` does without the operator's key.
+        self.is_stranger = False
         self._reservations = []
 
     def start(self):
+        self.spawn()
+        if not self._ready.wait(READY_SECONDS) or self._has_ended:
+            self.process.kill()
+            raise RuntimeError("the broker did not get ready:\n" + "".join(self.lines[-40:]))
+
+    def spawn(self):
+        """Starts the process, and does not wait until it serves."""
         self._ready = threading.Event()
         self._has_ended = False
         self.port = self.port or self._reserve_port()
@@ -89,9 +100,11 @@ class Broker:
                                         stderr=subprocess.PIPE, text=True, env=self._variables())
         self._reader = threading.Thread(target=self._read, args=(self.process.stderr,), daemon=True)
         self._reader.start()
-        if not self._ready.wait(READY_SECONDS) or self._has_ended:
-            self.process.kill()
-            raise RuntimeError("the broker did not get ready:\n" + "".join(self.lines[-40:]))
+
+    def readiness(self):
+        """The response of /readyz; None while the port is closed."""
+        with contextlib.suppress(ConnectionError):
+            return self.get("/readyz")[2]
 
     def _variables(self):
         inherited = dict(os.environ)
@@ -129,7 +142,7 @@ class Broker:
         return self.process.returncode
 
     def _holdfast(self):
-        command = [binary(), "start", "--data-dir", str(self.directory / "data"),
+        command = [binary(), "start", "--data-dir", str(self.directory / self.DATA),
                    "--mqtt", f"{self.host}:{self.port}", "--http", self.http, "--cluster", self.cluster]
         if self.config is not None:
             path = self.directory / "holdfast.toml"
@@ -167,12 +180,27 @@ class Broker:
         with contextlib.suppress(OSError):
             self._reservations.append(reserve_port(int(self.cluster.rsplit(":", 1)[1])))
 
+    def operator(self):
+        """The header with the key of the node's operator."""
+        return {"Authorization": "Bearer " + (self.directory / self.DATA / "operator.key").read_text().strip()}
+
     def get(self, path, method="GET", data=None, headers=None):
-        """Status, content type and body (parsed where it is JSON) of one HTTP request."""
+        """Status, content type and body (parsed where it is JSON) of one HTTP request.
+
+        A node with access control and no administrator gets the operator's key, unless the request has a credential of its own.
+        """
+        headers = headers or {}
+        status, _, body = answer = self._request(path, method, data, headers)
+        needs_key = status == 401 and body["code"] == "no_administrator"
+        if needs_key and not self.is_stranger and not {"Authorization", "Cookie"} & set(headers):
+            return self._request(path, method, data, headers | self.operator())
+        return answer
+
+    def _request(self, path, method, data, headers):
         connection = (http.client.HTTPSConnection(self.http, timeout=WAIT_SECONDS, context=self.tls) if self.tls
                       else http.client.HTTPConnection(self.http, timeout=WAIT_SECONDS))
         with contextlib.closing(connection):
-            connection.request(method, path, data, headers or {})
+            connection.request(method, path, data, headers)
             answer = connection.getresponse()
             kind, body = answer.headers.get("content-type", ""), answer.read()
             return answer.status, kind, json.loads(body) if "json" in kind else body.decode()

@@ -31,6 +31,8 @@ def free_port():
 
 
 class SiteBroker(Broker):
+    DATA = "node/data"
+
     def _mosquitto(self):
         return [MOSQUITTO, "-c", self.directory / "mosquitto.conf"]
 

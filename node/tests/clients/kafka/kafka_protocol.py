@@ -166,7 +166,7 @@ def test_the_settings_of_a_listener_are_checked(tmp_path, settings, mistake):
 
 def test_the_console_makes_a_view_whose_command_reads_it_and_resets_a_group(node, name):
     with chromium() as browser:
-        tab = Tab(browser, f"http://{node.http}/", user=None)
+        tab = Tab.of_operator(browser, node)
         tab.open("kafka/views?new=1").fill({"Name": name, "Topic filters": f"{name}/#"})
         tab.click("Save")
         tab.row(name).click()

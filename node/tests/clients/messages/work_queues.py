@@ -506,7 +506,7 @@ def test_a_tenant_gets_the_policy_of_the_plain_name_and_keeps_its_dead_letters(o
 def test_health_and_console_show_absent_members_and_dead_letters(queue):
     members = [queue.join(0)]
     with chromium() as browser:
-        tab = Tab(browser, f"http://{queue.nodes[1].http}/", user=None).open("shared/policies?new=1", "Warn after")
+        tab = Tab.of_operator(browser, queue.nodes[1]).open("shared/policies?new=1", "Warn after")
         tab.page.get_by_label("Name", exact=True).fill(queue.share)
         tab.page.get_by_label("Warn after").fill("1s")
         tab.click("Save")

@@ -30,7 +30,7 @@ def nodes(tmp_path_factory):
 @pytest.fixture
 def tab(nodes):
     with chromium() as browser:
-        tab = Tab(browser, f"http://{nodes[0].http}/", user=None)
+        tab = Tab.of_operator(browser, nodes[0])
         tab.expected.add(404)
         yield tab
         assert not tab.faults

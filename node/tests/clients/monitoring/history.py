@@ -255,7 +255,8 @@ def test_a_trace_knows_replays_shared_subscriptions_rights_and_clean_sessions(no
 
     ask_all(nodes)
     everywhere(nodes, "clients?prefix=replayer", rows("inflight"), [(2,)])
-    live = urllib.request.urlopen(f"http://{nodes[1].http}/api/v1/messages/live?contains=needle&client_id=publisher", timeout=60)
+    url = f"http://{nodes[1].http}/api/v1/messages/live?contains=needle&client_id=publisher"
+    live = urllib.request.urlopen(urllib.request.Request(url, None, nodes[1].operator()), timeout=60)
     left = kill_third(nodes)
     ask_all(left)
     again = client(left[0], "replayer", clean=False, props=mqtt.HOUR + TWO_AT_A_TIME)

@@ -32,7 +32,7 @@ def test_a_muted_finding_passes_the_check_on_all_nodes_is_shown_and_comes_back(t
         assert metric(nodes[3], 'holdfast_findings{code="few_zones"}') == 1
         assert "mute: few_zones until 2" in holdfast("audit", "--http", nodes[3].http)
         with chromium() as browser:
-            page = Tab(browser, f"http://{nodes[2].http}/", user=None).page
+            page = Tab.of_operator(browser, nodes[2]).page
             page.goto(f"http://{nodes[2].http}/")
             expect(page.get_by_text("Muted until")).to_be_visible()
             page.goto(f"http://{nodes[2].http}/#/access/audit")

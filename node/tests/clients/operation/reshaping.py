@@ -236,7 +236,7 @@ def test_four_nodes_follow_the_advice_of_a_finding_but_not_while_one_is_down(tmp
 def test_the_console_shows_the_effects_and_reshapes(node):
     until(lambda: run(node, "reshape", "--partitions", "4", "--dry-run")[0] == 0)
     with chromium() as browser:
-        page = Tab(browser, f"http://{node.http}/", user=None).page
+        page = Tab.of_operator(browser, node).page
         page.goto(f"http://{node.http}/#/cluster")
         page.get_by_role("button", name="Reshape", exact=True).click()
         page.get_by_label("Partitions", exact=True).fill("4")

@@ -228,7 +228,7 @@ def test_an_operator_lists_traces_and_cancels_messages(nodes, login, name):
             command(nodes[2], "delayed", "cancel", wrong)
         assert cause in failure.value.stderr
     with chromium() as browser:
-        tab = Tab(browser, f"http://{nodes[1].http}/", user=None).open(f"delayed?filter={name}/4", "<i>off")
+        tab = Tab.of_operator(browser, nodes[1]).open(f"delayed?filter={name}/4", "<i>off")
         tab.click("Discard", "Discard the message")
         tab.sees("No delayed message matches")
         assert not tab.faults

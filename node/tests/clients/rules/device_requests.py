@@ -167,7 +167,7 @@ def test_a_bad_request_names_its_cause(nodes):
 def test_the_console_shows_an_answer_as_text_and_the_cause_of_a_timeout(nodes, name):
     device = enter(nodes[1], name).subscribe(name, 1)
     with chromium() as browser:
-        tab = Tab(browser, f"http://{nodes[0].http}/", user=None)
+        tab = Tab.of_operator(browser, nodes[0])
         tab.expected.add(504)
         tab.open("request").fill({"Topic": name, "Payload": "status"})
         tab.click("Ask")

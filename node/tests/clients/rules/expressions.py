@@ -81,7 +81,7 @@ def test_errors_of_a_condition_are_counted_found_and_previewed(node, name):
     preview = holdfast("integration", "preview", name, "--http", node.http)
     assert "error: " in preview and '{"t":"21.5"}' in preview
     with chromium() as browser:
-        tab = Tab(browser, f"http://{node.http}/", user=None).open(f"integrations/{name}", "The condition keeps failing")
+        tab = Tab.of_operator(browser, node).open(f"integrations/{name}", "The condition keeps failing")
         tab.click("Preview")
         tab.sees("would be skipped")
         assert not tab.faults

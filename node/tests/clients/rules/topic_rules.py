@@ -257,7 +257,7 @@ def test_the_commands_of_the_manual(nodes, tmp_path):
 
 def test_the_console_saves_and_tests_a_rule(nodes):
     with chromium() as browser:
-        tab = Tab(browser, f"http://{nodes[0].http}/", user=None)
+        tab = Tab.of_operator(browser, nodes[0])
         tab.open("rules?new=1").fill({"Name": "form", "Topic filter": "<b>/#", "Expiry": "10m", "Condition": "payload < 5"})
         tab.field("Add the authenticated user (holdfast-user)").check()
         tab.fill({"Topic": "<b>", "Payload": "7"})

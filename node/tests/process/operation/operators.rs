@@ -77,7 +77,8 @@ impl Stream {
     fn open(node: &Node, path: &str) -> Self {
         let mut stream = TcpStream::connect(node.http).expect("it listens");
         stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
-        write!(stream, "GET {path} HTTP/1.1\r\nHost: {}\r\n\r\n", node.http).expect("open");
+        write!(stream, "GET {path} HTTP/1.1\r\nHost: {}\r\n{}\r\n", node.http, node.operator_header())
+            .expect("open");
         let mut reader = BufReader::new(stream);
         let mut line = String::new();
         reader.read_line(&mut line).expect("an answer");

@@ -123,11 +123,6 @@ fn certificates_are_made_once_and_roles_need_no_file() {
     let file = dir.path().join("token");
     let path = file.display().to_string();
     let token = ["token", "new", "prometheus", "--role", "metrics", "--out", &path, "--http", &http];
-    let (code, text) = holdfast(&token);
-    assert!(code == FAILED && text.contains("create an administrator first"), "{text}");
-    assert_eq!(holdfast(&["admin", "add", "ann", "--http", &http]).0, 0);
-    let key = home.data().display().to_string();
-    let token = [&token[..], &["--data-dir", &key]].concat();
     assert_eq!(holdfast(&token), (0, String::new()));
     let written = std::fs::read_to_string(&file).expect("the token");
     assert!(written.starts_with("hf_"), "{written}");

@@ -1,14 +1,12 @@
 //! Rate limits of clients, of connects and of sessions, as clients see them, and their changes by the admin API.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use wire::{Connect, Message, PUBACK};
 
 use crate::common::client::Client;
 use crate::common::cluster::Cluster;
-use crate::common::{Home, Node, eventually, get, metric, wire};
+use crate::common::{Home, Node, eventually, exchange, get, metric, wire};
 
 const QUOTA_EXCEEDED: u8 = 0x97;
 const CONNECTION_RATE_EXCEEDED: u8 = 0x9f;
@@ -256,17 +254,7 @@ struct Answer {
 }
 
 fn send(node: &Node, method: &str, headers: &str, body: &str) -> Answer {
-    let mut stream = TcpStream::connect(node.http).expect("it listens");
-    let length = body.len();
-    write!(
-        stream,
-        "{method} /api/v1/access/limits HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n{headers}\
-         Content-Type: application/json\r\nContent-Length: {length}\r\n\r\n{body}",
-        node.http
-    )
-    .expect("open");
-    let mut text = String::new();
-    stream.read_to_string(&mut text).expect("an answer");
+    let text = exchange(node, &format!("{method} /api/v1/access/limits"), headers, body);
     let (head, body) = text.split_once("\r\n\r\n").expect("a head");
     let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
     let version = head.lines().find_map(|line| line.to_lowercase().strip_prefix("etag: ").map(str::to_owned));

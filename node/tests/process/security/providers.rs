@@ -51,15 +51,7 @@ fn node() -> (Home, Node) {
 /// Sends a request with a body to the admin API. Returns status and body.
 fn call(node: &Node, method: &str, path: &str, body: &Value) -> (u16, String) {
     let body = if body.is_null() { String::new() } else { body.to_string() };
-    let mut stream = TcpStream::connect(node.http).expect("it listens");
-    let head = format!(
-        "{method} {path} HTTP/1.1\r\nHost: {}\r\nConnection: close\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n",
-        node.http,
-        body.len()
-    );
-    stream.write_all((head + &body).as_bytes()).expect("open");
-    let mut text = String::new();
-    stream.read_to_string(&mut text).expect("an answer");
+    let text = common::exchange(node, &format!("{method} {path}"), "", &body);
     let (head, body) = text.split_once("\r\n\r\n").expect("a head");
     (head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status"), body.to_owned())
 }

@@ -3,12 +3,18 @@ import { signal } from '@preact/signals';
 import { withQuery } from './router.js';
 
 const ANSWER_MAX_MS = 25_000;
+/** Storing one of these starts access control, and the API then needs a login. */
+const CLOSES_API = /^access\/((users|client_ids|providers)\/|roles\/anonymous$)/;
 const ROLES = ['metrics', 'viewer', 'operator', 'admin'];
 
-/** The user: `{name, role, payloads}`. The name is empty while the cluster has no administrator. */
+/** The user: `{name, role, payloads}`. The name is empty while the cluster has neither an administrator nor access control. */
 export const identity = signal(null);
 /** Whether the node asks for a login. */
 export const needsLogin = signal(false);
+/** Whether it does so although there is no administrator who could log in. */
+export const lacksAdministrator = signal(false);
+/** `{resolve, reject}` of a change that waits until the first administrator is created. */
+export const awaitedAdministrator = signal(null);
 let clockOffset = 0;
 
 /** The time of the node, ms since 1970. The clock of the browser may be wrong. */
@@ -45,8 +51,12 @@ export async function request(target, options) {
   const offset = Date.parse(response.headers.get('date')) - Date.now();
   clockOffset = Math.abs(offset) > 5000 ? offset : 0;
   if (response.ok) return response;
-  if (response.status === 401) needsLogin.value = true;
-  throw new Problem(response.status, await response.json().catch(() => ({})));
+  const problem = new Problem(response.status, await response.json().catch(() => ({})));
+  if (response.status === 401) {
+    lacksAdministrator.value = problem.code === 'no_administrator';
+    needsLogin.value = true;
+  }
+  throw problem;
 }
 
 /** Reads JSON. */
@@ -54,6 +64,9 @@ export const get = async (target, query) => (await request(withQuery(target, que
 
 /** Sends JSON, and returns the answer if there is one. The object must have `version`; `null`: it must not exist. */
 export async function send(method, target, body, version) {
+  if (method === 'PUT' && identity.value?.name === '' && CLOSES_API.test(target)) {
+    await new Promise((resolve, reject) => (awaitedAdministrator.value = { resolve, reject }));
+  }
   const headers = { 'content-type': 'application/json' };
   if (version) headers['if-match'] = `"${version}"`;
   if (version === null) headers['if-none-match'] = '*';

@@ -1,6 +1,6 @@
 /** The login form. It lies over the page, so what was typed there stays. */
 import { batch } from '@preact/signals';
-import { identity, needsLogin, send } from 'lib/api.js';
+import { identity, lacksAdministrator, needsLogin, send } from 'lib/api.js';
 import { html } from 'lib/html.js';
 import { Dialog, Field, Form } from './forms.js';
 import { SingleSignOn } from './sso.js';
@@ -15,15 +15,18 @@ async function logIn(values) {
   });
 }
 
+const WhichAccount = () =>
+  lacksAdministrator.value
+    ? html`There is no administrator yet. Create one on the machine of a node: <code>holdfast admin add NAME</code>`
+    : 'Use an administrator account.';
+
 export default function Login() {
   const name = identity.value?.name;
   const title = name ? 'Your login has expired' : 'Log in to Holdfast';
   return html`<${Dialog} label=${title}>
     <${Form} action="Log in" onSubmit=${logIn}>
       <h1>${title}</h1>
-      <p class="soft">
-        ${name ? 'Log in again. What you have typed is kept.' : 'Use an administrator account.'}
-      </p>
+      <p class="soft">${name ? 'Log in again. What you have typed is kept.' : html`<${WhichAccount} />`}</p>
       <${SingleSignOn} />
       <${Field} label="Name" name="name" initial=${name} autocomplete="username" required />
       <${Field}
