@@ -58,12 +58,16 @@ main() {
 
     say "upgrade of a node that waits for others"
     inside sh -c 'systemctl stop holdfast && rm -rf /var/lib/holdfast/*'
-    printf '[cluster]\nseeds = ["127.0.0.1:7881", "127.0.0.1:7882", "127.0.0.1:7883"]\n' >>"$machine/etc/holdfast/holdfast.toml"
+    # The other nodes run as another user, so they do not share a generated key.
+    inside sh -c 'rm -f /srv/link.key && holdfast cert key --out /srv/link.key && chown holdfast /srv/link.key'
+    printf '[cluster]\nlink_key_file = "/srv/link.key"\nseeds = ["127.0.0.1:7881", "127.0.0.1:7882", "127.0.0.1:7883"]\n' \
+        >>"$machine/etc/holdfast/holdfast.toml"
     inside timeout 120 dpkg --install /srv/holdfast.deb || fail "the installation waits for the other nodes"
     [ "$(inside systemctl is-active holdfast)" = activating ] || fail "the node does not wait for the others"
     for number in 1 2; do
         inside systemd-run --quiet --unit "kelp-$number" holdfast start --seeds 127.0.0.1:7881,127.0.0.1:7882,127.0.0.1:7883 \
-            --cluster "127.0.0.1:788$number" --mqtt "127.0.0.1:188$number" --http "127.0.0.1:808$number" --data-dir "/srv/kelp-$number"
+            --link-key-file /srv/link.key --cluster "127.0.0.1:788$number" \
+            --mqtt "127.0.0.1:188$number" --http "127.0.0.1:808$number" --data-dir "/srv/kelp-$number"
     done
     until_true "it serves with the others" inside systemctl is-active -q holdfast
     inside systemctl stop kelp-1 kelp-2

@@ -66,6 +66,7 @@ pub(crate) fn run(config: &Config) -> u8 {
                     | NodeError::Access(_)
                     | NodeError::Form(_)
                     | NodeError::Link(_)
+                    | NodeError::NoLinkKey(_)
             ) || matches!(&error, NodeError::Convert(error) if error.is_misuse())
                 || matches!(&error, NodeError::Restore(error) if error.is_misuse());
             print_misuse(&chain(&error));

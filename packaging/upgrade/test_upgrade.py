@@ -90,6 +90,21 @@ def check_all_nodes(nodes):
         assert nodes[0].get(f"/api/v1/{path}")[0] == 200, path
 
 
+def cluster_of_both_versions(directory, count):
+    """Nodes that trust each other whatever their version: by a link key, or by certificates if the old version knows no key."""
+    cluster, files = Cluster(directory, count), directory / "link"
+    if "--link-key-file" in broker.holdfast("start", "--help"):
+        broker.holdfast("cert", "key", "--out", files)
+        for node in cluster.nodes:
+            node.arguments += ["--link-key-file", str(files)]
+        return cluster
+    broker.holdfast("cert", "new", "--out", files, "--nodes", count)
+    for number, node in enumerate(cluster.nodes, 1):
+        names = {"CA": "ca.pem", "CERT": f"node-{number}.pem", "KEY": f"node-{number}.key"}
+        node.environment = {f"HOLDFAST_CLUSTER_TLS_{key}": str(files / name) for key, name in names.items()}
+    return cluster
+
+
 def restart(node, program):
     node.stop()
     os.environ["HOLDFAST_BIN"] = program
@@ -111,7 +126,7 @@ def wait_for_shares(node):
 @pytest.mark.parametrize("count", [3, 5])
 def test_a_rolling_upgrade_and_a_way_back_lose_nothing(tmp_path, count):
     os.environ["HOLDFAST_BIN"] = OLD
-    cluster = Cluster(tmp_path, count)
+    cluster = cluster_of_both_versions(tmp_path, count)
     try:
         cluster.start()
         nodes = cluster.nodes
@@ -155,7 +170,7 @@ def test_a_rolling_upgrade_and_a_way_back_lose_nothing(tmp_path, count):
 def test_kafka_views_and_rights_wait_for_the_last_old_node(tmp_path):
     changes = {"kafka/views/kelp": {"topics": ["kelp/#"]}, "access/roles/lag": {"kafka_groups": "read"}}
     os.environ["HOLDFAST_BIN"] = OLD
-    cluster = Cluster(tmp_path, 3)
+    cluster = cluster_of_both_versions(tmp_path, 3)
     try:
         cluster.start()
         *others, last = cluster.nodes

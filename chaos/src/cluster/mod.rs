@@ -97,6 +97,9 @@ impl Cluster {
             let (mqtt, http) = (ports.mqtt, ports.http);
             let home = directory.path().join(format!("node-{}", index + 1));
             let mut process = Process::new(&config.binary, home, ports, shim.as_ref().ok())?;
+            // The nodes generate their link key there.
+            process
+                .set_variable("XDG_DATA_HOME", &std::path::absolute(directory.path())?.display().to_string());
             process.set_addresses(&advertised[..config.nodes], proxy.as_ref().map(|_| advertised[index]));
             let listeners = match &security {
                 Some(security) => security.apply(&mut process, mqtt, http),

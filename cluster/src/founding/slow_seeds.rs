@@ -29,9 +29,12 @@ impl Asker {
             start_number: 1,
             address: String::new(),
         };
+        let dir = tempfile::tempdir().expect("a folder");
+        let key = dir.path().join("link.key");
+        crate::link::key::write_file(&key).expect("written");
         let config = LinkConfig {
             socket: socket(),
-            certificates: Certificates::Development,
+            certificates: Certificates::Key(key),
             certificates_check: CERTIFICATES_CHECK,
             local_node,
             seed: 1,
@@ -40,7 +43,7 @@ impl Asker {
         Self {
             link: Link::open(config, Arc::new(|| ())).expect("opened"),
             seeds: sockets.iter().map(|socket| socket.local_addr().expect("bound").to_string()).collect(),
-            dir: tempfile::tempdir().expect("a folder"),
+            dir,
             _sockets: sockets,
         }
     }

@@ -85,7 +85,7 @@ pub(super) struct AddressHint {
 /// Nodes that a certificate is valid for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum AllowedNodes {
-    /// Any node. Used with a link key, and with the development identity.
+    /// Any node. Used with a link key.
     Any,
     /// The nodes that the certificate names.
     Only(Vec<NodeId>),

@@ -5,8 +5,9 @@
 //! Invariant: no error and no `Debug` output has any part of the file. The derivation never changes, because nodes of
 //! different releases must arrive at the same authority.
 
-use std::fs::File;
+use std::fs::{self, DirBuilder, File, Metadata};
 use std::io::{self, Read};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::Path;
 
 use aws_lc_rs::digest::{SHA256, digest};
@@ -30,6 +31,21 @@ const FILE_BYTES_MAX: u64 = 16 << 10;
 /// Inputs of HKDF-SHA-256 (RFC 5869) beside the key.
 const SALT: &[u8] = b"holdfast link key";
 const INFO: &[u8] = b"ca ed25519 v1";
+/// Bits of a file's mode.
+const ANY_FOR_GROUP_OR_OTHERS: u32 = 0o077;
+const READABLE_BY_OTHERS: u32 = 0o004;
+const SEARCHABLE_BY_OTHERS: u32 = 0o001;
+/// Mode of the directories that are created for a key.
+const PRIVATE_DIRECTORY: u32 = 0o700;
+
+/// Who may have access to a file of keys.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Readers {
+    /// The user of this process alone. Nobody has named the file, so another user may have put it there.
+    OwnUser,
+    /// Its owner and its group.
+    OwnerAndGroup,
+}
 
 /// A link key.
 #[derive(PartialEq, Eq)]
@@ -55,15 +71,65 @@ pub fn write_file(path: &Path) -> Result<String, CertError> {
     Ok(id)
 }
 
+/// Writes a new key unless the file exists. Of several processes that do so at once, all get the same complete file.
+///
+/// # Errors
+/// [`CertError`] if the file or its directory cannot be created.
+pub fn create_if_missing(path: &Path) -> Result<(), CertError> {
+    if path.exists() {
+        return Ok(());
+    }
+    let failed = |source| CertError::Io { path: path.to_owned(), source };
+    if let Some(dir) = path.parent() {
+        DirBuilder::new().recursive(true).mode(PRIVATE_DIRECTORY).create(dir).map_err(failed)?;
+    }
+    let draft = path.with_extension(uuid::Uuid::new_v4().to_string());
+    // Unlike a rename, a link does not replace the key of a faster process.
+    let linked = write_file(&draft).and_then(|_| match fs::hard_link(&draft, path) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(failed(error)),
+        _ => Ok(()),
+    });
+    // It is missing if the write has failed.
+    let _ = fs::remove_file(&draft);
+    linked
+}
+
 /// The authorities of the one or two keys in a file, in its order.
-pub(super) fn read_authorities(path: &Path) -> io::Result<Vec<KeyAuthority>> {
+pub(super) fn read_authorities(path: &Path, readers: Readers) -> io::Result<Vec<KeyAuthority>> {
     // Opening a pipe could block, and its content would be gone at the next check.
     if !path.metadata()?.is_file() {
         return Err(invalid("it is not a regular file"));
     }
+    let file = File::open(path)?;
     let mut bytes = Vec::new();
-    File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
-    parse(&bytes)?.iter().map(|key| key.authority().map_err(io::Error::other)).collect()
+    (&file).take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    let keys = parse(&bytes)?;
+    readers.check(path, &file.metadata()?)?;
+    keys.iter().map(|key| key.authority().map_err(io::Error::other)).collect()
+}
+
+impl Readers {
+    /// Refuses a file that further users have access to. Each of them could be a node.
+    fn check(self, path: &Path, file: &Metadata) -> io::Result<()> {
+        match self {
+            Self::OwnUser if file.uid() != rustix::process::geteuid().as_raw() => {
+                Err(invalid("it belongs to another user; name a key with --link-key-file"))
+            }
+            Self::OwnUser if file.mode() & ANY_FOR_GROUP_OR_OTHERS != 0 => {
+                Err(invalid("other users have access to it; run `chmod 600` on it"))
+            }
+            Self::OwnerAndGroup if file.mode() & READABLE_BY_OTHERS != 0 && is_reachable_by_others(path)? => {
+                Err(invalid("every user of this machine can read it; run `chmod o-r` on it"))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Whether every user may pass through all directories above a file.
+fn is_reachable_by_others(path: &Path) -> io::Result<bool> {
+    let is_searchable = |dir: &Path| dir.metadata().is_ok_and(|dir| dir.mode() & SEARCHABLE_BY_OTHERS != 0);
+    Ok(path.canonicalize()?.ancestors().skip(1).all(is_searchable))
 }
 
 fn parse(bytes: &[u8]) -> io::Result<Vec<LinkKey>> {
@@ -189,9 +255,9 @@ mod tests {
         let id = write_file(&path).unwrap();
         assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
         assert!(matches!(write_file(&path), Err(CertError::Exists(_))));
-        assert_eq!(read_authorities(&path).unwrap()[0].id, id);
+        assert_eq!(read_authorities(&path, Readers::OwnerAndGroup).unwrap()[0].id, id);
         assert_ne!(write_file(&dir.path().join("other.key")).unwrap(), id);
-        assert!(read_authorities(dir.path()).is_err());
+        assert!(read_authorities(dir.path(), Readers::OwnerAndGroup).is_err());
     }
 
     #[test]
@@ -238,5 +304,24 @@ mod tests {
             let error = first_bytes(saved).unwrap_err();
             assert!(error.contains(cause) && !error.contains("a1a"), "{error}");
         }
+    }
+
+    #[test]
+    fn nodes_that_start_at_once_get_one_private_key() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let path = dir.path().join("share/holdfast/link.key");
+        let start = || {
+            create_if_missing(&path).expect("created");
+            read_authorities(&path, Readers::OwnUser).expect("complete and private").remove(0).id
+        };
+        let ids = std::thread::scope(|scope| {
+            [(); 8].map(|()| scope.spawn(start)).map(|one| one.join().expect("no panic"))
+        });
+        assert!(ids.iter().all(|id| *id == ids[0]), "{ids:?}");
+        assert_eq!(
+            dir.path().join("share/holdfast").read_dir().expect("a folder").count(),
+            1,
+            "no draft is left"
+        );
     }
 }

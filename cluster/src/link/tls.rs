@@ -1,4 +1,4 @@
-//! Authentication on the link: mutual TLS 1.3 with a private authority, that of a link key, or the development identity.
+//! Authentication on the link: mutual TLS 1.3 with a private authority, or with that of a link key.
 //!
 //! Invariant: 0-RTT and session resumption are off, so each connection shows a certificate and nothing can be
 //! replayed.
@@ -15,15 +15,15 @@ use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use rustls::client::Resumption;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::{CertificateError, RootCertStore};
 
 use super::cert::{node_of_dns_name, node_of_uri};
 use super::hello::AllowedNodes;
-use super::key;
-use super::verifiers::{AnyCertificateVerifier, AuthorityVerifier};
+use super::key::{self, Readers};
+use super::verifiers::AuthorityVerifier;
 use crate::files::pem;
 use crate::time::{self, TlsDate};
 
@@ -32,9 +32,9 @@ use crate::time::{self, TlsDate};
 pub enum Certificates {
     /// Certificates from files. Changed files are loaded again.
     Files(CertFiles),
-    /// A certificate that is generated at the start. Any certificate of a peer is accepted, so only loopback
-    /// addresses are allowed.
-    Development,
+    /// Like [`Certificates::Key`], with the key that the nodes of one user on one machine share. Only loopback addresses are
+    /// allowed, because the operator has not asked for a link to other machines.
+    LoopbackKey(PathBuf),
     /// A certificate that the node issues itself with the first link key in this file. A changed file is loaded again.
     #[doc(hidden)]
     Key(PathBuf),
@@ -79,10 +79,7 @@ pub enum TlsError {
     /// The cipher suite of QUIC's initial packets is missing.
     #[error("the certificates of the cluster link cannot be used")]
     Quic(#[from] quinn::crypto::rustls::NoInitialCipherSuite),
-    /// The development certificate cannot be generated.
-    #[error("cannot generate a development certificate")]
-    Development(#[from] rcgen::Error),
-    /// The development identity was to be used beyond loopback.
+    /// The generated key was to be used beyond loopback.
     #[error(
         "{0} is not a loopback address: the cluster link needs certificates ([cluster.tls]) or a key (--link-key-file)"
     )]
@@ -129,12 +126,12 @@ pub(super) struct FileVersion {
 const ALPN: &[u8] = b"holdfast-link";
 
 impl Certificates {
-    /// Reads or generates the certificates.
+    /// Reads or issues the certificates.
     pub(super) fn load(&self) -> Result<Credentials, TlsError> {
         match self {
             Self::Files(files) => files.load(),
-            Self::Development => development(),
-            Self::Key(path) => load_keys(path),
+            Self::LoopbackKey(path) => load_keys(path, Readers::OwnUser),
+            Self::Key(path) => load_keys(path, Readers::OwnerAndGroup),
         }
     }
 
@@ -150,8 +147,7 @@ impl Certificates {
     pub(super) fn file_versions(&self) -> FileVersions {
         let paths = match self {
             Self::Files(CertFiles { ca, cert, key }) => vec![ca, cert, key],
-            Self::Key(path) => vec![path],
-            Self::Development => Vec::new(),
+            Self::LoopbackKey(path) | Self::Key(path) => vec![path],
         };
         let version = |path| {
             let file = fs::metadata(path).ok()?;
@@ -165,10 +161,10 @@ impl Certificates {
         paths.into_iter().map(version).collect()
     }
 
-    /// Refuses addresses beyond loopback for the development identity.
+    /// Refuses addresses beyond loopback for the generated key.
     pub(super) fn check_address(&self, address: SocketAddr) -> Result<(), TlsError> {
         match self {
-            Self::Development if !address.ip().is_loopback() => Err(TlsError::NotLoopback(address)),
+            Self::LoopbackKey(_) if !address.ip().is_loopback() => Err(TlsError::NotLoopback(address)),
             _ => Ok(()),
         }
     }
@@ -176,7 +172,7 @@ impl Certificates {
     /// Nodes that the peer's certificate is valid for.
     pub(super) fn allowed_nodes(&self, connection: &quinn::Connection) -> AllowedNodes {
         match self {
-            Self::Development | Self::Key(_) => AllowedNodes::Any,
+            Self::LoopbackKey(_) | Self::Key(_) => AllowedNodes::Any,
             Self::Files(_) => {
                 AllowedNodes::Only(peer_chain(connection).first().map(nodes_of).unwrap_or_default())
             }
@@ -237,9 +233,9 @@ impl CertFiles {
     }
 }
 
-fn load_keys(path: &Path) -> Result<Credentials, TlsError> {
+fn load_keys(path: &Path, readers: Readers) -> Result<Credentials, TlsError> {
     let unusable = |source| TlsError::Content { path: path.to_owned(), source };
-    let authorities = key::read_authorities(path).map_err(unusable)?;
+    let authorities = key::read_authorities(path, readers).map_err(unusable)?;
     let (certificate, key) =
         authorities[0].issue().map_err(|error| unusable(std::io::Error::other(error)))?;
     let verifier = authority_verifier(authorities.iter().map(|authority| authority.certificate.clone()))?;
@@ -269,13 +265,6 @@ fn read<T>(path: &PathBuf, parse: fn(&[u8]) -> std::io::Result<T>) -> Result<T, 
     let bytes = std::fs::read(path).map_err(rustls::pki_types::pem::Error::Io);
     let bytes = bytes.map_err(|source| TlsError::File { path: path.clone(), source })?;
     parse(&bytes).map_err(|source| TlsError::Content { path: path.clone(), source })
-}
-
-fn development() -> Result<Credentials, TlsError> {
-    let own = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()])?;
-    let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(own.signing_key.serialize_der()));
-    let any = Arc::new(AnyCertificateVerifier { provider: provider() });
-    credentials(vec![own.cert.der().clone()], key, (any.clone(), any))
 }
 
 type Verifiers = (Arc<dyn ServerCertVerifier>, Arc<dyn ClientCertVerifier>);

@@ -1,19 +1,15 @@
 //! The credentials that a link uses at present, and what an operator is told about them.
 
 use std::error::Error;
-use std::os::unix::fs::MetadataExt;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use quinn::crypto::rustls::QuicClientConfig;
 use tokio::sync::watch;
-use tracing::{error, info, warn};
+use tracing::{error, info};
 
 use super::net::TrustReport;
 use super::stream::{ConnectionFailure, Refuser};
 use super::tls::{Certificates, Credentials, TlsError};
-
-/// Permission of users other than the owner and its group to read a file.
-const READABLE_BY_OTHERS: u32 = 0o004;
 
 /// The source of a link's certificates, and what was last loaded from it.
 pub(super) struct Trust {
@@ -44,7 +40,7 @@ impl Trust {
     /// Notes that changed files cannot be loaded.
     pub(super) fn reload_failed(&self, error: &TlsError) {
         let what =
-            if matches!(self.certificates, Certificates::Key(_)) { "link keys" } else { "certificates" };
+            if matches!(self.certificates, Certificates::Files(_)) { "certificates" } else { "link keys" };
         error!(
             error = error as &dyn Error,
             "cluster link: cannot load the new {what}, the old ones stay in use"
@@ -65,8 +61,10 @@ impl Trust {
     pub(super) fn report(&self) -> TrustReport {
         let credentials = self.credentials.borrow();
         let reload_failure = self.reload_failure.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        // The advice about keys tells the operator to pass their file, which the generated key does not need.
+        let is_generated = matches!(self.certificates, Certificates::LoopbackKey(_));
         TrustReport {
-            key_ids: credentials.key_ids.clone(),
+            key_ids: if is_generated { Vec::new() } else { credentials.key_ids.clone() },
             fault: reload_failure.or_else(|| credentials.flaw.as_ref().map(ToString::to_string)),
             refusals: Vec::new(),
         }
@@ -80,17 +78,20 @@ impl Trust {
             (Certificates::Key(_), Refuser::ThisNode) => {
                 format!("it does not sign with the link key {}", credentials.key_ids.join(" or "))
             }
-            (Certificates::Key(_), Refuser::Peer) => format!("it lacks the link key {}", credentials.key_ids[0]),
+            (Certificates::Key(_), Refuser::Peer) => {
+                format!("it lacks the link key {}", credentials.key_ids[0])
+            }
             (Certificates::Files(files), Refuser::ThisNode) => {
                 format!("its certificate is not signed by a CA in {}", files.ca.display())
             }
             (Certificates::Files(files), Refuser::Peer) => {
                 format!("its cluster.tls.ca lacks the CA of {}, or it uses a link key", files.cert.display())
             }
-            (Certificates::Development, _) => {
-                "it requires a link key (--link-key-file) or a node certificate, and this node has only the development identity"
-                    .to_owned()
-            }
+            (Certificates::LoopbackKey(path), _) => format!(
+                "it does not use the link key in {}; start all nodes as the same user, or give them the same --link-key-file. \
+                 Nodes of 0.6.0 or earlier do not read that file by themselves, so stop them all before you upgrade",
+                path.display()
+            ),
         };
         format!("{failure}: {cause}")
     }
@@ -105,19 +106,12 @@ fn unusable(error: &TlsError) -> String {
 }
 
 fn log_loaded(certificates: &Certificates, credentials: &Credentials) {
+    let ids = credentials.key_ids.join(", and also trusting ");
     match certificates {
-        Certificates::Development => warn!(
-            "cluster link: using a development identity, so any node on this machine may join; set --link-key-file or [cluster.tls]"
-        ),
-        Certificates::Key(path) => {
-            info!("cluster link: using the link key {}", credentials.key_ids.join(", and also trusting "));
-            if path.metadata().is_ok_and(|file| file.mode() & READABLE_BY_OTHERS != 0) {
-                warn!(
-                    "cluster link: every user can read the link key {}; remove this permission (chmod o-r)",
-                    path.display()
-                );
-            }
+        Certificates::LoopbackKey(path) => {
+            info!("cluster link: using the link key {ids} in {}", path.display())
         }
+        Certificates::Key(_) => info!("cluster link: using the link key {ids}"),
         Certificates::Files(_) => {}
     }
     if let Some(flaw) = &credentials.flaw {

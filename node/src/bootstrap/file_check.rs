@@ -3,9 +3,8 @@
 use holdfast_node_config::{Config, Sources};
 
 use super::access::{first_password, read_secrets};
-use super::formation::link_certificates;
 use super::integrations::read_key;
-use super::{NodeError, chain};
+use super::{NodeError, chain, link_certificates};
 use crate::listener::{link_certificate_faults, listener_certificate_faults};
 
 /// The mistakes in the settings, then those in the files that they name.
@@ -46,7 +45,8 @@ fn link_faults(config: &Config) -> Vec<String> {
     let unreadable = config.cluster.tls.iter().flat_map(link_certificate_faults);
     let mut faults: Vec<String> = unreadable.map(|fault| chain(&fault)).collect();
     if faults.is_empty() {
-        faults.extend(link_certificates(config).check().err().map(|fault| chain(&fault)));
+        let fault = link_certificates::configured(config).and_then(|certificates| certificates.check().err());
+        faults.extend(fault.map(|fault| chain(&fault)));
     }
     faults.iter().map(|fault| format!("{key}: {fault}")).collect()
 }

@@ -24,8 +24,8 @@ use holdfast_node_channel::{Mailbox, Request};
 use holdfast_node_config::Config;
 use holdfast_node_hub::NonMemberAnswer;
 
-use super::NodeError;
 use super::own_address::{self, HeldLink};
+use super::{NodeError, link_certificates};
 
 /// Interval between two steps of a node that waits for others.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -151,9 +151,9 @@ impl FormationContext<'_> {
         let config = self.config;
         let address =
             socket.local_addr().map_or_else(|_| config.listeners.cluster.to_string(), |at| at.to_string());
-        if config.cluster.link_key_file.is_some() {
+        if let Some(key @ Certificates::Key(_)) = link_certificates::configured(config) {
             // A node without seeds opens no link, and should not keep a wrong file until it gets some.
-            link_certificates(config).check().map_err(LinkError::Tls)?;
+            key.check().map_err(LinkError::Tls)?;
         }
         crate::recover::restore_if_backup(&config.data_dir)?;
         let start = DirectoryState::read(&config.data_dir)?;
@@ -254,7 +254,11 @@ impl FormationContext<'_> {
     }
 
     fn files(&self) -> Option<CertFiles> {
-        if let Certificates::Files(files) = link_certificates(self.config) { Some(files) } else { None }
+        if let Some(Certificates::Files(files)) = link_certificates::configured(self.config) {
+            Some(files)
+        } else {
+            None
+        }
     }
 
     /// The numbers with which this node may join: those of its certificate, unless one is configured.
@@ -296,7 +300,7 @@ impl FormationContext<'_> {
         seed: u64,
     ) -> Result<Link, NodeError> {
         let config = self.config;
-        let certificates = link_certificates(config);
+        let certificates = link_certificates::configured_or_generated(config)?;
         let (identity, node_uuid) = match start {
             DirectoryState::Founded(record) => {
                 let identity = &record.identity;
@@ -463,19 +467,6 @@ impl FormationContext<'_> {
             }
         }
         Ok(())
-    }
-}
-
-/// The source of the link's certificates.
-pub(super) fn link_certificates(config: &Config) -> Certificates {
-    match (&config.cluster.link_key_file, &config.cluster.tls) {
-        (Some(file), _) => Certificates::Key(file.clone()),
-        (None, Some(tls)) => Certificates::Files(CertFiles {
-            ca: tls.ca.clone(),
-            cert: tls.cert.clone(),
-            key: tls.key.clone(),
-        }),
-        (None, None) => Certificates::Development,
     }
 }
 

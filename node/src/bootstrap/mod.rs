@@ -5,6 +5,7 @@ mod foreign_cluster;
 mod descriptors;
 mod disk_size;
 mod formation;
+mod link_certificates;
 mod own_address;
 mod watchdog;
 mod progress_watch;
@@ -136,6 +137,12 @@ pub enum NodeError {
     /// The link to the other nodes cannot be opened.
     #[error(transparent)]
     Link(#[from] LinkError),
+    /// The settings name nothing for the link, and no key can be generated.
+    #[error(
+        "cannot create a link key for the nodes on this machine: {0}. Create one with `holdfast cert key --out FILE`, and start \
+         each node with --link-key-file FILE"
+    )]
+    NoLinkKey(String),
     /// The certificates of a listener cannot be used.
     #[error("the listener {listener} has no usable certificates")]
     ListenerCertificate {

@@ -101,6 +101,8 @@ impl Home {
         if !String::from_utf8_lossy(&settings).lines().any(|line| line.starts_with("workers")) {
             command.env("HOLDFAST_WORKERS", WORKERS);
         }
+        // The nodes of a cluster generate their link key there.
+        command.env("XDG_DATA_HOME", env!("CARGO_TARGET_TMPDIR"));
         command.envs(self.variables.borrow().iter().map(|(name, value)| (name, value)));
         command.env("HOLDFAST_LOG", self.log.get()).arg("start").args(args);
         for flag in ["--mqtt", "--http", "--cluster"] {

@@ -1,6 +1,7 @@
 //! Links that a link key authenticates.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
 use super::super::{cert, key};
@@ -16,6 +17,7 @@ struct Keys {
 impl Keys {
     fn new() -> Self {
         let dir = tempfile::tempdir().expect("a folder");
+        fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o700)).expect("ours");
         let [old, new] = ["old", "new"].map(|name| key::write_file(&dir.path().join(name)).expect("written"));
         Self { dir, old, new }
     }
@@ -59,7 +61,7 @@ fn a_node_without_the_key_is_not_connected_and_both_say_why() {
         (Certificates::Key(keys.write(2, &["new"])), format!("does not sign with the link key {}", keys.new)),
         // It trusts the right key, but signs with another one.
         (Certificates::Key(keys.write(3, &["new", "old"])), format!("it lacks the link key {}", keys.new)),
-        (Certificates::Development, "this node has only the development identity".to_owned()),
+        (loopback_key(), "start all nodes as the same user".to_owned()),
         (files(keys.dir.path(), 2), "its certificate is not signed by a CA in".to_owned()),
     ] {
         let mut member = keys.open(1, &["old"]);

@@ -1,7 +1,9 @@
 //! Links over loopback: delivery, reconnects and limits.
 
+use std::fs::File;
+use std::os::fd::AsRawFd;
 use std::path::Path;
-use std::sync::{Condvar, Mutex};
+use std::sync::{Condvar, LazyLock, Mutex};
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -37,6 +39,17 @@ fn local_node(cluster: &str, node: u64, start_number: u64) -> LocalNode {
     }
 }
 
+/// The generated key that all nodes of this process share. Its file has no name, so none is left behind.
+fn loopback_key() -> Certificates {
+    static FILE: LazyLock<File> = LazyLock::new(|| {
+        let dir = tempfile::tempdir().expect("a folder");
+        let path = dir.path().join("link.key");
+        key::create_if_missing(&path).expect("created");
+        File::open(path).expect("there")
+    });
+    Certificates::LoopbackKey(format!("/proc/self/fd/{}", FILE.as_raw_fd()).into())
+}
+
 fn files(dir: &Path, node: u16) -> Certificates {
     Certificates::Files(CertFiles {
         ca: dir.join("ca.pem"),
@@ -64,8 +77,8 @@ impl Node {
         Self { link: Link::open(config, wake).expect("opened"), wakeup, seen: Vec::new() }
     }
 
-    fn development(node: u64) -> Self {
-        Self::open(socket(), Certificates::Development, local_node("cluster", node, 1))
+    fn on_loopback(node: u64) -> Self {
+        Self::open(socket(), loopback_key(), local_node("cluster", node, 1))
     }
 
     fn peer(&self) -> Peer {
@@ -171,7 +184,7 @@ fn connect_all(nodes: &[&Node]) {
 }
 
 fn pair() -> (Node, Node) {
-    let (mut one, mut two) = (Node::development(1), Node::development(2));
+    let (mut one, mut two) = (Node::on_loopback(1), Node::on_loopback(2));
     connect_all(&[&one, &two]);
     one.up(2);
     two.up(1);
@@ -197,7 +210,7 @@ const LANES: [Lane; QUEUES] = [
 
 #[test]
 fn three_nodes_exchange_frames_in_order_on_every_lane() {
-    let mut nodes: Vec<_> = (1..=3).map(Node::development).collect();
+    let mut nodes: Vec<_> = (1..=3).map(Node::on_loopback).collect();
     connect_all(&nodes.iter().collect::<Vec<_>>());
     for node in &mut nodes {
         // The two others may connect in any order.
@@ -243,7 +256,7 @@ fn three_nodes_exchange_frames_in_order_on_every_lane() {
 fn a_killed_node_reconnects_with_its_next_start_number_whichever_side_dials() {
     for dies in [1_u64, 2] {
         let stays = 3 - dies;
-        let (mut dying, mut staying) = (Node::development(dies), Node::development(stays));
+        let (mut dying, mut staying) = (Node::on_loopback(dies), Node::on_loopback(stays));
         connect_all(&[&dying, &staying]);
         assert_eq!(staying.up(dies), 1);
         dying.up(stays);
@@ -258,7 +271,7 @@ fn a_killed_node_reconnects_with_its_next_start_number_whichever_side_dials() {
             }
         };
         // The staying node can notice the restart only by the new start number: connections never time out here.
-        let mut back = Node::open(socket, Certificates::Development, local_node("cluster", dies, 2));
+        let mut back = Node::open(socket, loopback_key(), local_node("cluster", dies, 2));
         back.link.set_peers(vec![staying.peer()]);
         staying.down(dies);
         assert_eq!(staying.up(dies), 2);
@@ -292,8 +305,8 @@ fn a_removed_peer_is_disconnected_and_cannot_reconnect() {
 #[test]
 fn a_blank_node_can_ask_a_member_and_itself() {
     let blank = LocalNode { identity: None, ..local_node("", 0, 1) };
-    let mut blank = Node::open(socket(), Certificates::Development, blank);
-    let mut member = Node::development(1);
+    let mut blank = Node::open(socket(), loopback_key(), blank);
+    let mut member = Node::on_loopback(1);
     let token = blank.link.ask(member.link.address().to_string(), app("who?"));
     member.asked("who?").send(app("me"));
     assert_eq!(blank.answer(token), Some(Bytes::from_static(b"me")));
@@ -311,8 +324,8 @@ fn a_blank_node_can_ask_a_member_and_itself() {
 #[test]
 fn a_blank_node_that_gets_its_identity_connects() {
     let blank = LocalNode { identity: None, ..local_node("", 0, 7) };
-    let mut blank = Node::open(socket(), Certificates::Development, blank);
-    let mut member = Node::development(2);
+    let mut blank = Node::open(socket(), loopback_key(), blank);
+    let mut member = Node::on_loopback(2);
     let address = blank.link.address();
     member.link.set_peers(vec![Peer { node: NodeId::new(1), address: address.to_string() }]);
     blank.link.set_peers(vec![member.peer()]);
@@ -322,15 +335,15 @@ fn a_blank_node_that_gets_its_identity_connects() {
 }
 
 #[test]
-fn the_development_identity_is_limited_to_loopback() {
-    let node = Node::development(1);
+fn the_generated_key_is_limited_to_loopback() {
+    let node = Node::on_loopback(1);
     let address = "192.0.2.1:7883".to_owned();
     node.link.set_peers(vec![Peer { node: NodeId::new(2), address }]);
     assert_eq!(node.link.figures(), [], "not even a peer");
     let socket = UdpSocket::bind("0.0.0.0:0").expect("a port");
     let config = LinkConfig {
         socket,
-        certificates: Certificates::Development,
+        certificates: loopback_key(),
         certificates_check: CERTIFICATES_CHECK,
         local_node: local_node("cluster", 1, 1),
         seed: 1,

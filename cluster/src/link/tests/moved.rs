@@ -3,13 +3,13 @@
 use super::*;
 
 fn second_start(node: u64) -> Node {
-    Node::open(socket(), Certificates::Development, local_node("cluster", node, 2))
+    Node::open(socket(), loopback_key(), local_node("cluster", node, 2))
 }
 
 #[test]
 fn a_new_address_displaces_a_connection_only_when_that_no_longer_answers() {
     for (moves, stays) in [(1, 2), (2, 1)] {
-        let (original, mut staying) = (Node::development(moves), Node::development(stays));
+        let (original, mut staying) = (Node::on_loopback(moves), Node::on_loopback(stays));
         connect_all(&[&original, &staying]);
         staying.up(moves);
         let mut copy = second_start(moves);
@@ -43,7 +43,7 @@ fn three_nodes_that_have_all_moved_find_each_other_through_one_seed() {
 
 #[test]
 fn a_node_finds_itself_among_addresses_and_is_not_misled_by_its_copy() {
-    let (node, copy) = (Node::development(1), second_start(1));
+    let (node, copy) = (Node::on_loopback(1), second_start(1));
     assert_eq!(node.link.find_self(vec![copy.peer().address]), None);
     assert_eq!(
         node.link.find_self(vec![copy.peer().address, node.peer().address]),

@@ -68,7 +68,7 @@ fn hello() -> Hello {
 
 #[test]
 fn invalid_frames_close_only_their_own_connection_with_the_right_code() {
-    let (mut node, _unused_port) = node_under_test(Certificates::Development);
+    let (mut node, _unused_port) = node_under_test(loopback_key());
     let large = [&[0][..], &(FRAME_BYTES_MAX as u32 + 1).to_le_bytes()].concat();
     let cases: [(Vec<u8>, CloseCode); 8] = [
         (large, CloseCode::TooLarge),
@@ -81,7 +81,7 @@ fn invalid_frames_close_only_their_own_connection_with_the_right_code() {
         (vec![6, 0, 0, 0, 0], CloseCode::Lane),
     ];
     for (bytes, wanted) in cases {
-        let ended = raw(&Certificates::Development, node.link.address(), |connection| async move {
+        let ended = raw(&loopback_key(), node.link.address(), |connection| async move {
             let mut recv = send_hello(&connection, &hello()).await.expect("hello is sent");
             recv.read_chunk(1024, true).await.expect("a hello comes back");
             let mut stream = connection.open_uni().await.expect("a stream");
@@ -92,7 +92,7 @@ fn invalid_frames_close_only_their_own_connection_with_the_right_code() {
         node.up(1);
         node.down(1);
     }
-    let mut good = Node::development(1);
+    let mut good = Node::on_loopback(1);
     node.link.set_peers(vec![good.peer()]);
     good.link.set_peers(vec![node.peer()]);
     good.up(2);
@@ -101,7 +101,7 @@ fn invalid_frames_close_only_their_own_connection_with_the_right_code() {
 
 #[test]
 fn each_invalid_hello_closes_with_its_code() {
-    let (mut node, _unused_port) = node_under_test(Certificates::Development);
+    let (mut node, _unused_port) = node_under_test(loopback_key());
     let cases = [
         (Hello { cluster_id: "other".to_owned(), ..hello() }, CloseCode::OtherCluster),
         (Hello { protocol_min: 7, protocol_max: 9, ..hello() }, CloseCode::Protocol),
@@ -114,15 +114,15 @@ fn each_invalid_hello_closes_with_its_code() {
         (Hello { address: "x".repeat(5_000), ..hello() }, CloseCode::TooLarge),
     ];
     for (hello, wanted) in cases {
-        let ended = raw(&Certificates::Development, node.link.address(), |connection| async move {
+        let ended = raw(&loopback_key(), node.link.address(), |connection| async move {
             let _recv = send_hello(&connection, &hello).await;
             connection.closed().await;
         });
         assert_eq!(code(&ended), Some(wanted), "{ended}");
     }
-    let higher = Node::development(3);
+    let higher = Node::on_loopback(3);
     node.link.set_peers(vec![higher.peer()]);
-    let ended = raw(&Certificates::Development, node.link.address(), |connection| async move {
+    let ended = raw(&loopback_key(), node.link.address(), |connection| async move {
         let _recv = send_hello(&connection, &Hello { node_id: 3, ..hello() }).await;
         connection.closed().await;
     });
@@ -133,8 +133,8 @@ fn each_invalid_hello_closes_with_its_code() {
 
 #[test]
 fn a_connection_without_hello_is_closed() {
-    let (node, _unused_port) = node_under_test(Certificates::Development);
-    let ended = raw(&Certificates::Development, node.link.address(), |connection| async move {
+    let (node, _unused_port) = node_under_test(loopback_key());
+    let ended = raw(&loopback_key(), node.link.address(), |connection| async move {
         connection.closed().await;
     });
     assert_eq!(code(&ended), Some(CloseCode::Timeout), "{ended}");
@@ -148,21 +148,19 @@ fn a_node_without_a_cluster_certificate_gets_no_answer() {
     cert::write_files(&theirs, 3).expect("made");
     let (mut node, _unused_port) = node_under_test(files(&ours, 2));
     let ask = Hello { purpose: Purpose::Ask as i32, ..hello() };
-    // Both strangers accept any server, so only the node's own check can refuse them.
+    // The stranger accepts this server, so only the node's own check can refuse them.
     let mixed = Certificates::Files(CertFiles {
         ca: ours.join("ca.pem"),
         cert: theirs.join("node-1.pem"),
         key: theirs.join("node-1.key"),
     });
-    for stranger in [mixed, Certificates::Development] {
-        let ask = ask.clone();
-        let ended = raw(&stranger, node.link.address(), |connection| async move {
-            if let Some(mut recv) = send_hello(&connection, &ask).await {
-                assert!(recv.read_chunk(1024, true).await.is_err(), "not a byte comes back");
-            }
-        });
-        assert!(matches!(ended, quinn::ConnectionError::ConnectionClosed(_)), "refused by TLS: {ended}");
-    }
+    let question = ask.clone();
+    let ended = raw(&mixed, node.link.address(), |connection| async move {
+        if let Some(mut recv) = send_hello(&connection, &question).await {
+            assert!(recv.read_chunk(1024, true).await.is_err(), "not a byte comes back");
+        }
+    });
+    assert!(matches!(ended, quinn::ConnectionError::ConnectionClosed(_)), "refused by TLS: {ended}");
     node.pump(Duration::ZERO);
     assert!(node.seen.is_empty(), "{:?}", node.seen);
     // A client without a certificate.
@@ -222,8 +220,8 @@ fn a_certificate_is_valid_only_for_the_nodes_it_names() {
 
 #[test]
 fn nodes_of_two_clusters_do_not_connect_and_both_log_it() {
-    let mut one = Node::development(1);
-    let mut two = Node::open(socket(), Certificates::Development, local_node("another", 2, 1));
+    let mut one = Node::on_loopback(1);
+    let mut two = Node::open(socket(), loopback_key(), local_node("another", 2, 1));
     connect_all(&[&one, &two]);
     two.wait_for_warning("closed: the nodes belong to different clusters");
     one.wait_for_warning("closed by the other end: the nodes belong to different clusters");
@@ -233,7 +231,7 @@ fn nodes_of_two_clusters_do_not_connect_and_both_log_it() {
 fn a_second_node_with_the_same_id_is_refused() {
     let (mut one, mut two) = pair();
     let twin = LocalNode { node_uuid: "another".to_owned(), ..local_node("cluster", 1, 9) };
-    let mut twin = Node::open(socket(), Certificates::Development, twin);
+    let mut twin = Node::open(socket(), loopback_key(), twin);
     twin.link.set_peers(vec![two.peer()]);
     twin.wait_for_warning("closed by the other end: two nodes have the same node id");
     two.link.send(NodeId::new(1), Lane::Rpc, &app("still")).expect("up");
@@ -246,7 +244,7 @@ fn a_second_node_with_the_same_id_is_refused() {
 fn a_dial_back_request_from_another_directory_closes_nothing() {
     let (mut one, mut two) = pair();
     let twin = LocalNode { node_uuid: "another".to_owned(), ..local_node("cluster", 2, 9) };
-    let mut twin = Node::open(socket(), Certificates::Development, twin);
+    let mut twin = Node::open(socket(), loopback_key(), twin);
     twin.link.set_peers(vec![one.peer()]);
     twin.wait_for_warning("closed by the other end: two nodes have the same node id");
     one.link.send(NodeId::new(2), Lane::Rpc, &app("still")).expect("up");
@@ -257,12 +255,12 @@ fn a_dial_back_request_from_another_directory_closes_nothing() {
 
 #[test]
 fn an_earlier_start_does_not_replace_a_later_one() {
-    let mut node = Node::development(2);
-    let mut late = Node::open(socket(), Certificates::Development, local_node("cluster", 1, 5));
+    let mut node = Node::on_loopback(2);
+    let mut late = Node::open(socket(), loopback_key(), local_node("cluster", 1, 5));
     connect_all(&[&node, &late]);
     node.up(1);
     late.up(2);
-    let ended = raw(&Certificates::Development, node.link.address(), |connection| async move {
+    let ended = raw(&loopback_key(), node.link.address(), |connection| async move {
         let _recv = send_hello(&connection, &hello()).await;
         connection.closed().await;
     });

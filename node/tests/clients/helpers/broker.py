@@ -15,13 +15,13 @@ import time
 READY_SECONDS = 30
 WAIT_SECONDS = 600 if os.environ.get("INTEGRATIONS_FULL_SIZE") else 90
 MOSQUITTO = os.environ.get("MOSQUITTO_BIN") or shutil.which("mosquitto") or "/usr/sbin/mosquitto"
+TARGET = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", pathlib.Path(__file__).parents[4] / "target")).absolute()
 ANSI = re.compile(r"\x1b\[[0-9;]*m")
 
 
 def binary():
     """Path of the program under test."""
-    target = os.environ.get("CARGO_TARGET_DIR", str(pathlib.Path(__file__).parents[4] / "target"))
-    return os.environ.get("HOLDFAST_BIN", target + "/debug/holdfast")
+    return os.environ.get("HOLDFAST_BIN", f"{TARGET}/debug/holdfast")
 
 
 def holdfast(*arguments):
@@ -107,7 +107,8 @@ class Broker:
             return self.get("/readyz")[2]
 
     def _variables(self):
-        inherited = dict(os.environ)
+        # The nodes of a cluster generate their link key there.
+        inherited = os.environ | {"XDG_DATA_HOME": str(TARGET / "tmp")}
         # The number that scripts/test-env.sh sets would override the one of the file.
         if re.search(r"^\s*workers\b", self.config or "", re.MULTILINE):
             inherited.pop("HOLDFAST_WORKERS", None)

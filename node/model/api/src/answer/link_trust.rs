@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 pub struct LinkTrust {
     /// Number of the node.
     pub node: u64,
-    /// Public ids of its link keys, first the one that signs. Empty if it has certificates.
+    /// Public ids of its link keys, first the one that signs. Empty unless it has `cluster.link_key_file`.
     pub keys: Vec<String>,
     /// What is wrong with its key file or its certificates.
     #[schema(required)]

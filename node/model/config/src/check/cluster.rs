@@ -102,8 +102,7 @@ fn check_link_key(layers: &Layers, mistakes: &mut Mistakes) {
     }
 }
 
-/// Without certificates any machine can connect to the cluster link as a node, so that is allowed only on loopback
-/// addresses.
+/// Without certificates a node uses a generated key that only its own machine has, so all addresses must be on loopback.
 fn check_tls(layers: &Layers, mistakes: &mut Mistakes) {
     let (set, unset): (Vec<&str>, Vec<&str>) = TLS.into_iter().partition(|key| layers.text(key).is_some());
     if let Some(first) = set.first() {
