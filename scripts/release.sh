@@ -85,7 +85,9 @@ make_for_architecture() {
 
 # The files of the archive. The package takes some of them.
 make_tree() {
-    cp LICENSE packaging/holdfast.toml packaging/holdfast.service packaging/holdfast-backup.* "$work/tree"
+    cp LICENSE packaging/holdfast.service packaging/holdfast-backup.* "$work/tree"
+    # A node does not start beside a holdfast.toml that it is not told to read.
+    cp packaging/holdfast.toml "$work/tree/holdfast.example.toml"
     git archive HEAD README.md CHANGELOG.md docs packaging/compose packaging/helm packaging/kubernetes grafana | tar -C "$work/tree" -x
     sed -i -e '/^ *# scripts.release.sh /d' -e "/[vV]ersion: /s/0\.0\.0/$chart_version/" -e "/revision: /s/unknown/$commit/" \
         "$work/tree/packaging/helm/holdfast/Chart.yaml" "$work/tree/packaging/kubernetes/statefulset.yaml"

@@ -62,17 +62,26 @@ def test_check_config_and_start_report_mistakes_of_every_kind_at_once(tmp_path):
     assert not (tmp_path / "holdfast-data").exists()
 
 
-def test_start_takes_ports_alone_and_names_the_file_and_the_variable_that_it_ignores(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    Path("holdfast.toml").write_text("partitions = 2\n")
-    assert "start with --config holdfast.toml" in run("start", "--mqtt", "0.0.0.0:0").stderr
+def test_start_refuses_to_ignore_the_file_of_its_directory(tmp_path):
+    (tmp_path / "holdfast.toml").write_text('data_dir = "data"\nallow_anonymous = false\n')
+    (tmp_path / "data").mkdir()
+    ports = ("--mqtt", "0", "--http", "0", "--cluster", "0")
+    for cwd, flags, file in [(tmp_path, (), "holdfast.toml"), ("/", ("--data-dir", tmp_path / "data"), tmp_path / "holdfast.toml")]:
+        done = run("start", *ports, *flags, cwd=cwd)
+        assert done.returncode == 2 and f"start with --config {file}," in done.stderr, done.stderr
+    assert sorted(path.name for path in tmp_path.rglob("*")) == ["data", "holdfast.toml"]
+    node = Broker(tmp_path, "--config", "/dev/null")
+    node.start()
+    assert node.stop() == 0
+
+
+def test_start_takes_ports_alone_and_names_the_variable_that_it_ignores(tmp_path):
     node = Broker(tmp_path, "--ws", "0")
     node.http = node.cluster = "0"
     node.environment = {"HOLDFAST_RETENTION_AEG": "1d", "HOLDFAST_STORAGE_BYTES_MAX": "10GB"}
     node.start()
     try:
         assert all(address.startswith("127.0.0.1:") for address in node.listeners.values())
-        assert "holdfast.toml is not read" in "".join(node.lines)
         assert "did you mean HOLDFAST_RETENTION_AGE?" in "".join(node.lines)
         assert holdfast("ready", "--http", node.http.partition(":")[2]) == "ready\n"
         [size] = [item for item in call(node, "GET", "settings")[1]["items"] if item["key"] == "storage.bytes_max"]
