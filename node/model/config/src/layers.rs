@@ -11,23 +11,12 @@ use crate::Sources;
 use crate::file::{self, Found};
 use crate::key::{KEYS, Key, LISTENER};
 use crate::mistake::{Mistakes, Origin};
-use crate::suggestion::{unknown_key, unknown_variable};
+use crate::suggestion::unknown_key;
 use crate::value::{self, Kind, Value};
+use crate::variables::{self, UnknownVariable};
 
 /// The usual UDP port of the cluster link.
 const LINK_PORT: u16 = 7883;
-
-/// Variables of this program in the environment that are no settings.
-const OTHER_NAMES: [&str; 8] = [
-    "HOLDFAST_URL",
-    "HOLDFAST_LOG",
-    "HOLDFAST_IGNORE_LOCAL_REPLICAS",
-    "HOLDFAST_CONFIG",
-    "HOLDFAST_FAULT",
-    "HOLDFAST_HOUSEKEEPING_SPEED",
-    "HOLDFAST_TINY_SIZES",
-    "HOLDFAST_TOKEN",
-];
 
 /// Effective value of each setting, and its origin. Settings with an invalid value are missing.
 #[derive(Debug)]
@@ -53,9 +42,13 @@ pub(crate) fn read(sources: &Sources, mistakes: &mut Mistakes) -> Layers {
             Some((key, dotted)) => {
                 layers.put(&dotted, value::read(key.kind, text), Origin::Environment(name.clone()), mistakes)
             }
-            None if OTHER_NAMES.contains(&name.as_str()) => {}
-            // No mistake: container runtimes may add variables with this prefix.
-            None => layers.warnings.push(unknown_variable(name, &OTHER_NAMES)),
+            None => match variables::judge(name, text) {
+                UnknownVariable::Ignore => {}
+                UnknownVariable::Warn(warning) => layers.warnings.push(warning),
+                UnknownVariable::Refuse(reason) => {
+                    mistakes.add(Origin::Environment(name.clone()), "", reason)
+                }
+            },
         }
     }
     for (name, text) in &sources.flags {

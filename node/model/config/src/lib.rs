@@ -27,6 +27,7 @@ mod disk;
 mod file;
 #[doc(hidden)]
 pub mod toml_text;
+mod variables;
 mod suggestion;
 mod key;
 mod mistake;
@@ -65,7 +66,7 @@ impl Sources {
     #[must_use]
     pub fn with_environment(mut self) -> Self {
         let ours = std::env::vars_os().filter_map(|(name, value)| {
-            let name = name.into_string().ok().filter(|name| name.starts_with("HOLDFAST_"))?;
+            let name = name.into_string().ok().filter(|name| variables::without_prefix(name).is_some())?;
             Some((name, value.to_string_lossy().into_owned()))
         });
         self.environment.extend(ours);

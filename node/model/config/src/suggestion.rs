@@ -38,23 +38,29 @@ pub(crate) fn unknown_key(name: &str) -> String {
     }
 }
 
-/// Describes an unknown environment variable. `others` are the variables that are read, but are not settings.
-pub(crate) fn unknown_variable(variable: &str, others: &[&str]) -> String {
-    let bare = |variable: &str| variable.trim_start_matches("HOLDFAST_").to_lowercase();
-    let name = bare(variable);
-    let parts = words(&name);
+/// The variable that an unknown one probably means, both without their prefix. `name` is in lowercase. `others` are the variables
+/// that are read, but are not settings.
+pub(crate) fn meant_variable(name: &str, others: &[&str]) -> Option<String> {
+    let parts = words(name);
     // The name of a listener may have several words.
-    let mut listeners: Vec<String> = (2..parts.len()).map(|end| parts[1..end].join("_")).collect();
+    let ends = if is_typo(parts[0], "listener") { 2..parts.len() } else { 0..0 };
+    let mut listeners: Vec<String> = ends.map(|end| parts[1..end].join("_")).collect();
     listeners.push(ANY_LISTENER.to_owned());
-    let mut known: Vec<String> = others.iter().map(|other| bare(other)).collect();
+    let mut known: Vec<String> = others.iter().map(|other| other.to_lowercase()).collect();
     for listener in &listeners {
         known.extend(KEYS.iter().map(|key| key.name.replace('*', listener).replace('.', "_")));
     }
-    let ignored = format!("the environment variable {variable} is not a setting and is ignored");
-    match setting_of_flag(&name).or_else(|| nearest(&name, &known)) {
-        Some(near) => format!("{ignored}; did you mean HOLDFAST_{}?", near.replace('.', "_").to_uppercase()),
-        None => ignored,
-    }
+    let name = parts.join("_");
+    let meant = setting_of_flag(&name).or_else(|| nearest(&name, &known)).or_else(|| run_together(&name))?;
+    Some(meant.replace('.', "_").to_uppercase())
+}
+
+/// The setting whose last part has several words, which `name` lacks the separators of: `access.acl_file` for `aclfile`.
+fn run_together(name: &str) -> Option<&'static str> {
+    let joined = words(name).concat();
+    let keys = KEYS.iter().map(|key| key.name).filter(|key| !key.starts_with(LISTENER));
+    keys.filter(|key| last_part(key).contains('_'))
+        .find(|key| is_typo(&joined, &words(last_part(key)).concat()))
 }
 
 /// The setting of the flag with this name: `seeds` for `cluster.seeds`.
@@ -127,29 +133,6 @@ mod tests {
         assert!(unknown_key("listener.a b.kind").starts_with("the name of a listener"));
         for typed in ["x", "", "mqtt.surprise", "\u{e4}.\u{f6}"] {
             assert_eq!(unknown_key(typed), "no such setting", "{typed}");
-        }
-    }
-
-    #[test]
-    fn an_unknown_variable_names_the_nearest_one() {
-        let warning = |name: &str| unknown_variable(&format!("HOLDFAST_{name}"), &["HOLDFAST_LOG"]);
-        for (typed, meant) in [
-            ("DATADIR", "DATA_DIR"),
-            ("SEEDS", "CLUSTER_SEEDS"),
-            ("MQTT_MAX_CONNECTIONS", "MQTT_CONNECTIONS_MAX"),
-            ("PASSWORD_FILE", "ACCESS_PASSWORD_FILE"),
-            ("LISTENER_OLD_PLANT_ADRESS", "LISTENER_OLD_PLANT_ADDRESS"),
-            ("LOG_LEVEL", "LOG"),
-        ] {
-            assert!(
-                warning(typed).ends_with(&format!("did you mean HOLDFAST_{meant}?")),
-                "{}",
-                warning(typed)
-            );
-        }
-        // Kubernetes sets these.
-        for typed in ["SERVICE_HOST", "PORT_1883_TCP", ""] {
-            assert!(warning(typed).ends_with("is ignored"), "{}", warning(typed));
         }
     }
 }

@@ -435,11 +435,14 @@ fn limits_must_fit_together() {
 
 #[test]
 fn the_environment_may_hold_strange_names() {
-    let environment =
-        vec![("HOLDFAST_SERVICE_HOST".into(), "10.0.0.1".into()), ("HOLDFAST_LOG".into(), "debug".into())];
+    let environment = vec![
+        ("HOLDFAST_SERVICE_HOST".into(), "10.0.0.1".into()),
+        ("HOLDFAST_LOG".into(), "debug".into()),
+        ("HOLDFAST_IMAGE".into(), "kelp".into()),
+    ];
     let config = Config::load(&Sources { environment, ..Sources::default() }).expect("no mistake");
     assert_eq!(config.warnings.len(), 1);
-    assert!(config.warnings[0].contains("HOLDFAST_SERVICE_HOST"));
+    assert!(config.warnings[0].contains("HOLDFAST_IMAGE"));
 }
 
 #[test]

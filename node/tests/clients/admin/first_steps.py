@@ -6,7 +6,6 @@ import json
 import os
 import pty
 import subprocess
-from pathlib import Path
 
 import pytest
 from broker import Broker, binary, call, holdfast, until
@@ -75,14 +74,21 @@ def test_start_refuses_to_ignore_the_file_of_its_directory(tmp_path):
     assert node.stop() == 0
 
 
+@pytest.mark.parametrize("variable", ["HOLDFAST_ACCESS_ACLFILE", "holdfast_access_acl_file"])
+def test_start_refuses_a_near_miss_of_a_setting(tmp_path, monkeypatch, variable):
+    monkeypatch.setenv(variable, "rules")
+    done = run("start", "--mqtt", "0", "--http", "0", "--cluster", "0", cwd=tmp_path)
+    assert done.returncode == 2 and f"{variable}: no such setting; did you mean HOLDFAST_ACCESS_ACL_FILE?" in done.stderr
+
+
 def test_start_takes_ports_alone_and_names_the_variable_that_it_ignores(tmp_path):
     node = Broker(tmp_path, "--ws", "0")
     node.http = node.cluster = "0"
-    node.environment = {"HOLDFAST_RETENTION_AEG": "1d", "HOLDFAST_STORAGE_BYTES_MAX": "10GB"}
+    node.environment = {"HOLDFAST_IMAGE": "kelp", "HOLDFAST_MQTT_PORT": "tcp://127.0.0.1:1883", "HOLDFAST_STORAGE_BYTES_MAX": "10GB"}
     node.start()
     try:
         assert all(address.startswith("127.0.0.1:") for address in node.listeners.values())
-        assert "did you mean HOLDFAST_RETENTION_AGE?" in "".join(node.lines)
+        assert "HOLDFAST_IMAGE is not a setting" in "".join(node.lines)
         assert holdfast("ready", "--http", node.http.partition(":")[2]) == "ready\n"
         [size] = [item for item in call(node, "GET", "settings")[1]["items"] if item["key"] == "storage.bytes_max"]
         assert size["values"][0]["value"] == "10GB"
