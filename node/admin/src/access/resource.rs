@@ -159,7 +159,9 @@ pub(crate) fn without_nulls(mut document: Value) -> Value {
     let is_set = |name: &String, value: &mut Value| !value.is_null() || name == "body";
     if let Some(fields) = document.as_object_mut() {
         fields.retain(is_set);
-        fields.values_mut().filter_map(Value::as_object_mut).for_each(|table| table.retain(is_set));
+        // In a template, `null` is a value that is sent.
+        let tables = fields.iter_mut().filter(|(name, _)| !matches!(name.as_str(), "template" | "action"));
+        tables.filter_map(|(_, value)| value.as_object_mut()).for_each(|table| table.retain(is_set));
     }
     document
 }

@@ -91,7 +91,9 @@ fn mask_possible_keys(settings: &mut Map<String, Value>) {
         |url: &mut Value| *url = format!("{}/{MASK}", origin(url.as_str().unwrap_or_default())).into();
     settings.get_mut("url").into_iter().for_each(mask_url);
     settings.get_mut("auth").and_then(|auth| auth.get_mut("token_url")).into_iter().for_each(mask_url);
-    settings.entry("template").and_modify(|template| *template = MASK.into());
+    for field in ["template", "action"] {
+        settings.entry(field).and_modify(|template| *template = MASK.into());
+    }
 }
 
 async fn put(

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_node_access::PublicPart;
 use serde::Deserialize;
 use serde_json::Value;
 use utoipa::ToSchema;
@@ -53,6 +54,8 @@ pub(super) struct Integration {
     url: Option<String>,
     /// `http`, `postgres`, `influx`: all of `url` is a secret, which exports and plans leave out.
     secret_url: Option<bool>,
+    /// `http`, `kafka`, `influx`: the parts that hold no secret, so that exports, plans and errors show them.
+    public: Option<Vec<PublicPart>>,
     /// `http`.
     #[schema(pattern = "^(POST|PUT|PATCH|DELETE|GET)$")]
     method: Option<String>,

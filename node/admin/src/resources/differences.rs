@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_node_api::resources::secrets::{SecretPlace, secret_places};
+use holdfast_node_api::resources::secrets::{MASK, secret_places};
 use holdfast_node_api::resources::{Difference, Document, ResourceKind};
 use serde_json::Value;
 
@@ -14,21 +14,27 @@ type Leaves<'a> = BTreeMap<Vec<&'a str>, &'a Value>;
 /// Compares documents with their secrets, and shows them without.
 pub(super) fn differences(kind: ResourceKind, old: &Document, new: &Document) -> Vec<Difference> {
     let mut shown = [old, new].map(|document| without_secrets(kind, document));
-    // A URL that is a secret on one side may have the same key in it on the other.
-    let places = [old, new].into_iter().flat_map(|document| secret_places(kind, document));
-    for place in places.filter(SecretPlace::is_whole_url) {
+    // What is a secret on one side may have the same key in it on the other.
+    for place in [old, new].into_iter().flat_map(|document| secret_places(kind, document)) {
         shown.iter_mut().for_each(|document| place.mask(document));
     }
     let [shown_old, shown_new] = shown.each_ref().map(leaves);
     let [old, new] = [old, new].map(leaves);
     let paths: BTreeSet<_> = old.keys().chain(new.keys()).collect();
     let changed = paths.into_iter().filter(|path| old.get(*path) != new.get(*path));
-    let difference = |path: &Vec<&str>| Difference {
-        field: path.join("."),
-        before: shown_old.get(&path[..]).map(|value| value.to_string()),
-        after: shown_new.get(&path[..]).map(|value| value.to_string()),
+    // The names inside a masked template are hidden too, so all its changes are one.
+    let is_masked = |path: &[&str]| {
+        [&shown_old, &shown_new].iter().any(|shown| shown.get(path).is_some_and(|value| **value == MASK))
     };
-    changed.map(difference).collect()
+    let shown_length =
+        |path: &[&str]| (1..path.len()).find(|end| is_masked(&path[..*end])).unwrap_or(path.len());
+    let changed: BTreeSet<_> = changed.map(|path| &path[..shown_length(path)]).collect();
+    let difference = |path: &[&str]| Difference {
+        field: path.join("."),
+        before: shown_old.get(path).map(|value| value.to_string()),
+        after: shown_new.get(path).map(|value| value.to_string()),
+    };
+    changed.into_iter().map(difference).collect()
 }
 
 fn leaves(document: &Document) -> Leaves<'_> {

@@ -2,7 +2,9 @@
 
 use axum::http::StatusCode;
 use holdfast_node_access::{Block, CredentialId};
-use holdfast_node_api::resources::secrets::{MASK, Reference, SecretPlace, secret_places};
+use holdfast_node_api::resources::secrets::{
+    MASK, PUBLIC, Reference, SecretPlace, secret_places, stands_for_secret,
+};
 use holdfast_node_api::resources::{ApplyAction, ApplyResult, Document, Resource, ResourceKind};
 use holdfast_node_base::cluster_time::date;
 use holdfast_node_base::feature::Feature;
@@ -134,6 +136,9 @@ async fn new_text(
         // A dry run has to fail as the change would.
         api.require(Feature::SecretUrls, "a secret URL").await?;
     }
+    if document.contains_key(PUBLIC) {
+        api.require(Feature::ClosedDefaults, "`public`").await?;
+    }
     let is_as_stored = kind != ResourceKind::Integrations && stored.as_ref() == Some(&document);
     match (stored_form(api, kind, name, document, old, planned_roles).await, old) {
         // The checks have become stricter since it was saved. That must not keep all others from being applied.
@@ -185,36 +190,35 @@ fn keep_secrets(
     // A URL that stays as it is stored names the same server.
     let mut with_urls = document.clone();
     for place in secret_places(kind, document).iter().filter(|place| place.is_whole_url()) {
-        let is_kept = place.get(document).is_some_and(|url| url == MASK || Reference::parse(url).is_some());
-        if is_kept && let Some(url) = stored.and_then(|stored| place.get(stored)) {
-            place.set(&mut with_urls, url);
+        let is_kept = place.get(document).is_some_and(|url| stands_for_secret(&url));
+        if is_kept && let Some(stored) = stored {
+            place.copy(stored, &mut with_urls);
         }
     }
     let has_same_servers = stored.is_some_and(|stored| servers(stored) == servers(&with_urls));
     for place in secret_places(kind, document) {
         let written = place.get(document).unwrap_or_default();
-        let cause = match Reference::parse(written) {
+        let cause = match Reference::parse(&written) {
             Some(Reference::Variable(name)) => format!("the variable {name} is not set"),
             Some(Reference::File(path)) => format!("there is no file {path}"),
             None if written == MASK => format!("{MASK} is no value"),
             None => continue,
         };
-        let kept = match stored.and_then(|stored| place.get(stored)) {
-            None => Err("no value is stored"),
-            Some(_) if !has_same_servers => Err("the stored value is for another server"),
-            Some(sealed) if sealed.starts_with(SEALED_PREFIX) => Ok(MASK),
-            Some(value) => Ok(value),
-        };
-        let field = place.path.join(".");
-        place.set(
-            document,
-            kept.map_err(|reason| Problem::bad_request(format!("{field}: {cause}, and {reason}")))?,
-        );
+        let refusal =
+            |reason| Problem::bad_request(format!("{}: {cause}, and {reason}", place.path.join(".")));
+        match stored.and_then(|stored| Some((stored, place.get(stored)?))) {
+            None => return Err(refusal("no value is stored")),
+            Some(_) if !has_same_servers => return Err(refusal("the stored value is for another server")),
+            Some((_, value)) if place.is_credential() && value.starts_with(SEALED_PREFIX) => {
+                place.mask(document)
+            }
+            Some((stored, _)) => place.copy(stored, document),
+        }
     }
     Ok(())
 }
 
-/// The servers that get the headers and queries of a document.
+/// The servers that get the secrets of a document.
 fn servers(document: &Document) -> [Option<String>; 7] {
     let document = Value::from(document.clone());
     ["/url", "/proxy", "/auth/token_url", "/http/url", "/http/proxy", "/jwt/jwks_url", "/jwt/proxy"]

@@ -62,7 +62,7 @@ fn insert_references(resources: &mut [Resource]) {
     for Resource { kind, name, document, .. } in resources {
         let Some(document) = document else { continue };
         for place in secret_places(*kind, document) {
-            let words = format!("{}_{name}_{}", kind.noun(), place.path.join("_"));
+            let words = format!("{}_{name}_{}", kind.noun(), place.name());
             let stem = words.to_ascii_uppercase().replace(|c: char| !c.is_ascii_alphanumeric(), "_");
             let mut variables =
                 (1..).map(|number| if number == 1 { stem.clone() } else { format!("{stem}_{number}") });

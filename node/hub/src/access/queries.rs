@@ -57,11 +57,22 @@ fn has_secret_url(change: &AccessChange) -> bool {
     tables.iter().filter_map(|table| document.pointer(table)).any(|table| table.get("secret_url").is_some())
 }
 
+fn has_public_parts(change: &AccessChange) -> bool {
+    let field = match change.kind() {
+        AccessKind::Integration => "/settings/public",
+        AccessKind::Provider => "/public",
+        _ => return false,
+    };
+    let document = change.document.as_ref().and_then(|text| serde_json::from_str::<Value>(text).ok());
+    document.is_some_and(|document| document.pointer(field).is_some())
+}
+
 /// Whether a change uses a feature.
 type Detector = fn(&AccessChange) -> bool;
 
 /// The features that a change may use, from the highest level to the lowest.
-const DETECTORS: [(Feature, Detector); 19] = [
+const DETECTORS: [(Feature, Detector); 20] = [
+    (Feature::ClosedDefaults, has_public_parts),
     (Feature::SecretUrls, has_secret_url),
     (Feature::ReplaceableSessions, |change| has_role_field(change, r#""replaceable_sessions":"#)),
     (Feature::TopicRules, |change| change.kind() == AccessKind::TopicRule),
@@ -472,6 +483,19 @@ mod tests {
     #[test]
     fn the_first_feature_that_is_detected_has_the_highest_level() {
         assert!(DETECTORS.is_sorted_by_key(|(feature, _)| std::cmp::Reverse(feature.level())));
+    }
+
+    #[test]
+    fn public_parts_wait_for_their_feature_level() {
+        for (kind, document, is_new) in [
+            (AccessKind::Integration, r#"{"settings":{"public":[]}}"#, true),
+            (AccessKind::Integration, r#"{"settings":{"template":{"public":true}}}"#, false),
+            (AccessKind::Provider, r#"{"public":["path"]}"#, true),
+        ] {
+            let changes = vec![AccessChange::new(kind, "name", Some(document.to_owned()))];
+            let feature = required_feature(&AccessOp { changes, author: None, actions: Vec::new() });
+            assert_eq!(feature == Feature::ClosedDefaults, is_new, "{document}");
+        }
     }
 
     #[test]

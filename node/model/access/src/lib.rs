@@ -58,6 +58,7 @@ pub use patterns::{PatternFault, Patterns};
 pub use placeholders::has_placeholder;
 pub use policy::{Admission, Behavior, FileAccess, Policy};
 pub use principal::{CredentialProof, Principal, Proof, Rights};
+pub use provider::PublicPart;
 pub use provider::{
     BasicSettings, CertificateRuleDocument, CertificateSettings, ClientCertificate, ClusterSecret,
     Connection, CredentialKind, Identity, KeySet, Mechanism, Method, OnError, Provider, ProviderAnswer,

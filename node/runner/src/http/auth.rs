@@ -11,7 +11,8 @@ use holdfast_node_integration::connection::tls::TlsSettings;
 use holdfast_node_integration::failure::{Failure, FailureKind, InvalidSetting};
 use holdfast_node_integration::format::template::MASK;
 use holdfast_node_integration::http::auth::{AuthSettings, OauthSettings};
-use holdfast_node_integration::http::url::{form_encoded, percent_encoded, without_path};
+use holdfast_node_integration::http::private_texts::PrivateTexts;
+use holdfast_node_integration::http::url::{form_encoded, percent_encoded};
 use hyper::Request;
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use tokio::sync::Mutex;
@@ -158,9 +159,9 @@ impl TokenClient {
             let mut failure = failure_of(&answer, self.pool.server(), false);
             // RFC 6749, 5.2.
             let causes = ["error", "error_description"].into_iter().filter_map(|name| fields[name].as_str());
-            let causes = causes.map(|text| {
-                if self.settings.secret_url { without_path(text, &self.path) } else { text.to_owned() }
-            });
+            let mut private = PrivateTexts::default();
+            private.add_path(&self.path);
+            let causes = causes.map(|text| private.masked(text));
             failure.reason.extend(causes.map(|text| format!(": {}", shown(&text, secret))));
             let may_pass = failure.kind == FailureKind::Unavailable || answer.status.is_server_error();
             let kind = if may_pass { FailureKind::Unavailable } else { FailureKind::Misconfigured };

@@ -15,6 +15,7 @@ use holdfast_node_integration::format::template::{MASK, TextTemplate};
 use holdfast_node_integration::format::values::Values;
 use holdfast_node_integration::http::answer::{Answer, BodyEnd};
 use holdfast_node_integration::http::bulk::{BulkFormat, FailedItem, ITEM_BYTES};
+use holdfast_node_integration::http::private_texts::PrivateTexts;
 use holdfast_node_integration::http::reply::{REPLY_BYTES_MAX, ReplyFormat};
 use holdfast_node_integration::http::request::{RenderedRequest, RequestFormat};
 use holdfast_node_integration::http::settings::HttpSettings;
@@ -41,6 +42,7 @@ pub struct HttpTarget {
     context: TargetContext,
     format: RequestFormat,
     has_secret_url: bool,
+    private_texts: PrivateTexts,
     reply: Option<ReplyFormat>,
     authorizer: Option<Authorizer>,
     pool: Pool,
@@ -68,6 +70,7 @@ impl HttpTarget {
             pool: Pool::new(&format.url, tls, timeout, outbound),
             format,
             has_secret_url: settings.secret_url,
+            private_texts: settings.private_texts(),
             outbound: outbound.clone(),
             arrived: Mutex::default(),
         })
@@ -167,10 +170,11 @@ impl HttpTarget {
         }
         let mut failures = Vec::new();
         for (result, id) in bulk.results(&answer.body, ids.len())?.into_iter().zip(ids) {
-            let Err(FailedItem { status, mut error }) = result else {
+            let Err(FailedItem { status, error }) = result else {
                 self.arrived().add([id]);
                 continue;
             };
+            let mut error = self.private_texts.masked(&error);
             error.truncate(error.floor_char_boundary(EXCERPT_BYTES));
             let reason = format!("{} responded with {status} for an item", self.pool.server());
             let kind = status::kind_of_item(
@@ -228,12 +232,11 @@ impl HttpTarget {
             request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok()?.rsplit(' ').next());
         let texts = secrets.iter().filter_map(|secret| std::str::from_utf8(secret.expose()).ok());
         let mut text = String::from_utf8_lossy(body).into_owned();
-        if self.has_secret_url {
-            text = url::without_path(&text, &request.uri().to_string());
-        }
         for secret in credentials.into_iter().chain(texts).filter(|secret| !secret.is_empty()) {
             text = text.replace(secret, MASK).replace(&url::percent_encoded(secret).to_string(), MASK);
         }
+        // These come last, because a word of them may be a part of a secret above.
+        let text = self.private_texts.masked(&text);
         (!text.is_empty()).then(|| text[..text.floor_char_boundary(EXCERPT_BYTES)].to_owned())
     }
 }

@@ -5,6 +5,7 @@ import json
 import re
 
 import pytest
+from access_api import administer
 from broker import call, until
 from export_and_apply import ROOT, apply, run, succeed
 from http_target import Answer, HttpTarget
@@ -109,3 +110,52 @@ def test_a_url_that_is_a_reference_reaches_its_target_and_is_printed_nowhere(nod
         commands = ["integration preview hook", "integration test hook --send", "integration list", "status", "audit", "events"]
         printed += [run(node, *command.split()) for command in commands]
         assert "s3cr3t" not in str([printed, export, call(node, "GET", "export"), node.lines])
+
+
+def test_paths_queries_and_templates_are_secrets_until_they_are_marked_as_public(tmp_path):
+    def repeat(request):
+        return Answer(403, f"{request.path} {request.headers['x-key']} {request.body.decode()}".encode())
+
+    template = {"key": "s3cr3t-template", "unit": None, "value": "${payload}"}
+    with running(tmp_path) as node, HttpTarget(repeat) as target:
+        until(lambda: call(node, "GET", "cluster")[1]["feature_level"] >= 18)
+        url = f"{target.url}/T01/s3cr3t-path?k=s3cr3t-query"
+        hook = Integration(node, "hook").put(kind="http", topics=["t/#"], url=url, template=template, retry=QUICK_RETRY,
+                                             headers={"x-key": "s3cr3t-header"})
+        Integration(node, "lines").put(kind="http", topics=["none"], url=target.url, format="ndjson", action={"s3cr3t": 1})
+        Integration(node, "records").put(kind="kafka", topics=["none"], servers=[target.url.removeprefix("http://")], topic="t",
+                                         template='{"key": "s3cr3t"}')
+        publish(node, [1])
+        status = hook.wait(lambda status: status["errors"])
+        providers = {"service": {"enabled": False, "http": {"url": url, "body": {"key": "s3cr3t", "user": "${user}"}}},
+                     "tokens": {"enabled": False, "jwt": {"jwks_url": url}}}
+        assert apply(node, {"providers": providers})[0] == 0
+
+        export = succeed(node, "export")
+        assert f'url = "{target.url}/${{env:INTEGRATION_HOOK_URL_PATH}}?${{env:INTEGRATION_HOOK_URL}}"' in export
+        assert apply(node, export, "--dry-run") == (0, "5 unchanged, 0 changes to make\n")
+        values = {"INTEGRATION_HOOK_URL_PATH": "/T01/s3cr3t-path", "INTEGRATION_HOOK_TEMPLATE": json.dumps(template)}
+        assert apply(node, export, "--dry-run", **values)[0] == 0
+        changed = apply(node, export, "--dry-run", INTEGRATION_HOOK_TEMPLATE='{"s3cr3t": 1}', INTEGRATION_HOOK_URL_PATH="s3cr3t")
+        assert changed[0] == 3 and '- template = "***"\n  + template = "***"' in changed[1], changed
+        broken = apply(node, export, INTEGRATION_HOOK_TEMPLATE='{"s3cr3t"')
+        assert broken[0] == 1 and "${env:INTEGRATION_HOOK_TEMPLATE} is not JSON" in broken[1], broken
+
+        printed = [succeed(node, *command.split()) for command in ("export --json", "status", "audit", "events")]
+        assert "s3cr3t" not in str([status, export, changed, broken, printed, node.lines])
+
+        marked = json.loads(succeed(node, "export", "--json"))
+        marked["integrations"]["hook"]["public"] = ["path", "template"]
+        marked["providers"]["tokens"]["public"] = ["path", "query"]
+        assert apply(node, marked, "--yes")[0] == 0
+        shown = json.loads(succeed(node, "export", "--json"))
+        assert shown["integrations"]["hook"]["url"] == f"{target.url}/T01/s3cr3t-path?${{env:INTEGRATION_HOOK_URL}}"
+        assert shown["integrations"]["hook"]["template"] == template and shown["providers"]["tokens"]["jwt"]["jwks_url"] == url
+        hook.wait(lambda status: any(error["body"].startswith("/T01/s3cr3t-path?*** *** ") for error in status["errors"]))
+        marked["integrations"]["hook"]["public"] = ["headers"]
+        assert "expected one of `path`, `query`, `template`" in apply(node, marked)[1]
+
+        admin = {"HOLDFAST_TOKEN": administer(node)["Authorization"].split()[1]}
+        token = json.loads(succeed(node, "token", "new", "v", "--role", "viewer", "--payloads", "--json", **admin))
+        for name in ("hook", "lines", "records"):
+            assert "s3cr3t" not in succeed(node, "integration", "show", name, HOLDFAST_TOKEN=token["token"])

@@ -21,6 +21,7 @@ SECRETS = {
     "INTEGRATION_ORDERS_AUTH_TOKEN": "s3cr3t-token",
     "INTEGRATION_ORDERS_HEADERS_X_KEY": "s3cr3t-header",
     "INTEGRATION_ORDERS_URL": "key=s3cr3t-query",
+    "INTEGRATION_ORDERS_URL_PATH": "in",
 }
 CLUSTER = {
     "views": {"sensors": {"topics": ["plant/#"], "readers": ["role:reader"]}},
@@ -207,7 +208,8 @@ def test_a_directory_with_files_of_secrets_reaches_the_target_and_spares_integra
 
 def test_the_example_of_the_manual_applies(node):
     examples = re.findall(r"```toml\n(.*?)```", (ROOT / "docs/guides/apply.md").read_text(), re.S)
-    code, text = apply(node, "\n".join(examples), ERP_KEY="k", ALARM_WEBHOOK="http://127.0.0.1:9/key")
+    (node.directory / "alarms.json").write_text('{"text": "${payload}"}')
+    code, text = apply(node, "\n".join(examples), ERP_KEY="k", INTEGRATION_ALARMS_URL_PATH="T01/key")
     assert code == 0, text
 
 

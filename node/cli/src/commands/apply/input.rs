@@ -206,9 +206,9 @@ fn check_references(kind: ResourceKind, document: &Document) -> Result<(), Strin
     let mut rest = document.clone();
     for place in secret_places(kind, document) {
         let text = place.get(document).unwrap_or_default();
-        if Reference::parse(text).is_some() {
+        if Reference::parse(&text).is_some() {
             place.set(&mut rest, "");
-        } else if is_stored_secret(&place.path) && text.starts_with("${") && text.ends_with('}') {
+        } else if place.is_credential() && text.starts_with("${") && text.ends_with('}') {
             return Err(format!(
                 "{}: a reference is written ${{env:NAME}} or ${{file:PATH}}",
                 place.path.join(".")
@@ -220,13 +220,8 @@ fn check_references(kind: ResourceKind, document: &Document) -> Result<(), Strin
     };
     let Some((field, _)) = rest.iter().find(has_reference) else { return Ok(()) };
     Err(format!(
-        "{field}: ${{env:NAME}} and ${{file:PATH}} can only stand for a whole secret, a whole value of a header, a whole URL, or its whole query"
+        "{field}: ${{env:NAME}} and ${{file:PATH}} can only stand for a whole secret, a whole value of a header, a whole template, a whole URL, or its whole path or query"
     ))
-}
-
-/// Unlike a header or a URL, it has no placeholders.
-fn is_stored_secret(path: &[String]) -> bool {
-    !path.iter().any(|name| name == "headers" || name.ends_with("url"))
 }
 
 /// What has become of the references of a resource.
@@ -242,7 +237,7 @@ fn resolve(kind: ResourceKind, document: &mut Document, dir: &Path) -> Result<Re
     let mut resolved = Resolved::default();
     for place in secret_places(kind, document) {
         let written = place.get(document).unwrap_or_default();
-        let secret = match Reference::parse(written) {
+        let secret = match Reference::parse(&written) {
             Some(Reference::Variable(name)) => std::env::var(name).unwrap_or_default(),
             Some(Reference::File(path)) => match text::read(dir.join(path)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
@@ -254,9 +249,10 @@ fn resolve(kind: ResourceKind, document: &mut Document, dir: &Path) -> Result<Re
         };
         // A pipeline sets the variable of a secret that it lacks to the empty string.
         if secret.is_empty() {
-            resolved.kept.push(written.to_owned());
+            resolved.kept.push(written);
         } else {
-            place.set(document, &secret);
+            let invalid = |error| format!("{written} is not JSON (placeholders need quotes): {error}");
+            place.resolve(document, &secret).map_err(invalid)?;
             resolved.secrets.push(secret);
         }
     }

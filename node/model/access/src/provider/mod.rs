@@ -18,6 +18,7 @@ mod dialect;
 mod request_body;
 mod emqx_acl;
 mod connection;
+mod public_part;
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -32,6 +33,7 @@ pub use fault::{ProviderFault, check_secret_name};
 pub use jwk::parse_jwk;
 pub use jwt::{TokenPlace, TokenSettings, Tokens, is_private_key};
 pub use key_set::KeySet;
+pub use public_part::PublicPart;
 pub use request_body::Shown;
 pub use scram::{Mechanism, ScramExchange};
 pub use secrets::{ClusterSecret, Secrets};

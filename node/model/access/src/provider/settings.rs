@@ -8,6 +8,7 @@ use super::Method;
 use super::database::{Database, DatabaseSettings};
 use super::fault::ProviderFault;
 use super::jwt::{TokenSettings, Tokens};
+use super::public_part::PublicPart;
 use super::scram::Mechanism;
 use super::secrets::Secrets;
 use super::service::{Service, ServiceSettings};
@@ -51,6 +52,9 @@ pub struct ProviderDocument {
     /// Authenticates with password hashes in a PostgreSQL database.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub postgres: Option<DatabaseSettings>,
+    /// The parts of `http` or `jwt` that hold no secret, so that exports and plans show them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub public: Vec<PublicPart>,
 }
 
 /// What happens to a client if a provider is not available.
@@ -131,6 +135,7 @@ impl Default for ProviderDocument {
             scram: None,
             http: None,
             postgres: None,
+            public: Vec::new(),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_node_access::PublicPart;
 use serde::Deserialize;
 
 use super::auth::AuthSettings;
@@ -21,6 +22,8 @@ pub(crate) struct InfluxDocument {
     url: String,
     #[serde(default)]
     secret_url: bool,
+    #[serde(default)]
+    public: Vec<PublicPart>,
     api: Option<u8>,
     database: Option<String>,
     retention_policy: Option<String>,
@@ -52,6 +55,8 @@ impl InfluxDocument {
         );
         (http.auth, http.tls, http.proxy, http.timeout) = (auth, tls, proxy, timeout);
         http.secret_url = self.secret_url;
+        http.public = self.public;
+        http.written_url = Some(self.url);
         Ok(http)
     }
 

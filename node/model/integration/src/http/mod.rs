@@ -9,3 +9,4 @@ pub mod request;
 pub mod answer;
 pub mod bulk;
 pub mod url;
+pub mod private_texts;

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use holdfast_codec::Qos;
+use holdfast_node_access::PublicPart;
 use hyper::Method;
 use hyper::header::HeaderName;
 use serde::Deserialize;
 
 use super::auth::AuthSettings;
 use super::bulk::BulkFormat;
+use super::private_texts::PrivateTexts;
 use super::reply::ReplyFormat;
 use super::request::RequestFormat;
 use super::url::UrlTemplate;
@@ -19,6 +21,7 @@ use crate::failure::InvalidSetting;
 use crate::format::body::{BodyFormat, BodySettings, Format, PayloadForm};
 use crate::format::line_protocol::{PointFormat, PointSettings};
 use crate::format::template::TextTemplate;
+use crate::sealing::origin;
 
 const HEADERS_MAX: usize = 64;
 /// Headers that only the connection or the runner may set.
@@ -42,6 +45,11 @@ pub struct HttpSettings {
     #[serde(default)]
     #[doc(hidden)]
     pub secret_url: bool,
+    #[serde(default)]
+    pub(super) public: Vec<PublicPart>,
+    /// For the kind `influx`: the URL as the operator wrote it. What is added to it holds no key.
+    #[serde(skip)]
+    pub(super) written_url: Option<String>,
     method: Option<String>,
     #[serde(default)]
     headers: BTreeMap<String, String>,
@@ -129,6 +137,26 @@ impl HttpSettings {
             return Err(InvalidSetting::new("reply.topic", reason));
         }
         Ok(())
+    }
+
+    /// The texts of its requests that can hold a key.
+    pub fn private_texts(&self) -> PrivateTexts {
+        let url = self.written_url.as_ref().unwrap_or(&self.url);
+        let target = &url[origin(url).len()..];
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let mut texts = PrivateTexts::default();
+        if self.secret_url || !self.public.contains(&PublicPart::Path) {
+            texts.add_path(path);
+        }
+        if self.secret_url || !self.public.contains(&PublicPart::Query) {
+            texts.add(query);
+        }
+        if !self.public.contains(&PublicPart::Template) {
+            self.template.iter().chain(&self.action).for_each(|template| texts.add_template(template));
+        }
+        let is_media_type = |name: &str| ["content-type", "accept"].contains(&&*name.to_ascii_lowercase());
+        self.headers.iter().filter(|(name, _)| !is_media_type(name)).for_each(|(_, value)| texts.add(value));
+        texts
     }
 
     /// Whether requests or replies contain a name of the publisher.

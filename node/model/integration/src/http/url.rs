@@ -7,7 +7,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_e
 use crate::connection::secret::SecretSource;
 use crate::connection::server::Server;
 use crate::failure::{Failure, InvalidSetting};
-use crate::format::template::{MASK, TextTemplate};
+use crate::format::template::TextTemplate;
 use crate::format::values::Values;
 
 /// Encodes all but the unreserved characters of RFC 3986, 2.3.
@@ -20,17 +20,6 @@ pub fn percent_encoded(text: &str) -> PercentEncode<'_> {
 pub fn form_encoded<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> String {
     let pairs = pairs.map(|(name, value)| format!("{}={}", percent_encoded(name), percent_encoded(value)));
     pairs.collect::<Vec<_>>().join("&")
-}
-
-/// Masks the path and query of a secret URL in the response of its server, which may repeat them with other escapes.
-#[doc(hidden)]
-pub fn without_path(response: &str, path_and_query: &str) -> String {
-    // A shorter part would match ordinary words.
-    const PART_BYTES_MIN: usize = 8;
-    let path = path_and_query.split('?').next().unwrap_or_default();
-    let whole = [path_and_query, path].into_iter().filter(|text| *text != "/");
-    let parts = path_and_query.split(['/', '?', '&', '=', '%']).filter(|part| part.len() >= PART_BYTES_MIN);
-    whole.chain(parts).fold(response.to_owned(), |text, secret| text.replace(secret, MASK))
 }
 
 /// A URL whose path and query may have placeholders.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_node_access::PublicPart;
 use holdfast_node_base::units::size;
 use serde::Deserialize;
 
@@ -32,6 +33,9 @@ pub struct KafkaSettings {
     payload: Option<PayloadForm>,
     fields: Option<Vec<String>>,
     template: Option<serde_json::Value>,
+    /// The parts that exports and plans show.
+    #[serde(default)]
+    pub public: Vec<PublicPart>,
     sasl: Option<SaslSettings>,
     idempotent: Option<bool>,
     #[serde(default)]
