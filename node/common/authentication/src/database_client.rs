@@ -102,7 +102,7 @@ async fn open(database: &Database) -> Result<DatabaseConnection, Failure> {
         key: None,
         skip_name_check: database.skip_name_check,
     };
-    let tls = database.url.has_tls.then(|| files.config().map(Arc::new)).transpose()?;
+    let tls = database.url.has_tls().then(|| files.config().map(Arc::new)).transpose()?;
     let login =
         DatabaseLogin { url: &database.url, password: database.password.as_deref(), tls, timeout: STEP_MAX };
     let mut result = Err(Failure::misconfigured("the URL has no host"));

@@ -38,7 +38,7 @@ impl PostgresTarget {
     ) -> Result<Self, InvalidSetting> {
         let (url, outbound) = (settings.url()?, outbound.through(settings.proxy.as_ref()));
         let connector = outbound
-            .connector(url.has_tls.then(|| settings.tls.clone().unwrap_or_default()), settings.timeout.0);
+            .connector(url.has_tls().then(|| settings.tls.clone().unwrap_or_default()), settings.timeout.0);
         Ok(Self {
             context,
             format: settings.row_format()?,

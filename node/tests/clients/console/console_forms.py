@@ -37,7 +37,7 @@ def tab(started, node):
 def test_a_database_is_tested_and_saved_as_target_and_as_provider(tab, node):
     with Postgres(node.secrets) as db:
         tab.open("integrations?edit=1").click("PostgreSQL")
-        tab.field("Use TLS").check()
+        tab.field("Use custom TLS certificates").check()
         tab.fill({"Name": "db", "Topic filters": "t/#", "URL": db.url, "Password file": "db", "Table": "t",
                   "CA certificate file": "ca.pem", "Columns 4: name": "qos", "Columns 4: value": "${qos}"})
         tab.click("Test the connection")

@@ -47,3 +47,14 @@ def test_only_the_check_of_the_name_can_be_skipped(tmp_path, command, ca, versio
             put(node, "providers/db", {"postgres": provider | {"ca": (node.secrets / file).read_text()}})
             assert attempt(node, "a", ("ann", "kelp"))[1] == (0x88 if error else 0)
         assert "needs `ca`" in call(node, "PUT", "access/providers/db", {"postgres": provider})[1]["detail"]
+
+
+def test_a_provider_sends_its_password_beyond_loopback_only_if_the_url_says_so(tmp_path):
+    with node_with_certificates(tmp_path, SELF_SIGN) as node, Postgres() as db:
+        db.sql("CREATE EXTENSION pgcrypto", "postgres")
+        # Only the resolver takes this short form for loopback, so it stands for a server elsewhere.
+        elsewhere = db.url.replace("127.0.0.1", "127.1")
+        for url, code in [(db.url, 0), (elsewhere + "?sslmode=disable", 0), (elsewhere, 0x88)]:
+            put(node, "providers/db", {"postgres": {"url": url, "password_file": "db", "query": QUERY}})
+            assert attempt(node, "a", ("ann", "kelp"))[1] == code, url
+        assert "`?sslmode=disable`" in str(call(node, "GET", "access/refusals")[1]["items"])

@@ -187,6 +187,9 @@ def test_each_mistake_is_named_and_tls_is_verified(node, db, name):
             ({"columns": {"other": "1"}}, "table", '"n" is NOT NULL'),
             ({"url": db.url + "?sslmode=require"}, "tls", "authority"),
             ({"url": plain.url, "tls": {"ca_file": "ca.pem"}}, "tls", "does not offer TLS"),
+            # Only the resolver takes this short form for loopback, so it stands for a server elsewhere.
+            ({"url": plain.url.replace("127.0.0.1", "127.1")}, "tls", "`?sslmode=disable` at the end of `url`"),
+            ({"url": plain.url.replace("127.0.0.1", "127.1") + "?sslmode=disable"}, "table", '"t"'),
             ({"url": f"postgres://holdfast@{node.http}/postgres"}, "resolve", "belongs to this cluster"),
         ]:
             assert text in node.steps(name, settings=document(db, **change))[step]

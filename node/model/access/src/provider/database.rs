@@ -23,7 +23,7 @@ const ROW_MAX: usize = 16_384;
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DatabaseSettings {
-    /// `postgres://USER@HOST:PORT/DATABASE`. Add `?sslmode=verify-full` to use TLS.
+    /// `postgres://USER@HOST:PORT/DATABASE`. Beyond loopback it uses TLS, unless it ends with `?sslmode=disable`.
     url: String,
     /// The file in `access.secrets_dir` with the password of that user.
     #[serde(default, skip_serializing_if = "Option::is_none")]

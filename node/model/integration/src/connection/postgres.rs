@@ -30,7 +30,7 @@ pub struct DatabaseLogin<'a> {
     pub url: &'a DatabaseUrl,
     /// Password of the user.
     pub password: Option<&'a [u8]>,
-    /// `None`: plain text.
+    /// For the servers that the URL reaches with TLS. `None`: there is none.
     pub tls: Option<Arc<ClientConfig>>,
 
     /// Limit of each step and statement.
@@ -52,6 +52,14 @@ impl DatabaseLogin<'_> {
         self.url.servers.iter().cloned().map(|(host, port)| Server { host, port }).collect()
     }
 
+    /// Says why TLS was tried, if the operator has not asked for it.
+    fn with_advice(&self, mut failure: Failure) -> Failure {
+        if self.url.chosen_tls.is_none() && failure.kind == FailureKind::Misconfigured {
+            failure.reason += "; TLS is the default beyond loopback, and `?sslmode=disable` at the end of `url` turns it off";
+        }
+        failure
+    }
+
     /// Logs in over a new stream without TLS.
     pub async fn open(
         &self,
@@ -60,8 +68,13 @@ impl DatabaseLogin<'_> {
         steps: &mut Steps,
     ) -> Result<DatabaseConnection, Failure> {
         let mut stream = stream.into_io();
-        if let Some(config) = &self.tls {
-            stream = steps.run("tls", self.timeout, start_tls(server, Arc::clone(config), stream)).await?;
+        if let Some(config) = self.tls.as_ref().filter(|_| self.url.uses_tls_to(&server.host)) {
+            let secured = async {
+                start_tls(server, Arc::clone(config), stream)
+                    .await
+                    .map_err(|failure| self.with_advice(failure))
+            };
+            stream = steps.run("tls", self.timeout, secured).await?;
         }
         let mut config = Config::new();
         config

@@ -13,7 +13,7 @@ use crate::failure::{Failure, FailureKind};
 /// The setting `proxy`.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
-pub struct Proxy(pub(super) Server);
+pub struct Proxy(pub(crate) Server);
 
 impl TryFrom<String> for Proxy {
     type Error = &'static str;

@@ -58,6 +58,7 @@ impl PostgresSettings {
     /// The checked URL.
     pub fn url(&self) -> Result<DatabaseUrl, InvalidSetting> {
         DatabaseUrl::parse(&self.url, self.tls.is_some())
+            .map(|url| url.through(self.proxy.as_ref().map(|proxy| proxy.0.host.as_str())))
             .map_err(|reason| InvalidSetting::new("url", format!("it {reason}")))
     }
 

@@ -62,7 +62,7 @@ export const KINDS = {
     note: 'A query returns the password hash, and the node verifies the password against it.',
     hasRoles: true,
     fields: [
-      { path: 'url', label: 'URL', required, placeholder: 'postgres://holdfast@db.example/plant?sslmode=verify-full' },
+      { path: 'url', label: 'URL', required, placeholder: 'postgres://holdfast@db.example/plant' },
       { path: 'password_file', label: 'Password file', hint: IN_SECRETS },
       { path: 'query', label: 'Query', required, rows: 2, placeholder: 'SELECT password_hash, roles FROM devices WHERE name = ${user}' },
       CA,

@@ -67,7 +67,7 @@ export const KINDS = {
       ...TOPICS,
       url('postgres://holdfast@db.example/plant'),
       ...secret('password', 'Password'),
-      ...tls('Use TLS'),
+      ...tls(),
       { path: 'table', label: 'Table', placeholder: 'readings', required },
       pairs('columns', 'Columns', 'celsius', '${payload.c}'),
       EACH,
