@@ -44,12 +44,9 @@ pub(crate) fn loopback_addresses(url: &str) -> Vec<SocketAddr> {
     ips.into_iter().map(|ip: IpAddr| SocketAddr::new(ip, port)).collect()
 }
 
-/// The warning before a token or key goes to this URL. `None`: the network cannot read it.
-pub(crate) fn plain_text_warning(url: &str) -> Option<String> {
-    let is_protected = url.starts_with("https://") || is_local(url);
-    (!is_protected).then(|| {
-        format!("the token or key goes to {url} without TLS; set http.tls on the node, and use https://")
-    })
+/// Whether the network can read a request to this URL.
+pub(crate) fn is_readable_on_its_way(url: &str) -> bool {
+    !url.starts_with("https://") && !is_local(url)
 }
 
 #[cfg(test)]
@@ -75,12 +72,12 @@ mod tests {
     }
 
     #[test]
-    fn only_another_host_without_tls_gets_a_warning() {
+    fn only_a_request_to_another_host_without_tls_is_readable() {
         for address in ["192.0.2.7:8083", "localhost.example", "http://127.0.0.1@a.example"] {
-            assert!(plain_text_warning(&url_of(address).unwrap()).is_some(), "{address}");
+            assert!(is_readable_on_its_way(&url_of(address).unwrap()), "{address}");
         }
         for address in ["8083", "localhost:8083", "[::1]:8083", "https://a.example"] {
-            assert_eq!(plain_text_warning(&url_of(address).unwrap()), None);
+            assert!(!is_readable_on_its_way(&url_of(address).unwrap()), "{address}");
         }
     }
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use holdfast_node_api::answer::PLAIN_LOGIN;
 use holdfast_node_api::harm::{HARM_PATH, Harm, HarmRequest, PlannedRequest};
 use holdfast_node_base::pem;
 use rustls::crypto::aws_lc_rs;
@@ -17,7 +18,7 @@ use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{Connector, TcpConnector};
 use ureq::{Agent, Error, Timeout};
 
-use crate::address::{is_local, plain_text_warning, url_of};
+use crate::address::{is_local, is_readable_on_its_way, url_of};
 use crate::api_args::token;
 use crate::harm::print_harm;
 use crate::local_tls::{LocalTls, is_plain_server};
@@ -48,6 +49,11 @@ const ANSWER_BYTES_MAX: u64 = 16 << 20;
 const HARMFUL_PATHS: [&str; 5] = ["access/", "clients/", "integrations/", "kafka/", "shared_"];
 /// Of their POSTs only those can that end like this.
 const HARMFUL_POSTS: [&str; 4] = ["/access/import", "/reset", "/seek", "/skip"];
+
+/// Sent in place of a token that must not cross the network. The node's refusal then says why.
+const WITHHELD_TOKEN: &str = "withheld";
+/// The paths that need no token, and so get none.
+const PROBES: [&str; 2] = ["/healthz", "/readyz"];
 
 /// A node whose API is used.
 #[derive(Debug)]
@@ -86,7 +92,11 @@ impl ApiClient {
     /// # Errors
     /// [`CallError::File`] if one of them cannot be used.
     pub fn new(args: &ApiArgs) -> Result<Self, CallError> {
-        let args = args.resolved()?;
+        Self::choose(args.resolved()?)?.protecting_its_token()
+    }
+
+    /// The first of the nodes that is ready, or else the first that answers.
+    fn choose(args: ApiArgs) -> Result<Self, CallError> {
         if !args.http.contains(',') {
             return Self::of_address(&args, &args.http);
         }
@@ -149,18 +159,31 @@ impl ApiClient {
             node.follow_local_settings();
         }
         match token(args, &node.address) {
-            Ok(token) => {
-                if token.is_some()
-                    && let Some(warning) = plain_text_warning(&node.address)
-                {
-                    warn(&warning);
-                }
-                Ok(Self { token, ..node })
-            }
+            Ok(token) => Ok(Self { token, ..node }),
             // A node writes its key only after the founding.
             Err(_) if args.token_file.is_none() && node.founding_state().is_some() => Ok(node),
             Err(error) => Err(error),
         }
+    }
+
+    /// Withholds the token from a node that would refuse it for lack of TLS. By then the network would have seen it.
+    fn protecting_its_token(mut self) -> Result<Self, CallError> {
+        if self.token.is_none() || !is_readable_on_its_way(&self.address) {
+            return Ok(self);
+        }
+        let token = self.token.replace(WITHHELD_TOKEN.to_owned());
+        let (status, body) = self.answer("GET /api/v1/cluster", TOTAL_MAX)?;
+        let is_refused =
+            serde_json::from_str(&body).is_ok_and(|problem: Value| problem["code"] == PLAIN_LOGIN);
+        // After an error of the server, nobody knows whether it takes tokens this way.
+        if !is_refused && status < 500 {
+            warn(&format!(
+                "the token or key goes to {} without TLS; set http.tls on the node, and use https://",
+                self.address
+            ));
+            self.token = token;
+        }
+        Ok(self)
     }
 
     /// Changes to TLS if the settings of the node on this machine have `http.tls`.
@@ -407,8 +430,10 @@ impl ApiClient {
         let uri = format!("{}{path}", self.address);
         let request = Request::builder().method(method).uri(uri).header("accept", "application/json");
         match &self.token {
-            Some(token) => request.header("authorization", format!("Bearer {token}")),
-            None => request,
+            Some(token) if !PROBES.contains(&path) => {
+                request.header("authorization", format!("Bearer {token}"))
+            }
+            _ => request,
         }
     }
 

@@ -149,7 +149,7 @@ const EXAMPLES: &[&str] = &[
     "import mosquitto mosquitto.conf --out site",
     "import emqx --users users.csv --dry-run",
     "import tbmq credentials.csv --dry-run",
-    "context set plant --http a:8083,b:8083 --token-file plant.token",
+    "context set plant --http https://a:8083,https://b:8083 --token-file plant.token",
     "context use plant",
     "context list",
     "context remove plant",

@@ -10,7 +10,7 @@ use axum::http::{StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use futures_util::{StreamExt, stream};
-use holdfast_node_api::rights::{Least, METRICS, Rights};
+use holdfast_node_api::rights::{AdminRole, Least, METRICS, Rights};
 use tokio::time::timeout;
 
 use super::requester::{Proof, Requester, Shown};
@@ -59,6 +59,13 @@ pub(super) async fn check(State(guard): State<Guard>, mut request: Request, next
         return Problem::new(StatusCode::FORBIDDEN, "the address of the client is not known").into_response();
     };
     let shown = Shown::find(request.headers());
+    // Valid or not makes no difference, so a command can find this out before it sends its token.
+    if shown.is_some()
+        && guard.least != METRICS
+        && let Err(problem) = peer.check_password_transport(guard.api.access.plain_login)
+    {
+        return problem.into_response();
+    }
     let mut admitting = pin!(guard.admit(shown, peer));
     let admitted = match timeout(SCRAPE_WAIT, &mut admitting).await {
         Ok(admitted) => admitted,
@@ -98,6 +105,10 @@ impl Guard {
         let needs_lease = requester.may_be_withdrawn() || is_stranger_at_start;
         if self.least != METRICS && !OVERVIEW.contains(&self.path) && needs_lease {
             self.api.check_lease().await?;
+        }
+        // Whoever reads a token of the role `metrics` on its way gets no more than the response shows them anyway.
+        if !requester.author.name.is_empty() && requester.rights.role != AdminRole::Metrics {
+            peer.check_password_transport(self.api.access.plain_login)?;
         }
         if requester.topic_roles().is_some() && !WITH_TOPIC_ACCESS.contains(&self.path) {
             let detail = "a token with topic roles may only read and publish messages";

@@ -1,6 +1,7 @@
 //! Lets Prometheus read `/metrics` while the hub, which knows the tokens, does not answer.
 
 use holdfast_node_api::page::PageQuery;
+use holdfast_node_api::rights::AdminRole;
 use holdfast_node_channel::query::Query;
 use holdfast_node_state::access::AccessKind;
 
@@ -40,7 +41,9 @@ pub(super) fn was_admitted(api: &ApiState, shown: Option<Shown>, peer: Peer) -> 
                 .find(|row| row.name == id)
                 .and_then(|row| serde_json::from_str(&row.document).ok());
             token.is_some_and(|token: TokenDocument| {
-                token.is_valid_for(digest) && token.topic_roles.is_empty()
+                let may_travel = token.role == AdminRole::Metrics
+                    || peer.check_password_transport(api.access.plain_login).is_ok();
+                token.is_valid_for(digest) && token.topic_roles.is_empty() && may_travel
             })
         }
         _ => false,

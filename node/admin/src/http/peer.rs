@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use axum::http::StatusCode;
+use holdfast_node_api::answer::PLAIN_LOGIN;
 
 use super::problem::Problem;
 
@@ -20,7 +21,7 @@ impl Peer {
         self.address.ip().to_canonical().is_loopback()
     }
 
-    /// Checks that a password may be sent on the connection. `plain_login` is the setting `http.plain_login`.
+    /// Checks that a password or token may be sent on the connection. `plain_login` is the setting `http.plain_login`.
     ///
     /// # Errors
     /// [`Problem`] with status 403 if others could read it.
@@ -28,8 +29,8 @@ impl Peer {
         if self.is_secure || self.is_local() || plain_login {
             return Ok(());
         }
-        let detail = "a password would cross the network in clear text: use https (http.tls), or allow it with \
-                      http.plain_login";
-        Err(Problem::new(StatusCode::FORBIDDEN, detail).with_code("plain_login"))
+        let detail = "a password or token would cross the network in clear text: set `http.tls = true` and use https://, or \
+                      allow it with `http.plain_login = true`";
+        Err(Problem::new(StatusCode::FORBIDDEN, detail).with_code(PLAIN_LOGIN))
     }
 }

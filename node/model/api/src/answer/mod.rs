@@ -338,6 +338,9 @@ pub enum ReplicaState {
 /// Code of the reason that a node does not belong to the cluster now.
 pub const NO_LEASE: &str = "no_lease";
 
+/// Code of the problem for a password or token that has come without TLS from another machine.
+pub const PLAIN_LOGIN: &str = "plain_login";
+
 /// Reason why a node is not ready.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Reason {
