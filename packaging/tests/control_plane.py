@@ -4,10 +4,12 @@ There is no scheduler and no proxy, so services, network policies and affinities
 """
 
 import base64
+import http.client
 import json
 import pathlib
 import re
 import secrets
+import shutil
 import ssl
 import subprocess
 import time
@@ -18,6 +20,10 @@ from containers import run
 CHART = pathlib.Path(__file__).resolve().parents[1] / "helm/holdfast"
 SERVER = "https://127.0.0.1:6443"
 PATIENCE_SECONDS = 300
+# The probes of a kubelet verify no certificate.
+UNVERIFIED = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+UNVERIFIED.check_hostname = False
+UNVERIFIED.verify_mode = ssl.CERT_NONE
 
 
 def wait_for(what, is_true):
@@ -31,7 +37,7 @@ def answers(request, **options):
     try:
         with urllib.request.urlopen(request, timeout=5, **options):
             return True
-    except OSError:
+    except (OSError, http.client.HTTPException):
         return False
 
 
@@ -96,8 +102,8 @@ class Release:
         assert (result.returncode == 0) == succeeds, result.stdout + result.stderr
         return result.stdout if succeeds else result.stderr
 
-    def install(self, **values):
-        self.run("helm", "install", "holdfast", CHART, "--set", "image=holdfast", "-f", "-", stdin=json.dumps(values))
+    def install(self, chart=CHART, **values):
+        self.run("helm", "install", "holdfast", chart, "--set", "image=holdfast", "-f", "-", stdin=json.dumps(values))
 
     def upgrade(self, values, succeeds=True):
         return self.run("helm", "upgrade", "holdfast", CHART, "--reset-then-reuse-values", "--set", values, succeeds=succeeds)
@@ -144,7 +150,8 @@ class Kubelet:
         probe = container["readinessProbe"]["httpGet"]
         port, = (port["containerPort"] for port in container["ports"] if port["name"] == probe["port"])
         running = self.containers[name]
-        return running.process.poll() is None and answers(f"http://{running.host}:{port}{probe['path']}")
+        url = f"{probe.get('scheme', 'HTTP').lower()}://{running.host}:{port}{probe['path']}"
+        return running.process.poll() is None and answers(url, context=UNVERIFIED)
 
     def sync(self):
         wanted, claims = self.release.objects("pods"), self.release.objects("persistentvolumeclaims")
@@ -157,6 +164,13 @@ class Kubelet:
                 self._report(name)
             elif f"data-{name}" in claims:
                 self._start(name, pod, claims)
+
+    def restart(self, name):
+        """Starts the container of a pod again, with the present ConfigMap and secrets."""
+        pod = self.pods[name]
+        self._stop(name)
+        shutil.rmtree(self.folder / pod["metadata"]["uid"])
+        self._start(name, pod, self.release.objects("persistentvolumeclaims"))
 
     def _report(self, name):
         ready = {"type": "Ready", "status": str(self.is_ready(name)), "lastTransitionTime": "2020-01-01T00:00:00Z"}
@@ -187,7 +201,8 @@ class Kubelet:
         mounts = {mount["mountPath"]: folders[mount["name"]] / mount.get("subPath", expand(mount.get("subPathExpr", "")))
                   for mount in container["volumeMounts"]}
         self.pods[name] = pod
-        self.containers[name] = self.make(environment, mounts).start(f"{pod['spec']['hostname']}.{pod['spec']['subdomain']}")
+        host = f"{pod['spec']['hostname']}.{pod['spec']['subdomain']}"
+        self.containers[name] = self.make(environment, mounts).start(f"{host} {host}.{self.release.namespace}.svc")
 
     def _volume(self, pod, volume, claims):
         if "persistentVolumeClaim" in volume:

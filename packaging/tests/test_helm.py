@@ -4,15 +4,17 @@ import itertools
 import json
 import pathlib
 import re
+import shutil
 import subprocess
 import urllib.request
 
 import pytest
 import yaml
 from containers import run
-from control_plane import CHART, ControlPlane, Kubelet, Release, answers
+from control_plane import CHART, UNVERIFIED, ControlPlane, Kubelet, Release, answers, wait_for
 
 NAMESPACES = (f"test-{number}" for number in itertools.count())
+BACKUP = {"enabled": True, "url": "s3://bucket/", "schedule": "@daily"}
 
 
 @pytest.fixture(scope="module")
@@ -78,6 +80,47 @@ def lose_cluster(release, pods, kinds):
     return release.run("kubectl", "apply", "-f-", "-ojsonpath={.metadata.uid}", stdin=json.dumps(claim)), pod
 
 
+def run_backup_job(release, pod, make, folder):
+    """Runs the container of the CronJob with a token from `pod`. The bucket is a volume here."""
+    job = release.call("cronjobs/holdfast-backup", group="apis/batch/v1")["spec"]["jobTemplate"]["spec"]["template"]["spec"]
+    token = json.loads(pod.run("token", "new", "night", "--role", "admin", "--json"))["token"]
+    (container,), (volume,) = job["containers"], job["volumes"]
+    (folder / "trusted").mkdir()
+    for item in volume["secret"]["items"]:
+        (folder / "trusted" / item["path"]).write_text(release.secrets()[volume["secret"]["secretName"]][item["key"]])
+    command = [word.replace("s3://bucket/", "/bucket/night") for word in container["args"]]
+    mounts = {"/bucket": "bucket", container["volumeMounts"][0]["mountPath"]: "trusted"}
+    backup = make({"HOLDFAST_TOKEN": token}, mounts, command).start()
+    assert backup.wait_end() == 0, backup.log()
+
+
+def test_an_upgrade_from_the_chart_without_tls_keeps_each_pod_ready_in_its_turn(release, pods, make, tmp_path):
+    run("git", "archive", "--output", tmp_path / "old.tar", "7d4bb589", "packaging/helm", "grafana", cwd=CHART.parents[2])
+    shutil.unpack_archive(tmp_path / "old.tar", tmp_path / "old")
+    release.install(tmp_path / "old/packaging/helm/holdfast", backup=BACKUP)
+    pods.roll_out()
+    serves_message, old = store_message(pods[0]), pods.pods["holdfast-0"]
+    assert answers(f"http://{pods[0].host}:8083/readyz")
+    release.upgrade("replicas=3")
+    # Pod 0 restarts before its turn: with the new ConfigMap, and its old probes.
+    pods.restart("holdfast-0")
+    wait_for("pod 0 is ready again", lambda: pods.is_ready("holdfast-0"))
+    assert pods.pods["holdfast-0"] is old
+    pods.roll_out()
+    assert not any(answers(f"http://{pod.host}:8083/readyz") for pod in pods.containers.values())
+    assert serves_message(pods[2])
+    run_backup_job(release, pods[0], make, tmp_path)
+
+
+def test_the_backup_job_verifies_a_certificate_without_the_names_of_the_pods(release, pods, make, tmp_path):
+    run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", "key", "-out", "cert", "-subj", "/CN=mqtt.example",
+        "-addext", "subjectAltName=DNS:mqtt.example", "-addext", "basicConstraints=CA:FALSE", cwd=tmp_path)
+    release.run("kubectl", "create", "secret", "tls", "holdfast-bought", "--cert", tmp_path / "cert", "--key", tmp_path / "key")
+    release.install(replicas=1, tls={"existingSecret": "holdfast-bought"}, backup=BACKUP)
+    pods.roll_out()
+    run_backup_job(release, pods[0], make, tmp_path)
+
+
 def test_three_secured_nodes_keep_secrets_and_data_over_an_upgrade_and_a_new_install(release, pods):
     release.install()
     pods.roll_out()
@@ -86,7 +129,7 @@ def test_three_secured_nodes_keep_secrets_and_data_over_an_upgrade_and_a_new_ins
         mosquitto("mosquitto_pub", pods[0], "-m", "anonymous")
     assert "not authorised" in refusal.value.stderr
     with pytest.raises(urllib.error.HTTPError, match="401|403"):
-        urllib.request.urlopen(f"http://{pods[0].host}:8083/metrics")
+        urllib.request.urlopen(f"https://{pods[0].host}:8083/metrics", context=UNVERIFIED)
     serves_message = store_message(pods[0])
 
     secrets = release.secrets()
@@ -188,19 +231,14 @@ def test_a_backup_of_one_node_is_restored_as_three_with_new_secrets(release, pod
 
 
 @pytest.mark.parametrize("is_number_forgotten", [False, True])
-def test_a_backup_of_the_cron_job_from_another_pod_is_restored_to_pod_0(release, pods, make, is_number_forgotten):
-    release.install(backup={"enabled": True, "url": "s3://bucket/", "schedule": "@daily"})
+def test_a_backup_of_the_cron_job_from_another_pod_is_restored_to_pod_0(release, pods, make, tmp_path, is_number_forgotten):
+    release.install(backup=BACKUP)
     pods.roll_out()
     serves_message = store_message(pods[0])
-    job = release.call("cronjobs/holdfast-backup", group="apis/batch/v1")["spec"]["jobTemplate"]["spec"]["template"]["spec"]
-    token = json.loads(pods[1].run("token", "new", "night", "--role", "admin", "--json"))["token"]
     assert "cannot change while pods serve" in release.upgrade("link.restoredNode=2", succeeds=False)
     pods[0].stop()
     pods.wait_for("pod 1 is ready", lambda: pods.is_ready("holdfast-1"))
-    # The bucket is a volume here.
-    command = [word.replace("s3://bucket/", "/bucket/night") for word in job["containers"][0]["args"]]
-    backup = make({"HOLDFAST_TOKEN": token}, {"/bucket": "bucket"}, command).start()
-    assert backup.wait_end() == 0, backup.log()
+    run_backup_job(release, pods[1], make, tmp_path)
 
     claim, restore_pod = lose_cluster(release, pods, "pvc")
     command = [word if word != "-" else "/bucket/night" for word in restore_pod["spec"]["containers"][0]["args"]]
@@ -229,9 +267,9 @@ def test_the_values_of_the_manual_give_listeners_and_a_login_behind_the_ingress(
     assert set(re.findall(r"0\.0\.0\.0:(\d+)", sockets)) == {"8083", "8084", "8883", "8884"}
 
     def logs_in(host, password):
-        headers = {"Host": host, "Origin": f"https://{host}", "Content-Type": "application/json"}
+        headers = {"Host": "console.example", "Origin": f"https://{host}", "Content-Type": "application/json"}
         body = json.dumps({"name": "admin", "password": password}).encode()
-        return answers(urllib.request.Request(f"http://{pods[0].host}:8083/api/v1/login", body, headers))
+        return answers(urllib.request.Request(f"https://{pods[0].host}:8083/api/v1/login", body, headers), context=UNVERIFIED)
 
     password = release.secrets()["holdfast-admin"]["password"]
     pods.wait_for("admin logs in", lambda: logs_in("console.example", password))

@@ -17,13 +17,13 @@ INGRESS = "ingress.enabled=true,ingress.host=a.example,ingress.tlsSecret=web,ing
 WEBSOCKET = f"{INGRESS},ingress.websocketHost=b.example,listeners.ws.enabled=true"
 
 
-def template(values):
-    return run("helm", "template", "kelp", CHART, "--set", "image=holdfast", "--set", values)
+def template(values, *flags):
+    return run("helm", "template", "kelp", CHART, "--set", "image=holdfast", "--set", values, *flags)
 
 
-def render(values):
+def render(values, *flags):
     """The objects, by their kind and the suffix of their name."""
-    documents = filter(None, yaml.safe_load_all(template(values)))
+    documents = filter(None, yaml.safe_load_all(template(values, *flags)))
     return {found["kind"] + found["metadata"]["name"].removeprefix("kelp-holdfast"): found for found in documents}
 
 
@@ -52,6 +52,7 @@ def test_helm_lint_finds_nothing():
     ("kafka.enabled=true,kafka.service.type=LoadBalancer", "need kafka.domain"),
     ("kafka.enabled=true,kafka.service.type=LoadBalancer,kafka.domain=k.example,kafka.tls=false", "kafka.tls"),
     ("tls.certManager.enabled=true", "needs tls.hosts"),
+    ("tls.existingSecret=own,serviceMonitor.enabled=true", "add `tls: {hosts: [NAME]}`"),
     (f"{INGRESS},ingress.tlsSecret=", "needs ingress.tlsSecret"),
     (f"{INGRESS},ingress.controllerNamespace=", "needs ingress.controllerNamespace"),
     (f"{INGRESS},ingress.websocketHost=b.example", "needs listeners.ws.enabled"),
@@ -79,7 +80,7 @@ def test_the_listener_of_the_ingress_stays_inside_the_cluster(kind, ports):
     assert [port["name"] for port in objects["Service"]["spec"]["ports"]] == ports
     inside = objects["Service-websocket"]
     assert inside["spec"]["type"] == "ClusterIP" and inside["spec"]["ports"] == [{"name": "ws", "port": 8084, "targetPort": "ws"}]
-    backend = objects["Ingress"]["spec"]["rules"][1]["http"]["paths"][0]["backend"]["service"]
+    backend = objects["Ingress-websocket"]["spec"]["rules"][0]["http"]["paths"][0]["backend"]["service"]
     assert backend == {"name": inside["metadata"]["name"], "port": {"name": "ws"}}
 
 
@@ -120,12 +121,12 @@ def test_the_pod_of_a_backup_reaches_the_nodes_and_is_none_of_them():
     assert "CronJob-backup" not in render("replicas=2")
     objects = render("replicas=2,backup.enabled=true,backup.url=s3://bucket/night/")
     pod = objects["CronJob-backup"]["spec"]["jobTemplate"]["spec"]["template"]
-    nodes = ",".join(f"kelp-holdfast-{number}.kelp-holdfast-nodes:8083" for number in range(2))
-    assert pod["spec"]["containers"][0]["args"] == ["backup", "--out", "s3://bucket/night/", "--http", nodes]
+    nodes = ",".join(f"https://kelp-holdfast-{number}.kelp-holdfast-nodes.default.svc:8083" for number in range(2))
+    assert pod["spec"]["containers"][0]["args"][:5] == ["backup", "--out", "s3://bucket/night/", "--http", nodes]
     labels = pod["metadata"]["labels"]
     assert not objects["Service-nodes"]["spec"]["selector"].items() <= labels.items()
     assert {"from": [{"podSelector": {"matchLabels": labels}}],
-            "ports": [{"port": "http"}]} in objects["NetworkPolicy"]["spec"]["ingress"]
+            "ports": [{"port": 8083}]} in objects["NetworkPolicy"]["spec"]["ingress"]
 
 
 def test_the_job_of_a_backup_takes_the_files_of_the_manual_and_more_flags(tmp_path):
@@ -136,8 +137,8 @@ def test_the_job_of_a_backup_takes_the_files_of_the_manual_and_more_flags(tmp_pa
     pod = yaml.safe_load(text)["spec"]["jobTemplate"]["spec"]["template"]["spec"]
     container, = pod["containers"]
     assert container["args"][0] == "backup" and container["args"][-2:] == ["--part-size", "512MiB"]
-    assert pod["volumes"] == [{"name": "s3", "configMap": {"name": "holdfast-s3"}}]
-    assert container["volumeMounts"] == [{"name": "s3", "mountPath": "/etc/s3", "readOnly": True}]
+    assert pod["volumes"][1:] == [{"name": "s3", "configMap": {"name": "holdfast-s3"}}]
+    assert container["volumeMounts"][1:] == [{"name": "s3", "mountPath": "/etc/s3", "readOnly": True}]
 
 
 def test_the_nodes_expect_the_backups_of_the_cron_job():
@@ -202,6 +203,47 @@ def test_each_pod_has_an_address_for_kafka_that_its_certificate_names(values, do
     assert [port["name"] for port in objects["Service"]["spec"]["ports"]] == ["mqtts"]
     own = [found["spec"]["selector"]["statefulset.kubernetes.io/pod-name"] for name, found in objects.items() if "kafka-" in name]
     assert own == [f"kelp-holdfast-{ordinal}" for ordinal in range(3) if "domain" in values]
+
+
+def test_the_http_port_has_tls_and_only_a_new_pod_gets_it():
+    objects = render(INGRESS)
+    assert environment_of(objects)["HOLDFAST_HTTP_TLS"] == "true" and list(settings_of(objects)["http"]) == ["hosts"]
+    container, = objects["StatefulSet"]["spec"]["template"]["spec"]["containers"]
+    probes = [probe["httpGet"] for name, probe in container.items() if name.endswith("Probe")]
+    assert [(probe["scheme"], probe["port"]) for probe in probes] == [("HTTPS", "http-tls")] * 3
+    assert {"name": "http-tls", "containerPort": 8083} in container["ports"]
+    for service in ("Service-console", "Service-nodes"):
+        assert objects[service]["spec"]["ports"][-1]["targetPort"] == "http-tls"
+    for host in ("kelp-holdfast-console", "kelp-holdfast-7.kelp-holdfast-nodes.default.svc", "kelp-holdfast.default.svc"):
+        assert "does match" in ask_certificate(objects, "-checkhost", host)
+
+
+@pytest.mark.parametrize(("values", "secret", "flag", "file", "name"), [
+    ("replicas=3", "kelp-holdfast-server", "--ca", "ca.crt", "kelp-holdfast.default.svc"),
+    ("tls.existingSecret=own,tls.hosts={*.example}", "own", "--node-cert", "tls.crt", "holdfast.example"),
+    ("tls.certManager.enabled=true,tls.certManager.issuerRef.name=acme,tls.hosts={m.example}", "kelp-holdfast-issued",
+     "--node-cert", "tls.crt", "m.example")])
+def test_the_clients_of_the_http_port_verify_it(values, secret, flag, file, name):
+    objects = render(f"{values},{INGRESS},serviceMonitor.enabled=true,backup.enabled=true,backup.url=s3://bucket/",
+                     "--api-versions", "traefik.io/v1alpha1/ServersTransport")
+    job = objects["CronJob-backup"]["spec"]["jobTemplate"]["spec"]["template"]["spec"]
+    assert job["containers"][0]["args"][5:] == [flag, f"/etc/holdfast/server/{file}"]
+    assert [volume["secret"] for volume in job["volumes"]] == [{"secretName": secret, "items": [{"key": file, "path": file}]}]
+    endpoint, = objects["ServiceMonitor"]["spec"]["endpoints"]
+    assert (endpoint["port"], endpoint["scheme"]) == ("https", "https")
+    assert endpoint["tlsConfig"] == {"serverName": name, "ca": {"secret": {"name": secret, "key": file}}}
+    assert objects["ServersTransport-console"]["spec"] == {"serverName": name, "rootCAsSecrets": [secret]}
+    assert list(objects["Service-console"]["metadata"]["annotations"].values()) == ["default-kelp-holdfast-console@kubernetescrd"]
+
+
+def test_only_the_ingress_of_the_console_uses_tls_to_the_pods():
+    objects = render(rf"{WEBSOCKET},ingress.annotations.team=iot,ingress.annotations.cert-manager\.io/issuer=acme")
+    console = {key.rpartition("/")[2]: value for key, value in objects["Ingress"]["metadata"]["annotations"].items()}
+    assert console == {"team": "iot", "issuer": "acme", "backend-protocol": "HTTPS", "proxy-ssl-verify": "on",
+                       "proxy-ssl-secret": "default/kelp-holdfast-server", "proxy-ssl-name": "kelp-holdfast.default.svc"}
+    assert objects["Ingress"]["spec"]["tls"][0]["hosts"] == ["a.example", "b.example"]
+    assert objects["Ingress-websocket"]["metadata"]["annotations"] == {"team": "iot"}
+    assert "ServersTransport-console" not in objects
 
 
 def test_the_console_needs_no_ready_pod_and_knows_its_names():

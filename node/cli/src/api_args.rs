@@ -33,6 +33,9 @@ pub struct ApiArgs {
     /// CA certificate that verifies the node [default: the system's trusted CAs]
     #[arg(long, value_name = "FILE", global = true, help_heading = HEADING)]
     pub ca: Option<PathBuf>,
+    /// The node's own certificate; uses TLS, and accepts only a server that has it, under any host name
+    #[arg(long, value_name = "FILE", global = true, conflicts_with = "ca", help_heading = HEADING)]
+    pub node_cert: Option<PathBuf>,
     /// File with an API token [default: the token in the variable HOLDFAST_TOKEN, else the key of the data directory]
     #[arg(long, value_name = "FILE", global = true, help_heading = HEADING)]
     pub token_file: Option<PathBuf>,

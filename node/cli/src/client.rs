@@ -62,7 +62,7 @@ pub struct ApiClient {
     address: String,
     token: Option<String>,
     tls: TlsConfig,
-    /// Takes the place of `tls` for a node on this machine whose settings have `http.tls`.
+    /// Takes the place of `tls` for a node on this machine whose settings have `http.tls`, and with `--node-cert`.
     local_tls: Option<LocalTls>,
     /// Whether a person confirms a change that closes many connections.
     asks: bool,
@@ -155,7 +155,10 @@ impl ApiClient {
             prints_json: false,
             result: Mutex::default(),
         };
-        if !has_scheme && is_local(&node.address) {
+        if let Some(file) = &args.node_cert {
+            node.address = node.address.replacen("http://", "https://", 1);
+            node.local_tls = Some(LocalTls::of_file(file.clone()));
+        } else if !has_scheme && is_local(&node.address) {
             node.follow_local_settings();
         }
         match token(args, &node.address) {

@@ -1,7 +1,7 @@
-//! TLS to a node on this machine whose HTTP port has `http.tls`.
+//! TLS to a node whose certificate is in a local file: that of its settings, or of `--node-cert`.
 //!
 //! The node's certificate has the names that clients use, and seldom a loopback address. So the command verifies no name and no
-//! CA. It requires the very certificate that the node's settings name, and the proof that the server has its key.
+//! CA. It requires the very certificate that the file has, and the proof that the server has its key.
 
 use std::io;
 use std::path::PathBuf;
@@ -31,6 +31,8 @@ const CONFIG_FILES: [&str; 2] = ["holdfast.toml", "/etc/holdfast/holdfast.toml"]
 pub(crate) struct LocalTls {
     /// The files of `tls.cert`. Each handshake reads them, because a certificate may be renewed during a long command.
     files: Vec<PathBuf>,
+    /// What has named the files, for errors.
+    source: &'static str,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -46,17 +48,24 @@ impl LocalTls {
             let sources = Sources { file, ..Sources::default() }.with_environment();
             Config::load_with_mistakes(&sources).0?.http.tls
         })?;
-        Some(Self {
-            files: tls.pairs.into_iter().map(|(certificate, _)| certificate).collect(),
-            algorithms: aws_lc_rs::default_provider().signature_verification_algorithms,
-        })
+        let files = tls.pairs.into_iter().map(|(certificate, _)| certificate).collect();
+        Some(Self::new(files, "tls.cert of this machine's node"))
+    }
+
+    /// Accepts the certificate in the file of `--node-cert`.
+    pub(crate) fn of_file(file: PathBuf) -> Self {
+        Self::new(vec![file], "--node-cert")
+    }
+
+    fn new(files: Vec<PathBuf>, source: &'static str) -> Self {
+        Self { files, source, algorithms: aws_lc_rs::default_provider().signature_verification_algorithms }
     }
 
     fn check(&self, presented: &CertificateDer<'_>) -> io::Result<()> {
-        let mut cause =
-            "the server has another certificate than tls.cert of this machine's node; a running node \
-                         needs five seconds to read a new one"
-                .to_owned();
+        let mut cause = format!(
+            "the server has another certificate than {}; a running node needs five seconds to read a new one",
+            self.source
+        );
         for file in &self.files {
             match std::fs::read(file).and_then(|bytes| pem::certificates(&bytes)) {
                 Ok(own) if own.iter().any(|own| own[..] == presented[..]) => return Ok(()),

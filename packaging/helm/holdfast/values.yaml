@@ -51,9 +51,9 @@ kafka:
     loadBalancerSourceRanges: []
     loadBalancerClass: ""
 
-# The certificate that MQTT clients see. By default the chart makes it, with an authority of its own.
+# The certificate of the MQTT listeners and of the HTTP port. By default the chart makes it, with an authority of its own.
 tls:
-  # Names and addresses that clients use.
+  # Names and addresses that clients use. In the certificate of another issuer, Prometheus and Traefik expect the first.
   hosts: []
   # The lifetime of the chart's certificate. Apple's clients refuse more than 825 days. An upgrade in its last year renews it.
   days: 824
@@ -79,7 +79,7 @@ admin:
 # Keys of docs/reference/configuration.md, nested or with dots.
 settings: {}
 
-# Console and admin API, always with TLS.
+# Console and admin API, with TLS to the controller and from there to the pods. docs/reference/helm.md says what a controller needs.
 ingress:
   enabled: false
   className: ""

@@ -55,3 +55,12 @@ def test_a_server_with_another_certificate_is_refused(node, tmp_path):
 def test_a_node_is_reached_between_the_change_of_its_settings_and_its_restart(own, tmp_path):
     (tmp_path / "holdfast.toml").write_text(settings(tmp_path / "own"))
     assert run(own, "ready") == (0, "ready\n")
+
+
+def test_a_command_without_the_settings_accepts_only_the_certificate_that_it_is_given(node, tmp_path):
+    settings(tmp_path / "other")
+    until(lambda: run(node, "backup", "--out", "backup", "--node-cert", "server.pem", cwd=tmp_path / "own"),
+          lambda result: result[0] == 0)
+    for file in ("other/server.pem", "own/ca.pem"):
+        code, text = run(node, "status", "--node-cert", file)
+        assert code == 1 and "another certificate than --node-cert" in text, text

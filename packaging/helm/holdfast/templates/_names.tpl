@@ -82,3 +82,23 @@ metadata:
 {{- define "holdfast.serverSecret" -}}
 {{ .Values.tls.existingSecret | default (print (include "holdfast.name" .) (ternary "-issued" "-server" .Values.tls.certManager.enabled)) }}
 {{- end }}
+
+{{/* Not empty if the chart makes that certificate. Only then does it have the names inside the cluster, and a known authority. */}}
+{{- define "holdfast.hasOwnCertificate" -}}
+{{ if not (or .Values.tls.existingSecret .Values.tls.certManager.enabled) }}true{{ end }}
+{{- end }}
+
+{{/* The name that a client expects in the certificate if it calls the HTTP port of a pod by its address. */}}
+{{- define "holdfast.verifiedName" }}
+  {{- if include "holdfast.hasOwnCertificate" . }}
+    {{- print (include "holdfast.name" .) "." .Release.Namespace ".svc" }}
+  {{- else }}
+    {{- $missing := "the HTTP port has TLS, and its clients need a name of the certificate in tls.existingSecret; add `tls: {hosts: [NAME]}`" }}
+    {{- .Values.tls.hosts | default list | first | required $missing | replace "*" "holdfast" }}
+  {{- end }}
+{{- end }}
+
+{{/* Not empty if the console has an ingress, and Traefik may be what serves it. */}}
+{{- define "holdfast.hasTraefik" -}}
+{{ if and .Values.ingress.enabled (.Capabilities.APIVersions.Has "traefik.io/v1alpha1/ServersTransport") }}true{{ end }}
+{{- end }}

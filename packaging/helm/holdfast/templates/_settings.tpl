@@ -31,7 +31,7 @@
       "tls.cert" (list "/etc/holdfast/server/tls.crt")
       "tls.key" (list "/etc/holdfast/server/tls.key")
       "access.admin_password_file" "/etc/holdfast/admin/password") }}
-  {{- if not (or .Values.tls.existingSecret .Values.tls.certManager.enabled) }}
+  {{- if include "holdfast.hasOwnCertificate" . }}
     {{- $_ := set $settings "tls.ca" "/etc/holdfast/server/ca.crt" }}
   {{- end }}
   {{- range $name, $listener := include "holdfast.listeners" . | fromJson }}
@@ -53,7 +53,6 @@
   {{- $hosts := concat (fromJsonArray $console) (get $settings "http.hosts" | default list) }}
   {{- if .Values.ingress.enabled }}
     {{- $hosts = append $hosts .Values.ingress.host }}
-    {{- if not (hasKey $settings "http.plain_login") }}{{ $_ := set $settings "http.plain_login" true }}{{ end }}
   {{- end }}
   {{- set $settings "http.hosts" $hosts | toJson }}
 {{- end }}

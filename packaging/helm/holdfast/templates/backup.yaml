@@ -2,9 +2,12 @@
 {{- $name := include "holdfast.name" . }}
 {{- $nodes := list }}
 {{- range until (int .Values.replicas) }}
-  {{- $nodes = append $nodes (print $name "-" . "." $name "-nodes:8083") }}
+  {{- $nodes = append $nodes (printf "https://%s-%d.%s-nodes.%s.svc:8083" $name . $name $.Release.Namespace) }}
 {{- end }}
 {{- $args := list "backup" "--out" (required "backup.enabled needs backup.url" .Values.backup.url) "--http" (join "," $nodes) }}
+{{- /* The certificate of another issuer has no names of pods, so the job accepts that very certificate. */}}
+{{- $trust := ternary (list "--ca" "ca.crt") (list "--node-cert" "tls.crt") (include "holdfast.hasOwnCertificate" . | empty | not) }}
+{{- $args = concat $args (list (first $trust) (print "/etc/holdfast/server/" (last $trust))) }}
 apiVersion: batch/v1
 kind: CronJob
 {{ include "holdfast.metadata" (dict "root" . "suffix" "backup") }}
@@ -42,10 +45,18 @@ spec:
                 allowPrivilegeEscalation: false
                 readOnlyRootFilesystem: true
                 capabilities: {drop: [ALL]}
-              {{- with .Values.backup.extraVolumeMounts }}
-              volumeMounts: {{ toJson . }}
-              {{- end }}
-          {{- with .Values.backup.extraVolumes }}
-          volumes: {{ toJson . }}
-          {{- end }}
+              volumeMounts:
+                - {name: holdfast-server, mountPath: /etc/holdfast/server, readOnly: true}
+                {{- range .Values.backup.extraVolumeMounts }}
+                - {{ toJson . }}
+                {{- end }}
+          volumes:
+            # The job does not get the key.
+            - name: holdfast-server
+              secret:
+                secretName: {{ include "holdfast.serverSecret" . | quote }}
+                items: [{key: {{ last $trust }}, path: {{ last $trust }}}]
+            {{- range .Values.backup.extraVolumes }}
+            - {{ toJson . }}
+            {{- end }}
 {{- end }}

@@ -9,7 +9,15 @@ spec:
   selector:
     matchLabels: {{ set (include "holdfast.labels" . | fromJson) "app.kubernetes.io/component" "nodes" | toJson }}
   endpoints:
-    - port: http
+    - port: https
+      scheme: https
+      tlsConfig:
+        serverName: {{ include "holdfast.verifiedName" . | quote }}
+        # The secret of another issuer may lack its authority. Prometheus then trusts the certificate itself.
+        ca:
+          secret:
+            name: {{ include "holdfast.serverSecret" . | quote }}
+            key: {{ if include "holdfast.hasOwnCertificate" . }}ca.crt{{ else }}tls.crt{{ end }}
       interval: {{ .Values.serviceMonitor.interval }}
       authorization:
         credentials:

@@ -24,19 +24,19 @@ spec:
             matchLabels: {{ include "holdfast.labels" . }}
       ports:
         - {port: cluster, protocol: UDP}
-        - {port: http}
+        - {port: 8083}
     {{- if (.Values.backup).enabled }}
     - from:
         - podSelector:
             matchLabels: {{ include "holdfast.backupLabels" . }}
       ports:
-        - {port: http}
+        - {port: 8083}
     {{- end }}
     {{- range $namespaces }}
     - from:
         - namespaceSelector:
             matchLabels: {kubernetes.io/metadata.name: {{ quote . }}}
       ports:
-        - {port: http}
+        - {port: 8083}
     {{- end }}
 {{- end }}

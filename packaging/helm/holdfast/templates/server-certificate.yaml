@@ -23,6 +23,10 @@ spec:
     {{- $pods := print "*." (include "holdfast.kafkaDomain" .) }}
     {{- $_ := set $hosts "dnsNames" (concat $hosts.dnsNames $bootstrap (list $pods)) }}
   {{- end }}
+  {{- /* For the HTTP port. A wildcard needs two labels after it, so the shortest name of a pod is left out. */}}
+  {{- $console := include "holdfast.dnsNames" (dict "root" . "name" (print $name "-console")) | fromJsonArray }}
+  {{- $eachPod := include "holdfast.dnsNames" (dict "root" . "name" (print "*." $name "-nodes")) | fromJsonArray | rest }}
+  {{- $_ := set $hosts "dnsNames" (concat $hosts.dnsNames $console $eachPod) }}
   {{- $service := include "holdfast.dnsNames" (dict "root" . "name" $name) | fromJsonArray }}
   {{- if not (hasSuffix ".svc.cluster.local" (last $service)) }}
     {{- $_ := set $hosts "dnsNames" (append $hosts.dnsNames (last $service)) }}

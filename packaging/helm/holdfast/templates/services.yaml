@@ -8,18 +8,23 @@ spec:
   selector: {{ include "holdfast.labels" . }}
   ports:
     - {name: cluster, port: 7883, protocol: UDP}
-    - {name: http, port: 8083}
+    - {name: https, port: 8083, targetPort: http-tls, appProtocol: https}
 ---
 # Console and admin API. They have a service of their own, so that no load balancer for MQTT exposes them.
+{{- $annotations := dict }}
+{{- if include "holdfast.hasTraefik" . }}
+  {{- $transport := print .Release.Namespace "-" (include "holdfast.name" .) "-console@kubernetescrd" }}
+  {{- $annotations = dict "traefik.ingress.kubernetes.io/service.serverstransport" $transport }}
+{{- end }}
 apiVersion: v1
 kind: Service
-{{ include "holdfast.metadata" (dict "root" . "suffix" "console") }}
+{{ include "holdfast.metadata" (dict "root" . "suffix" "console" "annotations" $annotations) }}
 spec:
   # Without a majority no pod is ready, and the console must still say why.
   publishNotReadyAddresses: true
   selector: {{ include "holdfast.labels" . }}
   ports:
-    - {name: http, port: 8083}
+    - {name: https, port: 8083, targetPort: http-tls, appProtocol: https}
 {{- $listeners := include "holdfast.listeners" . | fromJson }}
 {{- if and .Values.ingress.websocketHost $listeners.ws }}
 ---

@@ -62,6 +62,8 @@ spec:
             # The image sets these two, and would hide the file.
             - {name: HOLDFAST_LISTENERS_MQTT, value: {{ get $settings "listeners.mqtt" | default "off" | quote }}}
             - {name: HOLDFAST_ALLOW_ANONYMOUS, value: {{ quote $settings.allow_anonymous }}}
+            # Not in the file, which changes at once: a pod that restarts before its turn in a rollout still has its old probes.
+            - {name: HOLDFAST_HTTP_TLS, value: "true"}
             {{- if .Values.ipv6 }}
             - {name: HOLDFAST_LISTENERS_HTTP, value: "[::]:8083"}
             {{- end }}
@@ -76,7 +78,8 @@ spec:
             - {{ toJson . }}
             {{- end }}
           ports:
-            - {name: http, containerPort: 8083}
+            # Earlier charts call it `http`, so the services never lead a client of TLS to one of their pods.
+            - {name: http-tls, containerPort: 8083}
             - {name: cluster, containerPort: 7883, protocol: UDP}
             {{- range $listener, $values := include "holdfast.listeners" . | fromJson }}
             - {name: {{ quote $listener }}, containerPort: {{ $values.port }}}
@@ -85,15 +88,15 @@ spec:
             - {containerPort: {{ .Values.kafka.port }}}
             {{- end }}
           startupProbe:
-            httpGet: {path: /healthz, port: http}
+            httpGet: {path: /healthz, port: http-tls, scheme: HTTPS}
             periodSeconds: 2
             failureThreshold: 150
           livenessProbe:
-            httpGet: {path: /healthz, port: http}
+            httpGet: {path: /healthz, port: http-tls, scheme: HTTPS}
             periodSeconds: 10
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /readyz, port: http}
+            httpGet: {path: /readyz, port: http-tls, scheme: HTTPS}
             periodSeconds: 3
             failureThreshold: 1
           lifecycle:
