@@ -23,6 +23,7 @@ use holdfast_node::version::{VERSION, commit};
 use holdfast_node_base::threads::STACK_BYTES;
 use holdfast_node_cli::commands::access_import::{plan_mosquitto, plan_tbmq, store};
 use holdfast_node_cli::commands::apply::{ApplyArgs, ApplyError};
+use holdfast_node_cli::commands::check_upgrade::check_upgrade;
 use holdfast_node_cli::commands::documents::set_block;
 use holdfast_node_cli::commands::export::export;
 use holdfast_node_cli::commands::rebalance::{empty_node, rebalance};
@@ -99,6 +100,7 @@ fn run(command: Command) -> u8 {
             Err(code) => code,
         },
         Command::CheckConfig { config } => settings_check::check_config(&config),
+        Command::CheckUpgrade { api } => check_before_upgrade(&api),
         Command::Status { check: true, api, .. } => check_status(&api),
         Command::Status { partitions, api, .. } => status(&api, partitions),
         Command::Ready { api } => {
@@ -204,6 +206,17 @@ fn check_status(args: &ApiArgs) -> u8 {
         })
     });
     code
+}
+
+fn check_before_upgrade(args: &ApiArgs) -> u8 {
+    let mut has_found = false;
+    let code = with_api(args, |api| {
+        check_upgrade(api).map(|(text, found)| {
+            has_found = found;
+            text
+        })
+    });
+    if has_found { FAILED } else { code }
 }
 
 fn hand_over(args: &ApiArgs, force: bool, wait: Duration) -> u8 {

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use clap::Command;
 
 const GROUPS: [(&str, &str); 9] = [
-    ("Run and watch", "start check-config status mute ready events rates"),
+    ("Run and watch", "start check-config check-upgrade status mute ready events rates"),
     ("Messages", "publish subscribe request messages retained delayed topics trace topic-rule integration"),
     ("Clients", "clients client subscriptions shared shared-policy refusals"),
     ("Kafka consumers", "view group"),
@@ -22,6 +22,7 @@ const GROUPS: [(&str, &str); 9] = [
 const EXAMPLES: &[&str] = &[
     "start --data-dir data --seeds a:7883,b:7883,c:7883",
     "check-config --config holdfast.toml",
+    "check-upgrade --data-dir data",
     "status --check",
     "ready --http 10.0.0.2:8083",
     "events --since 2h",

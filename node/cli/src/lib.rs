@@ -80,6 +80,12 @@ pub enum Command {
         #[arg(long, value_name = "FILE")]
         config: PathBuf,
     },
+    /// Lists what this version will refuse in a running cluster of 0.6.0; exits with code 1 if it finds anything
+    CheckUpgrade {
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
     /// Shows the health of the cluster, its nodes, clients, message rates and disks
     Status {
         /// Print only the findings. Exit code 0: all is well, 1: a warning, 2: a fault, 3: no response

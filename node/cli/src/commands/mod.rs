@@ -2,6 +2,7 @@
 
 #[doc(hidden)]
 pub mod apply;
+pub mod check_upgrade;
 #[doc(hidden)]
 pub mod export;
 #[doc(hidden)]
