@@ -416,7 +416,7 @@ pub mod access {
         RuleDocument, RuleVersion, ScramExchange, ScramKeys, ScramSettings, Secrets, SecurityContext,
         Service, ServiceSettings, Shown, Stored, StoredDocument, StoredRole, Template, TokenPlace,
         TokenSettings, Tokens, UnusableName, Users, Verdict, authorize, check_secret_name, explain,
-        generate_password, may_publish_will, parse_acl_file, parse_password_file,
+        generate_password, parse_acl_file, parse_password_file,
     };
 }
 

@@ -276,7 +276,7 @@ fn role(api: &ApiClient, command: RoleCommand) -> Result<String, AccessCommandEr
         RoleCommand::Set { name, file: Some(file), .. } | RoleCommand::Set { name, path: Some(file), .. } => {
             admin::set_role(api, &name, &file)
         }
-        RoleCommand::Set { name, allow, .. } => admin::allow_topics(api, &name, &allow),
+        RoleCommand::Set { name, allow, replay, .. } => admin::allow_topics(api, &name, &allow, replay),
         RoleCommand::List => admin::list_access(api, "roles", &["name", "version", "changed"]),
         RoleCommand::Show { name } => admin::show_access(api, &path(&name)),
         RoleCommand::Remove { name } => admin::remove_access(api, &path(&name)),

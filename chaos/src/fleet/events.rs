@@ -391,6 +391,9 @@ impl<'a> Run<'a> {
 
     fn change_password(&mut self) -> Note {
         let api = ApiClient::new(&self.nodes.api(0)).map_err(io::Error::other)?;
+        // The other devices are anonymous, and the first user would take their topics away.
+        let rules = ["#", "$SYS/#", "$events/#"].map(|topic| json!({ "allow": "both", "topic": topic }));
+        api.put("/api/v1/access/roles/anonymous", &json!({ "rules": rules })).map_err(io::Error::other)?;
         let put = |body| api.put("/api/v1/access/users/fleet", &body).map_err(io::Error::other);
         let password = put(json!({ "roles": [] }))?["password"].as_str().unwrap_or_default().to_owned();
         let count = self.connect(0..self.total() / 100, &[0], &Kind::User(password.clone()))?;

@@ -86,6 +86,9 @@ pub enum RoleCommand {
         /// Topics to which its users may publish and subscribe, as plant/${user}/#; may be repeated
         #[arg(long, value_name = "FILTER")]
         allow: Vec<String>,
+        /// With --allow: its users may also replay earlier messages
+        #[arg(long, requires = "allow", conflicts_with_all = ["path", "file"])]
+        replay: bool,
     },
     /// Lists the roles
     List,

@@ -203,7 +203,16 @@ impl AccessFiles {
             })
         });
         let listeners = listeners.collect::<Result<_, _>>()?;
-        Ok(FileAccess { listeners, users, acl, behavior, secrets, limits: config.limits.clone() })
+        let replay_users = access.replay_users.clone();
+        Ok(FileAccess {
+            listeners,
+            users,
+            acl,
+            replay_users,
+            behavior,
+            secrets,
+            limits: config.limits.clone(),
+        })
     }
 }
 

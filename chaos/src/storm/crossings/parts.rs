@@ -186,7 +186,7 @@ pub(super) fn roles() -> [(&'static str, Value); 3] {
     let mut anonymous = vec![allow("#"), json!({ "deny": "both", "topic": "tenants/#" })];
     anonymous.extend(own_topics.map(|level| allow(&format!("{level}/#"))));
     [
-        ("anonymous", json!({ "rules": anonymous })),
+        ("anonymous", json!({ "rules": anonymous, "replay": true })),
         ("consumer", json!({ "rules": [allow("$cross/#")] })),
         ("tenant", json!({ "rules": [allow("tenants/#")], "mount_point": "tenants/${user}/" })),
     ]

@@ -18,6 +18,7 @@ pub(crate) mod providers;
 pub(crate) mod roles;
 mod test;
 pub(crate) mod users;
+pub(crate) mod grants;
 mod credential_answers;
 pub(crate) mod refusals;
 pub(crate) mod resource;

@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde_json::Value;
 use utoipa::ToSchema;
 
-use super::providers::Providers;
+use super::providers::{Providers, is_same_provider};
 use super::resource::NamedResource;
 use crate::auth::changes::is_same_json;
 use crate::auth::routes::Routes;
@@ -58,10 +58,10 @@ pub(crate) async fn of_this_node(api: &ApiState, change: &PlannedChange) -> Resu
     let mut changes = Providers::complete(api, vec![row_change(change)?]).await?;
     // What is stored already is not saved again.
     if let Some(new) = changes[0].document.as_ref().filter(|_| changes[0].kind() != AccessKind::Credential)
-        && api
-            .row(changes[0].kind(), &changes[0].name)
-            .await?
-            .is_some_and(|row| is_same_json(&row.document, new))
+        && api.row(changes[0].kind(), &changes[0].name).await?.is_some_and(|row| match changes[0].kind() {
+            AccessKind::Provider => is_same_provider(&row.document, new),
+            _ => is_same_json(&row.document, new),
+        })
     {
         changes.remove(0);
     }

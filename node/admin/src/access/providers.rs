@@ -1,15 +1,19 @@
-//! Authentication providers and certificate rules. Both are stored as they were written.
+//! Authentication providers and certificate rules. Both are stored as they were written, but for the claims of tokens.
 
-use holdfast_node_access::{CertificateRuleDocument, ProviderDocument};
+use holdfast_node_access::{CertificateRuleDocument, ProviderDocument, mark_named_claims};
 use holdfast_node_api::page::PageQuery;
 use holdfast_node_api::resources::{IMPLIED_PROVIDER, ResourceKind};
 use holdfast_node_api::rights::ADMIN;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_channel::query::Query;
 use holdfast_node_state::access::{AccessChange, AccessKind, CREDENTIALS_IN_USE};
+use serde_json::Value;
 
 use super::resource::{NamedResource, ResourceRoutes, within_limit, without_nulls};
+use super::rows::shown_fields;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
+use crate::http::typed::parse_json;
 
 /// Characters of a name, at most.
 const NAME_MAX: usize = 64;
@@ -34,7 +38,7 @@ impl NamedResource for Providers {
     type Document = ProviderDocument;
 
     async fn stored_form(
-        _: &ApiState,
+        api: &ApiState,
         name: &str,
         text: &str,
         stored: Option<&str>,
@@ -42,7 +46,11 @@ impl NamedResource for Providers {
         ProviderDocument::parse(text)
             .and_then(|provider| provider.check_new())
             .map_err(|fault| Problem::bad_request(fault.to_string()))?;
-        verbatim(Self::KIND, name, text, stored)
+        let text = match stored.filter(|stored| is_same_provider(stored, text)) {
+            Some(stored) => stored.to_owned(),
+            None => with_named_claims(api, text).await?,
+        };
+        verbatim(Self::KIND, name, &text, None)
     }
 
     /// Adds the provider for passwords to the first other one. It was implied so far, and stored users would be locked out without it.
@@ -68,6 +76,27 @@ impl NamedResource for Providers {
         changes.extend(implied);
         Ok(changes)
     }
+}
+
+/// Whether the text is that of the stored provider, or what is shown of it. Saving it again would disconnect its clients.
+pub(super) fn is_same_provider(stored: &str, text: &str) -> bool {
+    let settings = |mut provider: Value| {
+        // Unlike other settings, this one is not the same as a missing one.
+        if let Some(claim) = provider.pointer_mut("/jwt/roles_claim").filter(|claim| claim.is_null()) {
+            *claim = false.into();
+        }
+        without_nulls(provider)
+    };
+    let parse = |text| serde_json::from_str(text).map(settings).unwrap_or_default();
+    let written = parse(text);
+    written == parse(stored) || written == settings(shown_fields(stored).into())
+}
+
+/// The text to store for a valid provider, so that it takes only the claims that it names.
+pub(super) async fn with_named_claims(api: &ApiState, text: &str) -> Result<String, Problem> {
+    let mut provider: Value = parse_json(text)?;
+    let is_marked = mark_named_claims(&mut provider) && api.shared().await?.allows(Feature::ClosedDefaults);
+    Ok(if is_marked { provider.to_string() } else { text.to_owned() })
 }
 
 /// The names of all providers.

@@ -33,8 +33,7 @@ impl NamedResource for Roles {
 
     fn check_removal(name: &str) -> Result<(), Problem> {
         if name == ANONYMOUS_ROLE {
-            let detail = "without this role clients without a user name may do everything; save it without rules to remove their \
-             permissions";
+            let detail = "removing this role could give anonymous clients more permissions; save it without rules instead";
             return Err(Problem::new(StatusCode::CONFLICT, detail).with_code("anonymous_role"));
         }
         Ok(())

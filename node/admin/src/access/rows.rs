@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::marker::PhantomData;
 
 use axum::Json;
-use holdfast_node_access::is_private_key;
+use holdfast_node_access::{is_private_key, name_implied_claims};
 use holdfast_node_api::answer::Time;
 use holdfast_node_api::page::{Page, PageAnswer, PageQuery};
 use holdfast_node_channel::query::{AccessDocument, Query};
@@ -119,5 +119,6 @@ pub(crate) fn shown_fields(text: &str) -> Map<String, Value> {
     if let Some(key) = key.filter(|key| key.as_str().is_some_and(is_private_key)) {
         *key = "(a private key, which is not shown)".into();
     }
+    name_implied_claims(&mut document);
     document
 }

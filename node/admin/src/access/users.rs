@@ -17,8 +17,10 @@ use serde_json::Value;
 use utoipa::ToSchema;
 
 use super::credential_answers::{CredentialChanged, ShownCredential};
+use super::grants;
 use super::rows::{ListQuery, list_rows};
 use crate::auth::changes::{check_nesting, expected_version};
+use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Id, Shared, Url, checked_body, checked_id};
 use crate::context::state::ApiState;
@@ -133,7 +135,8 @@ fn add_with_client_id(routes: &mut Routes) {
     );
 }
 
-/// Body of PUT and PATCH. PUT resets omitted fields to their defaults, but keeps the secret.
+/// Body of PUT and PATCH. PUT resets omitted fields to their defaults, but keeps the secret. Creating or enabling a user, setting a
+/// password, and granting topics need the permission `payloads`.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = CredentialChange)]
@@ -159,6 +162,12 @@ pub(super) struct CredentialBody {
     pub(super) keep_rules: Option<bool>,
 }
 
+impl CredentialBody {
+    fn sets_password(&self) -> bool {
+        self.password.is_some() || self.password_hash.is_some() || self.generate_password || self.scram
+    }
+}
+
 async fn list(State(api): Shared, url: Url<ListQuery>) -> Result<Json<PageAnswer<ShownCredential>>, Problem> {
     list_rows(&api, KIND, url, |row| {
         ShownCredential::of(row).unwrap_or_else(|| ShownCredential::names_of(row))
@@ -180,74 +189,104 @@ async fn get_both(State(api): Shared, id: Both) -> Result<Versioned<ShownCredent
 
 async fn put_user(
     State(api): Shared,
-    Extension(author): Extension<Author>,
+    Extension(requester): Extension<Requester>,
     id: Id,
     Preconditions(headers): Preconditions,
     new: Body<CredentialBody>,
 ) -> Result<CredentialChanged, Problem> {
     let id = CredentialId::of_user(&checked_id(id)?);
-    write(&api, author, Write { id, merge: false, expected: expected_version(&headers)? }, checked_body(new)?)
-        .await
+    write(
+        &api,
+        requester,
+        Write { id, merge: false, expected: expected_version(&headers)? },
+        checked_body(new)?,
+    )
+    .await
 }
 
 async fn put_client(
     State(api): Shared,
-    Extension(author): Extension<Author>,
+    Extension(requester): Extension<Requester>,
     id: Id,
     Preconditions(headers): Preconditions,
     new: Body<CredentialBody>,
 ) -> Result<CredentialChanged, Problem> {
     let id = of_client(checked_id(id)?);
-    write(&api, author, Write { id, merge: false, expected: expected_version(&headers)? }, checked_body(new)?)
-        .await
+    write(
+        &api,
+        requester,
+        Write { id, merge: false, expected: expected_version(&headers)? },
+        checked_body(new)?,
+    )
+    .await
 }
 
 async fn put_both(
     State(api): Shared,
-    Extension(author): Extension<Author>,
+    Extension(requester): Extension<Requester>,
     id: Both,
     Preconditions(headers): Preconditions,
     new: Body<CredentialBody>,
 ) -> Result<CredentialChanged, Problem> {
     let id = of_both(id)?;
-    write(&api, author, Write { id, merge: false, expected: expected_version(&headers)? }, checked_body(new)?)
-        .await
+    write(
+        &api,
+        requester,
+        Write { id, merge: false, expected: expected_version(&headers)? },
+        checked_body(new)?,
+    )
+    .await
 }
 
 async fn patch_user(
     State(api): Shared,
-    Extension(author): Extension<Author>,
+    Extension(requester): Extension<Requester>,
     id: Id,
     Preconditions(headers): Preconditions,
     new: Body<CredentialBody>,
 ) -> Result<CredentialChanged, Problem> {
     let id = CredentialId::of_user(&checked_id(id)?);
-    write(&api, author, Write { id, merge: true, expected: expected_version(&headers)? }, checked_body(new)?)
-        .await
+    write(
+        &api,
+        requester,
+        Write { id, merge: true, expected: expected_version(&headers)? },
+        checked_body(new)?,
+    )
+    .await
 }
 
 async fn patch_client(
     State(api): Shared,
-    Extension(author): Extension<Author>,
+    Extension(requester): Extension<Requester>,
     id: Id,
     Preconditions(headers): Preconditions,
     new: Body<CredentialBody>,
 ) -> Result<CredentialChanged, Problem> {
     let id = of_client(checked_id(id)?);
-    write(&api, author, Write { id, merge: true, expected: expected_version(&headers)? }, checked_body(new)?)
-        .await
+    write(
+        &api,
+        requester,
+        Write { id, merge: true, expected: expected_version(&headers)? },
+        checked_body(new)?,
+    )
+    .await
 }
 
 async fn patch_both(
     State(api): Shared,
-    Extension(author): Extension<Author>,
+    Extension(requester): Extension<Requester>,
     id: Both,
     Preconditions(headers): Preconditions,
     new: Body<CredentialBody>,
 ) -> Result<CredentialChanged, Problem> {
     let id = of_both(id)?;
-    write(&api, author, Write { id, merge: true, expected: expected_version(&headers)? }, checked_body(new)?)
-        .await
+    write(
+        &api,
+        requester,
+        Write { id, merge: true, expected: expected_version(&headers)? },
+        checked_body(new)?,
+    )
+    .await
 }
 
 async fn delete_user(
@@ -316,7 +355,7 @@ struct Write {
 
 async fn write(
     api: &ApiState,
-    author: Author,
+    requester: Requester,
     write: Write,
     new: CredentialBody,
 ) -> Result<CredentialChanged, Problem> {
@@ -327,7 +366,12 @@ async fn write(
         return Err(missing(&id));
     }
     let old_text = old.as_ref().and_then(|old| serde_json::to_string(old).ok());
-    let (credential, password) = successor(api, old, new, merge).await?;
+    let Requester { author, rights, .. } = requester;
+    if old.is_none() || new.sets_password() {
+        grants::check_password(rights)?;
+    }
+    let (credential, password) = successor(api, old.clone(), new, merge).await?;
+    grants::check_topics(api, rights, &old.unwrap_or_default(), &credential).await?;
     check_roles(api, &credential.roles).await?;
     begin_credentials(api, &author).await?;
     // Without a condition of the client the row must still be the one that was read, because its secret may be kept.

@@ -33,8 +33,10 @@ const REQUEST_MAX: Duration = Duration::from_secs(5);
 const ANSWER_BYTES_MAX: u64 = 1 << 20;
 /// Length of `sub` (Core, 2), and of a name to show.
 const NAME_MAX: usize = 255;
-/// Endings of standard claims that people can often edit themselves (Core, 5.1 and 5.7).
-const SELF_ASSERTED: [&str; 3] = ["email", "phone_number", "name"];
+/// Standard claims that people can often edit themselves (Core, 5.1 and 5.7): endings of addresses, and whole names.
+const SELF_ASSERTED_ENDINGS: [&str; 2] = ["email", "phone_number"];
+const SELF_ASSERTED_NAMES: [&str; 6] =
+    ["name", "given_name", "family_name", "middle_name", "nickname", "preferred_username"];
 
 /// OpenID Connect Discovery 1.0, 3.
 #[derive(Deserialize)]
@@ -127,17 +129,23 @@ impl IdentityProvider {
             .filter(|sub| (1..=NAME_MAX).contains(&sub.len()))
             .ok_or("the ID token has no valid `sub`")?
             .to_owned();
-        check_verified(&claims, &settings.groups_claim)?;
-        if let (Value::Null, Some(url)) =
-            (claim(&claims, &settings.groups_claim), &self.metadata.userinfo_endpoint)
+        let name = &settings.groups_claim;
+        // Some providers put an address into the token, and its flag only into the user info.
+        let is_incomplete = claim(&claims, name).is_null() || lacks_verification(&claims, name);
+        if is_incomplete
+            && verified_flag(&claims, name) != Some(false)
+            && let Some(url) = &self.metadata.userinfo_endpoint
         {
-            claims = get(&self.agent, url, Some(tokens.access_token().secret()))?;
+            let user_info: Value = get(&self.agent, url, Some(tokens.access_token().secret()))?;
             // Core, 5.3.2.
-            if claims["sub"] != subject {
+            if user_info["sub"] != subject {
                 return Err("the user info is about somebody else".to_owned());
             }
-            check_verified(&claims, &settings.groups_claim)?;
+            if claim(&claims, name).is_null() || !claim(&user_info, name).is_null() {
+                claims = user_info;
+            }
         }
+        check_verified(&claims, name)?;
         let named = [
             &settings.admin_groups,
             &settings.operator_groups,
@@ -244,22 +252,31 @@ fn without_unused_fields(body: Vec<u8>) -> Vec<u8> {
     Value::Object(fields).to_string().into_bytes()
 }
 
-/// Refuses a person whose groups would come from a claim that the provider calls unverified.
+/// Refuses a person whose groups would come from a claim that the provider has not verified.
 fn check_verified(claims: &Value, name: &str) -> Result<(), String> {
-    let subject = claims["sub"].as_str();
-    let is_self_asserted = SELF_ASSERTED.iter().any(|ending| name.ends_with(ending));
-    match claims.as_object().and_then(|claims| is_claim_verified(claims, name)) {
-        Some(false) => {
-            tracing::warn!(subject, claim = name, "a login with an unverified claim is refused");
-            return Err(format!("the provider has not verified your `{name}`; verify it there first"));
-        }
-        None if is_self_asserted && !claim(claims, name).is_null() => tracing::warn!(
-            subject,
-            "the provider sends no `{name}_verified`; whoever can choose their `{name}` there can choose their role (oidc.groups_claim)"
-        ),
-        _ => {}
-    }
-    Ok(())
+    let refusal = if verified_flag(claims, name) == Some(false) {
+        format!("the provider has not verified your `{name}`; verify it there first")
+    } else if lacks_verification(claims, name) {
+        format!(
+            "the provider sends no `{name}_verified`, so anybody could have entered this `{name}`; make it send that claim, or set \
+             oidc.groups_claim to a claim with groups or roles, or to `sub`"
+        )
+    } else {
+        return Ok(());
+    };
+    tracing::warn!(subject = claims["sub"].as_str(), "a login is refused: {refusal}");
+    Err(refusal)
+}
+
+fn verified_flag(claims: &Value, name: &str) -> Option<bool> {
+    is_claim_verified(claims.as_object()?, name)
+}
+
+/// Whether people may have entered a claim themselves, and the provider does not say that it has checked it.
+fn lacks_verification(claims: &Value, name: &str) -> bool {
+    let is_self_asserted = SELF_ASSERTED_NAMES.contains(&name)
+        || SELF_ASSERTED_ENDINGS.iter().any(|ending| name.ends_with(ending));
+    is_self_asserted && !claim(claims, name).is_null() && verified_flag(claims, name).is_none()
 }
 
 fn verifier(secret: &str) -> PkceCodeVerifier {

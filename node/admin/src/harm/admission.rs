@@ -1,6 +1,7 @@
 //! Who is locked out or let in again by changed users, blocks, providers and certificate rules.
 
 use holdfast_node_access::{Block, Credential, ProviderDocument};
+use holdfast_node_api::format::listed;
 use holdfast_node_api::resources::ResourceKind;
 use holdfast_node_base::cluster_time::date;
 
@@ -13,7 +14,10 @@ pub(super) fn find(change: &Change, report: &mut Report) {
     for row in &change.rows {
         let effect = match row.kind {
             ResourceKind::Blocks => of_block(row),
-            ResourceKind::Providers => of_provider(row),
+            ResourceKind::Providers => {
+                dropped_claims(row).into_iter().for_each(|sentence| report.effect(sentence));
+                of_provider(row)
+            }
             ResourceKind::CertificateRules => row.is_removed().then(|| locked_out(row)),
             _ => None,
         };
@@ -65,6 +69,22 @@ fn of_provider(row: &ChangedRow) -> Option<String> {
         Some(new) => (new.enabled && !old.enabled)
             .then(|| format!("lets the clients of the disabled {} in again", row.label())),
     }
+}
+
+/// The claims that a provider for tokens no longer takes roles or rules from.
+fn dropped_claims(row: &ChangedRow) -> Option<String> {
+    let old = row.before::<ProviderDocument>()?.jwt?;
+    let new = row.after::<ProviderDocument>()?.jwt?;
+    let kept = new.permission_claims();
+    let dropped = old.permission_claims().into_iter().filter(|claim| !kept.contains(claim));
+    let dropped: Vec<_> = dropped.map(|claim| format!("`{claim}`")).collect();
+    (!dropped.is_empty()).then(|| {
+        format!(
+            "makes the {} take no permissions from {} of a token (jwt.roles_claim, jwt.rules_claims)",
+            row.label(),
+            listed(&dropped)
+        )
+    })
 }
 
 fn locked_out(row: &ChangedRow) -> String {

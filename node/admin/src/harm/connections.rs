@@ -120,6 +120,10 @@ fn credential_ranges(change: &Change, range_bytes: usize) -> Vec<PlannedCredenti
             };
         bytes += CREDENTIAL_BYTES + name.len() + serde_json::to_string(&rights).map_or(0, |text| text.len());
         range.changed.insert(name.clone(), rights);
+        if new.as_ref().is_some_and(|new| new.disabled) {
+            bytes += name.len();
+            range.disabled.insert(name.clone());
+        }
         if bytes >= range_bytes {
             range.through = Some(name.clone());
             let next = PlannedCredentials { after: Some(name.clone()), ..PlannedCredentials::default() };

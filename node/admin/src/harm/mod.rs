@@ -8,6 +8,7 @@ mod planning;
 mod connections;
 mod sessions;
 mod admission;
+mod anonymous;
 mod integrations;
 mod consumers;
 mod topic_rules;
@@ -23,6 +24,7 @@ use axum::{Extension, Json};
 use holdfast_node_api::harm::{HARM_PATH, Harm, HarmRequest, PlannedRequest};
 use holdfast_node_api::rights::{ADMIN, OPERATOR};
 
+use crate::access::grants;
 use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
 use crate::context::input::Shared;
@@ -68,6 +70,10 @@ async fn harm(
         let detail = "this change needs at least the role `admin`";
         return Err(Problem::new(StatusCode::FORBIDDEN, detail).with_code("not_allowed"));
     }
+    if has_password(&request) {
+        // The answer says whether it differs from the stored one.
+        grants::check_password(requester.rights)?;
+    }
     let time_max = if request.request.is_some() { REQUEST_MAX } else { APPLY_MAX };
     let mut report = Report::new(time_max / COUNT_DIVISOR);
     match tokio::time::timeout(time_max, find(&api, request, &mut report)).await {
@@ -91,6 +97,14 @@ fn needs_admin(request: &HarmRequest) -> bool {
             | ["clients" | "disconnect" | "shared_subscriptions", ..]
             | ["kafka", "groups", ..]
     )
+}
+
+fn has_password(request: &HarmRequest) -> bool {
+    let body = request.request.as_ref().and_then(|request| request.body.as_ref());
+    // Serde also reads the fields of a credential from a list.
+    body.is_some_and(|body| {
+        body.is_array() || !body["password"].is_null() || !body["password_hash"].is_null()
+    })
 }
 
 async fn find(api: &ApiState, request: HarmRequest, report: &mut Report) -> Result<(), Problem> {

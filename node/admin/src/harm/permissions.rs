@@ -27,7 +27,7 @@ pub(super) fn of_roles(change: &Change, report: &mut Report) -> bool {
     let mut is_narrowed = false;
     for row in change.of_kind(ResourceKind::Roles) {
         let (Some(old), Some(new)) = (row.before::<RoleDocument>(), row.after::<RoleDocument>()) else {
-            // Only its holders tell what the removal of a role does. Without the role `anonymous` all was allowed.
+            // Only its holders tell what the removal of a role does. Before the role `anonymous`, all may have been allowed.
             is_narrowed |= row.is_removed() || row.name() == ANONYMOUS_ROLE;
             continue;
         };
@@ -110,6 +110,10 @@ fn losses(old: &[RoleDocument], new: &[RoleDocument]) -> Vec<String> {
     for (action, verb) in [(ActionsName::Publish, "publish to"), (ActionsName::Subscribe, "receive")] {
         let lost = Filters::of(old, action).lost_in(&Filters::of(new, action));
         losses.extend(lost.into_iter().map(|filter| format!("the permission to {verb} {filter}")));
+    }
+    let replays = |roles: &[RoleDocument]| roles.iter().any(|role| role.replay);
+    if replays(old) && !replays(new) {
+        losses.push("the permission to replay".to_owned());
     }
     let reads_groups = |roles: &[RoleDocument]| roles.iter().any(|role| role.kafka_groups.is_some());
     if reads_groups(old) && !reads_groups(new) {

@@ -3,11 +3,12 @@
 use holdfast_node_api::resources::ResourceKind;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::harm::HarmQuery;
+use holdfast_node_state::access::AccessKind;
 
 use super::change::Change;
 use super::permissions::Narrowed;
 use super::report::Report;
-use super::{admission, connections, consumers, integrations, permissions, sessions, topic_rules};
+use super::{admission, anonymous, connections, consumers, integrations, permissions, sessions, topic_rules};
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 
@@ -27,11 +28,13 @@ async fn find_parts(api: &ApiState, change: &Change, report: &mut Report) -> Res
     let has_roles = permissions::of_roles(change, report);
     let has_users = permissions::of_users(api, change, report).await?;
     let removes_user = change.users.values().any(|user| user.new.is_none());
-    if change.rows.is_empty() && !has_users && !removes_user {
+    let adds_first_user = changes.iter().any(|change| change.kind() == AccessKind::Credential);
+    if change.rows.is_empty() && !has_users && !removes_user && !adds_first_user {
         // Scripts add users by the thousand, and a policy costs the hub a look at each role and block.
         return Ok(());
     }
     let policy = api.ask(|reply| Query::Harm(HarmQuery::Policy { changes, reply })).await?;
+    let has_roles = anonymous::find(api, &policy, report).await? || has_roles;
     for row in &change.rows {
         let result = match row.kind {
             ResourceKind::Integrations => integrations::of_row(api, row, &policy, report).await,

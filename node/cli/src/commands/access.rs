@@ -227,9 +227,19 @@ pub fn set_role(api: &ApiClient, name: &str, file: &Path) -> Result<String, Acce
 ///
 /// # Errors
 /// [`AccessCommandError`] if the node refuses the role, or does not answer.
-pub fn allow_topics(api: &ApiClient, name: &str, filters: &[String]) -> Result<String, AccessCommandError> {
+pub fn allow_topics(
+    api: &ApiClient,
+    name: &str,
+    filters: &[String],
+    replay: bool,
+) -> Result<String, AccessCommandError> {
     let rules: Vec<Value> = filters.iter().map(|topic| json!({ "allow": "both", "topic": topic })).collect();
-    save_role(api, name, &json!({ "rules": rules }))
+    let mut role = json!({ "rules": rules });
+    // Nodes of earlier releases refuse the field.
+    if replay {
+        role["replay"] = true.into();
+    }
+    save_role(api, name, &role)
 }
 
 fn save_role(api: &ApiClient, name: &str, role: &Value) -> Result<String, AccessCommandError> {

@@ -91,11 +91,11 @@ pub fn store(api: &ApiClient, mut plan: AccessPlan, dry_run: bool) -> Result<Str
     plan.report.check(false)?;
     let mut text = plan.report.to_string();
     text.extend(providers.iter().map(|kind| format!("these clients need the new provider `{kind}`\n")));
-    text.extend(
-        plan.roles
-            .contains_key(ANONYMOUS_ROLE)
-            .then_some("the rules for clients without a user name replace the role `anonymous`\n"),
-    );
+    text += if plan.roles.contains_key(ANONYMOUS_ROLE) {
+        "the rules for clients without a user name replace the role `anonymous`\n"
+    } else {
+        "nothing is imported for clients without a user name; beside stored users they need the role `anonymous`\n"
+    };
     if dry_run {
         return Ok(format!("{counts} would be stored\n{text}").trim_end().to_owned());
     }

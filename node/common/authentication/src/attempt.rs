@@ -16,6 +16,7 @@ use holdfast_node_base::metrics::count_provider_answer;
 use holdfast_node_channel::{Secret, SecretResult, TokenCheck};
 
 use crate::candidate::{Candidate, secret_digest};
+use crate::disabled::DisabledCredentials;
 use crate::step::{AttemptStep, Login, Recalled};
 
 /// Reason why a password is refused. It does not say which part is wrong: operators may pass it on.
@@ -25,6 +26,11 @@ const NO_PASSWORD: &str = "the client has sent no password";
 
 const NO_COMMON_NAME: &str = "listener.*.user_from_certificate needs a certificate with exactly one Common Name, and does not work with SCRAM; \
     a load balancer that terminates TLS must verify the certificate and send the name in a PROXY v2 header";
+
+const UNREADABLE: &str = "this node cannot read the credentials of the client now";
+
+const DISABLED: &str =
+    "a stored user with its name or client id is disabled; enable or remove that user to let the client in";
 
 /// Reason why a secret is not looked at.
 pub(crate) const HELD_UP: &str = "too many failed logins came from the client's address";
@@ -43,6 +49,8 @@ pub struct Attempt {
     login: Login,
     /// Wall time of the CONNECT, ms since 1970.
     now: u64,
+    /// Feature level of the cluster.
+    level: u32,
     providers: Arc<[Arc<Provider>]>,
     /// Index of the provider that is asked.
     current: usize,
@@ -50,6 +58,10 @@ pub struct Attempt {
     candidates: Vec<Candidate>,
     /// Who the client is if its password fits the hash that a database has returned.
     unverified: Option<Box<Identity>>,
+    /// `None`: the cluster stores no credentials.
+    disabled: Option<DisabledCredentials>,
+    /// Who the client is, while the credentials with its names are looked up.
+    identified: Option<Box<Principal>>,
     answers: Vec<Answered>,
     /// Whether a provider has looked at the secret, and does not accept it.
     is_wrong: bool,
@@ -74,7 +86,7 @@ impl fmt::Debug for Attempt {
 
 impl Attempt {
     /// Begins the authentication of a client.
-    pub fn begin(policy: &Policy, login: Login, now: u64) -> (Self, AttemptStep) {
+    pub fn begin(policy: &Policy, login: Login, now: u64, level: u32) -> (Self, AttemptStep) {
         let admission = match &login.scram {
             Some(_) => Admission::Ask(Arc::clone(policy.providers())),
             None => policy.admit(login.user.as_deref()),
@@ -82,10 +94,13 @@ impl Attempt {
         let mut attempt = Self {
             login,
             now,
+            level,
             providers: Arc::default(),
             current: 0,
             candidates: Vec::new(),
             unverified: None,
+            disabled: policy.has_credentials().then(DisabledCredentials::default),
+            identified: None,
             answers: Vec::new(),
             is_wrong: false,
             is_for_client_id: false,
@@ -96,7 +111,7 @@ impl Attempt {
         };
         let step = match admission {
             _ if policy.has_certificate_users() => match attempt.login.certificate_user() {
-                Some(principal) => AttemptStep::Accept(principal.into()),
+                Some(principal) => attempt.accept(principal.into()),
                 None => attempt.refuse(ProviderAnswer::Failure(NO_COMMON_NAME.into())),
             },
             Admission::Anonymous => attempt.accept_anonymous(),
@@ -141,11 +156,11 @@ impl Attempt {
         let has_secret = self.login.password.is_some() || self.login.scram.is_some();
         let is_unavailable = |one: &Answered| matches!(one.answer, ProviderAnswer::Unavailable(_));
         // Beside a token in the user name, the password may still be a guess.
-        let is_old_token = self.answers.iter().any(|said| said.answer.is_expired_token())
+        let is_genuine_token = self.answers.iter().any(|said| said.answer.is_genuine_token())
             && !self.user().is_some_and(|user| {
                 self.is_token(user) && self.login.password.is_some() && self.answers.len() > 1
             });
-        has_secret && !is_old_token && (self.is_wrong || !self.answers.iter().any(is_unavailable))
+        has_secret && !is_genuine_token && (self.is_wrong || !self.answers.iter().any(is_unavailable))
     }
 
     /// What tells one guess from another. Many clients make up a new id for each attempt.
@@ -206,7 +221,9 @@ impl Attempt {
 
     /// User name and client id, by which credentials are found.
     pub fn names(&self) -> (Option<Box<str>>, Box<str>) {
-        (self.user().map(Into::into), (*self.login.client_id).into())
+        // A token may name another user than the CONNECT does.
+        let user = self.identified.as_ref().map_or(self.user(), |principal| principal.user.as_deref());
+        (user.map(Into::into), (*self.login.client_id).into())
     }
 
     /// The name that the client claims.
@@ -232,9 +249,19 @@ impl Attempt {
     /// The stored credentials of the client are known. `None`: this node cannot tell now.
     pub fn credentials_found(&mut self, policy: &Policy, found: Option<Vec<FoundCredential>>) -> AttemptStep {
         let Some(found) = found else {
-            let reason = "this node cannot read the credentials of the client now";
-            return self.provider_answered(policy, ProviderAnswer::Unavailable(reason.into()));
+            let answer = ProviderAnswer::Unavailable(UNREADABLE.into());
+            return match self.identified.take() {
+                Some(_) => self.refuse_identified(answer),
+                None => self.provider_answered(policy, answer),
+            };
         };
+        let (user, client_id) = self.names();
+        if let Some(disabled) = &mut self.disabled {
+            disabled.note(CredentialId::candidates(user.as_deref(), &client_id), &found);
+        }
+        if let Some(principal) = self.identified.take() {
+            return self.accept(principal);
+        }
         let provider = self.providers.get(self.current).map(Arc::clone);
         let client_id = &self.login.client_id;
         let usable = found.into_iter().filter(|found| found.admits(client_id));
@@ -311,15 +338,10 @@ impl Attempt {
             });
         }
         self.unverified = None;
-        let digest = self.digest(policy, 0);
-        match self.answered(answer) {
-            Some(AttemptStep::Accept(principal)) => {
-                self.digest = digest;
-                AttemptStep::Accept(principal)
-            }
-            Some(step) => step,
-            None => self.ask(policy),
+        if matches!(answer, ProviderAnswer::Success(_)) {
+            self.digest = self.digest(policy, 0);
         }
+        self.answered(answer).unwrap_or_else(|| self.ask(policy))
     }
 
     /// The pool has verified the secret, or not.
@@ -368,6 +390,9 @@ impl Attempt {
 
     /// Follows a changed credential while a password is verified by it. If it is withdrawn, the password no longer counts.
     pub fn follow_credential(&mut self, id: &CredentialId, now: Option<&FoundCredential>) {
+        if let Some(disabled) = &mut self.disabled {
+            disabled.follow(id, now);
+        }
         for candidate in &mut self.candidates {
             if let Candidate::Credential(found, _) = candidate
                 && found.id == *id
@@ -407,6 +432,7 @@ impl Attempt {
                             user,
                             client_id,
                             now: self.now,
+                            level: self.level,
                         };
                         return AttemptStep::Check(Secret::Token(Box::new(check)));
                     }
@@ -446,7 +472,10 @@ impl Attempt {
             (Some(provider), ProviderAnswer::Success(identity)) => {
                 let client_id = Arc::clone(&self.login.client_id);
                 match Principal::of_provider(provider, (**identity).clone(), client_id) {
-                    Ok(principal) => step = Some(AttemptStep::Accept(Box::new(principal))),
+                    Ok(principal) => {
+                        self.note(answer);
+                        return Some(self.accept(principal.into()));
+                    }
                     Err(fault) => {
                         answer = ProviderAnswer::Failure(fault.into());
                         step = Some(AttemptStep::Refuse);
@@ -491,7 +520,26 @@ impl Attempt {
         count_provider_answer(provider, "success");
         let candidate = self.candidates.swap_remove(index);
         self.rehash = candidate.rehash(&self.login);
-        AttemptStep::Accept(candidate.into_principal(&self.login).into())
+        self.accept(candidate.into_principal(&self.login).into())
+    }
+
+    /// Accepts a client that has shown who it is, unless a stored credential with its names is disabled.
+    fn accept(&mut self, principal: Box<Principal>) -> AttemptStep {
+        let Some(disabled) = &self.disabled else { return AttemptStep::Accept(principal) };
+        match disabled.has_any(&CredentialId::candidates(principal.user.as_deref(), &self.login.client_id)) {
+            Some(false) => AttemptStep::Accept(principal),
+            Some(true) => self.refuse_identified(ProviderAnswer::Failure(DISABLED.into())),
+            None => {
+                self.identified = Some(principal);
+                AttemptStep::FindCredentials
+            }
+        }
+    }
+
+    /// Refuses a client whom a provider has accepted, so the answer is not that of the provider.
+    fn refuse_identified(&mut self, answer: ProviderAnswer) -> AttemptStep {
+        self.answers.push(Answered { provider: "access".into(), answer });
+        AttemptStep::Refuse
     }
 
     fn accept_anonymous(&self) -> AttemptStep {

@@ -8,6 +8,7 @@ mod database_client;
 mod http_client;
 mod attempt;
 mod candidate;
+mod disabled;
 mod step;
 
 pub use attempt::Attempt;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use holdfast_node_access::{Method, Names, Provider, ProviderAnswer, Shown};
+use holdfast_node_base::feature::LEVEL;
 use holdfast_node_channel::ServiceQuestion;
 
 use crate::http_client::TOTAL_MAX;
@@ -26,7 +27,7 @@ async fn ask(provider: Arc<Provider>, client: Shown<'_>, now: u64) -> ProviderAn
                     ProviderAnswer::Unavailable(format!("cannot read the key set: {error}").into())
                 }
                 (_, None) => ProviderAnswer::Skipped("the client has sent no token".into()),
-                (_, Some(token)) => tokens.verify(token, Names { user, client_id, common_name }, now),
+                (_, Some(token)) => tokens.verify(token, Names { user, client_id, common_name }, now, LEVEL),
             };
         }
         Method::Unusable(reason) => return ProviderAnswer::Unavailable(reason.clone()),

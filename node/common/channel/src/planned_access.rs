@@ -1,9 +1,11 @@
 //! A change of access that is only planned, and the question what it would do to the connections of a thread.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use holdfast_node_access::{Action, Credential, Grant, Policy, Principal, Rights, SecurityContext};
+use holdfast_node_access::{
+    Action, Credential, CredentialId, Grant, Policy, Principal, Rights, SecurityContext,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::tally::Tally;
@@ -14,7 +16,10 @@ use crate::tally::Tally;
 pub struct PlannedCredentials {
     /// The new roles and rules by row name; `None`: the connections of the credential end.
     pub changed: BTreeMap<String, Option<Credential>>,
-    /// The range begins after this name. `None`: it is the first one, which also has the clients without a credential.
+    /// Those of them that get disabled. That also ends the connections of their user names that others have admitted.
+    #[serde(default)]
+    pub disabled: BTreeSet<String>,
+    /// The range begins after this name. `None`: it is the first one, which also has the clients without a name.
     pub after: Option<String>,
     /// The last name of the range; `None`: it is the last one.
     pub through: Option<String>,
@@ -70,10 +75,13 @@ impl CountClosed {
     ) {
         let credential = client.rights.and_then(|rights| rights.principal().credential());
         let row_name = credential.map(|id| id.row_name());
-        if !self.credentials.includes(row_name.as_deref()) {
+        let user = client.rights.and_then(|rights| rights.principal().user.as_deref());
+        let row_of_user = user.map(|user| CredentialId::of_user(user).row_name());
+        if !self.credentials.includes(row_name.as_deref().or(row_of_user.as_deref())) {
             return;
         }
-        let Some(after) = self.rights_after(client, row_name.as_deref()) else {
+        let is_disabled = row_of_user.is_some_and(|name| self.credentials.disabled.contains(&name));
+        let Some(after) = self.rights_after(client, row_name.as_deref()).filter(|_| !is_disabled) else {
             harmed.closed += 1;
             return;
         };
@@ -132,9 +140,9 @@ mod tests {
     fn each_client_belongs_to_exactly_one_range() {
         let bounds = [None, Some("b"), Some("d"), None].map(|bound| bound.map(str::to_owned));
         let range = |pair: &[Option<String>]| PlannedCredentials {
-            changed: BTreeMap::new(),
             after: pair[0].clone(),
             through: pair[1].clone(),
+            ..PlannedCredentials::default()
         };
         let ranges: Vec<_> = bounds.windows(2).map(range).collect();
         for name in [None, Some("a"), Some("b"), Some("c"), Some("d"), Some("e")] {

@@ -51,6 +51,8 @@ pub struct TokenCheck {
     pub client_id: Arc<str>,
     /// Wall time of the CONNECT, ms since 1970.
     pub now: u64,
+    /// Feature level of the cluster.
+    pub level: u32,
 }
 
 /// Result of a [`SecretCheck`].
@@ -123,7 +125,7 @@ impl TokenCheck {
     fn run(&self) -> ProviderAnswer {
         let names = Names { user: self.user.as_deref(), client_id: &self.client_id, common_name: None };
         match self.provider.method() {
-            Method::Token(tokens) => tokens.verify(&self.token, names, self.now),
+            Method::Token(tokens) => tokens.verify(&self.token, names, self.now, self.level),
             _ => ProviderAnswer::Unavailable("the provider does not verify tokens".into()),
         }
     }

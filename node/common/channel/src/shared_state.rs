@@ -293,7 +293,13 @@ impl SharedState {
     #[doc(hidden)]
     #[inline]
     pub fn allows(&self, feature: Feature) -> bool {
-        feature.is_allowed_at(self.feature_level.load(Ordering::Acquire))
+        feature.is_allowed_at(self.feature_level())
+    }
+
+    /// The level of [`SharedState::allows`].
+    #[inline]
+    pub fn feature_level(&self) -> u32 {
+        self.feature_level.load(Ordering::Acquire)
     }
 
     /// Sets the level of [`SharedState::allows`], which may fall in a new cluster. Called by the hub.

@@ -67,12 +67,20 @@ fn has_public_parts(change: &AccessChange) -> bool {
     document.is_some_and(|document| document.pointer(field).is_some())
 }
 
+fn has_named_permissions(change: &AccessChange) -> bool {
+    let provider =
+        text_of(change, AccessKind::Provider).and_then(|text| serde_json::from_str::<Value>(text).ok());
+    has_role_field(change, r#""replay":"#)
+        || provider.is_some_and(|provider| provider.pointer("/jwt/rules_claims").is_some())
+}
+
 /// Whether a change uses a feature.
 type Detector = fn(&AccessChange) -> bool;
 
 /// The features that a change may use, from the highest level to the lowest.
-const DETECTORS: [(Feature, Detector); 20] = [
+const DETECTORS: [(Feature, Detector); 21] = [
     (Feature::ClosedDefaults, has_public_parts),
+    (Feature::ClosedDefaults, has_named_permissions),
     (Feature::SecretUrls, has_secret_url),
     (Feature::ReplaceableSessions, |change| has_role_field(change, r#""replaceable_sessions":"#)),
     (Feature::TopicRules, |change| change.kind() == AccessKind::TopicRule),
@@ -491,6 +499,21 @@ mod tests {
             (AccessKind::Integration, r#"{"settings":{"public":[]}}"#, true),
             (AccessKind::Integration, r#"{"settings":{"template":{"public":true}}}"#, false),
             (AccessKind::Provider, r#"{"public":["path"]}"#, true),
+        ] {
+            let changes = vec![AccessChange::new(kind, "name", Some(document.to_owned()))];
+            let feature = required_feature(&AccessOp { changes, author: None, actions: Vec::new() });
+            assert_eq!(feature == Feature::ClosedDefaults, is_new, "{document}");
+        }
+    }
+
+    #[test]
+    fn the_permission_to_replay_and_named_rule_claims_wait_for_their_feature_level() {
+        for (kind, document, is_new) in [
+            (AccessKind::Role, r#"{"replay":true}"#, true),
+            (AccessKind::Role, r#"{"rules":[{"allow":"both","topic":"replay"}]}"#, false),
+            (AccessKind::Credential, r#"{"rules":{"replay":true}}"#, true),
+            (AccessKind::Provider, r#"{"jwt": {"rules_claims" : []}}"#, true),
+            (AccessKind::Provider, r#"{"jwt":{"roles_claim":true}}"#, false),
         ] {
             let changes = vec![AccessChange::new(kind, "name", Some(document.to_owned()))];
             let feature = required_feature(&AccessOp { changes, author: None, actions: Vec::new() });

@@ -69,6 +69,10 @@ impl WillCredentials {
                 .filter(|found| found.created == created)
         });
         let mut client = client_of_will(client_id, will, now);
+        if will.client.is_none() && client.user.is_none() && policy.lacks_anonymous_role() {
+            // It was accepted before the first user, and no operator has taken its topic away.
+            return Ok(None);
+        }
         if will.listener.is_some() {
             client.client_id = policy.client_id_in_rules(client_id, client.user.as_deref()).into();
         }

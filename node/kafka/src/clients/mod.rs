@@ -90,19 +90,18 @@ impl Clients {
     }
 
     pub(crate) fn follow_access(&self, change: &AccessChanged) {
-        let is_stale = |id: &CredentialId| {
-            change.stale_groups.contains(&self.context.config.route.session_group(id.group_name()))
-        };
+        let is_stale =
+            |name: &str| change.stale_groups.contains(&self.context.config.route.session_group(name));
         let mut authenticating = self.authenticating.borrow_mut();
         for (key, client) in self.all.borrow().iter() {
             let mut changed = change.credentials.iter();
             let is_withdrawn = match (authenticating.get_mut(key), &mut *client.access.borrow_mut()) {
                 (Some(Authentication { attempt, .. }), _) => {
                     changed.for_each(|(id, now)| attempt.follow_credential(id, now.as_ref()));
-                    attempt.credentials().any(is_stale)
+                    attempt.credentials().map(CredentialId::group_name).any(is_stale)
                 }
                 (_, Access::Admitted(Some(rights))) => {
-                    rights.principal().credential().is_some_and(is_stale)
+                    rights.principal().credential_group_names().any(is_stale)
                         || changed.any(|(id, now)| rights.follow_credential(id, now.as_ref()).is_err())
                 }
                 _ => false,
@@ -137,7 +136,8 @@ impl Clients {
             let user = user.filter(|_| !client.is_blocked(&policy, None)).map(str::to_owned);
             return self.refuse(client, user, vec![ProviderReason::failure("access", "it is blocked")]);
         }
-        let (attempt, step) = Attempt::begin(&policy, login, context.date());
+        let level = context.config.log.shared.feature_level();
+        let (attempt, step) = Attempt::begin(&policy, login, context.date(), level);
         self.await_verdict(client, attempt, step).await
     }
 

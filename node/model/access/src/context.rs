@@ -95,11 +95,6 @@ pub fn authorize(context: Option<&SecurityContext>, topic: &str) -> Option<Autho
     context.is_none_or(|context| context.may_receive(topic)).then_some(AuthorizedDelivery(()))
 }
 
-/// Decides whether a will may be published by the rules of now. `client` is who has left it.
-pub fn may_publish_will(policy: &Arc<Policy>, client: Principal, topic: &str) -> bool {
-    SecurityContext::new(policy, client).is_ok_and(|context| context.decide(Action::Publish, topic))
-}
-
 impl SecurityContext {
     /// Creates the context of a client that has authenticated.
     ///
@@ -144,7 +139,8 @@ impl SecurityContext {
         self.reload_rules()
     }
 
-    /// Follows a changed credential, if the client has authenticated by it: its roles count from now on.
+    /// Follows a changed credential. If the client has authenticated by it, its roles count from now on. A disabled one ends all
+    /// clients with its names, whoever has admitted them.
     ///
     /// # Errors
     /// [`AccessRefusal`]: it was deleted or disabled, or has another secret. The caller closes the connection at once.
@@ -153,6 +149,11 @@ impl SecurityContext {
         changed: &CredentialId,
         now: Option<&FoundCredential>,
     ) -> Result<(), AccessRefusal> {
+        let has_its_names = self.principal.has_logged_in()
+            && changed.is_candidate_of(self.principal.user.as_deref(), self.sent_client_id());
+        if has_its_names && now.is_some_and(|now| now.credential.disabled) {
+            return Err(AccessRefusal::Withdrawn);
+        }
         let Proof::Credential { id, created, secret_changed, .. } = &self.principal.proof else {
             return Ok(());
         };
@@ -332,6 +333,30 @@ impl SecurityContext {
         }
     }
 
+    /// Whether the client may ask for messages from before its subscription. They may have been meant for an earlier owner of its name.
+    pub fn may_replay(&self) -> bool {
+        match &self.rules {
+            ClientRules::Roles(roles) => roles.allow_replay(),
+            ClientRules::None | ClientRules::File { .. } => {
+                self.policy.allows_replay_without_role(self.principal.user.as_deref())
+            }
+        }
+    }
+
+    /// What a client lacks that may not replay, for operators.
+    pub fn replay_refusal(&self) -> &'static str {
+        let listener = self.policy.listener();
+        let has_own_list =
+            listener.is_some_and(|own| own.has_own_users() || own.rules.replay_users.is_some());
+        match &self.rules {
+            ClientRules::Roles(_) => r#"a replay (holdfast-from) needs `"replay": true` in one of its roles"#,
+            _ if has_own_list => {
+                r#"a replay (holdfast-from) needs its user name, or "*", in listener.*.replay_users"#
+            }
+            _ => r#"a replay (holdfast-from) needs its user name, or "*", in access.replay_users"#,
+        }
+    }
+
     /// Whether the client may describe the consumer groups of others.
     #[doc(hidden)]
     pub fn reads_kafka_groups(&self) -> bool {
@@ -406,6 +431,10 @@ impl SecurityContext {
                 return "it has no role".to_owned();
             }
             (ClientRules::Roles(_), Rights::Roles(names)) => format!("the role {}", names.join(" or ")),
+            (ClientRules::Roles(_), Rights::File) if self.policy.lacks_anonymous_role() => {
+                return "there is no role anonymous; `holdfast role set anonymous --allow FILTER` creates it"
+                    .to_owned();
+            }
             (ClientRules::Roles(_), Rights::File) => "the role anonymous".to_owned(),
             (ClientRules::Roles(_), _) => "the client or its roles".to_owned(),
             _ => "access.acl_file".to_owned(),

@@ -137,6 +137,12 @@ impl CredentialId {
         found
     }
 
+    /// Whether it is one of the [`CredentialId::candidates`] of a client.
+    pub fn is_candidate_of(&self, user: Option<&str>, client_id: &str) -> bool {
+        self.user.as_deref().is_none_or(|own| Some(own) == user)
+            && self.client_id.as_deref().is_none_or(|own| own == client_id)
+    }
+
     /// Whether a credential with these names can be stored.
     pub fn is_valid(&self) -> bool {
         let mut names = self.user.iter().chain(&self.client_id);

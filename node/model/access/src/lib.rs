@@ -42,7 +42,7 @@ mod hash_text;
 pub use acl::Acl;
 pub use action::{Action, Actions, ActionsName};
 pub use blocks::{Block, BlockFault, BlockKind, Blocks, ClientNames};
-pub use context::{AccessRefusal, AuthorizedDelivery, Grant, SecurityContext, authorize, may_publish_will};
+pub use context::{AccessRefusal, AuthorizedDelivery, Grant, SecurityContext, authorize};
 pub use credential::{Credential, CredentialId, FoundCredential, ScramKeys};
 pub use document::StoredDocument;
 pub use explain::{ExplainFault, Explanation, explain, explain_at};
@@ -64,6 +64,7 @@ pub use provider::{
     Connection, CredentialKind, Identity, KeySet, Mechanism, Method, OnError, Provider, ProviderAnswer,
     ProviderDocument, ProviderFault, Reason, RuleVersion, ScramExchange, ScramSettings, Secrets, Service,
     ServiceSettings, Shown, TokenPlace, TokenSettings, Tokens, check_secret_name, is_private_key,
+    mark_named_claims, name_implied_claims,
 };
 #[doc(hidden)]
 pub use provider::{DEFAULT_PROVIDER, Database, DatabaseUrl, is_claim_verified, parse_jwk};

@@ -40,6 +40,8 @@ pub struct ListenerRules {
     pub password_file: Option<PathBuf>,
     /// Its rules for topics.
     pub acl_file: Option<PathBuf>,
+    /// Its clients without roles that may replay.
+    pub replay_users: Option<Vec<String>>,
     /// Prefix of the topics of its clients.
     pub mount_point: Option<MountPoint>,
     /// How the sessions of its clients are named; `None`: by their client ids.
@@ -66,4 +68,11 @@ pub struct ListenerAccess {
     pub users: Option<Users>,
     /// Content of its ACL file.
     pub acl: Option<Acl>,
+}
+
+impl ListenerAccess {
+    /// Whether its users come from a password file of its own, or from certificates.
+    pub(crate) fn has_own_users(&self) -> bool {
+        self.users.is_some() || self.rules.user_from_certificate
+    }
 }

@@ -7,7 +7,7 @@ use holdfast_node_base::limits::Limits;
 use crate::acl::Acl;
 use crate::blocks::Blocks;
 use crate::credential::CredentialId;
-use crate::listener::{AnonymousClients, ListenerAccess, PASSWORD_FILE, Users};
+use crate::listener::{AnonymousClients, ListenerAccess, ListenerRules, PASSWORD_FILE, Users};
 use crate::mount_point::MountPoint;
 use crate::password::PasswordHash;
 use crate::principal::{CredentialProof, Principal};
@@ -49,6 +49,8 @@ pub struct FileAccess {
     pub users: Option<Users>,
     /// `None`: no rules are configured.
     pub acl: Option<Acl>,
+    /// The clients without roles that may replay: names of users, or `*` for all.
+    pub replay_users: Vec<String>,
     /// Settings.
     pub behavior: Behavior,
     /// Secrets of authentication providers.
@@ -213,6 +215,43 @@ impl Policy {
         self.has_users() || !self.files.is_open() || self.has_role(ANONYMOUS_ROLE)
     }
 
+    /// Whether the node has users of any kind, an ACL file, or the role `anonymous`. Other rules of listeners hide nothing from anybody.
+    fn restricts_clients(&self) -> bool {
+        let FileAccess { users, acl, listeners, .. } = &*self.files;
+        let has_own = |listener: &ListenerAccess| listener.has_own_users() || listener.acl.is_some();
+        self.stored.authenticates()
+            || users.is_some()
+            || acl.is_some()
+            || listeners.iter().any(has_own)
+            || self.has_role(ANONYMOUS_ROLE)
+    }
+
+    /// Whether a client that has no roles may replay.
+    pub(crate) fn allows_replay_without_role(&self, user: Option<&str>) -> bool {
+        let names: &[String] = match self.listener() {
+            Some(ListenerAccess { rules: ListenerRules { replay_users: Some(own), .. }, .. }) => own,
+            // Its `ann` is not the `ann` of the node.
+            Some(listener) if listener.has_own_users() => &[],
+            _ => &self.files.replay_users,
+        };
+        !self.restricts_clients() || names.iter().any(|name| name == "*" || Some(name.as_str()) == user)
+    }
+
+    /// Whether anonymous clients connect and may use no topic. Otherwise a user could escape its roles by leaving out its name.
+    pub fn lacks_anonymous_role(&self) -> bool {
+        let follows_node = self.listener().is_none_or(|listener| listener.rules.anonymous.is_none());
+        follows_node
+            && self.files.behavior.anonymous == AnonymousClients::Allowed
+            && self.stored.authenticates()
+            && self.acl().is_none()
+            && !self.has_role(ANONYMOUS_ROLE)
+    }
+
+    /// Whether credentials are or were stored.
+    pub fn has_credentials(&self) -> bool {
+        self.stored.has_credentials
+    }
+
     /// Whether some stored credentials may need no password.
     #[doc(hidden)]
     pub fn has_passwordless(&self) -> bool {
@@ -323,8 +362,11 @@ impl Policy {
         ClientRoles::new(roles.collect(), client.names(), client.address)
     }
 
-    /// The role of clients without a name, if it exists and the listener has no ACL file.
+    /// The role of clients without a name. `None`: an ACL file decides about them, or nothing restricts them.
     pub(crate) fn anonymous_role(&self, client: &Principal) -> Option<Result<ClientRoles, UnusableName>> {
+        if self.lacks_anonymous_role() {
+            return Some(Ok(ClientRoles::default()));
+        }
         let role = self.stored.role(ANONYMOUS_ROLE).filter(|_| self.listener_acl().is_none())?;
         Some(ClientRoles::new([Arc::clone(role)].into(), client.names(), client.address))
     }

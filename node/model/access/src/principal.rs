@@ -165,6 +165,18 @@ impl Principal {
         matches!(self.proof, Proof::Nothing) || matches!(self.proof, Proof::Session) && self.user.is_none()
     }
 
+    /// Whether it is a client that has logged in, in any way.
+    pub fn has_logged_in(&self) -> bool {
+        !matches!(self.proof, Proof::Nothing | Proof::Session)
+    }
+
+    /// The names that select the session groups whose changes it must not miss: that of its credential, and its user name,
+    /// which may get disabled.
+    pub fn credential_group_names(&self) -> impl Iterator<Item = &str> {
+        let user = self.user.as_deref().filter(|_| self.has_logged_in());
+        self.credential().map(CredentialId::group_name).into_iter().chain(user)
+    }
+
     /// The stored credential by which it has authenticated.
     pub fn credential(&self) -> Option<&CredentialId> {
         match &self.proof {

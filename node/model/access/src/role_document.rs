@@ -41,6 +41,9 @@ pub struct RoleDocument {
     /// Ordered rules: the first that matches decides. Imports create them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub first_match: Vec<FirstMatchRule>,
+    /// Whether clients with this role may replay earlier messages of the topics that they may subscribe to.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replay: bool,
     /// With `read`, users with this role may describe all Kafka consumer groups, as lag monitoring tools do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kafka_groups: Option<KafkaGroups>,

@@ -11,7 +11,7 @@ use crate::mount_point::MountPoint;
 use crate::provider::{CertificateRule, ClusterSecret, Provider, Secrets};
 use crate::stored_role::StoredRole;
 
-/// Role of clients without a name, if it exists.
+/// Role of clients without a name.
 pub const ANONYMOUS_ROLE: &str = "anonymous";
 
 /// Everything about access that the cluster stores and that each node needs for each client.
@@ -26,7 +26,7 @@ pub struct Stored {
     pub secret: ClusterSecret,
     blocks: Blocks,
     /// Credentials are or were stored, so clients may authenticate by them.
-    has_credentials: bool,
+    pub(crate) has_credentials: bool,
     /// Credentials without a password are or were stored.
     #[doc(hidden)]
     pub has_passwordless: bool,

@@ -35,6 +35,7 @@ pub struct StoredRole {
     pub(crate) first_match: Vec<Arc<PreparedRule>>,
     pub(crate) mount_point: Option<MountPoint>,
     quotas: Quotas,
+    allows_replay: bool,
     reads_kafka_groups: bool,
     /// The roles whose users may end the offline sessions of its users.
     pub(crate) replaceable_sessions: Box<[Box<str>]>,
@@ -89,6 +90,7 @@ impl StoredRole {
             other_readings,
             is_ambiguous,
             quotas: document.quotas,
+            allows_replay: document.replay,
             reads_kafka_groups: document.kafka_groups.is_some(),
             replaceable_sessions: document.replaceable_sessions.as_slice().into(),
             grants_parts,
@@ -229,6 +231,10 @@ impl ClientRoles {
 
     pub(crate) fn quotas(&self) -> Quotas {
         self.roles.iter().fold(Quotas::default(), |all, role| all.and(role.quotas))
+    }
+
+    pub(crate) fn allow_replay(&self) -> bool {
+        self.roles.iter().any(|role| role.allows_replay)
     }
 
     pub(crate) fn reads_kafka_groups(&self) -> bool {

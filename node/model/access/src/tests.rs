@@ -42,6 +42,10 @@ fn try_context(
     SecurityContext::new(policy, principal)
 }
 
+fn may_publish_will(policy: &Arc<Policy>, client: Principal, topic: &str) -> bool {
+    SecurityContext::new(policy, client).is_ok_and(|context| context.decide(Action::Publish, topic))
+}
+
 fn may_receive(context: &SecurityContext, topic: &str) -> bool {
     authorize(Some(context), topic).is_some()
 }

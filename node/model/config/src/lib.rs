@@ -329,6 +329,8 @@ pub struct Access {
     pub password_file: Option<PathBuf>,
     /// Rules for topics.
     pub acl_file: Option<PathBuf>,
+    /// The clients without roles that may replay: names of users, or `*` for all.
+    pub replay_users: Vec<String>,
     /// Password of the administrator `admin`, who is created if the cluster has no administrator.
     pub admin_password_file: Option<PathBuf>,
     /// Files with secrets of authentication providers.

@@ -29,7 +29,7 @@ def node(tmp_path):
     (tmp_path / "secrets/jwt").write_bytes(b"\xef\xbb\xbf" + KEY + b"\r\n")
     with running(tmp_path, f'partitions = 1\naccess.secrets_dir = "{tmp_path}/secrets"\n') as broker:
         put(broker, "roles/all", {"rules": EVERYTHING})
-        tokens(broker)
+        tokens(broker, roles_claim=True, rules_claims=["acl"])
         yield broker
 
 
@@ -88,7 +88,7 @@ def test_what_is_not_understood_refuses_the_client(node):
 def test_the_claims_of_an_issuer_can_be_expressed(node):
     good = {"sub": None, "username": "bob", "aud": "b", "scope": "openid mqtt", "roles": ["App.Read"],
             "realm_access": {"roles": ["own", "offline_access"]}}
-    assert attempt(node, "", login(**good))[1] == 0x87
+    assert attempt(node, "", login(**good | {"aud": None}))[1] == 0x87
     refusal(node, "jwt.user_claim")
     require = [{"claim": "aud", "any_of": ["a", "b"]}, {"claim": "scope", "all_of": ["mqtt"]},
                {"claim": "realm_access.roles", "all_of": ["own"]}]
@@ -106,9 +106,10 @@ def test_a_token_leaves_neither_its_rules_nor_the_mount_point_of_its_provider(no
     assert allowed(enter(node, "", login(acl={"all": ["t/ann/a", "b"]})), "a", "b") == ["a"]
 
 
-def test_expired_tokens_with_a_good_signature_lock_nobody_out(node):
+def test_expired_and_foreign_tokens_with_a_good_signature_lock_nobody_out(node):
     put(node, "providers/first", {"basic": {}})
     assert {attempt(node, "", login(exp=1_000_000 + number))[1] for number in range(14)} == {0x87}
+    assert {attempt(node, "", login(aud=f"wiki-{number}"))[1] for number in range(7)} == {0x87}
     enter(node, "", login())
 
 
@@ -233,6 +234,50 @@ def test_an_unverified_email_address_neither_names_nor_admits_a_client(node):
     refusal(node, "has not verified")
     tokens(node, user_claim="email", require=[{"claim": "email_verified", "any_of": [True, False]}])
     assert attempt(node, "", login(email="a@b.example", email_verified=False))[1] == 0
+
+
+def test_a_token_gives_only_what_the_provider_names(node):
+    put(node, "roles/device", {"rules": [{"allow": "both", "topic": "own"}]})
+
+    def provider(**settings):
+        put(node, "providers/one", {"roles": ["device"], "jwt": {"secret_file": "jwt", **settings}})
+
+    def topics(**claims):
+        client, code = attempt(node, "pump", login(**claims))
+        return code or allowed(client, "own", "listed", "other")
+
+    provider()
+    assert [topics(aud=audience, roles=["all"]) for audience in ("wiki", ["wiki"], None)] == [0x87, 0x87, ["own"]]
+    refusal(node, "the provider names none")
+    provider(claims={"aud": "mqtt"}, user_claim="name")
+    good = {"aud": ["wiki", "mqtt"], "name": "ann"}
+    assert topics(**good, roles=["all"]) == ["own"]
+    assert [topics(**good | rules) for rules in ({"acl": {"pub": ["#"]}}, {"pub": ["#"]}, {"sub": ["#"]})] == [0x87] * 3
+    refusal(node, "does not name their claim")
+    provider(claims={"aud": "mqtt"}, user_claim="name", roles_claim="roles", rules_claims=["pub"])
+    assert topics(**good, roles=["all"]) == ["own", "listed", "other"]
+    assert (topics(**good, pub=["listed"]), topics(**good, pub=["listed"], acl=[])) == (["listed"], 0x87)
+
+
+def test_a_list_in_sub_has_the_filters_of_a_token_with_a_good_signature(node):
+    tokens(node, user_claim="name", rules_claims=["sub"])
+    client = enter(node, "pump", login(name="ann", sub=["a/#"]))
+    assert (subscribed(client, "a/b"), subscribed(client, "b")) == (True, False)
+    assert attempt(node, "pump", ("any", token(b"reef" * 8, name="ann", sub=["#"], exp=LATER)))[1] == 0x87
+
+
+def test_a_provider_with_an_audience_is_shown_as_written_and_saved_again_without_harm(node):
+    written = {"roles": ["all"], "jwt": {"secret_file": "jwt", "claims": {"aud": "mqtt"}}}
+    request = {"method": "PUT", "path": "access/providers/one", "body": written}
+    [effect] = call(node, "POST", "harm", {"request": request})[1]["effects"]
+    assert "no permissions from `roles` and `acl`" in effect
+    put(node, "providers/one", written)
+    client, shown = enter(node, "pump", login(aud="mqtt")), call(node, "GET", "access/providers/one")[1]
+    put(node, "providers/one", written)
+    assert (shown["jwt"], call(node, "GET", "access/providers/one")[1]) == (written["jwt"], shown)
+    assert allowed(client, "a") == ["a"]
+    trial = {"provider": written, "client_id": "pump", "password": login(aud="mqtt", roles=["other"])[1].decode()}
+    assert call(node, "POST", "access/providers/one/test", trial)[1]["roles"] == ["all"]
 
 
 def test_a_string_is_a_role_only_if_its_claim_is_named(node):

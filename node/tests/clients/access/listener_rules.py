@@ -20,7 +20,7 @@ LISTENERS = {
     "outside": 'password_file = "{0}/users"\nacl_file = "{0}/acl"',
     "same": 'password_file = "{0}/users"',
     "stored": 'providers = ["basic"]\nmount_point = "t/${{user}}/"',
-    "tenants": 'password_file = "{0}/users"\nmount_point = "t/${{user}}/"\nallow_anonymous = true',
+    "tenants": 'password_file = "{0}/users"\nmount_point = "t/${{user}}/"\nallow_anonymous = true\nreplay_users = ["ann"]',
 }
 
 

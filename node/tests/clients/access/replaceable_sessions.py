@@ -35,7 +35,7 @@ def nodes(tmp_path_factory):
             put(node, f"roles/{role}", document)
         for (user, password), role in [(FACTORY, "provisioning"), (PUMP, "device"), (GUEST, "guest"), (ADMIN, "admin")]:
             put(node, f"users/{user}", {"password": password, "roles": [role]})
-        put(node, "providers/tokens", {"roles": ["provisioning"], "jwt": {"secret_file": "jwt"}})
+        put(node, "providers/tokens", {"roles": ["provisioning"], "jwt": {"secret_file": "jwt", "roles_claim": True}})
         yield list(found.values())
 
 

@@ -262,6 +262,7 @@ def test_the_other_nodes_answer_for_one_that_is_lost(tmp_path, connect):
         node.config = SMALL + "allow_anonymous = true\n"
     try:
         cluster.start()
+        holdfast("role", "set", "anonymous", "--allow", "kelp", "--http", first.http)
         assert call(first, "PUT", "access/users/ann", {})[0] == 200
         stranger = Client(last, "stranger")
         stranger.paho.username_pw_set("ann", "wrong")

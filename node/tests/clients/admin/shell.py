@@ -40,7 +40,7 @@ def shell(tmp_path):
         yield Shell(node)
 
 
-def test_each_list_shows_its_rows_as_text_and_as_json(shell, connect):
+def test_each_list_shows_its_rows_as_text_and_as_json(shell):
     folder = shell.node.directory
     put(shell.node, "roles/device", {"rules": [{"allow": "both", "topic": "#"}]})
     (folder / "provider").write_text("\ufeff[basic]\r\n")
@@ -55,7 +55,8 @@ def test_each_list_shows_its_rows_as_text_and_as_json(shell, connect):
     ann, reason = attempt(shell.node, "pump-07", ("ann", password), durable=True)
     assert reason == 0 and attempt(shell.node, "thief")[1] == 0x8A
     shell.text("client subscribe pump-07 plant/#")
-    connect("worker", shell.node).subscribe("$share/erp/orders", 1)
+    worker, _ = attempt(shell.node, "worker", ("ann", password))
+    worker.subscribe("$share/erp/orders", 1)
     for line, word in [
         ("clients --user ann --node 1 --state connected --contains 07", "pump-07"), ("client events thief", "blocked"),
         ("subscriptions --topic plant/a", "pump-07"), ("subscriptions --client-id pump-07", "plant/#"), ("shared list", "erp"),

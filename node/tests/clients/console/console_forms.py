@@ -188,6 +188,25 @@ def test_users_and_topics_are_found_by_a_part_and_stored_secrets_have_a_test(tab
             tab.sees(answer)
 
 
+def test_replay_and_the_claims_of_tokens_are_given_in_the_forms(tab, node):
+    put(node, "roles/analytics", {"rules": [{"allow": "subscribe", "topic": "a"}]})
+    tab.open("access/roles?name=analytics").field("May replay earlier messages of the topics that it may subscribe to").check()
+    tab.click("Save")
+    until(lambda: call(node, "GET", "access/roles/analytics")[1].get("replay"))
+    settings = {"secret_file": "token", "roles_claim": True, "rules_claims": ["pub"]}
+    put(node, "providers/signed", {"jwt": settings})
+    try:
+        expect(tab.open("access/providers?name=signed").field("Claim with the roles")).to_have_value("roles")
+        tab.field("pub").uncheck()
+        tab.field("acl").check()
+        assert not tab.violations()
+        tab.click("Save", "Apply anyway")
+        until(lambda: call(node, "GET", "access/providers/signed")[1]["jwt"] == settings | {"rules_claims": ["acl"]})
+    finally:
+        for name in ("signed", "basic-implied"):
+            call(node, "DELETE", f"access/providers/{name}")
+
+
 def test_saving_a_role_keeps_and_changes_its_replaceable_sessions(tab, node):
     label, kept = "Roles that may replace its offline sessions", {"quotas": {"sessions": 2}, "kafka_groups": "read"}
     for role in ("pumps", "east,west"):

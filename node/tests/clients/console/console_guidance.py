@@ -7,7 +7,7 @@ import subprocess
 import time
 
 import pytest
-from access_api import add_user, enter
+from access_api import add_user, allow_anonymous, enter
 from broker import Broker, call, holdfast, until
 from http_target import HttpTarget
 from integration_api import TIME_LIMIT, publish_all, running
@@ -147,6 +147,7 @@ def test_commands_follow_allow_anonymous_and_the_setting_of_a_listener(tab_of, t
         listener.other = {{ kind = "mqtt", address = "127.0.0.1:0", allow_anonymous = {json.dumps(not is_allowed)} }}""")
     node.start()
     try:
+        allow_anonymous(node)
         login, tab = add_user(node, "pump"), tab_of(node).open("connect")
         for listener in call(node, "GET", "listeners")[1]["nodes"][0]["listeners"]:
             tab.row(listener["address"]).click()

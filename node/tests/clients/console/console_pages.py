@@ -530,6 +530,14 @@ def test_the_first_administrator_is_created_in_the_console(new_tab, own):
     expect(login).to_have_count(0)
 
 
+def test_an_operator_without_payloads_sets_no_password(new_tab, farm, name):
+    farm.api("PUT", f"admins/{name}", {"role": "operator", "password": PASSWORD})
+    tab = new_tab(user=name).open("access/users?user=crew", 'you need the permission "payloads"')
+    expect(tab.button("Set password")).to_be_disabled()
+    expect(tab.button("Disable")).to_be_enabled()
+    expect(tab.button("New user")).to_have_count(0)
+
+
 def test_a_viewer_is_told_what_is_missing(new_tab, farm, name):
     farm.api("PUT", f"admins/{name}", {"role": "viewer", "password": PASSWORD})
     tab = new_tab(user=name).open("messages", "You are not allowed to read payloads")

@@ -132,20 +132,26 @@ def test_state_nonce_audience_issuer_expiry_and_signature_are_checked(tmp_path):
 
 
 def test_an_unverified_email_address_gives_no_role(tmp_path):
-    def warnings():
-        return sum("sends no `email_verified`" in line for line in node.lines)
-
     email = "ann@plant.example"
-    with scripted_provider(tmp_path, f'groups_claim = "email"\noperator_groups = ["{email}"]') as (node, answer, log_in):
+    with scripted_provider(tmp_path, f'groups_claim = "email"\noperator_groups = ["{email}"]') as (_, answer, log_in):
         assert [log_in(email=email, email_verified=flag) for flag in (True, "true", False, "false", 0)] == [200] * 2 + [401] * 3
-        assert not warnings()
-        assert log_in(email=email) == 200
-        until(warnings)
-        # Now the address comes from the user info.
-        answer |= {"userinfo_endpoint": answer["issuer"], "sub": "7", "email": email, "email_verified": True}
-        assert (log_in(), log_in(email_verified=False)) == (200, 401)
+        assert log_in(email=email) == 401 and "sends no `email_verified`" in log_in(field="detail", email=email)
+        # Now the address comes from the user info. Its flag counts only for its own address.
+        answer |= {"userinfo_endpoint": answer["issuer"], "sub": "7", "email_verified": True}
+        assert log_in(email=email) == 401
+        answer["email"] = "bob@plant.example"
+        assert log_in(email=email) == 403
+        answer["email"] = email
+        assert (log_in(), log_in(email=email), log_in(email_verified=False)) == (200, 200, 401)
+        del answer["email_verified"]
+        assert log_in() == 401
         answer["email_verified"] = "false"
         assert log_in(email_verified=True) == 401
+
+
+def test_a_name_that_people_can_edit_gives_no_role(tmp_path):
+    with scripted_provider(tmp_path, 'groups_claim = "preferred_username"\noperator_groups = ["ann"]') as (_, _, log_in):
+        assert log_in(preferred_username="ann") == 401
 
 
 def test_the_ways_of_entra_id_and_keycloak_are_taken_or_explained(tmp_path):

@@ -21,6 +21,13 @@ def add_user(node, user, **role):
     return user, put(node, f"users/{user}", {"roles": [user]})["password"]
 
 
+def allow_anonymous(node):
+    """Lets anonymous clients keep their topics beside users."""
+    levels = ("$SYS", "$events", "$sparkplug", "$dead_letter", "$dead_letter_shared")
+    own = [{"allow": "both", "topic": f"{level}/#"} for level in levels]
+    put(node, "roles/anonymous", {"rules": EVERYTHING + own})
+
+
 def attempt(node, client_id, login=None, durable=False, **options):
     """A client of 5.0, and the reason code of its CONNACK."""
     client = mqtt.Raw(node, 5)

@@ -100,7 +100,9 @@ def check_access(node, part):
         assert [store(client, topic) for topic in ("own/open", "own/closed")] == [0, 0x87]
     assert call(node, "GET", f"access/roles/{part}-reader")[1]["kafka_groups"] == "read"
     for kind, settings in PROVIDERS.items():
-        assert call(node, "GET", f"access/providers/{part}-{kind}")[1][kind] == settings
+        # A provider with an audience keeps the claims that it has always taken.
+        implied = {"roles_claim": True, "rules_claims": ["acl", "pub", "sub"]} if kind == "jwt" else {}
+        assert call(node, "GET", f"access/providers/{part}-{kind}")[1][kind] == settings | implied
     # A provider that the node cannot read would count as enabled, and answer 0x88.
     assert attempt(node, "imported", (f"{part}-imported", "wrong"))[1] == 0x87
 

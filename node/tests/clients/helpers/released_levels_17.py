@@ -91,6 +91,12 @@ def check_access(node, part):
     # This provider checks an audience, so the roles of a token still apply.
     assert granted(enter(node, "backend", jwt("backend", roles=["owner"])), "plant/#") == 0
     assert granted(enter(node, "factory", jwt("factory")), "plant/#") == 0x87
+    # Neither its old text nor what is shown of it is a change.
+    shown = call(node, "GET", "access/providers/tokens")[1]
+    for settings in (shown["jwt"], {"secret_file": "jwt", "claims": {"aud": "mqtt"}}):
+        put(node, "providers/tokens", {"roles": ["provisioning"], "jwt": settings})
+        assert call(node, "GET", "access/providers/tokens")[1] == shown
+    assert granted(enter(node, "ruled", jwt("ruled", acl={"sub": ["plant/#"]})), "plant/#") == 0
 
 
 def check_integrations(node, part):

@@ -118,8 +118,9 @@ def assert_whole(place, count):
         assert [int(one.payload) for one in found if one.topic == f"q/{topic}"] == list(range(topic, count + 1, 3))
 
 
-def test_a_queue_longer_than_all_packet_identifiers_reaches_only_its_session(site):
+def test_a_queue_longer_than_all_packet_identifiers_reaches_only_its_session(site, monkeypatch):
     queue(site, 66_000)
+    monkeypatch.setenv("HOLDFAST_ACCESS_REPLAY_USERS", "bob")
     with site.node() as node:
         assert attempt(node, "away", login("bob"), durable=True)[1] == 0x87
         node.restart()

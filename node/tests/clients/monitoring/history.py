@@ -99,7 +99,7 @@ def nodes(tmp_path):
     (tmp_path / "acl").write_text("topic readwrite kelp/#\ntopic readwrite other\ntopic write secret\n")
     for node in cluster.nodes:
         node.config = f"""partitions = 4\nsession_groups = 2\nworkers = 2\nallow_anonymous = true
-            access.acl_file = "{tmp_path}/acl"\nlimits.client.subscribes = ["500/s"]\n"""
+            access.acl_file = "{tmp_path}/acl"\naccess.replay_users = ["*"]\nlimits.client.subscribes = ["500/s"]\n"""
     try:
         cluster.start()
         everywhere(cluster.nodes, "health", fields("sentence"), ("All is well.",))

@@ -99,6 +99,7 @@ def is_now(date, ahead=0):
 
 
 def allow_tokens(node):
+    put(node, "roles/anonymous", {"rules": EVERYTHING, "replay": True})
     put(node, "roles/all", {"rules": EVERYTHING})
     put(node, "providers/one", {"roles": ["all"], "jwt": {"secret_file": "jwt"}})
 

@@ -21,7 +21,7 @@ import released_levels
 import released_levels_15
 import released_levels_16
 import released_levels_17
-from access_api import EVERYTHING, add_user, enter, findings, store
+from access_api import EVERYTHING, add_user, allow_anonymous, enter, findings, store
 from broker import Broker, binary, call, until
 from slow_disk import PRELOAD_CC, Disk
 
@@ -139,6 +139,7 @@ def check_single_node(directory):
     for part in PARTS:
         node.start()
         try:
+            allow_anonymous(node)
             check(node, part)
         finally:
             node.kill()
@@ -157,6 +158,7 @@ def test_the_stored_forms_of_the_feature_levels_of_a_release_keep_their_meaning(
     for part in PARTS:
         node.start()
         try:
+            allow_anonymous(node)
             LEVELS[commit].check(node, part)
         finally:
             node.kill()
@@ -168,6 +170,7 @@ def test_the_backup_archive_of_a_release_is_restored(tmp_path, unpack):
     released_levels_16.restore(tmp_path / "levels" / released_levels_16.BACKUP, node)
     node.start()
     try:
+        allow_anonymous(node)
         released_levels_16.check_backup(node)
     finally:
         node.kill()

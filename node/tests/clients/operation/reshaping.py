@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 import raw as mqtt
-from access_api import add_user, attempt, enter, findings
+from access_api import add_user, allow_anonymous, attempt, enter, findings
 from broker import Broker, binary, call, holdfast, until
 from integration_api import publish_all
 from outages import settled
@@ -95,6 +95,7 @@ def expect_rounds(node, rounds):
 
 
 def test_one_node_is_reshaped_twice_restarts_with_its_old_settings_and_is_restored(node, tmp_path):
+    allow_anonymous(node)
     login, process = add_user(node, "ann"), node.process.pid
     subscribe_all(node)
     publish_round(node, 0)

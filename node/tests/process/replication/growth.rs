@@ -17,6 +17,8 @@ fn fill(node: &Node) -> String {
     }
     publisher.publish(&Message::new("reef", 1, b"sharp").id(1).retained());
     publisher.expect(wire::PUBACK);
+    let everything = r##"{"rules":[{"allow":"both","topic":"#"}]}"##;
+    assert_eq!(request(node, "PUT", "/api/v1/access/roles/anonymous", everything).0, 204);
     let (status, answer) = request(node, "PUT", "/api/v1/access/users/ann", "{}");
     assert_eq!(status, 200, "{answer}");
     answer["password"].as_str().expect("it is generated").to_owned()

@@ -106,7 +106,11 @@ fn a_token_admits_its_client_and_gives_it_rights() {
         "providers/tokens",
         &json!({
             "roles": ["missing"],
-            "jwt": { "secret_file": "jwt.key", "claims": { "aud": "holdfast", "device": "${client_id}" } },
+            "jwt": {
+                "secret_file": "jwt.key",
+                "claims": { "aud": "holdfast", "device": "${client_id}" },
+                "rules_claims": ["acl"],
+            },
         }),
     );
     let claims = json!({ "sub": "pump", "exp": time(600), "aud": ["other", "holdfast"], "device": "pump" });
@@ -163,7 +167,7 @@ fn the_kind_of_the_key_decides_about_the_algorithm() {
 #[test]
 fn a_client_is_disconnected_in_the_second_in_which_its_token_expires_and_its_will_is_published_once() {
     let (_home, node) = node();
-    put(&node, "providers/tokens", &json!({ "jwt": { "secret_file": "jwt.key" } }));
+    put(&node, "providers/tokens", &json!({ "jwt": { "secret_file": "jwt.key", "rules_claims": ["acl"] } }));
     let rights = json!([{ "allow": "both", "topic": "#" }]);
     let token = |ahead| token(&json!({ "sub": "pump", "exp": time(ahead), "acl": rights }));
     let mut watcher = enter(&node, "watcher", &token(600));

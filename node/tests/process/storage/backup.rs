@@ -40,6 +40,8 @@ fn a_new_cluster_starts_with_a_backup_that_was_made_under_load() {
     for message in 0..MESSAGES {
         publisher.store(&format!("kelp/{}", message % 7), message.to_string().as_bytes());
     }
+    let everything = r##"{"rules":[{"allow":"both","topic":"#"}]}"##;
+    assert_eq!(request(cluster.node(2), "PUT", "/api/v1/access/roles/anonymous", everything).0, 204);
     let (status, answer) = request(cluster.node(2), "PUT", "/api/v1/access/users/ann", "{}");
     assert_eq!(status, 200, "{answer}");
     let password = answer["password"].as_str().expect("it is generated").to_owned();

@@ -9,7 +9,9 @@ import { Check, Field } from './forms.js';
  * @typedef {object} SettingField Further properties go to the control.
  * @property {string} path Names with dots between them.
  * @property {string} label
- * @property {'lines' | 'pairs' | 'number' | 'set' | 'table' | 'flag'} [as] By default a text. A `table` is there or not, and a `flag` is `true` or absent.
+ * @property {'lines' | 'pairs' | 'number' | 'set' | 'choices' | 'table' | 'flag'} [as] By default a text. A `table` is there or not, and a `flag` is `true` or absent.
+ *   An absent `set` means all of its options, and absent `choices` mean none.
+ * @property {(stored: any) => string} [format] The text for a value that may be no string.
  * @property {(settings: Settings) => unknown} [when] Otherwise the field is hidden, and not saved.
  * @property {[string, string][]} [options] For `pairs` an example.
  * @property {boolean} [half]
@@ -46,18 +48,22 @@ export function SettingFields({ fields, settings, onChange }) {
 }
 
 /** @param {Omit<SettingField, 'path'> & {stored: any, set: (value: unknown) => void}} props */
-function Control({ as, stored, set, ...rest }) {
-  const [initial] = useState(as === 'lines' ? stored?.join('\n') : as === 'number' ? stored?.toString() : stored);
+function Control({ as, stored, set, format = (value) => value, ...rest }) {
+  const [initial] = useState(as === 'lines' ? stored?.join('\n') : as === 'number' ? stored?.toString() : format(stored));
   const { label, options = [] } = rest;
   if (as === 'pairs') return html`<${Pairs} initial=${initial} set=${set} ...${rest} />`;
   if (as === 'table') return html`<${Check} label=${label} checked=${Boolean(stored)} onChange=${() => set(stored ? undefined : {})} />`;
   if (as === 'flag') return html`<${Check} label=${label} checked=${Boolean(stored)} onChange=${() => set(stored ? undefined : true)} />`;
-  if (as === 'set') {
-    /** @type {string[]} An empty list means all, so the last one stays. */
-    const chosen = stored?.length ? stored : options.map(([name]) => name);
+  if (as === 'set' || as === 'choices') {
+    const isAllByDefault = as === 'set';
+    /** @type {string[]} */
+    const chosen = stored?.length || !isAllByDefault ? (stored ?? []) : options.map(([name]) => name);
     const boxes = options.map(([name, text]) => {
       const next = chosen.includes(name) ? chosen.filter((other) => other !== name) : [...chosen, name];
-      return html`<${Check} label=${text} checked=${chosen.includes(name)} disabled=${!next.length} onChange=${() => set(next)} />`;
+      // Where an empty list means all, the last one stays.
+      const isLast = isAllByDefault && !next.length;
+      const change = () => set(next.length ? next : undefined);
+      return html`<${Check} label=${text} checked=${chosen.includes(name)} disabled=${isLast} onChange=${change} />`;
     });
     return html`<fieldset><legend class="small soft">${label}</legend><div class="actions">${boxes}</div></fieldset>`;
   }

@@ -161,9 +161,11 @@ impl SessionClient {
         self.access.as_ref()?.principal().common_name.as_deref()
     }
 
-    /// The stored credential by which it has authenticated.
-    pub fn credential(&self) -> Option<&CredentialId> {
-        self.access.as_ref()?.principal().credential()
+    /// The user name and the client id with which it has logged in. A stored credential with either may concern it.
+    pub fn login_names(&self) -> impl Iterator<Item = &str> {
+        let access = self.access.as_deref().filter(|access| access.principal().has_logged_in());
+        let user = access.and_then(|access| access.principal().user.as_deref());
+        user.into_iter().chain(access.map(|access| &**access.sent_client_id()))
     }
 
     /// Its rules for a new message.
@@ -303,7 +305,7 @@ impl SessionClient {
             .unwrap_or_default()
     }
 
-    /// Follows the credential by which it has authenticated, if it is this one.
+    /// Follows a changed credential, if that concerns it.
     ///
     /// # Errors
     /// [`AccessRefusal`]: the caller closes the connection at once.

@@ -184,6 +184,10 @@ impl DelayedSender {
         };
         let is_anonymous =
             !permissions.has_roles && Subject::parse(&permissions.subject).user == SubjectUser::Anonymous;
+        if is_anonymous && policy.lacks_anonymous_role() {
+            // It was accepted before the first user, and no operator has taken its topic away.
+            return Ok(None);
+        }
         let principal = Principal {
             user: user.map(Into::into),
             common_name: self.common_name.as_deref().map(Into::into),

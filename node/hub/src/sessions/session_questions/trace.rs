@@ -94,6 +94,10 @@ pub(crate) fn is_allowed(
         SubjectUser::Credential(_) => Principal { user, rights: Rights::Roles(roles?.into()), ..client },
         SubjectUser::Imported(_) | SubjectUser::Provider(_) => return None,
         _ if policy.listeners().iter().any(|listener| listener.acl.is_some()) => return None,
+        // A listener's own `allow_anonymous` may have admitted it.
+        SubjectUser::Anonymous if policy.lacks_anonymous_role() && policy.has_listener_rules() => {
+            return None;
+        }
         SubjectUser::Anonymous | SubjectUser::File { .. } => Principal { user, ..client },
     };
     SecurityContext::new(&policy, client).ok().map(|context| context.decide(Action::Subscribe, topic))

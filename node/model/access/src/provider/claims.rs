@@ -33,8 +33,37 @@ pub enum RolesClaim {
     Switch(bool),
 }
 
+/// A claim that holds rules.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum RulesClaim {
+    /// Rules as in a role, or in a format of EMQX.
+    Acl,
+    /// Topic filters to publish to.
+    Pub,
+    /// Topic filters to subscribe to.
+    Sub,
+}
+
+impl RulesClaim {
+    pub(super) const ALL: [Self; 3] = [Self::Acl, Self::Pub, Self::Sub];
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Acl => "acl",
+            Self::Pub => "pub",
+            Self::Sub => "sub",
+        }
+    }
+
+    /// Its value in a token. As a string, `sub` is the subject.
+    pub(super) fn value(self, claims: &Claims) -> Option<&Value> {
+        claims.get(self.name()).filter(|value| self != Self::Sub || !value.is_string())
+    }
+}
+
 impl RolesClaim {
-    /// Reads the setting. `null` is `false`, so that it does not leave the claim in force.
+    /// Reads the setting. `null` is `false`, so that it does not leave an implied claim in force.
     pub(super) fn given<'de, D: Deserializer<'de>>(setting: D) -> Result<Option<Self>, D::Error> {
         Ok(Option::deserialize(setting)?.or(Some(Self::Switch(false))))
     }

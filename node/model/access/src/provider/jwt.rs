@@ -6,13 +6,16 @@ use aws_lc_rs::signature::{
     ECDSA_P256_SHA256_FIXED, ECDSA_P384_SHA384_FIXED, ED25519, ParsedPublicKey, RsaParameters,
     VerificationAlgorithm,
 };
+use holdfast_node_base::feature::Feature;
 use jsonwebtoken::errors::ErrorKind;
-use jsonwebtoken::{AlgorithmFamily, DecodingKey, decode, decode_header};
+use jsonwebtoken::{AlgorithmFamily, DecodingKey, decode_header};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
-use super::claims::{Claims, RequiredClaim, RolesClaim, fill, find, is_claim_verified, placeholder, values};
+use super::claims::{
+    Claims, RequiredClaim, RolesClaim, RulesClaim, fill, find, is_claim_verified, placeholder, values,
+};
 use super::connection::{Connection, url};
 use super::fault::{ProviderFault, check_secret_name};
 use super::key_set::{Key, KeySet};
@@ -25,7 +28,11 @@ const CLOCK_SKEW: u64 = 60_000;
 /// The end of the year 9999, ms since 1970. A later `exp` is a mistake, such as milliseconds for seconds.
 const EXPIRY_MAX: u64 = 253_402_300_800_000;
 
-pub(super) const EXPIRED: &str = "the token has expired";
+const EXPIRED: &str = "the token has expired";
+const UNNAMED_AUDIENCE: &str = "the token has an audience, and the provider names none";
+const UNNAMED_RULES: &str = "the token has rules, and the provider does not name their claim";
+/// Beginnings of the reasons for which a whole fleet with genuine tokens may be refused.
+pub(super) const NO_GUESSES: [&str; 3] = [EXPIRED, UNNAMED_AUDIENCE, UNNAMED_RULES];
 
 /// JWT settings. Set exactly one of `secret_file`, `public_key` and `jwks_url`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -49,6 +56,7 @@ pub struct TokenSettings {
     #[schema(default = "password")]
     pub token_in: TokenPlace,
     /// Claims that the token must have, with their values. `${client_id}` and `${user}` stand for the client id and the user name.
+    /// A token with `aud` is accepted only if that claim is required, here or in `require`.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub claims: Map<String, Value>,
     /// More required claims: nested claims, and claims that must have any or all of several values.
@@ -57,10 +65,13 @@ pub struct TokenSettings {
     /// The claim that holds the user name. Default: `sub`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user_claim: Option<String>,
-    /// The claim that holds the role names. Default: `roles`. With `false`, no roles are taken from the token.
-    /// If you name the claim, it may also be a string with one role.
+    /// The claim that holds the role names. `true` stands for `roles`. By default no roles are taken from the token.
+    /// If you give the name, the claim may also be a string with one role.
     #[serde(default, deserialize_with = "RolesClaim::given", skip_serializing_if = "Option::is_none")]
     pub roles_claim: Option<RolesClaim>,
+    /// The claims that rules are taken from. A token that has rules in another of these claims is refused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rules_claims: Option<Vec<RulesClaim>>,
     /// CA certificates for `jwks_url`, in PEM format. Default: the system's CA certificates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<String>,
@@ -150,6 +161,85 @@ impl TokenSettings {
 
     pub(super) fn has_placeholder_alias(&self) -> bool {
         self.claims.values().any(|value| placeholder(value).is_some_and(|spelling| value != spelling))
+    }
+
+    /// The values that `aud` is compared with.
+    fn audiences(&self) -> impl Iterator<Item = &Value> {
+        let required = self.require.iter().filter(|required| required.claim == "aud");
+        let listed = required.flat_map(|required| required.any_of.iter().chain(&required.all_of));
+        self.claims.get("aud").into_iter().chain(listed)
+    }
+
+    /// Whether it accepts only tokens that were issued for it. With a placeholder, the client would choose the audience.
+    fn has_fixed_audience(&self) -> bool {
+        self.audiences().next().is_some() && self.audiences().all(|value| placeholder(value).is_none())
+    }
+
+    /// Whether it takes the usual claims without naming them, as a stored provider with an audience did before
+    /// [`Feature::ClosedDefaults`]. Since then such a provider is always stored with `rules_claims`.
+    pub(super) fn implies_claims(&self) -> bool {
+        self.rules_claims.is_none() && self.has_fixed_audience()
+    }
+
+    fn taken_roles_claim(&self) -> Option<&str> {
+        match &self.roles_claim {
+            Some(RolesClaim::Named(name)) => Some(name),
+            Some(RolesClaim::Switch(is_on)) => is_on.then_some("roles"),
+            None => self.implies_claims().then_some("roles"),
+        }
+    }
+
+    fn taken_rules_claims(&self) -> &[RulesClaim] {
+        if self.implies_claims() {
+            &RulesClaim::ALL
+        } else {
+            self.rules_claims.as_deref().unwrap_or_default()
+        }
+    }
+
+    /// The claims that it takes roles and rules from.
+    pub fn permission_claims(&self) -> Vec<&str> {
+        let of_rules = self.taken_rules_claims().iter().map(|claim| claim.name());
+        self.taken_roles_claim().into_iter().chain(of_rules).collect()
+    }
+
+    /// Refuses a token that was issued for others, or whose rules would be ignored.
+    fn check_unnamed(&self, claims: &Claims, level: u32) -> Result<(), String> {
+        // RFC 7519, 4.1.3. An audience that the settings name is compared like any required claim.
+        if claims.get("aud").is_some_and(|audience| !audience.is_null()) && self.audiences().next().is_none()
+        {
+            return Err(format!(
+                r#"{UNNAMED_AUDIENCE}; if the token is meant for this broker, add "claims": {{"aud": "AUDIENCE"}} to `jwt`"#
+            ));
+        }
+        // Below this level `rules_claims` cannot be stored.
+        if !Feature::ClosedDefaults.is_allowed_at(level) {
+            return Ok(());
+        }
+        // Without its rules the client would get the roles of the provider, which may allow more.
+        let is_unnamed =
+            |claim: &RulesClaim| claim.value(claims).is_some() && !self.taken_rules_claims().contains(claim);
+        match RulesClaim::ALL.into_iter().find(is_unnamed).map(RulesClaim::name) {
+            Some(name) => Err(format!(r#"{UNNAMED_RULES}; add "rules_claims": ["{name}"] to `jwt`"#)),
+            None => Ok(()),
+        }
+    }
+
+    /// The names of the roles in a token. `None`: those of the provider apply.
+    fn roles(&self, claims: &Claims) -> Result<Option<Vec<Box<str>>>, String> {
+        let Some(claim) = self.taken_roles_claim() else { return Ok(None) };
+        let roles = match &self.roles_claim {
+            Some(RolesClaim::Named(_)) => values(claims, claim).map(Value::Array),
+            _ => claims.get(claim).cloned(),
+        };
+        if roles.as_ref().is_some_and(Value::is_string) {
+            return Err(format!(
+                "the claim `{claim}` of the token is not a list of names; set jwt.roles_claim to \"{claim}\" to take a string as one role"
+            ));
+        }
+        let names = roles.map(serde_json::from_value).transpose();
+        names
+            .map_err(|_| format!("the claim `{claim}` of the token is not a list of names (jwt.roles_claim)"))
     }
 
     /// The claims on which these settings base the admission, the name or the roles of a client.
@@ -243,19 +333,20 @@ impl Tokens {
         decode_header(token).is_ok().then_some(token)
     }
 
-    /// Verifies a token. `names` are those of the CONNECT packet; `now` is the wall time, ms since 1970.
-    pub fn verify(&self, token: &[u8], names: Names<'_>, now: u64) -> ProviderAnswer {
+    /// Verifies a token. `names` are those of the CONNECT packet; `now` is the wall time, ms since 1970; `level` is the feature
+    /// level of the cluster.
+    pub fn verify(&self, token: &[u8], names: Names<'_>, now: u64, level: u32) -> ProviderAnswer {
         let decoded = match &self.keys {
-            Keys::One(Key { key, validation }) => decode::<Map<String, Value>>(token, key, validation),
+            Keys::One(key) => key.verified_claims(token),
             Keys::Set(set) => {
                 match set.find(decode_header(token).ok().and_then(|header| header.kid).as_deref()) {
-                    Ok(found) => decode(token, &found.key, &found.validation),
+                    Ok(found) => found.verified_claims(token),
                     Err(answer) => return answer,
                 }
             }
         };
         let claims = match decoded {
-            Ok(token) => token.claims,
+            Ok(claims) => claims,
             Err(error) => {
                 let reason = match error.kind() {
                     ErrorKind::InvalidAlgorithm => {
@@ -269,13 +360,13 @@ impl Tokens {
         };
         // The token stands in its place, so it is no name.
         let user = names.user.filter(|_| self.settings.token_in == TokenPlace::Password);
-        match self.identity(&claims, Names { user, ..names }, now) {
+        match self.identity(&claims, Names { user, ..names }, now, level) {
             Ok(identity) => ProviderAnswer::Success(Box::new(identity)),
             Err(reason) => ProviderAnswer::Skipped(reason.into()),
         }
     }
 
-    fn identity(&self, claims: &Map<String, Value>, names: Names<'_>, now: u64) -> Result<Identity, String> {
+    fn identity(&self, claims: &Claims, names: Names<'_>, now: u64, level: u32) -> Result<Identity, String> {
         let expires_at = expiry(claims, now)?;
         if let Some(claim) = self.settings.unverified_claim(claims) {
             return Err(format!("the issuer has not verified the claim `{claim}` ({claim}_verified)"));
@@ -299,6 +390,7 @@ impl Tokens {
                 "the claim `{claim}` of the token is missing or has the wrong value (jwt.require)"
             ));
         }
+        self.settings.check_unnamed(claims, level)?;
         // The name that the client has sent counts only if the token names it too.
         let is_verified =
             self.settings.claims.values().any(|required| placeholder(required) == Some("${user}"));
@@ -311,7 +403,7 @@ impl Tokens {
         Ok(Identity {
             subject: user.into(),
             user: Some(user.into()),
-            roles: roles(claims, self.settings.roles_claim.as_ref())?,
+            roles: self.settings.roles(claims)?,
             rules: rules(claims, Names { user: Some(user), ..names })?,
             expires_at: Some(expires_at),
             ..Identity::default()
@@ -337,29 +429,54 @@ fn expiry(claims: &Map<String, Value>, now: u64) -> Result<u64, String> {
     Ok(expires_at)
 }
 
-/// The names of the roles in a token.
-fn roles(claims: &Claims, setting: Option<&RolesClaim>) -> Result<Option<Vec<Box<str>>>, String> {
-    let (claim, roles) = match setting {
-        Some(RolesClaim::Switch(false)) => return Ok(None),
-        Some(RolesClaim::Named(claim)) => (claim.as_str(), values(claims, claim).map(Value::Array)),
-        _ => ("roles", claims.get("roles").cloned()),
-    };
-    if roles.as_ref().is_some_and(Value::is_string) {
-        return Err(format!(
-            "the claim `{claim}` of the token is not a list of names; set jwt.roles_claim to \"{claim}\" to take a string as one role"
-        ));
-    }
-    let names = roles.map(serde_json::from_value).transpose();
-    names.map_err(|_| format!("the claim `{claim}` of the token is not a list of names (jwt.roles_claim)"))
-}
-
 /// The claim `acl`, or without it the lists of Topic Filters `pub` and `sub`.
 fn rules(claims: &Claims, names: Names<'_>) -> Result<Option<Value>, String> {
-    if let Some(acl) = claims.get("acl") {
+    if let Some(acl) = RulesClaim::Acl.value(claims) {
         return emqx_acl::rules(acl, names).map(Some);
     }
-    // As a text `sub` is the subject.
-    let lists = claims.iter().filter(|(name, value)| *name == "pub" || *name == "sub" && !value.is_string());
-    let lists: Claims = lists.map(|(name, value)| (name.clone(), value.clone())).collect();
+    let list = |claim: RulesClaim| Some((claim.name().to_owned(), claim.value(claims)?.clone()));
+    let lists: Claims = [RulesClaim::Pub, RulesClaim::Sub].into_iter().filter_map(list).collect();
     (!lists.is_empty()).then(|| emqx_acl::rules(&lists.into(), names)).transpose()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    const LEVEL: u32 = Feature::ClosedDefaults.level();
+
+    /// Whether the client gets roles and rules from its token. `None`: it is refused.
+    fn taken(mut settings: Value, mut claims: Value, level: u32) -> Option<(bool, bool)> {
+        settings["jwks_url"] = "http://localhost/keys".into();
+        claims["sub"] = "ann".into();
+        claims["exp"] = 9.into();
+        let tokens = Tokens::new(&serde_json::from_value(settings).unwrap(), &Secrets::default()).unwrap();
+        let names = Names { user: None, client_id: "wiki", common_name: None };
+        let identity = tokens.identity(claims.as_object().unwrap(), names, 0, level).ok()?;
+        Some((identity.roles.is_some(), identity.rules.is_some()))
+    }
+
+    #[test]
+    fn a_stored_provider_keeps_its_claims_only_with_an_audience_that_no_client_chooses() {
+        let both = json!({ "aud": "wiki", "roles": ["backend"], "pub": ["a"] });
+        let required = json!({ "require": [{ "claim": "aud", "any_of": ["wiki", "b"] }] });
+        assert_eq!(taken(required, both.clone(), LEVEL), Some((true, true)));
+        assert_eq!(taken(json!({ "claims": { "aud": "wiki" } }), both.clone(), LEVEL), Some((true, true)));
+        let chosen = json!({ "claims": { "aud": "${client_id}" } });
+        assert_eq!(taken(chosen.clone(), both, LEVEL), None);
+        assert_eq!(
+            taken(chosen, json!({ "aud": "wiki", "roles": ["backend"] }), LEVEL),
+            Some((false, false))
+        );
+    }
+
+    #[test]
+    fn unnamed_rules_apply_until_their_name_can_be_stored() {
+        let rules = json!({ "acl": { "pub": ["a"] }, "roles": ["backend"] });
+        assert_eq!(taken(json!({}), rules.clone(), LEVEL - 1), Some((false, true)));
+        assert_eq!(taken(json!({}), rules, LEVEL), None);
+        assert_eq!(taken(json!({}), json!({ "aud": "wiki" }), LEVEL - 1), None);
+    }
 }

@@ -4,12 +4,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use hyper::Uri;
+use jsonwebtoken::dangerous::insecure_decode_claims;
+use jsonwebtoken::errors::{Error, ErrorKind};
 use jsonwebtoken::jwk::AlgorithmParameters;
-use jsonwebtoken::{DecodingKey, Validation};
+use jsonwebtoken::{DecodingKey, Validation, crypto, decode, decode_header};
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::ProviderAnswer;
+use super::claims::Claims;
 use super::jwk::parse_jwk;
 
 /// Interval between two reads of a key set.
@@ -23,18 +26,36 @@ const KEYS_TIME: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// A key, and the algorithms that it is for. The header of a token cannot choose an algorithm of another kind of key.
 pub(super) struct Key {
-    pub(super) key: DecodingKey,
-    pub(super) validation: Validation,
+    key: DecodingKey,
+    validation: Validation,
 }
 
 impl Key {
     pub(super) fn new(key: DecodingKey) -> Self {
         let mut validation = Validation::new_for_family(key.family());
-        // The claims are checked by the clock of the cluster.
+        // The provider checks the audience, and the times by the clock of the cluster.
         validation.required_spec_claims.clear();
         validation.validate_exp = false;
         validation.validate_aud = false;
         Self { key, validation }
+    }
+
+    /// The claims of a token that this key has signed.
+    pub(super) fn verified_claims(&self, token: &[u8]) -> Result<Claims, Error> {
+        match decode(token, &self.key, &self.validation) {
+            // The library cannot read a list in `sub`, which holds the rules of some brokers.
+            Err(error) if matches!(error.kind(), ErrorKind::Json(_)) && self.has_signed(token) => {
+                insecure_decode_claims(token)
+            }
+            decoded => decoded.map(|token| token.claims),
+        }
+    }
+
+    fn has_signed(&self, token: &[u8]) -> bool {
+        let parts = str::from_utf8(token).ok().and_then(|text| text.rsplit_once('.'));
+        let (Some((message, signature)), Ok(header)) = (parts, decode_header(token)) else { return false };
+        self.validation.algorithms.contains(&header.alg)
+            && crypto::verify(signature, message.as_bytes(), &self.key, header.alg).unwrap_or(false)
     }
 
     /// A public key of a set. `None`: it is for something else, of an unknown kind, or a secret, which does not belong there.

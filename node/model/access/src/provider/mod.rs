@@ -11,6 +11,7 @@ mod service;
 mod settings;
 mod database;
 mod database_url;
+mod implied_claims;
 mod jwt;
 mod jwk;
 mod claims;
@@ -30,6 +31,7 @@ pub use connection::Connection;
 pub use database::Database;
 pub use database_url::DatabaseUrl;
 pub use fault::{ProviderFault, check_secret_name};
+pub use implied_claims::{mark_named_claims, name_implied_claims};
 pub use jwk::parse_jwk;
 pub use jwt::{TokenPlace, TokenSettings, Tokens, is_private_key};
 pub use key_set::KeySet;
@@ -238,10 +240,10 @@ impl ProviderAnswer {
         }
     }
 
-    /// Whether a token with a good signature has expired. That is no guess.
+    /// Whether a token with a good signature has expired, or has a claim that the provider does not name. That is no guess.
     #[doc(hidden)]
-    pub fn is_expired_token(&self) -> bool {
-        self.reason() == jwt::EXPIRED
+    pub fn is_genuine_token(&self) -> bool {
+        jwt::NO_GUESSES.iter().any(|reason| self.reason().starts_with(reason))
     }
 
     /// The reason; empty for a success.

@@ -19,6 +19,7 @@ pub(super) fn finish(layers: &Layers) -> Option<Access> {
     Some(Access {
         password_file,
         acl_file,
+        replay_users: layers.list("access.replay_users").unwrap_or_default(),
         admin_password_file: layers.text("access.admin_password_file").map(PathBuf::from),
         key_file: layers.text("access.key_file").map(PathBuf::from),
         secrets_dir: layers.text("access.secrets_dir").map(PathBuf::from),

@@ -300,6 +300,7 @@ impl Table<'_> {
             anonymous,
             password_file,
             acl_file,
+            replay_users: self.layers.list(&self.key("replay_users")),
             mount_point,
             session_id,
             user_from_certificate,

@@ -34,7 +34,8 @@ fn configure(home: &Home, rules: &str, settings: &str) {
     std::fs::write(file(home, "acl"), rules).expect("written");
     let [users, rules] = ["passwd", "acl"].map(|name| file(home, name).display().to_string());
     home.configure(&format!(
-        "session_groups = 2\nworkers = 1\naccess.password_file = \"{users}\"\naccess.acl_file = \"{rules}\"\n{settings}"
+        "session_groups = 2\nworkers = 1\naccess.password_file = \"{users}\"\naccess.acl_file = \"{rules}\"\n\
+         access.replay_users = [\"ann\"]\n{settings}"
     ));
 }
 

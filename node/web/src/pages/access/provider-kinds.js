@@ -6,6 +6,7 @@ const IN_SECRETS = 'A file in access.secrets_dir.';
 const CA = { path: 'ca', label: 'CA certificates', rows: 2, hint: "In PEM format. Leave empty to use the system's CAs." };
 const PROXY = { path: 'proxy', label: 'HTTP proxy', placeholder: 'http://proxy.example:3128' };
 const hasKeySet = (/** @type {{jwks_url?: string}} */ settings) => settings.jwks_url;
+const rolesClaimName = (/** @type {string | boolean | undefined} */ claim) => (claim === true ? 'roles' : claim || '');
 
 /** @type {Record<string, {label: string, note: string, hasRoles?: boolean, fields: import('ui/setting-fields.js').Spec[]}>} */
 export const KINDS = {
@@ -39,7 +40,9 @@ export const KINDS = {
       { path: 'public_key', label: 'Or a public key in PEM format', rows: 2 },
       { path: 'token_in', label: 'The token is sent as', half, options: Object.entries({ password: 'password', user_name: 'user name' }) },
       { path: 'user_claim', label: 'Claim with the user name', half, placeholder: 'sub' },
-      { path: 'claims', label: 'Required claims', as: 'pairs', options: [['aud', 'holdfast']] },
+      { path: 'claims', label: 'Required claims', as: 'pairs', options: [['aud', 'holdfast']], hint: 'A token with an audience needs aud here.' },
+      { path: 'roles_claim', label: 'Claim with the roles', half, placeholder: 'none', format: rolesClaimName },
+      { path: 'rules_claims', label: 'Claims with rules', half, as: 'choices', options: ['acl', 'pub', 'sub'].map((name) => [name, name]) },
       { ...CA, when: hasKeySet },
       { ...PROXY, when: hasKeySet },
     ],

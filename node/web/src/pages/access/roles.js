@@ -6,7 +6,7 @@ import { parseList, parseObject } from 'lib/parse.js';
 import { route } from 'lib/router.js';
 import { LITERAL } from 'ui/controls.js';
 import { DocumentEditor, Documents } from 'ui/documents.js';
-import { Field } from 'ui/forms.js';
+import { Check, Field } from 'ui/forms.js';
 import { Amount } from 'ui/marks.js';
 import { State } from 'ui/states.js';
 import { PermissionTest } from './permission.js';
@@ -32,7 +32,7 @@ const PARTIAL = [
   ['filter', 'receives only the allowed topics'],
 ];
 /** The keys that have a field of their own, or belong to the row. The JSON field has all others, so that saving loses none. */
-const NOT_IN_JSON = new Set(['name', 'version', 'changed', 'rules', 'partial', 'replaceable_sessions']);
+const NOT_IN_JSON = new Set(['name', 'version', 'changed', 'rules', 'partial', 'replay', 'replaceable_sessions']);
 
 export const Roles = () =>
   html`<${Documents}
@@ -67,7 +67,8 @@ function RoleEditor(props) {
   function read(values) {
     // The name of a role may contain a comma, so an untouched list is not split again.
     const names = values.replacing === replacing.join(', ') ? replacing : parseList(values.replacing);
-    return { replaceable_sessions: names, ...parseObject(values.more, 'Mount point, limits and patterns'), ...role };
+    const others = parseObject(values.more, 'Mount point, limits and patterns');
+    return { replaceable_sessions: names, replay: Boolean(values.replay), ...others, ...role };
   }
 
   function line(rule, at) {
@@ -109,6 +110,7 @@ function RoleEditor(props) {
         value=${partial}
         onInput=${({ target }) => setPartial(target.value)}
       />
+      <${Check} label="May replay earlier messages of the topics that it may subscribe to" name="replay" initial=${props.stored.replay} />
       <${Field}
         label="Roles that may replace its offline sessions"
         name="replacing"

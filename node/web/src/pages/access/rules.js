@@ -64,6 +64,7 @@ export function Rules({ role, user }) {
     ${ordered.length > 0 &&
       html`<p class="small soft">Imported rules: the first matching rule applies.</p>
         <ul class="lines">${ordered.map(readFirstMatch).map(orderedLine)}</ul>`}
+    ${role.replay && html`<p class="small soft">It may replay earlier messages.</p>`}
     ${replacing.length > 0 && html`<p class="small soft">Roles that may replace its offline sessions: ${replacing.join(', ')}</p>`}
   `;
 }

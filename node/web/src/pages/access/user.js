@@ -66,7 +66,8 @@ export function NewUser({ query, roles, isFirst, onSaved }) {
     <h2 class="name">New user</h2>
     ${isFirst &&
       html`<${Notice} level="warn" title="This is the first user.">
-        After you save it, anonymous clients are refused unless <code>allow_anonymous</code> is set.
+        After you save it, anonymous clients are refused. With <code>allow_anonymous</code> they keep only what the role
+        <code>anonymous</code> or an ACL file allows.
       <//>`}
     <${Field} label="Name" name="user" initial=${query.user} required />
     <${PasswordFields} />
@@ -113,7 +114,7 @@ export function User({ query, roles, onSaved, children }) {
     </div>
     ${answer.error?.status === 404
       ? html`<${State} title="This user is not stored" text="The user may come from an authentication provider.">
-          <button onClick=${edit('new')}>Create the user</button>
+          ${may('payloads') && html`<button onClick=${edit('new')}>Create the user</button>`}
         <//>`
       : html`<${Loaded} from=${answer}>${content}<//>`}
   </div>`;
@@ -133,6 +134,7 @@ function Actions({ stored, roles, part, onSaved, onRemoved }) {
   const target = credentialPath(stored);
   const patch = (body) => sendConfirmed('PATCH', target, body).then(onSaved);
   const readOwnRules = (values) => stored.rules && { keep_rules: Boolean(values.keep_rules) };
+  const mayGrant = may('payloads');
   const toggle = disabled ? 'Enable' : 'Disable';
   switch (part) {
     case 'password':
@@ -174,10 +176,11 @@ function Actions({ stored, roles, part, onSaved, onRemoved }) {
       <//>`;
     default:
       return html`<div class="actions">
-        <button onClick=${edit('password')}>Set password</button>
-        <button onClick=${edit('roles')}>Change roles</button>
-        <button onClick=${edit('disabled')}>${toggle}</button>
-        <button class="bad" onClick=${edit('remove')}>Remove</button>
-      </div>`;
+          <button disabled=${!mayGrant} onClick=${edit('password')}>Set password</button>
+          <button onClick=${edit('roles')}>Change roles</button>
+          <button disabled=${disabled && !mayGrant} onClick=${edit('disabled')}>${toggle}</button>
+          <button class="bad" onClick=${edit('remove')}>Remove</button>
+        </div>
+        ${!mayGrant && html`<p class="small soft">To create or enable a user, set a password or give a role, you need the permission "payloads".</p>`}`;
   }
 }

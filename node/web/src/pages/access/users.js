@@ -1,5 +1,6 @@
 /** Stored MQTT users. A credential is for a user, for a client id, or for both. */
 import { useState } from 'preact/hooks';
+import { may } from 'lib/api.js';
 import { html } from 'lib/html.js';
 import { getAll, useList } from 'lib/list.js';
 import { useLoad } from 'lib/load.js';
@@ -67,7 +68,7 @@ export function Users({ query }) {
       <div class="toolbar">
         <${Filter} name="prefix" label="User begins with" data-key="f" />
         <${FilterMenu} name="role" label="Role" options=${(roles.data ?? []).map(({ name }) => name)} />
-        <button class="primary end" onClick=${() => setQuery({ user: '', client_id: '', edit: 'new' })}>New user</button>
+        ${may('payloads') && html`<button class="primary end" onClick=${() => setQuery({ user: '', client_id: '', edit: 'new' })}>New user</button>`}
       </div>
       <${List}
         label="Users"

@@ -32,6 +32,7 @@ export const RightsFields = ({ role = 'viewer', payloads }) => html`
     options=${Object.entries(ROLES).map(([name, text]) => [name, `${name}: ${text}`])}
   />
   <${Check} label="May read payloads" name="payloads" initial=${payloads} />
+  <p class="small soft">An operator also needs this to create users, set passwords and give roles.</p>
 `;
 
 export const readRights = ({ role, payloads }) => ({ role, payloads: Boolean(payloads) });

@@ -15,8 +15,8 @@ pub(crate) struct ConnectionIndex {
     pub(crate) unopened: BTreeSet<u32>,
     /// Sessions that have or had a shared subscription, or a message of one.
     pub(crate) members: BTreeSet<u32>,
-    /// Hash of a credential, and a session that has authenticated by it.
-    by_credential: BTreeSet<(u64, u32)>,
+    /// Hash of a user name or client id, and a session that has logged in with it.
+    by_login_name: BTreeSet<(u64, u32)>,
     hasher: RandomState,
     /// The newest events. A session that opens now has no part in them.
     pub(crate) newest: Followed,
@@ -33,7 +33,8 @@ pub(crate) struct Followed {
 impl ConnectionIndex {
     pub(crate) fn opened(&mut self, slot: u32, session: &Session) {
         self.unopened.remove(&slot);
-        self.by_credential.extend(session.client.credential().map(|id| (self.hasher.hash_one(id), slot)));
+        self.by_login_name
+            .extend(session.client.login_names().map(|name| (self.hasher.hash_one(name), slot)));
         if session.outbound.flights().any(|flight| flight.share.is_some()) {
             self.members.insert(slot);
         }
@@ -41,14 +42,14 @@ impl ConnectionIndex {
 
     pub(crate) fn closed(&mut self, slot: u32, session: &Session) {
         self.members.remove(&slot);
-        if let Some(id) = session.client.credential() {
-            self.by_credential.remove(&(self.hasher.hash_one(id), slot));
+        for name in session.client.login_names() {
+            self.by_login_name.remove(&(self.hasher.hash_one(name), slot));
         }
     }
 
-    /// The slots from `first` on whose sessions may have authenticated by a credential.
+    /// The slots from `first` on whose sessions may have the names of a credential.
     pub(crate) fn with_credential(&self, id: &CredentialId, first: u32) -> impl Iterator<Item = u32> {
-        let hash = self.hasher.hash_one(id);
-        self.by_credential.range((hash, first)..=(hash, u32::MAX)).map(|(_, slot)| *slot)
+        let hash = self.hasher.hash_one(id.group_name());
+        self.by_login_name.range((hash, first)..=(hash, u32::MAX)).map(|(_, slot)| *slot)
     }
 }

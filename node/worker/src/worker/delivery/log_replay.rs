@@ -3,20 +3,25 @@
 //! messages come behind the replayed ones.
 
 use holdfast_codec::{Property, ReasonCode};
+use holdfast_node_access::SecurityContext;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::logged_message::LoggedMessage;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::history::{HistoryFilter, HistoryQuery, POSITION};
+use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::{ConnectionKey, ReplayPage, ReplayRequest, RetainedHit};
 use holdfast_node_context::awaited::Awaited;
 use holdfast_node_context::close::Close;
+use holdfast_node_session::Session;
 use holdfast_node_state::session::record::Positions;
 use holdfast_node_tail::origin::LogPosition;
 
 use super::Delivery;
 use super::backlogs::{LagStart, start_lag};
 use crate::worker::connection::connections::Connections;
-use crate::worker::reports::refusals;
+use crate::worker::connection::open::OpenConnection;
+use crate::worker::reports::{drop_samples, refusals};
 
 /// Messages of one page. Many clients may replay at once and read slowly, and each has a page in memory.
 const PAGE_MESSAGES: usize = 256;
@@ -24,6 +29,27 @@ const PAGE_MESSAGES: usize = 256;
 const PAGE_BYTES: usize = 32 * 1024;
 /// Bytes of the log that are read for one page.
 const PAGE_READ_BYTES: u64 = 4 << 20;
+
+/// Whether a client may replay. A role can store that permission only when all nodes know it, so until then nobody needs it.
+pub(crate) fn may_replay(session: &Session, shared: &SharedState) -> bool {
+    session.client.security_context().is_none_or(SecurityContext::may_replay)
+        || !shared.allows(Feature::ClosedDefaults)
+}
+
+/// Ends the first replay if it is one of the log, and its client has lost the permission.
+pub(super) fn end_forbidden_replay(open: &mut OpenConnection<'_>) {
+    let first = open.session.outbound.retained_replays.front();
+    let is_running = first.is_some_and(|replay| replay.log.is_some() && !replay.is_done());
+    if !is_running || may_replay(open.session, &open.env.context.shared) {
+        return;
+    }
+    if let Some(replay) = open.session.outbound.retained_replays.front_mut() {
+        replay.hits.clear();
+        replay.requested = None;
+        replay.next = None;
+    }
+    drop_samples::note_refused_replay(open);
+}
 
 /// Lets a session lag in all partitions of the subscriptions for which the log is replayed.
 pub(crate) fn hold_newer_messages(conns: &mut Connections, delivery: &mut Delivery, slot: u32) {

@@ -62,7 +62,7 @@ pub(crate) use assigned::assigned_read;
 pub(crate) use catch_up::CatchUp;
 pub(crate) use direct::take_direct_pubacks;
 pub(crate) use holds::{check_holds, replays_changed};
-pub(crate) use log_replay::{hold_newer_messages, log_page, positions};
+pub(crate) use log_replay::{hold_newer_messages, log_page, may_replay, positions};
 pub(crate) use resend::resends_read;
 pub(crate) use restore::{begin_restore, can_restore_without, confirm_partitions, finish_restore};
 

@@ -12,7 +12,7 @@ use holdfast_node_session::{Lag, RetainedReplay, Session, Subscription};
 
 use super::Delivery;
 use super::holds::replays_changed;
-use super::log_replay::request_log_page;
+use super::log_replay::{end_forbidden_replay, request_log_page};
 use super::resend::resend_retained;
 use super::sender::{Blocked, SendClass, SendOptions, SessionSender};
 use super::stored::Stored;
@@ -30,6 +30,7 @@ pub(super) fn replay_retained(conns: &mut Connections, delivery: &mut Delivery, 
     let page = PageSize { hits: delivery.holds.page_hits(), bytes: delivery.holds.page_bytes(&conns.env) };
     let route = conns.env.context.route;
     while let Some(mut sender) = delivery.sender(conns, slot) {
+        end_forbidden_replay(&mut sender.open);
         let session = &mut *sender.open.session;
         let Some(replay) = session.outbound.retained_replays.front() else { return };
         if session.requests.restoring.is_some() || session.outbound.awaits_suback() {

@@ -1,7 +1,7 @@
 //! Tells operators whose messages are dropped. A flood costs a worker a bounded number of notes.
 
 use holdfast_codec::{ReasonCode, Subscribe};
-use holdfast_node_access::logins::{REFUSED_SUBSCRIPTION, RefusedClient};
+use holdfast_node_access::logins::{ProviderReason, REFUSED_SUBSCRIPTION, RefusedClient};
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_session::Session;
@@ -58,6 +58,20 @@ pub(crate) fn note_refused_filter(
     let filter = filter.filter();
     let filter = &filter[..filter.floor_char_boundary(FILTER_BYTES_MAX)];
     open.env.context.shared.logins.dropped(client, REFUSED_SUBSCRIPTION, filter, open.env.now.group_time());
+}
+
+/// Lists a client that may not replay among the refusals, with what it lacks.
+#[cold]
+pub(crate) fn note_refused_replay(open: &mut OpenConnection<'_>) {
+    let Some(reason) = open.session.client.security_context().map(|rights| rights.replay_refusal()) else {
+        return;
+    };
+    // No cause of a drop has this number either.
+    let Some(client) = sampled_client(open, u8::MAX - 1) else { return };
+    let env = &open.env;
+    let listener = env.settings.listeners.get(open.peer.listener()).map_or("", String::as_str);
+    let reasons = vec![ProviderReason::failure("access", reason)];
+    env.context.shared.logins.report(listener, client, reasons, env.now.group_time());
 }
 
 /// The client of a connection, unless this interval has its note for that cause already, or is full.

@@ -2,7 +2,12 @@
 
 use holdfast_codec::{Property, ReasonCode, Subscribe};
 use holdfast_node_base::logged_message::HistoryPosition;
+use holdfast_node_channel::ConnectionKey;
 use holdfast_node_session::Subscription;
+
+use crate::worker::connection::connections::Connections;
+use crate::worker::delivery::may_replay;
+use crate::worker::reports::drop_samples;
 
 /// Name of the property.
 const FROM: &str = "holdfast-from";
@@ -11,11 +16,32 @@ const VALUE_MAX: usize = 64;
 /// Replays of the log that a session may have at a time.
 pub(super) const REPLAYS_MAX: usize = 16;
 
+/// The value of the property, if the client may replay; `None` without one.
+///
+/// # Errors
+/// The reason to refuse the subscriptions.
+pub(super) fn allowed_start(
+    conns: &mut Connections,
+    key: ConnectionKey,
+    packet: &Subscribe<'_>,
+) -> Result<Option<Box<str>>, ReasonCode> {
+    let Some(start) = requested_start(packet, conns.env.now.group_time())? else { return Ok(None) };
+    if !conns.env.settings.replay {
+        return Err(ReasonCode::ImplementationSpecificError);
+    }
+    let mut open = conns.open_at(key.slot).ok_or(ReasonCode::NotAuthorized)?;
+    if !may_replay(open.session, &open.env.context.shared) {
+        drop_samples::note_refused_replay(&mut open);
+        return Err(ReasonCode::NotAuthorized);
+    }
+    Ok(Some(start))
+}
+
 /// The value of the property; `None` without one.
 ///
 /// # Errors
 /// The reason to refuse the subscriptions if the value is not valid, or given twice. `now` is in ms since 1970.
-pub(super) fn requested_start(packet: &Subscribe<'_>, now: u64) -> Result<Option<Box<str>>, ReasonCode> {
+fn requested_start(packet: &Subscribe<'_>, now: u64) -> Result<Option<Box<str>>, ReasonCode> {
     let values = packet.user_properties.iter().filter_map(|property| match property {
         Property::UserProperty(FROM, value) => Some(Box::from(value)),
         _ => None,

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use holdfast_codec::ReasonCode;
 use holdfast_log::GroupId;
-use holdfast_node_access::{AccessRefusal, Block, ClientNames, CredentialId, FoundCredential, Policy};
+use holdfast_node_access::{
+    AccessRefusal, Block, ClientNames, CredentialId, FoundCredential, Policy, SecurityContext,
+};
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::routing::Routing;
 use holdfast_node_channel::planned_access::{ConnectedClient, HarmedConnections};
@@ -82,15 +84,16 @@ pub(crate) fn follow_credentials(
     }
 }
 
-/// Whether a client has authenticated by a credential in one of these sorted groups, or is about to.
+/// Whether a client depends on a credential in one of these sorted groups, or is about to.
 pub(crate) fn uses_credential_of(conn: &Conn, groups: &[GroupId], route: Routing) -> bool {
-    let is_in = |id: &CredentialId| groups.binary_search(&route.session_group(id.group_name())).is_ok();
+    let is_in = |name: &str| groups.binary_search(&route.session_group(name)).is_ok();
+    let depends = |rights: &SecurityContext| rights.principal().credential_group_names().any(is_in);
     match &conn.phase {
-        Phase::Authenticating(Some(pending)) => pending.attempt.credentials().any(is_in),
-        Phase::Connecting(pending) => {
-            pending.access.as_ref().and_then(|access| access.principal().credential()).is_some_and(is_in)
+        Phase::Authenticating(Some(pending)) => {
+            pending.attempt.credentials().map(CredentialId::group_name).any(is_in)
         }
-        Phase::Open(session) => session.client.credential().is_some_and(is_in),
+        Phase::Connecting(pending) => pending.access.as_deref().is_some_and(depends),
+        Phase::Open(session) => session.client.security_context().is_some_and(depends),
         _ => false,
     }
 }

@@ -14,7 +14,7 @@ use prost::Message;
 
 use super::joining::Join;
 use super::quotas;
-use super::replay::{REPLAYS_MAX, replay_start, requested_start};
+use super::replay::{REPLAYS_MAX, allowed_start, replay_start};
 use super::{Received, Request, RequestKey, RequestedFilter, Requests, Stage};
 use crate::worker::connection::connections::Connections;
 use crate::worker::delivery::{Delivery, hold_newer_messages, positions, replays_changed};
@@ -47,10 +47,7 @@ impl Requests {
             conns.env.counters.limited(limit);
             filters_max = 0;
         }
-        let replayed_from = match requested_start(packet, conns.env.now.group_time()) {
-            Ok(Some(_)) if !conns.env.settings.replay => Err(ReasonCode::ImplementationSpecificError),
-            other => other,
-        };
+        let replayed_from = allowed_start(conns, key, packet);
         let session = conns.open_session(key);
         let mut replays = session.outbound.log_replays().count() + self.requested_replays(key);
         let client = &conns.open_session(key).client;
