@@ -107,7 +107,7 @@ impl Guard {
             self.api.check_lease().await?;
         }
         // Whoever reads a token of the role `metrics` on its way gets no more than the response shows them anyway.
-        if !requester.author.name.is_empty() && requester.rights.role != AdminRole::Metrics {
+        if !matches!(requester.proof, Proof::None) && requester.rights.role != AdminRole::Metrics {
             peer.check_password_transport(self.api.access.plain_login)?;
         }
         if requester.topic_roles().is_some() && !WITH_TOPIC_ACCESS.contains(&self.path) {

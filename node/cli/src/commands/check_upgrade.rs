@@ -15,7 +15,7 @@ use crate::client::{ApiClient, CallError};
 const NOT_CHECKED: [&str; 5] = [
     "clients that replay with `holdfast-from`: with access control, they need `replay` in a role or `access.replay_users` after the upgrade",
     "MQTT 3.x publishes that were dropped before a node's last start, or before its latest refusals",
-    "the start of the nodes: a holdfast.toml without --config and a misspelled HOLDFAST_ variable are refused; 0.6.0 logs a warning for both",
+    "the start of the nodes: a holdfast.toml without --config, a misspelled HOLDFAST_ variable and a link key that all users can read are refused",
     "subscribers of single topics below `$delayed/`, and commands that send an operator.key to another machine without TLS",
     "your scripts: see \"Upgrade steps\" in the changelog",
 ];
