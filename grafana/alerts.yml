@@ -298,7 +298,7 @@ groups:
           description: "`holdfast audit` shows the backups that have reported a failure."
       # The findings that need a person and have no alert of their own.
       - alert: HoldfastNeedsAttention
-        expr: max by (job, namespace, service, cluster, code) (holdfast_findings{code=~"reshaping|node_down|copies_missing|replacement_blocked|no_node_for_replica|moves_paused|disk_low|disk_slow|unsafe_fsync|messages_lost|two_nodes|seeds_missing|link_files|link_refused|link_key_change|few_zones|few_partitions|few_session_groups|unrouted_filters|uneven_clients|versions_differ|certificate_ends|mass_disconnect|refusals|provider_unusable|role_ambiguous|client_behind|delivery_behind|outputs_wait|messages_dropped|outdated_wills|history_kept|messages_removed|shared_dead_letters|integration_failing|integration_when_errors|group_behind|group_lost"}) > 0 unless on (job, namespace, service, cluster, code) holdfast_findings_muted == 1
+        expr: max by (job, namespace, service, cluster, code) (holdfast_findings{code=~"reshaping|node_down|copies_missing|replacement_blocked|no_node_for_replica|moves_paused|disk_low|disk_slow|unsafe_fsync|messages_lost|two_nodes|seeds_missing|link_files|link_refused|link_key_change|few_zones|few_partitions|few_session_groups|unrouted_filters|uneven_clients|versions_differ|certificate_ends|mass_disconnect|refusals|provider_unusable|role_ambiguous|client_behind|delivery_behind|outputs_wait|messages_dropped|outdated_wills|backlog_fills_disk|history_kept|messages_removed|shared_dead_letters|integration_failing|integration_when_errors|group_behind|group_lost"}) > 0 unless on (job, namespace, service, cluster, code) holdfast_findings_muted == 1
         for: 2m
         labels: {severity: warning}
         annotations:

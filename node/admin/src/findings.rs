@@ -82,7 +82,7 @@ finding_codes! {
         "Add a node, or free disk space (storage.low).";
     MovesPaused = "moves_paused", Warn, Threat, [],
         "Dead nodes are not replaced until `holdfast moves resume`.";
-    DiskLow = "disk_low", Warn, Threat, [],
+    DiskLow = "disk_low", Warn, Threat, [BacklogFillsDisk],
         "Its replicas move to nodes with room. Add a node if there is none.";
     DiskSlow = "disk_slow", Warn, Acceptable, [],
         "It leads again after ten good minutes.";
@@ -133,8 +133,9 @@ finding_codes! {
     MessagesDropped = "messages_dropped", Warn, Acceptable, [], "";
     OutdatedWills = "outdated_wills", Warn, Acceptable, [],
         "Let these devices publish their state again. To prevent it, set mqtt.drop_outdated_wills = true on all nodes, or give each device a fixed client id.";
+    BacklogFillsDisk = "backlog_fills_disk", Warn, Threat, [], "";
     BacklogNearLimit = "backlog_near_limit", Warn, Threat, [],
-        "At the limit the oldest are deleted. Start or speed up the consumer, remove its session, or raise the limit.";
+        "At the limit the oldest are deleted. Start or speed up the consumer, or raise the limit.";
     HistoryKept = "history_kept", Warn, Acceptable, [NoMajority, Reshaping, NoLeader], "";
     MessagesRemoved = "messages_removed", Warn, Threat, [], "";
     SharedMembersAbsent = "shared_members_absent", Warn, Acceptable, [],
@@ -189,6 +190,7 @@ impl FindingCode {
             detail,
             advice: advice.to_owned(),
             cause: None,
+            consumers: Vec::new(),
         }
     }
 }

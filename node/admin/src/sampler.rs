@@ -95,6 +95,7 @@ async fn sample(api: &Arc<ApiState>) -> Result<u64, Problem> {
         let mut state = api.monitor.state();
         let before = std::mem::replace(&mut state.sample, Arc::clone(&sample));
         state.events.sample(&sample);
+        state.held_bytes.sample(sample.time, &sample.retention);
         state.client_balance.sample(sample.time, &sample.cluster);
         if sample.time / STEP != before.time / STEP {
             sample_process(&mut state);

@@ -37,7 +37,8 @@ pub(crate) fn needs_attention(cluster: &Cluster, state: &MonitorState) -> Vec<Fi
     findings.extend(mass_disconnect(state));
     findings.extend(cluster.nodes.iter().filter_map(|node| clients_waiting(cluster, node.id, &node.load)));
     findings.extend(super::retention::retention_findings(state));
-    findings.extend(super::kept_history::history_kept(&state.sample.retention, state.sample.time));
+    findings.extend(super::forgotten_consumers::backlogs_fill_disk(cluster, state));
+    findings.extend(super::kept_history::history_kept(state));
     findings.extend(super::replication_findings::replication_findings(cluster));
     findings.extend(cluster.nodes.iter().filter_map(|node| certificate(node.id, state)));
     findings.extend(integrations(cluster, state));

@@ -94,6 +94,7 @@ impl ApiState {
                 finding.advice = format!("{holder} {}", finding.advice);
             }
         }
+        super::forgotten_consumers::redirect_advice(&mut health.findings);
         health.last_finding = state.last_finding.filter(|_| health.findings.is_empty()).map(Time);
         Ok(health)
     }
@@ -487,6 +488,7 @@ mod tests {
     fn any_finding_can_make_the_headline() {
         let slow = Finding {
             cause: None,
+            consumers: Vec::new(),
             code: "client_behind".into(),
             level: Level::Warn,
             subject: "slow".into(),

@@ -9,7 +9,9 @@ use holdfast_node_base::housekeeping;
 use holdfast_node_channel::cleaning::{HOLDERS_MAX, RetentionReport};
 use holdfast_node_channel::kept_history::{Keeper, KeeperKind, KeptHistory};
 
+use super::removals::Holding;
 use crate::findings::FindingCode;
+use crate::monitor::MonitorState;
 
 /// Time after which kept history needs attention, ms. A new leader and a single replay keep it for less.
 const LASTING_MS: u64 = 120_000;
@@ -25,8 +27,10 @@ pub(super) fn keepers(reports: &[RetentionReport]) -> Vec<HistoryKeeper> {
     largest(all).into_iter().map(described).collect()
 }
 
-/// The finding, if much history has been kept for long. It names what keeps most. `now` is group time, ms.
-pub(super) fn history_kept(reports: &[RetentionReport], now: u64) -> Option<Finding> {
+/// The finding, if much history has been kept for long. It names what keeps most.
+pub(super) fn history_kept(state: &MonitorState) -> Option<Finding> {
+    let reports = &state.sample.retention;
+    let now = state.sample.time;
     let is_lasting = |kept: &&KeptHistory| {
         kept.since.is_some_and(|since| now >= since + housekeeping::period_ms(LASTING_MS))
     };
@@ -45,16 +49,22 @@ pub(super) fn history_kept(reports: &[RetentionReport], now: u64) -> Option<Find
         keeper.description()
     );
     let advice = match keeper.kind() {
-        KeeperKind::Replay => "Let the client finish its replay, or remove its session.",
-        KeeperKind::Integration => "Let it deliver its backlog, seek past it, or remove the integration.",
-        KeeperKind::ConsumerGroup => "Let it read, lower backlog_max of its view, or remove the group.",
+        KeeperKind::Replay => "Let the client finish its replay.",
+        KeeperKind::Integration => "Let it deliver its backlog, or seek past it.",
+        KeeperKind::ConsumerGroup => "Let it read, or lower backlog_max of its view.",
         KeeperKind::Reports => {
             "Retention goes on when all session groups have leaders, and the leaders stay."
         }
         KeeperKind::Hold => "Retention goes on after the backup, or when the seeks and resets stop.",
         KeeperKind::Unknown | KeeperKind::Recent | KeeperKind::Cleaning => "",
     };
-    Some(FindingCode::HistoryKept.with_advice(&keeper.name, detail, advice))
+    Some(match Holding::of_keeper(keeper) {
+        Some(reader) => reader.add_removal(
+            FindingCode::HistoryKept.with_advice(reader.subject(), detail, advice),
+            &state.shares,
+        ),
+        None => FindingCode::HistoryKept.with_advice("", detail, advice),
+    })
 }
 
 /// The keepers with their sums, the largest first.

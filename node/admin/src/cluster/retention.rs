@@ -9,6 +9,7 @@ use holdfast_node_api::retention::{PartitionUsage, RetentionHolder, RetentionUsa
 use holdfast_node_api::rights::VIEWER;
 use holdfast_node_channel::cleaning::{Holder, LossCause, RetentionReport};
 
+use super::removals::Holding;
 use crate::auth::routes::Routes;
 use crate::context::input::Shared;
 use crate::findings::FindingCode;
@@ -101,18 +102,22 @@ pub(super) fn retention_findings(state: &MonitorState) -> Vec<Finding> {
     let mut partitions: Vec<_> = state.sample.retention.iter().enumerate().collect();
     partitions.retain(|(_, report)| report.hard_limit_ratio() >= WARNING_RATIO);
     partitions.sort_by_key(|(_, report)| std::cmp::Reverse(report.owed_bytes()));
-    let near = partitions.into_iter().filter_map(|(partition, report)| near_limit(partition, report));
+    let near = partitions.into_iter().filter_map(|(partition, report)| near_limit(partition, report, state));
     [first_of_each_subject(losses), first_of_each_subject(near)].concat()
 }
 
-fn near_limit(partition: usize, report: &RetentionReport) -> Option<Finding> {
-    let name = &report.owed.holders.first()?.name;
+fn near_limit(partition: usize, report: &RetentionReport, state: &MonitorState) -> Option<Finding> {
+    let Holder { name, is_shared, .. } = report.owed.holders.first()?;
     let detail = format!(
         "Undelivered messages fill {} of the {} that retention.hard_bytes allows partition {partition}; {name} is owed most.",
         size(report.owed_bytes()),
         size(report.hard_bytes)
     );
-    Some(FindingCode::BacklogNearLimit.finding(name, detail))
+    let finding = FindingCode::BacklogNearLimit.finding(name, detail);
+    Some(match Holding::of_holder(name, *is_shared) {
+        Some(holding) => holding.add_removal(finding, &state.shares),
+        None => finding,
+    })
 }
 
 fn first_of_each_subject(findings: impl Iterator<Item = Finding>) -> Vec<Finding> {

@@ -13,6 +13,7 @@ pub(crate) mod seeds;
 pub(crate) mod balancers;
 pub(crate) mod backlogs;
 pub(crate) mod shares;
+mod held_bytes;
 mod commits;
 mod events;
 mod removed_messages;
@@ -92,6 +93,7 @@ impl Monitor {
         Self {
             state: MonitorState {
                 seeds: seeds::Seeds::new(&config.cluster.seeds),
+                drops_oldest: config.retention.drops_oldest,
                 ..MonitorState::default()
             }
             .into(),
@@ -232,6 +234,9 @@ pub(crate) struct MonitorState {
     pub(crate) client_balance: client_balance::ClientBalance,
     pub(crate) seeds: seeds::Seeds,
     pub(crate) backlogs: backlogs::Backlogs,
+    pub(crate) held_bytes: held_bytes::HeldBytes,
+    /// Whether this node has `retention.when_full = "drop_oldest"`.
+    pub(crate) drops_oldest: bool,
     /// Findings about takeovers and reconnects.
     pub(crate) reconnects: Vec<Finding>,
     pub(crate) shares: shares::ShareSamples,

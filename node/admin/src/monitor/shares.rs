@@ -18,6 +18,8 @@ pub(crate) const DEAD_LETTER_AGE_MAX: u64 = 3_600;
 const RETURNS_MIN: u32 = 4;
 /// Findings of each kind, at most.
 const FINDINGS_MAX: usize = 3;
+/// Members that a finding names, at most.
+const NAMED_MEMBERS_MAX: u64 = 5;
 
 #[derive(Debug, Default)]
 pub(crate) struct ShareSamples {
@@ -31,6 +33,8 @@ pub(crate) struct ShareSamples {
 pub(crate) struct ShareSample {
     pub(crate) unread: UnreadCount,
     pub(crate) findings: Vec<Finding>,
+    /// The client ids of its members. Empty: it has more than [`NAMED_MEMBERS_MAX`].
+    pub(crate) members: Vec<String>,
 }
 
 /// The matching messages behind the cursor.
@@ -122,7 +126,8 @@ impl ShareSample {
             );
             findings.push(FindingCode::SharedDeadLetters.finding(name, detail));
         }
-        Self { unread, findings }
+        let named = if share.member_count <= NAMED_MEMBERS_MAX { share.members } else { Vec::new() };
+        Self { unread, findings, members: named.into_iter().map(|member| member.client_id).collect() }
     }
 }
 

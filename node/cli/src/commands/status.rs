@@ -109,6 +109,7 @@ fn founding(state: &str) -> Health {
         detail: sentence.clone(),
         advice: detail.clone(),
         cause: None,
+        consumers: Vec::new(),
     };
     Health { level, sentence, detail, findings: vec![finding], last_finding: None, muted: Vec::new() }
 }

@@ -8,10 +8,14 @@ use holdfast_node_base::routing::Partition;
 use holdfast_node_state::partition::bundles::{BundleIndex, BundleUpdate};
 use holdfast_node_state::session::claims::Claim;
 
-use crate::kept_history::KeptHistory;
+use crate::kept_history::{Keeper, KeptHistory};
 
 /// Sessions that a report names.
 pub const HOLDERS_MAX: usize = 5;
+
+/// Used part of the available space above which offline sessions make room, with `retention.when_full = "drop_oldest"`. The rest
+/// takes the messages until the files shrink.
+pub const NEARLY_FULL_PERCENT: u64 = 80;
 
 /// A request of the hub. Each but `End` is answered with a [`CleaningStep`] before the next one is sent.
 #[derive(Debug)]
@@ -201,6 +205,16 @@ impl RetentionReport {
     /// The rest of the log.
     pub fn history_bytes(&self) -> u64 {
         self.log_bytes - self.owed_bytes()
+    }
+
+    /// The reader that keeps the whole log beyond its limits, if there is one.
+    pub fn range_reader(&self) -> Option<&Keeper> {
+        self.kept_history.as_ref().map(|kept| &kept.keeper).filter(|keeper| !keeper.name.is_empty())
+    }
+
+    /// The part of the log that stays until consumers read it.
+    pub fn held_bytes(&self) -> u64 {
+        if self.range_reader().is_some() { self.log_bytes } else { self.owed_bytes() }
     }
 
     /// The owed bytes as a share of the hard limit.

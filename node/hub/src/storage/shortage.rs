@@ -2,11 +2,11 @@
 //!
 //! The result is a size and no amount to delete, so a leader that gets it late or twice deletes no more.
 
+use holdfast_node_channel::cleaning::NEARLY_FULL_PERCENT;
+
 use super::garbage_schedule::{StoreSample, is_short};
 use crate::peers::peer_message::Shortage;
 
-/// Used part of the available space above which offline sessions make room. The rest takes the messages until the files shrink.
-const NEARLY_FULL_PERCENT: u64 = 80;
 /// The part that is used afterwards. Where cleaning has to copy, the files soon hold half as much garbage on top of it.
 const TARGET_PERCENT: u64 = 55;
 /// The logs may keep this part of the available space, however large the state is.

@@ -71,4 +71,29 @@ pub struct Finding {
     /// Code of the finding that causes this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
+    /// The consumers whose removal ends the finding, and gives up their backlogs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub consumers: Vec<Consumer>,
+}
+
+/// Something that keeps messages on disk until it has read them, or is removed.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[schema(as = FindingConsumer)]
+pub struct Consumer {
+    /// What it is.
+    pub kind: ConsumerKind,
+    /// The client id, or the name of the integration or group.
+    pub name: String,
+}
+
+/// The kind of a consumer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ConsumerKind {
+    /// A durable session.
+    Session,
+    /// An integration.
+    Integration,
+    /// A Kafka consumer group.
+    ConsumerGroup,
 }

@@ -8,6 +8,7 @@ import { clock, cluster, connectionsUnknown, health, isOutdated, latest, level a
 import { useLoad } from 'lib/load.js';
 import { link } from 'lib/router.js';
 import { CatchUpMeter, remainder } from 'ui/catch-up.js';
+import { RemoveConsumer, consumerPage } from 'ui/consumers.js';
 import { Dot, Meter, NodeName, Time, nodeColor } from 'ui/marks.js';
 import { Loading } from 'ui/states.js';
 import { Chart, Ranges, Timeline, axis, place, range, series, spanStyle, useSteps } from 'ui/timeline.js';
@@ -131,18 +132,20 @@ function Events() {
 }
 
 function Findings({ findings, muted = [], last_finding: last }) {
-  function entry({ code, level, subject, detail, advice }) {
+  function entry({ code, level, subject, detail, advice, consumers = [] }) {
     const own = SUBJECT_PAGES[code];
     const page = code.startsWith('group_') ? link('kafka', '', { group: subject }) : link(FINDING_PAGES[code] ?? 'cluster');
-    const isHolder = subject && (code.startsWith('shared_') || ['backlog_near_limit', 'messages_removed'].includes(code));
-    const holderPage = subject.startsWith('$share/') ? link('shared', '', { name: subject }) : link('clients', subject);
-    const href = own ? link(own, subject) : isHolder ? holderPage : page;
+    const isShare = subject.startsWith('$share/');
+    const isHolder = subject && (isShare || code.startsWith('shared_') || code === 'messages_removed');
+    const holderPage = isShare ? link('shared', '', { name: subject }) : link('clients', subject);
+    const href = own ? link(own, subject) : isHolder ? holderPage : consumers[0] ? consumerPage(consumers[0]) : page;
     const effects = findings.filter(({ cause }) => cause === code).map((effect) => html`<small>${effect.detail}</small>`);
     return html`<li class="entry">
       <${Dot} level=${level} />
       <div>
         <a class="ink" href=${href}><b>${detail.replace(/\.( The others .*)?$/, '')}</b></a><small>${advice}</small>
         ${effects[0] && html`<details class="small"><summary>${count(effects.length, 'effect')}</summary>${effects}</details>`}
+        ${consumers.map((consumer) => html`<${RemoveConsumer} key=${`${consumer.kind} ${consumer.name}`} ...${consumer} />`)}
       </div>
     </li>`;
   }
