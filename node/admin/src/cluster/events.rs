@@ -14,6 +14,7 @@ use holdfast_node_api::rights::{ADMIN, VIEWER};
 use holdfast_node_base::clock::jump_text;
 use holdfast_node_base::cluster_time;
 use holdfast_node_base::logged_message::parse_time;
+use holdfast_node_channel::cleaning::LOSS_PERIOD_GAP;
 use holdfast_node_channel::query::Query;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -98,7 +99,8 @@ async fn cluster_events(
         let _ = tokio::time::timeout(SEARCH_MAX, find_access_changes(&api)).await;
     }
     let MonitorState { events, access_changes, .. } = &*api.monitor.state();
-    let mut found: Vec<&ClusterEvent> = events.since(since).collect();
+    let summed = events.summed_since(since, LOSS_PERIOD_GAP);
+    let mut found: Vec<&ClusterEvent> = summed.iter().collect();
     found.sort_by_key(|event| std::cmp::Reverse((event.from, &event.subject)));
     let items = found.into_iter().take(page.limit);
     let items = items.map(|event| ShownEvent::of(event, events.ongoing(&event.subject) == Some(event)));

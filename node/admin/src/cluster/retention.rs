@@ -20,7 +20,7 @@ use crate::openapi::Operation;
 const WARNING_RATIO: f64 = 0.5;
 /// Time for which a loss is a finding, ms.
 const LOSS_AGE_MAX: u64 = 3_600_000;
-/// Findings of each kind, at most.
+/// Findings about losses that are near, at most.
 const FINDINGS_MAX: usize = 5;
 
 /// Adds the routes of this module.
@@ -81,9 +81,10 @@ pub(super) fn group_advice(backlog: &GroupBacklog, reports: &[RetentionReport]) 
     })
 }
 
-/// Recent losses, and the partitions in which one is near. A session is named once in each kind.
+/// The recent losses of each cause, and the partitions in which one is near.
 pub(super) fn retention_findings(state: &MonitorState) -> Vec<Finding> {
-    let losses = state.events.since(state.sample.time.saturating_sub(LOSS_AGE_MAX)).filter_map(|event| {
+    let events = state.events.summed_since(state.sample.time.saturating_sub(LOSS_AGE_MAX), LOSS_AGE_MAX);
+    let losses = events.iter().filter_map(|event| {
         let Subject::MessagesRemoved(loss) = &event.subject else { return None };
         let advice = match loss.cause {
             LossCause::HardLimit => {
@@ -103,7 +104,7 @@ pub(super) fn retention_findings(state: &MonitorState) -> Vec<Finding> {
     partitions.retain(|(_, report)| report.hard_limit_ratio() >= WARNING_RATIO);
     partitions.sort_by_key(|(_, report)| std::cmp::Reverse(report.owed_bytes()));
     let near = partitions.into_iter().filter_map(|(partition, report)| near_limit(partition, report, state));
-    [first_of_each_subject(losses), first_of_each_subject(near)].concat()
+    [losses.collect(), first_of_each_subject(near)].concat()
 }
 
 fn near_limit(partition: usize, report: &RetentionReport, state: &MonitorState) -> Option<Finding> {

@@ -218,6 +218,34 @@ impl ClusterEvents {
         self.events.iter().rev().take_while(move |event| event.to > time)
     }
 
+    /// The same with the losses of the whole cluster. Each leader records those of its own partitions, and they are added up where
+    /// at most `gap_max` ms lie between them.
+    pub(crate) fn summed_since(&self, time: u64, gap_max: u64) -> Vec<ClusterEvent> {
+        let mut summed: Vec<ClusterEvent> = Vec::new();
+        for event in self.since(time) {
+            let Subject::MessagesRemoved(loss) = &event.subject else {
+                summed.push(event.clone());
+                continue;
+            };
+            let later = summed.iter_mut().find_map(|later| match &mut later.subject {
+                Subject::MessagesRemoved(sum)
+                    if sum.is_like(loss) && later.from <= event.to.saturating_add(gap_max) =>
+                {
+                    Some((sum, &mut later.from))
+                }
+                _ => None,
+            });
+            match later {
+                Some((sum, from)) => {
+                    sum.add(loss);
+                    *from = event.from.min(*from);
+                }
+                None => summed.push(event.clone()),
+            }
+        }
+        summed
+    }
+
     /// The event with this subject, if it has not ended.
     pub(crate) fn ongoing(&self, subject: &Subject) -> Option<&ClusterEvent> {
         self.current.get(subject).and_then(|_| self.since(0).find(|event| event.subject == *subject))
@@ -263,6 +291,37 @@ mod tests {
             };
             proptest::prop_assert_eq!(merged(&mut seen.iter()), merged(&mut seen.iter().rev().chain(&seen)));
         }
+    }
+
+    #[test]
+    fn the_losses_of_all_leaders_are_added_up() {
+        use holdfast_node_channel::cleaning::{Holder, Loss, LossCause, LossPeriod};
+
+        let mut events = ClusterEvents::default();
+        for (node, from, messages, name) in
+            [(1, 900, 715, "a"), (2, 950, 3_000, "b"), (3, 880, 74, "a"), (1, 1, 5, "a")]
+        {
+            let holders = vec![Holder { name: name.to_owned(), ..Holder::default() }];
+            let total = Loss { cause: LossCause::DropOldest, messages, holders };
+            let period = LossPeriod { from, to: from + 10, total };
+            events.observe(
+                Subject::MessagesRemoved(RemovedMessages::new(node, &period)),
+                period.from,
+                period.to,
+            );
+        }
+        let sentences = |gap_max| {
+            let summed = events.summed_since(0, gap_max).into_iter();
+            Vec::from_iter(summed.map(|event| match event.subject {
+                Subject::MessagesRemoved(loss) => loss.sentence().split(" were").next().unwrap().to_owned(),
+                other => panic!("{other:?}"),
+            }))
+        };
+        assert_eq!(
+            sentences(100),
+            ["3,789 undelivered messages for b and a", "5 undelivered messages for a"]
+        );
+        assert_eq!(sentences(u64::MAX), ["3,794 undelivered messages for b and a"]);
     }
 
     #[test]

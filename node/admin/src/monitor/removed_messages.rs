@@ -39,6 +39,22 @@ impl RemovedMessages {
         (self.node, self.since, self.cause) == (other.node, other.since, other.cause)
     }
 
+    /// Whether both have one cause, and both counts are exact or both are upper bounds.
+    pub(super) fn is_like(&self, other: &Self) -> bool {
+        self.cause == other.cause && self.sessions.is_empty() == other.sessions.is_empty()
+    }
+
+    /// Adds the losses of another period or leader. The sessions of the larger loss come first.
+    pub(super) fn add(&mut self, other: &Self) {
+        let mut other = other.clone();
+        if other.messages > self.messages {
+            std::mem::swap(self, &mut other);
+        }
+        self.messages += other.messages;
+        other.sessions.retain(|name| !self.sessions.contains(name));
+        self.sessions.extend(other.sessions);
+    }
+
     pub(crate) fn sentence(&self) -> String {
         let messages = counted(self.messages, "undelivered message");
         let subject = match self.sessions.len() {

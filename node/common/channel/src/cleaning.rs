@@ -265,6 +265,9 @@ impl Loss {
     }
 }
 
+/// Time without a loss that ends a period, so a partition that stays at its limit is one event. Unit: ms.
+pub const LOSS_PERIOD_GAP: u64 = 600_000;
+
 /// Losses of one node that have one cause and follow each other closely.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LossPeriod {

@@ -120,6 +120,9 @@ pub(crate) struct LimitedFloor {
     /// Whose it is.
     #[prost(message, required, tag = "9")]
     pub(crate) keeper: Keeper,
+    /// Whether it gives way to `retention.when_full = "drop_oldest"`.
+    #[prost(bool, tag = "10")]
+    pub(crate) is_forgotten: bool,
 }
 
 impl LimitedFloor {

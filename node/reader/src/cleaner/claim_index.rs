@@ -157,7 +157,7 @@ impl ClaimIndex {
         self.owed_bytes.clear();
         self.samples_backlogs = false;
         self.sample = OwedSample::default();
-        self.cutoffs.clear();
+        self.cutoffs = Cutoffs::default();
         self.dropped_messages = 0;
         self.dropped_bytes.clear();
     }
@@ -213,7 +213,7 @@ impl ClaimIndex {
                 return false;
             }
             self.find_claims(offset, entry.stamp.get(), record);
-            self.count_found(record.topic.len() + record.properties.len() + record.payload.len(), weight);
+            self.count_found(record_bytes(record), weight);
             !self.found.owed_to.is_empty()
         };
         Excerpt::select(entry, is_owed, &mut owed);
@@ -241,6 +241,7 @@ impl ClaimIndex {
         let offline_bytes = if *is_held { 0 } else { bytes as u64 };
         self.sample.bytes += bytes as u64;
         self.sample.offline_bytes += offline_bytes;
+        self.sample.offline_messages += u64::from(!is_held);
         if self.samples_backlogs && !backlogs.is_empty() {
             let sampled = self.sample.by_backlogs.entry(backlogs.clone()).or_default();
             sampled.all += bytes as u64;
@@ -277,8 +278,8 @@ impl ClaimIndex {
             let all = &self.subscribers[filter as usize][..];
             let is_owed = |subscriber: &&Subscriber| subscriber.is_owed(self.partition, offset, record);
             let backlog = self.backlogs.get(filter as usize).copied();
-            let cutoff = backlog.and_then(|backlog| self.cutoffs.get(&backlog));
-            let is_cut = cutoff.is_some_and(|cutoff| offset < *cutoff);
+            let is_cut = backlog
+                .is_some_and(|backlog| self.cutoffs.cuts(backlog, offset, record_bytes(record) as u64));
             for claim in &recipients {
                 let first = all.partition_point(|subscriber| subscriber.claim < *claim);
                 let own = all[first..].iter().take_while(|subscriber| subscriber.claim == *claim);
@@ -311,6 +312,10 @@ impl ClaimIndex {
         });
         recipients.get(&(name.to_owned(), share.is_some())).cloned().unwrap_or_default()
     }
+}
+
+fn record_bytes(record: &Record<'_>) -> usize {
+    record.topic.len() + record.properties.len() + record.payload.len()
 }
 
 /// The claims with the most bytes, in this order. It empties `bytes`.

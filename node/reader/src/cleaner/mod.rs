@@ -133,7 +133,7 @@ impl Stage {
                 return Some(Self::Estimating(Estimate::new(source.reader, task, precision)));
             }
         };
-        let dropped_below = cutoffs.values().copied().max().unwrap_or(0);
+        let dropped_below = cutoffs.end();
         // A loss for the hard limit waits for the next round. This drop may make it needless.
         let plan = if dropped_below > 0 {
             estimate.give_up(&cutoffs);
@@ -199,13 +199,17 @@ fn choose_cutoffs(estimate: &Estimate, bytes_max: u64) -> Result<Cutoffs, Precis
         // It comes last, before another kind of loss.
         Precision::Fine => return Ok(Cutoffs::default()),
     };
-    let order = DropOrder::new(&estimate.slices);
-    // A sample that meets each of many small backlogs only once cannot tell them from single messages.
-    let is_too_sparse = order.bytes() < (2 * surplus).min(offline_bytes / 2);
+    let order = DropOrder::new(&estimate.slices, estimate.is_exact);
+    // A sample that meets each of many small backlogs only a few times cannot tell them from single messages.
+    let is_too_sparse = order.bytes() < (2 * surplus).min(offline_bytes / 2).max(surplus);
     if is_too_sparse && !estimate.is_exact && regions < BACKLOG_REGIONS_MAX {
         return Err(Precision::Backlogs(regions * BACKLOG_REGIONS_FACTOR));
     }
-    Ok(order.cutoffs(surplus))
+    let mut cutoffs = order.cutoffs(surplus, bytes_max);
+    if !estimate.is_exact {
+        cutoffs.add_common(&estimate.slices, surplus.saturating_sub(order.bytes()));
+    }
+    Ok(cutoffs)
 }
 
 /// The highest offset up to this one that divides no range of the index.

@@ -352,6 +352,38 @@ fn many_small_backlogs_make_room_although_a_first_sample_meets_each_only_once() 
     assert!(log.bytes() < before / 4 * 3, "{} of {before}", log.bytes());
 }
 
+/// Publishes messages to devices that a hash chooses, and drops a third. Returns the bytes that the round has copied.
+fn drop_a_third_of_a_fleet(devices: u64, messages: u64) -> u64 {
+    let mut log = Log { sample_bytes: 1, ..Log::new() };
+    let mut claims: Vec<_> =
+        (0..devices).map(|device| offline(&device.to_string(), &format!("d/{device}/#"))).collect();
+    claims.push(offline("sleeper", "command"));
+    let command = log.append(&[Record::sample("command", b"open")]);
+    for number in 0..messages {
+        let topic = format!("d/{}/t", hash(&number.to_le_bytes()) % devices);
+        log.append(&[Record::sample(&topic, &[0; 4 * KIB as usize])]);
+    }
+    let before = log.bytes();
+    log.clean(&claims, log.short_limits(before / 3 * 2));
+    assert!((before / 10 * 6..before / 4 * 3).contains(&log.bytes()), "{} of {before}", log.bytes());
+    assert_eq!(log.missing("command", &[command]), 0);
+    assert_eq!(log.read("d/#", 0).0.len() + log.dropped_messages(), messages as usize);
+    log.index.ranges_from(0).map(|range| range.bytes).sum()
+}
+
+#[test]
+fn a_fleet_makes_room_with_few_copies_whether_its_devices_have_one_message_or_several() {
+    for devices in [30_000, 2_000, 400] {
+        let copied_bytes = drop_a_third_of_a_fleet(devices, 2_000);
+        assert!(copied_bytes < 300 * KIB, "{devices} devices: {copied_bytes}");
+    }
+}
+
+#[test]
+fn a_fleet_makes_room_in_a_log_that_is_too_large_to_be_read_whole() {
+    assert!(drop_a_third_of_a_fleet(30_000, 3 * BACKLOG_REGIONS_MAX as u64) < KIB);
+}
+
 #[test]
 fn a_broadcast_is_kept_once_is_not_rewritten_and_goes_with_its_last_claim() {
     let mut log = Log::new();

@@ -155,6 +155,25 @@ def test_a_full_node_names_the_setting_and_with_it_only_the_largest_offline_back
             assert numbers_until(client, sensor.accepted[root][-1]) == sensor.accepted[root]
 
 
+def test_a_lagging_consumer_that_is_back_within_the_stated_absence_loses_nothing(tmp_path):
+    with nodes_with(tmp_path, [SMALL + DROP]) as [node]:
+        forget(node, "forgotten", "plant/#")
+        forget(node, "lagging", "audit/#")
+        lagging = stuck(node, "lagging")
+        sensor = Sensor(node)
+        while not lost([node]):
+            for root in 20 * ["audit", "audit", "plant"]:
+                sensor.publish(f"{root}/1")
+            time.sleep(0.2)
+        lagging.send(b"\xe0\0").end()
+        # Rounds follow every two seconds, and the tests' absence is 24 seconds.
+        left_at = time.monotonic()
+        while time.monotonic() < left_at + 10:
+            sensor.publish("audit/1")
+            time.sleep(0.01)
+        assert numbers_until(durable(node, "lagging"), sensor.accepted["audit"][-1]) == sensor.accepted["audit"]
+
+
 def test_an_integration_keeps_its_range_and_so_does_the_forgotten_session_within_it(tmp_path):
     with nodes_with(tmp_path, [LOOPBACK + SMALL + DROP]) as [node], HttpTarget(lambda request: 503) as target:
         forget(node, "forgotten", "#")
@@ -246,6 +265,8 @@ def test_publishers_go_on_at_a_megabyte_a_second_beside_a_forgotten_session(tmp_
         forget(nodes[0], "sleeper", "command/7")
         sensor = Sensor(nodes[-1])
         sensor.publish("command/7")
+        # They are forgotten after two minutes, and the disk would be full by then.
+        time.sleep(30)
         sensor.run(200 + 60 * (len(roots) - 1), roots)
         assert sensor.refused == 0, f"refused after {sensor.count} messages"
 

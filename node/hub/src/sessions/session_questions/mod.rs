@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use holdfast_log::GroupId;
-use holdfast_node_api::answer::ClientFilter;
+use holdfast_node_api::answer::{Client, ClientFilter, SessionState};
 use holdfast_node_api::page::PageQuery;
 use holdfast_node_base::logged_message::HistoryPosition;
 use holdfast_node_channel::query::integration::IntegrationSession;
@@ -239,6 +239,26 @@ pub(crate) fn ask_are_offline(
     ask_leaders::<Option<IgnoredAny>>(hub, questions.collect(), move |hub, owners| {
         let owners = owners.unwrap_or_else(|| vec![None; count]);
         then(hub, owners.into_iter().map(|owner| matches!(owner, Some(None))).collect());
+    });
+}
+
+/// Asks whether some clients have had no connection since before a group time, ms. `then` gets `false` for all if a leader does
+/// not answer.
+pub(crate) fn ask_have_left(
+    hub: &mut Hub,
+    client_ids: Vec<String>,
+    time: u64,
+    then: impl FnOnce(&mut Hub, Vec<bool>) + Send + 'static,
+) {
+    let count = client_ids.len();
+    let route = hub.groups.route;
+    let questions = client_ids.into_iter().map(|id| (route.session_group(&id), SessionQuestion::Client(id)));
+    let has_left = move |session: Option<Client>| {
+        session.is_none_or(|client| client.state == SessionState::Disconnected && client.since.0 < time)
+    };
+    ask_leaders::<Option<Client>>(hub, questions.collect(), move |hub, answers| {
+        let answers = answers.unwrap_or_else(|| vec![None; count]);
+        then(hub, answers.into_iter().map(|answer| answer.is_some_and(has_left)).collect());
     });
 }
 

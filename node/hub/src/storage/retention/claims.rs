@@ -4,9 +4,10 @@ use holdfast_node_base::fault::Fault;
 use holdfast_node_state::session::claims::{ClaimCursor, ClaimPage, ClaimSearch};
 use holdfast_node_state::session::record::Positions;
 
+use super::absence::forgotten_before;
 use crate::Hub;
 use crate::peers::leader_queries::{LeaderQuery, QueryOrigin};
-use crate::sessions::session_questions::ask_are_offline;
+use crate::sessions::session_questions::ask_have_left;
 
 /// Asks a session group what its sessions and shared subscriptions are owed. From feature level 14 on.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -34,6 +35,7 @@ impl LeaderQuery for ReadClaims {
             below: &self.below,
             queues_qos0: hub.maintenance.limits.queues_qos0,
             lists_members: self.lists_members,
+            forgotten_before: forgotten_before(hub),
         };
         let mut page = search.page(&self.cursor);
         if Fault::CleaningIgnoresAbsent.is_in(groups.fault) {
@@ -48,7 +50,7 @@ impl LeaderQuery for ReadClaims {
     }
 }
 
-/// Asks the session groups of the listed members, and marks the shared subscriptions of which none is connected.
+/// Asks the session groups of the listed members, and marks the shared subscriptions all of whose members are forgotten.
 pub(super) fn mark_offline_shares(
     hub: &mut Hub,
     mut page: ClaimPage,
@@ -58,7 +60,8 @@ pub(super) fn mark_offline_shares(
     if members.is_empty() {
         return then(hub, page);
     }
-    ask_are_offline(hub, members, move |hub, are_offline| {
+    let time = forgotten_before(hub);
+    ask_have_left(hub, members, time, move |hub, are_offline| {
         let mut are_offline = are_offline.into_iter();
         for claim in page.claims.iter_mut().filter(|claim| !claim.members.is_empty()) {
             let count = std::mem::take(&mut claim.members).len();

@@ -37,6 +37,8 @@ const COPY_DIVISOR: u64 = 4;
 const COPY_BYTES_MIN: u64 = 16 << 20;
 /// Time from its first dropped message after which a round ends. The next one sees which sessions have returned.
 const DROPPING_MAX: Duration = Duration::from_secs(5);
+/// While room is short, a round follows at least after this time. Unit: ms.
+const ABSENCE_STEP_MS: u64 = 10_000;
 
 /// The rounds of one node.
 #[derive(Debug, Default)]
@@ -122,7 +124,9 @@ pub(super) fn begin_if_due(hub: &mut Hub) {
     let Hub { groups, maintenance, clock, .. } = hub;
     let retention = &mut maintenance.retention;
     let now = clock.now();
+    let is_short = partitions.iter().any(|due| due.limits.room.is_some());
     let inputs = RoundInputs {
+        absence_step: is_short.then_some(now.group / ABSENCE_STEP_MS),
         session_groups: retention.applied.values().copied().collect(),
         partitions: partitions
             .iter()
@@ -152,7 +156,6 @@ pub(super) fn begin_if_due(hub: &mut Hub) {
     let horizons = partitions
         .iter()
         .map(|due| Position { partition: due.partition.get().into(), next: due.limits.horizon });
-    let is_short = partitions.iter().any(|due| due.limits.room.is_some());
     let query =
         ReadClaims { below: horizons.collect(), cursor: ClaimCursor::default(), lists_members: is_short };
     let holders = groups.retention.iter().filter(|_| is_short).map(|report| &report.owed.holders[..]);

@@ -3,10 +3,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_node_base::routing::Partition;
-use holdfast_node_channel::cleaning::{Loss, LossCause, LossPeriod};
-
-/// Time without a loss that ends a period, so a partition that stays at its limit is one event. Unit: ms.
-const PERIOD_GAP: u64 = 600_000;
+use holdfast_node_channel::cleaning::{LOSS_PERIOD_GAP, Loss, LossCause, LossPeriod};
 
 /// The last period of each cause.
 #[derive(Debug, Default)]
@@ -23,7 +20,7 @@ impl Losses {
         let reason = loss.cause.reason();
         tracing::warn!(%partition, messages = loss.messages, ?sessions, "undelivered messages were removed by retention: {reason}");
         let continues = |period: &&mut LossPeriod| {
-            now < period.to + PERIOD_GAP && period.total.holders.is_empty() == loss.holders.is_empty()
+            now < period.to + LOSS_PERIOD_GAP && period.total.holders.is_empty() == loss.holders.is_empty()
         };
         match self.0.get_mut(&loss.cause).filter(continues) {
             Some(LossPeriod { to, total, .. }) => {

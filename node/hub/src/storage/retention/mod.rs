@@ -16,6 +16,7 @@ mod history_limit;
 mod reports;
 mod consumer_groups;
 mod floors;
+mod absence;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -185,6 +186,8 @@ impl Retention {
                 let number = u32::from(partition.get());
                 let Some(&sessions) = report.floors.get(&number) else { continue };
                 let readers = report.integrations.iter().filter(|one| one.partition == number);
+                // A replay of a forgotten session would keep the whole log from making room.
+                let readers = readers.filter(|one| !(one.is_forgotten && led.room.is_some()));
                 let lowest = readers.map(|one| (one.kept_from(*partition, groups), &one.keeper)).min();
                 let limited = lowest.map_or(u64::MAX, |(floor, _)| floor);
                 let replays = report.replays.get(&number).copied().unwrap_or(sessions);

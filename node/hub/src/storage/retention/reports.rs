@@ -10,6 +10,7 @@ use holdfast_node_channel::kept_history::{Keeper, KeeperKind};
 use holdfast_node_state::session::{FloorSearch, OldestReplay};
 use holdfast_node_time::{Now, millis};
 
+use super::absence::forgotten_before;
 use super::consumer_groups::limited_floors;
 use crate::Hub;
 use crate::groups::table::Groups;
@@ -21,7 +22,7 @@ use crate::peers::leader_queries::{LeaderQuery, QueryOrigin};
 const SEARCHED_MAX: usize = 2_048;
 /// Time for which the result of a search answers all nodes.
 const REUSE_MAX: Duration = Duration::from_secs(5);
-/// The same if the group has applied no entry since.
+/// The same if the group has applied no entry since. Only the absences grow meanwhile.
 const UNCHANGED_REUSE_MAX: Duration = Duration::from_secs(120);
 /// Time from an election to the first search. Proposals that have waited for a leader are committed meanwhile.
 const FIRST_SEARCH_DELAY: Duration = Duration::from_secs(2);
@@ -60,11 +61,13 @@ impl LeaderQuery for ReadFloors {
 
     fn answer(self, origin: QueryOrigin, hub: &mut Hub) -> FloorReport {
         let now = hub.clock.now();
+        let forgotten_before = forgotten_before(hub);
         let groups = &hub.groups;
         if !groups.is_session_group(origin.group) || groups.machines.sessions_of(origin.group).is_frozen() {
             return FloorReport::default();
         }
-        let Some((began_at, all)) = hub.maintenance.retention.searches.result(origin.group, now, groups)
+        let Some((began_at, all)) =
+            hub.maintenance.retention.searches.result(origin.group, now, forgotten_before, groups)
         else {
             return FloorReport::default();
         };
@@ -80,8 +83,9 @@ impl LeaderQuery for ReadFloors {
         }
         integrations.retain(|one| floors.contains_key(&one.partition));
         for number in floors.keys() {
-            integrations
-                .extend(all[*number as usize].replay.iter().map(|replay| replay_floor(*number, replay)));
+            integrations.extend(
+                all[*number as usize].replays.iter().flatten().map(|replay| replay_floor(*number, replay)),
+            );
         }
         FloorReport {
             replays: floors.keys().map(|number| (*number, u64::MAX)).collect(),
@@ -96,7 +100,14 @@ impl LeaderQuery for ReadFloors {
 /// The floor of a replay: the leader of the partition finds the offset of its time.
 fn replay_floor(partition: u32, replay: &OldestReplay) -> LimitedFloor {
     let keeper = Keeper::named(KeeperKind::Replay, &replay.client_id);
-    LimitedFloor { partition, floor: 0, older_than: replay.time, bytes_max: u64::MAX, keeper }
+    LimitedFloor {
+        partition,
+        floor: 0,
+        older_than: replay.time,
+        bytes_max: u64::MAX,
+        keeper,
+        is_forgotten: replay.is_forgotten,
+    }
 }
 
 /// The searches of the session groups that this node leads.
@@ -118,7 +129,7 @@ struct GroupSearch {
 #[derive(Debug)]
 struct SearchedFloor {
     all: u64,
-    replay: Option<OldestReplay>,
+    replays: [Option<OldestReplay>; 2],
 }
 
 #[derive(Debug)]
@@ -142,7 +153,13 @@ impl FloorSearches {
     }
 
     /// Start time and floors of a recent search. Without one it begins a search.
-    fn result(&mut self, group: GroupId, now: Now, groups: &Groups) -> Option<(Duration, &[SearchedFloor])> {
+    fn result(
+        &mut self,
+        group: GroupId,
+        now: Now,
+        forgotten_before: u64,
+        groups: &Groups,
+    ) -> Option<(Duration, &[SearchedFloor])> {
         let one =
             self.groups.get_mut(&group).filter(|one| groups.leaders.leads_in(group) == Some(one.term))?;
         let is_unchanged = one.applied == groups.applied(group);
@@ -154,6 +171,7 @@ impl FloorSearches {
         };
         if now.monotonic >= due_at {
             let mut search = FloorSearch::new(vec![u64::MAX; usize::from(groups.route.partitions())]);
+            search.forgotten_before = forgotten_before;
             if Fault::FloorIgnoresSession.is_in(groups.fault) {
                 search.ignore_sessions_since(now.group.saturating_sub(60_000));
             }
@@ -180,7 +198,7 @@ impl FloorSearches {
                 .map(<[u64]>::to_vec)
         {
             let replays = std::mem::take(&mut search.replays);
-            let floors = floors.into_iter().zip(replays).map(|(all, replay)| SearchedFloor { all, replay });
+            let floors = floors.into_iter().zip(replays).map(|(all, replays)| SearchedFloor { all, replays });
             one.stage = SearchStage::Done { began_at, ended_at: now, floors: floors.collect() };
         }
         true

@@ -25,13 +25,15 @@ pub(super) enum Urgency {
     Room,
 }
 
-/// All that the result of a round depends on, except the time.
+/// All that the result of a round depends on, except the expiry of messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct RoundInputs {
     /// The applied index of each session group.
     pub(super) session_groups: Vec<u64>,
     /// The applied index and the limits of each partition.
     pub(super) partitions: Vec<(u64, CleaningLimits)>,
+    /// While room is short: the time in steps. A session is forgotten by time alone, also on a full node that stores nothing.
+    pub(super) absence_step: Option<u64>,
 }
 
 /// The last round.
@@ -71,7 +73,7 @@ mod tests {
     #[test]
     fn a_round_waits_for_a_change_or_an_expiry_and_longer_after_many_claims() {
         let same = RoundInputs::default();
-        let changed = RoundInputs { session_groups: vec![1], partitions: Vec::new() };
+        let changed = RoundInputs { session_groups: vec![1], ..RoundInputs::default() };
         let last = LastRound {
             inputs: Some(same.clone()),
             claims: 100_000,

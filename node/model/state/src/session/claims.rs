@@ -33,7 +33,7 @@ pub struct Claim {
     /// Unfinished messages. They are owed whatever their topic and expiry.
     #[prost(message, repeated, tag = "4")]
     pub flights: Vec<Position>,
-    /// Whether the session has no connection, or no member of the shared subscription has one.
+    /// Whether the session is forgotten, or all members of the shared subscription are: they have had no connection for minutes.
     #[prost(bool, tag = "5")]
     pub is_offline: bool,
     /// The client ids of the members, if the search lists them. Their own session groups know whether they are connected.
@@ -92,6 +92,8 @@ pub struct ClaimSearch<'a> {
     pub queues_qos0: bool,
     /// Whether it fills [`Claim::members`].
     pub lists_members: bool,
+    /// A session that has left before this group time is forgotten. Unit: ms.
+    pub forgotten_before: u64,
 }
 
 impl ClaimSearch<'_> {
@@ -146,7 +148,7 @@ impl ClaimSearch<'_> {
             filters: subscribed.filter(|claimed| !claimed.from.is_empty()).collect(),
             flights: self
                 .cleaned(flights.map(|flight| Position { partition: flight.partition, next: flight.offset })),
-            is_offline: self.group.live_owner(core).is_none(),
+            is_offline: core.has_left_before(self.forgotten_before),
             members: Vec::new(),
         })
     }

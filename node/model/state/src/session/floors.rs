@@ -5,18 +5,20 @@ use holdfast_node_base::routing::{Cover, Partition, Routing};
 use holdfast_node_base::topic::bridge_state::reads_statistics;
 
 use super::group::Sessions;
-use super::record::{PendingRetained, Position, SessionRecord, Subscription};
+use super::record::{Core, PendingRetained, Position, SessionRecord, Subscription};
 
 /// Positions that take as long as the look at a session itself, about.
 pub(super) const SESSION_POSITIONS: usize = 8;
 
-/// The replay of the log that is furthest behind in a partition.
+/// The replay of the log that is furthest behind in a partition, among the forgotten sessions or among the others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OldestReplay {
     /// It needs no message before this group time, ms.
     pub time: u64,
     /// Its session.
     pub client_id: String,
+    /// Whether that has left before [`FloorSearch::forgotten_before`].
+    pub is_forgotten: bool,
 }
 
 /// Searches the sessions of a group in steps.
@@ -26,7 +28,9 @@ pub struct OldestReplay {
 pub struct FloorSearch {
     floors: Vec<u64>,
     /// By partition. A replay needs a whole range, and its position is a time, so it is no part of the floors.
-    pub replays: Vec<Option<OldestReplay>>,
+    pub replays: Vec<[Option<OldestReplay>; 2]>,
+    /// Group time, ms.
+    pub forgotten_before: u64,
     /// Injected fault: group time in ms from which sessions are left out.
     ignored_since: u64,
     /// Client id of the last session of the group that was read; `None` at the start.
@@ -36,7 +40,13 @@ pub struct FloorSearch {
 impl FloorSearch {
     /// `ends`: the floor of each partition that no session reads.
     pub fn new(ends: Vec<u64>) -> Self {
-        Self { replays: vec![None; ends.len()], floors: ends, ignored_since: u64::MAX, after: None }
+        Self {
+            replays: vec![[None, None]; ends.len()],
+            forgotten_before: 0,
+            floors: ends,
+            ignored_since: u64::MAX,
+            after: None,
+        }
     }
 
     /// Injected fault: leaves out the sessions that have connected or left since this group time, ms.
@@ -53,7 +63,7 @@ impl FloorSearch {
             if record.core.durable() && record.core.configured == 0 && record.core.since < self.ignored_since
             {
                 for replay in &record.window.retained_replays {
-                    self.note_replay(replay, &record.core.client_id, route);
+                    self.note_replay(replay, &record.core, route);
                 }
                 lower_for_session(group, record, route, &mut self.floors);
             }
@@ -73,13 +83,15 @@ impl FloorSearch {
         Some(&self.floors)
     }
 
-    fn note_replay(&mut self, replay: &PendingRetained, client_id: &str, route: Routing) {
+    fn note_replay(&mut self, replay: &PendingRetained, core: &Core, route: Routing) {
         // A replay of retained messages has no position in the log.
         let Ok(HistoryPosition { time, .. }) = replay.log.parse() else { return };
         let cover = route.stored_cover(&replay.filter);
-        for (partition, oldest) in route.all_partitions().zip(&mut self.replays) {
+        let is_forgotten = core.has_left_before(self.forgotten_before);
+        for (partition, replays) in route.all_partitions().zip(&mut self.replays) {
+            let oldest = &mut replays[usize::from(is_forgotten)];
             if cover.contains(partition) && oldest.as_ref().is_none_or(|oldest| time < oldest.time) {
-                *oldest = Some(OldestReplay { time, client_id: client_id.to_owned() });
+                *oldest = Some(OldestReplay { time, client_id: core.client_id.clone(), is_forgotten });
             }
         }
     }

@@ -466,6 +466,11 @@ impl SessionRecord {
 }
 
 impl Core {
+    /// Whether the session has had no connection since before this group time, ms.
+    pub fn has_left_before(&self, time: u64) -> bool {
+        self.owner.is_none() && self.since < time
+    }
+
     /// Whether the session outlives its connection.
     pub fn durable(&self) -> bool {
         self.expiry > 0
