@@ -26,6 +26,7 @@ use holdfast_node_cli::commands::apply::{ApplyArgs, ApplyError};
 use holdfast_node_cli::commands::check_upgrade::check_upgrade;
 use holdfast_node_cli::commands::documents::set_block;
 use holdfast_node_cli::commands::export::export;
+use holdfast_node_cli::commands::payload::{AMBIGUOUS_PAYLOAD, PayloadArgs};
 use holdfast_node_cli::commands::rebalance::{empty_node, rebalance};
 use holdfast_node_cli::commands::resources::ResourceCommand;
 use holdfast_node_cli::commands::status::{StatusLayout, check, status_in};
@@ -118,8 +119,8 @@ fn run(command: Command) -> u8 {
         Command::Trace { args, api } => with_api(&api, |api| args.run(api)),
         Command::Clients { args, api } => with_api(&api, |api| args.run(api)),
         Command::Topics { args, api } => with_api(&api, |api| args.run(api)),
-        Command::Publish { args, api } => with_api(&api, |api| args.run(api)),
-        Command::Request { args, api } => with_api(&api, |api| args.run(api)),
+        Command::Publish { args, api } => with_payload(&api, &args.payload, |api| args.run(api)),
+        Command::Request { args, api } => with_payload(&api, &args.payload, |api| args.run(api)),
         Command::Drain { node, undo: true, api, .. } => with_report(&api, |api| admin::undrain(api, node)),
         Command::Drain { node, rate, wait, api, .. } => drain(&api, node, rate, Duration::from_secs(wait)),
         Command::Placement(command) => change_placement(command),
@@ -154,9 +155,18 @@ fn run(command: Command) -> u8 {
     }
 }
 
+fn with_payload(
+    api: &ApiArgs,
+    payload: &PayloadArgs,
+    run: impl FnOnce(&ApiClient) -> Result<String, CallError>,
+) -> u8 {
+    if payload.is_ambiguous() { print_misuse(&AMBIGUOUS_PAYLOAD) } else { with_api(api, run) }
+}
+
 fn resource(command: &ResourceCommand) -> u8 {
     match command.capture() {
         Some(args) => exit_code(ApiClient::new(command.api()).and_then(|api| args.run(&api, print))),
+        None if command.has_ambiguous_payload() => print_misuse(&AMBIGUOUS_PAYLOAD),
         None if command.is_check() => {
             with_verdict(command.api(), |api| command.run(api), |result| result["refusal"].is_null())
         }

@@ -1,9 +1,5 @@
 //! `holdfast messages`, `trace`, `clients`, `topics` and `publish`.
 
-use std::io::{self, Read};
-use std::os::unix::fs::FileTypeExt;
-use std::path::{Path, PathBuf};
-
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
@@ -12,6 +8,7 @@ use serde_json::{Value, json};
 use ureq::http::Method;
 
 use super::access::{encode, table, with_query};
+use super::payload::PayloadArgs;
 use super::status::columns;
 use crate::client::{ApiClient, CallError};
 
@@ -98,18 +95,15 @@ pub struct PublishArgs {
     /// Name of the topic
     #[arg(value_name = "TOPIC")]
     pub topic: String,
-    /// The payload [default: empty]
-    #[arg(value_name = "PAYLOAD", default_value = "", hide_default_value = true)]
-    pub payload: String,
+    /// The payload.
+    #[command(flatten)]
+    pub payload: PayloadArgs,
     /// Highest QoS with which subscribers get it
     #[arg(long, value_name = "QOS", default_value_t = 1, value_parser = clap::value_parser!(u8).range(0..=2))]
     pub qos: u8,
     /// Store it as the retained message of the topic; an empty payload deletes the retained message
     #[arg(long)]
     pub retain: bool,
-    /// Read the payload from this file; - is standard input
-    #[arg(long, short, value_name = "FILE", conflicts_with = "payload")]
-    pub file: Option<PathBuf>,
     /// A User Property; can be repeated
     #[arg(long = "property", value_name = "NAME=VALUE", value_parser = property)]
     pub properties: Vec<(String, String)>,
@@ -280,7 +274,7 @@ impl PublishArgs {
     /// # Errors
     /// As [`MessagesArgs::run`].
     pub fn run(&self, api: &ApiClient) -> Result<String, CallError> {
-        let payload = self.read_payload()?;
+        let payload = self.payload.read()?;
         let message = self.body(&payload);
         api.send(Method::POST, "/api/v1/publish", Some(&message))?;
         api.set_result(json!({
@@ -291,10 +285,6 @@ impl PublishArgs {
             "message": "",
         }));
         Ok(String::new())
-    }
-
-    pub(super) fn read_payload(&self) -> Result<Vec<u8>, CallError> {
-        payload_of(&self.payload, self.file.as_deref())
     }
 
     /// The message as the API takes it.
@@ -334,32 +324,4 @@ fn shown(char: char) -> String {
 
 pub(super) fn property(text: &str) -> Result<(String, String), &'static str> {
     text.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned())).ok_or("expected NAME=VALUE")
-}
-
-/// The payload of a message: the content of `file`, or else the argument.
-pub(super) fn payload_of(argument: &str, file: Option<&Path>) -> Result<Vec<u8>, CallError> {
-    if let Some(path) = file {
-        return read_payload(path).map_err(|source| CallError::File { path: path.to_owned(), source });
-    }
-    // The input may be that of a loop around the command, so it is not read unasked.
-    if argument.is_empty() && is_input_redirected() {
-        eprintln!("holdfast: the payload is empty; standard input is read only with --file -");
-    }
-    Ok(argument.into())
-}
-
-fn read_payload(path: &Path) -> io::Result<Vec<u8>> {
-    /// As Base64 it fits a request to the API.
-    const BYTES_MAX: u64 = 1 << 20;
-    let source: Box<dyn Read> =
-        if path == "-" { Box::new(io::stdin()) } else { Box::new(std::fs::File::open(path)?) };
-    let mut bytes = Vec::new();
-    if source.take(BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > BYTES_MAX {
-        return Err(io::Error::other("it has more than 1 MiB; publish it with an MQTT client"));
-    }
-    Ok(bytes)
-}
-
-fn is_input_redirected() -> bool {
-    std::fs::metadata("/dev/stdin").is_ok_and(|input| input.file_type().is_fifo() || input.is_file())
 }

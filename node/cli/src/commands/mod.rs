@@ -35,6 +35,7 @@ pub mod nodes;
 mod stop_check;
 pub mod accounts;
 pub mod messages;
+pub mod payload;
 pub mod access_import;
 pub mod access;
 mod files;

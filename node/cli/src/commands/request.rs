@@ -8,7 +8,8 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use serde_json::json;
 
-use super::messages::{payload_of, property};
+use super::messages::property;
+use super::payload::PayloadArgs;
 use crate::client::{ApiClient, CallError};
 
 /// Longer than the 30 seconds within which a node responds to any request.
@@ -20,12 +21,9 @@ pub struct RequestArgs {
     /// Name of the topic
     #[arg(value_name = "TOPIC")]
     topic: String,
-    /// The payload [default: empty]
-    #[arg(value_name = "PAYLOAD", default_value = "", hide_default_value = true)]
-    payload: String,
-    /// Read the payload from this file; - is standard input
-    #[arg(long, short, value_name = "FILE", conflicts_with = "payload")]
-    file: Option<PathBuf>,
+    /// The payload.
+    #[command(flatten)]
+    pub payload: PayloadArgs,
     /// Time to wait for the answer, up to 20s; the request expires after the same time [default: 5s]
     #[arg(long, value_name = "TIME", value_parser = crate::times::seconds)]
     timeout: Option<u64>,
@@ -59,7 +57,7 @@ impl RequestArgs {
             self.properties.iter().map(|(name, value)| json!({ "name": name, "value": value })).collect();
         let request = json!({
             "topic": self.topic,
-            "payload_base64": STANDARD.encode(payload_of(&self.payload, self.file.as_deref())?),
+            "payload_base64": STANDARD.encode(self.payload.read()?),
             "qos": self.qos,
             "timeout_seconds": self.timeout,
             "response_topic": self.response_topic,

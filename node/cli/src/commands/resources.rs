@@ -305,6 +305,11 @@ impl ResourceCommand {
         }
     }
 
+    /// Whether it takes a payload, and standard input may be meant as that.
+    pub fn has_ambiguous_payload(&self) -> bool {
+        matches!(self, Self::TopicRule { command: TopicRuleCommand::Test(args), .. } if args.message.payload.is_ambiguous())
+    }
+
     /// Whether it is a test whose refusal is an exit code.
     pub fn is_check(&self) -> bool {
         matches!(self, Self::TopicRule { command: TopicRuleCommand::Test(args), .. } if args.check)

@@ -16,7 +16,7 @@ use crate::client::{ApiClient, CallError};
 #[derive(Debug, Args)]
 pub struct TopicRuleTestArgs {
     #[command(flatten)]
-    message: PublishArgs,
+    pub(super) message: PublishArgs,
     /// Client Identifier of the publisher
     #[arg(long, value_name = "ID")]
     client_id: Option<String>,
@@ -37,7 +37,7 @@ pub struct TopicRuleTestArgs {
 impl TopicRuleTestArgs {
     pub(super) fn run(&self, api: &ApiClient) -> Result<String, CallError> {
         let question = json!({
-            "message": self.message.body(&self.message.read_payload()?),
+            "message": self.message.body(&self.message.payload.read()?),
             "client_id": self.client_id,
             "user": self.user,
             "cn": self.cn,

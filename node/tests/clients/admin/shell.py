@@ -95,7 +95,7 @@ def test_subscribe_sees_qos_0_and_publish_takes_bytes_and_properties(shell, conn
     assert found.ContentType == "x/y" and 200 < found.MessageExpiryInterval <= 300
     shell.text("publish big -f -", data=bytes(1 << 20))
     assert "1 MiB" in shell.text("publish big -f /dev/zero", 1)
-    assert "--file -" in shell.text("publish empty", data=b"unread") and shell.json("publish small abc")["bytes"] == 3
+    assert shell.json("publish small abc")["bytes"] == 3
 
 
 def test_a_context_tries_its_next_address_and_brings_its_token(shell):
