@@ -2,7 +2,6 @@
 //!
 //! All topics lie below `d/`, and those of the tenant below its mount point. So each kind of publisher meets each kind of consumer.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use super::Sim;
@@ -101,8 +100,6 @@ impl Features {
     }
 
     pub(super) fn configure(&self, config: &mut NodeConfig) {
-        let settings = Arc::get_mut(&mut config.settings).expect("no node has the settings yet");
-        settings.delayed_publish = self.has(Feature::Delayed);
         config.limits.age = Duration::from_secs(if self.has(Feature::TightRetention) { 1 } else { 3_600 });
         config.keeps_counts = true;
     }

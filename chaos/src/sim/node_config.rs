@@ -91,7 +91,7 @@ fn draw_worker_settings(seed: &mut Seed, fault: Option<Fault>) -> Settings {
         replay: true,
         retained_available: true,
         sparkplug_aware: true,
-        delayed_publish: false,
+        delayed_publish: true,
         bridge_states: false,
         payload_bytes_max: usize::MAX,
         outstanding_bytes_max: [4_096, 1 << 20][seed.below(2) as usize],

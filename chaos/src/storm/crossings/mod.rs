@@ -33,10 +33,9 @@ use crate::wait::wait_until;
 use crate::workload::recorder::Signals;
 
 /// Settings of the nodes, beside those of every storm.
-pub(super) const SETTINGS: [(&str, &str); 4] = [
+pub(super) const SETTINGS: [(&str, &str); 3] = [
     ("HOLDFAST_ALLOW_ANONYMOUS", "true"),
     ("HOLDFAST_INTEGRATIONS_TARGETS_ALLOWED", "127.0.0.1"),
-    ("HOLDFAST_MQTT_DELAYED_PUBLISH", "true"),
     ("HOLDFAST_STORAGE_BYTES_MAX", "96MiB"),
 ];
 /// Reshapes of one storm. One that the faults do not allow until their end is left out.

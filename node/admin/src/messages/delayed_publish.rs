@@ -4,7 +4,7 @@ use axum::http::StatusCode;
 use holdfast_node_api::page::PageQuery;
 use holdfast_node_base::feature::Feature;
 use holdfast_node_base::topic::delayed::{self, DelayFault};
-use holdfast_node_channel::delayed::{DelayedSender, Permissions, hint_at_setting};
+use holdfast_node_channel::delayed::{DelayedSender, Permissions};
 use holdfast_node_channel::query::{PublishedMessage, Query};
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_ingress::Checked;
@@ -21,14 +21,10 @@ pub(super) async fn split_delay(
     api: &ApiState,
     message: &mut PublishedMessage,
 ) -> Result<Option<u32>, Problem> {
-    if !message.topic.starts_with(delayed::PREFIX) {
+    if !message.topic.starts_with(delayed::PREFIX) || !api.node.get()?.config.mqtt.delayed_publish {
         return Ok(None);
     }
-    if !api.node.get()?.config.mqtt.delayed_publish {
-        hint_at_setting();
-        return Ok(None);
-    }
-    // Such a message is from before the setting. Its deletion must not remove the retained message of the target.
+    // Such a message is from a time without delays. Its deletion must not remove the retained message of the target.
     let is_deletion = message.retain && message.payload.is_empty();
     if is_deletion && has_retained(api, &message.topic).await? {
         return Ok(None);

@@ -56,7 +56,7 @@ pub(super) fn add(routes: &mut Routes) {
 #[serde(deny_unknown_fields)]
 #[schema(as = NewMessage)]
 pub(super) struct Message {
-    /// Name of the topic. With `mqtt.delayed_publish`, `$delayed/SECONDS/TOPIC` delays the message.
+    /// Name of the topic. `$delayed/SECONDS/TOPIC` delays the message.
     pub(super) topic: String,
     /// The payload as text.
     pub(super) payload: Option<String>,

@@ -223,7 +223,7 @@ pub const KEYS: &[Key] = &[
     key("mqtt.sessions_max", count(0, 1_000_000_000_000), "0"),
     key("mqtt.retained_available", Kind::Switch, "true"),
     key("mqtt.sparkplug_aware", Kind::Switch, "true"),
-    key("mqtt.delayed_publish", Kind::Switch, "false"),
+    key("mqtt.delayed_publish", Kind::Switch, "true"),
     key("mqtt.bridge_states", Kind::Switch, "false"),
     key("mqtt.replay", Kind::Switch, "true"),
     key("mqtt.sys_interval", seconds(0, 3_600), "10s"),

@@ -22,7 +22,7 @@ from tab import Tab, chromium
 from cluster import Cluster, Node
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(240)]
-SETTINGS = 'partitions = 3\nsession_groups = 2\nmqtt.delayed_publish = true\nretention.bytes = "1MiB"\n'
+SETTINGS = 'partitions = 3\nsession_groups = 2\nretention.bytes = "1MiB"\n'
 FORBIDDEN, EXCEEDED, INVALID = 0x87, 0x97, 0x99
 # Dates in the log are whole milliseconds, and follow the clock of the machine only so closely.
 CLOCK_ERROR_SECONDS = 0.005
@@ -88,12 +88,10 @@ def receive(client):
     return message
 
 
-def test_without_the_setting_it_is_an_ordinary_topic_and_the_log_hints_once(shared, speak, name):
-    topic = f"$delayed/60/{name}"
-    reader = speak().subscribe(topic)
-    speak().publish(topic).publish(topic)
-    assert [reader.message().topic for _ in range(2)] == [topic] * 2
-    assert until(lambda: sum("set mqtt.delayed_publish = true" in line for line in shared.lines)) == 1
+def test_a_message_is_delayed_with_default_settings(shared, speak, name):
+    reader = speak().subscribe(name)
+    speak(4).publish(f"$delayed/1/{name}", b"on")
+    assert reader.message().payload == b"on"
 
 
 def test_the_api_deletes_a_retained_message_from_before_the_setting_and_not_that_of_its_target(tmp_path):
@@ -101,10 +99,11 @@ def test_the_api_deletes_a_retained_message_from_before_the_setting_and_not_that
         assert call(node, "POST", "publish", {"topic": topic, "payload": payload, "retain": True})[0] == 204
 
     old = ["$delayed/900/lamp", "$delayed/soon"]
-    with running(tmp_path) as node:
+    with running(tmp_path, "mqtt.delayed_publish = false\n") as node:
         for topic in old:
             retain(topic, "off")
-        node.config = "mqtt.delayed_publish = true\n"
+        assert len(all_items(node, "retained?filter=%24delayed/%23")) == len(old)
+        node.config = ""
         node.restart()
         for topic in old:
             retain(topic, "")

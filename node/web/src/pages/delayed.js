@@ -46,7 +46,7 @@ function Waiting({ filter }) {
     <//>`;
   const empty = filter
     ? html`<${NoMatch} title="No delayed message matches ${filter}" names=${['filter']} />`
-    : html`<${State} title="No message is waiting" text="With mqtt.delayed_publish = true, a message to $delayed/60/lamp reaches lamp a minute later." />`;
+    : html`<${State} title="No message is waiting" text="A message to $delayed/60/lamp reaches lamp a minute later." />`;
   const columns = [...COLUMNS, { width: 80, kind: 'right', cell: button }];
   return html`
     <div class="toolbar">

@@ -129,7 +129,7 @@ impl Default for Settings {
             connections_max: 10,
             retained_available: true,
             sparkplug_aware: true,
-            delayed_publish: false,
+            delayed_publish: true,
             bridge_states: false,
             payload_bytes_max: usize::MAX,
             replay: true,

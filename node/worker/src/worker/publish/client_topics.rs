@@ -11,7 +11,6 @@ use holdfast_node_base::feature::Feature;
 use holdfast_node_base::topic::delayed::{self, DelayFault};
 use holdfast_node_base::topic::{expand_queue, is_reserved};
 use holdfast_node_channel::ConnectionKey;
-use holdfast_node_channel::delayed::hint_at_setting;
 use holdfast_node_context::close::Close;
 
 use crate::worker::connection::connections::Connections;
@@ -51,7 +50,7 @@ pub(crate) fn resolve_target(
 #[cold]
 fn split_delay(conns: &Connections, publish: &Publish<'_>, target: &mut Target) {
     if !conns.env.settings.delayed_publish {
-        return hint_at_setting();
+        return;
     }
     match delayed::parse(target.topic.as_deref().unwrap_or(publish.topic)) {
         _ if !conns.env.context.shared.allows(Feature::DelayedPublish) => {

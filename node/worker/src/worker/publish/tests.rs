@@ -73,7 +73,7 @@ impl Model {
         sample.route.all_partitions().for_each(|partition| shared.set_lead(partition, LeaderView::remote(1)));
         shared.set_feature_level(Feature::MixedQos0.level());
         let context = WorkerContext { shared: Arc::clone(&shared), ..sample };
-        let settings = Arc::new(Settings { delayed_publish: true, ..Settings::default() });
+        let settings = Arc::new(Settings::default());
         let mut worker = Worker::new(context, settings, WorkerCounters::new(Counters::new()));
         let key = worker.accept(([127, 0, 0, 1], 9).into());
         let sessions = Sessions::new(1);

@@ -13,6 +13,7 @@ use foldhash::fast::RandomState;
 use holdfast_codec::{Publish, Qos};
 use holdfast_node_base::metrics::Limited;
 use holdfast_node_base::routing::Partition;
+use holdfast_node_base::topic::delayed;
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_context::environment::Environment;
 
@@ -51,8 +52,9 @@ pub(crate) fn is_logged(publish: &Publish<'_>) -> bool {
 
 /// Whether a message is delayed. It then goes to the log at QoS 0 too.
 fn is_delayed(conns: &mut Connections, key: ConnectionKey, publish: &Publish<'_>) -> bool {
-    conns.env.settings.delayed_publish
-        && resolve_target(conns, key, publish).is_ok_and(|target| target.delay.is_some())
+    // An empty topic stands for that of an alias.
+    let may_be_delayed = publish.topic.is_empty() || publish.topic.starts_with(delayed::PREFIX);
+    may_be_delayed && resolve_target(conns, key, publish).is_ok_and(|target| target.delay.is_some())
 }
 
 /// The PUBLISH at the front of a connection's input.
