@@ -138,7 +138,7 @@ fn ended_promises(
     ended.extend(unread.iter().map(|filter| format!("the delivery of {filter} from its target")));
     let keeps_refused =
         |settings: &IntegrationSettings| settings.schedule.dead_letter != DeadLetterAction::Drop;
-    let keeps_failed = |settings: &IntegrationSettings| settings.when_error == Some(WhenError::DeadLetter);
+    let keeps_failed = |settings: &IntegrationSettings| settings.when_error != Some(WhenError::Skip);
     let keeps_order = match old.order_by {
         OrderBy::None => true,
         // All messages of a topic are in one partition.
@@ -146,7 +146,7 @@ fn ended_promises(
         _ => new.order_by == old.order_by,
     };
     let loses_dead_letters = keeps_refused(old) && !keeps_refused(new)
-        || new.when.is_some() && keeps_failed(old) && !keeps_failed(new);
+        || old.when.is_some() && new.when.is_some() && keeps_failed(old) && !keeps_failed(new);
     let protects_less = new.backlog_max < old.backlog_max || new.backlog_age < old.backlog_age;
     let promises = [
         ("the delivery of QoS 0", old.forwards_qos0 && !new.forwards_qos0),

@@ -20,7 +20,7 @@ pub(super) struct Integration {
     topics: Option<Vec<String>>,
     /// A condition in CEL that messages must meet.
     when: Option<String>,
-    /// What becomes of a message for which `when` fails with an error. Default: `skip`.
+    /// What becomes of a message for which `when` fails with an error. Default: `dead_letter`.
     #[schema(pattern = "^(skip|dead_letter)$")]
     when_error: Option<String>,
     /// Kinds of lifecycle events.

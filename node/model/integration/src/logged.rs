@@ -61,7 +61,7 @@ pub fn meets_condition(
     let Some(condition) = &settings.when else { return Ok(true) };
     condition.holds(&for_target(message)).map_err(|error| {
         // Beyond a bound the message may well meet the condition.
-        let is_dead_letter = error.is_bound() || settings.when_error == Some(WhenError::DeadLetter);
+        let is_dead_letter = error.is_bound() || settings.when_error != Some(WhenError::Skip);
         let subject =
             if is_dead_letter { "`when` fails" } else { "skipped a message for which `when` fails" };
         ConditionFailure { failure: error.to_failure(subject), is_dead_letter }

@@ -56,7 +56,7 @@ pub struct IntegrationSettings {
     /// The condition that its messages must meet.
     #[doc(hidden)]
     pub when: Option<Arc<Condition>>,
-    /// `None`: it is not set, so such messages are skipped.
+    /// `None`: it is not set, so such messages become dead letters.
     #[doc(hidden)]
     pub when_error: Option<WhenError>,
 }

@@ -161,7 +161,7 @@ def test_defaults_have_their_type_and_a_condition_selects_messages(node, name, c
         for payload in ('{"c": 30}', "{}", '{"c": "hot"}', b"\xff", '{"c": 30.5}'):
             pump.publish(name, payload, 1)
         out = Integration(node, name)
-        assert "`when` fails" in str(out.wait_counts(delivered=1, skipped=5)["errors"])
+        assert "`when` fails" in str(out.wait_counts(delivered=1, skipped=3, dead_letter=2)["errors"])
         *values, time, stamp = target.requests[0].json()
         assert values == [0, None, "0", 30.5] and round(datetime.datetime.fromisoformat(time).timestamp() * 1000) == stamp
         assert out.post("preview")["messages"] == 1

@@ -73,7 +73,7 @@ def test_an_expression_beyond_its_limits_makes_a_dead_letter_and_a_large_message
 
 
 def test_errors_of_a_condition_are_counted_found_and_previewed(node, name):
-    out = republish(node, name, when="payload.t > 10")
+    out = republish(node, name, when="payload.t > 10", when_error="skip")
     publish_all(node, [(name, b'{"t":"21.5"}')] * 50 + [(name, b'{"other":1}')])
     assert out.wait_counts(skipped=51)["when_errors"] == 50
     assert metric(node, f'holdfast_integration_when_errors_total{{integration="{name}"}}') == 50
@@ -91,8 +91,8 @@ def test_errors_of_a_condition_are_counted_found_and_previewed(node, name):
 
 @pytest.mark.parametrize("kind", ["republish", "http"])
 @pytest.mark.parametrize("action", ["publish", "stop"])
-def test_a_setting_makes_dead_letters_of_such_errors(node, name, kind, action):
-    settings = {"when": "payload.t > 10", "when_error": "dead_letter", "dead_letter": action}
+def test_such_errors_make_dead_letters_by_default(node, name, kind, action):
+    settings = {"when": "payload.t > 10", "dead_letter": action}
     with HttpTarget() as target:
         if kind == "republish":
             out = republish(node, name, **settings)

@@ -8,7 +8,7 @@ const WHEN_ERROR = {
   path: 'when_error',
   label: 'If the condition fails with an error',
   when: (settings) => settings.when,
-  options: [['', 'Skip the message'], ['dead_letter', 'Make a dead letter']],
+  options: [['', 'Make a dead letter'], ['skip', 'Skip the message']],
 };
 const TOPICS = [{ path: 'topics', label: 'Topic filters', as: 'lines', rows: 2, placeholder: 'kelp/#', hint: 'One per line.' }, WHEN, WHEN_ERROR];
 const EACH = { path: 'each', label: 'List of readings', placeholder: '${payload.readings}', hint: 'Optional. Each element is stored by itself, as ${item}.' };
