@@ -45,7 +45,7 @@ pub(crate) fn backup(args: &BackupArgs) -> u8 {
 pub(crate) fn restore(args: &RestoreArgs) -> u8 {
     backup::catch_interrupts();
     match Location::parse(&args.from) {
-        Ok(from) => finish(backup::restore(&from, &args.data_dir, args.pause_integrations)),
+        Ok(from) => finish(backup::restore(&from, &args.data_dir)),
         Err(error) => print_misuse(&error),
     }
 }

@@ -135,7 +135,7 @@ pub(super) fn measure(
             node.save(NAME, &settings)?;
             node.run(&IntegrationCommand::Pause { name: NAME.to_owned() })?;
             load::forward(&load, true, |count| {
-                node.run(&IntegrationCommand::Resume { name: NAME.to_owned() })?;
+                node.run(&IntegrationCommand::Resume { name: Some(NAME.to_owned()), all: false })?;
                 node.wait_delivered(NAME, count)
             })
         }

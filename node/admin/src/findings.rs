@@ -150,6 +150,7 @@ finding_codes! {
         "Look at them, and send them again once the cause is fixed. Retention deletes them like other messages.";
     IntegrationFailing = "integration_failing", Warn, Threat, [], "";
     IntegrationWhenErrors = "integration_when_errors", Warn, Threat, [], "";
+    IntegrationPaused = "integration_paused", Warn, Threat, [], "";
     GroupBehind = "group_behind", Warn, Threat, [],
         "Start or add consumers, or remove the group if nobody needs it.";
     GroupLost = "group_lost", Warn, Threat, [],

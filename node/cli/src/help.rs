@@ -38,7 +38,7 @@ const EXAMPLES: &[&str] = &[
     "backup --out backup",
     "backup --out s3://backups/holdfast/",
     "backup verify night.backup",
-    "restore night.backup --data-dir restored --pause-integrations",
+    "restore night.backup --data-dir restored",
     "export --users",
     "apply cluster.toml --prune --dry-run",
     "apply cluster.toml --prune --safe",

@@ -56,8 +56,8 @@ pub struct RestoreArgs {
     /// The new data directory; it must be empty or missing
     #[arg(long, value_name = "DIR")]
     pub data_dir: PathBuf,
-    /// Pause all integrations, so that a trial does not write to their targets
-    #[arg(long)]
+    /// Accepted for the scripts of earlier releases; every restore pauses the integrations
+    #[arg(long, hide = true)]
     pub pause_integrations: bool,
 }
 

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use super::error::BackupError;
 use super::interrupt;
 use super::stream::Record;
-use crate::recover::{self, PAUSE_MARKER};
+use crate::recover;
 use crate::set_aside::is_set_aside;
 
 /// A new file system has this, and a volume often is the data directory.
@@ -47,31 +47,23 @@ impl NewDirectory {
     }
 
     /// Makes the records a backup of `node`.
-    pub(super) fn finish(self, node: Identity, pause_integrations: bool) -> Result<(), BackupError> {
+    pub(super) fn finish(self, node: Identity) -> Result<(), BackupError> {
         self.writer.ok_or_else(|| BackupError::Incomplete("it has no records".to_owned()))?.finish()?;
-        mark_pause(&self.path, pause_integrations)?;
         let report = recover::separate_copy(&self.path, node, recover::Source::Backup)?;
         if report.whole { Ok(()) } else { Err(BackupError::Incomplete(report.text)) }
     }
 
     /// Copies the files of a backup directory instead.
-    pub(super) fn copy_from(self, source: &Path, pause_integrations: bool) -> Result<(), BackupError> {
+    pub(super) fn copy_from(self, source: &Path) -> Result<(), BackupError> {
         let mut files = files_below(source).map_err(BackupError::of("read", source.display()))?;
         files.sort_by_key(|file| file == Path::new(IDENTITY));
         let failed = BackupError::of("copy to", self.path.display());
         fs::create_dir_all(&self.path).map_err(&failed)?;
-        mark_pause(&self.path, pause_integrations)?;
         files.iter().try_for_each(|file| {
             interrupt::check()?;
             copy_file(&source.join(file), &self.path.join(file)).map_err(&failed)
         })
     }
-}
-
-fn mark_pause(dir: &Path, is_wanted: bool) -> Result<(), BackupError> {
-    let marker = dir.join(PAUSE_MARKER);
-    let written = is_wanted.then(|| fs::File::create(&marker)?.sync_all());
-    written.unwrap_or(Ok(())).map_err(BackupError::of("write", marker.display()))
 }
 
 /// The copy gets the rights of this process, and not those of a backup that is read-only.

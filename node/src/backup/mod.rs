@@ -128,7 +128,7 @@ fn write_to(apis: &[ApiClient], out: &Location, progress: &AtomicU64) -> Result<
         Location::Path(dir) => {
             let mut directory = NewDirectory::new(dir)?;
             let copied = copy_all(apis, progress, &mut |record| directory.put(record))?;
-            interrupt::whole_step(|| directory.finish(copied.identity.clone(), false))?;
+            interrupt::whole_step(|| directory.finish(copied.identity.clone()))?;
             Ok(copied)
         }
         Location::Standard => {

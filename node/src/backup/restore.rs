@@ -70,7 +70,7 @@ pub fn verify(from: &Location) -> Result<Summary, BackupError> {
 ///
 /// # Errors
 /// [`BackupError`] if the directory is not empty, or the backup cannot be used. What was written is removed.
-pub fn restore(from: &Location, dir: &Path, pause_integrations: bool) -> Result<Summary, BackupError> {
+pub fn restore(from: &Location, dir: &Path) -> Result<Summary, BackupError> {
     crate::umask::restrict_to_owner();
     let directory = NewDirectory::new(dir)?;
     let is_inside = |source: &Path| {
@@ -80,13 +80,12 @@ pub fn restore(from: &Location, dir: &Path, pause_integrations: bool) -> Result<
     if matches!(from, Location::Path(source) if source.is_dir() && is_inside(source)) {
         return Err(BackupError::of("use", dir.display())(io::Error::other("it is inside the backup")));
     }
-    let content = fill(directory, from, dir, pause_integrations).inspect_err(|_| drop(empty(dir)))?;
+    let content = fill(directory, from, dir).inspect_err(|_| drop(empty(dir)))?;
     if rustix::process::geteuid().is_root() {
         give_to_owner(dir).map_err(BackupError::of("change the owner of the files in", dir.display()))?;
     }
-    let integrations = if pause_integrations { "are paused" } else { "send to their targets at once" };
     let mut next = format!(
-        "\nA new cluster, whose integrations {integrations}, starts with: holdfast start --data-dir {}",
+        "\nA new cluster starts with: holdfast start --data-dir {}\nIts integrations are paused until: holdfast integration resume --all",
         dir.display()
     );
     // The archive is as it was written, so the node had this damage. Its other data is worth having.
@@ -99,23 +98,18 @@ pub fn restore(from: &Location, dir: &Path, pause_integrations: bool) -> Result<
     Ok(content.summary("Restored", &next))
 }
 
-fn fill(
-    mut directory: NewDirectory,
-    from: &Location,
-    dir: &Path,
-    pause_integrations: bool,
-) -> Result<Content, BackupError> {
+fn fill(mut directory: NewDirectory, from: &Location, dir: &Path) -> Result<Content, BackupError> {
     match from {
         Location::Path(source) if source.is_dir() => {
             check_is_backup(source)?;
-            directory.copy_from(source, pause_integrations)?;
+            directory.copy_from(source)?;
             read_directory(dir)?.whole(from)
         }
         _ => {
             let from = from.clone();
             interrupt::abandonable(interrupt::COPY_GRACE, move || {
                 let (content, node) = read_archive(&from, &mut |record| directory.put(record))?;
-                interrupt::whole_step(|| directory.finish(node, pause_integrations))?;
+                interrupt::whole_step(|| directory.finish(node))?;
                 Ok(content)
             })
         }

@@ -3,8 +3,8 @@
 use std::io::{Error, ErrorKind};
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -75,8 +75,7 @@ impl IntegrationThread {
         })?;
         let marker = config.data_dir.join(PAUSE_MARKER);
         if marker.exists() {
-            *setup.paused_start.lock().unwrap_or_else(PoisonError::into_inner) =
-                Some(PausedStart { marker, thread: sender });
+            *setup.paused_start() = Some(PausedStart { marker, thread: sender });
         } else {
             channels
                 .inbox
@@ -91,11 +90,12 @@ impl IntegrationThread {
     }
 
     /// Reads `integrations.dir` for the first time and waits for it, so that a new integration gets the first message.
+    /// A restored backup also waits until its integrations are paused.
     pub(super) fn load_files(&self) {
         self.check_files();
         let end = Instant::now() + FILES_MAX;
-        while self.setup.dir.is_some() && !self.setup.checked.load(Ordering::Acquire) && Instant::now() < end
-        {
+        let awaits_files = || self.setup.dir.is_some() && !self.setup.checked.load(Ordering::Acquire);
+        while (awaits_files() || self.setup.paused_start().is_some()) && Instant::now() < end {
             std::thread::park_timeout(Duration::from_millis(5));
         }
     }

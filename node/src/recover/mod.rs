@@ -62,6 +62,14 @@ pub enum RecoverError {
         /// The directory.
         path: PathBuf,
     },
+    /// The file that pauses the integrations of a backup cannot be written.
+    #[error("cannot write {path}")]
+    Marker {
+        /// The file.
+        path: PathBuf,
+        /// The error.
+        source: std::io::Error,
+    },
     /// The store cannot be opened.
     #[error("cannot open the store")]
     Store(#[from] StoreError),
@@ -123,7 +131,7 @@ impl RecoverError {
         match self {
             Self::Blank { .. } | Self::Identity(_) | Self::InUse { .. } | Self::Alone { .. } => true,
             Self::Elsewhere { .. } | Self::OtherCluster(_) | Self::NotEmpty(_) | Self::List(_) => true,
-            Self::IncompleteAfterCut { .. } => false,
+            Self::IncompleteAfterCut { .. } | Self::Marker { .. } => false,
             Self::Missing(_) | Self::Copy(_) | Self::Store(_) | Self::Log(_) | Self::NoMeta { .. } => false,
         }
     }

@@ -4,6 +4,7 @@
 //! rows of integrations, in databases and in consumers. Two restores of one backup differ only in their ids. The command `backup`
 //! cannot do this instead: a backup may be restored twice, or come from an earlier release.
 
+use std::fs::File;
 use std::path::Path;
 
 use holdfast_cluster::{ClusterRecord, Identity, has_start_number};
@@ -34,8 +35,8 @@ pub(crate) fn read_whole(dir: &Path, visit: VisitRecord<'_>) -> Result<Identity,
     Ok(record.identity)
 }
 
-/// Gives a backup that no node has run yet a new cluster id, and lets its partitions skip offsets. Does nothing with any other
-/// directory. After a crash it can be called again.
+/// Gives a backup that no node has run yet a new cluster id and the [`PAUSE_MARKER`], and lets its partitions skip offsets. Does
+/// nothing with any other directory. After a crash it can be called again.
 ///
 /// # Errors
 /// [`RecoverError`] if the backup cannot be read or written. The caller must not start the node.
@@ -48,6 +49,10 @@ pub(crate) fn restore_if_backup(dir: &Path) -> Result<(), RecoverError> {
     if !recovery.ends_with_new_voter(META) {
         return Ok(());
     }
+    // The new identity comes after the marker, and syncs their directory.
+    let marker = dir.join(PAUSE_MARKER);
+    let written = File::create(&marker).and_then(|file| file.sync_all());
+    written.map_err(|source| RecoverError::Marker { path: marker, source })?;
     let Identity { partitions, session_groups, cluster_id, .. } =
         record.recover_as_single_node(dir)?.identity;
     for group in Routing::new(partitions, session_groups).all_partitions().map(Partition::group) {

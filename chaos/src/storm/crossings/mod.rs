@@ -216,7 +216,7 @@ impl Crossings {
     fn run_restored(&self, context: &StormContext<'_>) -> io::Result<Vec<Result<String, String>>> {
         context.cluster.start_all(context.recovery_timeout)?;
         let signals = &context.signals;
-        // The backup may be from a time in which they were paused.
+        // A restore pauses them, and the backup may be from a time in which the operator had.
         api::on_all_integrations(context, "resume")?;
         Ok(thread::scope(|scope| {
             self.start_clients(scope, context);

@@ -73,8 +73,10 @@ impl ApiState {
         // A node without the meta group shows all findings.
         let mut muted = super::mutes::in_force(self).await.unwrap_or_default();
         let backups = BackupStatus::read(self, &cluster.cluster_id).await;
+        let pauses = crate::integrations::pause_findings(self).await;
         let state = self.monitor.state();
         let mut attention = needs_attention(&cluster, &state);
+        attention.extend(pauses);
         attention.extend(backups.iter().flat_map(BackupStatus::findings));
         attention.extend_from_slice(&self.monitor.consumer_groups.borrow());
         attention.extend_from_slice(&self.monitor.unusable_providers.borrow());

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Mutex, OnceLock};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use holdfast_node_integration::assignment::StartRun;
 use holdfast_node_runner::outbound::Outbound;
@@ -34,6 +34,13 @@ pub struct IntegrationSetup {
     /// Set until all integrations of a restored backup are paused.
     #[doc(hidden)]
     pub paused_start: Mutex<Option<PausedStart>>,
+}
+
+impl IntegrationSetup {
+    /// Locks the field of this name.
+    pub fn paused_start(&self) -> MutexGuard<'_, Option<PausedStart>> {
+        self.paused_start.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// A start at which no integration may run before all are paused.

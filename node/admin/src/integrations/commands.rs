@@ -16,6 +16,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use utoipa::ToSchema;
 
+use super::restored::wait_until_paused;
 use super::rows::{
     StoredIntegration, audited, check_name, existing, hold_logs, log_bounds, offsets_at, session, update,
 };
@@ -87,12 +88,14 @@ async fn pause(State(api): Shared, Extension(author): Extension<Author>, id: Id)
 
 /// An integration that is not paused starts anew, so it tries a failed target at once.
 async fn resume(State(api): Shared, Extension(author): Extension<Author>, id: Id) -> Changed {
+    wait_until_paused(&api).await?;
     update(&api, &author, &checked_id(id)?, "resume", set_paused(false)).await
 }
 
 fn set_paused(paused: bool) -> impl Fn(&mut StoredIntegration) -> Result<(), Problem> {
     move |stored| {
         stored.row.paused = paused;
+        stored.row.paused_by = None;
         Ok(())
     }
 }

@@ -11,7 +11,7 @@ use holdfast_node_channel::query::access_answer::AccessAnswer;
 use holdfast_node_channel::query::{AccessDocument, AccessError};
 use holdfast_node_integration::assignment::IntegrationRole;
 use holdfast_node_integration::failure::InvalidSetting;
-use holdfast_node_integration::row::IntegrationRow;
+use holdfast_node_integration::row::{IntegrationRow, PauseCause};
 use holdfast_node_integration::sealing::{MASK, mask, origin, setting_with_file};
 use holdfast_node_state::access::{AccessChange, AccessOutcome, Author};
 use serde::Serialize;
@@ -151,7 +151,12 @@ async fn checked_row(
         Some(old) if !old.row.in_file && settings(&old.row.settings) == settings(&new.document) => {
             old.row.clone()
         }
-        _ => IntegrationRow { in_file: false, ..new.into_row(api, old).await? },
+        _ => {
+            let row = new.into_row(api, old).await?;
+            // It needs no file any more. The pause stays until an operator resumes it.
+            let paused_by = row.paused_by.filter(|cause| *cause != PauseCause::MissingFile);
+            IntegrationRow { in_file: false, paused_by, ..row }
+        }
     };
     Ok(serde_json::to_string(&row).expect("a row has only texts and numbers as keys"))
 }

@@ -1,7 +1,8 @@
 //! `integrations.dir`: one TOML file for each integration. Each node reads it, and compares it with the rows.
 //!
 //! A node writes a file to its row if no other node has another content; otherwise the leader of the meta group decides.
-//! A row is deleted only when all nodes answer and none has its file, because its cursor goes with it.
+//! A row is deleted only when all nodes answer and none has its file, because its cursor goes with it. One with a backlog
+//! is paused instead, until its file returns or an operator removes it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -15,13 +16,15 @@ use holdfast_node_base::routing::hash;
 use holdfast_node_base::text;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::nodes::NodeAnswers;
-use holdfast_node_integration::row::IntegrationRow;
+use holdfast_node_integration::row::{IntegrationRow, PauseCause, client_id};
 use holdfast_node_state::access::{AccessChange, Author};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::rows::{KIND, NewSettings, StoredIntegration, all, check_name, facts, outbound};
+use super::pauses::pause;
+use super::rows::{KIND, NewSettings, StoredIntegration, all, check_name, facts, outbound, session};
 use crate::auth::changes::document_change;
+use crate::backlog::{BacklogCounter, unsent};
 use crate::context::integration_state::FileDigests;
 use crate::context::nodes::NodeQuestion;
 use crate::context::state::ApiState;
@@ -31,8 +34,10 @@ use crate::http::problem::Problem;
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The same while the cluster cannot take a change.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Time for which a file must be missing before its integration is deleted, unless an operator sends SIGHUP.
+/// Time for which a file must be missing before its integration is deleted or paused, unless an operator sends SIGHUP.
 const MISSING_MIN: Duration = Duration::from_secs(60);
+/// Time for the count of a backlog.
+const COUNT_MAX: Duration = Duration::from_secs(1);
 /// Time for the resolution of the name of a node.
 const RESOLVE_MAX: Duration = Duration::from_secs(1);
 
@@ -55,26 +60,31 @@ impl NodeFiles {
 /// Integrations whose file no node has. An editor or a mount may remove a file for a moment.
 #[derive(Default)]
 struct MissingFiles {
-    since: BTreeMap<String, Instant>,
+    /// By name and version of the row.
+    since: BTreeMap<(String, u64), Instant>,
     /// Whether an operator has asked for this check.
     is_requested: bool,
 }
 
 impl MissingFiles {
-    /// Removes the deletions that are not due.
-    fn delay_deletions(&mut self, changes: &mut Vec<AccessChange>) {
+    /// Takes all integrations whose file is gone, and returns those that have waited long enough for it.
+    fn due<'a>(&mut self, gone: impl Iterator<Item = &'a StoredIntegration>) -> Vec<&'a StoredIntegration> {
         let before = std::mem::take(&mut self.since);
-        changes.retain(|AccessChange { name, document, .. }| {
-            if document.is_some() {
-                return true;
-            }
-            let since = before.get(name).copied().unwrap_or_else(|| {
-                tracing::warn!(integration = name, "its file is missing; it will be deleted with its cursor");
+        let is_due = |stored: &&StoredIntegration| {
+            // A new version starts the time again, so that an operator can resume it to send its backlog.
+            let row = (stored.name.clone(), stored.version);
+            let since = before.get(&row).copied().unwrap_or_else(|| {
+                let integration = &stored.name;
+                tracing::warn!(
+                    integration,
+                    "its file is missing; it will be deleted, or paused while it has a backlog"
+                );
                 Instant::now()
             });
-            self.since.insert(name.clone(), since);
+            self.since.insert(row, since);
             self.is_requested || since.elapsed() >= MISSING_MIN
-        });
+        };
+        gone.filter(is_due).collect()
     }
 }
 
@@ -134,8 +144,8 @@ async fn check(
     set_own_addresses(api, &nodes).await?;
     if let Some(files) = files {
         let author = Author { name: "integrations.dir".to_owned(), address: String::new() };
-        let mut changes = changes(api, files, &rows, &nodes, faults).await?;
-        missing.delay_deletions(&mut changes);
+        let mut changes = changes_of_missing(api, &rows, &nodes, missing).await?;
+        changes.extend(changes_of_files(api, files, &rows, &nodes, faults).await?);
         for change in changes {
             let name = change.name.clone();
             match api.change(Some(&author), vec![change]).await {
@@ -157,24 +167,51 @@ async fn check(
     Ok(())
 }
 
-/// The changes of rows that this node has to make.
-async fn changes(
+/// Deletes or pauses the integrations whose file no node has.
+async fn changes_of_missing(
+    api: &ApiState,
+    rows: &[StoredIntegration],
+    nodes: &NodeAnswers<NodeFiles>,
+    missing: &mut MissingFiles,
+) -> Result<Vec<AccessChange>, Problem> {
+    let is_gone =
+        |name: &str| nodes.missing.is_empty() && !nodes.answers.iter().any(|(_, node)| node.may_have(name));
+    let mut changes = Vec::new();
+    for stored in missing.due(rows.iter().filter(|stored| stored.row.in_file && is_gone(&stored.name))) {
+        // While its backlog is unknown, the next check decides.
+        let Ok(has_backlog) = has_backlog(api, &stored.name).await else { continue };
+        if !has_backlog {
+            changes.push(AccessChange::new(KIND, &stored.name, None).expecting(Some(stored.version)));
+        } else if !stored.row.paused {
+            changes.push(pause(api, stored, PauseCause::MissingFile).await?);
+        }
+    }
+    Ok(changes)
+}
+
+/// Whether messages wait for an integration. A count that does not end in time says yes.
+async fn has_backlog(api: &ApiState, name: &str) -> Result<bool, Problem> {
+    let recorded = api.recorded_sessions(vec![client_id(name)], None).await?.pop();
+    let waiting = recorded.map(|recorded| unsent(&recorded.cursor)).unwrap_or_default();
+    let count = BacklogCounter::new(api, Instant::now() + COUNT_MAX).await?.count(&waiting, &[]).await?;
+    Ok(count.words().is_some() || !session(api, name).await?.unfinished.is_empty())
+}
+
+/// The changes of rows that this node has to make for its files.
+async fn changes_of_files(
     api: &ApiState,
     files: BTreeMap<String, Option<NewSettings>>,
     rows: &[StoredIntegration],
     nodes: &NodeAnswers<NodeFiles>,
     faults: &mut BTreeSet<String>,
 ) -> Result<Vec<AccessChange>, Problem> {
-    let is_gone =
-        |name: &str| nodes.missing.is_empty() && !nodes.answers.iter().any(|(_, node)| node.may_have(name));
-    let gone = rows.iter().filter(|stored| stored.row.in_file && is_gone(&stored.name));
-    let delete =
-        |old: &StoredIntegration| AccessChange::new(KIND, &old.name, None).expecting(Some(old.version));
-    let mut changes: Vec<_> = gone.map(delete).collect();
+    let mut changes = Vec::new();
     for (name, new) in files {
         let old = rows.iter().find(|stored| stored.name == name);
-        let is_stored =
-            |new: &NewSettings| old.is_some_and(|old| old.row.in_file && old.row.settings == new.document);
+        let has_returned = old.is_some_and(|old| old.row.paused_by == Some(PauseCause::MissingFile));
+        let is_stored = |new: &NewSettings| {
+            !has_returned && old.is_some_and(|old| old.row.in_file && old.row.settings == new.document)
+        };
         let Some(new) = new.filter(|new| !is_stored(new)) else { continue };
         let own = digest(&new.document);
         let is_agreed = nodes
@@ -187,6 +224,9 @@ async fn changes(
                 Err(problem) if problem.status() == StatusCode::CONFLICT => {
                     faults.insert(format!("{name}.toml: {}", problem.detail()));
                     continue;
+                }
+                row if has_returned => {
+                    IntegrationRow { in_file: true, paused: false, paused_by: None, ..row? }
                 }
                 row => IntegrationRow { in_file: true, ..row? },
             };

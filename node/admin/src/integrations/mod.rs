@@ -6,8 +6,9 @@ mod documents;
 mod commands;
 mod trials;
 mod files;
-mod restored;
 mod status;
+mod restored;
+mod pauses;
 mod rows;
 mod schemas;
 
@@ -16,6 +17,7 @@ use crate::auth::routes::Routes;
 pub(crate) use commands::seek_offsets;
 pub(crate) use documents::stored_form;
 pub(crate) use files::{differing_files, local_files, watch};
+pub(crate) use pauses::pause_findings;
 
 /// Adds the routes of this folder.
 pub(crate) fn add(routes: &mut Routes) {

@@ -1,38 +1,66 @@
-//! Pauses all integrations at the first start after `holdfast restore --pause-integrations`.
+//! Pauses all integrations at the first start of a restored backup. It may be a copy of a cluster that still runs, whose targets
+//! it must not write to, and whose sessions at other brokers it must not take over.
 //!
 //! None can run before that, because the hub learns of the integration thread only here.
 
-use std::sync::PoisonError;
+use std::time::{Duration, Instant};
 
+use holdfast_node_base::feature::Feature;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::integration::IntegrationQuery;
-use holdfast_node_integration::row::IntegrationRow;
+use holdfast_node_integration::row::PauseCause;
 use holdfast_node_state::access::Author;
 
-use super::rows::{KIND, all};
-use crate::auth::changes::document_change;
+use super::pauses::pause;
+use super::rows::all;
 use crate::context::integration_state::PausedStart;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 
+/// Time in which a node raises the feature level of a backup of an earlier release.
+const LEVEL_WAIT_MAX: Duration = Duration::from_secs(3);
+/// Time for which a request waits until all are paused.
+const PAUSE_WAIT_MAX: Duration = Duration::from_secs(10);
+/// Interval between two looks during these waits.
+const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+
 /// Does nothing at any other start. After an error the caller tries again.
 pub(super) async fn pause_all(api: &ApiState) -> Result<(), Problem> {
-    let waiting = || api.integrations.paused_start.lock().unwrap_or_else(PoisonError::into_inner);
-    let Some(PausedStart { marker, thread }) = waiting().clone() else { return Ok(()) };
+    let Some(PausedStart { marker, thread }) = api.integrations.paused_start().clone() else { return Ok(()) };
+    let running: Vec<_> = all(api).await?.into_iter().filter(|stored| !stored.row.paused).collect();
+    // Only at that level can a row say why it is paused.
+    let shared = api.shared().await?;
+    wait_for(LEVEL_WAIT_MAX, || running.is_empty() || shared.allows(Feature::OwedMessages)).await;
     let author = Author { name: "restore".to_owned(), address: String::new() };
-    for stored in all(api).await?.into_iter().filter(|stored| !stored.row.paused) {
-        let row = IntegrationRow { paused: true, ..stored.row };
-        api.change(
-            Some(&author),
-            vec![document_change(KIND, &stored.name, &row).expecting(Some(stored.version))],
-        )
-        .await?;
+    for stored in &running {
+        api.change(Some(&author), vec![pause(api, stored, PauseCause::Restore).await?]).await?;
     }
     if let Err(error) = std::fs::remove_file(&marker) {
         tracing::warn!(%error, "cannot remove {}, so the next start pauses all integrations again", marker.display());
     }
-    waiting().take();
+    api.integrations.paused_start().take();
     (api.broker.send)(Query::Integration(IntegrationQuery::ThreadStarted(thread)));
-    tracing::info!("all integrations of the backup are paused; `holdfast integration resume` continues one");
+    if !running.is_empty() {
+        tracing::warn!(
+            "the integrations of the backup are paused; `holdfast integration resume --all` continues them"
+        );
+    }
     Ok(())
+}
+
+/// Waits for [`pause_all`], which would undo a resume that came before it.
+pub(super) async fn wait_until_paused(api: &ApiState) -> Result<(), Problem> {
+    if wait_for(PAUSE_WAIT_MAX, || api.integrations.paused_start().is_none()).await {
+        return Ok(());
+    }
+    Err(Problem::unavailable("this node is still pausing the integrations of its backup"))
+}
+
+/// Returns whether the condition has become true in time.
+async fn wait_for(time_max: Duration, condition: impl Fn() -> bool) -> bool {
+    let end = Instant::now() + time_max;
+    while !condition() && Instant::now() < end {
+        tokio::time::sleep(LOOK_INTERVAL).await;
+    }
+    condition()
 }

@@ -10,13 +10,15 @@ use holdfast_node_api::answer::Time;
 use holdfast_node_api::page::{Page, PageAnswer};
 use holdfast_node_api::rights::{Least, VIEWER};
 use holdfast_node_base::metrics::{IntegrationState, MessageResult};
-use holdfast_node_integration::row::MessagePosition;
+use holdfast_node_integration::row::{MessagePosition, PauseCause};
 use holdfast_node_integration::settings::IntegrationSettings;
 use holdfast_node_integration::status::{ERRORS_MAX, GAPS_MAX, IntegrationLag, RecentError, Status};
 use serde::Serialize;
 use serde_json::Value;
 use utoipa::ToSchema;
 
+use super::pauses;
+use super::restored::wait_until_paused;
 use super::rows::{AddedFields, StoredIntegration, all, existing};
 use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
@@ -61,6 +63,9 @@ pub(super) struct IntegrationStatus {
     /// Why messages wait.
     #[schema(required)]
     reason: Option<String>,
+    /// Why it is paused. It is omitted if an operator has paused it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    paused_by: Option<PauseCause>,
     /// The node that runs it.
     #[schema(required)]
     node: Option<u64>,
@@ -125,6 +130,7 @@ async fn list(
     State(api): Shared,
     Extension(requester): Extension<Requester>,
 ) -> Result<Json<PageAnswer<IntegrationSummary>>, Problem> {
+    wait_until_paused(&api).await?;
     let rows = all(&api).await?;
     let question = NodeQuestion::IntegrationStatus(None);
     let answers = if rows.is_empty() { Vec::new() } else { api.ask_nodes(&question).await?.answers };
@@ -171,9 +177,11 @@ fn merge(stored: &StoredIntegration, answers: &Answers, requester: &Requester) -
         to: gap.to,
         time: Time(gap.time),
     });
+    let pause_reason = stored.row.paused_by.map(|cause| pauses::reason(cause).to_owned());
     IntegrationStatus {
         state,
-        reason: waiting.map(|waiting| waiting.reason.clone()),
+        reason: waiting.map(|waiting| waiting.reason.clone()).or(pause_reason),
+        paused_by: stored.row.paused_by,
         node: leader.map(|(node, ..)| node),
         epoch: progress.and_then(|progress| progress.epoch),
         lag: progress.map(|progress| progress.lag).unwrap_or_default(),

@@ -63,7 +63,11 @@ pub enum IntegrationCommand {
     /// Continues after a pause
     Resume {
         /// Name of the integration
-        name: String,
+        #[arg(required_unless_present = "all")]
+        name: Option<String>,
+        /// Resume all integrations that a restore has paused
+        #[arg(long, conflicts_with = "name")]
+        all: bool,
     },
     /// Continues at another position of the log
     Seek {
@@ -154,7 +158,10 @@ impl IntegrationCommand {
                 preview_text(&post(name, "preview", json!({ "settings": unsaved(file)? }))?)
             }
             Self::Pause { name } => done(name, post(name, "pause", json!({}))?, "is paused"),
-            Self::Resume { name } => done(name, post(name, "resume", json!({}))?, "continues"),
+            Self::Resume { name: Some(name), .. } => {
+                done(name, post(name, "resume", json!({}))?, "continues")
+            }
+            Self::Resume { name: None, .. } => resume_restored(api)?,
             Self::Seek { name, to } => {
                 done(name, post(name, "seek", json!({ "to": seek_target(to) }))?, "has its new position")
             }
@@ -176,6 +183,24 @@ impl IntegrationCommand {
             Self::Remove { name } => done(name, api.send(Method::DELETE, &path(name), None)?, "is removed"),
         })
     }
+}
+
+/// An integration that was paused before the backup stays so, because an operator had a reason.
+fn resume_restored(api: &ApiClient) -> Result<String, CallError> {
+    let page: Value = api.get("/api/v1/integrations")?;
+    let mut lines = Vec::new();
+    for item in items(&page["items"]).filter(|item| item["paused"] == true) {
+        let name = cell(&item["name"]);
+        if item["status"]["paused_by"] == "restore" {
+            let answer =
+                api.send_text(&format!("/api/v1/integrations/{}/resume", encode(&name)), "{}".to_owned())?;
+            lines.push(pending(&answer, &format!("the integration {name} continues")));
+        } else {
+            lines
+                .push(format!("the integration {name} was not paused by the restore; resume it by its name"));
+        }
+    }
+    Ok(if lines.is_empty() { "no integration is paused".to_owned() } else { lines.join("\n") })
 }
 
 fn position(text: &str) -> Result<(u16, u64), &'static str> {

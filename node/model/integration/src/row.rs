@@ -23,8 +23,11 @@ pub struct IntegrationRow {
     pub settings: Map<String, Value>,
     /// Whether a file in `integrations.dir` has the settings.
     pub in_file: bool,
-    /// Whether an operator has paused it.
+    /// Whether it is paused.
     pub paused: bool,
+    /// Why Holdfast has paused it. `None` also if that happened below feature level 18.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paused_by: Option<PauseCause>,
     /// Offset of each partition at which it begins to read, unless it has a cursor there.
     pub starts: Vec<u64>,
     /// End of each partition at its creation. Dead letters before it are of an earlier integration with its name.
@@ -34,6 +37,16 @@ pub struct IntegrationRow {
     pub created_at: Vec<u64>,
     /// Commands that its session may not have carried out yet, by the version of the row before each.
     pub commands: BTreeMap<u64, CursorCommand>,
+}
+
+/// Why an integration is paused, if no operator has asked for that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum PauseCause {
+    /// The cluster was restored from a backup, and may be a copy of one that still runs.
+    Restore,
+    /// Its file in `integrations.dir` is gone, and it has a backlog.
+    MissingFile,
 }
 
 impl IntegrationRow {

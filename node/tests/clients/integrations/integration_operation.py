@@ -6,6 +6,7 @@ import re
 import signal
 
 import raw as mqtt
+from access_api import findings
 from broker import call, until
 from http_target import Answer, HttpTarget
 from integration_api import TIME_LIMIT, Integration, assert_arrive, load, node, numbers, publish, running, target
@@ -146,12 +147,44 @@ def test_a_file_creates_changes_and_deletes_an_integration(tmp_path, target, hol
         assert out.status()["state"] == "paused"
         out.post("resume")
         assert_arrive(target, [0, 1])
+        out.wait_counts()
         file.unlink()
         node.restart()
         until(lambda: any("its file is missing" in line for line in node.lines))
         assert out.call("GET")["source"] == "file"
         node.process.send_signal(signal.SIGHUP)
         until(lambda: call(node, "GET", out.path)[0] == 404)
+
+
+def test_an_integration_with_a_backlog_is_paused_while_its_file_is_missing(tmp_path, target, holdfast_only):
+    def reload_until(condition):
+        node.process.send_signal(signal.SIGHUP)
+        return out.wait(condition)
+
+    file = tmp_path / "in/out.toml"
+    file.parent.mkdir()
+    text = f'kind = "http"\ntopics = ["t/#"]\nurl = "{target.url}"\nretry = {{ delay = "10ms", delay_max = "50ms" }}\n'
+    file.write_text(text)
+    with running(tmp_path, f'integrations.dir = "{file.parent}"\n') as node:
+        until(lambda: call(node, "GET", "cluster")[1]["feature_level"] >= 18)
+        out, target.script = Integration(node), lambda _: 503
+        publish(node, range(5))
+        file.unlink()
+        reload_until(lambda status: status.get("paused_by") == "missing_file")
+        assert "integrations.dir" in findings(node)["integration_paused"]["detail"]
+        publish(node, range(5, 10))
+        target.script = lambda _: 200
+        file.write_text(text)
+        reload_until(lambda status: status["state"] == "running")
+        assert_arrive(target, range(10))
+        assert "integration_paused" not in findings(node)
+
+        target.script = lambda _: 503
+        publish(node, [10])
+        file.unlink()
+        reload_until(lambda status: status["state"] == "paused")
+        out.call("DELETE")
+        assert "integration_paused" not in findings(node)
 
 
 def test_test_and_preview_send_nothing_and_move_no_cursor(node, target):

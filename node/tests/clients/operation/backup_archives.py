@@ -12,7 +12,7 @@ import subprocess
 import threading
 
 import pytest
-from access_api import enter, metric
+from access_api import enter, findings, metric
 from broker import Broker, binary, call, reserve_port, until
 from http_target import HttpTarget
 from integration_api import Integration, numbers, publish, publish_all, running
@@ -139,22 +139,31 @@ def test_a_backup_that_is_told_to_stop_is_recorded_as_failed(node):
     assert "cut short" in run("backup", "verify", "-", stdin=archive)[2]
 
 
-def test_a_trial_with_paused_integrations_writes_to_no_target(node, tmp_path):
+@pytest.mark.parametrize("is_plain_copy", [False, True])
+def test_a_restored_backup_writes_to_no_target_until_its_integrations_are_resumed(node, tmp_path, is_plain_copy):
     with HttpTarget(lambda _: 503) as target:
         Integration(node).to_http(target)
+        Integration(node, "idle").to_http(target, topics=["idle"]).post("pause")
         publish(node, range(10))
-        archive = succeed("backup", "--out", "-", "--http", node.http)
+        succeed("backup", "--out", tmp_path / "backup", "--http", node.http)
         node.stop()
         target.script, before = lambda _: 200, len(target.requests)
-        succeed("restore", "-", "--data-dir", tmp_path / "trial/data", "--pause-integrations", stdin=archive)
+        if is_plain_copy:
+            shutil.copytree(tmp_path / "backup", tmp_path / "trial/data")
+        else:
+            assert b"resume --all" in succeed("restore", tmp_path / "backup", "--data-dir", tmp_path / "trial/data")
         with running(tmp_path / "trial") as trial:
             Integration(trial).wait_state("paused")
             trial.restart()
-            assert Integration(trial).wait_state("paused")["lag"]["messages"] and len(target.requests) == before
-            Integration(trial).post("resume")
+            status = Integration(trial).wait(lambda status: status["state"] == "paused" and status["lag"]["messages"])
+            assert "restored" in status["reason"] and len(target.requests) == before
+            finding = findings(trial)["integration_paused"]
+            assert finding["detail"].startswith("Integration out is paused") and "resume --all" in finding["advice"]
+            assert b"idle was not paused by the restore" in succeed("integration", "resume", "--all", "--http", trial.http)
             until(lambda: sorted(set(numbers(target))) == list(range(10)))
             trial.restart()
             Integration(trial).wait_state("running")
+            assert Integration(trial, "idle").status()["state"] == "paused" and "integration_paused" not in findings(trial)
 
 
 def test_one_address_is_enough_with_more_nodes_than_replicas_also_if_one_is_down(tmp_path):

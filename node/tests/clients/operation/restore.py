@@ -30,6 +30,7 @@ UNKNOWN_MEMBER_ID = 25
 def restored(backup, directory, config=""):
     shutil.copytree(backup, directory / "data")
     with running(directory, config) as node:
+        holdfast("integration", "resume", "--all", "--http", node.http)
         yield node
 
 

@@ -34,6 +34,7 @@ const FINDING_PAGES = {
   refusals: 'access',
   mass_disconnect: 'access',
   provider_unusable: 'access/providers',
+  integration_paused: 'integrations',
   unsafe_fsync: 'settings',
   certificate_ends: 'settings',
 };

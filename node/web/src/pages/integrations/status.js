@@ -37,6 +37,7 @@ const ERROR_COLUMNS = [
 function sentence({ state, reason, lag, mean_rate: rate, next_attempt: next }) {
   const behind = lag.messages ? `The lag is ${count(lag.messages, 'message')}.` : 'No messages are waiting.';
   if (state === 'running') return `The integration delivers ${count(rate, 'message')} per second. ${behind}`;
+  if (state === 'paused' && reason) return `The integration is paused, because ${reason}. ${behind}`;
   if (state === 'paused') return `The integration sends nothing until you resume it. ${behind}`;
   return html`
     <b>${capital(reason ?? 'no node is running this integration')}.</b> ${behind} ${next && `The next attempt is at ${timeOfDay(next, 8)}.`}
