@@ -102,7 +102,7 @@ fn draw_worker_settings(seed: &mut Seed, fault: Option<Fault>) -> Settings {
         share_dispatchers: [1, 1, 2, 4][seed.clone().below(4) as usize],
         shared_strategies: Default::default(),
         listeners: Vec::new(),
-        close_refused_3x: false,
+        refused_3x: Default::default(),
         events: Default::default(),
         fault,
     }

@@ -66,6 +66,7 @@ async fn answer(api: &ApiState, sources: &Arc<Sources>, question: NodeQuestion) 
             json(&clients::capture::act_here(api, &client_id, action).await?)
         }
         NodeQuestion::Drops(reason) => json(&clients::drops::of_this_node(api, &reason).await?),
+        NodeQuestion::RefusedPublishers => json(&clients::refused_publishers::of_this_node(api).await?),
         NodeQuestion::TopicRuleRefusals => json(&api.shared().await?.topic_rules.get().refusals()),
         NodeQuestion::RefusedDelivery { client_id, partition, offset } => {
             json(&api.shared().await?.refused_deliveries.find(&client_id, partition, offset))

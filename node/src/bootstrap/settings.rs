@@ -68,7 +68,7 @@ pub(super) fn settings(config: &Config) -> Settings {
         share_window_max: if mqtt.is_shared_inflight_max_set { 0 } else { SHARE_WINDOW_MAX },
         share_dispatchers: 1,
         listeners: listeners.chain([HTTP_LISTENER.to_owned()]).collect(),
-        close_refused_3x: config.access.close_refused_3x,
+        refused_3x: config.access.refused_3x,
         events: config.events,
         fault: config.fault,
     }

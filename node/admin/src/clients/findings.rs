@@ -28,7 +28,9 @@ const CONNECTS_MIN: u64 = 10;
 
 /// Renews the monitor's findings about takeovers and reconnects.
 pub(crate) async fn sample_reconnects(api: &ApiState) -> Result<(), Problem> {
-    let findings = reconnect_findings(api, None).await?;
+    // A refused message may be the cause of the reconnects, so it comes first.
+    let mut findings = Vec::from_iter(super::refused_publishers::finding(api).await?);
+    findings.extend(reconnect_findings(api, None).await?);
     api.monitor.state().reconnects = findings;
     Ok(())
 }

@@ -10,6 +10,7 @@ pub(crate) mod actions;
 pub(crate) mod capture;
 mod events;
 pub(crate) mod findings;
+pub(crate) mod refused_publishers;
 mod rates;
 
 /// Adds the routes of this folder.

@@ -54,6 +54,8 @@ pub(crate) enum NodeQuestion {
     UnusableProviders(Option<String>),
     /// The clients whose messages were dropped for this cause.
     Drops(String),
+    /// The MQTT 3.x clients that it has recently disconnected for a refused message.
+    RefusedPublishers,
     /// The messages that each topic rule has refused.
     TopicRuleRefusals,
     /// The Reason Code with which a client has refused a message.

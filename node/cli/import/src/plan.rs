@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use holdfast_node_access::first_match::{FirstMatchRule, Permission};
 use holdfast_node_access::{
-    CertificateRuleDocument, Credential, CredentialId, PasswordHash, RoleDocument, StoredRole,
+    CertificateRuleDocument, Credential, CredentialId, PasswordHash, RoleDocument, RoleRefused3x, StoredRole,
 };
 use holdfast_node_api::secret::SecretDigest;
 use holdfast_node_state::access::AccessKind;
@@ -55,6 +55,8 @@ pub struct AccessPlan {
     pub certificate_rules: BTreeMap<String, CertificateRuleDocument>,
     /// The findings.
     pub report: Report,
+    /// Whether the source acknowledges the messages of MQTT 3.x clients that it refuses.
+    pub acknowledges_refused_3x: bool,
     indices: HashMap<CredentialId, usize>,
 }
 
@@ -166,6 +168,11 @@ impl AccessPlan {
         if self.users.is_empty() && self.certificate_rules.is_empty() && !self.report.has_errors() {
             self.report.error(place, "it has no credentials");
         }
+    }
+
+    /// Gives all roles `refused_3x = "acknowledge"`. Each user of mosquitto and EMQX has one of them.
+    pub fn acknowledge_refused_3x(&mut self) {
+        self.roles.values_mut().for_each(|role| role.refused_3x = Some(RoleRefused3x::Acknowledge));
     }
 
     /// Hashes the plain passwords on all cores. The same cluster gets the same hashes again, so a repeat closes no connection.

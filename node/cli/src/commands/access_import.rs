@@ -41,6 +41,7 @@ pub fn import_tbmq(api: &ApiClient, file: &Path) -> Result<String, AccessCommand
 /// Reads a password file and an ACL file.
 pub fn plan_mosquitto(passwords: &Path, acl: Option<&Path>) -> AccessPlan {
     let mut plan = AccessPlan::default();
+    plan.acknowledges_refused_3x = true;
     if let [Some(passwords), acl] =
         [Some(passwords), acl].map(|path| Source::read(path?, Some(b'#'), &mut plan.report))
     {
@@ -96,6 +97,7 @@ pub fn store(api: &ApiClient, mut plan: AccessPlan, dry_run: bool) -> Result<Str
     } else {
         "nothing is imported for clients without a user name; beside stored users they need the role `anonymous`\n"
     };
+    text += keep_acknowledgements(&mut plan, &cluster);
     if dry_run {
         return Ok(format!("{counts} would be stored\n{text}").trim_end().to_owned());
     }
@@ -104,6 +106,18 @@ pub fn store(api: &ApiClient, mut plan: AccessPlan, dry_run: bool) -> Result<Str
         .map_err(|error| ImportFailed(format!("the import is not complete, and can be repeated: {error}")))?;
     let done = pending(&json!({ "pending": unconfirmed }), &format!("{counts} are stored"));
     Ok(format!("{done}\n{text}").trim_end().to_owned())
+}
+
+/// Keeps the source's answer to forbidden messages of MQTT 3.x clients. Returns a line for the report, or nothing.
+fn keep_acknowledgements(plan: &mut AccessPlan, cluster: &Cluster) -> &'static str {
+    if !plan.acknowledges_refused_3x {
+        return "";
+    }
+    if !cluster.allows(Feature::OwedMessages) {
+        return "to acknowledge and drop forbidden messages of MQTT 3.x clients as before, set access.refused_3x = \"acknowledge\"\n";
+    }
+    plan.acknowledge_refused_3x();
+    "the roles have refused_3x = \"acknowledge\": forbidden messages of MQTT 3.x clients are acknowledged and dropped as before\n"
 }
 
 fn refusal(cause: String) -> AccessCommandError {

@@ -78,9 +78,10 @@ fn has_named_permissions(change: &AccessChange) -> bool {
 type Detector = fn(&AccessChange) -> bool;
 
 /// The features that a change may use, from the highest level to the lowest.
-const DETECTORS: [(Feature, Detector); 21] = [
+const DETECTORS: [(Feature, Detector); 22] = [
     (Feature::ClosedDefaults, has_public_parts),
     (Feature::ClosedDefaults, has_named_permissions),
+    (Feature::OwedMessages, |change| has_role_field(change, r#""refused_3x":"#)),
     (Feature::SecretUrls, has_secret_url),
     (Feature::ReplaceableSessions, |change| has_role_field(change, r#""replaceable_sessions":"#)),
     (Feature::TopicRules, |change| change.kind() == AccessKind::TopicRule),
@@ -574,6 +575,7 @@ mod tests {
         assert_eq!(level(AccessKind::Provider, r#"{"postgres":{}}"#.to_owned()), 10);
         assert_eq!(level(AccessKind::SharePolicy, "{}".to_owned()), 14);
         assert_eq!(level(AccessKind::TopicRule, "{}".to_owned()), 15);
+        assert_eq!(level(AccessKind::Role, r#"{"refused_3x":"acknowledge"}"#.to_owned()), 18);
         assert_eq!(level(AccessKind::Role, r#"{"replaceable_sessions":["a"]}"#.to_owned()), 17);
         assert_eq!(
             level(AccessKind::Credential, r#"{"rules":{"replaceable_sessions":["a"]}}"#.to_owned()),

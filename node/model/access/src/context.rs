@@ -363,6 +363,11 @@ impl SecurityContext {
         matches!(&self.rules, ClientRules::Roles(roles) if roles.reads_kafka_groups())
     }
 
+    /// Whether one of its roles has `refused_3x = "acknowledge"`.
+    pub fn acknowledges_refused_3x(&self) -> bool {
+        matches!(&self.rules, ClientRules::Roles(roles) if roles.acknowledges_refused_3x())
+    }
+
     /// Whether the client has a role that exists.
     #[doc(hidden)]
     pub fn has_role(&self, name: &str) -> bool {

@@ -70,7 +70,9 @@ pub use provider::{
 pub use provider::{DEFAULT_PROVIDER, Database, DatabaseUrl, is_claim_verified, parse_jwk};
 pub use quotas::{Quotas, subscription_bytes};
 pub use role::{Role, Rule, Verdict};
-pub use role_document::{KafkaGroups, Partial, PatternsDocument, RoleDocument, RoleFault, RuleDocument};
+pub use role_document::{
+    KafkaGroups, Partial, PatternsDocument, RoleDocument, RoleFault, RoleRefused3x, RuleDocument,
+};
 pub use session_id::{ClientIds, SessionIdTemplate};
 pub use stored::{ANONYMOUS_ROLE, Stored};
 pub use stored_role::StoredRole;

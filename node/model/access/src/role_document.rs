@@ -47,6 +47,10 @@ pub struct RoleDocument {
     /// With `read`, users with this role may describe all Kafka consumer groups, as lag monitoring tools do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kafka_groups: Option<KafkaGroups>,
+    /// With `acknowledge`, a refused message of an MQTT 3.x client with this role is acknowledged and dropped, as in mosquitto and EMQX.
+    /// It applies while `access.refused_3x` is `auto`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refused_3x: Option<RoleRefused3x>,
     /// Names of roles. An authenticated user with one of them may end an offline session of a user with this role, by connecting with
     /// its client id. The new client gets nothing of that session.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -60,6 +64,14 @@ pub struct RoleDocument {
 pub enum KafkaGroups {
     /// Their members and offsets can be read.
     Read,
+}
+
+/// What a role prefers to the disconnect of an MQTT 3.x client whose message is refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum RoleRefused3x {
+    /// The message is acknowledged and dropped.
+    Acknowledge,
 }
 
 /// A rule. It has either `allow` or `deny`.

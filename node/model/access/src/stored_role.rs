@@ -37,6 +37,7 @@ pub struct StoredRole {
     quotas: Quotas,
     allows_replay: bool,
     reads_kafka_groups: bool,
+    acknowledges_refused_3x: bool,
     /// The roles whose users may end the offline sessions of its users.
     pub(crate) replaceable_sessions: Box<[Box<str>]>,
     grants_parts: bool,
@@ -93,6 +94,7 @@ impl StoredRole {
             allows_replay: document.replay,
             reads_kafka_groups: document.kafka_groups.is_some(),
             replaceable_sessions: document.replaceable_sessions.as_slice().into(),
+            acknowledges_refused_3x: document.refused_3x.is_some(),
             grants_parts,
             limits,
             mount_point: document
@@ -239,6 +241,10 @@ impl ClientRoles {
 
     pub(crate) fn reads_kafka_groups(&self) -> bool {
         self.roles.iter().any(|role| role.reads_kafka_groups)
+    }
+
+    pub(crate) fn acknowledges_refused_3x(&self) -> bool {
+        self.roles.iter().any(|role| role.acknowledges_refused_3x)
     }
 
     /// Whether patterns allow the topics of a filter.

@@ -8,6 +8,7 @@ pub mod fault;
 pub mod housekeeping;
 pub mod networks;
 pub mod offsets;
+pub mod refused_3x;
 pub mod strategy;
 pub mod threads;
 pub mod limits;

@@ -171,7 +171,7 @@ pub const KEYS: &[Key] = &[
     key("access.secrets_dir", Kind::Text, ""),
     key("access.key_file", Kind::Text, ""),
     key("access.partial", Kind::Choice(&["filter", "refuse"]), "filter"),
-    key("access.refused_3x", Kind::Choice(&["acknowledge", "close"]), "acknowledge"),
+    key("access.refused_3x", Kind::Choice(&["auto", "acknowledge", "close"]), "auto"),
     key("integrations.dir", Kind::Text, ""),
     key("integrations.targets_allowed", Kind::List, ""),
     key("integrations.targets_denied", Kind::List, ""),

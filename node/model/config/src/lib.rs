@@ -14,6 +14,7 @@ use holdfast_node_base::events::EventKinds;
 use holdfast_node_base::fault::{Fault, Pretence};
 use holdfast_node_base::limits::Limits;
 use holdfast_node_base::networks::Networks;
+use holdfast_node_base::refused_3x::Refused3x;
 use holdfast_node_base::strategy::SharedStrategies;
 use holdfast_node_base::topic::RoutingRules;
 
@@ -342,8 +343,8 @@ pub struct Access {
     pub grant_parts: bool,
     /// `allow_anonymous`: which clients connect without authentication.
     pub anonymous: AnonymousClients,
-    /// `refused_3x`: a client before 5.0 is disconnected when it publishes to a topic that it may not.
-    pub close_refused_3x: bool,
+    /// What happens to a client before MQTT 5.0 whose message is refused.
+    pub refused_3x: Refused3x,
 }
 
 impl Access {

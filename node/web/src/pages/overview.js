@@ -33,6 +33,7 @@ const SUBJECT_PAGES = {
 const FINDING_PAGES = {
   refusals: 'access',
   mass_disconnect: 'access',
+  publish_refused: 'access',
   provider_unusable: 'access/providers',
   integration_paused: 'integrations',
   unsafe_fsync: 'settings',

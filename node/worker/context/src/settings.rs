@@ -3,6 +3,7 @@
 use holdfast_codec::Limits;
 use holdfast_node_base::events::EventKinds;
 use holdfast_node_base::fault::Fault;
+use holdfast_node_base::refused_3x::Refused3x;
 use holdfast_node_base::strategy::SharedStrategies;
 use holdfast_node_ingress::MessageLimits;
 
@@ -84,8 +85,8 @@ pub struct Settings {
     pub share_dispatchers: u32,
     /// Names of the listeners, by their numbers.
     pub listeners: Vec<String>,
-    /// Whether a client before MQTT 5.0 is disconnected when it publishes to a topic that it may not.
-    pub close_refused_3x: bool,
+    /// What happens to a client before MQTT 5.0 whose message is refused.
+    pub refused_3x: Refused3x,
     /// Kinds of lifecycle events that are written also if no integration asks for them.
     pub events: EventKinds,
     /// Fault for tests.
@@ -141,7 +142,7 @@ impl Default for Settings {
             share_window_max: 0,
             share_dispatchers: 1,
             listeners: Vec::new(),
-            close_refused_3x: false,
+            refused_3x: Refused3x::Auto,
             events: EventKinds::default(),
             fault: None,
         }

@@ -295,6 +295,11 @@ impl SessionClient {
         self.retained_usage.is_some() && self.quotas().limits_retained()
     }
 
+    /// Whether one of its roles has `refused_3x = "acknowledge"`.
+    pub fn acknowledges_refused_3x(&self) -> bool {
+        self.access.as_ref().is_some_and(|access| access.acknowledges_refused_3x())
+    }
+
     /// The quotas of its roles.
     #[doc(hidden)]
     pub fn quotas(&self) -> Quotas {

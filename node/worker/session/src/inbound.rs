@@ -68,6 +68,8 @@ struct Qos2Messages {
     repeated_releases: Vec<u16>,
     /// Packet Identifiers of either QoS that topic rules have refused, with the names of the rules, until they are acknowledged.
     rule_names: VecDeque<(u16, String)>,
+    /// Whether the connection ends for a refused publish, as soon as the earlier ones are acknowledged.
+    awaits_disconnect: bool,
     /// PUBRELs that have come so far, without repeats, and those of them that are finished.
     releases: RequestCounts,
 }
@@ -435,6 +437,17 @@ impl Inbound {
     pub fn has_too_many_repeats(&self) -> bool {
         let waiting = |qos2: &Qos2Messages| qos2.extra_acks.len() + qos2.repeated_releases.len();
         self.qos2.as_deref().is_some_and(|qos2| waiting(qos2) >= REPEATS_MAX)
+    }
+
+    /// Stops taking publishes, because the client is about to be disconnected and will send them again.
+    pub fn await_disconnect(&mut self) {
+        self.qos2().awaits_disconnect = true;
+    }
+
+    /// Whether no further PUBLISH or PUBREL may be read now.
+    #[inline]
+    pub fn is_paused(&self) -> bool {
+        self.qos2.as_deref().is_some_and(|qos2| qos2.awaits_disconnect) || self.has_too_many_repeats()
     }
 
     /// A publish is settled. Returns the Packet Identifier of a refused QoS 2 message, whose intent is to be deleted.

@@ -245,7 +245,7 @@ impl Session {
         if self.client.defers(first) {
             return true;
         }
-        if self.inbound.has_too_many_repeats()
+        if self.inbound.is_paused()
             && matches!(PacketKind::from_first_byte(first), Some(PacketKind::Publish | PacketKind::PubRel))
         {
             return true;

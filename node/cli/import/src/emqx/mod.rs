@@ -22,6 +22,7 @@ pub use options::{EmqxArgs, FirstSource};
 /// Reads the files that the arguments name.
 pub fn read(args: &EmqxArgs) -> AccessPlan {
     let mut plan = AccessPlan::default();
+    plan.acknowledges_refused_3x = true;
     let acl = args.acl.as_ref().and_then(|path| Source::read(path, Some(b'%'), &mut plan.report));
     let [users, rules] = [&args.users, &args.rules].map(|paths: &Vec<PathBuf>| {
         Vec::from_iter(paths.iter().filter_map(|path| Source::read(path, None, &mut plan.report)))

@@ -46,6 +46,7 @@ pub fn read(conf: &Path, roots: &[Root], now: u64) -> NodePlan {
     let conf = Conf::read(roots, &mut access.report);
     settings.set("data_dir", settings::inside("data"));
     settings.set("mqtt.bridge_states", true);
+    settings.set("access.refused_3x", "acknowledge");
     limits::read(&conf, &mut settings);
     let listeners = listeners::read(&conf, &mut SecurityReader::new(roots, &mut settings, &mut access));
     let report = &mut access.report;
@@ -53,6 +54,10 @@ pub fn read(conf: &Path, roots: &[Root], now: u64) -> NodePlan {
         persistence::read(&conf, roots, report).unwrap_or((roots.conf.into(), Database::default()));
     bridges::read(&conf, roots, &mut database, &mut settings, report);
     persistence::clean(&mut database, &database_place, &listeners, now, report);
+    report.note(
+        &roots.conf.into(),
+        "access.refused_3x = \"acknowledge\" drops a forbidden message of an MQTT 3.x client after acknowledging it, as mosquitto does",
+    );
     let of_files = std::mem::replace(report, conf.report());
     report.append(of_files);
     NodePlan { settings, access, database, database_place }

@@ -31,6 +31,9 @@ pub use verified::{DIGEST_BYTES, Digest};
 /// The cause under which a refused filter is noted among the drops.
 pub const REFUSED_SUBSCRIPTION: &str = "subscription_refused";
 
+/// The cause under which an MQTT 3.x client is noted there when it is disconnected for a refused PUBLISH.
+pub const REFUSED_PUBLISH: &str = "publish_refused";
+
 /// Bytes of a reason or client id in the log.
 const LOGGED_BYTES_MAX: usize = 512;
 

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use holdfast_node_access::{AnonymousClients, FileFault, parse_acl_file, parse_password_file};
+use holdfast_node_base::refused_3x::Refused3x;
 use holdfast_node_base::text;
 
 use crate::Access;
@@ -29,7 +30,11 @@ pub(super) fn finish(layers: &Layers) -> Option<Access> {
             None if !is_configured(layers) => AnonymousClients::AllowedWithoutCredentials,
             _ => AnonymousClients::Refused,
         },
-        close_refused_3x: layers.text("access.refused_3x")? == "close",
+        refused_3x: match &*layers.text("access.refused_3x")? {
+            "acknowledge" => Refused3x::Acknowledge,
+            "close" => Refused3x::Close,
+            _ => Refused3x::Auto,
+        },
     })
 }
 

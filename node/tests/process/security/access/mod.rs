@@ -162,7 +162,7 @@ fn an_unknown_user_and_a_wrong_password_take_the_same_time() {
 
 #[test]
 fn a_message_to_a_forbidden_topic_reaches_nobody_and_is_counted() {
-    let (_home, node) = node(RULES, "");
+    let (_home, node) = node(RULES, "access.refused_3x = \"acknowledge\"\n");
     let (mut watcher, _) = enter(&node, "bob", Connect::clean("watcher"));
     watcher.subscribe("#", 1);
     for version in [4, 5] {

@@ -13,6 +13,7 @@ use holdfast_node_state::partition::delayed::DelayHeader;
 
 use super::publisher::Publisher;
 use super::qos2_inbound::is_repeat;
+use super::refused_3x::disconnects;
 use super::{retained_limits, topic_rules};
 use crate::worker::connection::connections::Connections;
 use crate::worker::reports::refusals;
@@ -57,12 +58,13 @@ impl Publisher {
         fault: DelayFault,
     ) -> Result<(), Close> {
         conns.env.counters.dropped(Dropped::ReservedTopic);
-        refusals::report(conns, key, None, vec![ProviderReason::failure("mqtt", fault.to_string())]);
+        let reason = ProviderReason::failure("mqtt", fault.to_string());
         // During an upgrade the message is valid, so a 3.x client must not take it for stored.
-        let closes = conns.env.settings.close_refused_3x || fault == DelayFault::FeatureLevel;
-        if closes && conns.open_session(key).version < Version::V5 {
-            return Err(Close::ByBroker(ReasonCode::NotAuthorized));
+        let must_repeat = fault == DelayFault::FeatureLevel && conns.open_session(key).version < Version::V5;
+        if must_repeat || disconnects(conns, key, publish) {
+            return self.disconnect_3x(conns, key, publish.topic, reason, ReasonCode::NotAuthorized);
         }
+        refusals::report(conns, key, None, vec![reason]);
         self.refuse_publish(conns, key, publish)
     }
 

@@ -1,7 +1,6 @@
 //! The checks of a PUBLISH, and what their failures mean for its connection.
 
 use holdfast_codec::{Ack, AckKind, PacketId, Publish, Qos, ReasonCode, Version};
-use holdfast_node_access::logins::ProviderReason;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::{Dropped, Limited};
 use holdfast_node_base::topic::is_reserved;
@@ -65,28 +64,13 @@ pub(crate) fn exceeded_limit(
 }
 
 /// Counts a PUBLISH to a topic that the client has no right to.
-///
-/// # Errors
-/// The reason to close the connection, if the settings say so.
 #[cold]
-pub(crate) fn report_forbidden(
-    conns: &mut Connections,
-    key: ConnectionKey,
-    topic: &str,
-) -> Result<(), Close> {
-    let closes = conns.open_session(key).version < Version::V5 && conns.env.settings.close_refused_3x;
+pub(crate) fn report_forbidden(conns: &mut Connections, key: ConnectionKey, topic: &str) {
     conns.env.counters.dropped(Dropped::NotAuthorized);
     if let Some(mut open) = conns.open_at(key.slot) {
         drop_samples::note(&mut open, Dropped::NotAuthorized, topic, true);
     }
     client_events::authorization_failed(conns, key, "publish", topic);
-    if closes {
-        let reason =
-            ProviderReason::failure("roles", "it has published to a forbidden topic (access.refused_3x)");
-        refusals::report(conns, key, None, vec![reason]);
-        return Err(Close::ByBroker(ReasonCode::NotAuthorized));
-    }
-    Ok(())
 }
 
 /// Checks a PUBLISH against the Receive Maximum that the CONNACK has announced.

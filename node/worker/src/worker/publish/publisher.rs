@@ -208,9 +208,9 @@ impl Publisher {
             if let Some(limit) = exceeded_limit(conns, key, publish) {
                 return self.refuse_limited(conns, key, publish, limit);
             }
-            report_forbidden(conns, key, topic)?;
+            report_forbidden(conns, key, topic);
         }
-        self.refuse_publish(conns, key, publish)
+        self.refuse_or_disconnect(conns, key, publish, topic, rejected)
     }
 
     /// Stores or routes a message. `delay` is in seconds.
@@ -635,10 +635,12 @@ impl Publisher {
         session.inbound.paths.settled(second);
         let version = session.version;
         let was_paused = session.inbound.has_too_many_repeats();
-        let mut refused_before_v5 = false;
+        let mut refusal_before_v5 = None;
         let mut acks: SmallVec<[ReadyAck; 32]> = SmallVec::new();
         while let Some(ready) = session.inbound.next_ack() {
-            refused_before_v5 |= ready.reason.is_error() && version < Version::V5;
+            if ready.reason.is_error() && version < Version::V5 {
+                refusal_before_v5.get_or_insert(ready.reason);
+            }
             acks.push(ready);
         }
         if session.inbound.committing.is_none() && !session.inbound.deferred.is_empty() {
@@ -659,10 +661,13 @@ impl Publisher {
         if was_paused {
             conns.resume_reading(key);
         }
-        if refused_before_v5 {
-            refusals::refused_before_v5(conns, key);
+        if let Some(reason) = refusal_before_v5 {
+            // Other refusals were reported with their causes.
+            if reason == ReasonCode::QuotaExceeded {
+                refusals::refused_before_v5(conns, key);
+            }
             self.budget.remove_deferred(conns.open_session(key).inbound.keep_only_qos0());
-            return Err(Close::ByBroker(ReasonCode::QuotaExceeded));
+            return Err(Close::ByBroker(reason));
         }
         Ok(())
     }

@@ -3,6 +3,7 @@
 use holdfast_codec::{Publish, ReasonCode, Version};
 use holdfast_node_access::logins::ProviderReason;
 use holdfast_node_base::metrics::Dropped;
+use holdfast_node_base::refused_3x::Refused3x;
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_context::close::Close;
 use holdfast_node_ingress::Checked;
@@ -13,7 +14,7 @@ use super::publisher::Publisher;
 use super::qos0::Qos0Path;
 use super::qos2_inbound::is_repeat;
 use crate::worker::connection::connections::Connections;
-use crate::worker::reports::{client_events, drop_samples, refusals};
+use crate::worker::reports::{client_events, drop_samples};
 
 impl Publisher {
     /// Applies the rules to a PUBLISH that its client has the permission for, and publishes or refuses it.
@@ -41,14 +42,31 @@ impl Publisher {
         };
         let result = match applied {
             Ok(message) => self.publish_admitted(conns, qos0, key, message, publish, delay),
-            Err(refusal) => report(conns, key, checked.record().topic, &refusal).and_then(|()| {
-                keep_rule_name(conns.open_session(key), publish, &refusal);
-                self.refuse_with(conns, key, publish, ReasonCode::PayloadFormatInvalid)
-            }),
+            Err(refusal) => self.refuse_by_rule(conns, key, checked.record().topic, publish, &refusal),
         };
         self.rule_pauses.count(conns, key, rules.work() - work_before);
         self.topic_rules = Some(rules);
         result
+    }
+
+    /// Answers a PUBLISH whose message a rule has refused.
+    #[cold]
+    fn refuse_by_rule(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        topic: &str,
+        publish: &Publish<'_>,
+        refusal: &RuleRefusal,
+    ) -> Result<(), Close> {
+        report(conns, key, topic, refusal);
+        if conns.open_session(key).version < Version::V5 && conns.env.settings.refused_3x == Refused3x::Close
+        {
+            let reason = ProviderReason::failure("topic rules", format!("{refusal} (access.refused_3x)"));
+            return self.disconnect_3x(conns, key, topic, reason, ReasonCode::PayloadFormatInvalid);
+        }
+        keep_rule_name(conns.open_session(key), publish, refusal);
+        self.refuse_with(conns, key, publish, ReasonCode::PayloadFormatInvalid)
     }
 }
 
@@ -69,24 +87,12 @@ pub(super) fn sender(session: &Session) -> Sender<'_> {
     Sender { client_id: Some(&session.client_id), user, common_name: client.common_name() }
 }
 
-/// Counts and notes a refused message. Fails with the reason to close the connection, if the settings say so.
-#[cold]
-fn report(
-    conns: &mut Connections,
-    key: ConnectionKey,
-    topic: &str,
-    refusal: &RuleRefusal,
-) -> Result<(), Close> {
+/// Counts and notes a refused message.
+fn report(conns: &mut Connections, key: ConnectionKey, topic: &str, refusal: &RuleRefusal) {
     conns.env.counters.dropped(Dropped::TopicRule);
     conns.env.context.shared.topic_rules.count_refusal(refusal, conns.env.now.group_time());
     if let Some(mut open) = conns.open_at(key.slot) {
         drop_samples::note_with_rule(&mut open, Dropped::TopicRule, topic, |_| Some(refusal.to_string()));
         client_events::add_drops(&mut open, Dropped::TopicRule, 1);
     }
-    if conns.open_session(key).version < Version::V5 && conns.env.settings.close_refused_3x {
-        let reason = ProviderReason::failure("topic rules", format!("{refusal} (access.refused_3x)"));
-        refusals::report(conns, key, None, vec![reason]);
-        return Err(Close::ByBroker(ReasonCode::PayloadFormatInvalid));
-    }
-    Ok(())
 }

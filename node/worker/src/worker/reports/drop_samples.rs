@@ -1,9 +1,10 @@
 //! Tells operators whose messages are dropped. A flood costs a worker a bounded number of notes.
 
 use holdfast_codec::{ReasonCode, Subscribe};
-use holdfast_node_access::logins::{ProviderReason, REFUSED_SUBSCRIPTION, RefusedClient};
+use holdfast_node_access::logins::{ProviderReason, REFUSED_PUBLISH, REFUSED_SUBSCRIPTION, RefusedClient};
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::ConnectionKey;
+use holdfast_node_channel::dropped_messages::noted_topic;
 use holdfast_node_session::Session;
 
 use crate::worker::connection::connections::Connections;
@@ -74,6 +75,13 @@ pub(crate) fn note_refused_replay(open: &mut OpenConnection<'_>) {
     env.context.shared.logins.report(listener, client, reasons, env.now.group_time());
 }
 
+/// Notes a client that is disconnected for a refused PUBLISH. That happens once to a connection, so it needs no sample.
+pub(crate) fn note_refused_publish(conns: &mut Connections, key: ConnectionKey, topic: &str) {
+    let Some(open) = conns.open_at(key.slot) else { return };
+    let now = open.env.now.group_time();
+    open.env.context.shared.logins.dropped(client_of(&open), REFUSED_PUBLISH, noted_topic(topic), now);
+}
+
 /// The client of a connection, unless this interval has its note for that cause already, or is full.
 fn sampled_client(open: &mut OpenConnection<'_>, cause: u8) -> Option<RefusedClient> {
     let interval = open.env.second() / INTERVAL;
@@ -84,9 +92,13 @@ fn sampled_client(open: &mut OpenConnection<'_>, cause: u8) -> Option<RefusedCli
     if noted.len() >= NOTES_MAX || !noted.insert((open.key, cause)) {
         return None;
     }
-    Some(RefusedClient {
+    Some(client_of(open))
+}
+
+fn client_of(open: &OpenConnection<'_>) -> RefusedClient {
+    RefusedClient {
         client_id: open.session.client_id.to_string(),
         user: open.session.client.user().map(str::to_owned),
         address: open.peer.address().ip(),
-    })
+    }
 }

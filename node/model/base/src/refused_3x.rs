@@ -1,0 +1,13 @@
+//! The setting `access.refused_3x`.
+
+/// What happens to an MQTT 3.x client whose PUBLISH is refused. Its protocol has no negative acknowledgement [MQTT-3.3.5-2].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Refused3x {
+    /// It is disconnected if an acknowledgement would claim a message that is stored nowhere, unless one of its roles prefers that.
+    #[default]
+    Auto,
+    /// It gets the acknowledgement.
+    Acknowledge,
+    /// It is disconnected, also at QoS 0, and also if a topic rule refuses the message.
+    Close,
+}
