@@ -123,6 +123,8 @@ const EXAMPLES: &[&str] = &[
     "topic-rule set commands commands.toml",
     "topic-rule remove commands",
     "topic-rule test plant/7/command 120 --user ann",
+    "topic-rule dead-letters commands",
+    "topic-rule retry commands --from 1h",
     "cert-rule list",
     "cert-rule show pumps",
     "cert-rule set pumps pumps.json",

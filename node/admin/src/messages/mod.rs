@@ -13,6 +13,7 @@ mod trace;
 mod delayed;
 mod delayed_publish;
 mod republish_trace;
+mod rule_dead_letters;
 mod topic_rules;
 pub(crate) mod dead_letters;
 
@@ -27,4 +28,5 @@ pub(crate) fn add(routes: &mut Routes) {
     trace::add(routes);
     delayed::add(routes);
     topic_rule_test::add(routes);
+    rule_dead_letters::add(routes);
 }

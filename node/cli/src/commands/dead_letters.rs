@@ -1,4 +1,4 @@
-//! `dead-letters` and `retry`, for integrations and shared subscriptions. `path` is that of their list in the API.
+//! `dead-letters` and `retry`, for integrations, shared subscriptions and topic rules. `path` is that of their list in the API.
 
 use holdfast_node_api::format::printable;
 use serde_json::{Value, json};
@@ -87,11 +87,15 @@ pub(super) fn retry(
         body["again"] = true.into();
     }
     let answer = api.send_text(&format!("{path}/retry"), body.to_string())?;
-    Ok(match answer["skipped"].as_u64().unwrap_or(0) {
+    let sent = match answer["skipped"].as_u64().unwrap_or(0) {
         0 => format!("{} sent again", answer["retried"]),
         skipped => {
             format!("{} sent again; {skipped} retried before, which only --again sends", answer["retried"])
         }
+    };
+    Ok(match answer["refused"].as_u64().unwrap_or(0) {
+        0 => sent,
+        refused => format!("{sent}; {refused} still refused by the topic rules"),
     })
 }
 

@@ -10,6 +10,7 @@ use ureq::http::Method;
 
 use super::access::{cell, encode, pending, table, with_query};
 use super::capture::CaptureArgs;
+use super::dead_letters;
 use super::delayed::DelayedCommand;
 use super::documents::{DocumentCommand, with_column};
 use super::files::read_settings;
@@ -257,6 +258,28 @@ pub enum TopicRuleCommand {
     Document(DocumentCommand),
     /// Shows what the rules would do with a message, without publishing it
     Test(Box<TopicRuleTestArgs>),
+    /// Lists the messages of MQTT 3.x clients and bridges that a rule has refused
+    DeadLetters {
+        /// Name of the rule
+        name: String,
+        /// Start time: 1h (ago), 08:00, 2026-12-31T12:00:00Z, `first`, or the position of the previous dead letter
+        #[arg(long, value_name = "TIME", default_value = "first", allow_hyphen_values = true, value_parser = crate::times::past)]
+        from: String,
+    },
+    /// Publishes the dead letters that the rules accept now
+    Retry {
+        /// Name of the rule, which may have been removed
+        name: String,
+        /// Time or position of the first [default: the oldest]
+        #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = crate::times::past)]
+        from: Option<String>,
+        /// Time or position of the last [default: the newest]
+        #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = crate::times::past)]
+        to: Option<String>,
+        /// Also publish those that were retried before
+        #[arg(long)]
+        again: bool,
+    },
 }
 
 /// Commands for limits.
@@ -449,7 +472,14 @@ impl LimitsCommand {
 
 impl TopicRuleCommand {
     fn run(&self, api: &ApiClient) -> Result<String, CallError> {
+        let letters = |name: &str| format!("/api/v1/access/topic_rules/{}/dead_letters", encode(name));
         match self {
+            Self::DeadLetters { name, from } => {
+                dead_letters::list(api, &letters(name), &format!("$dead_letter/rule:{name}"), from, &[])
+            }
+            Self::Retry { name, from, to, again } => {
+                dead_letters::retry(api, &letters(name), from.as_deref(), to.as_deref(), *again)
+            }
             Self::Document(command) => command.run(api, ResourceKind::TopicRules),
             Self::Test(args) => args.run(api),
         }

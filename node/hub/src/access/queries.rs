@@ -78,9 +78,12 @@ fn has_named_permissions(change: &AccessChange) -> bool {
 type Detector = fn(&AccessChange) -> bool;
 
 /// The features that a change may use, from the highest level to the lowest.
-const DETECTORS: [(Feature, Detector); 22] = [
+const DETECTORS: [(Feature, Detector); 23] = [
     (Feature::ClosedDefaults, has_public_parts),
     (Feature::ClosedDefaults, has_named_permissions),
+    (Feature::OwedMessages, |change| {
+        text_of(change, AccessKind::TopicRule).is_some_and(|rule| rule.contains(r#""dead_letter":"#))
+    }),
     (Feature::OwedMessages, |change| has_role_field(change, r#""refused_3x":"#)),
     (Feature::SecretUrls, has_secret_url),
     (Feature::ReplaceableSessions, |change| has_role_field(change, r#""replaceable_sessions":"#)),
@@ -575,6 +578,7 @@ mod tests {
         assert_eq!(level(AccessKind::Provider, r#"{"postgres":{}}"#.to_owned()), 10);
         assert_eq!(level(AccessKind::SharePolicy, "{}".to_owned()), 14);
         assert_eq!(level(AccessKind::TopicRule, "{}".to_owned()), 15);
+        assert_eq!(level(AccessKind::TopicRule, r#"{"dead_letter":"drop"}"#.to_owned()), 18);
         assert_eq!(level(AccessKind::Role, r#"{"refused_3x":"acknowledge"}"#.to_owned()), 18);
         assert_eq!(level(AccessKind::Role, r#"{"replaceable_sessions":["a"]}"#.to_owned()), 17);
         assert_eq!(

@@ -18,8 +18,10 @@ use crate::row::{CLIENT_ID_PREFIX, client_id};
 
 /// Start of the topics of dead letters.
 pub const TOPIC_PREFIX: &str = "$dead_letter/";
+/// Start of those of topic rules. The name of no integration has a colon.
+pub const RULE_TOPIC_PREFIX: &str = "$dead_letter/rule:";
 /// Names of the added User Properties, in their order.
-const PROPERTIES: [&str; 9] =
+pub(crate) const PROPERTIES: [&str; 9] =
     ["topic", "id", "qos", "retain", "timestamp", "error", "status", "attempts", "time"];
 /// Those that come before them in the dead letter of a shared subscription.
 const SHARE_PROPERTIES: [&str; 3] = ["subscription", "member", "reason"];
@@ -130,9 +132,11 @@ pub struct Description {
 
 /// `None`: the broker has not written this record.
 pub fn description(dead_letter: &Record<'_>) -> Option<Description> {
+    // The letter of a topic rule takes the place of a client's message, so it has the epoch of that connection.
+    let is_of_broker = dead_letter.epoch == 0 || dead_letter.topic.starts_with(RULE_TOPIC_PREFIX);
     let all = RawProperties::new(dead_letter.properties);
     let (_, [topic, .., error, _, attempts, _]) =
-        split_properties::<{ PROPERTIES.len() }>(&all).filter(|_| dead_letter.epoch == 0)?;
+        split_properties::<{ PROPERTIES.len() }>(&all).filter(|_| is_of_broker)?;
     let of_share = split_properties::<{ SHARE_PROPERTIES.len() + PROPERTIES.len() }>(&all)
         .filter(|_| dead_letter.topic.starts_with(SHARED_DEAD_LETTERS))
         .map(|(_, [subscription, member, reason, ..])| [subscription, member, reason].map(str::to_owned));
@@ -145,7 +149,7 @@ pub fn description(dead_letter: &Record<'_>) -> Option<Description> {
 }
 
 /// The encoded properties of the message inside a dead letter, and the values of the added ones.
-fn split_properties<'a, const ADDED: usize>(
+pub(crate) fn split_properties<'a, const ADDED: usize>(
     all: &'a RawProperties<'_>,
 ) -> Option<(Vec<u8>, [&'a str; ADDED])> {
     let all: Vec<Property<'a>> = all.iter().collect();
@@ -256,7 +260,7 @@ pub fn is_own(letter: &LoggedMessage, created_at: &[u64]) -> bool {
 
 /// Writes each character for which a subscriber may close as its hexadecimal code point between two `#`. No topic contains a `#`,
 /// so all other topics stay as they are.
-fn escape_topic(topic: &str) -> String {
+pub(crate) fn escape_topic(topic: &str) -> String {
     let mut escaped = String::with_capacity(topic.len());
     for character in topic.chars() {
         if is_disallowed(character) {
@@ -268,7 +272,7 @@ fn escape_topic(topic: &str) -> String {
     escaped
 }
 
-fn unescape_topic(escaped: &str) -> Option<String> {
+pub(crate) fn unescape_topic(escaped: &str) -> Option<String> {
     let mut parts = escaped.split('#');
     let mut topic = parts.next()?.to_owned();
     while let Some(code) = parts.next() {
@@ -286,7 +290,7 @@ pub(crate) fn has_trusted_names(record: &Record<'_>) -> bool {
 }
 
 /// The properties that the dead letter of a message takes over.
-fn without_forged_names(record: &Record<'_>) -> Vec<u8> {
+pub(crate) fn without_forged_names(record: &Record<'_>) -> Vec<u8> {
     let mut kept = Vec::new();
     for property in RawProperties::new(record.properties).iter() {
         if has_trusted_names(record) || !matches!(property, Property::UserProperty(PASSED, _)) {

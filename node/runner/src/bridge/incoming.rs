@@ -135,8 +135,13 @@ impl<'a> Incoming<'a> {
             let reason = format!("the log cannot accept messages at the moment: {}", ack.reason);
             self.refusal = Some(Failure::unavailable(reason));
             return;
+        } else if let Some(reason) = ack.reason_string {
+            effects.skipped += 1;
+            let reason = format!("a message of the target is a dead letter of its rule: {reason}");
+            effects.failures.push(Failure::refused(reason));
+        } else {
+            effects.delivered += u64::from(!ack.reason.is_error());
         }
-        effects.delivered += u64::from(!ack.reason.is_error());
         effects.ack_to_target(kind, ack.packet_id);
     }
 }

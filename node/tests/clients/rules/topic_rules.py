@@ -180,7 +180,7 @@ def test_wills_follow_the_rules_of_the_time_when_they_are_due(nodes, rule, speak
     assert pairs(message) == [("holdfast-client-id", "good")] and EXPIRY in dict(message.properties)
 
 
-def test_a_bridge_drops_a_refused_message_and_continues(nodes, rule, speak, reader, name, tmp_path):
+def test_a_bridge_makes_a_dead_letter_of_a_refused_message_and_continues(nodes, rule, speak, reader, name, tmp_path):
     def status():
         return call(nodes[0], "GET", f"integrations/{name}/status")[1]
 
@@ -197,6 +197,8 @@ def test_a_bridge_drops_a_refused_message_and_continues(nodes, rule, speak, read
         assert message.payload == b"good" and "holdfast-user" not in found
         assert found["holdfast-client-id"] == f"$integration/{name}"
         until(lambda: status()["messages"]["skipped"] == 2)
+        letters = call(nodes[0], "GET", f"access/topic_rules/{name}/dead_letters")[1]["items"]
+        assert [letter["topic"] for letter in letters] == [name] * 2
 
         assert call(nodes[0], "PUT", f"integrations/{name}", settings | {"out": [{"filter": "up/#"}]})[0] < 300
         assert call(nodes[0], "PUT", "kafka/views/uplink", {"topics": ["up/+"]})[0] < 300

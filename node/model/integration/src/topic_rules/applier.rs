@@ -8,6 +8,7 @@ use holdfast_node_base::topic::is_same;
 
 use super::properties::{AddedProperty, PropertyBuffer, Sender};
 use super::requirement::Evaluation;
+use super::rule::RuleDeadLetter;
 use super::rule_set::TopicRules;
 use crate::batch::{Message, MessageId};
 
@@ -19,6 +20,8 @@ pub struct RuleRefusal {
     pub rule: String,
     /// The cause, without any part of the message.
     pub cause: Cow<'static, str>,
+    /// Whether the rule wants a dead letter if the publisher cannot be told.
+    pub keeps_dead_letter: bool,
 }
 
 /// A set of rules, with the buffers of the thread that applies them.
@@ -128,7 +131,11 @@ impl RuleApplier {
         let evaluation = Evaluation::new(message);
         let result = self.matched.checks.iter().try_for_each(|index| {
             let rule = &self.rules.rules[*index];
-            rule.check(&evaluation).map_err(|cause| RuleRefusal { rule: rule.name.clone(), cause })
+            rule.check(&evaluation).map_err(|cause| RuleRefusal {
+                rule: rule.name.clone(),
+                cause,
+                keeps_dead_letter: rule.document.dead_letter != Some(RuleDeadLetter::Drop),
+            })
         });
         self.work += evaluation.work();
         result

@@ -39,6 +39,19 @@ pub struct TopicRuleDocument {
     /// Refuse the deletion of a retained message.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deny_delete: bool,
+    /// What becomes of a refused QoS 1 or 2 message of an MQTT 3.x client or a bridge. Default: `publish`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dead_letter: Option<RuleDeadLetter>,
+}
+
+/// Treatment of a refused message whose publisher cannot be told so.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum RuleDeadLetter {
+    /// It is stored as a dead letter before it is acknowledged.
+    Publish,
+    /// It is acknowledged and dropped.
+    Drop,
 }
 
 impl TopicRuleDocument {

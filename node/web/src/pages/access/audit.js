@@ -61,6 +61,7 @@ const ACTIONS = {
   apply: ({ name }) => `${name} for an apply`,
   reshape: ({ name }) => `began a reshape to ${name}`,
   reset: ({ name }) => `reset the shared subscription ${name}`,
+  topic_rule_retry: ({ name }) => `retried dead letters of the topic rule ${name}`,
   shared_retry: ({ name }) => `retried dead letters of the shared subscription ${name}`,
   provider: ({ name }) => `tested the provider ${name.replace(/\/test$/, '')}`,
   integration: integrationCommand,

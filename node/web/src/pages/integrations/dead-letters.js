@@ -1,4 +1,4 @@
-/** Messages that an integration or a shared subscription has given up. They stay in the log, also after they were sent again. */
+/** Messages that an integration, a shared subscription or a topic rule has given up. They stay in the log, also after they were sent again. */
 import { useState } from 'preact/hooks';
 import { get, send } from 'lib/api.js';
 import { capital, count, moment } from 'lib/format.js';
@@ -60,7 +60,7 @@ export function DeadLetters({ target, title = 'Dead letters' }) {
     <${ActionError} error=${error} />
     ${result &&
       html`<${Notice} level="good" role="status" title="${count(result.retried, 'message')} queued.">
-        A message that fails again becomes a new dead letter.
+        ${result.refused ? `The rules still refuse ${count(result.refused, 'message')}.` : 'A message that fails again becomes a new dead letter.'}
       <//>`}
     <${List}
       label="Dead letters"

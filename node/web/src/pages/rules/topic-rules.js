@@ -1,17 +1,18 @@
 /** Topic rules: an expiry, the verified sender and a condition for the messages of some topics. */
 import { useRef } from 'preact/hooks';
-import { get } from 'lib/api.js';
+import { get, path } from 'lib/api.js';
 import { moment, number } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { latest } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
 import { DocumentEditor, Documents } from 'ui/documents.js';
 import { Check, Field } from 'ui/forms.js';
-import { State } from 'ui/states.js';
+import { Allowed, State } from 'ui/states.js';
 import { Title } from 'ui/title.js';
+import { DeadLetters } from '../integrations/dead-letters.js';
 import { MessageTest } from './message-test.js';
 
-/** @typedef {{filter?: string, expiry?: string, add?: string[], require?: string, deny_delete?: boolean}} Rule */
+/** @typedef {{filter?: string, expiry?: string, add?: string[], require?: string, deny_delete?: boolean, dead_letter?: string, name?: string}} Rule */
 /** @typedef {{name: string, count: number, last: string, cause: string}} Refusals */
 
 const PROPERTIES = {
@@ -26,6 +27,7 @@ function effects(rule) {
     rule.expiry && `${rule.expiry} expiry`,
     rule.require && 'condition',
     rule.deny_delete && 'no deletion',
+    rule.dead_letter === 'drop' && 'no dead letters',
     rule.add && `adds ${rule.add.join(', ')}`,
   ];
   return parts.filter(Boolean).join(', ');
@@ -70,6 +72,7 @@ const read = (values) => ({
   add: Object.keys(PROPERTIES).filter((name) => values[name]),
   require: values.require.trim() || undefined,
   deny_delete: Boolean(values.deny_delete),
+  dead_letter: values.drops ? 'drop' : undefined,
 });
 
 /** @param {{stored: Rule}} props */
@@ -101,6 +104,8 @@ function Editor(props) {
       hint=${'In CEL, such as payload.speed <= 100. A message is refused unless it is true.'}
     />
     <${Check} label="Refuse the deletion of retained messages" name="deny_delete" initial=${stored.deny_delete} />
+    <${Check} label="Drop refused messages of MQTT 3.x and bridges, without dead letters" name="drops" initial=${stored.dead_letter === 'drop'} />
   <//>`;
-  return html`<div ref=${frame}><section>${form}</section><section><${MessageTest} readRule=${readRule} /></section></div>`;
+  const letters = stored.name && html`<${Allowed} least="payloads"><${DeadLetters} target=${path`access/topic_rules/${stored.name}/dead_letters`} /><//>`;
+  return html`<div ref=${frame}><section>${form}</section><section><${MessageTest} readRule=${readRule} /></section>${letters}</div>`;
 }

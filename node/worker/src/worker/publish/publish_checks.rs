@@ -103,9 +103,10 @@ pub(super) fn write_refusal(
     key: ConnectionKey,
     kind: AckKind,
     packet_id: PacketId,
+    code: ReasonCode,
 ) -> bool {
     let Some(rule) = conns.open_session(key).inbound.take_rule_name(packet_id.get()) else { return false };
     let reason = format!("refused by topic rule {rule}");
-    let ack = Ack { reason_string: Some(&reason), ..Ack::new(packet_id, ReasonCode::PayloadFormatInvalid) };
+    let ack = Ack { reason_string: Some(&reason), ..Ack::new(packet_id, code) };
     conns.write_fitting(key, |out| ack.encode(kind, Version::V5, out))
 }

@@ -634,6 +634,7 @@ impl Publisher {
         let Some(session) = conns.session(key) else { return Ok(()) };
         session.inbound.paths.settled(second);
         let version = session.version;
+        let is_bridge = session.client.integration.is_some();
         let was_paused = session.inbound.has_too_many_repeats();
         let mut refusal_before_v5 = None;
         let mut acks: SmallVec<[ReadyAck; 32]> = SmallVec::new();
@@ -653,8 +654,9 @@ impl Publisher {
                 Ack::PubAck | Ack::None => AckKind::PubAck,
             };
             let packet_id = PacketId::new(ready.packet_id).expect("QoS 1 and 2 have one");
-            if ready.reason != ReasonCode::PayloadFormatInvalid || !write_refusal(conns, key, kind, packet_id)
-            {
+            // A bridge learns from the name of a rule that its message has become a dead letter.
+            let may_name_rule = is_bridge || ready.reason == ReasonCode::PayloadFormatInvalid;
+            if !may_name_rule || !write_refusal(conns, key, kind, packet_id, ready.reason) {
                 conns.write(key, |out| encode_ack(out, version, kind, packet_id, ready.reason));
             }
         }

@@ -2,12 +2,13 @@
 
 use holdfast_codec::{Publish, ReasonCode, Version};
 use holdfast_node_access::logins::ProviderReason;
+use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::refused_3x::Refused3x;
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_context::close::Close;
 use holdfast_node_ingress::Checked;
-use holdfast_node_integration::topic_rules::{RuleRefusal, Sender};
+use holdfast_node_integration::topic_rules::{RuleLetter, RuleRefusal, Sender};
 use holdfast_node_session::Session;
 
 use super::publisher::Publisher;
@@ -42,7 +43,11 @@ impl Publisher {
         };
         let result = match applied {
             Ok(message) => self.publish_admitted(conns, qos0, key, message, publish, delay),
-            Err(refusal) => self.refuse_by_rule(conns, key, checked.record().topic, publish, &refusal),
+            Err(refusal) => {
+                // A dead letter has the added properties, and no forged ones.
+                let message = *checked.admit_again(&mut rules, sender(conns.open_session(key)), date);
+                self.refuse_by_rule(conns, key, message, publish, delay, &refusal)
+            }
         };
         self.rule_pauses.count(conns, key, rules.work() - work_before);
         self.topic_rules = Some(rules);
@@ -55,18 +60,29 @@ impl Publisher {
         &mut self,
         conns: &mut Connections,
         key: ConnectionKey,
-        topic: &str,
+        message: Record<'_>,
         publish: &Publish<'_>,
+        delay: Option<u32>,
         refusal: &RuleRefusal,
     ) -> Result<(), Close> {
-        report(conns, key, topic, refusal);
+        report(conns, key, message.topic, refusal);
         if conns.open_session(key).version < Version::V5 && conns.env.settings.refused_3x == Refused3x::Close
         {
             let reason = ProviderReason::failure("topic rules", format!("{refusal} (access.refused_3x)"));
-            return self.disconnect_3x(conns, key, topic, reason, ReasonCode::PayloadFormatInvalid);
+            return self.disconnect_3x(conns, key, message.topic, reason, ReasonCode::PayloadFormatInvalid);
         }
-        keep_rule_name(conns.open_session(key), publish, refusal);
-        self.refuse_with(conns, key, publish, ReasonCode::PayloadFormatInvalid)
+        let date = conns.env.date();
+        let session = conns.open_session(key);
+        keep_rule_name(session, publish, refusal);
+        // A disconnect would make a device, or the target of a bridge, repeat the message without end.
+        let cannot_be_told = session.version < Version::V5 || session.client.integration.is_some();
+        if !(cannot_be_told && publish.packet_id.is_some() && refusal.keeps_dead_letter) {
+            return self.refuse_with(conns, key, publish, ReasonCode::PayloadFormatInvalid);
+        }
+        // The letter takes the way of the message, so the acknowledgement follows its commit, and QoS 2 stores it once.
+        let mut letter = RuleLetter::new(&message, delay, refusal, date);
+        let record = letter.record(message, sender(session));
+        self.store(conns, key, record, publish)
     }
 }
 
