@@ -113,8 +113,8 @@ async fn loses_only_unused_filters(
     // `cause` names one way only, so a new role or limit may stand behind the filters.
     let keeps_role = role_name(old) == role_name(&new)
         && role_name(old).is_none_or(|role| change_of(changes, AccessKind::Role, role).is_none());
-    let keeps_limits = after.settings.backlog_max >= before.settings.backlog_max
-        && after.settings.backlog_age >= before.settings.backlog_age;
+    let keeps_limits = !after.settings.lowers_backlog_max(&before.settings)
+        && !after.settings.lowers_backlog_age(&before.settings);
     if !keeps_role || !keeps_limits {
         return false;
     }
@@ -226,17 +226,17 @@ async fn exceeded_limit(
     before: &IntegrationSettings,
     after: &IntegrationSettings,
 ) -> Option<&'static str> {
-    let has_less_room = after.backlog_max < before.backlog_max;
-    let has_less_time = after.backlog_age < before.backlog_age;
+    let has_less_room = after.lowers_backlog_max(before);
+    let has_less_time = after.lowers_backlog_age(before);
     if !has_less_room && !has_less_time {
         return None;
     }
     let question = NodeQuestion::IntegrationStatus(Some(name.to_owned()));
     let found = api.ask_nodes::<BTreeMap<String, Status>>(&question).await.ok()?;
     let lag = found.answers.iter().find_map(|(_, statuses)| statuses.get(name)?.progress.as_ref())?.lag;
-    if has_less_room && lag.bytes > after.backlog_max {
+    if has_less_room && lag.bytes > after.backlog_max? {
         Some("backlog_max")
-    } else if has_less_time && lag.seconds > after.backlog_age.as_secs() {
+    } else if has_less_time && lag.seconds > after.backlog_age?.as_secs() {
         Some("backlog_age")
     } else {
         None

@@ -46,6 +46,7 @@ const KINDS: &[(u32, Handler)] = &[
     kind::<crate::storage::log_bounds::ReadBounds>(),
     kind::<crate::sessions::session_questions::SessionDocuments>(),
     kind::<crate::integrations::MeasureLog>(),
+    kind::<crate::integrations::CountLoss>(),
     kind::<DelayKeys>(),
     // Reshapes.
     kind::<crate::reshape::ReadProgress>(),

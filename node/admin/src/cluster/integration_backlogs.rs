@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use holdfast_node_api::format::size;
 use holdfast_node_base::cluster_time;
 use holdfast_node_base::metrics::IntegrationState;
+use holdfast_node_channel::cleaning::RetentionReport;
+use holdfast_node_integration::row::client_id;
 use holdfast_node_integration::status::Status;
 
 use crate::context::nodes::NodeQuestion;
@@ -33,7 +35,7 @@ enum Obstacle {
 
 impl IntegrationBacklog {
     /// `None`: another node runs the integration. `now` is group time, ms.
-    fn of(name: String, status: &Status, now: u64) -> Option<Self> {
+    fn of(name: String, status: &Status, reports: &[RetentionReport], now: u64) -> Option<Self> {
         let progress = status.progress.as_ref()?;
         let lacks_room = status.no_room_at.is_some_and(|at| now.saturating_sub(at) < WAITING_MAX);
         let obstacle = match progress.state {
@@ -42,7 +44,11 @@ impl IntegrationBacklog {
             IntegrationState::Retrying | IntegrationState::Misconfigured => Some(Obstacle::Failing),
             _ => None,
         };
-        Some(Self { name, bytes: progress.lag.bytes, obstacle })
+        let session = client_id(&name);
+        let holders = reports.iter().flat_map(|report| &report.owed.holders);
+        let owed_bytes = holders.filter(|holder| holder.name == session).map(|holder| holder.bytes).sum();
+        let bytes = if status.holds_only_matches { owed_bytes } else { progress.lag.bytes };
+        Some(Self { name, bytes, obstacle })
     }
 
     fn sentence(&self) -> String {
@@ -63,8 +69,9 @@ pub(super) async fn read(api: &ApiState) -> Vec<IntegrationBacklog> {
     let found = api.ask_nodes::<BTreeMap<String, Status>>(&NodeQuestion::IntegrationStatus(None)).await;
     let statuses = found.into_iter().flat_map(|found| found.answers).flat_map(|(_, statuses)| statuses);
     let now = cluster_time::group_time();
+    let reports = api.monitor.state().sample.retention.clone();
     let mut backlogs: Vec<_> =
-        statuses.filter_map(|(name, status)| IntegrationBacklog::of(name, &status, now)).collect();
+        statuses.filter_map(|(name, status)| IntegrationBacklog::of(name, &status, &reports, now)).collect();
     backlogs.sort_by_key(|backlog| std::cmp::Reverse(backlog.bytes));
     backlogs
 }
@@ -84,7 +91,7 @@ pub(super) fn advice(
     let resume = if has(Obstacle::Paused) { "resume the integration, or " } else { "" };
     let repair = if has(Obstacle::Failing) { "remove the cause that its status names, or " } else { "" };
     Some(format!(
-        "{} {more_space}, or {resume}{repair}give up the backlog: seek past it, lower backlog_max, or delete the integration.",
+        "{} {more_space}, or {resume}{repair}give up the backlog: seek past it, or delete the integration.",
         sentences.join(" ")
     ))
 }

@@ -87,6 +87,7 @@ pub(super) fn retention_findings(state: &MonitorState) -> Vec<Finding> {
     let losses = events.iter().filter_map(|event| {
         let Subject::MessagesRemoved(loss) = &event.subject else { return None };
         let advice = match loss.cause {
+            LossCause::BacklogLimit => "Repair or resume the integration, or raise or remove its limit.",
             LossCause::HardLimit => {
                 "Start or speed up the consumer, remove its session, or raise retention.hard_bytes."
             }

@@ -147,7 +147,7 @@ fn ended_promises(
     };
     let loses_dead_letters = keeps_refused(old) && !keeps_refused(new)
         || old.when.is_some() && new.when.is_some() && keeps_failed(old) && !keeps_failed(new);
-    let protects_less = new.backlog_max < old.backlog_max || new.backlog_age < old.backlog_age;
+    let protects_less = new.lowers_backlog_max(old) || new.lowers_backlog_age(old);
     let promises = [
         ("the delivery of QoS 0", old.forwards_qos0 && !new.forwards_qos0),
         ("the dead letters", loses_dead_letters),

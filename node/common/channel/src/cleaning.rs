@@ -1,6 +1,7 @@
 //! Log cleaning between the threads: the hub leads a round, and the log reader does its reading, a step at a time.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -103,6 +104,8 @@ pub struct CleaningStep {
     pub loss: Option<Loss>,
     /// The messages of offline sessions that they leave out. Other sessions keep theirs, so the range does not become a gap.
     pub dropped: Option<Loss>,
+    /// The messages of integrations that they leave out, for either reason.
+    pub integration_losses: Vec<IntegrationLoss>,
     /// What the partition owes. It comes before the first update.
     pub estimate: Option<OwedEstimate>,
     /// The first group time at which one of the owed records that were read expires, ms.
@@ -233,6 +236,8 @@ pub enum LossCause {
     LowDisk,
     /// The disks of a majority are about to be full, and their sessions are offline. From feature level 17 on.
     DropOldest,
+    /// They are beyond a limit of their integration. From feature level 18 on.
+    BacklogLimit,
 }
 
 impl LossCause {
@@ -242,6 +247,7 @@ impl LossCause {
             Self::HardLimit => "a partition reached retention.hard_bytes",
             Self::LowDisk => "a disk was above storage.low",
             Self::DropOldest => "the disks were nearly full, and retention.when_full is drop_oldest",
+            Self::BacklogLimit => "they were beyond backlog_max or backlog_age of their integration",
         }
     }
 }
@@ -267,6 +273,19 @@ impl Loss {
 
 /// Time without a loss that ends a period, so a partition that stays at its limit is one event. Unit: ms.
 pub const LOSS_PERIOD_GAP: u64 = 600_000;
+
+/// Messages of one integration that a step of cleaning leaves out. They leave no gap that the integration could find.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IntegrationLoss {
+    /// Its session, and the bytes of the messages.
+    pub holder: Holder,
+    /// [`LossCause::BacklogLimit`], or [`LossCause::DropOldest`] for a part of [`CleaningStep::dropped`].
+    pub cause: LossCause,
+    /// Their number.
+    pub messages: u64,
+    /// From the first of them to the last.
+    pub offsets: Range<u64>,
+}
 
 /// Losses of one node that have one cause and follow each other closely.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,12 +5,14 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use holdfast_log::{GroupId, Offset, Stamp};
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::Partition;
-use holdfast_node_channel::kept_history::Keeper;
+use holdfast_node_channel::kept_history::{Keeper, KeeperKind};
 use holdfast_node_integration::row::CLIENT_ID_PREFIX;
 use holdfast_node_integration::settings::IntegrationSettings;
 use holdfast_node_integration::status::IntegrationLag;
+use holdfast_node_state::session::claims::IntegrationTerms;
 use holdfast_node_state::session::record::SessionRecord;
 use holdfast_node_time::millis;
 
@@ -134,6 +136,56 @@ impl LimitedFloor {
     }
 }
 
+/// What the integrations of a session group keep from retention.
+#[derive(Default)]
+pub(crate) struct IntegrationFloors {
+    /// The lowest offset of their claims, by partition. Log cleaning keeps the records behind it that they match.
+    pub(crate) claimed: BTreeMap<u32, u64>,
+    /// The floors behind which they keep the whole log.
+    pub(crate) ranges: Vec<LimitedFloor>,
+}
+
+impl IntegrationFloors {
+    /// Adds the backlog of an integration at the group time `now`, ms.
+    pub(super) fn add(
+        &mut self,
+        name: &str,
+        backlog: &Backlog,
+        settings: Option<&IntegrationSettings>,
+        now: u64,
+        groups: &Groups,
+    ) {
+        for one in &backlog.partitions {
+            let lowest = self.claimed.entry(one.partition.get().into()).or_insert(one.floor);
+            *lowest = one.floor.min(*lowest);
+        }
+        if holds_ranges(settings, groups) {
+            let keeper = Keeper::named(KeeperKind::Integration, name);
+            let floors = backlog.floors(settings, now).into_iter();
+            self.ranges.extend(floors.map(|floor| LimitedFloor { keeper: keeper.clone(), ..floor }));
+        }
+    }
+
+    /// Adds an offset at which a session will continue when it has applied its row. No claim has it yet.
+    pub(super) fn add_pending(&mut self, name: &str, partition: u32, floor: u64) {
+        let keeper = Keeper::named(KeeperKind::Integration, name);
+        self.ranges.push(LimitedFloor {
+            partition,
+            floor,
+            bytes_max: u64::MAX,
+            keeper,
+            ..LimitedFloor::default()
+        });
+    }
+}
+
+/// Whether an integration keeps the whole log behind its cursor. `backlog_max` measures that log, and a node of an earlier release
+/// would not read the bundles for it.
+pub(super) fn holds_ranges(settings: Option<&IntegrationSettings>, groups: &Groups) -> bool {
+    settings.is_some_and(|settings| settings.backlog_max.is_some())
+        || !groups.meta().allows(Feature::OwedMessages)
+}
+
 /// The backlog of one integration.
 #[derive(Default)]
 pub(super) struct Backlog {
@@ -183,11 +235,6 @@ impl Backlog {
         Self { partitions, messages: unread + record.window.flights.len() as u64 }
     }
 
-    /// Adds an offset at which the session will continue when it has applied its row.
-    pub(super) fn add_pending(&mut self, partition: Partition, floor: u64) {
-        self.partitions.push(PartitionBacklog { partition, floor, size: None });
-    }
-
     fn bytes(&self) -> u64 {
         self.partitions.iter().filter_map(|one| Some(one.size?.bytes)).fold(0, u64::saturating_add)
     }
@@ -206,18 +253,31 @@ impl Backlog {
 
     /// The floors at the group time `now`, ms. Above `backlog_max` each partition keeps the same fraction of its backlog.
     /// Without `settings` it keeps all.
-    pub(super) fn floors(&self, settings: Option<&IntegrationSettings>, now: u64) -> Vec<LimitedFloor> {
-        let (all, backlog_max) = (self.bytes(), settings.map_or(u64::MAX, |settings| settings.backlog_max));
+    fn floors(&self, settings: Option<&IntegrationSettings>, now: u64) -> Vec<LimitedFloor> {
+        let all = self.bytes();
+        let backlog_max = settings.and_then(|settings| settings.backlog_max).unwrap_or(u64::MAX);
+        let backlog_age = settings.and_then(|settings| settings.backlog_age);
         let share =
             |size: LogSize| (u128::from(size.bytes) * u128::from(backlog_max) / u128::from(all)) as u64;
         let floors = self.partitions.iter().map(|one| LimitedFloor {
             partition: one.partition.get().into(),
             floor: one.floor,
-            older_than: settings.map_or(0, |settings| now.saturating_sub(millis(settings.backlog_age))),
+            older_than: backlog_age.map_or(0, |age| now.saturating_sub(millis(age))),
             bytes_max: one.size.filter(|_| all > backlog_max).map_or(u64::MAX, share),
             ..LimitedFloor::default()
         });
         floors.collect()
+    }
+
+    /// What the settings add to the claim of this backlog.
+    pub(super) fn terms(&self, settings: &IntegrationSettings, now: u64) -> IntegrationTerms {
+        let above_limit = self.floors(Some(settings), now).into_iter().filter(|one| one.bytes_max < u64::MAX);
+        IntegrationTerms {
+            skips_qos0: !settings.forwards_qos0,
+            age_max: settings.backlog_age.map(millis),
+            bytes_max: above_limit.map(|one| (one.partition, one.bytes_max)).collect(),
+            kept_from: BTreeMap::new(),
+        }
     }
 }
 

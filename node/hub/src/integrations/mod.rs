@@ -1,5 +1,6 @@
 //! Integrations on this node: their rows in force, their runs, and their status.
 
+mod losses;
 mod supervisor;
 mod backlog;
 
@@ -13,16 +14,16 @@ use holdfast_log::GroupId;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::routing::META;
 use holdfast_node_channel::demand::IntegrationDemand;
-use holdfast_node_channel::kept_history::{Keeper, KeeperKind};
 use holdfast_node_channel::query::append::Writer;
 use holdfast_node_channel::query::integration::{IntegrationFacts, IntegrationQuery};
 use holdfast_node_channel::query::publish_outcome::PublishOutcome;
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::view::{ViewQos0, Views};
 use holdfast_node_integration::assignment::StartRun;
-use holdfast_node_integration::row::client_id;
+use holdfast_node_integration::row::{CLIENT_ID_PREFIX, client_id};
 use holdfast_node_integration::status::Status;
 use holdfast_node_state::access::{AccessKind, AccessTable};
+use holdfast_node_state::session::claims::Claim;
 use holdfast_node_state::session::op::{Forget, Kind};
 use holdfast_node_time::{Now, millis};
 use tokio::sync::mpsc::UnboundedSender;
@@ -33,10 +34,11 @@ use crate::peers::leader_queries::ask_all;
 use crate::proposals::on_commit::OnApplied;
 use crate::proposals::queue::ProposalQueue;
 use crate::sessions::session_questions::{SessionQuestion, ask_one};
-use backlog::{Backlog, EndSamples, LogSizes, sessions, size_queries};
+use backlog::{Backlog, EndSamples, IntegrationFloors, LogSizes, holds_ranges, sessions, size_queries};
 use supervisor::{Supervisor, SupervisorContext, knows_version};
 
 pub(crate) use backlog::{LimitedFloor, MeasureLog};
+pub(crate) use losses::{CountLoss, report_loss};
 
 /// Bytes of dead letters and replies that are stored on full disks even without headroom.
 const RESERVE_BYTES: usize = 16 << 20;
@@ -91,21 +93,42 @@ impl Integrations {
 
     /// The offsets that the integrations of a session group keep from retention. This node leads the group. `now` is group
     /// time, ms.
-    pub(crate) fn floors(&self, group: GroupId, now: u64, groups: &Groups) -> Vec<LimitedFloor> {
-        let named = |name: &str, floors: Vec<LimitedFloor>| {
-            let keeper = Keeper::named(KeeperKind::Integration, name);
-            floors.into_iter().map(move |floor| LimitedFloor { keeper: keeper.clone(), ..floor })
-        };
-        let known = self.supervisors.iter().filter(|(_, one)| one.group(groups) == group);
-        let mut floors: Vec<_> = known.flat_map(|(name, one)| named(name, one.floors(now, groups))).collect();
+    pub(crate) fn floors(&self, group: GroupId, now: u64, groups: &Groups) -> IntegrationFloors {
+        let mut floors = IntegrationFloors::default();
+        let known = self.supervisors.values().filter(|one| one.group(groups) == group);
+        known.for_each(|one| one.add_floors(&mut floors, now, groups));
         // The row of a session may not have reached this node yet.
         for (name, record) in
             sessions(groups, group).filter(|(name, _)| !self.supervisors.contains_key(*name))
         {
-            let backlog = Backlog::of(&record.core.client_id, &LogSizes::new(), groups);
-            floors.extend(named(name, backlog.floors(None, now)));
+            floors.add(
+                name,
+                &Backlog::of(&record.core.client_id, &LogSizes::new(), groups),
+                None,
+                now,
+                groups,
+            );
         }
         floors
+    }
+
+    /// Completes the claims of integrations among those of a session group that this node leads. One counts as offline if it has
+    /// been paused or failing since before `absent_before`. Times are group time, ms.
+    pub(crate) fn complete_claims(
+        &self,
+        claims: &mut [Claim],
+        absent_before: u64,
+        now: u64,
+        groups: &Groups,
+    ) {
+        for claim in claims.iter_mut().filter(|claim| claim.integration.is_some()) {
+            // Its session has no owner between two runs, and keeps its owner while the target is down.
+            claim.is_offline = false;
+            let name = claim.name.strip_prefix(CLIENT_ID_PREFIX);
+            if let Some(supervisor) = name.and_then(|name| self.supervisors.get(name)) {
+                supervisor.complete_claim(claim, absent_before, now, groups);
+            }
+        }
     }
 
     /// Whether a record of this length fits the rest of [`RESERVE_BYTES`].
@@ -125,6 +148,7 @@ impl Integrations {
         let statuses = wanted.map(|(name, one)| {
             let mut status = one.status.lock().clone();
             status.progress = one.progress(status.waiting.as_ref(), now, groups, &self.samples);
+            status.holds_only_matches = !holds_ranges(one.settings(), groups);
             (name.clone(), status)
         });
         statuses.collect()

@@ -5,13 +5,14 @@
 //! ```
 //! Each change of the row or of the role ends the run, so a run has one configuration and one cursor.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use holdfast_codec::{Qos, SubscribeOptions};
 use holdfast_log::{GroupId, NodeId};
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::metrics::{IntegrationState, MessageResult};
 use holdfast_node_base::routing::{Cover, META, Routing};
 use holdfast_node_integration::assignment::{Assignment, IntegrationRole, StartRun};
@@ -19,13 +20,14 @@ use holdfast_node_integration::row::{CursorCommand, IntegrationRow, MessagePosit
 use holdfast_node_integration::settings::IntegrationSettings;
 use holdfast_node_integration::status::{Progress, StatusRecorder, Waiting};
 use holdfast_node_state::access::{AccessKind, AccessRow, AccessTable};
+use holdfast_node_state::session::claims::Claim;
 use holdfast_node_state::session::op::{Configure, ConfiguredFilter, CursorChange, Kind};
 use holdfast_node_state::session::record::Position;
 use holdfast_node_time::Now;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;
 
-use super::backlog::{Backlog, EndSamples, LimitedFloor, LogSizes, session};
+use super::backlog::{Backlog, EndSamples, IntegrationFloors, LogSizes, session};
 use crate::groups::table::Groups;
 use crate::peers::link::Peers;
 use crate::proposals::on_commit::OnApplied;
@@ -89,7 +91,11 @@ pub(super) struct Supervisor {
     delivered: u64,
     rate: u64,
     /// The last ten such rates, the newest first.
-    rates: std::collections::VecDeque<f64>,
+    rates: VecDeque<f64>,
+    /// Group time since which it is paused or failing, and delivers nothing, ms. Only its runner knows it.
+    stalled_since: Option<u64>,
+    /// The numbers of the last losses that were reported to it.
+    pub(super) counted_losses: VecDeque<u64>,
     pub(super) sizes: LogSizes,
 }
 
@@ -105,7 +111,9 @@ impl Supervisor {
             status: Arc::new(StatusRecorder::new(name)),
             delivered: 0,
             rate: 0,
-            rates: Default::default(),
+            rates: VecDeque::new(),
+            stalled_since: None,
+            counted_losses: VecDeque::new(),
             sizes: LogSizes::new(),
         }
     }
@@ -284,10 +292,16 @@ impl Supervisor {
         })
     }
 
-    /// The offsets that the integration keeps at the group time `now`, ms: its cursor, and a start or seek that its session
+    /// Adds the offsets that the integration keeps at the group time `now`, ms: its cursor, and a start or seek that its session
     /// has not applied yet. This node leads its session group.
-    pub(super) fn floors(&self, now: u64, groups: &Groups) -> Vec<LimitedFloor> {
-        let mut backlog = Backlog::of(&self.client_id, &self.sizes, groups);
+    pub(super) fn add_floors(&self, floors: &mut IntegrationFloors, now: u64, groups: &Groups) {
+        floors.add(
+            &self.name,
+            &Backlog::of(&self.client_id, &self.sizes, groups),
+            self.settings(),
+            now,
+            groups,
+        );
         let configured = session(groups, &self.client_id).map_or(0, |record| record.core.configured);
         if let Some(own) = self.configuration.as_ref().filter(|own| own.settings.is_ok()) {
             let mut pending: Vec<(u32, u64)> = Vec::new();
@@ -299,12 +313,21 @@ impl Supervisor {
                     pending.extend(to.clone());
                 }
             }
-            let known = pending
+            pending
                 .into_iter()
-                .filter_map(|(number, offset)| Some((groups.route.numbered(number)?, offset)));
-            known.for_each(|(partition, offset)| backlog.add_pending(partition, offset));
+                .for_each(|(partition, offset)| floors.add_pending(&self.name, partition, offset));
         }
-        backlog.floors(self.settings(), now)
+    }
+
+    /// Adds what its session does not know to its claim. It counts as offline if it has stalled before `absent_before`.
+    /// Times are group time, ms.
+    pub(super) fn complete_claim(&self, claim: &mut Claim, absent_before: u64, now: u64, groups: &Groups) {
+        // An earlier release would not count what these terms give up.
+        let Some(settings) = self.settings().filter(|_| groups.meta().allows(Feature::OwedMessages)) else {
+            return;
+        };
+        claim.integration = Some(Backlog::of(&self.client_id, &self.sizes, groups).terms(settings, now));
+        claim.is_offline = self.stalled_since.is_some_and(|since| since < absent_before);
     }
 
     /// Updates rate and gauges. `passed` is the time since the last call.
@@ -315,7 +338,11 @@ impl Supervisor {
         self.rates.push_front(new as f64 / passed.as_secs_f64());
         self.rate = self.rates[0].round() as u64;
         let waiting = self.status.lock().waiting.clone();
-        match self.progress(waiting.as_ref(), now, groups, samples) {
+        let progress = self.progress(waiting.as_ref(), now, groups, samples);
+        let is_stalled =
+            new == 0 && progress.as_ref().is_some_and(|progress| progress.state != IntegrationState::Running);
+        self.stalled_since = is_stalled.then(|| self.stalled_since.unwrap_or(now.group));
+        match progress {
             Some(Progress { state, lag, .. }) => {
                 self.status.metrics.set(Some(state), lag.messages, lag.seconds)
             }

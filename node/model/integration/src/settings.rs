@@ -49,10 +49,10 @@ pub struct IntegrationSettings {
     pub order_by: OrderBy,
     /// Limits of requests.
     pub schedule: ScheduleSettings,
-    /// Bytes of all partitions that it keeps from retention, at most.
-    pub backlog_max: u64,
-    /// Age up to which it keeps messages from retention.
-    pub backlog_age: Duration,
+    /// Bytes of the log behind its cursor, in all partitions, within which it keeps messages from retention. `None`: no limit.
+    pub backlog_max: Option<u64>,
+    /// Age up to which it keeps messages from retention. `None`: no limit.
+    pub backlog_age: Option<Duration>,
     /// The condition that its messages must meet.
     #[doc(hidden)]
     pub when: Option<Arc<Condition>>,
@@ -183,8 +183,8 @@ impl IntegrationSettings {
             window: fields.count("window", u16::MAX)?.unwrap_or(8_192),
             order_by: fields.take("order_by")?.unwrap_or(OrderBy::Topic),
             schedule,
-            backlog_max: fields.size("backlog_max")?.unwrap_or(10 << 30),
-            backlog_age: fields.duration("backlog_age", "7d", ["1s", "3650d"])?,
+            backlog_max: fields.size("backlog_max")?,
+            backlog_age: fields.optional_duration("backlog_age", ["1s", "3650d"])?,
         };
         settings.check().map(|()| settings)
     }
@@ -218,6 +218,16 @@ impl IntegrationSettings {
             republish.check_sources(&filters, self.role.is_some())?;
         }
         Ok(())
+    }
+
+    /// Whether `backlog_max` protects less than that of `earlier`.
+    pub fn lowers_backlog_max(&self, earlier: &Self) -> bool {
+        self.backlog_max.is_some_and(|new| earlier.backlog_max.is_none_or(|old| new < old))
+    }
+
+    /// Whether `backlog_age` protects less than that of `earlier`.
+    pub fn lowers_backlog_age(&self, earlier: &Self) -> bool {
+        self.backlog_age.is_some_and(|new| earlier.backlog_age.is_none_or(|old| new < old))
     }
 
     /// Its Topic Filters, with that of the lifecycle events if it reads any.
@@ -450,6 +460,14 @@ impl Fields {
         let Some(value) = self.take::<Value>(name)? else { return Ok(None) };
         let bytes = value.as_u64().or_else(|| size(value.as_str()?)).filter(|bytes| *bytes > 0);
         bytes.map(Some).ok_or_else(|| self.invalid(name, "expected a size such as \"1MiB\""))
+    }
+
+    fn optional_duration(
+        &mut self,
+        name: &str,
+        range: [&str; 2],
+    ) -> Result<Option<Duration>, InvalidSetting> {
+        self.take::<String>(name)?.map(|text| self.duration(name, &text, range)).transpose()
     }
 
     fn duration(

@@ -23,6 +23,9 @@ const LOG_INTERVAL: u64 = 10_000;
 /// Status of an integration on one node. Times are in ms since 1970.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Status {
+    /// Whether retention keeps only the messages that it matches, and not the whole log behind its cursor.
+    #[serde(default)]
+    pub holds_only_matches: bool,
     /// The reason why messages wait.
     pub waiting: Option<Waiting>,
     /// Messages that this node has finished since its start.
@@ -203,9 +206,14 @@ impl StatusRecorder {
         }
     }
 
-    /// Counts messages that retention has removed. A gap right behind another one extends it.
+    /// Counts all messages of a gap as lost. Nobody knows any more which of them matched.
     pub fn gap(&self, gap: Gap) {
-        self.count(MessageResult::Lost, messages_between(gap.partition, gap.from, gap.to));
+        self.lost(gap, messages_between(gap.partition, gap.from, gap.to));
+    }
+
+    /// Counts messages that retention has removed within a gap. A gap right behind another one extends it.
+    pub fn lost(&self, gap: Gap, messages: u64) {
+        self.count(MessageResult::Lost, messages);
         let gaps = &mut self.lock().gaps;
         let touches = |old: &&mut Gap| old.partition == gap.partition && old.to == gap.from;
         if let Some(old) = gaps.iter_mut().find(touches) {

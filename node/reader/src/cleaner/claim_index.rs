@@ -1,6 +1,7 @@
 //! The claims of a round, arranged so that the cost of a record does not depend on the number of sessions that are owed it.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 
 use foldhash::fast::RandomState;
 use holdfast_codec::Qos;
@@ -10,10 +11,11 @@ use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::Trie;
 use holdfast_node_channel::cleaning::{HOLDERS_MAX, Holder, Loss, LossCause};
 use holdfast_node_channel::kept_history::reported_name;
-use holdfast_node_state::session::claims::{Claim, ClaimedFilter};
+use holdfast_node_state::session::claims::{Claim, ClaimedFilter, IntegrationTerms};
 use holdfast_node_state::session::record::{Position, Positions};
 
 use super::backlogs::{BacklogId, Cutoffs, OwedSample};
+use super::integration_losses::IntegrationLosses;
 
 /// Memory of a distinct filter in the trie and the tables, beside its text. Unit: bytes.
 const FILTER_BYTES: usize = 256;
@@ -58,6 +60,8 @@ pub(super) struct ClaimIndex {
     /// The records that were given up since the last [`ClaimIndex::take_dropped`], and the bytes that each claim lost.
     dropped_messages: u64,
     dropped_bytes: ClaimBytes,
+    /// The records that were not selected, only because integrations give them up.
+    pub(super) integration_losses: IntegrationLosses,
     /// The first group time at which a selected record expires, ms.
     pub(super) next_expiry: Option<u64>,
     /// Buffers for one record.
@@ -71,6 +75,10 @@ struct FoundClaims {
     owed_to: Vec<ClaimId>,
     /// Those that would be owed it without their cutoffs.
     given_up_by: Vec<ClaimId>,
+    /// The integrations that would be owed it without a limit or a cutoff.
+    lost_by: Vec<(ClaimId, LossCause)>,
+    /// The first group time at which it passes the `backlog_age` of an integration that is owed it, ms.
+    too_old_at: Option<u64>,
     /// The backlogs that it is in.
     backlogs: Vec<BacklogId>,
     /// Whether it is a flight, or is owed to somebody who is connected.
@@ -81,12 +89,25 @@ impl FoundClaims {
     fn clear(&mut self) {
         self.owed_to.clear();
         self.given_up_by.clear();
+        self.lost_by.clear();
+        self.too_old_at = None;
         self.backlogs.clear();
         self.is_held = false;
     }
 
     /// `backlog` is that of the subscriber's filter, and `is_cut` says whether the record lies below its cutoff.
-    fn add(&mut self, subscriber: &Subscriber, backlog: Option<BacklogId>, is_cut: bool) {
+    fn add(&mut self, subscriber: &Subscriber, place: Place, backlog: Option<BacklogId>, is_cut: bool) {
+        if let Some(terms) = &subscriber.integration {
+            let too_old_at = terms.age_max.map(|age| place.stamp + age);
+            let is_too_old = too_old_at.is_some_and(|time| time <= place.expired_at);
+            if is_too_old || terms.kept_from.get(&place.partition).is_some_and(|from| place.offset < *from) {
+                return self.lost_by.push((subscriber.claim, LossCause::BacklogLimit));
+            }
+            self.too_old_at = self.too_old_at.into_iter().chain(too_old_at).min();
+            if subscriber.is_offline && is_cut {
+                self.lost_by.push((subscriber.claim, LossCause::DropOldest));
+            }
+        }
         if !subscriber.is_offline {
             self.is_held = true;
             self.owed_to.push(subscriber.claim);
@@ -103,7 +124,18 @@ impl FoundClaims {
             numbers.sort_unstable();
             numbers.dedup();
         }
+        self.lost_by.sort_unstable();
+        self.lost_by.dedup_by_key(|(claim, _)| *claim);
     }
+}
+
+/// Where and when a record was stored, and the time by which the round judges its age.
+#[derive(Clone, Copy)]
+struct Place {
+    partition: u32,
+    offset: u64,
+    stamp: u64,
+    expired_at: u64,
 }
 
 /// A [`ClaimedFilter`] without its text.
@@ -114,18 +146,26 @@ struct Subscriber {
     except_publisher: Option<u64>,
     except_qos0: bool,
     is_offline: bool,
+    integration: Option<Arc<IntegrationTerms>>,
 }
 
 impl Subscriber {
     fn is_owed(&self, partition: u32, offset: u64, record: &Record<'_>) -> bool {
+        let is_qos0_copy = record.is_copy() && !record.extension.is_queued();
         self.from.get(partition).is_some_and(|from| from <= offset)
+            && (!is_qos0_copy || self.integration.is_some())
             && self.except_publisher != Some(record.publisher)
             && !(self.except_qos0 && record.qos == Qos::AtMostOnce)
     }
 }
 
 impl ClaimIndex {
-    pub(super) fn add(&mut self, Claim { name, is_shared, filters, flights, is_offline, .. }: Claim) {
+    pub(super) fn add(
+        &mut self,
+        Claim { name, is_shared, filters, flights, is_offline, integration, .. }: Claim,
+    ) {
+        let integration = integration.map(Arc::new);
+        let skips_qos0 = integration.as_ref().is_some_and(|terms| terms.skips_qos0);
         let claim = ClaimId::try_from(self.holders.len()).expect("the sessions fit the memory");
         self.bytes += size_of::<Holder>() + name.len() + 2 * size_of_val(&*flights);
         self.holders.push(Holder { name, is_shared, bytes: 0 });
@@ -144,7 +184,14 @@ impl ClaimIndex {
             }
             self.bytes += size_of::<Subscriber>();
             let from = self.last_positions.clone();
-            let subscriber = Subscriber { claim, from, except_publisher, except_qos0, is_offline };
+            let subscriber = Subscriber {
+                claim,
+                from,
+                except_publisher,
+                except_qos0: except_qos0 || skips_qos0,
+                is_offline,
+                integration: integration.clone(),
+            };
             self.subscribers[number as usize].push(subscriber);
         }
     }
@@ -188,9 +235,9 @@ impl ClaimIndex {
         self.cutoffs = cutoffs;
     }
 
-    /// Number of the records in [`ClaimIndex::take_dropped`].
+    /// It rises with each record for [`ClaimIndex::take_dropped`] or the losses of integrations.
     pub(super) fn dropped_messages(&self) -> u64 {
-        self.dropped_messages
+        self.dropped_messages + self.integration_losses.messages()
     }
 
     /// The records that were not selected since the last call, only because they are given up.
@@ -213,7 +260,7 @@ impl ClaimIndex {
                 return false;
             }
             self.find_claims(offset, entry.stamp.get(), record);
-            self.count_found(record_bytes(record), weight);
+            self.count_found(offset, record_bytes(record), weight);
             !self.found.owed_to.is_empty()
         };
         Excerpt::select(entry, is_owed, &mut owed);
@@ -226,9 +273,12 @@ impl ClaimIndex {
     }
 
     /// Counts the record whose claims were found last.
-    fn count_found(&mut self, bytes: usize, weight: f64) {
-        let FoundClaims { owed_to, given_up_by, backlogs, is_held } = &self.found;
+    fn count_found(&mut self, offset: u64, bytes: usize, weight: f64) {
+        let FoundClaims { owed_to, given_up_by, lost_by, backlogs, is_held, .. } = &self.found;
         if owed_to.is_empty() {
+            for (claim, cause) in lost_by {
+                self.integration_losses.add(&self.holders[*claim as usize], *cause, offset, bytes as u64);
+            }
             self.dropped_messages += u64::from(!given_up_by.is_empty());
             for claim in given_up_by {
                 *self.dropped_bytes.entry(*claim).or_default() += bytes as f64;
@@ -255,10 +305,11 @@ impl ClaimIndex {
         // An interval of 0 lasts for a second, as in delivery.
         let expires_at = record.expiry.map(|seconds| stamp + u64::from(seconds.max(1)) * 1_000);
         if expires_at.is_none_or(|time| time > self.expired_at) {
-            self.find_subscribers(offset, record);
+            self.find_subscribers(offset, stamp, record);
         }
         if !self.found.owed_to.is_empty() {
-            self.next_expiry = self.next_expiry.into_iter().chain(expires_at).min();
+            self.next_expiry =
+                self.next_expiry.into_iter().chain(expires_at).chain(self.found.too_old_at).min();
         }
         // A flight is never given up: its exchange has begun.
         if let Some(claim) = self.flights.get(&(self.partition, offset)) {
@@ -268,11 +319,12 @@ impl ClaimIndex {
         self.found.deduplicate();
     }
 
-    fn find_subscribers(&mut self, offset: u64, record: &Record<'_>) {
+    fn find_subscribers(&mut self, offset: u64, stamp: u64, record: &Record<'_>) {
         let recipients = self.recipients_of(record);
-        if record.is_copy() && recipients.is_empty() {
+        if record.extension.is_queued() && recipients.is_empty() {
             return;
         }
+        let place = Place { partition: self.partition, offset, stamp, expired_at: self.expired_at };
         self.trie.matches(record.topic, &mut self.matching);
         for filter in self.matching.drain(..) {
             let all = &self.subscribers[filter as usize][..];
@@ -283,7 +335,7 @@ impl ClaimIndex {
             for claim in &recipients {
                 let first = all.partition_point(|subscriber| subscriber.claim < *claim);
                 let own = all[first..].iter().take_while(|subscriber| subscriber.claim == *claim);
-                own.filter(is_owed).for_each(|subscriber| self.found.add(subscriber, backlog, is_cut));
+                own.filter(is_owed).for_each(|subscriber| self.found.add(subscriber, place, backlog, is_cut));
             }
             let candidates = match all.len() {
                 _ if !recipients.is_empty() => continue,
@@ -293,7 +345,7 @@ impl ClaimIndex {
                 }
             };
             for subscriber in candidates.iter().filter(is_owed) {
-                self.found.add(subscriber, backlog, is_cut);
+                self.found.add(subscriber, place, backlog, is_cut);
             }
         }
     }
@@ -332,10 +384,14 @@ fn largest_holders(holders: &[Holder], bytes: &mut ClaimBytes) -> Vec<Holder> {
 
 /// The subscribers with the lowest positions of each kind: owed QoS 0 or not, and offline or not. No Local excludes only one of
 /// them from a record, so a record that is owed to any subscriber of a kind is owed to one of these.
+/// Each integration has terms of its own, so all of them are chosen.
 fn furthest_behind(all: &[Subscriber], partition: u32) -> Vec<Subscriber> {
-    let mut chosen = Vec::new();
+    let mut chosen: Vec<_> = all.iter().filter(|one| one.integration.is_some()).cloned().collect();
     for kind in [(false, false), (false, true), (true, false), (true, true)] {
-        let alike = all.iter().enumerate().filter(|(_, one)| (one.except_qos0, one.is_offline) == kind);
+        let alike = all
+            .iter()
+            .enumerate()
+            .filter(|(_, one)| one.integration.is_none() && (one.except_qos0, one.is_offline) == kind);
         let mut positions: Vec<_> =
             alike.filter_map(|(at, subscriber)| Some((subscriber.from.get(partition)?, at))).collect();
         if positions.len() > HOLDERS_MAX {

@@ -69,7 +69,7 @@ impl CopyPass {
         while self.has_work() && self.copied_bytes <= source.task.copy_bytes_max {
             if !source.has_budget() {
                 // The loss of a step is counted with its updates, and the round may end after any step.
-                if self.next.offsets.start < self.dropped_below {
+                if self.next.offsets.start < self.dropped_below || source.claims.dropped_messages() > 0 {
                     self.finish_next(source, updates)?;
                 }
                 return Ok(false);

@@ -7,6 +7,7 @@ mod plan;
 mod estimate;
 mod source;
 mod claim_index;
+mod integration_losses;
 mod backlogs;
 
 #[cfg(test)]
@@ -73,6 +74,7 @@ impl Cleaner {
         }
         let mut step = CleaningStep { claim_bytes: self.claims.bytes as u64, ..CleaningStep::default() };
         if let Some((task, stage)) = self.current.take() {
+            let is_copying = matches!(stage, Stage::Copying(_));
             let mut source = Source { reader, task: &task, claims: &mut self.claims, read_bytes: 0 };
             match stage.step(&mut source, &mut step) {
                 Ok(Some(stage)) => self.current = Some((task, stage)),
@@ -83,12 +85,17 @@ impl Cleaner {
                     tracing::debug!(%error, partition = %task.partition, "cannot clean a log now");
                     step.progress = CleaningProgress::Failed;
                     // The updates may cover only a part of what the step has given up, so none of it counts.
-                    if self.claims.take_dropped().is_some() {
+                    if self.claims.dropped_messages() > 0 {
                         step.updates.clear();
                     }
+                    self.claims.take_dropped();
+                    self.claims.integration_losses.take();
                 }
             }
             step.dropped = self.claims.take_dropped();
+            // The other stages meet records beyond a limit too, but leave them in the log.
+            step.integration_losses = self.claims.integration_losses.take();
+            step.integration_losses.retain(|_| is_copying);
         }
         step.next_expiry = self.claims.next_expiry;
         Ok(Some(step))

@@ -8,14 +8,16 @@ use holdfast_log::{
     Body, BootEpoch, Config, Effects, Engine, GroupSpec, Kind, MemoryStore, NodeId, Offset, Proposal,
     ReplicaId, Sequence, Stamp, Startup,
 };
-use holdfast_node_base::message::{Extension, PackedRecords, Record, records};
+use holdfast_node_base::message::{Extension, ExtensionFields, PackedRecords, Record, records};
 use holdfast_node_base::routing::{Partition, hash};
 use holdfast_node_base::topic::matches_filter;
 use holdfast_node_channel::ReadRequest;
-use holdfast_node_channel::cleaning::{CleanedLog, CleaningLimits, Loss, LossCause, RoomLimits};
+use holdfast_node_channel::cleaning::{
+    CleanedLog, CleaningLimits, IntegrationLoss, Loss, LossCause, RoomLimits,
+};
 use holdfast_node_channel::read_thresholds::ReadThresholds;
 use holdfast_node_state::changes::Changes;
-use holdfast_node_state::session::claims::{Claim, ClaimedFilter};
+use holdfast_node_state::session::claims::{Claim, ClaimedFilter, IntegrationTerms};
 use holdfast_node_state::session::record::{Position, Positions};
 use prost::Message;
 
@@ -40,6 +42,7 @@ struct Log {
     loss: Option<Loss>,
     /// The sum of all rounds.
     dropped: Option<Loss>,
+    integration_losses: Vec<IntegrationLoss>,
     /// Steps after which a round ends.
     steps_max: usize,
 }
@@ -67,6 +70,7 @@ impl Log {
             estimate: OwedEstimate::default(),
             loss: None,
             dropped: None,
+            integration_losses: Vec::new(),
             steps_max: usize::MAX,
         };
         log.apply();
@@ -183,6 +187,7 @@ impl Log {
                     .get_or_insert(Loss { messages: 0, holders: Vec::new(), ..dropped })
                     .add(&dropped);
             }
+            self.integration_losses.extend(step.integration_losses);
             updates += step.updates.len();
             for update in step.updates {
                 let bundle = Body::Records { count: 1, bytes: update.to_payload().into() };
@@ -399,6 +404,49 @@ fn a_broadcast_is_kept_once_is_not_rewritten_and_goes_with_its_last_claim() {
     assert_eq!(log.clean(&claims, log.limits()), 0);
     log.clean(&[], log.limits());
     assert!(log.offsets().is_empty());
+}
+
+fn integration(name: &str, filter: &str, terms: IntegrationTerms) -> Claim {
+    Claim { integration: Some(terms), ..claim(name, filter, 0) }
+}
+
+#[test]
+fn an_integration_is_owed_the_copies_of_qos_0_also_among_many_sessions_unless_it_skips_them() {
+    for (skips_qos0, expected) in [(false, vec![0, 1]), (true, vec![1])] {
+        let mut log = Log::new();
+        let plain = Record::sample("t", b"x");
+        let mut block = Vec::new();
+        let extension = ExtensionFields { copy: true, ..ExtensionFields::default() }.encode(&mut block);
+        log.append(&[Record { qos: Qos::AtMostOnce, extension, ..plain }, plain]);
+        log.publish("camera", 20);
+        let mut claims: Vec<_> = (0..20).map(|number| claim(&number.to_string(), "t", 0)).collect();
+        claims.push(integration("out", "t", IntegrationTerms { skips_qos0, ..IntegrationTerms::default() }));
+        log.clean(&claims, log.limits());
+        assert_eq!(log.read("t", 0), (expected, 0));
+    }
+}
+
+#[test]
+fn what_is_beyond_the_limit_of_an_integration_is_counted_once_when_nobody_else_is_owed_it() {
+    let mut log = Log::new();
+    let old = log.publish("t/old", 30);
+    let wanted = log.publish("t/wanted", 5);
+    let young = log.publish("t/young", 10);
+    log.publish("camera", 200);
+    let mut terms = IntegrationTerms { kept_from: [(0, young[0])].into(), ..IntegrationTerms::default() };
+    let lost = |log: &Log| log.integration_losses.iter().map(|loss| loss.messages).sum::<u64>();
+    let claims = [integration("out", "t/#", terms.clone()), claim("device", "t/wanted", 0)];
+    for steps_max in 1..5 {
+        log.steps_max = steps_max;
+        log.clean(&claims, log.limits());
+    }
+    assert_eq!((lost(&log), log.read("t/#", 0).0), (30, [wanted, young].concat()));
+    assert_eq!(log.integration_losses[0].offsets, old[0]..old[29] + 1);
+
+    terms.age_max = Some(1_000);
+    log.publish("camera", 200);
+    log.clean(&[integration("out", "t/#", terms)], log.limits());
+    assert_eq!((lost(&log), log.read("t/#", 0).0), (45, Vec::new()));
 }
 
 #[test]

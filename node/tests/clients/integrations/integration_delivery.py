@@ -9,7 +9,7 @@ import time
 import pytest
 from broker import WAIT_SECONDS, call, until
 from http_target import Answer, HttpTarget
-from integration_api import FULL_SIZE, TIME_LIMIT, Integration, assert_arrive, load, node, numbers, publish, running, sized, target
+from integration_api import FULL_SIZE, TIME_LIMIT, Integration, assert_arrive, load, node, numbers, publish, publish_all, running, running_cluster, sized, target
 
 pytestmark = TIME_LIMIT
 
@@ -124,14 +124,15 @@ def test_retention_cuts_a_backlog_above_its_limit_and_the_gap_is_counted(tmp_pat
         publish(node, range(count), size=size)
         first = lambda: call(node, "GET", "cluster")[1]["partitions"][0]["first_offset"]
         until(lambda: (count - first()) * size <= limit)
+        status, lost = until(lambda: (out.status(), first()), lambda found: found[0]["messages"]["lost"] == found[1])
+        assert [(gap["partition"], gap["from"], gap["to"]) for gap in status["gaps"]] == [(0, 0, lost)]
+        until(lambda: node.get("/api/v1/health")[2], lambda text: "beyond backlog_max" in text and "$integration/out" in text)
         # A worker may still have the removed messages in memory.
         node.restart()
-        lost = first()
         # The limit also counts the headers of records and entries.
         assert (count - lost) * (size + 128) > limit - (1 << 20)
         out.post("resume")
-        gaps = out.wait_counts(lost=lost, delivered=count - lost)["gaps"]
-        assert [(gap["partition"], gap["from"], gap["to"]) for gap in gaps] == [(0, 0, lost)]
+        out.wait_counts(lost=0, delivered=count - lost)
         assert sorted(int(one["id"].rsplit("-", 1)[1]) for one in target.messages()) == list(range(lost, count))
 
 
@@ -143,14 +144,36 @@ def test_retention_cuts_a_backlog_only_when_it_is_older_than_its_limit(tmp_path,
         young = Integration(node, "young").to_http(target, backlog_age="1h", fields=["id"])
         young.post("pause")
         publish(node, range(48), size=1 << 16)
-        until(lambda: call(node, "GET", "cluster")[1]["partitions"][0]["first_offset"])
+        until(lambda: call(node, "GET", "cluster")[1]["partitions"][0]["first_offset"] >= 48)
+        old.wait(lambda status: status["messages"]["lost"] == 48)
         # A worker may still have the removed messages in memory.
         node.restart()
-        old.post("resume")
-        counts = old.wait(lambda status: sum(status["messages"].values()) == 96)["messages"]
-        assert 0 < counts["lost"] <= 48
-        young.post("resume")
-        young.wait_counts(delivered=48, lost=0)
+        for integration in (old, young):
+            integration.post("resume")
+            integration.wait_counts(delivered=48, lost=0)
+
+
+def test_an_integration_holds_only_the_messages_that_it_matches(tmp_path, target, connect, holdfast_only):
+    def oldest_offsets():
+        return [partition["first_offset"] for partition in call(nodes[1], "GET", "cluster")[1]["partitions"]]
+
+    with running_cluster(tmp_path, lambda _: 'retention.bytes = "1MiB"\n') as nodes:
+        until(lambda: call(nodes[1], "GET", "cluster")[1]["feature_level"] >= 18)
+        out = Integration(nodes[1]).to_http(target)
+        out.post("pause")
+        publish(nodes[1], range(40))
+        device = connect(broker=nodes[1])
+        device.publish("t/0", b"40", 0)
+        device.publish("other", b"", 1)
+        publish_all(nodes[2], ((f"camera/{number}", bytes(1 << 16)) for number in range(300)))
+        until(oldest_offsets, lambda offsets: min(offsets) > 41)
+        assert [holder["name"] for holder in call(nodes[1], "GET", "retention")[1]["holders"]] == ["$integration/out"]
+        # A worker may still have the removed messages in memory.
+        for node in nodes.values():
+            node.restart()
+        until(lambda: call(nodes[1], "POST", f"{out.path}/resume", {})[0] < 300)
+        assert_arrive(target, range(41))
+        assert out.status()["messages"]["lost"] == 0
 
 
 @pytest.mark.parametrize("order_by, at_once", [("topic", {0, 1, 2}), ("client", {0, 3}), ("partition", {0}), ("none", set(range(6)))])

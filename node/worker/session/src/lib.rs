@@ -223,7 +223,7 @@ impl Session {
                 .iter()
                 .any(|lag| lag.partition == partition && lag.is_resumed && lag.next < lag.fed_from)
         };
-        self.client.integration.is_none() && (self.durable() || is_resumed())
+        self.durable() || is_resumed()
     }
 
     /// Whether the session group keeps subscriptions, cursor and QoS 2 states.

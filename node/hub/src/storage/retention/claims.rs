@@ -1,11 +1,13 @@
 //! Claims at the leader of a session group. A leader of partitions reads them a page at a time.
 
+use holdfast_log::{Offset, Stamp};
 use holdfast_node_base::fault::Fault;
-use holdfast_node_state::session::claims::{ClaimCursor, ClaimPage, ClaimSearch};
+use holdfast_node_state::session::claims::{Claim, ClaimCursor, ClaimPage, ClaimSearch};
 use holdfast_node_state::session::record::Positions;
 
 use super::absence::forgotten_before;
 use crate::Hub;
+use crate::groups::table::Groups;
 use crate::peers::leader_queries::{LeaderQuery, QueryOrigin};
 use crate::sessions::session_questions::ask_have_left;
 
@@ -38,6 +40,8 @@ impl LeaderQuery for ReadClaims {
             forgotten_before: forgotten_before(hub),
         };
         let mut page = search.page(&self.cursor);
+        let now = hub.clock.now().group;
+        hub.integrations.complete_claims(&mut page.claims, now.saturating_sub(120_000), now, groups);
         if Fault::CleaningIgnoresAbsent.is_in(groups.fault) {
             page.claims.retain(|claim| {
                 search.group.get(&claim.name).is_none_or(|record| record.core.owner.is_some())
@@ -47,6 +51,17 @@ impl LeaderQuery for ReadClaims {
             page.claims.iter_mut().for_each(|claim| claim.flights.clear());
         }
         page
+    }
+}
+
+/// Turns the shares of `backlog_max` into offsets of the logs that this node has.
+pub(super) fn locate_size_limits(claims: &mut [Claim], groups: &Groups) {
+    let start_for = |(number, bytes): (&u32, &u64)| {
+        let group = groups.route.numbered(*number)?.group();
+        Some((*number, groups.engine.log_start_for(group, Stamp::new(0), *bytes).map(Offset::get)?))
+    };
+    for terms in claims.iter_mut().filter_map(|claim| claim.integration.as_mut()) {
+        terms.kept_from = terms.bytes_max.iter().filter_map(start_for).collect();
     }
 }
 

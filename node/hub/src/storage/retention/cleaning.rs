@@ -10,19 +10,21 @@ use holdfast_node_base::metrics::{Dropped, count_cleaning_copies, set_cleaning_r
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::FetchEvent;
 use holdfast_node_channel::cleaning::{
-    CleaningLimits, CleaningProgress, CleaningRequest, CleaningStep, CleaningTask, Loss, OwedEstimate,
-    RoomUse,
+    CleaningLimits, CleaningProgress, CleaningRequest, CleaningStep, CleaningTask, IntegrationLoss, Loss,
+    LossCause, OwedEstimate, RoomUse,
 };
+use holdfast_node_integration::row::CLIENT_ID_PREFIX;
 use holdfast_node_state::partition::CommandKind;
 use holdfast_node_state::session::claims::{ClaimCursor, ClaimPage};
 use holdfast_node_state::session::record::Position;
 use holdfast_node_time::millis;
 
-use super::claims::{ReadClaims, mark_offline_shares};
+use super::claims::{ReadClaims, locate_size_limits, mark_offline_shares};
 use super::schedule::{LastRound, RoundInputs, Urgency};
 use super::spared::Spared;
 use super::targets::StorageView;
 use crate::Hub;
+use crate::integrations::report_loss;
 use crate::peers::leader_queries;
 use crate::proposals::on_commit::OnCommit;
 use crate::sessions::session_questions::ask_are_offline;
@@ -304,6 +306,7 @@ impl Round {
         for claim in claims.iter_mut().filter(|claim| self.spared.contains(&claim.name, claim.is_shared)) {
             claim.is_offline = false;
         }
+        locate_size_limits(&mut claims, &hub.groups);
         request(hub, CleaningRequest::Claims(claims));
         Some(self)
     }
@@ -311,6 +314,8 @@ impl Round {
     /// Proposes the updates of a step, unless a session that loses most by them has returned since its claim was read.
     fn check_and_propose(self, hub: &mut Hub, step: CleaningStep) -> Option<Self> {
         let losers = step.dropped.iter().flat_map(|dropped| &dropped.holders);
+        // The session of a failing integration has an owner all the time.
+        let losers = losers.filter(|one| !one.name.starts_with(CLIENT_ID_PREFIX));
         let sessions: Vec<String> = losers.filter(|one| !one.is_shared).map(|one| one.name.clone()).collect();
         if sessions.is_empty() {
             return self.propose(hub, step);
@@ -360,6 +365,7 @@ impl Round {
                 OnCommit::Nothing,
             );
         }
+        step.integration_losses.into_iter().for_each(|lost| count_integration_loss(hub, due.partition, lost));
         self.await_commits(hub, Some(step.progress), loss)
     }
 
@@ -493,6 +499,18 @@ impl DuePartition {
             CleaningProgress::Failed => led.failing_since = led.failing_since.or(Some(hub.clock.monotonic())),
             CleaningProgress::Running => {}
         }
+    }
+}
+
+fn count_integration_loss(hub: &mut Hub, partition: Partition, lost: IntegrationLoss) {
+    report_loss(hub, partition, &lost);
+    // A drop for room is counted together with that of the sessions.
+    if lost.cause == LossCause::BacklogLimit {
+        count_loss(
+            hub,
+            partition,
+            Loss { cause: lost.cause, messages: lost.messages, holders: vec![lost.holder] },
+        );
     }
 }
 

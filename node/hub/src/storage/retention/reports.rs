@@ -41,10 +41,10 @@ pub(crate) struct FloorReport {
     /// Time since the search began, ms. `None`: it is not finished, and the sender asks again.
     #[prost(uint64, optional, tag = "1")]
     pub(super) age: Option<u64>,
-    /// Floor of sessions and shared subscriptions, by the number of the partition.
+    /// Floor of sessions, integrations and shared subscriptions, by the number of the partition.
     #[prost(btree_map = "uint32, uint64", tag = "2")]
     pub(super) floors: BTreeMap<u32, u64>,
-    /// Floors of integrations, consumer groups and replays.
+    /// Floors of the readers of whole ranges: consumer groups, replays and some integrations.
     #[prost(message, repeated, tag = "3")]
     pub(super) integrations: Vec<LimitedFloor>,
     /// The parts of `floors` that are replays of the log, which only releases up to 0.6.0 put there. Empty: all of it may be.
@@ -71,12 +71,16 @@ impl LeaderQuery for ReadFloors {
         else {
             return FloorReport::default();
         };
-        let floors: BTreeMap<_, _> = self
+        let mut floors: BTreeMap<_, _> = self
             .partitions
             .iter()
             .filter_map(|number| Some((*number, all.get(*number as usize)?.all)))
             .collect();
-        let mut integrations = hub.integrations.floors(origin.group, now.group, groups);
+        let of_integrations = hub.integrations.floors(origin.group, now.group, groups);
+        for (number, claimed) in of_integrations.claimed {
+            floors.entry(number).and_modify(|floor| *floor = claimed.min(*floor));
+        }
+        let mut integrations = of_integrations.ranges;
         if !Fault::FloorIgnoresGroup.is_in(groups.fault) {
             let stored = &groups.machines.sessions_of(origin.group).consumer_groups;
             integrations.extend(limited_floors(stored, &hub.integrations.views, now.group));

@@ -1,5 +1,7 @@
-//! Claims: which records of the logs a durable session or a shared subscription is owed. Permissions play no part, because a role
-//! that is wrong for a moment must destroy nothing.
+//! Claims: which records of the logs a durable session, an integration or a shared subscription is owed. Permissions play no part,
+//! because a role that is wrong for a moment must destroy nothing.
+
+use std::collections::BTreeMap;
 
 use holdfast_codec::{Qos, SubscribeOptions};
 use holdfast_node_base::routing::Routing;
@@ -39,6 +41,26 @@ pub struct Claim {
     /// The client ids of the members, if the search lists them. Their own session groups know whether they are connected.
     #[prost(string, repeated, tag = "6")]
     pub members: Vec<String>,
+    /// `None`: it is not the session of an integration.
+    #[prost(message, optional, tag = "7")]
+    pub integration: Option<IntegrationTerms>,
+}
+
+/// What the settings of an integration add to its claim. The default keeps most.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct IntegrationTerms {
+    /// Whether no record of QoS 0 is owed. Otherwise their copies are too.
+    #[prost(bool, tag = "1")]
+    pub skips_qos0: bool,
+    /// `backlog_age`, ms.
+    #[prost(uint64, optional, tag = "2")]
+    pub age_max: Option<u64>,
+    /// The share of `backlog_max` by partition, while the backlog is above that.
+    #[prost(btree_map = "uint32, uint64", tag = "3")]
+    pub bytes_max: BTreeMap<u32, u64>,
+    /// The offsets from which the logs have these sizes. The leader of the partitions fills them in.
+    #[prost(btree_map = "uint32, uint64", tag = "4")]
+    pub kept_from: BTreeMap<u32, u64>,
 }
 
 /// The records that match a Topic Filter, from some positions on.
@@ -125,12 +147,12 @@ impl ClaimSearch<'_> {
 
     fn of_session(&self, record: &SessionRecord) -> Option<Claim> {
         let core = &record.core;
-        // An integration holds whole ranges, within its own limits.
-        if !core.durable() || core.configured != 0 {
+        if !core.durable() {
             return None;
         }
+        let is_integration = core.configured != 0;
         let is_absent = core.owner.is_none();
-        let except_qos0 = is_absent && !self.queues_qos0;
+        let except_qos0 = is_absent && !self.queues_qos0 && !is_integration;
         let subscribed = record.subscriptions.iter().filter_map(|subscription| {
             let options = SubscribeOptions::from_u8(u8::try_from(subscription.options).ok()?).ok()?;
             let is_queued = options.qos > Qos::AtMostOnce || !except_qos0;
@@ -150,6 +172,7 @@ impl ClaimSearch<'_> {
                 .cleaned(flights.map(|flight| Position { partition: flight.partition, next: flight.offset })),
             is_offline: core.has_left_before(self.forgotten_before),
             members: Vec::new(),
+            integration: is_integration.then(IntegrationTerms::default),
         })
     }
 
@@ -171,6 +194,7 @@ impl ClaimSearch<'_> {
             ),
             is_offline: false,
             members: if is_listed { share.members.keys().cloned().collect() } else { Vec::new() },
+            integration: None,
         }
     }
 

@@ -110,7 +110,7 @@ pub(super) fn report_queue(global: &Section, connection: &Directive, document: &
         return;
     }
     let text =
-        "a bridge queues up to 7 days or 10 GiB, also across restarts; set its backlog_age and backlog_max";
+        "a bridge queues without a limit, also across restarts; to set one, use backlog_age or backlog_max";
     report.note(&connection.place, text);
     for (name, strict) in [("max_queued_messages", 1..QUEUED_MESSAGES), ("max_queued_bytes", 1..i64::MAX)] {
         if let Some(limit) = global.get(name)
