@@ -15,11 +15,12 @@ const THREAD_STUCK: &str = "thread_stuck";
 /// The findings that judge by outcomes.
 const OUTCOMES: [&str; 2] = [THREAD_STUCK, "clients_waiting"];
 /// Findings that a storm has without any fault, because of what its clients do. With them the health would never be silent.
-const OF_WORKLOAD: [&str; 11] = [
+const OF_WORKLOAD: [&str; 12] = [
     // It stays long after the fault that has broken the backup.
     "backup_failed",
     "client_id_conflict",
     "client_reconnecting",
+    "dead_letters",
     "few_partitions",
     "few_session_groups",
     "history_kept",

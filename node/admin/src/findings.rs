@@ -148,8 +148,8 @@ finding_codes! {
         "Restart it, or set a deadline with `holdfast shared set NAME --ack-timeout`.";
     SharedMessageFailing = "shared_message_failing", Warn, Acceptable, [],
         "Check the logs of the members. A QoS 1 message is tried until it succeeds or reaches the attempts_max of a policy. QoS 2 stays until its session is deleted.";
-    SharedDeadLetters = "shared_dead_letters", Warn, Threat, [],
-        "Look at them, and send them again once the cause is fixed. Retention deletes them like other messages.";
+    SharedDeadLetters = "shared_dead_letters", Warn, Threat, [], "";
+    DeadLetters = "dead_letters", Warn, Threat, [], "";
     IntegrationFailing = "integration_failing", Warn, Threat, [], "";
     IntegrationWhenErrors = "integration_when_errors", Warn, Threat, [], "";
     IntegrationPaused = "integration_paused", Warn, Threat, [], "";

@@ -19,6 +19,13 @@ impl Hub {
             let _ = reply.send(PublishOutcome::NotServing);
             return;
         }
+        let is_stopped = |record: Record<'_>| {
+            record.dead_letter_source().is_some_and(|source| self.shared.dead_letters.is_stopped(source))
+        };
+        if entry.records().any(is_stopped) {
+            let _ = reply.send(PublishOutcome::Full);
+            return;
+        }
         let (partition, memory) = (entry.partition(), &self.shared.memory);
         let is_free = !self.maintenance.space.refuses(partition.group());
         let mut in_headroom = || self.maintenance.admit_for_reader(partition, entry.bytes(), &self.groups);

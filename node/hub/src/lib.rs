@@ -19,6 +19,7 @@ mod query_kinds;
 mod reshape;
 mod queries;
 mod delayed;
+mod dead_letters;
 mod kafka;
 mod storage;
 mod access;
@@ -120,6 +121,7 @@ pub struct Hub {
     retained_reads: RetainedReads,
     retained_scans: delivery::retained::ScanQueue,
     releases: delayed::Releases,
+    dead_letters: dead_letters::DeadLetters,
     integrations: Integrations,
     new_sessions: NewSessions,
     reshape: reshape::Reshape,

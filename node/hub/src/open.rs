@@ -241,6 +241,7 @@ pub fn open(config: HubConfig) -> Result<OpenedHub, OpenError> {
         agenda: Default::default(),
         retained_scans: Default::default(),
         releases: Default::default(),
+        dead_letters: Default::default(),
         integrations: Integrations::default(),
         new_sessions: NewSessions::default(),
         reshape: Default::default(),

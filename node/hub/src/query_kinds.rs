@@ -47,6 +47,7 @@ const KINDS: &[(u32, Handler)] = &[
     kind::<crate::sessions::session_questions::SessionDocuments>(),
     kind::<crate::integrations::MeasureLog>(),
     kind::<crate::integrations::CountLoss>(),
+    kind::<crate::dead_letters::FindOwedLetters>(),
     kind::<DelayKeys>(),
     // Reshapes.
     kind::<crate::reshape::ReadProgress>(),

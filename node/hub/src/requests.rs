@@ -221,6 +221,7 @@ impl Hub {
             Query::Publish { message, reply } => self.publish_for_operator(&message, reply),
             Query::Append(append) => self.append(append),
             Query::Kafka(query) => self.workers.send_to_kafka(KafkaEvent::Query(query)),
+            Query::DeadLetters(query) => crate::dead_letters::answer(self, query),
             Query::Integration(query) => crate::integrations::answer(self, query),
             Query::ResetShare { share, next, reply } => lookups::reset_share(self, share, next, reply),
             Query::Delayed(query) => crate::delayed::answer(self, query),

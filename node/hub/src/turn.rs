@@ -356,6 +356,7 @@ impl Hub {
         }
         if !self.groups.is_reshaping() {
             retention::advance(self, now.monotonic);
+            crate::dead_letters::advance(self, now.monotonic);
         }
         self.maintenance.check_garbage(now.monotonic, &mut self.groups);
         self.maintenance.flush_if_due(&mut self.groups, &self.workers)

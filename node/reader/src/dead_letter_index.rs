@@ -9,14 +9,14 @@
 //! | `ds` partition u16, sealed partition u16, offset u64 | the time of the last retry of a dead letter in that sealed partition |
 //! | `dm` partition u16 | the offset of the last mark in `ds` |
 //!
-//! Big endian. The owner is an integration or a Share Name.
+//! Big endian. The owner is an integration or a Share Name. A discarded letter counts as retried at the time 0.
 
 use holdfast_log::{Entry, Offset, ReadError, Reader};
 use holdfast_node_base::message::records;
 use holdfast_node_base::routing::{Partition, hash};
-use holdfast_node_base::topic::SHARED_DEAD_LETTERS;
+use holdfast_node_base::topic::{SHARED_DEAD_LETTERS, dead_letter_source};
 use holdfast_node_integration::dead_letter::{
-    TOPIC_PREFIX, marked_offset, marked_sealed_letter, owner, sealed_letter_id,
+    TOPIC_PREFIX, marked_offset, marked_sealed_letter, marked_time, sealed_letter_id,
 };
 
 use crate::advance::check_advance;
@@ -225,14 +225,15 @@ impl DeadLetterIndex {
 /// Adds the changes for the records of an entry from an offset on.
 fn add_rows(partition: Partition, entry: &Entry, from: u64, rows: &mut Rows) {
     for (offset, record) in (entry.base.get()..).zip(records(&entry.payload)) {
-        let Some(owner) = owner(record.topic).filter(|_| offset >= from) else { continue };
+        let Some(owner) = dead_letter_source(record.topic).filter(|_| offset >= from) else { continue };
         let owner = hash(owner.as_bytes());
+        let marked_at = || Some(marked_time(&record, entry.stamp.get()).to_be_bytes().into());
         if let Some(letter) = marked_offset(&record) {
-            rows.push((key(ALL, partition, owner, letter), Some(entry.stamp.get().to_be_bytes().into())));
+            rows.push((key(ALL, partition, owner, letter), marked_at()));
             rows.push((key(OPEN, partition, owner, letter), None));
         } else if let Some(letter) = marked_sealed_letter(&record) {
             let key = [&prefix(SEALED, partition), letter].concat();
-            rows.push((key, Some(entry.stamp.get().to_be_bytes().into())));
+            rows.push((key, marked_at()));
             rows.push((prefix(LAST_SEALED_MARK, partition), Some(offset.to_be_bytes().into())));
         } else if !record.is_copy() {
             rows.extend([ALL, OPEN].map(|table| (key(table, partition, owner, offset), Some(Vec::new()))));

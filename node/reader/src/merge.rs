@@ -9,8 +9,8 @@ use holdfast_node_access::authorize;
 use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage};
 use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::{Partition, Routing};
+use holdfast_node_base::topic::dead_letter_source;
 use holdfast_node_channel::history::{HistoryCursor, HistoryError, HistoryPage, HistoryQuery};
-use holdfast_node_integration::dead_letter::owner;
 
 use crate::partition_reader::PartitionAnswer;
 use crate::partitions::{PARALLEL_READS, Partitions};
@@ -108,7 +108,8 @@ impl Merge {
             if !covers.contains(partition) {
                 return Ok(Start { next: next.unwrap_or(0), ..Start::default() });
             }
-            reader.ask(partition, &FindStart { next, time: query.from.after.time }).await
+            let reads_bundles = query.filter.reads_bundles;
+            reader.ask(partition, &FindStart { next, time: query.from.after.time, reads_bundles }).await
         };
         let starts = try_join_all(route.all_partitions().map(&start)).await?;
         let complete_since = starts.iter().filter_map(|start| start.cut_at).max();
@@ -199,7 +200,9 @@ impl Merge {
             // Another node does not know the rules of the reader.
             answer.messages.retain(|message| authorize(Some(rules), message.record().topic).is_some());
         }
-        if self.route.is_sealed(head.partition.get()) && owner(&self.query.filter.topics).is_some() {
+        if self.route.is_sealed(head.partition.get())
+            && dead_letter_source(&self.query.filter.topics).is_some()
+        {
             self.add_later_retries(head.partition, &mut answer, reader).await?;
         }
         Ok(answer)

@@ -9,12 +9,11 @@ use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage};
 use holdfast_node_base::message::records;
 use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::{Partition, Routing};
-use holdfast_node_base::topic::is_wildcard;
+use holdfast_node_base::topic::{dead_letter_source, is_wildcard};
 use holdfast_node_channel::cleaning::CleanedLog;
 use holdfast_node_channel::history::HistoryFilter;
 use holdfast_node_channel::read_thresholds::ReadThresholds;
 use holdfast_node_channel::thread_progress::Progress;
-use holdfast_node_integration::dead_letter::owner;
 
 use crate::advance::check_advance;
 use crate::bundles::Bundles;
@@ -218,7 +217,7 @@ impl PartitionReader {
         let bytes_max = question.bytes_max.min(self.index.thresholds.answer_bytes);
         let question = &PartitionQuestion { bytes_max, ..*question };
         let topics = &*question.filter.topics;
-        if let Some(owner) = owner(topics) {
+        if let Some(owner) = dead_letter_source(topics) {
             return self.read_dead_letters(question, owner);
         }
         let mut answer = PartitionAnswer { next: question.from, ..PartitionAnswer::default() };
@@ -264,6 +263,9 @@ impl PartitionReader {
         let (partition, skips_retried) = (question.partition, question.filter.skips_retried);
         // The mark of a retry may be anywhere behind its letter.
         let (first, end) = self.bounds(partition);
+        if question.filter.reads_bundles && question.from < first {
+            return self.read_kept(question, first);
+        }
         self.index_dead_letters_below(partition, end)?;
         let mut answer = PartitionAnswer { next: question.from, ..PartitionAnswer::default() };
         if answer.next < first {
@@ -288,6 +290,24 @@ impl PartitionReader {
             answer.messages.push(message);
         }
         answer.time = answer.time.max(self.time_before(partition, answer.next));
+        Ok(answer)
+    }
+
+    /// The next messages that log cleaning has kept below `first`, the start of the log.
+    fn read_kept(&self, question: &PartitionQuestion<'_>, first: u64) -> Result<PartitionAnswer, ReadError> {
+        let bundles = Bundles::below(first, &self.reader, &self.cleaned, question.partition)?;
+        let kept = bundles.search(question.from, std::slice::from_ref(&question.filter.topics))?;
+        let mut answer = PartitionAnswer { next: question.from, ..PartitionAnswer::default() };
+        for entry in &kept.entries {
+            if !answer.is_full(question) {
+                answer.next = answer.next.max(entry.base.get());
+                answer.take(question, entry);
+            }
+        }
+        if !answer.is_full(question) {
+            answer.next = kept.through;
+        }
+        answer.bytes = kept.bytes;
         Ok(answer)
     }
 

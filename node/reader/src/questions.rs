@@ -8,8 +8,8 @@ use bytes::Bytes;
 use holdfast_log::ReadError;
 use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage};
 use holdfast_node_base::routing::Partition;
+use holdfast_node_base::topic::dead_letter_source;
 use holdfast_node_channel::history::HistoryFilter;
-use holdfast_node_integration::dead_letter::owner;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -78,6 +78,9 @@ pub(crate) fn answer_encoded(
 pub(crate) struct FindStart {
     pub(crate) next: Option<u64>,
     pub(crate) time: u64,
+    /// Whether the page may begin before the log.
+    #[serde(default)]
+    pub(crate) reads_bundles: bool,
 }
 
 /// The beginning of a page in one partition.
@@ -98,8 +101,11 @@ impl Question for FindStart {
     type Answer = Start;
 
     fn answer(&self, partition: Partition, reader: &mut PartitionReader) -> Result<Start, ReadError> {
-        let ((_, end), next) = (reader.bounds(partition), reader.start(partition, self.next, self.time)?);
-        Ok(Start { next, time: reader.time_before(partition, next), end, cut_at: reader.cut_at(partition) })
+        let (first, end) = reader.bounds(partition);
+        let in_log = reader.start(partition, self.next, self.time)?;
+        let next = if self.reads_bundles && in_log <= first { self.next.unwrap_or(0) } else { in_log };
+        let time = if next < in_log { 0 } else { reader.time_before(partition, next) };
+        Ok(Start { next, time, end, cut_at: reader.cut_at(partition) })
     }
 }
 
@@ -129,7 +135,11 @@ impl Question for ReadMessages {
 
     fn required_end(&self) -> u64 {
         // A replica that lags may have a dead letter, and lack the mark of its retry.
-        if owner(&self.filter.topics).is_some() { self.below } else { self.from.saturating_add(1) }
+        if dead_letter_source(&self.filter.topics).is_some() {
+            self.below
+        } else {
+            self.from.saturating_add(1)
+        }
     }
 
     fn answer(&self, partition: Partition, reader: &mut PartitionReader) -> Result<Self::Answer, ReadError> {

@@ -65,6 +65,9 @@ pub(crate) fn check_condition(
     if assignment.settings.when.is_some() {
         assignment.status.condition(is_met.as_ref().err().map(|error| &error.failure), group_time());
     }
+    if is_met != Ok(true) {
+        assignment.status.pass_over(message);
+    }
     is_met
 }
 

@@ -130,9 +130,13 @@ impl Run {
         }
         let _turn = self.publish_turn.lock().await;
         while !self.try_publish(&record).await {
-            self.record_failure(&Failure::unavailable(
-                "the log cannot accept a dead letter or reply at the moment",
-            ));
+            let source = format!("{TOPIC_PREFIX}{}", self.assignment.name);
+            let reason = if self.context.outbound.shared.dead_letters.is_stopped(&source) {
+                "its dead letters have used up their room; retry or discard them"
+            } else {
+                "the log cannot accept a dead letter or reply at the moment"
+            };
+            self.record_failure(&Failure::unavailable(reason));
             tokio::time::sleep(PUBLISH_RETRY).await;
         }
     }
@@ -162,6 +166,7 @@ impl Run {
         let Assignment { name, cluster, settings, .. } = &*self.assignment;
         let (partition, offset) = (letter.message.partition.get(), letter.message.offset);
         tracing::debug!(integration = name, partition, offset, "dead letter: {}", letter.failure);
+        self.assignment.status.pass_over(&letter.message);
         if matches!(&settings.kind, KindSettings::Target(target) if target.is_database()) {
             letter.failure = letter.failure.with_answer();
         }

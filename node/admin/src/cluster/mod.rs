@@ -15,6 +15,7 @@ mod integration_backlogs;
 mod forgotten_consumers;
 mod retention;
 mod kept_history;
+mod letter_findings;
 mod removals;
 mod delay_findings;
 mod thread_findings;

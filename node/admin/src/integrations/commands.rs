@@ -1,4 +1,4 @@
-//! Commands for an integration: pause, resume, seek, skip, and the list and retry of dead letters.
+//! Commands for an integration: pause, resume, seek, skip, and the list, retry and discard of dead letters.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -27,7 +27,7 @@ use crate::context::input::{Body, Id, Shared, Url, checked, checked_body, checke
 use crate::context::state::ApiState;
 use crate::given_up_backlogs::seek_argument;
 use crate::http::problem::Problem;
-use crate::messages::dead_letters::{DeadLetterQuery, ListedLetter, Retried, Retry};
+use crate::messages::dead_letters::{DeadLetterQuery, Discard, Discarded, ListedLetter, Retried, Retry};
 use crate::openapi::Operation;
 
 /// Commands that may wait for the leader of the session group.
@@ -79,6 +79,13 @@ pub(super) fn add(routes: &mut Routes) {
         Operation::new(Method::POST, "/api/v1/integrations/{name}/dead_letters/retry", ADMIN)
             .named("retryDeadLetters", "Sends dead letters again with their first topic and id.")
             .fails(404, "No such integration."),
+    );
+    routes.add(
+        discard,
+        Operation::new(Method::POST, "/api/v1/integrations/{name}/dead_letters/discard", ADMIN)
+            .named("discardDeadLetters", "Gives up dead letters, so that retention deletes them.")
+            .fails(404, "No such integration, and no dead letter of a former one.")
+            .fails(409, "A node runs an earlier release."),
     );
 }
 
@@ -219,4 +226,21 @@ async fn retry(
         is_own(letter, &row.created_at).then(|| encode_retry(&name, letter.record()))
     });
     retried.await.map(Json)
+}
+
+async fn discard(
+    State(api): Shared,
+    Extension(author): Extension<Author>,
+    id: Id,
+    body: Body<Discard>,
+) -> Result<Json<Discarded>, Problem> {
+    let name = checked_id(id)?;
+    check_name(&name)?;
+    let range = checked_body(body)?.range()?;
+    let topic = format!("{TOPIC_PREFIX}{name}");
+    if !api.has_dead_letters(&topic).await? {
+        existing(&api, &name).await?;
+    }
+    api.audit(&author, vec![audited(&name, "discard_dead_letters")]).await?;
+    api.discard_dead_letters(topic, range).await.map(Json)
 }

@@ -1,5 +1,5 @@
-//! Lists and retries of dead letters, for integrations and shared subscriptions. A retry and its mark are records of the log, so
-//! they are as durable as any message.
+//! Lists, retries and discards of dead letters, for integrations and shared subscriptions. A retry and its mark are records of the
+//! log, so they are as durable as any message.
 
 use std::ops::RangeInclusive;
 
@@ -9,19 +9,20 @@ use holdfast_node_base::cluster_time;
 use holdfast_node_base::feature::Feature;
 use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage, parse_time};
 use holdfast_node_base::routing::Routing;
-use holdfast_node_channel::history::{HistoryCursor, HistoryFilter, HistoryQuery, HistoryRequest};
+use holdfast_node_channel::history::{HistoryCursor, HistoryFilter, HistoryQuery};
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::append::{Append, Writer};
 use holdfast_node_channel::query::publish_outcome::PublishOutcome;
 use holdfast_node_channel::query::status::StatusQuery;
 use holdfast_node_ingress::AdmittedEntry;
 use holdfast_node_integration::dead_letter::{
-    Description, description, encode_retry_mark, encode_sealed_retry_mark,
+    Description, description, encode_discard_mark, encode_retry_mark, encode_sealed_retry_mark,
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use utoipa::{IntoParams, ToSchema};
 
+use super::owed_letters::LetterPage;
 use crate::auth::requester::Requester;
 use crate::context::input::page_query;
 use crate::context::state::ApiState;
@@ -40,7 +41,23 @@ pub(crate) struct Retry {
     again: bool,
 }
 
-/// The dead letters that a retry asks for.
+/// The first and the last dead letter, each as a time or as a position in the history.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Discard {
+    /// Time or position of the first one.
+    from: Option<String>,
+    /// Time or position of the last one.
+    to: Option<String>,
+}
+
+/// Dead letters that are discarded.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct Discarded {
+    discarded: usize,
+}
+
+/// The dead letters that a retry or a discard asks for.
 pub(crate) struct RetryRange {
     positions: RangeInclusive<HistoryPosition>,
     again: bool,
@@ -90,6 +107,8 @@ pub(crate) struct ListedLetter {
     /// Time of its last retry.
     #[schema(required)]
     retried: Option<Time>,
+    /// Whether retention keeps it. That ends when it is retried, or taken by a durable subscriber or an integration.
+    owed: bool,
     /// Only of a shared subscription: `$share/name/filter`.
     #[serde(skip_serializing_if = "Option::is_none")]
     subscription: Option<String>,
@@ -102,7 +121,7 @@ pub(crate) struct ListedLetter {
 }
 
 impl ListedLetter {
-    fn new(letter: &LoggedMessage, retried: Option<u64>) -> Option<Self> {
+    fn new(letter: &LoggedMessage, retried: Option<u64>, owed: bool) -> Option<Self> {
         let Description { topic, error, attempts, share } = description(&letter.record())?;
         let [subscription, member, reason] = share.map(|fields| fields.map(Some)).unwrap_or_default();
         Some(Self {
@@ -114,6 +133,7 @@ impl ListedLetter {
             error,
             attempts,
             retried: retried.map(Time),
+            owed,
             subscription,
             member,
             reason,
@@ -126,6 +146,12 @@ impl Retry {
         let last = HistoryPosition { time: u64::MAX, partition: u16::MAX, offset: u64::MAX };
         let positions = bound(self.from, HistoryPosition::default())?..=bound(self.to, last)?;
         Ok(RetryRange { again: self.again || positions.start() == positions.end(), positions })
+    }
+}
+
+impl Discard {
+    pub(crate) fn range(self) -> Result<RetryRange, Problem> {
+        Retry { from: self.from, to: self.to, again: false }.range()
     }
 }
 
@@ -185,9 +211,10 @@ impl ApiState {
             from,
             page.limit,
         );
-        let found = self.read(|reply| HistoryRequest::Page(Box::new(query), reply)).await?;
+        let LetterPage { page: found, owed } = self.read_dead_letters(query).await?;
         let item = |letter: &LoggedMessage| {
-            ListedLetter::new(letter, found.retried.get(&(letter.partition, letter.offset)).copied())
+            let place = (letter.partition, letter.offset);
+            ListedLetter::new(letter, found.retried.get(&place).copied(), owed.contains(&place))
         };
         Ok(Page {
             items: found.messages.iter().filter_map(item).collect(),
@@ -198,11 +225,55 @@ impl ApiState {
     /// Whether the log may have a dead letter with a Topic Filter.
     pub(crate) async fn has_dead_letters(&self, topics: &str) -> Result<bool, Problem> {
         let query = self.dead_letter_query(HistoryFilter::topics(topics), HistoryCursor::default(), 1);
-        let page = self.read(|reply| HistoryRequest::Page(Box::new(query), reply)).await?;
+        let page = self.read_dead_letters(query).await?.page;
         Ok(!page.messages.is_empty() || page.next.is_some())
     }
 
-    /// Stores the record that `encode` makes of each dead letter with a Topic Filter, and then marks the letter.
+    /// The question for the first page of the dead letters that exist now within some positions.
+    async fn range_query(
+        &self,
+        filter: &str,
+        positions: &RangeInclusive<HistoryPosition>,
+    ) -> Result<HistoryQuery, Problem> {
+        let bounds =
+            self.ask(|reply| Query::Status(StatusQuery::LogBounds { hold: Vec::new(), reply })).await?;
+        let from = HistoryPosition::before(positions.start().time).into();
+        Ok(HistoryQuery {
+            until: positions.end().time,
+            // A message that fails again is a new dead letter, which this request must not find.
+            below: bounds.iter().map(|offsets| offsets.end).collect(),
+            bytes_max: 1 << 20,
+            ..self.dead_letter_query(HistoryFilter::topics(filter), from, 1_024)
+        })
+    }
+
+    /// Releases the dead letters with a Topic Filter, and hides those that were not retried from lists and retries.
+    pub(crate) async fn discard_dead_letters(
+        &self,
+        filter: String,
+        RetryRange { positions, .. }: RetryRange,
+    ) -> Result<Discarded, Problem> {
+        self.require(Feature::OwedMessages, "discarding dead letters").await?;
+        let _turn = self.integrations.retry_turn.lock().await;
+        let route = self.shared().await?.route;
+        let mut query = self.range_query(&filter, &positions).await?;
+        let mut discarded = 0;
+        loop {
+            let LetterPage { mut page, .. } = self.read_dead_letters(query.clone()).await?;
+            page.messages.retain(|letter| positions.contains(&letter.position()));
+            self.release_dead_letters(&page.messages).await?;
+            page.messages.retain(|letter| !page.retried.contains_key(&(letter.partition, letter.offset)));
+            let marks: Vec<_> =
+                page.messages.iter().map(|letter| encode_discard_mark(letter, route)).collect();
+            // A full disk may refuse the marks, and must not prevent its cure. Those letters stay listed until retention deletes them.
+            let _ = tokio::time::timeout(self.answer_max, append(self, route, &marks)).await;
+            discarded += marks.len();
+            let Some(next) = page.next else { return Ok(Discarded { discarded }) };
+            query.from = next;
+        }
+    }
+
+    /// Stores the record that `encode` makes of each dead letter with a Topic Filter, and then marks and releases the letter.
     pub(crate) async fn retry_dead_letters(
         &self,
         filter: String,
@@ -211,22 +282,15 @@ impl ApiState {
     ) -> Result<Retried, Problem> {
         let _turn = self.integrations.retry_turn.lock().await;
         let shared = self.shared().await?;
-        let bounds =
-            self.ask(|reply| Query::Status(StatusQuery::LogBounds { hold: Vec::new(), reply })).await?;
-        let from = HistoryPosition::before(positions.start().time).into();
-        let mut query = HistoryQuery {
-            until: positions.end().time,
-            // A message that fails again is a new dead letter, which this request must not find.
-            below: bounds.iter().map(|offsets| offsets.end).collect(),
-            bytes_max: 1 << 20,
-            ..self.dead_letter_query(HistoryFilter::topics(&filter), from, 1_024)
-        };
+        let mut query = self.range_query(&filter, &positions).await?;
         let mut result = Retried { retried: 0, skipped: None };
         loop {
-            let page = self.read(|reply| HistoryRequest::Page(Box::new(query.clone()), reply)).await?;
-            let (mut retries, mut marks) = (Vec::new(), Vec::new());
+            let LetterPage { page, owed } = self.read_dead_letters(query.clone()).await?;
+            let (mut retries, mut marks, mut released) = (Vec::new(), Vec::new(), Vec::new());
             for letter in page.messages.iter().filter(|letter| positions.contains(&letter.position())) {
                 let Some(retry) = encode(letter) else { continue };
+                // An earlier retry may have failed between its mark and its release.
+                released.extend(owed.contains(&(letter.partition, letter.offset)).then(|| letter.clone()));
                 if !again && page.retried.contains_key(&(letter.partition, letter.offset)) {
                     *result.skipped.get_or_insert(0) += 1;
                 } else {
@@ -249,6 +313,7 @@ impl ApiState {
                 );
                 return Err(Problem::unavailable(&detail));
             }
+            self.release_dead_letters(&released).await?;
             result.retried += retries.len();
             let Some(next) = page.next else { return Ok(result) };
             query.from = next;

@@ -16,6 +16,7 @@ mod republish_trace;
 mod rule_dead_letters;
 mod topic_rules;
 pub(crate) mod dead_letters;
+mod owed_letters;
 
 /// Adds the routes of this folder.
 pub(crate) fn add(routes: &mut Routes) {

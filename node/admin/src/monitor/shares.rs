@@ -1,4 +1,4 @@
-//! The shared subscriptions that have unfinished messages or dead letters, as last sampled, and the findings about them.
+//! The shared subscriptions that have unfinished messages, as last sampled, and the findings about them.
 
 use std::collections::BTreeMap;
 
@@ -12,8 +12,6 @@ use crate::findings::FindingCode;
 const ABSENCE_MAX: u64 = 30;
 /// The same with members, unless the policy has `warn_after`.
 const AGE_MAX: u64 = 600;
-/// Seconds for which a dead letter is new.
-pub(crate) const DEAD_LETTER_AGE_MAX: u64 = 3_600;
 /// Returns of one message from which it needs attention.
 const RETURNS_MIN: u32 = 4;
 /// Findings of each kind, at most.
@@ -117,14 +115,6 @@ impl ShareSample {
             findings.push(FindingCode::SharedMembersAbsent.finding(name, detail));
         } else if age >= warn_after.unwrap_or(AGE_MAX) {
             findings.push(FindingCode::SharedBacklogOld.finding(name, format!("{name} has {backlog}.")));
-        }
-        if let Some(age) = share.last_dead_letter_seconds.filter(|age| *age < DEAD_LETTER_AGE_MAX) {
-            let detail = format!(
-                "{name} has stored {} so far, the newest {} ago.",
-                counted(share.dead_letters, "dead letter"),
-                duration(age)
-            );
-            findings.push(FindingCode::SharedDeadLetters.finding(name, detail));
         }
         let named = if share.member_count <= NAMED_MEMBERS_MAX { share.members } else { Vec::new() };
         Self { unread, findings, members: named.into_iter().map(|member| member.client_id).collect() }

@@ -16,8 +16,9 @@ use super::subscriptions::{full_name, subscriptions_of};
 use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Id, Shared, Url, checked, checked_body, checked_id};
+use crate::context::state::ApiState;
 use crate::http::problem::Problem;
-use crate::messages::dead_letters::{DeadLetterQuery, ListedLetter, Retried, Retry};
+use crate::messages::dead_letters::{DeadLetterQuery, Discard, Discarded, ListedLetter, Retried, Retry};
 use crate::openapi::Operation;
 
 /// Adds the routes of this module.
@@ -38,10 +39,20 @@ pub(super) fn add(routes: &mut Routes) {
             .description("Dead letters of a subscription that no longer exists are left out.")
             .fails(404, "No shared subscription has this share name."),
     );
+    routes.add(
+        discard,
+        Operation::new(Method::POST, "/api/v1/shared_dead_letters/{name}/discard", ADMIN)
+            .named(
+                "discardSharedDeadLetters",
+                "Gives up dead letters of a share name, so that retention deletes them.",
+            )
+            .fails(404, "No shared subscription, policy or dead letter has this share name.")
+            .fails(409, "A node runs an earlier release."),
+    );
 }
 
 /// The Topic Filter for the dead letters of a Share Name.
-pub(super) fn topics_of(name: &str) -> String {
+fn topics_of(name: &str) -> String {
     format!("{SHARED_DEAD_LETTERS}{name}/#")
 }
 
@@ -54,15 +65,35 @@ async fn list(
     let name = checked_id(id)?;
     check_share_name(&name).map_err(Problem::bad_request)?;
     let page = api.list_dead_letters(&requester, topics_of(&name), checked(url)?).await?;
-    let is_known = !page.items.is_empty()
-        || api.shared().await?.share_policies.get().0.contains_key(&name)
-        || !subscriptions_of(&api, &name).await?.is_empty()
-        || api.has_dead_letters(&topics_of(&name)).await?;
+    if page.items.is_empty() {
+        check_known(&api, &name).await?;
+    }
+    Ok(Json(page.into()))
+}
+
+async fn discard(
+    State(api): Shared,
+    Extension(author): Extension<Author>,
+    id: Id,
+    body: Body<Discard>,
+) -> Result<Json<Discarded>, Problem> {
+    let name = checked_id(id)?;
+    check_share_name(&name).map_err(Problem::bad_request)?;
+    let range = checked_body(body)?.range()?;
+    check_known(&api, &name).await?;
+    api.audit(&author, vec![AuditedAction::new("shared_discard", &name, None)]).await?;
+    api.discard_dead_letters(topics_of(&name), range).await.map(Json)
+}
+
+async fn check_known(api: &ApiState, name: &str) -> Result<(), Problem> {
+    let is_known = api.shared().await?.share_policies.get().0.contains_key(name)
+        || !subscriptions_of(api, name).await?.is_empty()
+        || api.has_dead_letters(&topics_of(name)).await?;
     if !is_known {
         let detail = format!("no shared subscription, policy or dead letter has the share name \"{name}\"");
         return Err(Problem::new(StatusCode::NOT_FOUND, detail));
     }
-    Ok(Json(page.into()))
+    Ok(())
 }
 
 async fn retry(

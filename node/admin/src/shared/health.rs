@@ -5,41 +5,29 @@ use std::sync::Arc;
 use holdfast_node_api::answer::SharedSubscription;
 use holdfast_node_api::page::{Page, PageQuery};
 use holdfast_node_base::cluster_time::group_time;
-use holdfast_node_base::logged_message::HistoryPosition;
-use holdfast_node_channel::history::{HistoryFilter, HistoryRequest, MatchRange};
+use holdfast_node_channel::history::{HistoryRequest, MatchRange};
 use holdfast_node_channel::query::Query;
-use holdfast_node_integration::dead_letter::description;
 
-use super::dead_letters::topics_of;
 use super::subscriptions::full_name;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
-use crate::monitor::shares::{DEAD_LETTER_AGE_MAX, ShareSample, UnreadCount};
+use crate::monitor::shares::{ShareSample, UnreadCount};
 
 const PAGE_MAX: usize = 500;
 /// Each count reads a few megabytes at most.
 const COUNTS_MAX: usize = 8;
-/// Dead letters of a Share Name that are searched for one of a certain subscription.
-const LETTERS_MAX: usize = 16;
 
 pub(crate) async fn sample_health(api: Arc<ApiState>) -> Result<(), Problem> {
     let after = api.monitor.state().shares.after.clone();
     let page = PageQuery { limit: PAGE_MAX, after: after.clone() };
     let Page { mut items, next } =
         api.page(page, |page, reply| Query::SharedSubscriptions { page, reply }).await?.unwrap_or_default();
-    items.retain(|share| {
-        !share.unread.is_empty() || share.oldest_waiting_seconds.is_some() || share.dead_letters > 0
-    });
+    items.retain(|share| !share.unread.is_empty() || share.oldest_waiting_seconds.is_some());
     let last_count = |share: &SharedSubscription| api.monitor.state().shares.unread(&full_name(share));
     items.sort_by_cached_key(|share| (share.unread.is_empty(), last_count(share).counted_at));
     let policies = api.shared().await?.share_policies.get();
     let mut samples = Vec::new();
-    for mut share in items {
-        if share.last_dead_letter_seconds.is_some_and(|age| age < DEAD_LETTER_AGE_MAX)
-            && are_all_retried(&api, &share).await
-        {
-            share.last_dead_letter_seconds = None;
-        }
+    for share in items {
         let unread = if share.unread.is_empty() {
             UnreadCount::default()
         } else if samples.len() < COUNTS_MAX {
@@ -63,16 +51,6 @@ pub(crate) async fn sample_health(api: Arc<ApiState>) -> Result<(), Problem> {
     shares.by_name.extend(samples);
     shares.after = next;
     Ok(())
-}
-
-/// Whether all new dead letters of a shared subscription are known to be retried.
-async fn are_all_retried(api: &ApiState, share: &SharedSubscription) -> bool {
-    let filter = HistoryFilter { skips_retried: true, ..HistoryFilter::topics(&topics_of(&share.share)) };
-    let from = HistoryPosition::before(group_time().saturating_sub(DEAD_LETTER_AGE_MAX * 1_000));
-    let query = api.dead_letter_query(filter, from.into(), LETTERS_MAX);
-    let Ok(page) = api.read(|reply| HistoryRequest::Page(Box::new(query), reply)).await else { return false };
-    let mut origins = page.messages.iter().filter_map(|letter| description(&letter.record())?.share);
-    page.next.is_none() && !origins.any(|[subscription, ..]| subscription == full_name(share))
 }
 
 async fn count(api: &ApiState, share: &SharedSubscription) -> Result<UnreadCount, Problem> {

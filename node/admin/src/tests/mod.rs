@@ -187,7 +187,9 @@ fn answer(query: Query, ready: bool) {
         Query::SharedSubscriptions { reply, .. } => drop(reply.send(shared_subscriptions())),
         Query::ChangeSubscription(request) => request.answer(SubscriptionOutcome::NoSession),
         Query::ResetShare { reply, .. } => drop(reply.send(ResetOutcome::Unknown)),
-        Query::Delayed(_) => unreachable!("the simulated broker lacks the feature level"),
+        Query::Delayed(_) | Query::DeadLetters(_) => {
+            unreachable!("the simulated broker lacks the feature level")
+        }
         Query::Watch(watch) => drop(watch.started.map(|reply| reply.send(()))),
         Query::Refusals { reply, .. } => drop(reply.send(Vec::new())),
         Query::Limits { reply } => drop(reply.send(limits().into())),

@@ -1,4 +1,4 @@
-//! `dead-letters` and `retry`, for integrations, shared subscriptions and topic rules. `path` is that of their list in the API.
+//! `dead-letters`, `retry` and `discard`, for integrations, shared subscriptions and topic rules. `path` is that of their list in the API.
 
 use holdfast_node_api::format::printable;
 use serde_json::{Value, json};
@@ -26,7 +26,7 @@ pub(super) fn list(
         page => page?,
     };
     let letters = page["items"].as_array().map_or(&[][..], Vec::as_slice);
-    let fields = [&["time", "position", "topic"], fields, &["retried", "error"]].concat();
+    let fields = [&["time", "position", "topic"], fields, &["retried", "owed", "error"]].concat();
     let rows =
         letters.iter().map(|letter| fields.iter().map(|field| printable(&cell(&letter[field]))).collect());
     let mut text = columns(&fields, rows.collect());
@@ -68,7 +68,7 @@ fn stored_message(api: &ApiClient, letter: &Value) -> Result<Value, CallError> {
 /// The message with its payload and properties, and the fields of the list that it lacks.
 fn whole_message(api: &ApiClient, letter: &Value) -> Result<Value, CallError> {
     let mut whole = stored_message(api, letter)?;
-    for field in ["error", "retried"] {
+    for field in ["error", "retried", "owed"] {
         whole[field] = letter[field].clone();
     }
     Ok(whole)
@@ -97,6 +97,16 @@ pub(super) fn retry(
         0 => sent,
         refused => format!("{sent}; {refused} still refused by the topic rules"),
     })
+}
+
+pub(super) fn discard(
+    api: &ApiClient,
+    path: &str,
+    from: Option<&str>,
+    to: Option<&str>,
+) -> Result<String, CallError> {
+    let answer = api.send_text(&format!("{path}/discard"), json!({ "from": from, "to": to }).to_string())?;
+    Ok(format!("{} discarded", answer["discarded"]))
 }
 
 #[cfg(test)]

@@ -107,6 +107,17 @@ pub enum IntegrationCommand {
         #[arg(long)]
         again: bool,
     },
+    /// Gives up dead letters, so that retention deletes them
+    Discard {
+        /// Name of the integration
+        name: String,
+        /// Time or position of the first [default: the oldest]
+        #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = crate::times::past)]
+        from: Option<String>,
+        /// Time or position of the last [default: the newest]
+        #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = crate::times::past)]
+        to: Option<String>,
+    },
     /// Removes an integration; its pending messages are never sent
     Remove {
         /// Name of the integration
@@ -179,6 +190,12 @@ impl IntegrationCommand {
                 from.as_deref(),
                 to.as_deref(),
                 *again,
+            )?,
+            Self::Discard { name, from, to } => dead_letters::discard(
+                api,
+                &format!("{}/dead_letters", path(name)),
+                from.as_deref(),
+                to.as_deref(),
             )?,
             Self::Remove { name } => done(name, api.send(Method::DELETE, &path(name), None)?, "is removed"),
         })

@@ -99,6 +99,18 @@ pub enum SharedCommand {
         #[arg(long)]
         again: bool,
     },
+    /// Gives up dead letters, so that retention deletes them
+    Discard {
+        /// The NAME of $share/NAME/FILTER
+        #[arg(value_parser = share_name)]
+        name: String,
+        /// Time or position of the first [default: the oldest]
+        #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = past)]
+        from: Option<String>,
+        /// Time or position of the last [default: the newest]
+        #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = past)]
+        to: Option<String>,
+    },
 }
 
 /// A whole `$share/NAME/FILTER` would otherwise list no dead letters, as if there were none.
@@ -148,6 +160,9 @@ impl SharedCommand {
                     from,
                     &["reason", "member", "attempts"],
                 )?
+            }
+            Self::Discard { name, from, to } => {
+                dead_letters::discard(api, &letters_path(name), from.as_deref(), to.as_deref())?
             }
             Self::Retry { name, from, to, again } => {
                 dead_letters::retry(api, &letters_path(name), from.as_deref(), to.as_deref(), *again)?

@@ -7,6 +7,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use holdfast_node_base::routing::Partition;
 use holdfast_node_state::partition::bundles::{BundleIndex, BundleUpdate};
+use holdfast_node_state::partition::dead_letters::LetterCount;
 use holdfast_node_state::session::claims::Claim;
 
 use crate::kept_history::{Keeper, KeptHistory};
@@ -197,6 +198,9 @@ pub struct RetentionReport {
     /// `None`: its history is within the limits.
     #[prost(message, optional, tag = "6")]
     pub kept_history: Option<KeptHistory>,
+    /// The dead letters that are owed, by source.
+    #[prost(btree_map = "string, message", tag = "10")]
+    pub dead_letters: BTreeMap<String, LetterCount>,
 }
 
 impl RetentionReport {

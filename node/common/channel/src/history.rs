@@ -118,6 +118,9 @@ pub struct HistoryFilter {
     #[serde(default)]
     #[doc(hidden)]
     pub skips_retried: bool,
+    /// Also selects the dead letters of that source which log cleaning has kept. From feature level 18 on.
+    #[serde(default)]
+    pub reads_bundles: bool,
 }
 
 impl HistoryFilter {
@@ -135,6 +138,7 @@ impl HistoryFilter {
             reader: None,
             selects_all: false,
             skips_retried: false,
+            reads_bundles: false,
         }
     }
 

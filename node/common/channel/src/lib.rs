@@ -30,6 +30,7 @@ pub mod dropped_messages;
 pub mod shared_state;
 pub mod cleaning;
 pub mod kept_history;
+pub mod dead_letters;
 pub mod read_thresholds;
 pub mod shared_payloads;
 pub mod byte_count;

@@ -23,6 +23,7 @@ use crate::byte_count::ByteCount;
 use crate::capture::Captures;
 use crate::cleaning::CleanedLog;
 use crate::client_log::ClientLog;
+use crate::dead_letters::LetterUsageCell;
 use crate::delays::{Delays, WaitKind};
 use crate::demand::SharedDemand;
 use crate::liveness::Liveness;
@@ -168,6 +169,8 @@ pub struct SharedState {
     /// Whether the cluster has an integration or a policy of shared subscriptions, and so may get dead letters.
     #[doc(hidden)]
     pub expects_dead_letters: AtomicBool,
+    /// The dead letters that are owed.
+    pub dead_letters: LetterUsageCell,
     /// Group time at which the cluster has continued after a restore or a recovery, ms; 0: this process has seen none.
     #[doc(hidden)]
     pub recovered_at: AtomicU64,
@@ -270,6 +273,7 @@ impl SharedState {
             absent_filters: AbsentFilters::default(),
             feature_level: AtomicU32::new(0),
             expects_dead_letters: AtomicBool::new(false),
+            dead_letters: LetterUsageCell::default(),
             recovered_at: AtomicU64::new(0),
             refuses_clients_until: AtomicU64::new(0),
             kafka_waits: AtomicBool::new(false),

@@ -325,6 +325,7 @@ impl StateMachines {
             Kind::CloseBoot { node, boot } => Ok(Applied::BootClosed(node, boot)),
             Kind::LogStart { offset } => {
                 machine.bundles.log_cut(offset.get(), changes);
+                machine.dead_letters.log_cut(offset.get(), &machine.bundles, changes);
                 Ok(Applied::LogCut(partition, offset.get()))
             }
             Kind::Recovered { gap } => {

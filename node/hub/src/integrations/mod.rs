@@ -11,8 +11,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use holdfast_log::GroupId;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::routing::META;
+use holdfast_node_base::topic::DEAD_LETTERS;
 use holdfast_node_channel::demand::IntegrationDemand;
 use holdfast_node_channel::query::append::Writer;
 use holdfast_node_channel::query::integration::{IntegrationFacts, IntegrationQuery};
@@ -23,6 +25,8 @@ use holdfast_node_integration::assignment::StartRun;
 use holdfast_node_integration::row::{CLIENT_ID_PREFIX, client_id};
 use holdfast_node_integration::status::Status;
 use holdfast_node_state::access::{AccessKind, AccessTable};
+use holdfast_node_state::partition::CommandKind;
+use holdfast_node_state::partition::dead_letters::ReleaseLetters;
 use holdfast_node_state::session::claims::Claim;
 use holdfast_node_state::session::op::{Forget, Kind};
 use holdfast_node_time::{Now, millis};
@@ -31,7 +35,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use crate::Hub;
 use crate::groups::table::Groups;
 use crate::peers::leader_queries::ask_all;
-use crate::proposals::on_commit::OnApplied;
+use crate::proposals::on_commit::{OnApplied, OnCommit};
 use crate::proposals::queue::ProposalQueue;
 use crate::sessions::session_questions::{SessionQuestion, ask_one};
 use backlog::{Backlog, EndSamples, IntegrationFloors, LogSizes, holds_ranges, sessions, size_queries};
@@ -211,7 +215,7 @@ fn measure_backlogs(hub: &mut Hub, then: impl FnOnce(&mut Hub) + Send + 'static)
     });
 }
 
-/// Removes the sessions of deleted integrations from the groups that this node leads.
+/// Removes the sessions of deleted integrations from the groups that this node leads, and releases their dead letters.
 fn forget_deleted(groups: &Groups, proposals: &mut ProposalQueue) {
     for group in groups.led_session_groups() {
         for (name, record) in sessions(groups, group) {
@@ -219,8 +223,20 @@ fn forget_deleted(groups: &Groups, proposals: &mut ProposalQueue) {
             if !exists && knows_version(groups, record.core.configured) {
                 let client_id = record.core.client_id.clone();
                 proposals.push_op(group, Kind::Forget(Forget { client_id }), OnApplied::Nothing);
+                release_dead_letters(name, groups, proposals);
             }
         }
+    }
+}
+
+/// Nobody could retry the dead letters of a deleted integration.
+fn release_dead_letters(name: &str, groups: &Groups, proposals: &mut ProposalQueue) {
+    let source = format!("{DEAD_LETTERS}{name}");
+    let cover = groups.route.stored_cover(&source);
+    let may_owe = groups.meta().allows(Feature::OwedMessages);
+    for partition in groups.route.all_partitions().filter(|partition| may_owe && cover.contains(*partition)) {
+        let letters = ReleaseLetters { offsets: Vec::new(), source: Some(source.clone()) };
+        proposals.push_command(partition, CommandKind::ReleaseLetters(letters), OnCommit::Nothing);
     }
 }
 

@@ -65,8 +65,8 @@ pub(crate) struct ProposalQueue {
     delayed_by_fault: Vec<PublishBatch>,
     /// See [`ProposalQueue::restrict_to_reshape`].
     is_restricted: bool,
-    /// Whether the feature level lets partitions store the boot through which a retained message came.
-    stores_origins: bool,
+    /// The flags that the feature level adds to each stateful entry. They let partitions store further rows.
+    level_flags: EntryFlags,
 }
 
 /// A step of a reshape in one group.
@@ -103,7 +103,7 @@ impl ProposalQueue {
             released: BTreeMap::new(),
             delayed_by_fault: Vec::new(),
             is_restricted: false,
-            stores_origins: false,
+            level_flags: EntryFlags::default(),
         }
     }
 
@@ -377,8 +377,8 @@ impl ProposalQueue {
                     dependencies.extend(all.filter(|one| one.path.via != Via::Log(partition.get())));
                 }
                 let (count, mut payload) = (records.count(), records.into_payload());
-                if self.stores_origins && EntryFlags::of(&payload).stateful() {
-                    payload[0] |= EntryFlags::ORIGINS.get();
+                if EntryFlags::of(&payload).stateful() {
+                    payload[0] |= self.level_flags.get();
                 }
                 append_dependencies(&mut payload, Dependencies(&Dependency::encode_all(dependencies)));
                 self.pending.push(
@@ -406,7 +406,10 @@ impl ProposalQueue {
         peers: &mut Peers,
     ) -> Result<bool, Refusal> {
         let new = !self.touched.is_empty() || !self.ops.is_empty();
-        self.stores_origins = groups.meta().allows(Feature::OutdatedWills);
+        let flag_if =
+            |feature, flag| if groups.meta().allows(feature) { flag } else { EntryFlags::default() };
+        self.level_flags = flag_if(Feature::OutdatedWills, EntryFlags::ORIGINS)
+            .or(flag_if(Feature::OwedMessages, EntryFlags::OWED_LETTERS));
         self.number_entries(now);
         for (group, (ops, tags)) in std::mem::take(&mut self.ops) {
             let (mut tags, received) = (tags.into_iter(), self.pending.completed(group).get());

@@ -123,6 +123,11 @@ impl DiskSpace {
         self.low_bytes
     }
 
+    /// The size of the disk, or `storage.bytes_max` if that is less. `None` before the first look.
+    pub(crate) fn size(&self, limits: &StorageLimits) -> Option<u64> {
+        [self.usage.total, limits.store_bytes_max].into_iter().filter(|bytes| *bytes > 0).min()
+    }
+
     /// Whether the disk of this node is full.
     pub(crate) fn is_full(&self) -> bool {
         self.limit_reached.is_some()

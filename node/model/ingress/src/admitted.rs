@@ -95,6 +95,11 @@ impl AdmittedEntry {
         self.records.bytes()
     }
 
+    /// Its records.
+    pub fn records(&self) -> impl Iterator<Item = Record<'_>> {
+        self.records.records()
+    }
+
     /// The records.
     pub fn into_records(self) -> PackedRecords {
         self.records

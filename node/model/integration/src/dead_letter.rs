@@ -10,14 +10,16 @@ use holdfast_node_base::cluster_time::{date_of, stamp_of};
 use holdfast_node_base::logged_message::LoggedMessage;
 use holdfast_node_base::message::{Extension, ExtensionFields, Generation, Record};
 use holdfast_node_base::routing::{Partition, Routing};
-use holdfast_node_base::topic::SHARED_DEAD_LETTERS;
+use holdfast_node_base::topic::{DEAD_LETTERS, SHARED_DEAD_LETTERS};
 
 use crate::batch::MessageId;
 use crate::failure::Failure;
 use crate::row::{CLIENT_ID_PREFIX, client_id};
 
 /// Start of the topics of dead letters.
-pub const TOPIC_PREFIX: &str = "$dead_letter/";
+pub const TOPIC_PREFIX: &str = DEAD_LETTERS;
+/// Stands in the place of the time of a retry, for a dead letter that an operator has discarded.
+pub const DISCARDED: u64 = 0;
 /// Start of those of topic rules. The name of no integration has a colon.
 pub const RULE_TOPIC_PREFIX: &str = "$dead_letter/rule:";
 /// Names of the added User Properties, in their order.
@@ -168,23 +170,34 @@ pub fn encode_retry(name: &str, dead_letter: Record<'_>) -> Vec<u8> {
     encode_for(&client_id(name), dead_letter)
 }
 
-/// The topic levels that name the integration or the Share Name of a dead letter. `topic` may also be a filter.
-pub fn owner(topic: &str) -> Option<&str> {
-    let rest = topic.strip_prefix(TOPIC_PREFIX).or_else(|| topic.strip_prefix(SHARED_DEAD_LETTERS))?;
-    let name = rest.split('/').next().filter(|name| !name.contains(['+', '#']))?;
-    Some(&topic[..topic.len() - rest.len() + name.len()])
-}
-
 /// The encoded record that marks a dead letter as retried. It has the topic of the letter, so it follows it in its partition,
 /// and retention removes it later. No reader gets it.
 pub fn encode_retry_mark(dead_letter: &LoggedMessage) -> Vec<u8> {
-    encode_mark(dead_letter, &dead_letter.offset.to_be_bytes())
+    encode_mark(dead_letter, &dead_letter.offset.to_be_bytes(), &[])
 }
 
 /// The same for a letter in a sealed partition. The mark is stored in an open one, so it names the partition too.
 #[doc(hidden)]
 pub fn encode_sealed_retry_mark(dead_letter: &LoggedMessage) -> Vec<u8> {
-    encode_mark(dead_letter, &sealed_letter_id(dead_letter.partition.get(), dead_letter.offset))
+    encode_mark(dead_letter, &sealed_letter_id(dead_letter.partition.get(), dead_letter.offset), &[])
+}
+
+/// The encoded record that marks a dead letter as discarded. It differs from the mark of a retry by a property.
+pub fn encode_discard_mark(dead_letter: &LoggedMessage, route: Routing) -> Vec<u8> {
+    let LoggedMessage { partition, offset, .. } = *dead_letter;
+    let id = if route.is_sealed(partition.get()) {
+        sealed_letter_id(partition.get(), offset)
+    } else {
+        offset.to_be_bytes().into()
+    };
+    let mut properties = Vec::new();
+    Property::UserProperty("discarded", "").encode(&mut properties);
+    encode_mark(dead_letter, &id, &properties)
+}
+
+/// The time of the retry that a mark with this stamp stands for, or [`DISCARDED`].
+pub fn marked_time(mark: &Record<'_>, stamp: u64) -> u64 {
+    if mark.properties.is_empty() { stamp } else { DISCARDED }
 }
 
 /// The payload of the mark for a letter in a sealed partition.
@@ -201,11 +214,18 @@ pub fn marked_sealed_letter<'a>(record: &Record<'a>) -> Option<&'a [u8]> {
     is_mark.then_some(record.payload)
 }
 
-fn encode_mark(dead_letter: &LoggedMessage, payload: &[u8]) -> Vec<u8> {
+fn encode_mark(dead_letter: &LoggedMessage, payload: &[u8], properties: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
     // The letter of a republish integration has a token, for which the log would take the mark for its repeat.
-    Record { retain: false, publisher: 0, token: None, payload, ..dead_letter.record().silent_deletion() }
-        .encode(&mut bytes);
+    Record {
+        retain: false,
+        publisher: 0,
+        token: None,
+        payload,
+        properties,
+        ..dead_letter.record().silent_deletion()
+    }
+    .encode(&mut bytes);
     bytes
 }
 
@@ -302,14 +322,19 @@ pub(crate) fn without_forged_names(record: &Record<'_>) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_node_base::topic::dead_letter_source;
+
     use super::*;
 
     #[test]
-    fn a_topic_or_filter_has_an_owner_if_it_names_one() {
-        assert_eq!(owner("$dead_letter/erp"), Some("$dead_letter/erp"));
-        assert_eq!(owner("$dead_letter_shared/t:crew/jobs/+"), Some("$dead_letter_shared/t:crew"));
+    fn a_topic_or_filter_has_a_source_if_it_names_one() {
+        assert_eq!(dead_letter_source("$dead_letter/erp"), Some("$dead_letter/erp"));
+        assert_eq!(
+            dead_letter_source("$dead_letter_shared/t:crew/jobs/+"),
+            Some("$dead_letter_shared/t:crew")
+        );
         for other in ["$dead_letter/#", "$dead_letter_shared/+/a", "$dead_letter", "#", "a/b"] {
-            assert_eq!(owner(other), None, "{other}");
+            assert_eq!(dead_letter_source(other), None, "{other}");
         }
     }
 

@@ -1,9 +1,10 @@
 //! Status of an integration on one node: counts, errors and gaps. Runner, worker and hub write it, the admin API reads it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use holdfast_node_base::logged_message::LoggedMessage;
 use holdfast_node_base::metrics::{IntegrationMetrics, IntegrationState, MessageResult, RequestOutcome};
 use holdfast_node_base::offsets::messages_between;
 use serde::{Deserialize, Serialize};
@@ -141,6 +142,8 @@ pub struct Gap {
 pub struct StatusRecorder {
     name: String,
     status: Mutex<Status>,
+    /// Partition and offset of the unfinished dead letters that it reads, and will not deliver.
+    passed_letters: Mutex<BTreeSet<(u16, u64)>>,
     /// Its series.
     pub metrics: IntegrationMetrics,
 }
@@ -148,12 +151,30 @@ pub struct StatusRecorder {
 impl StatusRecorder {
     /// An empty status.
     pub fn new(name: &str) -> Self {
-        Self { name: name.to_owned(), status: Mutex::default(), metrics: IntegrationMetrics::new(name) }
+        Self {
+            name: name.to_owned(),
+            status: Mutex::default(),
+            passed_letters: Mutex::default(),
+            metrics: IntegrationMetrics::new(name),
+        }
     }
 
     /// The status. The caller must not wait while it holds the guard.
     pub fn lock(&self) -> MutexGuard<'_, Status> {
         self.status.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notes that a message will be finished without a delivery. If it is a dead letter, it then stays owed.
+    pub fn pass_over(&self, message: &LoggedMessage) {
+        if message.record().dead_letter_source().is_some() {
+            let mut passed = self.passed_letters.lock().unwrap_or_else(PoisonError::into_inner);
+            passed.insert((message.partition.get(), message.offset));
+        }
+    }
+
+    /// Whether [`StatusRecorder::pass_over`] was called for the dead letter that is finished now.
+    pub fn take_passed_over(&self, partition: u16, offset: u64) -> bool {
+        self.passed_letters.lock().unwrap_or_else(PoisonError::into_inner).remove(&(partition, offset))
     }
 
     /// Counts finished messages.

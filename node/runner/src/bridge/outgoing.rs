@@ -288,6 +288,7 @@ impl<'a> Outgoing<'a> {
                 );
             }
             Err(Unmapped::NoFilter | Unmapped::Loop) => {
+                self.assignment.status.pass_over(&one.message);
                 effects.skipped += 1;
                 return effects.end_flight(flight);
             }

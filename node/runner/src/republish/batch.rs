@@ -87,8 +87,12 @@ impl<'a> Batch<'a> {
                     self.add_outputs(outputs, token);
                     MessageResult::Delivered
                 }
-                Rendered::Skipped(_) => MessageResult::Skipped,
+                Rendered::Skipped(_) => {
+                    self.run.assignment.status.pass_over(&message);
+                    MessageResult::Skipped
+                }
                 Rendered::EndOfRing => {
+                    self.run.assignment.status.pass_over(&message);
                     self.run.record_failure(&Failure::refused(
                         "skipped a message that came back through a ring of integrations",
                     ));

@@ -126,7 +126,7 @@ def test_retention_cuts_a_backlog_above_its_limit_and_the_gap_is_counted(tmp_pat
         until(lambda: (count - first()) * size <= limit)
         status, lost = until(lambda: (out.status(), first()), lambda found: found[0]["messages"]["lost"] == found[1])
         assert [(gap["partition"], gap["from"], gap["to"]) for gap in status["gaps"]] == [(0, 0, lost)]
-        until(lambda: node.get("/api/v1/health")[2], lambda text: "beyond backlog_max" in text and "$integration/out" in text)
+        until(lambda: str(node.get("/api/v1/health")[2]), lambda text: "beyond backlog_max" in text and "$integration/out" in text)
         # A worker may still have the removed messages in memory.
         node.restart()
         # The limit also counts the headers of records and entries.

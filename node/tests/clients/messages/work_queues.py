@@ -477,7 +477,7 @@ def test_a_dead_letter_is_listed_at_once_and_its_retry_ends_the_finding(queue):
     assert queue.command("retry", queue.share).startswith("0 sent again; 1 retried before")
     for node in queue.nodes:
         until(lambda node=node: call(node, "GET", path)[1]["items"][0]["retried"])
-    until(lambda: queue.filter not in str(call(queue.nodes[1], "GET", "health")[1]["findings"]))
+    until(lambda: queue.share not in str(call(queue.nodes[1], "GET", "health")[1]["findings"]))
     member.nothing()
     watcher.nothing()
     assert call(queue.nodes[2], "GET", "shared_dead_letters/nobody")[0] == 404
@@ -517,7 +517,7 @@ def test_health_and_console_show_absent_members_and_dead_letters(queue):
             member.send(b"\xe0\0").end()
         queue.publish(range(7))
         assert "(0 of 2 connected), and 7 unfinished messages" in queue.finding("shared_members_absent")["detail"]
-        assert queue.finding("shared_dead_letters")["subject"] == queue.filter
+        assert queue.finding("shared_dead_letters")["subject"] == queue.share
         until(lambda: metric(queue.nodes[1], 'holdfast_findings{code="shared_members_absent"}') > 0)
         tab.open("shared", "0 of 2 connected").row(queue.share).click()
         tab.page.get_by_text(f"{queue.name}/<b>bad").wait_for()

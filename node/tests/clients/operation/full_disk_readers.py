@@ -58,7 +58,7 @@ def advice(node, text):
     return until(lambda: findings(node).get("disk_full", {}).get("advice", ""), lambda found: text in found)
 
 
-def work_off(integration, result, count, *other_nodes):
+def work_off(integration, result, count, *other_nodes, meanwhile=lambda: None):
     node = integration.node
     integration.post("pause")
     fill(count, node, *other_nodes)
@@ -69,9 +69,15 @@ def work_off(integration, result, count, *other_nodes):
     def is_done(status):
         return status.get("messages", {}).get(result, 0) >= count and not status["lag"]["bytes"]
 
-    slowly_until(lambda: call(node, "GET", f"{integration.path}/status")[1], is_done)
+    slowly_until(lambda: meanwhile() or call(node, "GET", f"{integration.path}/status")[1], is_done)
+    meanwhile()
     heal(node)
     assert integration.status()["messages"]["lost"] == 0
+
+
+def discard(node, path):
+    """Dead letters are owed, so they would only take the place of their messages."""
+    call(node, "POST", f"{path}/discard", {})
 
 
 def outputs(directory):
@@ -104,7 +110,8 @@ def replies(directory):
 
 def dead_letters(directory):
     with running(directory, SMALL) as node, HttpTarget() as target:
-        work_off(Integration(node).to_http(target, url=target.url + "/${payload.missing}"), "dead_letter", LARGE_COUNT)
+        out = Integration(node).to_http(target, url=target.url + "/${payload.missing}")
+        work_off(out, "dead_letter", LARGE_COUNT, meanwhile=lambda: discard(node, "integrations/out/dead_letters"))
 
 
 def dead_letters_of_a_share(directory):
@@ -116,7 +123,8 @@ def dead_letters_of_a_share(directory):
         member.socket.settimeout(HEALING_SECONDS)
         for _ in range(LARGE_COUNT):
             member.send(mqtt.packet(mqtt.PUBACK << 4, member.message().packet_id.to_bytes(2, "big") + b"\x80"))
-        heal(node)
+            discard(node, "shared_dead_letters/jobs")
+        slowly_until(lambda: discard(node, "shared_dead_letters/jobs") or is_accepted(node))
 
 
 def larger_outputs(directory):

@@ -66,6 +66,8 @@ pub struct Flight {
     pub replayed: bool,
     /// Whether it was imported from a queue, and never sent.
     pub is_unsent: bool,
+    /// Whether it is a dead letter that this session takes by acknowledging it.
+    pub takes_letter: bool,
     /// Subscription Identifier with which it began, if it is for one subscription alone.
     #[doc(hidden)]
     pub subscription_id: Option<NonZeroU32>,

@@ -96,6 +96,7 @@ impl Outbound {
                 options: 0,
                 replayed: flight.replayed,
                 is_unsent: flight.is_unsent,
+                takes_letter: false,
                 subscription_id: None,
             });
             if flight.stage() == Stage::Published {
@@ -284,13 +285,16 @@ impl Outbound {
         self.flights.remove(number)
     }
 
-    /// As [`Outbound::finish`], but only a flight of QoS 1 that no dispatcher waits for. Returns whether it was one.
+    /// As [`Outbound::finish`], but only a flight of QoS 1 whose end concerns nobody else. Returns whether it was one.
     #[inline(always)]
     #[doc(hidden)]
     pub fn finish_plain(&mut self, packet_id: u16, now: u64) -> bool {
         let Some(number) = self.flights.number(packet_id) else { return false };
         let is_plain = |flight: &mut Flight| {
-            flight.packet_id == packet_id && !flight.exactly_once && flight.share.is_none()
+            flight.packet_id == packet_id
+                && !flight.exactly_once
+                && flight.share.is_none()
+                && !flight.takes_letter
         };
         if !self.flights.get(number).is_some_and(is_plain) {
             return false;

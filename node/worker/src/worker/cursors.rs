@@ -366,6 +366,7 @@ mod tests {
             share: None,
             replayed: false,
             is_unsent: false,
+            takes_letter: false,
             options: 1,
         });
         parts.conns.window_changed(key.slot);

@@ -19,6 +19,7 @@ use super::connection::conn::{PendingConnack, Phase};
 use super::connection::connections::Connections;
 use super::delivery::Delivery;
 use super::delivery::bridge_retained::resend_after_backlog;
+use super::delivery::taken_letters::release_of;
 
 /// Address of a connection without a socket.
 const NO_ADDRESS: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
@@ -210,10 +211,12 @@ impl FeedConnection {
 fn finish(conns: &mut Connections, key: ConnectionKey, packet_ids: &[u16]) {
     let now = conns.env.now.monotonic;
     let Some(session) = conns.session(key) else { return };
-    let outbound = &mut session.outbound;
+    let mut releases = Vec::new();
     for packet_id in packet_ids {
-        outbound.finish(*packet_id, now);
+        let flight = session.outbound.finish(*packet_id, now);
+        releases.extend(flight.and_then(|flight| release_of(&flight, session)));
     }
+    conns.env.out.requests.append(&mut releases);
     conns.window_changed(key.slot);
     conns.schedule_catch_up(key.slot);
 }

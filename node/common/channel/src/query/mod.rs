@@ -4,6 +4,7 @@ pub mod access_answer;
 #[doc(hidden)]
 pub mod append;
 pub mod backup;
+pub mod dead_letters;
 #[doc(hidden)]
 pub mod delayed;
 #[doc(hidden)]
@@ -137,6 +138,8 @@ pub enum Query {
     /// A query for the harm of a planned change.
     #[doc(hidden)]
     Harm(harm::HarmQuery),
+    /// A query about dead letters.
+    DeadLetters(dead_letters::LetterQuery),
     /// A query about integrations.
     Integration(IntegrationQuery),
     /// A query about Kafka consumers.

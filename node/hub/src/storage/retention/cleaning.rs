@@ -20,6 +20,7 @@ use holdfast_node_state::session::record::Position;
 use holdfast_node_time::millis;
 
 use super::claims::{ReadClaims, locate_size_limits, mark_offline_shares};
+use super::dead_letters::{letter_claims, with_dead_letters};
 use super::schedule::{LastRound, RoundInputs, Urgency};
 use super::spared::Spared;
 use super::targets::StorageView;
@@ -176,7 +177,7 @@ pub(super) fn begin_if_due(hub: &mut Hub) {
         dropping_since: None,
         stage: Stage::Claims,
     };
-    hub.maintenance.retention.cleaning.round = round.read_claims(hub);
+    hub.maintenance.retention.cleaning.round = round.claim_dead_letters(hub);
 }
 
 /// The led partitions in which a session is behind the horizon. The others owe nothing.
@@ -192,7 +193,7 @@ fn due_partitions(hub: &mut Hub) -> (VecDeque<DuePartition>, Urgency) {
     let mut urgency = Urgency::Estimate;
     for (&partition, led) in &mut maintenance.retention.partitions {
         let targets = view.targets(partition, led.room);
-        let floors = led.floor.floors(groups.route.session_groups());
+        let floors = with_dead_letters(led.floor.floors(groups.route.session_groups()), partition, groups);
         let limits = led.cleaning_limits(
             now.monotonic,
             targets,
@@ -282,6 +283,18 @@ fn request(hub: &Hub, request: CleaningRequest) {
 
 /// Each step returns the round, unless it has ended.
 impl Round {
+    fn claim_dead_letters(self, hub: &mut Hub) -> Option<Self> {
+        let claims = letter_claims(self.partitions.iter().map(|due| due.partition), &hub.groups);
+        if claims.is_empty() {
+            return self.read_claims(hub);
+        }
+        // A letter costs about as much as a session.
+        let letters: usize = claims.iter().map(|claim| claim.flights.len()).sum();
+        hub.maintenance.retention.cleaning.last.claims += letters as u32;
+        request(hub, CleaningRequest::Claims(claims));
+        Some(self)
+    }
+
     fn read_claims(self, hub: &mut Hub) -> Option<Self> {
         let Some(group) = self.unread_groups.last() else { return self.await_commits(hub, None, None) };
         leader_queries::ask(hub, *group, &self.query, CLAIMS_TIMEOUT, |hub, page| match page {

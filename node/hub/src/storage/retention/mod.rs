@@ -15,6 +15,7 @@ mod spared;
 mod history_limit;
 mod reports;
 mod consumer_groups;
+mod dead_letters;
 mod floors;
 mod absence;
 
@@ -37,6 +38,7 @@ use crate::peers::leader_queries;
 use crate::peers::link::Peers;
 use crate::proposals::on_commit::OnCommit;
 use cleaning::Cleaning;
+use dead_letters::with_dead_letters;
 use floors::{Floors, GroupFloors};
 use led_partition::{LedPartition, lossless_start};
 use losses::Losses;
@@ -301,6 +303,8 @@ fn update_figures(groups: &mut Groups, partition: Partition, hard_bytes: u64) {
     report.log_bytes = groups.engine.status(partition.group()).map_or(0, |status| status.log_bytes);
     report.kept_messages = bundles.ranges_from(0).map(|range| range.messages).sum();
     report.counted_below = groups.leaders.shared().cleaned[partition.index()].counted_below();
+    let letters = groups.machines.partitions[partition.index()].dead_letters.counts();
+    report.dead_letters = letters.map(|(source, count)| (source.to_owned(), count)).collect();
 }
 
 /// Proposes new starts of some logs. A session loses records by that only where the log cannot be cleaned.
@@ -313,7 +317,7 @@ fn propose_log_starts(hub: &mut Hub, is_chosen: impl Fn(Partition) -> bool) {
     for (&partition, led) in partitions.iter_mut().filter(|(partition, _)| is_chosen(**partition)) {
         let group = partition.group();
         let targets = view.targets(partition, led.room);
-        let floors = led.floor.floors(groups.route.session_groups());
+        let floors = with_dead_letters(led.floor.floors(groups.route.session_groups()), partition, groups);
         let lossless = lossless_start(targets, floors, groups.bundles(partition));
         // This node's replica of the meta group may not know the level yet.
         let start = if !may_clean && groups.bundles(partition).end() == 0 {

@@ -17,7 +17,7 @@ pub(super) const DEPENDENCIES: u8 = 2;
 pub struct EntryFlags(u8);
 
 impl EntryFlags {
-    /// A record is retained, is delayed or has a token, so the records have to be read.
+    /// A record is retained, is delayed, is a dead letter or has a token, so the records have to be read.
     pub const STATEFUL: Self = Self(1);
     /// The entry may move older tokens to rows of their own. From feature level 17 on.
     #[doc(hidden)]
@@ -28,6 +28,8 @@ impl EntryFlags {
     /// A record has a [`super::WillMark`]. Only proposals have this flag. From feature level 17 on.
     #[doc(hidden)]
     pub const MARKED_WILLS: Self = Self(16);
+    /// Its dead letters are owed, and get rows. From feature level 18 on.
+    pub const OWED_LETTERS: Self = Self(32);
 
     /// The flags as a byte.
     pub fn get(self) -> u8 {

@@ -137,12 +137,21 @@ impl<'a> Record<'a> {
         }
     }
 
+    /// The source of the record, if it is a dead letter. The mark of a retry has the same topic, and is none.
+    #[inline]
+    pub fn dead_letter_source(&self) -> Option<&str> {
+        crate::topic::dead_letter_source(self.topic).filter(|_| !self.is_copy())
+    }
+
     /// Flags that an entry with this record needs.
     pub fn entry_flags(&self) -> EntryFlags {
         if WillMark::of(self).is_some() {
             return EntryFlags::STATEFUL.or(EntryFlags::MARKED_WILLS);
         }
-        let stateful = self.retain || self.token.is_some() || self.extension.delay_header().is_some();
+        let stateful = self.retain
+            || self.token.is_some()
+            || self.extension.delay_header().is_some()
+            || self.dead_letter_source().is_some();
         if stateful { EntryFlags::STATEFUL } else { EntryFlags::default() }
     }
 

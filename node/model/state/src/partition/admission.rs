@@ -133,7 +133,7 @@ pub fn keep_records(payload: &Bytes, mut keep: impl FnMut(&Record<'_>) -> bool) 
     if count == 0 {
         return Admitted::Nothing;
     }
-    let mut flags = EntryFlags::of(payload).and(EntryFlags::ORIGINS);
+    let mut flags = EntryFlags::of(payload).and(EntryFlags::ORIGINS.or(EntryFlags::OWED_LETTERS));
     let mut kept = Vec::with_capacity(payload.len());
     let mut left_out = left_out.into_iter().peekable();
     for (ordinal, record) in records(payload).enumerate() {

@@ -5,6 +5,7 @@
 
 mod admission;
 mod outdated_wills;
+pub mod dead_letters;
 pub mod bundles;
 #[doc(hidden)]
 pub mod delayed;
@@ -31,6 +32,7 @@ use prost::Message;
 use crate::changes::Changes;
 use crate::producer::{HighestEpochs, ProducerEpoch};
 use bundles::{BUNDLES, BundleIndex, BundleUpdate};
+use dead_letters::{DEAD_LETTERS, OwedLetters, ReleaseLetters};
 use delayed::{DELAYED, DelayKey, DelayedIndex};
 use memory::MemoryShare;
 use moves::MovedMessages;
@@ -66,6 +68,8 @@ pub struct PartitionState {
     /// The delayed messages that wait.
     #[doc(hidden)]
     pub delayed: DelayedIndex,
+    /// The dead letters that are owed.
+    pub dead_letters: OwedLetters,
     retained_bytes: u64,
     memory: MemoryShare,
     replacements: Replacements,
@@ -79,7 +83,7 @@ pub struct PartitionState {
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Command {
     /// Kind of the command. `None` is a command of a later version: the replica stops.
-    #[prost(oneof = "CommandKind", tags = "1, 2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "CommandKind", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
     pub kind: Option<CommandKind>,
 }
 
@@ -110,6 +114,9 @@ pub enum CommandKind {
     #[prost(uint32, tag = "7")]
     #[doc(hidden)]
     Clear(u32),
+    /// These dead letters are no longer owed. From feature level 18 on.
+    #[prost(message, tag = "8")]
+    ReleaseLetters(ReleaseLetters),
 }
 
 /// Remove expired retained messages.
@@ -178,6 +185,9 @@ impl PartitionState {
                 }
             }
             self.delayed.store(offset, stamp, &record, changes);
+            if flags.contains(EntryFlags::OWED_LETTERS) {
+                self.dead_letters.store(offset, &record, changes);
+            }
             if record.retain {
                 let origin = proposer.and_then(|proposer| outdated_wills::origin(&record, flags, proposer));
                 self.retain(offset, stamp, &record, origin, changes);
@@ -239,6 +249,7 @@ impl PartitionState {
             }
             CommandKind::Import(moved) => moved.rows.iter().for_each(|row| self.import(row, changes)),
             CommandKind::Clear(count) => self.clear(count as usize, changes),
+            CommandKind::ReleaseLetters(letters) => self.dead_letters.release(letters, changes),
             CommandKind::Fence(producer) => self.fenced.raise_stored(FENCE, producer, changes),
         }
     }
@@ -250,6 +261,7 @@ impl PartitionState {
             Some((&RETAINED, topic)) => self.load_retained(topic, value).is_some(),
             Some((&TOKENS, incarnation)) => self.tokens.load(incarnation, value).is_some(),
             Some((&BUNDLES, rest)) => self.bundles.load(rest, value).is_some(),
+            Some((&DEAD_LETTERS, rest)) => self.dead_letters.load(rest, value).is_some(),
             Some((&FENCE, _)) => self.fenced.load(key, value),
             Some((&GAPS, [])) => OffsetGaps::decode(value).map(|gaps| self.gaps = Some(gaps)).is_ok(),
             Some((&DELAYED, _)) => self.delayed.load(key, value).is_some(),

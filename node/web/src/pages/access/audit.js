@@ -30,6 +30,7 @@ const INTEGRATION_VERBS = {
   seek: 'moved the cursor of',
   test: 'tested',
   dead_letters: 'retried dead letters of',
+  discard_dead_letters: 'discarded dead letters of',
 };
 
 /** The name is `NAME/COMMAND`. A skip adds partition and offset. */
@@ -63,6 +64,7 @@ const ACTIONS = {
   reset: ({ name }) => `reset the shared subscription ${name}`,
   topic_rule_retry: ({ name }) => `retried dead letters of the topic rule ${name}`,
   shared_retry: ({ name }) => `retried dead letters of the shared subscription ${name}`,
+  shared_discard: ({ name }) => `discarded dead letters of the shared subscription ${name}`,
   provider: ({ name }) => `tested the provider ${name.replace(/\/test$/, '')}`,
   integration: integrationCommand,
 };

@@ -24,6 +24,7 @@ fn flight(packet_id: u16, offset: u64) -> Flight {
         options: 0,
         replayed: false,
         is_unsent: false,
+        takes_letter: false,
     }
 }
 

@@ -20,6 +20,7 @@ mod output;
 mod direct;
 mod sender;
 mod stored;
+pub(crate) mod taken_letters;
 mod integration_queue;
 mod qos0_queues;
 mod large_outputs;

@@ -23,6 +23,7 @@ use super::integration_queue;
 use super::large_outputs::{LargeOutputs, content_bytes, is_shared};
 use super::qos0_queues::Qos0Queues;
 use super::stored::{Stored, bytes_of};
+use super::taken_letters::release_of;
 use crate::worker::connection::conn::List;
 use crate::worker::connection::open::{OpenConnection, Output};
 use crate::worker::reports::client_events::count_drop;
@@ -231,6 +232,7 @@ impl SessionSender<'_> {
                 .to_u8(),
             replayed: matches!(stored, Stored::Replayed(_)),
             is_unsent: false,
+            takes_letter: is_durable && record.dead_letter_source().is_some(),
             subscription_id: options.ids.first().copied().and_then(NonZeroU32::new),
         });
         outbound.commit.urgent |= awaits_commit;
@@ -249,12 +251,14 @@ impl SessionSender<'_> {
     /// The second half of [`SessionSender::send`], for a flight that has waited for its commit or is sent again.
     pub(super) fn transmit(&mut self, packet_id: u16, class: SendClass) {
         let session = &mut *self.open.session;
+        let is_durable = session.durable();
         let Some(flight) = session.outbound.by_id(packet_id) else { return };
         let Some(source) = flight.source.take() else { return };
         flight.step = Step::Published;
         // [MQTT-3.3.1-1]
         let dup = class == SendClass::Resend && !std::mem::take(&mut flight.is_unsent);
         let Some(record) = source.record(flight.offset) else { return };
+        flight.takes_letter = is_durable && record.dead_letter_source().is_some();
         let qos = flight.qos();
         let is_retained = flight.retained.is_some();
         let had_retain = is_retained
@@ -398,6 +402,9 @@ impl SessionSender<'_> {
     pub(super) fn finish_flight(&mut self, packet_id: u16, outcome: MessageOutcome) {
         let open = &mut self.open;
         let Some(flight) = open.session.outbound.finish(packet_id, open.env.now.monotonic) else { return };
+        if outcome == MessageOutcome::Acknowledged {
+            open.env.out.requests.extend(release_of(&flight, open.session));
+        }
         if let Flight { share: Some(share), partition, offset, exactly_once, .. } = flight {
             let position = LogPosition::new(partition, offset);
             self.members.finished(open, Finished { share, position, exactly_once, outcome });
