@@ -59,6 +59,13 @@ impl KafkaRelay {
                     let _ = answers.map(|bounds| reply.send(bounds[0].first..bounds[0].next));
                 });
             }
+            KafkaRequest::Removals(partition, reply) => {
+                let query = vec![(partition.group(), ReadBounds::default())];
+                ask_all_until(&mut peers.queries.sent, query, now + ANSWER_MAX, |_, answers| {
+                    let _ = answers.map(|mut bounds| reply.send(bounds.remove(0).view_removals));
+                });
+            }
+            KafkaRequest::RemovalsFound(..) => unreachable!("retention gets it"),
             KafkaRequest::Measure(partition, from, reply) => {
                 ask_all_until(
                     &mut peers.queries.sent,

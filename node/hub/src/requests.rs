@@ -109,7 +109,12 @@ impl Hub {
             Request::SessionResumed { client_id, epoch } => takeover::resumed(self, client_id, epoch),
             Request::InputDrained { by, open } => takeover::input_drained(self, by, open),
             Request::Query(query) => self.answer_query(query)?,
-            Request::Kafka(request) => self.relay_kafka(*request),
+            Request::Kafka(request) => match *request {
+                KafkaRequest::RemovalsFound(cut, found) => {
+                    crate::storage::retention::removals_found(self, &cut, found)
+                }
+                request => self.relay_kafka(request),
+            },
             Request::AccessFiles(files) => {
                 let Self { access, groups, integrations, workers, .. } = self;
                 access.files_changed(files, groups.meta(), integrations, workers);

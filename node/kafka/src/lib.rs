@@ -8,6 +8,7 @@ mod service;
 mod api;
 mod clients;
 mod groups;
+mod removals;
 mod reads;
 mod context;
 mod timers;

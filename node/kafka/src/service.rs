@@ -22,6 +22,7 @@ use crate::clients::Clients;
 use crate::context::{Context, ServiceConfig};
 use crate::groups::Groups;
 use crate::reads::{Readers, Reads, ReplicaReader};
+use crate::removals::find_removals;
 
 /// The Kafka side of a node, without sockets.
 pub struct Service {
@@ -154,6 +155,9 @@ impl Service {
                 context.node_answered(message.number, Some(message.body))
             }
             KafkaEvent::Call(node, message) => context.spawn(Rc::clone(groups).answer_node(node, message)),
+            KafkaEvent::FindRemovals(cut) => {
+                context.spawn(find_removals(Rc::clone(context), Rc::clone(reads), cut))
+            }
             KafkaEvent::Query(query) => context.spawn(answer_query(Rc::clone(&self.broker), query)),
         }
     }

@@ -56,6 +56,10 @@ pub enum KafkaRequest {
     Advertise(Vec<Endpoint>),
     /// Asks the leader for the offsets of a partition, after ReadIndex. With an offset, it holds the log from there.
     Bounds(Partition, Option<u64>, Sender<Range<u64>>),
+    /// Asks the leader of a partition for the last record that a group has lost, by the version at which its view was created.
+    Removals(Partition, Sender<BTreeMap<u64, u64>>),
+    /// Answers [`KafkaEvent::FindRemovals`] with the last record of each view that has any. `None`: the log cannot be read now.
+    RemovalsFound(PlannedCut, Option<BTreeMap<u64, u64>>),
     /// Asks for the bytes of a partition from an offset on.
     Measure(Partition, u64, Sender<u64>),
     /// Proposes an operation. It is answered if it counts.
@@ -77,6 +81,19 @@ pub enum KafkaEvent {
     Call(u64, CallMessage),
     /// A query of the admin API.
     Query(KafkaQuery),
+    /// Retention waits to learn which records a cut takes from consumer groups.
+    FindRemovals(PlannedCut),
+}
+
+/// A cut of a partition that this node leads, which passes the positions of consumer groups.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlannedCut {
+    /// The partition.
+    pub partition: Partition,
+    /// The new start of its log.
+    pub start: u64,
+    /// The lowest passed position in each view, by the version at which the view was created.
+    pub positions: BTreeMap<u64, u64>,
 }
 
 /// The cluster as a node sees it.

@@ -119,6 +119,9 @@ pub(crate) struct LimitedFloor {
     /// Bytes of the log that are kept.
     #[prost(uint64, tag = "4")]
     pub(crate) bytes_max: u64,
+    /// Of a consumer group: the version at which its view was created.
+    #[prost(uint64, optional, tag = "5")]
+    pub(crate) view: Option<u64>,
     /// Whose it is.
     #[prost(message, required, tag = "9")]
     pub(crate) keeper: Keeper,

@@ -1,6 +1,7 @@
 //! The bounds of the logs as their leaders know them, and holds: a position is lowered only after the leader of its
 //! partition has confirmed that it keeps the log from there.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -46,6 +47,9 @@ pub(crate) struct LogBounds {
     pub(crate) first: u64,
     #[prost(uint64, tag = "2")]
     pub(crate) next: u64,
+    /// The last record that a consumer group has lost, by the version at which its view was created.
+    #[prost(btree_map = "uint64, uint64", tag = "3")]
+    pub(crate) view_removals: BTreeMap<u64, u64>,
 }
 
 impl LeaderQuery for ReadBounds {
@@ -64,7 +68,11 @@ impl LeaderQuery for ReadBounds {
         if let Some(offset) = self.hold_offset.or(self.hold_time.map(offset_at)) {
             retention.hold(partition, offset, &self.keeper);
         }
-        LogBounds { first: first.get().max(retention.proposed_start(partition, groups)), next: next.get() }
+        LogBounds {
+            first: first.get().max(retention.proposed_start(partition, groups)),
+            next: next.get(),
+            view_removals: groups.machines.partitions[partition.index()].view_removals.last_offsets.clone(),
+        }
     }
 }
 

@@ -106,6 +106,7 @@ impl Budget {
         );
         Extent {
             from,
+            below: None,
             bytes_max: room.min(bytes_left).min(self.bytes_max.saturating_sub(self.bytes) / count),
             payload_bytes_max: room,
             records_max: records.div_ceil(count),

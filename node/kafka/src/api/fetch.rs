@@ -1,7 +1,8 @@
 //! Fetch: collects the records of views until there are enough, or the time is over.
 //!
 //! Invariants: an answer has all records of the view from the requested offset up to its last record or marker. An offset is
-//! out of range only if the leader of its partition says so, because the client resets its position then.
+//! out of range only if the leader of its partition says so, because the client resets its position then. Below the start of the
+//! log, it says so only if a record of the view was removed from that offset on.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use holdfast_node_base::fault::Fault;
 use holdfast_node_base::limits::Buckets;
 use holdfast_node_base::metrics::kafka::count_fetched;
 use holdfast_node_base::routing::Partition;
+use holdfast_node_channel::kafka::KafkaRequest;
 use holdfast_node_channel::view::View;
 
 use super::broker::Broker;
@@ -51,6 +53,8 @@ struct Part {
     has_markers: bool,
     /// The offset at which the client would continue without a marker.
     position: u64,
+    /// The first offset that is examined.
+    from: u64,
     /// All offsets below this one are examined.
     next: u64,
     bytes_left: u64,
@@ -117,6 +121,7 @@ pub(super) async fn fetch(
     parts.rotate_left(first);
     state.rate.follow(&client.rates(), broker.context.timers.now());
     collect(broker, &mut parts, &request, &mut state.rate).await;
+    check_removals(broker, &mut parts).await;
     // A partition that has records and got no room is first in the next answer.
     let due = parts.iter().position(|part| part.records > 0 || part.has_unexamined());
     state.turn = first + due.map_or(0, |at| at + usize::from(parts[at].records > 0)).max(1);
@@ -165,6 +170,7 @@ fn prepare(
                 partition,
                 selection,
                 position,
+                from: next,
                 next,
                 bytes_left,
                 batches: Vec::new(),
@@ -310,6 +316,22 @@ async fn check_ranges(Broker { context, .. }: &Broker, parts: &mut [&mut Part]) 
         part.is_in_range
     });
     !join_all(checks).await.contains(&Some(false))
+}
+
+/// Asks the leaders whether the removed offsets that the parts have passed had a record of their view.
+async fn check_removals(Broker { context, .. }: &Broker, parts: &mut [&mut Part]) {
+    let checks = parts.iter_mut().filter(|part| part.skipped > 0).map(async |part| {
+        let partition = part.partition;
+        match context.ask_hub(|reply| KafkaRequest::Removals(partition, reply)).await {
+            Some(last) if last.get(&part.view.created).is_some_and(|last| part.from <= *last) => {
+                part.is_in_range = Some(false);
+            }
+            Some(_) => {}
+            // The client asks again, instead of passing a loss unawares.
+            None => part.bounds = None,
+        }
+    });
+    join_all(checks).await;
 }
 
 /// Adds the marker or remembers the gap, if the client may still read the view.

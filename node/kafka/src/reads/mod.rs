@@ -132,9 +132,20 @@ impl Reads {
         selection: &Arc<Selection>,
         from: u64,
     ) -> Option<Page> {
+        self.search_below(partition, selection, from, None).await
+    }
+
+    /// The same, but it may end at the offset `below`.
+    pub(crate) async fn search_below(
+        &self,
+        partition: Partition,
+        selection: &Arc<Selection>,
+        from: u64,
+        below: Option<u64>,
+    ) -> Option<Page> {
         let mut found = Page { next: from, ..Page::default() };
         for _ in 0..SEARCH_READS_MAX {
-            let extent = Extent { from: found.next, ..Extent::default() };
+            let extent = Extent { from: found.next, below, ..Extent::default() };
             let local = match self.local_bounds(partition) {
                 Some(Range { start, end }) if extent.from >= end => {
                     return Some(Page { start, end, ..found });

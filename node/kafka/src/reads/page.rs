@@ -38,6 +38,9 @@ pub(crate) struct Extent {
     /// The read stops at a larger payload, also if it is the first.
     #[prost(uint64, tag = "4")]
     pub(crate) payload_bytes_max: u64,
+    /// The read ends with the entry that reaches this offset.
+    #[prost(uint64, optional, tag = "5")]
+    pub(crate) below: Option<u64>,
 }
 
 /// The question to a node with a replica.

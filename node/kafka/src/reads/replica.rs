@@ -116,6 +116,7 @@ impl ReplicaReader {
     ) -> Result<(), ReadError> {
         let (reader, group) = (&self.log.reader, partition.group());
         let end = reader.bounds(group).ok_or(ReadError::Unknown(group))?.1.get();
+        let end = end.min(scan.extent.below.unwrap_or(end));
         // The offsets that may match in an indexed segment, and then its end.
         let mut candidates = VecDeque::new();
         while scan.page.next < end && scan.page.examined_bytes < EXAMINED_BYTES_MAX {

@@ -147,6 +147,31 @@ def test_an_absent_group_holds_the_log_within_its_limit_and_a_quiet_view_holds_n
         assert "has lost up to" in holdfast("status", "--http", node.http) and group_of(node, "quiet")["lost"] == 0
 
 
+def test_a_fetch_is_out_of_range_exactly_if_a_record_of_its_view_was_deleted_unread(tmp_path):
+    def fetched(name, offset):
+        """The answer when the partition has a leader."""
+        return until(lambda: Wire(node).fetch(name, {0: offset}, bytes_max=1)[0], lambda part: part.error != 6)
+
+    def fill():
+        publish_all(node, (("other", bytes(1 << 16)) for _ in range(64)))
+
+    with running(tmp_path, LISTENER + 'partitions = 1\nsession_groups = 2\nretention.bytes = "1MiB"\n') as node:
+        for name in ("t", "read", "quiet"):
+            put_view(node, name, backlog_max="1MiB")
+            assert Wire(node).commit(name, name, {0: 0}) == {0}
+        publish_all(node, ((f"{root}/1", b"x") for _ in range(50) for root in ("t", "read")))
+        assert Wire(node).commit("read", "read", {0: 100}) == {0}
+        fill()
+        until(lambda: fetched("quiet", 0).start > 100)
+        publish_all(node, [("t/1", b"kept")])
+        for _ in range(2):
+            # The last record of t was at the offset 98.
+            assert [fetched("t", offset).error for offset in (0, 50, 98, 99, 100)] == [1, 1, 1, 0, 0]
+            assert [fetched("read", 100).error, fetched("quiet", 0).error] == [0, 0]
+            node.restart()
+        assert [record.value for record in by_kcat(node, "t", "t")] == ["kept"]
+
+
 def test_all_clients_pass_the_gap_of_a_recovery(tmp_path):
     with kafka_cluster(tmp_path, 3, 1) as nodes:
         node = nodes[0]

@@ -8,7 +8,7 @@ use holdfast_node_state::session::consumer_groups::ConsumerGroups;
 
 use crate::integrations::LimitedFloor;
 
-/// The lowest floor of each partition and limit. `now` is group time, ms.
+/// The lowest floor of each partition, view and limit. `now` is group time, ms.
 pub(super) fn limited_floors(stored: &ConsumerGroups, views: &Views, now: u64) -> Vec<LimitedFloor> {
     let mut lowest = BTreeMap::new();
     let read_views =
@@ -20,14 +20,14 @@ pub(super) fn limited_floors(stored: &ConsumerGroups, views: &Views, now: u64) -
             view.map_or((0, u64::MAX), |view| (now.saturating_sub(view.backlog_ms), view.backlog_bytes));
         for (partition, position) in (0..).zip(&offsets.partitions) {
             let floor = lowest
-                .entry((partition, older_than, position.bytes_max.unwrap_or(bytes_max)))
+                .entry((partition, offsets.view_created, older_than, position.bytes_max.unwrap_or(bytes_max)))
                 .or_insert((position.needed, id));
             *floor = (position.needed, id).min(*floor);
         }
     }
-    let floors = lowest.into_iter().map(|((partition, older_than, bytes_max), (floor, id))| {
+    let floors = lowest.into_iter().map(|((partition, view, older_than, bytes_max), (floor, id))| {
         let keeper = Keeper::named(KeeperKind::ConsumerGroup, id);
-        LimitedFloor { partition, floor, older_than, bytes_max, keeper, is_forgotten: false }
+        LimitedFloor { partition, floor, older_than, bytes_max, view: Some(view), keeper, is_forgotten: false }
     });
     floors.collect()
 }

@@ -9,6 +9,7 @@ use holdfast_node_state::partition::bundles::BundleIndex;
 use super::floors::{Floors, PartitionFloor};
 use super::room::PartitionRoom;
 use super::targets::Targets;
+use super::view_cuts::ViewCuts;
 
 /// Time for which the hard limit waits for holds and for the reports of session groups.
 const HORIZON_WAIT_MAX: Duration = Duration::from_secs(60);
@@ -19,6 +20,7 @@ const FAILING_MAX: Duration = Duration::from_secs(120);
 pub(super) struct LedPartition {
     pub(super) term: Term,
     pub(super) floor: PartitionFloor,
+    pub(super) view_cuts: ViewCuts,
     /// The last start of the log that was proposed in this term.
     pub(super) proposed_start: u64,
     /// The end of the updates of the bundle index that were proposed in this term.
@@ -39,6 +41,7 @@ impl LedPartition {
         Self {
             term,
             floor: PartitionFloor::new(span),
+            view_cuts: ViewCuts::default(),
             proposed_start: 0,
             proposed_cleaning: 0,
             lowest_hold: u64::MAX,

@@ -9,6 +9,7 @@ mod claims;
 mod schedule;
 mod losses;
 mod led_partition;
+mod view_cuts;
 mod targets;
 mod room;
 mod spared;
@@ -29,7 +30,10 @@ use holdfast_node_base::metrics::{count_cleaning_copies, set_cleaning_round};
 use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::cleaning::{Loss, LossCause};
+use holdfast_node_channel::kafka::{KafkaEvent, PlannedCut};
 use holdfast_node_channel::kept_history::Keeper;
+use holdfast_node_state::partition::CommandKind;
+use holdfast_node_state::partition::view_removals::NoteRemovals;
 use holdfast_node_time::{Now, millis};
 
 use crate::Hub;
@@ -45,6 +49,7 @@ use losses::Losses;
 use reports::{FloorReport, FloorSearches};
 use room::{PartitionLoad, divide_room};
 use targets::StorageView;
+use view_cuts::CutStep;
 
 pub(crate) use claims::ReadClaims;
 pub(crate) use reports::ReadFloors;
@@ -188,6 +193,8 @@ impl Retention {
                 let number = u32::from(partition.get());
                 let Some(&sessions) = report.floors.get(&number) else { continue };
                 let readers = report.integrations.iter().filter(|one| one.partition == number);
+                let in_views = readers.clone().filter_map(|one| Some((one.view?, one.floor)));
+                led.view_cuts.report(group, in_views.collect());
                 // A replay of a forgotten session would keep the whole log from making room.
                 let readers = readers.filter(|one| !(one.is_forgotten && led.room.is_some()));
                 let lowest = readers.map(|one| (one.kept_from(*partition, groups), &one.keeper)).min();
@@ -261,6 +268,18 @@ pub(crate) fn advance(hub: &mut Hub, now: Duration) {
     }
 }
 
+/// The Kafka thread has searched the records that a cut takes from consumer groups. `None`: it has failed.
+pub(crate) fn removals_found(hub: &mut Hub, cut: &PlannedCut, found: Option<BTreeMap<u64, u64>>) {
+    let retention = &mut hub.maintenance.retention;
+    let may_cut = found.is_some() && retention.cleaning.current() != Some(cut.partition);
+    if let Some(led) = retention.partitions.get_mut(&cut.partition) {
+        led.view_cuts.searched(cut, found);
+    }
+    if may_cut && hub.clock.is_settled() && !hub.groups.is_reshaping() {
+        propose_log_starts(hub, |partition| partition == cut.partition);
+    }
+}
+
 /// Whether the next turn of the hub has work here, because a commit of this turn lets the cleaning go on.
 pub(crate) fn has_work(hub: &Hub) -> bool {
     cleaning::is_ready(hub) && !hub.groups.is_reshaping()
@@ -309,18 +328,22 @@ fn update_figures(groups: &mut Groups, partition: Partition, hard_bytes: u64) {
 
 /// Proposes new starts of some logs. A session loses records by that only where the log cannot be cleaned.
 fn propose_log_starts(hub: &mut Hub, is_chosen: impl Fn(Partition) -> bool) {
-    let Hub { groups, peers, maintenance, clock, serving: Some(serving), .. } = hub else { return };
+    let Hub { groups, peers, maintenance, clock, workers, integrations, serving: Some(serving), .. } = hub
+    else {
+        return;
+    };
     let now = clock.now();
     let view = StorageView::new(groups, peers, &maintenance.space, &maintenance.limits, now.group);
     let Retention { partitions, losses, .. } = &mut maintenance.retention;
     let may_clean = groups.meta().allows(Feature::Cleaning);
+    let notes_removals = workers.kafka.is_some() && groups.meta().allows(Feature::OwedMessages);
     for (&partition, led) in partitions.iter_mut().filter(|(partition, _)| is_chosen(**partition)) {
         let group = partition.group();
         let targets = view.targets(partition, led.room);
         let floors = with_dead_letters(led.floor.floors(groups.route.session_groups()), partition, groups);
         let lossless = lossless_start(targets, floors, groups.bundles(partition));
         // This node's replica of the meta group may not know the level yet.
-        let start = if !may_clean && groups.bundles(partition).end() == 0 {
+        let mut start = if !may_clean && groups.bundles(partition).end() == 0 {
             targets.soft.min(floors.sessions).min(floors.ranges).max(targets.hard)
         } else if led.has_given_up_cleaning(now.monotonic) {
             lossless.max(targets.hard)
@@ -334,7 +357,23 @@ fn propose_log_starts(hub: &mut Hub, is_chosen: impl Fn(Partition) -> bool) {
         {
             continue;
         }
-        let uncleaned = lossless.max(targets.first).max(led.proposed_start)..start;
+        let first = targets.first.max(led.proposed_start);
+        match (notes_removals && start > first).then(|| led.view_cuts.next_step(partition, first, start)) {
+            Some(CutStep::Cut { start: searched, last_offsets }) if !last_offsets.is_empty() => {
+                start = searched;
+                let views = integrations.views.values().map(|view| view.created).collect();
+                let note = CommandKind::NoteRemovals(NoteRemovals { last_offsets, views });
+                serving.proposals.push_command(partition, note, OnCommit::Nothing);
+            }
+            Some(CutStep::Cut { start: searched, .. }) => start = searched,
+            Some(CutStep::Search(cut)) => {
+                workers.send_to_kafka(KafkaEvent::FindRemovals(cut));
+                continue;
+            }
+            Some(CutStep::Wait) => continue,
+            None => {}
+        }
+        let uncleaned = lossless.max(first)..start;
         if may_clean && !uncleaned.is_empty() {
             let bundles = groups
                 .bundles(partition)

@@ -110,6 +110,7 @@ fn replay_floor(partition: u32, replay: &OldestReplay) -> LimitedFloor {
         older_than: replay.time,
         bytes_max: u64::MAX,
         keeper,
+        view: None,
         is_forgotten: replay.is_forgotten,
     }
 }

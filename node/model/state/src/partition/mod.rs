@@ -11,6 +11,7 @@ pub mod bundles;
 pub mod delayed;
 #[doc(hidden)]
 pub mod moves;
+pub mod view_removals;
 mod owners;
 mod scan;
 mod retained;
@@ -38,6 +39,7 @@ use memory::MemoryShare;
 use moves::MovedMessages;
 use replacements::Replacements;
 use retained::RETAINED;
+use view_removals::{NoteRemovals, VIEW_REMOVALS, ViewRemovals};
 
 pub use admission::{Admission, Admitted, keep_records};
 pub use memory::RetainedMemory;
@@ -70,6 +72,8 @@ pub struct PartitionState {
     pub delayed: DelayedIndex,
     /// The dead letters that are owed.
     pub dead_letters: OwedLetters,
+    /// What Kafka consumer groups have lost.
+    pub view_removals: ViewRemovals,
     retained_bytes: u64,
     memory: MemoryShare,
     replacements: Replacements,
@@ -83,7 +87,7 @@ pub struct PartitionState {
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Command {
     /// Kind of the command. `None` is a command of a later version: the replica stops.
-    #[prost(oneof = "CommandKind", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "CommandKind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
     pub kind: Option<CommandKind>,
 }
 
@@ -117,6 +121,9 @@ pub enum CommandKind {
     /// These dead letters are no longer owed. From feature level 18 on.
     #[prost(message, tag = "8")]
     ReleaseLetters(ReleaseLetters),
+    /// The next cut removes unread records of Kafka views. From feature level 18 on.
+    #[prost(message, tag = "9")]
+    NoteRemovals(NoteRemovals),
 }
 
 /// Remove expired retained messages.
@@ -250,6 +257,7 @@ impl PartitionState {
             CommandKind::Import(moved) => moved.rows.iter().for_each(|row| self.import(row, changes)),
             CommandKind::Clear(count) => self.clear(count as usize, changes),
             CommandKind::ReleaseLetters(letters) => self.dead_letters.release(letters, changes),
+            CommandKind::NoteRemovals(note) => self.view_removals.apply(note, changes),
             CommandKind::Fence(producer) => self.fenced.raise_stored(FENCE, producer, changes),
         }
     }
@@ -262,6 +270,9 @@ impl PartitionState {
             Some((&TOKENS, incarnation)) => self.tokens.load(incarnation, value).is_some(),
             Some((&BUNDLES, rest)) => self.bundles.load(rest, value).is_some(),
             Some((&DEAD_LETTERS, rest)) => self.dead_letters.load(rest, value).is_some(),
+            Some((&VIEW_REMOVALS, [])) => {
+                ViewRemovals::decode(value).map(|row| self.view_removals = row).is_ok()
+            }
             Some((&FENCE, _)) => self.fenced.load(key, value),
             Some((&GAPS, [])) => OffsetGaps::decode(value).map(|gaps| self.gaps = Some(gaps)).is_ok(),
             Some((&DELAYED, _)) => self.delayed.load(key, value).is_some(),
