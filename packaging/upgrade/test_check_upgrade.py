@@ -80,7 +80,7 @@ def test_each_entry_about_access_ends_with_its_cure(tmp_path):
 
 
 def test_dropped_publishes_of_mqtt_3_and_failing_conditions_are_listed(tmp_path):
-    with running(tmp_path) as node:
+    with running(tmp_path, 'retention.when_full = "drop_oldest"\n') as node:
         put(node, "roles/anonymous", {"rules": [{"allow": "both", "topic": "plant/#"}, {"allow": "both", "topic": "$delayed/#"}]})
         settings = {"kind": "postgres", "topics": ["plant/#"], "url": "postgres://a@127.1:1/b", "table": "t",
                     "columns": {"a": "1"}, "when": "payload.c > 30"}
@@ -91,7 +91,7 @@ def test_dropped_publishes_of_mqtt_3_and_failing_conditions_are_listed(tmp_path)
         clients[0].publish("plant/7", '{"c": "35"}', 1)
         clients[0].publish("$delayed/a", "x", 1, retain=True)
         until(lambda: call(node, "GET", "integrations/rows/status")[1]["when_errors"])
-        assert_effects(node, "no administrator", "Integration rows will need verified TLS", "`when` fails", "`$delayed/`",
+        assert_effects(node, "no administrator", "Integration rows will need verified TLS", "`when` fails", "`$delayed/`", "failing: rows",
                        "pump-4 will be disconnected if it uses MQTT 3.x and QoS 1 or 2, because it may not publish to plnt/7")
         for client in clients:
             client.disconnect()

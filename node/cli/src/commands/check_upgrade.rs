@@ -261,6 +261,12 @@ impl Check<'_> {
 
     fn integrations(&mut self) -> Result<(), CallError> {
         let all: Value = self.api.get("/api/v1/integrations")?;
+        let drops_oldest = self.any_node(|node| self.setting(node, "retention.when_full") == "drop_oldest");
+        self.add_for(
+            &names(items(&all["items"]).filter(|_| drops_oldest)),
+            "On a full disk, these integrations will lose their oldest messages if they are paused or failing",
+            "remove `retention.when_full` if they must lose none",
+        );
         for summary in items(&all["items"]) {
             let name = text(&summary["name"]);
             let settings: Value = self.api.get(&format!("/api/v1/integrations/{}", encode(name)))?;

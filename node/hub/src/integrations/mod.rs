@@ -95,12 +95,18 @@ impl Integrations {
         self.supervisors.values().any(Supervisor::is_changing)
     }
 
-    /// The offsets that the integrations of a session group keep from retention. This node leads the group. `now` is group
+    /// The offsets that the integrations of a session group keep from retention. This node leads the group. Times are group
     /// time, ms.
-    pub(crate) fn floors(&self, group: GroupId, now: u64, groups: &Groups) -> IntegrationFloors {
+    pub(crate) fn floors(
+        &self,
+        group: GroupId,
+        forgotten_before: u64,
+        now: u64,
+        groups: &Groups,
+    ) -> IntegrationFloors {
         let mut floors = IntegrationFloors::default();
         let known = self.supervisors.values().filter(|one| one.group(groups) == group);
-        known.for_each(|one| one.add_floors(&mut floors, now, groups));
+        known.for_each(|one| one.add_floors(&mut floors, forgotten_before, now, groups));
         // The row of a session may not have reached this node yet.
         for (name, record) in
             sessions(groups, group).filter(|(name, _)| !self.supervisors.contains_key(*name))
@@ -117,11 +123,11 @@ impl Integrations {
     }
 
     /// Completes the claims of integrations among those of a session group that this node leads. One counts as offline if it has
-    /// been paused or failing since before `absent_before`. Times are group time, ms.
+    /// been paused or failing since before `forgotten_before`. Times are group time, ms.
     pub(crate) fn complete_claims(
         &self,
         claims: &mut [Claim],
-        absent_before: u64,
+        forgotten_before: u64,
         now: u64,
         groups: &Groups,
     ) {
@@ -130,7 +136,7 @@ impl Integrations {
             claim.is_offline = false;
             let name = claim.name.strip_prefix(CLIENT_ID_PREFIX);
             if let Some(supervisor) = name.and_then(|name| self.supervisors.get(name)) {
-                supervisor.complete_claim(claim, absent_before, now, groups);
+                supervisor.complete_claim(claim, forgotten_before, now, groups);
             }
         }
     }

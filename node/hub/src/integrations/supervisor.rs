@@ -294,14 +294,18 @@ impl Supervisor {
 
     /// Adds the offsets that the integration keeps at the group time `now`, ms: its cursor, and a start or seek that its session
     /// has not applied yet. This node leads its session group.
-    pub(super) fn add_floors(&self, floors: &mut IntegrationFloors, now: u64, groups: &Groups) {
-        floors.add(
-            &self.name,
-            &Backlog::of(&self.client_id, &self.sizes, groups),
-            self.settings(),
-            now,
-            groups,
-        );
+    pub(super) fn add_floors(
+        &self,
+        floors: &mut IntegrationFloors,
+        forgotten_before: u64,
+        now: u64,
+        groups: &Groups,
+    ) {
+        let first_range = floors.ranges.len();
+        let backlog = Backlog::of(&self.client_id, &self.sizes, groups);
+        floors.add(&self.name, &backlog, self.settings(), now, groups);
+        let is_forgotten = self.is_forgotten(forgotten_before, groups);
+        floors.ranges[first_range..].iter_mut().for_each(|range| range.is_forgotten = is_forgotten);
         let configured = session(groups, &self.client_id).map_or(0, |record| record.core.configured);
         if let Some(own) = self.configuration.as_ref().filter(|own| own.settings.is_ok()) {
             let mut pending: Vec<(u32, u64)> = Vec::new();
@@ -319,15 +323,21 @@ impl Supervisor {
         }
     }
 
-    /// Adds what its session does not know to its claim. It counts as offline if it has stalled before `absent_before`.
-    /// Times are group time, ms.
-    pub(super) fn complete_claim(&self, claim: &mut Claim, absent_before: u64, now: u64, groups: &Groups) {
+    /// Whether it has been paused or failing since before this group time, ms.
+    fn is_forgotten(&self, forgotten_before: u64, groups: &Groups) -> bool {
+        // An earlier release would not count what the integration loses.
+        groups.meta().allows(Feature::OwedMessages)
+            && self.stalled_since.is_some_and(|since| since < forgotten_before)
+    }
+
+    /// Adds what its session does not know to its claim. Times are group time, ms.
+    pub(super) fn complete_claim(&self, claim: &mut Claim, forgotten_before: u64, now: u64, groups: &Groups) {
         // An earlier release would not count what these terms give up.
         let Some(settings) = self.settings().filter(|_| groups.meta().allows(Feature::OwedMessages)) else {
             return;
         };
         claim.integration = Some(Backlog::of(&self.client_id, &self.sizes, groups).terms(settings, now));
-        claim.is_offline = self.stalled_since.is_some_and(|since| since < absent_before);
+        claim.is_offline = self.is_forgotten(forgotten_before, groups);
     }
 
     /// Updates rate and gauges. `passed` is the time since the last call.

@@ -3,6 +3,7 @@
 import contextlib
 import os
 import random
+import threading
 import time
 
 import pytest
@@ -174,19 +175,45 @@ def test_a_lagging_consumer_that_is_back_within_the_stated_absence_loses_nothing
         assert numbers_until(durable(node, "lagging"), sensor.accepted["audit"][-1]) == sensor.accepted["audit"]
 
 
-def test_an_integration_keeps_its_range_and_so_does_the_forgotten_session_within_it(tmp_path):
+@pytest.mark.parametrize("is_paused, limit", [(False, {}), (True, {"backlog_max": "10GiB"})])
+def test_an_integration_that_is_paused_or_failing_for_the_stated_absence_loses_its_oldest_messages(tmp_path, is_paused, limit):
     with nodes_with(tmp_path, [LOOPBACK + SMALL + DROP]) as [node], HttpTarget(lambda request: 503) as target:
+        out = Integration(node).to_http(target, topics=["plant/#"], format="raw", **limit)
+        if is_paused:
+            out.post("pause")
+        sensor = Sensor(node)
+        sensor.fill("plant")
+        assert out.status()["messages"]["lost"] == 0
+        wait_for_room(node)
+        assert "$integration/out" in until(lambda: findings(node).get("messages_removed"))["text"]
+        counted = until(lambda: out.status()["messages"]["lost"])
+
+        # A worker may still have the removed messages in memory.
+        node.restart()
+        target.script = lambda request: 200
+        until(lambda: call(node, "POST", f"{out.path}/resume", {})[0] < 300)
+        sent = sensor.accepted["plant"]
+        out.wait(lambda status: status["messages"]["delivered"] and not status["lag"]["messages"])
+        kept = sorted({int(request.body[:10]) for request in target.wait_accepted(300)})
+        assert kept[0] > sent[100] and kept[-300:] == sent[-300:]
+        assert counted <= len(sent) - len(kept)
+
+
+def test_a_working_integration_keeps_its_range_and_so_does_the_forgotten_session_within_it(tmp_path):
+    may_answer = threading.Event()
+    with nodes_with(tmp_path, [LOOPBACK + SMALL + DROP]) as [node], HttpTarget(lambda request: may_answer.wait(300) and 200) as target:
         forget(node, "forgotten", "#")
         sensor = Sensor(node)
         for number in range(1_200):
             sensor.publish(f"old/{number}")
-        Integration(node).to_http(target, topics=["plant/#"], format="raw").wait(lambda status: status["state"] != "starting")
+        out = Integration(node).to_http(target, topics=["plant/#"], format="raw", backlog_max="10GiB", timeout="5m")
+        out.wait_state("running")
         while not sensor.refused:
             sensor.publish(f"plant/{sensor.count}")
         assert until(lambda: lost([node])) <= 1_200
         sent = sensor.accepted["plant"]
         assert numbers_until(durable(node, "forgotten"), sent[-1])[-len(sent):] == sent
-        target.script = lambda request: 200
+        may_answer.set()
         assert sorted(int(request.body[:10]) for request in target.wait_accepted(len(sent))) == sent
 
 
@@ -297,6 +324,6 @@ def test_nothing_is_deleted_unless_a_majority_has_the_setting_and_is_nearly_full
         assert numbers_until(durable(nodes[0], "forgotten"), sent[-1]) == sent
 
 
-test_an_integration_keeps_its_range_and_so_does_the_forgotten_session_within_it.__test__ = FULL_SIZE
+test_a_working_integration_keeps_its_range_and_so_does_the_forgotten_session_within_it.__test__ = FULL_SIZE
 test_publishers_go_on_at_a_megabyte_a_second_beside_a_forgotten_session.__test__ = FULL_SIZE
 test_nothing_is_deleted_unless_a_majority_has_the_setting_and_is_nearly_full.__test__ = FULL_SIZE

@@ -41,7 +41,7 @@ impl LeaderQuery for ReadClaims {
         };
         let mut page = search.page(&self.cursor);
         let now = hub.clock.now().group;
-        hub.integrations.complete_claims(&mut page.claims, now.saturating_sub(120_000), now, groups);
+        hub.integrations.complete_claims(&mut page.claims, search.forgotten_before, now, groups);
         if Fault::CleaningIgnoresAbsent.is_in(groups.fault) {
             page.claims.retain(|claim| {
                 search.group.get(&claim.name).is_none_or(|record| record.core.owner.is_some())

@@ -27,7 +27,15 @@ pub(super) fn limited_floors(stored: &ConsumerGroups, views: &Views, now: u64) -
     }
     let floors = lowest.into_iter().map(|((partition, view, older_than, bytes_max), (floor, id))| {
         let keeper = Keeper::named(KeeperKind::ConsumerGroup, id);
-        LimitedFloor { partition, floor, older_than, bytes_max, view: Some(view), keeper, is_forgotten: false }
+        LimitedFloor {
+            partition,
+            floor,
+            older_than,
+            bytes_max,
+            view: Some(view),
+            keeper,
+            is_forgotten: false,
+        }
     });
     floors.collect()
 }

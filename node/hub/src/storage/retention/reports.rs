@@ -76,7 +76,7 @@ impl LeaderQuery for ReadFloors {
             .iter()
             .filter_map(|number| Some((*number, all.get(*number as usize)?.all)))
             .collect();
-        let of_integrations = hub.integrations.floors(origin.group, now.group, groups);
+        let of_integrations = hub.integrations.floors(origin.group, forgotten_before, now.group, groups);
         for (number, claimed) in of_integrations.claimed {
             floors.entry(number).and_modify(|floor| *floor = claimed.min(*floor));
         }
