@@ -223,7 +223,7 @@ def test_a_node_of_another_unix_user(site):
     seeds = ",".join(node.cluster for node in site.nodes)
     with nobody() as start, start("holdfast", "start", "--seeds", seeds, *ports) as intruder:
         try:
-            line = next(line for line in intruder.stdout if re.search(rb"ready.*mqtt=|another link key", line))
+            line = next(line for line in intruder.stdout if re.search(rb"ready.*mqtt=|does not use the link key", line))
             if address := re.search(rb'http="?([0-9.:]+)', line):
                 expect_no_mark(start("holdfast", "messages", "#", "--http", address[1].decode()).communicate()[0])
         finally:
@@ -291,6 +291,8 @@ def machines(tmp_path):
         kelp.write("holdfast.toml", 'allow_anonymous = false\nlisteners.http = "0.0.0.0:8083"\naccess.secrets_dir = "secrets"\n'
                                     'integrations.targets_allowed = ["10.0.0.2"]\n')
         kelp.write("secrets/database", MARK)
+        # Without any trusted CA, the node would not even dial a server that needs TLS.
+        kelp.run("holdfast cert new --out certs --nodes 1; install -D certs/ca.pem /etc/ssl/certs/ca-certificates.crt")
         kelp.spawn("node", "holdfast start --config holdfast.toml")
         until(lambda: kelp.attempt("holdfast ready && holdfast admin add ann").returncode == 0)
         yield kelp, network.hosts["other"]
