@@ -1,44 +1,54 @@
-//! Counts the messages in the log that a receiver would never get.
+//! What waits for a receiver: a session, a shared subscription, an integration or a Kafka group.
+//!
+//! Status, lists, trace, harm and events all count here. Invariant: a count that may have missed messages says so.
 
 use std::collections::BTreeMap;
 use std::ops::{AddAssign, Range};
 use std::time::Instant;
 
+use holdfast_node_api::answer::SharedSubscription;
 use holdfast_node_api::format::counted;
+use holdfast_node_api::kafka::ViewLag;
 use holdfast_node_base::topic::overlaps;
-use holdfast_node_channel::history::{HistoryRequest, MatchRange};
+use holdfast_node_channel::history::{HistoryRequest, MatchCount, MatchRange};
 use holdfast_node_channel::query::Query;
-use holdfast_node_channel::query::status::{SessionCursor, StatusQuery};
+use holdfast_node_channel::query::integration::IntegrationQuery;
+use holdfast_node_channel::query::status::{SessionCursor, SessionStatus};
+use holdfast_node_channel::view::{ViewDocument, ViewQos0};
+use holdfast_node_integration::row::{CursorCommand, IntegrationRow, client_id};
+use holdfast_node_integration::settings::IntegrationSettings;
+use holdfast_node_state::access::AccessKind;
 
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
-
-/// Offsets of some partitions.
-type Offsets = Vec<(u16, Range<u64>)>;
 
 /// A number of waiting messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MessageCount {
     pub(crate) messages: u64,
-    /// The count has ended early, so there may be more.
+    /// There may be more.
     pub(crate) is_partial: bool,
 }
 
 impl MessageCount {
-    /// Messages for whose count there was no time.
+    /// Messages that could not be counted.
     pub(crate) const UNCOUNTED: Self = Self { messages: 0, is_partial: true };
 
     pub(crate) fn exactly(messages: u64) -> Self {
         Self { messages, is_partial: false }
     }
 
-    /// `None`: it is certain that there are none.
-    pub(crate) fn words(self) -> Option<String> {
+    /// Whether it is certain that there are none.
+    pub(crate) fn is_none(self) -> bool {
+        self == Self::default()
+    }
+
+    /// The number with a noun, which is given in the singular.
+    pub(crate) fn words(self, noun: &str) -> String {
         match (self.messages, self.is_partial) {
-            (0, false) => None,
-            (0, true) => Some("an unknown number of waiting messages".to_owned()),
-            (count, false) => Some(counted(count, "waiting message")),
-            (count, true) => Some(format!("at least {}", counted(count, "waiting message"))),
+            (0, true) => format!("an unknown number of {noun}s"),
+            (count, true) => format!("at least {}", counted(count, noun)),
+            (count, false) => counted(count, noun),
         }
     }
 }
@@ -50,140 +60,169 @@ impl AddAssign for MessageCount {
     }
 }
 
-/// Counts until a deadline.
-pub(crate) struct BacklogCounter<'a> {
-    api: &'a ApiState,
-    /// The offsets that each partition has.
-    bounds: Vec<Range<u64>>,
-    deadline: Instant,
+/// The messages that wait for one receiver, by its committed cursor.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Backlog {
+    /// The messages after the cursor, for each filter.
+    pub(crate) unread: Vec<MatchRange>,
+    /// Messages that were read and are not finished.
+    unfinished: u64,
+    /// Their positions, where those are known. A shared subscription also lists the `held` ones.
+    pub(crate) positions: Vec<(u16, u64)>,
+    /// Messages that the members of a shared subscription hold. They stay with them when the cursor moves.
+    held: u64,
+    /// Whether a part of it is not known.
+    is_partial: bool,
 }
 
-impl<'a> BacklogCounter<'a> {
-    pub(crate) async fn new(api: &'a ApiState, deadline: Instant) -> Result<Self, Problem> {
-        let query = |reply| Query::Status(StatusQuery::LogBounds { hold: Vec::new(), reply });
-        Ok(Self { api, bounds: api.ask(query).await?, deadline })
+impl Backlog {
+    /// The backlog of a session, without that of its shared subscriptions.
+    pub(crate) fn of_session(SessionStatus { client, cursor, .. }: &SessionStatus) -> Self {
+        let unfinished = client.inflight.saturating_sub(cursor.shared_flights);
+        if client.backlog == 0 {
+            return Self { unfinished, ..Self::default() };
+        }
+        let unread = cursor.subscriptions.iter().filter(|one| !one.is_shared()).map(|one| {
+            let starts = one.starts.iter().zip(&cursor.next).map(|(start, next)| *start.max(next));
+            let offsets = (0..).zip(starts.map(|start| start..u64::MAX)).collect();
+            MatchRange { filter: one.filter.clone(), offsets, with_copies: false }
+        });
+        let is_partial = client.subscriptions > SessionCursor::SUBSCRIPTIONS_MAX as u64;
+        Self { unread: unread.collect(), unfinished, is_partial, ..Self::default() }
     }
 
-    pub(crate) fn is_late(&self) -> bool {
-        Instant::now() >= self.deadline
+    /// The messages that no member holds. `share` is the answer of its session groups.
+    pub(crate) fn of_share(share: &SharedSubscription) -> Self {
+        Self {
+            unfinished: share.waiting,
+            positions: share.unfinished.clone(),
+            held: share.unacknowledged,
+            ..Self::of_filters([share.filter.as_str()], share.unread.clone(), false)
+        }
     }
 
-    /// The messages that match one of `lost` and none of the filters `kept`.
-    ///
-    /// The reader ends a count after some megabytes, so a part that is too large is halved.
-    pub(crate) async fn count(&self, lost: &[MatchRange], kept: &[&str]) -> Result<MessageCount, Problem> {
-        let is_related = |filter: &&str| lost.iter().any(|range| overlaps(&range.filter, filter));
-        let kept: Vec<&str> = kept.iter().copied().filter(is_related).collect();
-        let mut count = MessageCount::default();
-        let mut parts = vec![self.stored_offsets(lost)];
-        parts.retain(|part| !part.is_empty());
-        while let Some(part) = parts.pop() {
-            let found = self.count_part(lost, &kept, &part).await?;
-            let is_late = self.is_late();
-            let halves = if found.is_partial && !is_late { halves(&part) } else { None };
-            match halves {
-                Some(halves) => parts.extend(halves),
-                None => count += found,
-            }
-            if is_late && !parts.is_empty() {
-                count += MessageCount::UNCOUNTED;
-                break;
+    /// The backlog of a Kafka group in one view.
+    pub(crate) async fn of_view(api: &ApiState, lag: &ViewLag) -> Result<Self, Problem> {
+        let view: Option<ViewDocument> = api.document(AccessKind::View, &lag.view).await?;
+        let Some(view) = view else { return Ok(Self::default()) };
+        let offsets = lag.partitions.iter().map(|one| (one.partition, one.needed..u64::MAX)).collect();
+        Ok(Self::of_filters(view.topics.iter().map(String::as_str), offsets, view.qos0 == ViewQos0::Forward))
+    }
+
+    /// The backlog of an integration, after the seeks that its session has still to carry out.
+    pub(crate) async fn of_integration(
+        api: &ApiState,
+        name: &str,
+        row: &IntegrationRow,
+    ) -> Result<Self, Problem> {
+        let retries = client_id(name);
+        // The cursor comes first, so a message that is read in between is not missed.
+        let recorded = api.recorded_sessions(vec![retries.clone()], None).await?.pop();
+        let question = |reply| Query::Integration(IntegrationQuery::Session { name: name.to_owned(), reply });
+        let session = api.ask(question).await?;
+        let mut next: BTreeMap<u32, u64> = (0..).zip(row.starts.iter().copied()).collect();
+        if let Some(SessionStatus { cursor, .. }) = recorded {
+            // The committed cursor is a moment old, so only the worker knows that nothing waits.
+            let is_idle = |live: SessionStatus| live.client.inflight == 0 && live.client.backlog == 0;
+            let is_done = session.keeps_up && api.session(&retries, None).await.is_ok_and(is_idle);
+            next = if is_done { BTreeMap::new() } else { session.needed };
+            for (partition, offset) in &mut next {
+                *offset = cursor.next.get(*partition as usize).map_or(*offset, |read| (*read).max(*offset));
             }
         }
-        Ok(count)
-    }
-
-    /// The offsets of all ranges that the log has, as one range for each partition.
-    fn stored_offsets(&self, ranges: &[MatchRange]) -> Offsets {
-        let mut all: BTreeMap<u16, Range<u64>> = BTreeMap::new();
-        for (partition, offsets) in ranges.iter().flat_map(|range| &range.offsets) {
-            let Some(stored) = self.bounds.get(usize::from(*partition)) else { continue };
-            let offsets = common(offsets, stored);
-            if !offsets.is_empty() {
-                let hull = all.entry(*partition).or_insert(offsets.clone());
-                *hull = hull.start.min(offsets.start)..hull.end.max(offsets.end);
+        let mut unfinished = session.unfinished;
+        for (_, command) in row.commands.range(session.configured.unwrap_or(0)..) {
+            if let CursorCommand::Seek(to) = command {
+                next.extend(to);
+                unfinished.retain(|one| !to.contains_key(&one.partition));
             }
         }
-        all.into_iter().collect()
+        let offsets = next.into_iter().map(|(partition, next)| (partition as u16, next..u64::MAX)).collect();
+        let settings = IntegrationSettings::parse(&row.settings).ok();
+        let filters = settings.iter().flat_map(IntegrationSettings::subscriptions).map(|(filter, _)| filter);
+        let with_copies = settings.as_ref().is_none_or(|settings| settings.forwards_qos0);
+        Ok(Self {
+            unfinished: unfinished.len() as u64,
+            positions: unfinished.iter().map(|one| (one.partition as u16, one.offset)).collect(),
+            // The filters of settings that this release cannot read are not known.
+            is_partial: settings.is_none(),
+            ..Self::of_filters(filters.chain([retries.as_str()]), offsets, with_copies)
+        })
     }
 
-    async fn count_part(
+    /// The messages of some filters at some offsets.
+    pub(crate) fn of_filters<'a>(
+        filters: impl IntoIterator<Item = &'a str>,
+        offsets: Vec<(u16, Range<u64>)>,
+        with_copies: bool,
+    ) -> Self {
+        let range =
+            |filter: &str| MatchRange { filter: filter.to_owned(), offsets: offsets.clone(), with_copies };
+        Self { unread: filters.into_iter().map(range).collect(), ..Self::default() }
+    }
+
+    /// The part that the cursor passes when it moves. `target` is its new offset in a partition, if it gets one.
+    pub(crate) fn passed(mut self, target: impl Fn(u16) -> Option<u64>) -> Self {
+        for (partition, offsets) in self.unread.iter_mut().flat_map(|range| &mut range.offsets) {
+            offsets.end = offsets.end.min(target(*partition).unwrap_or(0));
+        }
+        let known = self.positions.len();
+        self.positions.retain(|(partition, offset)| target(*partition).is_some_and(|next| *offset < next));
+        if self.positions.len() < known {
+            // Any of the passed ones may be held.
+            self.unfinished = (self.positions.len() as u64).saturating_sub(self.held);
+            self.is_partial |= self.held > 0 && !self.positions.is_empty();
+        }
+        self
+    }
+
+    /// All its messages. After the deadline it makes only one bounded read.
+    pub(crate) async fn count(&self, api: &ApiState, deadline: Instant) -> Result<MessageCount, Problem> {
+        let unread = self.find_unread(api, deadline).await?;
+        // After a reset, an unfinished message can be after the cursor.
+        let twice = self.positions.iter().filter(|one| unread.positions.binary_search(one).is_ok()).count();
+        let messages = (unread.total + self.unfinished).saturating_sub(twice as u64);
+        Ok(MessageCount { messages, is_partial: unread.is_partial })
+    }
+
+    /// Divides the messages after the cursor: the number of those that `other` lacks, and the positions of the rest.
+    pub(crate) async fn split(
         &self,
-        lost: &[MatchRange],
-        kept: &[&str],
-        part: &Offsets,
-    ) -> Result<MessageCount, Problem> {
-        let of_kept = |filter: &&str| MatchRange { filter: (*filter).to_owned(), offsets: part.clone() };
-        let kept: Vec<_> = kept.iter().map(of_kept).collect();
-        let all = lost.iter().map(|range| within(range, part)).chain(kept.iter().cloned()).collect();
-        let all = self.api.read(|reply| HistoryRequest::Count(all, reply)).await?;
-        if kept.is_empty() {
-            return Ok(MessageCount { messages: all.total, is_partial: all.is_partial });
+        api: &ApiState,
+        other: &Self,
+        deadline: Instant,
+    ) -> Result<(MessageCount, Vec<(u16, u64)>), Problem> {
+        let MatchCount { total, mut positions, is_partial, .. } = self.find_unread(api, deadline).await?;
+        let is_related =
+            |range: &&MatchRange| self.unread.iter().any(|own| overlaps(&own.filter, &range.filter));
+        let unread = other.unread.iter().filter(|range| total > 0 && is_related(range)).cloned().collect();
+        let other = Self { unread, ..Self::default() }.find_unread(api, deadline).await?;
+        if other.is_partial {
+            return Ok((MessageCount::UNCOUNTED, Vec::new()));
         }
-        let kept = self.api.read(|reply| HistoryRequest::Count(kept, reply)).await?;
-        if all.is_partial || kept.is_partial {
-            // The two counts may have ended at different places.
-            return Ok(MessageCount::UNCOUNTED);
-        }
-        Ok(MessageCount::exactly(all.total.saturating_sub(kept.total)))
+        positions.retain(|position| other.positions.binary_search(position).is_ok());
+        Ok((MessageCount { messages: total - positions.len() as u64, is_partial }, positions))
     }
-}
 
-/// The unsent messages of each subscription of a session. A shared subscription has a cursor of its own.
-pub(crate) fn unsent(cursor: &SessionCursor) -> Vec<MatchRange> {
-    let own = cursor.subscriptions.iter().filter(|one| !one.is_shared());
-    let ranges = own.map(|one| {
-        let offsets = one.starts.iter().zip(&cursor.next).map(|(start, next)| *start.max(next)..u64::MAX);
-        MatchRange { filter: one.filter.clone(), offsets: (0..).zip(offsets).collect() }
-    });
-    ranges.collect()
-}
-
-/// Leaves only the offsets that a cursor passes when it moves. `target` is its new offset in a partition, if it gets one.
-pub(crate) fn keep_passed(ranges: &mut [MatchRange], target: impl Fn(u16) -> Option<u64>) {
-    for (partition, offsets) in ranges.iter_mut().flat_map(|range| &mut range.offsets) {
-        offsets.end = offsets.end.min(target(*partition).unwrap_or(0));
-    }
-}
-
-fn common(one: &Range<u64>, other: &Range<u64>) -> Range<u64> {
-    one.start.max(other.start)..one.end.min(other.end)
-}
-
-/// `part` is sorted by partition.
-fn within(range: &MatchRange, part: &Offsets) -> MatchRange {
-    let offsets = range.offsets.iter().filter_map(|(partition, offsets)| {
-        let at = part.binary_search_by_key(partition, |(number, _)| *number).ok()?;
-        Some((*partition, common(offsets, &part[at].1))).filter(|(_, offsets)| !offsets.is_empty())
-    });
-    MatchRange { filter: range.filter.clone(), offsets: offsets.collect() }
-}
-
-/// `None`: it is a single offset.
-fn halves(part: &Offsets) -> Option<[Offsets; 2]> {
-    let [(partition, Range { start, end })] = part[..] else {
-        let (first, second) = part.split_at(part.len() / 2);
-        return Some([first.to_vec(), second.to_vec()]);
-    };
-    let middle = start + (end - start) / 2;
-    (middle > start).then(|| [vec![(partition, start..middle)], vec![(partition, middle..end)]])
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn halving_ends_with_each_offset_once() {
-        let mut parts = vec![vec![(0, 5..8), (3, 0..1), (4, 9..11)]];
-        let mut singles = Vec::new();
-        while let Some(part) = parts.pop() {
-            match halves(&part) {
-                Some(halves) => parts.extend(halves),
-                None => singles.push((part[0].0, part[0].1.start)),
+    /// The messages after the cursor. One read ends after some megabytes, and further ones follow until the deadline.
+    pub(crate) async fn find_unread(&self, api: &ApiState, deadline: Instant) -> Result<MatchCount, Problem> {
+        let mut found = MatchCount::default();
+        let mut rest = self.unread.clone();
+        rest.retain(|range| !range.offsets.is_empty());
+        while !rest.is_empty() {
+            let part = api.read(|reply| HistoryRequest::Count(rest, reply)).await?;
+            found.positions.extend(part.positions);
+            found.oldest = found.oldest.into_iter().chain(part.oldest).min();
+            for (filter, messages) in part.by_filter {
+                *found.by_filter.entry(filter).or_default() += messages;
             }
+            found.is_partial = part.is_partial;
+            rest = if Instant::now() < deadline { part.rest } else { Vec::new() };
         }
-        singles.sort_unstable();
-        assert_eq!(singles, [(0, 5), (0, 6), (0, 7), (3, 0), (4, 9), (4, 10)]);
+        found.positions.sort_unstable();
+        found.positions.dedup();
+        found.total = found.positions.len() as u64;
+        found.is_partial |= self.is_partial;
+        Ok(found)
     }
 }

@@ -25,6 +25,7 @@ mod console;
 mod api;
 mod node_answers;
 mod sampler;
+mod orphans;
 mod harm;
 mod resources;
 mod cluster;
@@ -37,7 +38,7 @@ mod access;
 mod accounts;
 mod auth;
 mod given_up_backlogs;
-mod narrowing;
+mod integration_loss;
 mod backlog;
 mod context;
 mod monitor;
@@ -46,6 +47,7 @@ mod openapi;
 mod http;
 
 pub use context::integration_state::{FileDigests, IntegrationSetup, PausedStart};
+pub use context::removals::Removals;
 pub use context::state::{ApiState, BrokerHandle, CurrentTls, HttpAccess};
 pub use http::local_node::{ConnectToWorker, LocalNode, LocalNodeCell, WorkerConnection, message_limits};
 pub use http::passwords::PasswordHasher;
@@ -140,6 +142,7 @@ async fn serve(listener: TcpListener, mut api: ApiState, stopped: oneshot::Recei
     let server = Server::new(router, connections_max, tls);
     tokio::spawn(node_answers::serve(Arc::clone(&api)));
     tokio::spawn(sampler::run(Arc::clone(&api)));
+    tokio::spawn(orphans::run(Arc::clone(&api)));
     tokio::spawn(integrations::watch(Arc::clone(&api)));
     let mut upkeep = tokio::time::interval(UPKEEP);
     let keep = async {

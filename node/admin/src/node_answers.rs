@@ -68,8 +68,8 @@ async fn answer(api: &ApiState, sources: &Arc<Sources>, question: NodeQuestion) 
         NodeQuestion::Drops(reason) => json(&clients::drops::of_this_node(api, &reason).await?),
         NodeQuestion::RefusedPublishers => json(&clients::refused_publishers::of_this_node(api).await?),
         NodeQuestion::TopicRuleRefusals => json(&api.shared().await?.topic_rules.get().refusals()),
-        NodeQuestion::RefusedDelivery { client_id, partition, offset } => {
-            json(&api.shared().await?.refused_deliveries.find(&client_id, partition, offset))
+        NodeQuestion::DroppedDeliveries { client_ids, message } => {
+            json(&api.shared().await?.dropped_deliveries.find(&client_ids, message))
         }
         NodeQuestion::Publishers(wanted) => json(&api.shared().await?.client_log.publisher_names(wanted)),
         NodeQuestion::History(question) => json(&api.monitor.history(question).await),

@@ -15,6 +15,7 @@ use holdfast_node_base::pem;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::integration::IntegrationQuery;
 use holdfast_node_channel::query::status::{NodeSample, SlowConsumerSearch, StatusQuery};
+use holdfast_node_state::access::AccessKind;
 use x509_parser::parse_x509_certificate;
 
 use crate::clients::findings::{sample_backlogs, sample_reconnects};
@@ -23,6 +24,7 @@ use crate::context::sessions::id_and_node;
 use crate::context::state::ApiState;
 use crate::findings::{FindingCode, Risk};
 use crate::http::problem::Problem;
+use crate::integrations::count_waiting;
 use crate::monitor::{CertificateEnd, FailingIntegration, MonitorState, STEP};
 
 /// Interval between two samples. Unit: ms.
@@ -148,18 +150,18 @@ async fn complete_step(api: Arc<ApiState>, sample: Arc<NodeSample>) -> Result<()
 async fn sample_integrations(api: Arc<ApiState>, node: u64) -> Result<(), Problem> {
     let statuses =
         api.ask(|reply| Query::Integration(IntegrationQuery::Status { name: None, reply })).await?;
+    let mut series = Vec::new();
+    for (name, status) in &statuses {
+        if let Some(progress) = status.progress.as_ref().filter(|_| series.len() < SERIES_MAX) {
+            let row = api.document(AccessKind::Integration, name).await?.unwrap_or_default();
+            let lag = count_waiting(&api, name, &row, progress.lag).await;
+            series.push((name.clone(), [("rate", progress.mean_rate), ("lag", lag.messages as f64)]));
+        }
+    }
     let mut state = api.monitor.state();
     let before = state.integrations.remove(&node).unwrap_or_default();
     let now = state.sample.time;
-    let running =
-        statuses.iter().filter_map(|(name, status)| Some((name.clone(), status.progress.as_ref()?)));
-    set_series(
-        &mut state,
-        "integration",
-        running.map(|(name, progress)| {
-            (name, [("rate", progress.mean_rate), ("lag", progress.lag.messages as f64)])
-        }),
-    );
+    set_series(&mut state, "integration", series.into_iter());
     let failing = statuses.into_iter().filter_map(|(name, status)| {
         let needs_attention = match status.progress.as_ref()?.state {
             IntegrationState::Running => {

@@ -8,7 +8,7 @@ use clap::{Subcommand, ValueEnum};
 #[derive(Debug, Subcommand)]
 pub enum UserCommand {
     /// Adds a user; without --password-stdin a password is generated and shown once. For an existing user the roles are
-    /// replaced, and the fields that you do not give stay
+    /// replaced, which needs a yes if it loses one, and the fields that you do not give stay
     Add {
         /// Name of the user
         #[arg(value_name = "NAME")]
@@ -61,7 +61,7 @@ pub enum UserCommand {
         #[arg(value_name = "NAME")]
         name: String,
     },
-    /// Removes a user, and disconnects its clients
+    /// Removes a user, disconnects its clients, and ends their sessions
     Remove {
         /// Name of the user
         #[arg(value_name = "NAME")]

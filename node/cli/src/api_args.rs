@@ -1,4 +1,4 @@
-//! The flags that say which node a command asks, and with which token.
+//! The flags that say which node a command asks, with which token, and whether its change is confirmed.
 
 use std::path::PathBuf;
 
@@ -46,6 +46,9 @@ pub struct ApiArgs {
     /// Use this context; see `holdfast context`
     #[arg(long, value_name = "NAME", global = true, help_heading = HEADING)]
     pub context: Option<String>,
+    /// Confirm a change that gives up messages or widens permissions as a side effect, and ask no question
+    #[arg(long, global = true, display_order = 899)]
+    pub yes: bool,
 }
 
 impl ApiArgs {

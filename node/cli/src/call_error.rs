@@ -8,6 +8,9 @@ pub enum CallError {
     /// The person at the terminal has not confirmed the change.
     #[error("not confirmed, so this change was not made")]
     Declined,
+    /// A change needs a yes, and there is no terminal to ask on.
+    #[error("nothing was changed; to accept this harm, run the command with --yes")]
+    Unconfirmed,
     /// The node cannot be reached or does not answer.
     #[error("{cause} (no response from {address})")]
     Unreachable {

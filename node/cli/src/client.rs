@@ -45,11 +45,6 @@ const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 /// Bytes of the largest response that is read. A cluster of a thousand partitions needs a tenth of it.
 const ANSWER_BYTES_MAX: u64 = 16 << 20;
 
-/// The paths at which a change can do harm begin with one of these, below `/api/v1/`.
-const HARMFUL_PATHS: [&str; 5] = ["access/", "clients/", "integrations/", "kafka/", "shared_"];
-/// Of their POSTs only those can that end like this.
-const HARMFUL_POSTS: [&str; 4] = ["/access/import", "/reset", "/seek", "/skip"];
-
 /// Sent in place of a token that must not cross the network. The node's refusal then says why.
 const WITHHELD_TOKEN: &str = "withheld";
 /// The paths that need no token, and so get none.
@@ -64,8 +59,10 @@ pub struct ApiClient {
     tls: TlsConfig,
     /// Takes the place of `tls` for a node on this machine whose settings have `http.tls`, and with `--node-cert`.
     local_tls: Option<LocalTls>,
-    /// Whether a person confirms a change that closes many connections.
+    /// Whether there is a person at a terminal to ask.
     asks: bool,
+    /// Whether all changes are confirmed beforehand, as by `--yes`.
+    is_confirmed: bool,
     /// Whether `--json` is given, so that a command may ask for more than its text shows.
     pub(crate) prints_json: bool,
     /// What `--json` prints: the last answer, unless the command has put something in its place.
@@ -152,6 +149,7 @@ impl ApiClient {
             tls,
             local_tls: None,
             asks: false,
+            is_confirmed: args.yes,
             prints_json: false,
             result: Mutex::default(),
         };
@@ -210,7 +208,7 @@ impl ApiClient {
         reason["detail"].as_str().filter(|_| reason["code"] == "founding").map(str::to_owned)
     }
 
-    /// Lets the person at the terminal, if there is one, confirm a change of access that closes many connections.
+    /// Lets the person at the terminal, if there is one, confirm a change that does harm.
     #[doc(hidden)]
     pub fn asking_on_a_terminal(self) -> Self {
         Self { asks: std::io::stdin().is_terminal() && std::io::stderr().is_terminal(), ..self }
@@ -230,7 +228,7 @@ impl ApiClient {
             return Vec::new();
         };
         let planned = serde_json::json!({ "path": path, "body": body });
-        let answer = self.send(Method::POST, "/api/v1/access/warnings", Some(&planned));
+        let answer = self.post("/api/v1/access/warnings", &planned);
         // After any other error the change fails too, or the node is too old to check it.
         if matches!(&answer, Err(CallError::Refused { status, .. }) if status.starts_with('5')) {
             return vec!["the node could not check this change for mistakes".to_owned()];
@@ -245,38 +243,52 @@ impl ApiClient {
             .collect()
     }
 
-    /// Prints the harm of a request. Only a change of access that closes many connections is asked about.
-    fn state_harm(&self, method: &Method, path: &str, body: Option<&Value>) -> Result<(), CallError> {
-        let is_change = match *method {
-            Method::PUT | Method::PATCH | Method::DELETE => true,
-            Method::POST => HARMFUL_POSTS.iter().any(|end| path.ends_with(end)),
-            _ => false,
-        };
-        let Some(path) = path.strip_prefix("/api/v1/").filter(|_| is_change) else { return Ok(()) };
-        if !HARMFUL_PATHS.iter().any(|start| path.starts_with(start)) {
-            return Ok(());
+    /// The harm of a request. It is empty if the node refuses the question, because it then refuses the request too.
+    pub(crate) fn harm_of(
+        &self,
+        method: &Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<Harm, CallError> {
+        let path = path.trim_start_matches("/api/v1/").to_owned();
+        let request = PlannedRequest { method: method.to_string(), path, body: body.cloned() };
+        let is_final = |status: &str| status.starts_with('4') && !["408", "429"].contains(&&status[..3]);
+        match self.harm(&HarmRequest { resources: Vec::new(), request: Some(request) }, TOTAL_MAX) {
+            Err(CallError::Refused { status, .. }) if is_final(&status) => Ok(Harm::default()),
+            answer => answer,
         }
-        let request =
-            PlannedRequest { method: method.to_string(), path: path.to_owned(), body: body.cloned() };
-        let harm = match self.harm(&HarmRequest { resources: Vec::new(), request: Some(request) }, TOTAL_MAX)
-        {
-            Ok(harm) => Some(harm),
-            Err(CallError::Refused { status, .. }) if status.starts_with('5') => {
-                let unknown = vec!["the node could not check this change".to_owned()];
-                Some(Harm { unknown, ..Harm::default() })
-            }
-            // The request itself gets the error, or the node is too old.
-            Err(_) => None,
-        };
-        harm.iter().for_each(print_harm);
-        let Some(path) = path.strip_prefix("access/").filter(|_| self.asks) else { return Ok(()) };
-        if harm.is_some_and(|harm| !harm.many && harm.unknown.is_empty()) {
-            return Ok(());
-        }
-        self.confirm_by_preview(path, body.filter(|body| body.is_object()))
     }
 
-    /// Asks before a block, a removal and the like. The preview leaves out the changes that have never asked, such as an import or
+    /// Prints the harm of a request, and gets the yes that it needs.
+    fn state_harm(&self, method: &Method, path: &str, body: Option<&Value>) -> Result<(), CallError> {
+        if method == Method::GET {
+            return Ok(());
+        }
+        let harm = self.harm_of(method, path, body);
+        let blocks = method == Method::PUT && path.starts_with("/api/v1/access/blocks/");
+        let disables = body == Some(&serde_json::json!({ "disabled": true }))
+            || path.starts_with("/api/v1/access/providers/")
+                && body.is_some_and(|body| body["enabled"] == false);
+        // They are the way out of an emergency.
+        if blocks || disables {
+            harm.iter().for_each(print_harm);
+            return Ok(());
+        }
+        let harm = harm?;
+        print_harm(&harm);
+        if harm.needs_confirmation {
+            return self.confirm("Make this change?");
+        }
+        let may_close_many = harm.many || !harm.unknown.is_empty();
+        match path.strip_prefix("/api/v1/access/") {
+            Some(path) if may_close_many && self.asks => {
+                self.confirm_by_preview(path, body.filter(|body| body.is_object()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Asks before a removal, a new password and the like. The preview leaves out the changes that have never asked, such as an import or
     /// the new roles of a user, and nodes of an earlier release answer it too.
     fn confirm_by_preview(&self, path: &str, body: Option<&Value>) -> Result<(), CallError> {
         let planned = serde_json::json!({ "path": path, "body": body });
@@ -293,14 +305,19 @@ impl ApiClient {
         self.decode(&self.exchange(self.request(Method::POST, HARM_PATH), body, total_max)?)
     }
 
-    /// Whether there is a person to ask.
-    pub(crate) fn can_ask(&self) -> bool {
-        self.asks
+    /// Gets a yes: from `--yes`, or from the person at the terminal.
+    pub(crate) fn confirm(&self, question: &str) -> Result<(), CallError> {
+        if self.asks || self.is_confirmed { self.ask_person(question) } else { Err(CallError::Unconfirmed) }
     }
 
-    /// Asks the person at the terminal, if there is one.
+    /// A client for the requests of a change that is confirmed as a whole.
+    pub(crate) fn confirmed(&self) -> Self {
+        Self { is_confirmed: true, ..self.clone() }
+    }
+
+    /// Asks the person at the terminal, if there is one and `--yes` is not given.
     pub(crate) fn ask_person(&self, question: &str) -> Result<(), CallError> {
-        if !self.asks {
+        if !self.asks || self.is_confirmed {
             return Ok(());
         }
         eprint!("{question} [y/N] ");
@@ -380,6 +397,16 @@ impl ApiClient {
             self.warnings(path, body).iter().for_each(|warning| warn(warning));
         }
         self.state_harm(&method, path, body)?;
+        self.send_confirmed(method, path, body)
+    }
+
+    /// The same for a request whose harm the caller has stated.
+    pub(crate) fn send_confirmed(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<Value, CallError> {
         let body = body.map(Value::to_string).unwrap_or_default();
         self.decode_if_any(&self.exchange(self.request(method, path), body, TOTAL_MAX)?)
     }
@@ -394,7 +421,8 @@ impl ApiClient {
 
     /// Creates something that must not exist yet.
     pub(crate) fn create(&self, path: &str, body: &Value) -> Result<Value, CallError> {
-        self.state_harm(&Method::PUT, path, Some(body))?;
+        // What is new has no messages and no permissions yet.
+        self.harm_of(&Method::PUT, path, Some(body)).iter().for_each(print_harm);
         let request = self.request(Method::PUT, path).header("if-none-match", "*");
         self.decode_if_any(&self.exchange(request, body.to_string(), TOTAL_MAX)?)
     }
@@ -414,7 +442,18 @@ impl ApiClient {
         self.decode_if_any(&self.exchange(self.request(Method::POST, path), text, LARGE_MAX)?)
     }
 
-    /// Posts JSON, with a time limit of its own.
+    /// Tells the node that something goes on. That does no harm, so it is not checked.
+    #[doc(hidden)]
+    pub fn renew(&self, path: &str) -> Result<Value, CallError> {
+        self.decode_if_any(&self.exchange(self.request(Method::PUT, path), "{}".to_owned(), TOTAL_MAX)?)
+    }
+
+    /// Posts JSON without a check of its harm.
+    pub(crate) fn post(&self, path: &str, body: &Value) -> Result<Value, CallError> {
+        self.post_within(path, body, TOTAL_MAX)
+    }
+
+    /// The same with a time limit of its own.
     #[doc(hidden)]
     pub fn post_within(&self, path: &str, body: &Value, total_max: Duration) -> Result<Value, CallError> {
         self.decode_if_any(&self.exchange(self.request(Method::POST, path), body.to_string(), total_max)?)

@@ -203,6 +203,7 @@ impl Hub {
                 // The receiver may have given up.
                 let _ = reply.send(true);
             }
+            (OnApplied::Forget(reply), Outcome::Stale) => drop(reply.send(false)),
             _ => {}
         }
     }

@@ -218,7 +218,8 @@ impl Hub {
             | Query::SharedSubscriptions { .. }
             | Query::Retained { .. } => self.lists.push_back(query),
             // A frozen group would acknowledge the change and drop it. Without a reply the request counts as failed.
-            Query::Disconnect { .. } if self.is_paused() => {}
+            Query::Disconnect { .. } | Query::EndSession { .. } if self.is_paused() => {}
+            Query::EndSession { client_id, subject, reply } => takeover::end(self, client_id, subject, reply),
             Query::Disconnect { client_id, forget, reply } => {
                 takeover::disconnect(self, client_id, forget, reply)
             }
@@ -233,7 +234,6 @@ impl Hub {
             Query::Publishers { hashes, reply } => lookups::publishers(self, hashes, reply),
             Query::Status(query) => lookups::answer_status(self, query),
             Query::Nodes(query) => self.node_questions.handle(query, self.groups.meta(), &mut self.peers),
-            Query::ClosedBy { changes, reply } => crate::queries::harm::count_closed(self, &changes, reply),
             Query::Harm(query) => crate::queries::harm::answer(self, query),
             Query::Subscribers { topics, reply } => self.workers.count_subscribers(topics, reply),
             Query::MoveClients { selection, refuse_for, reply } => {

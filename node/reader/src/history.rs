@@ -242,24 +242,30 @@ impl HistoryReader {
                 read.set(read.get() + matches.bytes);
                 question.offsets = matches.rest;
             }
-            Ok::<_, HistoryError>((found, !question.offsets.is_empty()))
+            Ok::<_, HistoryError>((found, partition, question.offsets))
         };
-        for MatchRange { filter: topics, offsets } in ranges {
+        for MatchRange { filter: topics, offsets, with_copies } in ranges {
             let (covers, before) = (self.route.stored_cover(&topics), found.len());
             let searches = offsets.into_iter().filter_map(|(number, offsets)| {
                 let partition = self.route.numbered(number.into()).filter(|one| covers.contains(*one))?;
-                Some(search(partition, FindMatches { topics: topics.clone(), offsets }))
+                Some(search(partition, FindMatches { topics: topics.clone(), offsets, with_copies }))
             });
+            let mut rest = Vec::new();
             for result in stream::iter(searches).buffered(PARALLEL_READS).collect::<Vec<_>>().await {
-                let (matches, is_partial) = result?;
+                let (matches, partition, offsets) = result?;
                 found.extend(matches);
-                count.is_partial |= is_partial;
+                rest.extend((!offsets.is_empty()).then_some((partition.get(), offsets)));
+            }
+            if !rest.is_empty() {
+                count.is_partial = true;
+                count.rest.push(MatchRange { filter: topics.clone(), offsets: rest, with_copies });
             }
             count.by_filter.insert(topics, (found.len() - before) as u64);
         }
         found.sort();
         found.dedup();
         let total = found.len() as u64;
+        count.positions = found.iter().map(|(partition, offset)| (partition.get(), *offset)).collect();
         found.dedup_by_key(|(partition, _)| *partition);
         Ok(MatchCount { total, oldest: self.oldest_stamp(found).await, ..count })
     }

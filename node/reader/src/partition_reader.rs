@@ -113,7 +113,7 @@ impl PartitionAnswer {
             let position = HistoryPosition { time: self.time, partition: partition.get(), offset };
             let filter = question.filter;
             if position > question.after
-                && (filter.selects_all || !record.is_copy() && filter.selects(&record))
+                && (filter.selects_all || filter.reads(&record) && filter.selects(&record))
             {
                 let mut bytes = Vec::new();
                 record.encode(&mut bytes);

@@ -259,6 +259,8 @@ impl Question for OffsetsAt {
 pub(crate) struct FindMatches {
     pub(crate) topics: String,
     pub(crate) offsets: Range<u64>,
+    #[serde(default)]
+    pub(crate) with_copies: bool,
 }
 
 /// The result of one read for [`FindMatches`].
@@ -285,7 +287,9 @@ impl Question for FindMatches {
         }
         let (first, end) = reader.bounds(partition);
         let (from, below) = (self.offsets.start.max(first), self.offsets.end.min(end));
-        let answer = ReadMessages::of_topics(&self.topics, from..below).answer(partition, reader)?;
+        let mut question = ReadMessages::of_topics(&self.topics, from..below);
+        question.filter.with_copies = self.with_copies;
+        let answer = question.answer(partition, reader)?;
         let offsets = answer.messages.iter().map(|message| message.offset).collect();
         let bytes = if from < below { answer.bytes.max(1_024) } else { 0 };
         Ok(Matches { offsets, rest: answer.next..below, bytes })

@@ -72,7 +72,7 @@ struct Lease {
 impl Lease {
     fn renew(&self) {
         // An earlier release has no such route, and no backup fails for want of a lease.
-        let _ = at_any_node(&self.apis, |api| api.put(&self.path, &json!({})).map(drop));
+        let _ = at_any_node(&self.apis, |api| api.renew(&self.path).map(drop));
     }
 
     fn renew_until(&self, ended: &Receiver<()>, progress: &AtomicU64) {

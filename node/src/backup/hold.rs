@@ -10,7 +10,7 @@ use std::thread::Scope;
 use std::time::{Duration, Instant};
 
 use holdfast_node_cli::client::{ApiClient, CallError};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::error::BackupError;
 
@@ -121,13 +121,13 @@ impl LogHold<'_> {
 fn start_signs_of_life<'scope>(scope: &'scope Scope<'scope, '_>, api: &'scope ApiClient) -> SyncSender<()> {
     let (sender, due) = mpsc::sync_channel(0);
     // The hold itself does not depend on these requests.
-    scope.spawn(move || due.iter().for_each(|()| drop(api.put(HOLD_PATH, &json!({})))));
+    scope.spawn(move || due.iter().for_each(|()| drop(api.renew(HOLD_PATH))));
     sender
 }
 
 /// Asks the nodes in turn until one holds the logs. Returns their first offsets.
 fn request_hold(apis: &[ApiClient]) -> Result<Value, CallError> {
-    let request = |attempt: usize| apis[attempt % apis.len()].put(HOLD_PATH, &json!({}));
+    let request = |attempt: usize| apis[attempt % apis.len()].renew(HOLD_PATH);
     let began = Instant::now();
     let retry = |answer: Result<Value, CallError>, attempt: usize| {
         // A silent node is not waited for twice, because the command cannot end meanwhile.

@@ -372,6 +372,7 @@ impl Node {
             monitor: admin::Monitor::new(config).with_commit(crate::version::commit()),
             live: LiveReaders::default(),
             integrations: Arc::clone(&integrations),
+            removals: holdfast_node_admin::Removals::default(),
         };
         let starting = StartWatchdog::start(config, &setup.monitor.stall, &failed)?;
         // Opened first: operators may ask why there is no cluster yet.

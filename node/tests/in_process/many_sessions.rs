@@ -198,6 +198,7 @@ impl Bench {
             monitor: admin::Monitor::default(),
             live: LiveReaders::default(),
             integrations: Arc::default(),
+            removals: Default::default(),
         };
         let server = admin::open(listener, setup).expect("a server");
         let address = server.address();

@@ -256,7 +256,11 @@ impl Site for SimSite<'_> {
         let ranges = cursor.subscriptions.iter().map(|subscription| {
             let offsets =
                 subscription.starts.iter().zip(&cursor.next).map(|(start, next)| *start.max(next)..u64::MAX);
-            MatchRange { filter: subscription.filter.clone(), offsets: (0..).zip(offsets).collect() }
+            MatchRange {
+                filter: subscription.filter.clone(),
+                offsets: (0..).zip(offsets).collect(),
+                with_copies: false,
+            }
         });
         let count = self.read(|reply| HistoryRequest::Count(ranges.collect(), reply))?;
         Ok(Backlog { waiting: count.total, is_partial: count.is_partial, behind: client.backlog })

@@ -175,7 +175,8 @@ impl Site for StormSite<'_> {
             (Some("published"), None) => return Ok(Trace::Unfinished),
             (Some("published"), Some(false)) => return Ok(Trace::NotFound),
             (Some("delivered"), Some(false)) => Trace::Waits,
-            (Some("delivered"), Some(true)) => Trace::Received,
+            // After a restart the nodes only know that the cursor has passed it.
+            (Some("delivered"), Some(true) | None) => Trace::Received,
             _ => return Err(format!("the trace of {topic} says: {}", trace["sentence"])),
         };
         // A position is `TIME.PARTITION.OFFSET`.

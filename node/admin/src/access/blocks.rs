@@ -7,6 +7,7 @@ use axum::{Extension, Json};
 use holdfast_node_access::{Block, BlockKind};
 use holdfast_node_api::answer::{Date, Time};
 use holdfast_node_api::page::PageAnswer;
+use holdfast_node_api::resources::ResourceKind;
 use holdfast_node_api::rights::OPERATOR;
 use holdfast_node_base::clock::parse_rfc_3339;
 use holdfast_node_base::cluster_time::date;
@@ -21,7 +22,7 @@ use crate::auth::routes::Routes;
 use crate::context::input::{Body, Shared, Url, checked_body};
 use crate::http::problem::Problem;
 use crate::http::typed::Versioned;
-use crate::openapi::Operation;
+use crate::openapi::{Operation, RouteHarm};
 
 const KIND: AccessKind = AccessKind::Block;
 
@@ -47,6 +48,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         put,
         Operation::new(Method::PUT, "/api/v1/access/blocks/{kind}/{value}", OPERATOR)
+            .harm(RouteHarm::Resource(ResourceKind::Blocks))
             .named("putBlock", "Blocks clients, and closes their connections.")
             .description("`value`: The client id, user name, address or network, or pattern of client ids.")
             .path_values(&KINDS)
@@ -55,6 +57,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         delete,
         Operation::new(Method::DELETE, "/api/v1/access/blocks/{kind}/{value}", OPERATOR)
+            .harm(RouteHarm::Resource(ResourceKind::Blocks))
             .named("removeBlock", "Removes a block.")
             .path_values(&KINDS)
             .fails(404, "No such block."),

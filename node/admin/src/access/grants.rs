@@ -26,10 +26,8 @@ pub(super) async fn check_topics(
     if old.disabled && !new.disabled {
         return Err(refusal("enabling a user"));
     }
-    // Rules may have `${client_id}`, and an empty list admits every id.
-    let keeps_client_ids = old.client_ids.is_empty()
-        || !new.client_ids.is_empty() && new.client_ids.iter().all(|id| old.client_ids.contains(id));
-    if !keeps_client_ids {
+    // Rules may have `${client_id}`.
+    if admits_further_ids(old, new) {
         return Err(refusal("allowing further client ids"));
     }
     // The order of the roles decides among rules of `first_match`.
@@ -51,6 +49,13 @@ pub(super) async fn check_topics(
         }
     }
     Ok(())
+}
+
+/// Whether `new` admits a client id that `old` does not. An empty list admits every id.
+pub(crate) fn admits_further_ids(old: &Credential, new: &Credential) -> bool {
+    let has_new_id =
+        new.client_ids.is_empty() || new.client_ids.iter().any(|id| !old.client_ids.contains(id));
+    has_new_id && !old.client_ids.is_empty()
 }
 
 /// Whether a role can keep a client from topics that its other roles allow.

@@ -22,7 +22,7 @@ use crate::context::input::Shared;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::http::typed::TextBody;
-use crate::openapi::Operation;
+use crate::openapi::{Operation, RouteHarm};
 
 /// Changes that are under way at a time.
 const AT_ONCE: usize = 512;
@@ -33,7 +33,7 @@ const ERRORS_MAX: usize = 100;
 pub(super) fn add(routes: &mut Routes) {
     routes.add(
         import,
-        Operation::new(Method::POST, "/api/v1/access/import", ADMIN)
+        Operation::new(Method::POST, "/api/v1/access/import", ADMIN).harm(RouteHarm::Import)
             .named("importCredentials", "Stores many credentials. The request is safe to repeat.")
             .description(
                 "One credential per line, as JSON: the fields of a credential, with `user`, `client_id` or both. Its \
@@ -47,6 +47,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         check,
         Operation::new(Method::POST, "/api/v1/access/import/check", ADMIN)
+            .harm(RouteHarm::None)
             .named("checkCredentials", "Names the lines that an import would refuse, and stores nothing.")
             .fails(413, "The body is too large; send fewer lines."),
     );

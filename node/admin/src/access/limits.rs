@@ -18,7 +18,7 @@ use crate::context::input::{Body, Shared, checked_body};
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::http::typed::{Preconditions, Verbatim, Versioned};
-use crate::openapi::{Describe, Operation};
+use crate::openapi::{Describe, Operation, RouteHarm};
 
 /// Attempts to apply a patch while others change the limits as well.
 const ATTEMPTS_MAX: usize = 8;
@@ -36,7 +36,7 @@ pub(super) fn add(routes: &mut Routes) {
     );
     routes.add(
         put,
-        Operation::new(Method::PUT, "/api/v1/access/limits", ADMIN)
+        Operation::new(Method::PUT, "/api/v1/access/limits", ADMIN).harm(RouteHarm::None)
             .named(
                 "setLimits",
                 "Replaces the limits that the cluster stores. A limit that is omitted comes from the settings of each \
@@ -49,7 +49,7 @@ pub(super) fn add(routes: &mut Routes) {
     );
     routes.add(
         patch,
-        Operation::new(Method::PATCH, "/api/v1/access/limits", ADMIN)
+        Operation::new(Method::PATCH, "/api/v1/access/limits", ADMIN).harm(RouteHarm::None)
             .named(
                 "changeLimits",
                 "Changes the limits that are named (JSON merge patch). null restores the setting of each node.",

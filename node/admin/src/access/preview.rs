@@ -5,7 +5,9 @@ use axum::extract::State;
 use axum::http::Method;
 use holdfast_node_access::{BlockKind, CredentialId, RoleDocument};
 use holdfast_node_api::rights::OPERATOR;
+use holdfast_node_channel::planned_access::PlannedCredentials;
 use holdfast_node_channel::query::Query;
+use holdfast_node_channel::query::harm::HarmQuery;
 use holdfast_node_state::access::{AccessChange, AccessKind};
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
@@ -20,7 +22,7 @@ use crate::context::input::{Body, Shared, checked_body};
 use crate::context::nodes::{NodeQuestion, PlannedChange};
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
-use crate::openapi::Operation;
+use crate::openapi::{Operation, RouteHarm};
 
 /// Connections from which on a change should be confirmed.
 pub(crate) const MANY: u64 = 10;
@@ -30,6 +32,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         preview,
         Operation::new(Method::POST, "/api/v1/access/preview", OPERATOR)
+            .harm(RouteHarm::None)
             .named("previewAccess", "Counts the connections that a change would close, without making it."),
     );
 }
@@ -65,7 +68,10 @@ pub(crate) async fn of_this_node(api: &ApiState, change: &PlannedChange) -> Resu
     {
         changes.remove(0);
     }
-    api.ask(|reply| Query::ClosedBy { changes, reply }).await
+    let deleted = changes.iter().filter(|one| one.kind() == AccessKind::Credential && one.document.is_none());
+    let changed = deleted.map(|change| (change.name.clone(), None)).collect();
+    let credentials = PlannedCredentials { changed, ..PlannedCredentials::default() };
+    Ok(api.ask(|reply| Query::Harm(HarmQuery::Connections { changes, credentials, reply })).await?.closed)
 }
 
 /// The change of a row with the same effect on connections. A credential that ends its connections is deleted.

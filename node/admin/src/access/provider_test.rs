@@ -21,13 +21,14 @@ use crate::auth::routes::Routes;
 use crate::context::input::{Body, Id, Shared, checked_body, checked_id};
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
-use crate::openapi::Operation;
+use crate::openapi::{Operation, RouteHarm};
 
 /// Adds the routes of this module.
 pub(super) fn add(routes: &mut Routes) {
     routes.add(
         test,
         Operation::new(Method::POST, "/api/v1/access/providers/{name}/test", ADMIN)
+            .harm(RouteHarm::None)
             .named("testProvider", "Tests a client against a provider that is not saved."),
     );
 }

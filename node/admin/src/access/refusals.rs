@@ -18,7 +18,7 @@ use crate::context::input::{Shared, Url, checked};
 use crate::context::nodes::NodeQuestion;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
-use crate::openapi::Operation;
+use crate::openapi::{Operation, RouteHarm};
 
 /// Bytes of the answer of one node, at most: some 1,000 clients.
 const ANSWER_BYTES_MAX: usize = 256 * 1024;
@@ -34,6 +34,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         forget,
         Operation::new(Method::DELETE, "/api/v1/access/refusals", OPERATOR)
+            .harm(RouteHarm::None)
             .named("forgetRefusals", "Empties the lists of all nodes that respond.")
             .answers(204, "The list is empty."),
     );

@@ -20,7 +20,7 @@ use crate::context::input::{Id, Shared, Url, checked_id};
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::http::typed::{Preconditions, TextBody, Versioned};
-use crate::openapi::Operation;
+use crate::openapi::{Operation, RouteHarm};
 
 /// A kind of resource whose row is its document.
 pub(crate) trait NamedResource: Send + Sync + 'static {
@@ -69,13 +69,17 @@ pub(crate) fn add_routes<R: NamedResource>(routes: &mut Routes) {
     let named = |method, path, least, [id, summary]: [&str; 2]| {
         Operation::new(method, path, least).named(id, summary)
     };
+    let harm = RouteHarm::Resource(R::KIND);
     let all = texts.path.trim_end_matches("/{name}");
     let unknown = format!("No such {}.", R::KIND.noun());
     let conflict = "There are too many, it conflicts with what exists, or a node runs an earlier release.";
     routes.add(list::<R>, named(Method::GET, all, texts.readers, texts.list));
     routes.add(show::<R>, named(Method::GET, texts.path, texts.readers, texts.show).fails(404, &unknown));
-    routes.add(save::<R>, named(Method::PUT, texts.path, ADMIN, texts.save).fails(409, conflict));
-    routes.add(remove::<R>, named(Method::DELETE, texts.path, ADMIN, texts.remove).fails(404, &unknown));
+    routes.add(save::<R>, named(Method::PUT, texts.path, ADMIN, texts.save).harm(harm).fails(409, conflict));
+    routes.add(
+        remove::<R>,
+        named(Method::DELETE, texts.path, ADMIN, texts.remove).harm(harm).fails(404, &unknown),
+    );
 }
 
 async fn list<R: NamedResource>(

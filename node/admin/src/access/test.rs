@@ -27,7 +27,7 @@ use crate::context::input::{Body, Shared, checked_body};
 use crate::context::state::ApiState;
 use crate::http::local_node::message_limits;
 use crate::http::problem::Problem;
-use crate::openapi::Operation;
+use crate::openapi::{Operation, RouteHarm};
 
 /// Roles of one question.
 const ROLES_MAX: usize = 32;
@@ -37,6 +37,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         test,
         Operation::new(Method::POST, "/api/v1/access/test", OPERATOR)
+            .harm(RouteHarm::None)
             .named("testAccess", "Tests whether an action is allowed, without performing it.")
             .fails(404, "The client has no credential, and the request names no roles."),
     );

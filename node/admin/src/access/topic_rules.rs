@@ -87,7 +87,8 @@ struct TopicRuleRefusals {
     cause: String,
 }
 
-async fn refusals(State(api): Shared) -> Result<Json<PageAnswer<TopicRuleRefusals>>, Problem> {
+/// The refusals of all nodes, by the name of the rule.
+pub(crate) async fn all_refusals(api: &ApiState) -> Result<BTreeMap<String, Refusals>, Problem> {
     let nodes = api.ask_nodes::<BTreeMap<String, Refusals>>(&NodeQuestion::TopicRuleRefusals).await?;
     let mut all: BTreeMap<String, Refusals> = BTreeMap::new();
     for (name, of_node) in nodes.answers.into_iter().flat_map(|(_, rules)| rules) {
@@ -97,6 +98,11 @@ async fn refusals(State(api): Shared) -> Result<Json<PageAnswer<TopicRuleRefusal
             (sum.last, sum.cause) = (of_node.last, of_node.cause);
         }
     }
+    Ok(all)
+}
+
+async fn refusals(State(api): Shared) -> Result<Json<PageAnswer<TopicRuleRefusals>>, Problem> {
+    let all = all_refusals(&api).await?;
     let item = |(name, Refusals { count, last, cause })| TopicRuleRefusals {
         name,
         count,

@@ -6,6 +6,7 @@ use axum::http::{Method, StatusCode};
 use axum::{Extension, Json};
 use holdfast_node_access::{Credential, CredentialId, Mechanism, PasswordHash, ScramKeys, generate_password};
 use holdfast_node_api::page::PageAnswer;
+use holdfast_node_api::resources::ResourceKind;
 use holdfast_node_api::rights::OPERATOR;
 use holdfast_node_base::cluster_time::date;
 use holdfast_node_base::feature::Feature;
@@ -27,7 +28,7 @@ use crate::context::state::ApiState;
 use crate::http::passwords::is_hash_of;
 use crate::http::problem::Problem;
 use crate::http::typed::{Preconditions, Versioned, parse_json};
-use crate::openapi::Operation;
+use crate::openapi::{Operation, RouteHarm};
 
 const KIND: AccessKind = AccessKind::Credential;
 
@@ -48,7 +49,7 @@ pub(super) fn add(routes: &mut Routes) {
     );
     routes.add(
         put_user,
-        Operation::new(Method::PUT, "/api/v1/access/users/{user}", OPERATOR).named(
+        Operation::new(Method::PUT, "/api/v1/access/users/{user}", OPERATOR).harm(RouteHarm::Resource(ResourceKind::Users)).named(
             "putCredentialOfUser",
             "Creates or replaces the credential of a user. Omitted fields get their defaults, but the secret is kept.",
         ),
@@ -56,12 +57,14 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         patch_user,
         Operation::new(Method::PATCH, "/api/v1/access/users/{user}", OPERATOR)
+            .harm(RouteHarm::Resource(ResourceKind::Users))
             .named("changeCredentialOfUser", "Changes the given fields of the credential of a user.")
             .fails(404, "No such credential."),
     );
     routes.add(
         delete_user,
         Operation::new(Method::DELETE, "/api/v1/access/users/{user}", OPERATOR)
+            .harm(RouteHarm::Resource(ResourceKind::Users))
             .named("removeCredentialOfUser", "Removes the credential of a user, and closes its connections.")
             .fails(404, "No such credential."),
     );
@@ -77,7 +80,7 @@ fn add_with_client_id(routes: &mut Routes) {
     );
     routes.add(
         put_client,
-        Operation::new(Method::PUT, "/api/v1/access/client_ids/{client_id}", OPERATOR).named(
+        Operation::new(Method::PUT, "/api/v1/access/client_ids/{client_id}", OPERATOR).harm(RouteHarm::Resource(ResourceKind::Users)).named(
             "putCredentialOfClientId",
             "Creates or replaces the credential of a client id. Omitted fields get their defaults, but the secret is \
              kept.",
@@ -86,12 +89,14 @@ fn add_with_client_id(routes: &mut Routes) {
     routes.add(
         patch_client,
         Operation::new(Method::PATCH, "/api/v1/access/client_ids/{client_id}", OPERATOR)
+            .harm(RouteHarm::Resource(ResourceKind::Users))
             .named("changeCredentialOfClientId", "Changes the given fields of the credential of a client id.")
             .fails(404, "No such credential."),
     );
     routes.add(
         delete_client,
         Operation::new(Method::DELETE, "/api/v1/access/client_ids/{client_id}", OPERATOR)
+            .harm(RouteHarm::Resource(ResourceKind::Users))
             .named(
                 "removeCredentialOfClientId",
                 "Removes the credential of a client id, and closes its connections.",
@@ -109,7 +114,7 @@ fn add_with_client_id(routes: &mut Routes) {
     );
     routes.add(
         put_both,
-        Operation::new(Method::PUT, "/api/v1/access/users/{user}/client_ids/{client_id}", OPERATOR).named(
+        Operation::new(Method::PUT, "/api/v1/access/users/{user}/client_ids/{client_id}", OPERATOR).harm(RouteHarm::Resource(ResourceKind::Users)).named(
             "putCredentialOfUserAndClientId",
             "Creates or replaces the credential of a user with one client id. Omitted fields get their defaults, but \
              the secret is kept.",
@@ -118,6 +123,7 @@ fn add_with_client_id(routes: &mut Routes) {
     routes.add(
         patch_both,
         Operation::new(Method::PATCH, "/api/v1/access/users/{user}/client_ids/{client_id}", OPERATOR)
+            .harm(RouteHarm::Resource(ResourceKind::Users))
             .named(
                 "changeCredentialOfUserAndClientId",
                 "Changes the given fields of the credential of a user with one client id.",
@@ -127,6 +133,7 @@ fn add_with_client_id(routes: &mut Routes) {
     routes.add(
         delete_both,
         Operation::new(Method::DELETE, "/api/v1/access/users/{user}/client_ids/{client_id}", OPERATOR)
+            .harm(RouteHarm::Resource(ResourceKind::Users))
             .named(
                 "removeCredentialOfUserAndClientId",
                 "Removes the credential of a user with one client id, and closes its connections.",

@@ -20,7 +20,7 @@ use crate::context::input::{Body, Shared, checked_body};
 use crate::context::nodes::PlannedChange;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
-use crate::openapi::Operation;
+use crate::openapi::{Operation, RouteHarm};
 
 /// Warnings of one response. Further ones are left out.
 const WARNINGS_MAX: usize = 20;
@@ -30,6 +30,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         warnings,
         Operation::new(Method::POST, "/api/v1/access/warnings", OPERATOR)
+            .harm(RouteHarm::None)
             .named("accessWarnings", "Names the likely mistakes in a change, without making it."),
     );
 }

@@ -22,7 +22,7 @@ use crate::http::passwords::is_hash_of;
 use crate::http::peer::Peer;
 use crate::http::problem::Problem;
 use crate::http::typed::{Preconditions, Versioned};
-use crate::openapi::Operation;
+use crate::openapi::{Operation, RouteHarm};
 
 /// Adds the routes of this module.
 pub(super) fn add(routes: &mut Routes) {
@@ -39,7 +39,7 @@ pub(super) fn add(routes: &mut Routes) {
     );
     routes.add(
         put,
-        Operation::new(Method::PUT, "/api/v1/admins/{name}", ADMIN)
+        Operation::new(Method::PUT, "/api/v1/admins/{name}", ADMIN).harm(RouteHarm::None)
             .named(
                 "putAdmin",
                 "Creates or changes an administrator. A new password logs the administrator out. Creating the first \
@@ -57,6 +57,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         remove,
         Operation::new(Method::DELETE, "/api/v1/admins/{name}", ADMIN)
+            .harm(RouteHarm::Always("removes an administrator, and ends its logins"))
             .named("removeAdmin", "Removes an administrator, and logs the administrator out.")
             .fails(404, "No such administrator.")
             .fails(409, "Nobody else has the role `admin`, or a node runs an earlier release."),
@@ -64,6 +65,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         change_password,
         Operation::new(Method::PUT, "/api/v1/password", METRICS)
+            .harm(RouteHarm::None)
             .named(
                 "changePassword",
                 "Changes the password of the administrator who is logged in, and logs the administrator out.",

@@ -22,7 +22,7 @@ use crate::context::state::ApiState;
 use crate::http::peer::Peer;
 use crate::http::problem::Problem;
 use crate::monitor::LostMajority;
-use crate::openapi::{Describe, Operation};
+use crate::openapi::{Describe, Operation, RouteHarm};
 
 /// Time after which a login ends.
 pub(super) const LOGIN_TIME: Duration = Duration::from_secs(12 * 60 * 60);
@@ -31,7 +31,7 @@ pub(super) const LOGIN_TIME: Duration = Duration::from_secs(12 * 60 * 60);
 pub(super) fn add(routes: &mut Routes) {
     routes.add(
         login,
-        Operation::new(Method::POST, "/api/v1/login", Least::Anyone)
+        Operation::new(Method::POST, "/api/v1/login", Least::Anyone).harm(RouteHarm::None)
             .named(
                 "login",
                 "Logs an administrator in. The response sets the cookie, which is valid on every node for twelve hours.",
@@ -52,7 +52,9 @@ pub(super) fn add(routes: &mut Routes) {
     );
     routes.add(
         logout,
-        Operation::new(Method::POST, "/api/v1/logout", METRICS).named("logout", "Logs out on every node."),
+        Operation::new(Method::POST, "/api/v1/logout", METRICS)
+            .harm(RouteHarm::None)
+            .named("logout", "Logs out on every node."),
     );
 }
 

@@ -25,7 +25,7 @@ use crate::context::state::ApiState;
 use crate::http::peer::Peer;
 use crate::http::problem::Problem;
 use crate::openapi::Describe;
-use crate::openapi::Operation;
+use crate::openapi::{Operation, RouteHarm};
 
 /// The cookie with the secret of a login that has begun.
 const FLOW_COOKIE: &str = "holdfast_sso";
@@ -42,6 +42,7 @@ pub(super) fn add(routes: &mut Routes) {
     );
     let step = |path| {
         Operation::new(Method::POST, path, Least::Anyone)
+            .harm(RouteHarm::None)
             .fails(404, "Single sign-on is not set up.")
             .fails(429, "Too many logins wait for the provider.")
     };

@@ -24,7 +24,7 @@ use crate::context::input::{
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::http::typed::Created;
-use crate::openapi::Operation;
+use crate::openapi::{Operation, RouteHarm};
 
 /// Topic roles of one token, at most.
 const TOPIC_ROLES_MAX: usize = 32;
@@ -38,7 +38,7 @@ pub(super) fn add(routes: &mut Routes) {
     );
     routes.add(
         create,
-        Operation::new(Method::POST, "/api/v1/tokens", ADMIN)
+        Operation::new(Method::POST, "/api/v1/tokens", ADMIN).harm(RouteHarm::None)
             .named("createToken", "Creates an API token.")
             .answers(201, "The token. Its secret is never shown again.")
             .fails(
@@ -55,6 +55,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         remove,
         Operation::new(Method::DELETE, "/api/v1/tokens/{id}", ADMIN)
+            .harm(RouteHarm::Always("locks out the programs that use the token"))
             .named("removeToken", "Removes an API token.")
             .fails(404, "No such token.")
             .fails(409, "A node runs an earlier release."),

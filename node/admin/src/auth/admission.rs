@@ -115,13 +115,18 @@ impl Guard {
             let detail = "a token with topic roles may only read and publish messages";
             return Err(Problem::new(StatusCode::FORBIDDEN, detail).with_code("not_allowed"));
         }
-        if self.least.is_met_by(requester.rights) {
-            return Ok(requester);
-        }
-        let least = self.least.names().join("` and the permission `");
-        let detail = format!("this needs at least the role `{least}`");
-        Err(Problem::new(StatusCode::FORBIDDEN, detail).with_code("not_allowed"))
+        check_rights(self.least, &requester)?;
+        Ok(requester)
     }
+}
+
+/// Refuses a requester who lacks the rights that a route needs.
+pub(crate) fn check_rights(least: Least, requester: &Requester) -> Result<(), Problem> {
+    if least.is_met_by(requester.rights) {
+        return Ok(());
+    }
+    let detail = format!("this needs at least the role `{}`", least.names().join("` and the permission `"));
+    Err(Problem::new(StatusCode::FORBIDDEN, detail).with_code("not_allowed"))
 }
 
 /// How a request was admitted.

@@ -10,6 +10,7 @@ use holdfast_node_state::access::{AccessChange, AccessKind, AccessOp, AccessOutc
 use serde::Serialize;
 
 use super::requester::ADMINISTERED;
+use crate::context::removals::Removals;
 use crate::context::state::ApiState;
 use crate::given_up_backlogs;
 use crate::http::problem::Problem;
@@ -120,8 +121,11 @@ impl ApiState {
     pub(crate) async fn propose(&self, mut op: AccessOp) -> Result<AccessAnswer, Problem> {
         let events = given_up_backlogs::events(self, &op.changes).await?;
         op.actions.extend_from_slice(&events);
+        let removed = Removals::owners(&op.changes);
         let answer =
-            self.ask_within(CHANGE_MAX, |reply| Query::ChangeAccess { op, confirm: true, reply }).await??;
+            self.ask_within(CHANGE_MAX, |reply| Query::ChangeAccess { op, confirm: true, reply }).await;
+        self.removals.end_sessions(removed).await;
+        let answer = answer??;
         events.iter().for_each(|event| tracing::warn!("{}", event.name));
         Ok(answer)
     }

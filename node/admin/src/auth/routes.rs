@@ -2,15 +2,17 @@
 
 use std::sync::Arc;
 
-use axum::Router;
 use axum::handler::Handler;
+use axum::http::Method;
 use axum::middleware::from_fn_with_state;
 use axum::routing::{MethodFilter, MethodRouter, on};
+use axum::{Extension, Router};
+use holdfast_node_api::rights::Least;
 
 use super::admission::{Guard, check};
 use super::requester::COOKIE;
 use crate::context::state::ApiState;
-use crate::openapi::{self, DescribeHandler, Operation};
+use crate::openapi::{self, DescribeHandler, Operation, RouteHarm};
 
 /// Routes, and the rights that they need.
 pub(crate) struct Routes {
@@ -24,6 +26,14 @@ struct Declared {
     operation: Operation,
     /// Adds what the types of the handler say. It runs only when somebody asks for the description.
     describe: fn(&mut Operation),
+}
+
+/// What a route needs and can harm. Handlers get those of all routes as `Extension<Arc<[DeclaredRoute]>>`.
+pub(crate) struct DeclaredRoute {
+    pub(crate) method: Method,
+    pub(crate) path: &'static str,
+    pub(crate) least: Least,
+    pub(crate) harm: RouteHarm,
 }
 
 impl Routes {
@@ -58,15 +68,12 @@ impl Routes {
         openapi::document(operations, COOKIE)
     }
 
-    /// Method, path and least rights of each route.
-    #[cfg(test)]
-    pub(crate) fn declared(
-        &self,
-    ) -> Vec<(axum::http::Method, &'static str, holdfast_node_api::rights::Least)> {
-        self.declared
-            .iter()
-            .map(|Declared { operation, .. }| (operation.method.clone(), operation.path, operation.least))
-            .collect()
+    pub(crate) fn declared(&self) -> Arc<[DeclaredRoute]> {
+        let route = |Declared { operation, .. }: &Declared| {
+            let Operation { path, least, harm, .. } = *operation;
+            DeclaredRoute { method: operation.method.clone(), path, least, harm }
+        };
+        self.declared.iter().map(route).collect()
     }
 
     /// The router. Other paths are answered by `no_path`, other methods by `no_method`.
@@ -75,6 +82,11 @@ impl Routes {
         no_path: impl Handler<P, Arc<ApiState>>,
         no_method: impl Handler<M, Arc<ApiState>>,
     ) -> Router {
-        self.router.fallback(no_path).method_not_allowed_fallback(no_method).with_state(self.api)
+        let declared = Extension(self.declared());
+        self.router
+            .fallback(no_path)
+            .method_not_allowed_fallback(no_method)
+            .layer(declared)
+            .with_state(self.api)
     }
 }

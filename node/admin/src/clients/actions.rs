@@ -25,7 +25,7 @@ use crate::context::input::{Body, Id, Shared, Url, checked, checked_body, checke
 use crate::context::nodes::NodeQuestion;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
-use crate::openapi::Operation;
+use crate::openapi::{Operation, RouteHarm};
 
 /// Clients of one request, at most.
 pub(crate) const CLIENTS_MAX: usize = 1_000;
@@ -43,6 +43,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         disconnect_one,
         Operation::new(Method::DELETE, "/api/v1/clients/{client_id}", OPERATOR)
+            .harm(RouteHarm::Disconnect)
             .named("disconnect", "Disconnects a client.")
             .answers(204, "It is done.")
             .fails(404, "No such session.")
@@ -51,6 +52,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         disconnect_several,
         Operation::new(Method::POST, "/api/v1/disconnect", OPERATOR)
+            .harm(RouteHarm::Disconnect)
             .named("disconnectSeveral", "Disconnects several clients.")
             .fails(400, "The body is invalid.")
             .fails(409, "A session belongs to an integration."),
@@ -58,6 +60,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         subscribe,
         Operation::new(Method::POST, "/api/v1/clients/{client_id}/subscriptions", OPERATOR)
+            .harm(RouteHarm::None)
             .named("subscribe", "Adds a subscription to a session, or replaces the one with this filter.")
             .description(
                 "The client may be connected to any node, or absent. It gets only messages that its rules \
@@ -72,6 +75,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         unsubscribe,
         Operation::new(Method::DELETE, "/api/v1/clients/{client_id}/subscriptions", OPERATOR)
+            .harm(RouteHarm::Unsubscribe)
             .named("unsubscribe", "Removes a subscription from a session.")
             .answers(204, "It is removed.")
             .fails(404, "No such session, or no such subscription.")

@@ -22,7 +22,7 @@ use crate::context::input::{Body, Id, Shared, Url, checked, checked_body, checke
 use crate::context::nodes::{CaptureAction, NodeQuestion};
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
-use crate::openapi::Operation;
+use crate::openapi::{Operation, RouteHarm};
 
 const PATH: &str = "/api/v1/clients/{client_id}/capture";
 /// Length of a capture, at most.
@@ -33,6 +33,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         start,
         Operation::new(Method::POST, PATH, OPERATOR)
+            .harm(RouteHarm::None)
             .named(
                 "startCapture",
                 "Records the packets of a client id on all nodes, in place of its last capture.",
@@ -47,6 +48,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         stop,
         Operation::new(Method::DELETE, PATH, OPERATOR)
+            .harm(RouteHarm::None)
             .named("stopCapture", "Ends a capture. Its packets can be read for another hour.")
             .fails(409, "Refused. `code` is feature_level."),
     );

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Instant;
 
 use holdfast_node_api::answer::Client;
 use holdfast_node_api::findings::Finding;
@@ -15,6 +16,7 @@ use holdfast_node_channel::reconnects::ConnectCount;
 use holdfast_node_integration::row::CLIENT_ID_PREFIX;
 
 use super::rates::oldest_seconds;
+use crate::backlog::Backlog;
 use crate::context::nodes::NodeQuestion;
 use crate::context::state::ApiState;
 use crate::findings::FindingCode;
@@ -105,7 +107,7 @@ async fn count_backlog(api: &ApiState, client_id: &str, owed_bytes: u64) -> Resu
         return Ok(BacklogSample::default());
     }
     session.cursor.subscriptions.retain(|subscription| !subscription.is_shared());
-    let count = api.count_waiting(&session.client, &session.cursor).await?;
+    let count = Backlog::of_session(&session).find_unread(api, Instant::now()).await?;
     let mut sample = BacklogSample {
         behind: session.client.backlog,
         waiting: count.total,

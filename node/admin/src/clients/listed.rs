@@ -7,11 +7,11 @@ use holdfast_node_api::page::Page;
 use holdfast_node_base::cluster_time;
 use holdfast_node_channel::history::MatchCount;
 use holdfast_node_channel::query::Query;
-use holdfast_node_channel::query::status::SessionCursor;
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::rates::oldest_seconds;
+use crate::backlog::Backlog;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 
@@ -71,7 +71,5 @@ pub(super) async fn listed(
 
 async fn count(api: &ApiState, client: &Client) -> Option<MatchCount> {
     let session = api.session(&client.client_id, None).await.ok()?;
-    let mut count = api.count_waiting(&session.client, &session.cursor).await.ok()?;
-    count.is_partial |= client.subscriptions > SessionCursor::SUBSCRIPTIONS_MAX as u64;
-    Some(count)
+    Backlog::of_session(&session).find_unread(api, Instant::now()).await.ok()
 }

@@ -1,6 +1,7 @@
 //! Whether one client keeps up: the messages that wait for it, and its last hour.
 
 use std::collections::BTreeMap;
+use std::time::Instant;
 
 use axum::Json;
 use axum::extract::State;
@@ -11,13 +12,14 @@ use holdfast_node_api::rights::VIEWER;
 use holdfast_node_base::cluster_time::group_time;
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::client_log::{ClientLogEvent, ClientLogKind, DroppedMessage};
-use holdfast_node_channel::history::{HistoryRequest, MatchCount, MatchRange};
+use holdfast_node_channel::history::MatchCount;
 use holdfast_node_channel::query::status::SessionCursor;
 use holdfast_node_channel::topic_rates::per_second;
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::auth::routes::Routes;
+use crate::backlog::Backlog;
 use crate::context::input::{Id, Shared, checked_id};
 use crate::context::nodes::NodeQuestion;
 use crate::context::state::ApiState;
@@ -100,9 +102,11 @@ async fn client_rates(State(api): Shared, id: Id) -> Result<Json<ClientProgress>
     let mut session = api.session(&client_id, None).await?;
     session.cursor.subscriptions.sort_by(|one, other| one.filter.cmp(&other.filter));
     let (client, cursor) = (&session.client, &session.cursor);
-    let (count, arriving) = tokio::try_join!(api.count_waiting(client, cursor), api.arriving(cursor))?;
+    let backlog = Backlog::of_session(&session);
+    let (count, arriving) =
+        tokio::try_join!(backlog.find_unread(&api, Instant::now()), api.arriving(cursor))?;
     let is_cut = client.subscriptions > SessionCursor::SUBSCRIPTIONS_MAX as u64;
-    let waiting_is_more = count.is_partial || is_cut && client.backlog > 0;
+    let waiting_is_more = count.is_partial;
     let question =
         NodeQuestion::ClientSteps { client_id, waiting: (!waiting_is_more).then_some(count.total) };
     let found = api.ask_nodes::<Vec<ClientStep>>(&question).await?;
@@ -156,23 +160,6 @@ impl From<ClientStep> for ShownStep {
 }
 
 impl ApiState {
-    /// Counts the messages after a cursor that match its subscriptions.
-    pub(super) async fn count_waiting(
-        &self,
-        client: &Client,
-        cursor: &SessionCursor,
-    ) -> Result<MatchCount, Problem> {
-        if client.backlog == 0 {
-            return Ok(MatchCount::default());
-        }
-        let ranges = cursor.subscriptions.iter().filter(|one| !one.is_shared()).map(|one| {
-            let offsets = one.starts.iter().zip(&cursor.next).map(|(start, next)| *start.max(next)..u64::MAX);
-            MatchRange { filter: one.filter.clone(), offsets: (0..).zip(offsets).collect() }
-        });
-        let ranges = ranges.collect();
-        self.read(|reply| HistoryRequest::Count(ranges, reply)).await
-    }
-
     /// The last forbidden topic to which its connection has published in five minutes.
     async fn forbidden_topic(&self, client: &Client, now: u64) -> Result<Option<String>, Problem> {
         let Some(node) = client.node else { return Ok(None) };

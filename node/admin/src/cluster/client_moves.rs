@@ -20,7 +20,7 @@ use crate::context::input::{Body, Shared, checked_body};
 use crate::context::nodes::{ClientMove, NodeQuestion};
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
-use crate::openapi::Operation;
+use crate::openapi::{Operation, RouteHarm};
 
 /// Clients of one request, at most.
 const COUNT_MAX: u64 = 10_000;
@@ -32,6 +32,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         move_clients,
         Operation::new(Method::POST, "/api/v1/cluster/nodes/{node}/move-clients", OPERATOR)
+            .harm(RouteHarm::Always("disconnects clients of the node"))
             .named("moveClients", "Disconnects some clients of a node, so that they connect to other nodes.")
             .description("Clients without a will go first. MQTT 5.0 clients get the reason code 0x9C.")
             .fails(400, "The body is invalid.")

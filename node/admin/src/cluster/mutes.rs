@@ -21,7 +21,7 @@ use crate::context::input::{Body, Id, Shared, checked_body, checked_id};
 use crate::context::state::ApiState;
 use crate::findings::{FindingCode, Risk};
 use crate::http::problem::Problem;
-use crate::openapi::Operation;
+use crate::openapi::{Operation, RouteHarm};
 
 /// A mute ends, so that somebody looks at it again.
 const DAYS_MAX: u64 = 366;
@@ -37,6 +37,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         mute,
         route(Method::PUT)
+            .harm(RouteHarm::None)
             .named("muteFinding", "Leaves the findings with a code out of the health for a while.")
             .fails(404, "There is no such code.")
             .fails(409, "This finding cannot be muted, or a node runs an earlier release."),
@@ -44,6 +45,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         unmute,
         route(Method::DELETE)
+            .harm(RouteHarm::None)
             .named("unmuteFinding", "Ends a mute.")
             .answers(204, "The findings count again.")
             .fails(404, "The code is not muted."),

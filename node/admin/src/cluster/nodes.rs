@@ -17,7 +17,7 @@ use crate::context::input::{Shared, Url, checked};
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::integrations;
-use crate::openapi::Operation;
+use crate::openapi::{Operation, RouteHarm};
 
 pub(super) type Number = Result<Path<u64>, PathRejection>;
 
@@ -30,7 +30,7 @@ pub(super) fn add(routes: &mut Routes) {
     );
     routes.add(
         hand_over,
-        Operation::new(Method::POST, "/api/v1/cluster/hand-over", OPERATOR)
+        Operation::new(Method::POST, "/api/v1/cluster/hand-over", OPERATOR).harm(RouteHarm::None)
             .named(
                 "handOver",
                 "Prepares this node for a stop. The node transfers its leaderships, and reports that it is not ready \
@@ -41,11 +41,14 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         pause_moves,
         action(Method::POST, "/api/v1/cluster/moves/pause")
+            .harm(RouteHarm::None)
             .named("pauseMoves", "Pauses replica moves. Running moves finish, and no new ones start."),
     );
     routes.add(
         resume_moves,
-        action(Method::POST, "/api/v1/cluster/moves/resume").named("resumeMoves", "Resumes replica moves."),
+        action(Method::POST, "/api/v1/cluster/moves/resume")
+            .harm(RouteHarm::None)
+            .named("resumeMoves", "Resumes replica moves."),
     );
     add_node_actions(routes);
 }
@@ -65,16 +68,18 @@ fn add_node_actions(routes: &mut Routes) {
     routes.add(
         remove,
         node_action(Method::DELETE, "/api/v1/cluster/nodes/{node}")
+            .harm(RouteHarm::Always("removes a node with its replicas, and disconnects its clients"))
             .named("removeNode", "Removes a node permanently. It must be drained or dead."),
     );
     routes.add(
         replace,
         node_action(Method::POST, "/api/v1/cluster/nodes/{node}/replace")
+            .harm(RouteHarm::None)
             .named("replaceNode", "Rebuilds the replicas of a dead node on other nodes now."),
     );
     routes.add(
         begin_maintenance,
-        node_action(Method::POST, "/api/v1/cluster/nodes/{node}/maintenance").named(
+        node_action(Method::POST, "/api/v1/cluster/nodes/{node}/maintenance").harm(RouteHarm::None).named(
             "beginMaintenance",
             "Announces that a node will be stopped for a while: it gets no replicas, and is not replaced \
                  automatically.",
@@ -83,11 +88,12 @@ fn add_node_actions(routes: &mut Routes) {
     routes.add(
         end_maintenance,
         node_action(Method::DELETE, "/api/v1/cluster/nodes/{node}/maintenance")
+            .harm(RouteHarm::None)
             .named("endMaintenance", "Ends the maintenance of a node."),
     );
     routes.add(
         drain,
-        node_action(Method::POST, "/api/v1/cluster/nodes/{node}/drain").named(
+        node_action(Method::POST, "/api/v1/cluster/nodes/{node}/drain").harm(RouteHarm::Always("disconnects the clients of the node")).named(
             "drainNode",
             "Drains a node: its clients and leaderships move to other nodes, and its replicas too if those have room.",
         ),
@@ -95,6 +101,7 @@ fn add_node_actions(routes: &mut Routes) {
     routes.add(
         undrain,
         node_action(Method::DELETE, "/api/v1/cluster/nodes/{node}/drain")
+            .harm(RouteHarm::None)
             .named("undrainNode", "Makes a drained node a full member again."),
     );
 }

@@ -6,3 +6,4 @@ pub(crate) mod nodes;
 mod list;
 pub(crate) mod state;
 pub(crate) mod integration_state;
+pub(crate) mod removals;

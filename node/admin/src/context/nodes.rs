@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_node_base::logged_message::HistoryPosition;
 use holdfast_node_channel::planned_access::PlannedCredentials;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::backup::BackupPart;
@@ -58,8 +59,8 @@ pub(crate) enum NodeQuestion {
     RefusedPublishers,
     /// The messages that each topic rule has refused.
     TopicRuleRefusals,
-    /// The Reason Code with which a client has refused a message.
-    RefusedDelivery { client_id: String, partition: u16, offset: u64 },
+    /// Which of these clients have passed a message without a successful delivery.
+    DroppedDeliveries { client_ids: Vec<String>, message: HistoryPosition },
     /// Client ids of publishers whose sessions have ended.
     Publishers(std::collections::BTreeSet<u64>),
     /// Stored rates.

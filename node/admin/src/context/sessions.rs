@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use holdfast_node_api::answer::{Client, Subscription};
 use holdfast_node_api::page::{Page, PageQuery};
 use holdfast_node_channel::query::Query;
+use holdfast_node_channel::query::harm::{DurableSession, HarmQuery, SessionScan};
 use holdfast_node_channel::query::status::{ConnectionStatus, CursorQuestion, SessionStatus, StatusQuery};
 use holdfast_node_channel::query::subscription::{
     RecordedSubscriptions, SubscriptionSearch, UnrecordedSearch,
@@ -29,6 +30,17 @@ impl ApiState {
     ) -> Result<Vec<SessionStatus>, Problem> {
         let cursor = CursorQuestion { topic: topic.map(str::to_owned) };
         self.ask(|reply| Query::Status(StatusQuery::Sessions { client_ids, cursor, reply })).await
+    }
+
+    /// The next durable sessions of clients, and the rest of the scan. With `user`, only those of a user with this name.
+    pub(crate) async fn durable_sessions(
+        &self,
+        from: Option<SessionScan>,
+        user: Option<String>,
+    ) -> Result<(Vec<DurableSession>, Option<SessionScan>), Problem> {
+        self.ask(|reply| Query::Harm(HarmQuery::Sessions { from, user, reply })).await.map_err(|_| {
+            Problem::unavailable("the leader of a session group does not respond, or runs an earlier release")
+        })
     }
 
     /// One session as its worker knows it, else as its session group does. Status 404 if there is none.

@@ -18,6 +18,7 @@ use holdfast_node_channel::topic_rates::TopicBatch;
 use tokio::sync::oneshot;
 
 use super::integration_state::IntegrationSetup;
+use super::removals::Removals;
 use crate::http::local_node::LocalNodeCell;
 use crate::http::passwords::PasswordHasher;
 use crate::http::problem::Problem;
@@ -61,6 +62,8 @@ pub struct ApiState {
     pub live: LiveReaders,
     /// Files and connections of integrations.
     pub integrations: Arc<IntegrationSetup>,
+    /// Removed users and providers whose sessions have to end.
+    pub removals: Removals,
 }
 
 /// Who may use the HTTP server, beside administrators and tokens that the cluster knows.

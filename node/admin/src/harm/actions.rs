@@ -1,101 +1,114 @@
-//! The harm of the requests that end a session or move a cursor.
+//! The harm of one request, by what its route declares.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use holdfast_node_api::answer::SessionState;
-use holdfast_node_api::harm::PlannedRequest;
-use holdfast_node_channel::query::status::{SessionCursor, SessionStatus};
-use serde_json::Value;
+use holdfast_node_api::answer::{SessionState, SharedSubscription};
+use holdfast_node_base::topic::expand_queue;
+use holdfast_node_channel::query::status::SessionStatus;
+use holdfast_node_state::access::AccessKind;
 
-use super::planning::Target;
+use super::planning::{self, Planned};
 use super::report::Report;
-use super::{consumers, integrations, sessions};
-use crate::backlog::MessageCount;
+use super::sessions::{self, Lost};
+use super::{consumers, rows};
+use crate::backlog::{Backlog, MessageCount};
 use crate::clients::actions::CLIENTS_MAX;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
+use crate::http::typed::parse_json;
 use crate::integrations::seek_offsets;
-use crate::shared::reset_offsets;
+use crate::kafka::count_group;
+use crate::messages::dead_letters::Discard;
+use crate::openapi::RouteHarm;
+use crate::shared::{find_shares, full_name, reset_offsets};
 
-pub(super) async fn find(
-    api: &ApiState,
-    request: &PlannedRequest,
-    report: &mut Report,
-) -> Result<(), Problem> {
-    let target = Target::parse(&request.path);
-    let segments = target.segments();
-    let body = request.body.as_ref().unwrap_or(&Value::Null);
-    let to = body["to"].as_str().unwrap_or_default();
-    match (request.method.as_str(), &segments[..]) {
-        ("DELETE", ["clients", id]) => {
-            of_disconnect(api, vec![(*id).to_owned()], target.parameter("forget") == Some("true"), report)
-                .await
+pub(super) async fn find(api: &ApiState, planned: &Planned, report: &mut Report) -> Result<(), Problem> {
+    let name = planned.name();
+    let integration = format!("the integration {name}");
+    let body = &planned.body;
+    match planned.harm {
+        RouteHarm::Undeclared => {
+            report.unknown("no route takes this request, so its harm is not known".into())
         }
-        ("POST", ["disconnect"]) => {
-            let ids = serde_json::from_value::<Vec<String>>(body["client_ids"].clone()).ok();
-            let invalid =
-                || Problem::bad_request(format!("`client_ids` must be up to {CLIENTS_MAX} strings"));
-            let ids = ids.filter(|ids| ids.len() <= CLIENTS_MAX).ok_or_else(invalid)?;
-            of_disconnect(api, ids, body["forget"] == true, report).await
+        RouteHarm::None => {}
+        RouteHarm::Apply | RouteHarm::Reshape if body["dry_run"] == true => {}
+        RouteHarm::Always(sentence) => report.effect(sentence.to_owned()),
+        RouteHarm::Resource(_) | RouteHarm::Import | RouteHarm::Apply => {
+            rows::find(api, &planning::of_request(api, planned).await?, report).await?
         }
-        ("DELETE", ["clients", id, "subscriptions"]) => {
-            of_unsubscribe(api, id, target.parameter("filter").unwrap_or_default(), report).await
+        RouteHarm::Disconnect => of_disconnect(api, planned, report).await?,
+        RouteHarm::Unsubscribe => of_unsubscribe(api, planned, report).await?,
+        RouteHarm::IntegrationSeek => {
+            let target = seek_offsets(api, body["to"].clone()).await?;
+            let Some(row) = api.document(AccessKind::Integration, &name).await? else { return Ok(()) };
+            let backlog = Backlog::of_integration(api, &name, &row).await?;
+            let passed = backlog.passed(|partition| target.get(&partition.into()).copied());
+            let count = passed.count(api, report.count_deadline()).await?;
+            report.gives_up_messages(count, &integration);
         }
-        ("POST", ["integrations", name, "seek"]) => {
-            let offsets = seek_offsets(api, body["to"].clone()).await?;
-            integrations::of_seek(api, name, Some(&offsets), report).await
+        RouteHarm::IntegrationSkip => report.gives_up_messages(MessageCount::exactly(1), &integration),
+        RouteHarm::ShareReset => {
+            let target = reset_offsets(api, body["to"].as_str().unwrap_or_default()).await?;
+            for share in find_shares(api, "", |share| full_name(share) == name).await? {
+                let passed = Backlog::of_share(&share).passed(reset_to(&target));
+                let count = passed.count(api, report.count_deadline()).await?;
+                report.gives_up_messages(count, &name);
+            }
         }
-        ("POST", ["integrations", name, "skip"]) => {
-            report.gives_up_messages(MessageCount::exactly(1), &format!("the integration {name}"));
-            Ok(())
+        RouteHarm::GroupReset => {
+            let target = reset_offsets(api, body["to"].as_str().unwrap_or("now")).await?;
+            let view = body["view"].as_str().or(planned.parameter("view"));
+            let count = count_group(api, &name, view, reset_to(&target), report.count_deadline()).await?;
+            report.gives_up_messages(count, &format!("the Kafka group {name}"));
         }
-        ("POST", ["shared_subscriptions", name, "reset"]) => {
-            let offsets = reset_offsets(api, to).await?;
-            consumers::of_share_reset(api, name, offsets.as_deref(), report).await
+        RouteHarm::Discard(before, after) => {
+            let range = parse_json::<Discard>(&body.to_string())?.range()?;
+            let topics = format!("{before}{name}{after}");
+            let count = api.count_owed_letters(&topics, range, report.count_deadline()).await?;
+            report.gives_up_letters(count, &name);
         }
-        ("POST", ["kafka", "groups", id, "reset"]) => {
-            let offsets = reset_offsets(api, to).await?;
-            consumers::of_group(api, id, body["view"].as_str(), offsets.as_deref(), report).await
+        RouteHarm::Reshape => {
+            report
+                .effect("pauses the cluster, disconnects all clients, and ends their clean sessions".into());
+            // Only a durable member has its unacknowledged messages recorded.
+            let is_ended =
+                |share: &SharedSubscription| share.members.iter().all(|one| one.unacknowledged.is_none());
+            consumers::of_ended_shares(api, is_ended, report).await?;
         }
-        ("DELETE", ["kafka", "groups", id]) => {
-            consumers::of_group(api, id, target.parameter("view"), None, report).await
-        }
-        _ => Ok(()),
     }
+    Ok(())
 }
 
-async fn of_disconnect(
-    api: &ApiState,
-    client_ids: Vec<String>,
-    forgets: bool,
-    report: &mut Report,
-) -> Result<(), Problem> {
+/// The new offset in each partition. `None`: the end of the log.
+fn reset_to(target: &Option<Vec<u64>>) -> impl Fn(u16) -> Option<u64> + Copy {
+    move |partition| target.as_ref().map_or(Some(u64::MAX), |all| all.get(usize::from(partition)).copied())
+}
+
+async fn of_disconnect(api: &ApiState, planned: &Planned, report: &mut Report) -> Result<(), Problem> {
+    let named = Some(planned.name()).filter(|name| !name.is_empty()).map(|name| vec![name]);
+    let client_ids = named.or_else(|| serde_json::from_value(planned.body["client_ids"].clone()).ok());
+    let invalid = || Problem::bad_request(format!("`client_ids` must be up to {CLIENTS_MAX} strings"));
+    let client_ids = client_ids.filter(|ids| ids.len() <= CLIENTS_MAX).ok_or_else(invalid)?;
     let found = api.recorded_sessions(client_ids, None).await?;
     let connected = found.iter().filter(|session| session.client.state == SessionState::Connected);
     report.disconnects(connected.count() as u64);
     let is_durable = |session: &&SessionStatus| session.client.session_expiry_seconds != Some(0);
-    let durable = found.iter().filter(is_durable).map(|session| session.client.client_id.clone());
-    let ended: Vec<String> = if forgets { durable.collect() } else { Vec::new() };
-    report.gives_up_sessions(ended.len() as u64);
-    let count = sessions::count_messages(api, &ended, &BTreeMap::new(), report).await?;
-    report.gives_up_messages(count, if ended.len() == 1 { "that session" } else { "those sessions" });
-    let leaving = found.iter().filter(|session| (forgets || !is_durable(session)) && may_be_member(session));
-    let leaving = leaving.map(|session| session.client.client_id.as_str()).collect();
+    let ending = found.iter().filter(|session| planned.forgets() || !is_durable(session));
+    let durable = ending.clone().filter(is_durable);
+    let given_up: Vec<_> = durable.map(|session| (session.client.client_id.clone(), Lost::Session)).collect();
+    sessions::give_up(api, given_up.len() as u64, given_up, report).await?;
+    let leaving = ending.map(|session| session.client.client_id.as_str()).collect();
     consumers::of_departures(api, &leaving, None, report).await
 }
 
-/// Whether a session may have a shared subscription. Its cursor has only its first subscriptions.
-fn may_be_member(SessionStatus { client, cursor, .. }: &SessionStatus) -> bool {
-    client.subscriptions > SessionCursor::SUBSCRIPTIONS_MAX as u64
-        || cursor.subscriptions.iter().any(|subscription| subscription.filter.starts_with("$share/"))
-}
-
-async fn of_unsubscribe(api: &ApiState, id: &str, filter: &str, report: &mut Report) -> Result<(), Problem> {
+async fn of_unsubscribe(api: &ApiState, planned: &Planned, report: &mut Report) -> Result<(), Problem> {
+    let id = planned.name();
+    let filter = expand_queue(planned.parameter("filter").unwrap_or_default());
     if filter.starts_with("$share/") {
-        return consumers::of_departures(api, &BTreeSet::from([id]), Some(filter), report).await;
+        return consumers::of_departures(api, &BTreeSet::from([id.as_str()]), Some(&filter), report).await;
     }
-    let only = BTreeMap::from([(id.to_owned(), vec![filter.to_owned()])]);
-    let count = sessions::count_messages(api, &[id.to_owned()], &only, report).await?;
+    let lost = vec![(id.clone(), Lost::Subscriptions(vec![filter.into_owned()]))];
+    let count = sessions::count_messages(api, lost, report.count_deadline()).await?;
     report.gives_up_messages(count, &format!("the client {id}"));
     Ok(())
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use holdfast_node_access::Credential;
 use holdfast_node_api::answer::NodeState;
-use holdfast_node_api::format::counted;
 use holdfast_node_api::resources::ResourceKind;
 use holdfast_node_channel::planned_access::{HarmedConnections, PlannedCredentials};
 use holdfast_node_channel::query::Query;
@@ -70,12 +69,7 @@ pub(super) async fn find(
         missing.extend(found.missing);
     }
     report.disconnects(sum.closed);
-    if sum.restricted > 0 {
-        report.effect(format!(
-            "takes a permission in use from {}",
-            counted(sum.restricted, "connected client")
-        ));
-    }
+    report.counted("takes a permission in use from", sum.restricted, "connected client");
     if !missing.is_empty() {
         // A node without a lease has no clients.
         let cluster = api.cluster().await?;
@@ -83,7 +77,8 @@ pub(super) async fn find(
             .retain(|id| !cluster.nodes.iter().any(|node| node.id == *id && node.state == NodeState::Dead));
     }
     for node in missing {
-        report.unknown(format!(
+        // Closed connections need no yes.
+        report.harm.unknown.push(format!(
             "the clients of node {node} are not counted: it does not respond, or runs an earlier release"
         ));
     }
@@ -144,16 +139,10 @@ mod tests {
         let stored = Credential { password: Some("hash".into()), ..Credential::default() };
         let mut change = Change::default();
         change.add_user("a\0".into(), Some(stored.clone()), None);
-        change.add_user(
-            "b\0".into(),
-            Some(stored.clone()),
-            Some(Credential { note: "x".into(), ..stored.clone() }),
-        );
-        change.add_user(
-            "c\0".into(),
-            Some(stored.clone()),
-            Some(Credential { roles: vec!["r".into()], ..stored }),
-        );
+        let noted = Credential { note: "x".into(), ..stored.clone() };
+        change.add_user("b\0".into(), Some(stored.clone()), Some(noted));
+        let with_role = Credential { roles: vec!["r".into()], ..stored.clone() };
+        change.add_user("c\0".into(), Some(stored), Some(with_role));
         let ranges = credential_ranges(&change, 1);
         let bounds: Vec<_> =
             ranges.iter().map(|one| (one.after.as_deref(), one.through.as_deref())).collect();

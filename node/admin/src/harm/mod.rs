@@ -8,7 +8,6 @@ mod planning;
 mod connections;
 mod sessions;
 mod admission;
-mod anonymous;
 mod integrations;
 mod consumers;
 mod topic_rules;
@@ -16,23 +15,24 @@ mod permissions;
 mod report;
 mod change;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::{Method, StatusCode};
 use axum::{Extension, Json};
-use holdfast_node_api::harm::{HARM_PATH, Harm, HarmRequest, PlannedRequest};
+use holdfast_node_api::harm::{HARM_PATH, Harm, HarmRequest};
 use holdfast_node_api::rights::{ADMIN, OPERATOR};
 
 use crate::access::grants;
+use crate::auth::admission::check_rights;
 use crate::auth::requester::Requester;
-use crate::auth::routes::Routes;
+use crate::auth::routes::{DeclaredRoute, Routes};
 use crate::context::input::Shared;
-use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::http::typed::LargeJsonBody;
-use crate::openapi::Operation;
-use planning::Target;
+use crate::openapi::{Operation, RouteHarm};
+use planning::Planned;
 use report::Report;
 
 pub(crate) use connections::of_this_node;
@@ -49,73 +49,48 @@ pub(crate) fn add(routes: &mut Routes) {
     routes.add(
         harm,
         Operation::new(Method::POST, HARM_PATH, OPERATOR)
+            .harm(RouteHarm::None)
             .named("harm", "States the harm of a change, without making it.")
-            .description(
-                "The body may have 32 MiB. The requester needs the role that the change needs. A request to a route that \
-                 changes no resource, session or cursor has no harm.",
-            ),
+            .description("The body may have 32 MiB. The requester needs the role that the change needs."),
     );
 }
 
 async fn harm(
     State(api): Shared,
     Extension(requester): Extension<Requester>,
+    Extension(routes): Extension<Arc<[DeclaredRoute]>>,
     body: Result<LargeJsonBody<HarmRequest>, Problem>,
 ) -> Result<Json<Harm>, Problem> {
-    let LargeJsonBody(request) = body?;
-    if request.request.is_some() && !request.resources.is_empty() {
+    let LargeJsonBody(HarmRequest { resources, request }) = body?;
+    if request.is_some() && !resources.is_empty() {
         return Err(Problem::bad_request("give either `resources` or `request`".to_owned()));
     }
-    if needs_admin(&request) && !ADMIN.is_met_by(requester.rights) {
-        let detail = "this change needs at least the role `admin`";
-        return Err(Problem::new(StatusCode::FORBIDDEN, detail).with_code("not_allowed"));
-    }
-    if has_password(&request) {
+    let planned = request.map(|request| Planned::new(request, &routes));
+    // The answer names stored settings.
+    check_rights(planned.as_ref().map_or(ADMIN, |planned| planned.least), &requester)?;
+    if planned.as_ref().is_some_and(Planned::has_password) {
         // The answer says whether it differs from the stored one.
         grants::check_password(requester.rights)?;
     }
-    let time_max = if request.request.is_some() { REQUEST_MAX } else { APPLY_MAX };
-    let mut report = Report::new(time_max / COUNT_DIVISOR);
-    match tokio::time::timeout(time_max, find(&api, request, &mut report)).await {
-        Ok(Ok(())) => {}
+    let is_apply = planned.as_ref().is_none_or(|planned| planned.harm == RouteHarm::Apply);
+    let time_max = if is_apply { APPLY_MAX } else { REQUEST_MAX };
+    let mut report = Report::new(is_apply, time_max / COUNT_DIVISOR);
+    let find = async {
+        match &planned {
+            Some(planned) => actions::find(&api, planned, &mut report).await,
+            None => rows::find(&api, &planning::of_resources(&api, resources).await?, &mut report).await,
+        }
+    };
+    match tokio::time::timeout(time_max, find).await {
+        Ok(Err(busy)) if busy.status() == StatusCode::TOO_MANY_REQUESTS => return Err(busy),
         // The change itself would be refused.
         Ok(Err(problem)) if problem.status().is_client_error() => {
             return Err(Problem::bad_request(problem.detail().to_owned()));
         }
-        Ok(Err(problem)) => report.unknown(format!("the change could not be checked: {}", problem.detail())),
+        Ok(result) => report.checked("the change", result),
         Err(_) => report.unknown(format!("the check was not complete after {} s", time_max.as_secs())),
     }
-    Ok(Json(report.finish()))
-}
-
-/// The answer names stored settings, so an operator gets it only for the changes that an operator may make.
-fn needs_admin(request: &HarmRequest) -> bool {
-    let Some(PlannedRequest { path, .. }) = &request.request else { return true };
-    !matches!(
-        Target::parse(path).segments()[..],
-        ["access", "users" | "client_ids" | "blocks", ..]
-            | ["clients" | "disconnect" | "shared_subscriptions", ..]
-            | ["kafka", "groups", ..]
-    )
-}
-
-fn has_password(request: &HarmRequest) -> bool {
-    let body = request.request.as_ref().and_then(|request| request.body.as_ref());
-    // Serde also reads the fields of a credential from a list.
-    body.is_some_and(|body| {
-        body.is_array() || !body["password"].is_null() || !body["password_hash"].is_null()
-    })
-}
-
-async fn find(api: &ApiState, request: HarmRequest, report: &mut Report) -> Result<(), Problem> {
-    let Some(request) = request.request else {
-        let change = planning::of_resources(api, request.resources).await?;
-        rows::find(api, &change, report).await;
-        return Ok(());
-    };
-    match planning::of_request(api, &request).await? {
-        Some(change) => rows::find(api, &change, report).await,
-        None => actions::find(api, &request, report).await?,
-    }
-    Ok(())
+    let mut harm = report.finish();
+    harm.needs_confirmation &= !planned.is_some_and(|planned| planned.is_deliberate());
+    Ok(Json(harm))
 }

@@ -1,8 +1,8 @@
-//! The permissions that changed roles and users lose. Absent clients are meant too, so the documents decide.
+//! The permissions that changed roles and users lose or gain. Absent clients are meant too, so the documents decide.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_node_access::{ANONYMOUS_ROLE, ActionsName, Credential, RoleDocument};
+use holdfast_node_access::{ANONYMOUS_ROLE, ActionsName, Credential, Policy, RoleDocument};
 use holdfast_node_api::format::{counted, listed};
 use holdfast_node_api::resources::ResourceKind;
 use holdfast_node_base::topic::{covers, overlaps};
@@ -13,29 +13,24 @@ use super::report::Report;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 
-/// Who may lose messages or sessions, so that their sessions have to be looked at.
-#[derive(Default)]
-pub(super) struct Narrowed {
-    /// Anybody who has one of the changed roles.
-    pub(super) has_roles: bool,
-    /// Some of the changed users.
-    pub(super) has_users: bool,
-}
-
 /// Returns whether the holders of a role may lose something.
-pub(super) fn of_roles(change: &Change, report: &mut Report) -> bool {
+pub(super) fn of_roles(change: &Change, before: &Policy, report: &mut Report) -> bool {
     let mut is_narrowed = false;
     for row in change.of_kind(ResourceKind::Roles) {
-        let (Some(old), Some(new)) = (row.before::<RoleDocument>(), row.after::<RoleDocument>()) else {
-            // Only its holders tell what the removal of a role does. Before the role `anonymous`, all may have been allowed.
-            is_narrowed |= row.is_removed() || row.name() == ANONYMOUS_ROLE;
-            continue;
-        };
+        let [old, new] = [row.before::<RoleDocument>(), row.after()];
+        let is_new_anonymous = old.is_none() && row.name() == ANONYMOUS_ROLE;
+        // Only its holders tell what they lose with a removed role. Without the role `anonymous` all may have been allowed.
+        is_narrowed |= new.is_none() || is_new_anonymous;
+        // Nobody has a new role yet, except for anonymous clients. Until there are users, those may do everything anyway.
+        let has_holders = old.is_some() || is_new_anonymous && before.has_users();
+        let gains = gains(&beside_any_role(old.clone()), &beside_any_role(new.clone()));
+        if (report.is_apply || new.is_none()) && has_holders && !gains.is_empty() {
+            report.side_effect(format!("gives those with the {} {}", row.label(), listed(&gains)));
+        }
+        let Some((old, new)) = old.zip(new) else { continue };
         for role in new.replaceable_sessions.iter().filter(|role| !old.replaceable_sessions.contains(role)) {
-            report.effect(format!(
-                "lets users with the role {role} end offline sessions of the {}",
-                row.label()
-            ));
+            let sessions = format!("offline sessions of the {}", row.label());
+            report.side_effect_of_apply(format!("lets users with the role {role} end {sessions}"));
         }
         let losses = losses(&[old], &[new]);
         if !losses.is_empty() {
@@ -44,6 +39,14 @@ pub(super) fn of_roles(change: &Change, report: &mut Report) -> bool {
         }
     }
     is_narrowed
+}
+
+/// The roles of a client that has another one too. That may allow whatever this one denies.
+fn beside_any_role(role: Option<RoleDocument>) -> [RoleDocument; 2] {
+    let mut other = RoleDocument::default();
+    other.patterns.publish.push(".*".to_owned());
+    other.patterns.subscribe.push(".*".to_owned());
+    [role.unwrap_or_default(), other]
 }
 
 /// Returns whether a user loses something by its new roles or rules.
@@ -64,8 +67,7 @@ pub(super) async fn of_users(api: &ApiState, change: &Change, report: &mut Repor
         let (_, old, new) = users[0];
         for role in old.roles.iter().chain(&new.roles) {
             if !stored.contains_key(&**role) {
-                let document = api.document(AccessKind::Role, role).await?;
-                stored.insert(role, document);
+                stored.insert(role, api.document(AccessKind::Role, role).await?);
             }
         }
         let before = |role: &str| stored.get(role).cloned().flatten();
@@ -73,11 +75,16 @@ pub(super) async fn of_users(api: &ApiState, change: &Change, report: &mut Repor
             Some(row) => row.after(),
             None => before(role),
         };
-        let losses = losses(&documents(old, before), &documents(new, after));
+        let [old, new] = [documents(old, before), documents(new, after)];
+        let names = named_users(&Vec::from_iter(users.iter().map(|(name, ..)| *name)));
+        let gains = gains(&old, &new);
+        if report.is_apply && !gains.is_empty() {
+            report.side_effect(format!("gives {names} {}", listed(&gains)));
+        }
+        let losses = losses(&old, &new);
         if !losses.is_empty() {
             is_narrowed = true;
-            let names: Vec<_> = users.iter().map(|(name, ..)| *name).collect();
-            report.effect(format!("takes from {} {}", named_users(&names), listed(&losses)));
+            report.effect(format!("takes from {names} {}", listed(&losses)));
         }
     }
     Ok(is_narrowed)
@@ -100,34 +107,45 @@ fn documents(credential: &Credential, role: impl Fn(&str) -> Option<RoleDocument
 
 /// What a client loses whose roles change from `old` to `new`.
 fn losses(old: &[RoleDocument], new: &[RoleDocument]) -> Vec<String> {
-    let mut losses = Vec::new();
-    let mount_points = |roles: &[RoleDocument]| -> BTreeSet<String> {
-        roles.iter().filter_map(|role| role.mount_point.clone()).collect()
-    };
-    if mount_points(old) != mount_points(new) {
-        losses.push("the sessions under the present mount point".to_owned());
-    }
+    let is_moved = mount_points(old) != mount_points(new);
+    let sessions = is_moved.then(|| "the sessions under the present mount point".to_owned());
+    let ordered = first_match_allows_more(old, new).then(|| "what `first_match` no longer allows".to_owned());
+    sessions.into_iter().chain(permissions_only_of(old, new)).chain(ordered).collect()
+}
+
+/// What it gains.
+fn gains(old: &[RoleDocument], new: &[RoleDocument]) -> Vec<String> {
+    let is_unmounted = !mount_points(old).is_subset(&mount_points(new));
+    let topics = is_unmounted.then(|| "topics outside the present mount point".to_owned());
+    let ordered = first_match_allows_more(new, old).then(|| "what `first_match` now allows".to_owned());
+    permissions_only_of(new, old).into_iter().chain(topics).chain(ordered).collect()
+}
+
+/// The permissions that `roles` give, and `others` do not.
+fn permissions_only_of(roles: &[RoleDocument], others: &[RoleDocument]) -> Vec<String> {
+    let mut found = Vec::new();
     for (action, verb) in [(ActionsName::Publish, "publish to"), (ActionsName::Subscribe, "receive")] {
-        let lost = Filters::of(old, action).lost_in(&Filters::of(new, action));
-        losses.extend(lost.into_iter().map(|filter| format!("the permission to {verb} {filter}")));
+        let filters = Filters::of(roles, action).lost_in(&Filters::of(others, action));
+        found.extend(filters.into_iter().map(|filter| format!("the permission to {verb} {filter}")));
     }
-    let replays = |roles: &[RoleDocument]| roles.iter().any(|role| role.replay);
-    if replays(old) && !replays(new) {
-        losses.push("the permission to replay".to_owned());
-    }
-    let reads_groups = |roles: &[RoleDocument]| roles.iter().any(|role| role.kafka_groups.is_some());
-    if reads_groups(old) && !reads_groups(new) {
-        losses.push("the permission to describe all Kafka groups".to_owned());
-    }
-    // Rules can be added behind the present ones, unless they deny.
-    let ordered =
-        |roles: &[RoleDocument]| Vec::from_iter(roles.iter().flat_map(|role| role.first_match.clone()));
-    let new_ordered = ordered(new);
-    let added = new_ordered.strip_prefix(&ordered(old)[..]);
-    if added.is_none_or(|added| added.iter().any(|rule| !rule.deny.is_empty())) {
-        losses.push("what `first_match` no longer allows".to_owned());
-    }
-    losses
+    let only_has = |has: fn(&RoleDocument) -> bool| roles.iter().any(has) && !others.iter().any(has);
+    found.extend(only_has(|role| role.replay).then(|| "the permission to replay".to_owned()));
+    let reads_groups = only_has(|role| role.kafka_groups.is_some());
+    found.extend(reads_groups.then(|| "the permission to describe all Kafka groups".to_owned()));
+    found
+}
+
+fn mount_points(roles: &[RoleDocument]) -> BTreeSet<&str> {
+    roles.iter().filter_map(|role| role.mount_point.as_deref()).collect()
+}
+
+/// Whether the rules of `first_match` of `roles` may allow what those of `others` do not.
+fn first_match_allows_more(roles: &[RoleDocument], others: &[RoleDocument]) -> bool {
+    let [own, other] =
+        [roles, others].map(|all| Vec::from_iter(all.iter().flat_map(|role| &role.first_match)));
+    let common = own.iter().zip(&other).take_while(|(one, other)| one == other).count();
+    own[common..].iter().any(|rule| !rule.allow.is_empty())
+        || other[common..].iter().any(|rule| !rule.deny.is_empty())
 }
 
 /// The filters and patterns of some roles for one action.
@@ -150,11 +168,8 @@ impl<'a> Filters<'a> {
                 filters.allowed.extend(includes(rule.allow).then_some(rule.topic.as_str()));
                 filters.denied.extend(includes(rule.deny).then_some(rule.topic.as_str()));
             }
-            let patterns = if action == ActionsName::Publish {
-                &role.patterns.publish
-            } else {
-                &role.patterns.subscribe
-            };
+            let is_publish = action == ActionsName::Publish;
+            let patterns = if is_publish { &role.patterns.publish } else { &role.patterns.subscribe };
             filters.patterns.extend(patterns.iter().map(String::as_str));
             filters.has_ordered_rules |= !role.first_match.is_empty();
         }

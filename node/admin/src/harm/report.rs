@@ -14,7 +14,9 @@ const EFFECTS_MAX: usize = 50;
 
 /// The harm that was found so far. It stays valid if the search is ended early.
 pub(super) struct Report {
-    harm: Harm,
+    pub(super) harm: Harm,
+    /// Whether it is about an apply. Wider permissions are then a side effect, and for a single request its purpose.
+    pub(super) is_apply: bool,
     /// Time for all counts of messages together.
     count_time: Duration,
     /// Its end, from the first count on.
@@ -22,8 +24,8 @@ pub(super) struct Report {
 }
 
 impl Report {
-    pub(super) fn new(count_time: Duration) -> Self {
-        Self { harm: Harm::default(), count_time, counts_until: None }
+    pub(super) fn new(is_apply: bool, count_time: Duration) -> Self {
+        Self { harm: Harm::default(), is_apply, count_time, counts_until: None }
     }
 
     /// The time after which counts of messages are no longer completed.
@@ -36,7 +38,21 @@ impl Report {
         self.harm.effects.push(sentence);
     }
 
+    /// Adds an effect that needs a yes.
+    pub(super) fn side_effect(&mut self, sentence: String) {
+        self.harm.needs_confirmation = true;
+        self.effect(sentence);
+    }
+
+    /// Adds an effect that a single request has on purpose, so only an apply needs a yes for it.
+    pub(super) fn side_effect_of_apply(&mut self, sentence: String) {
+        self.harm.needs_confirmation |= self.is_apply;
+        self.effect(sentence);
+    }
+
+    /// Names a part that may hide a side effect.
     pub(super) fn unknown(&mut self, sentence: String) {
+        self.harm.needs_confirmation = true;
         self.harm.unknown.push(sentence);
     }
 
@@ -48,30 +64,30 @@ impl Report {
     }
 
     pub(super) fn disconnects(&mut self, connections: u64) {
-        if connections > 0 {
-            self.harm.connections += connections;
-            self.effect(format!("disconnects {}", counted(connections, "client")));
-        }
+        self.harm.connections += connections;
+        self.counted("disconnects", connections, "client");
     }
 
-    pub(super) fn gives_up_sessions(&mut self, sessions: u64) {
-        if sessions > 0 {
-            self.harm.sessions += sessions;
-            self.effect(format!("gives up {}", counted(sessions, "session")));
-        }
+    /// Adds an effect that ends with a number and a noun, unless the number is 0.
+    pub(super) fn counted(&mut self, verb: &str, count: u64, noun: &str) {
+        self.harm.effects.extend((count > 0).then(|| format!("{verb} {}", counted(count, noun))));
     }
 
     /// `receiver` is the one for whom the messages wait.
     pub(super) fn gives_up_messages(&mut self, count: MessageCount, receiver: &str) {
-        if let Some(words) = count.words() {
+        if !count.is_none() {
             self.harm.messages += count.messages;
             self.harm.messages_are_more |= count.is_partial;
-            self.effect(format!("gives up {words} of {receiver}"));
+            self.side_effect(format!("gives up {} of {receiver}", count.words("waiting message")));
         }
     }
 
-    pub(super) fn count_enabled_users(&mut self, users: u64) {
-        self.harm.enabled_users += users;
+    pub(super) fn gives_up_letters(&mut self, count: MessageCount, source: &str) {
+        if !count.is_none() {
+            self.harm.dead_letters += count.messages;
+            self.harm.messages_are_more |= count.is_partial;
+            self.side_effect(format!("gives up {} of {source}", count.words("dead letter")));
+        }
     }
 
     pub(super) fn finish(mut self) -> Harm {
@@ -90,18 +106,13 @@ mod tests {
 
     #[test]
     fn a_count_that_has_ended_early_is_harm_even_at_zero() {
-        let mut report = Report::new(Duration::ZERO);
+        let mut report = Report::new(false, Duration::ZERO);
         report.gives_up_messages(MessageCount::exactly(0), "a");
         report.gives_up_messages(MessageCount::UNCOUNTED, "b");
         report.gives_up_messages(MessageCount { messages: 1_200, is_partial: true }, "c");
         let harm = report.finish();
-        assert_eq!(
-            harm.effects,
-            [
-                "gives up an unknown number of waiting messages of b",
-                "gives up at least 1,200 waiting messages of c"
-            ]
-        );
-        assert!(harm.messages == 1_200 && harm.messages_are_more);
+        let unknown = "gives up an unknown number of waiting messages of b";
+        assert_eq!(harm.effects, [unknown, "gives up at least 1,200 waiting messages of c"]);
+        assert!(harm.messages == 1_200 && harm.messages_are_more && harm.needs_confirmation);
     }
 }

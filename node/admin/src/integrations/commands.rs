@@ -28,7 +28,7 @@ use crate::context::state::ApiState;
 use crate::given_up_backlogs::seek_argument;
 use crate::http::problem::Problem;
 use crate::messages::dead_letters::{DeadLetterQuery, Discard, Discarded, ListedLetter, Retried, Retry};
-use crate::openapi::Operation;
+use crate::openapi::{Operation, RouteHarm};
 
 /// Commands that may wait for the leader of the session group.
 const COMMANDS_MAX: usize = 8;
@@ -40,6 +40,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         pause,
         Operation::new(Method::POST, "/api/v1/integrations/{name}/pause", OPERATOR)
+            .harm(RouteHarm::None)
             .named(
                 "pauseIntegration",
                 "Pauses an integration. No request to the target starts after the response.",
@@ -50,6 +51,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         resume,
         Operation::new(Method::POST, "/api/v1/integrations/{name}/resume", OPERATOR)
+            .harm(RouteHarm::None)
             .named("resumeIntegration", "Resumes an integration at its cursor.")
             .fails(404, "No such integration.")
             .fails(409, "A node runs an earlier release."),
@@ -57,6 +59,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         seek,
         Operation::new(Method::POST, "/api/v1/integrations/{name}/seek", ADMIN)
+            .harm(RouteHarm::IntegrationSeek)
             .named("seekIntegration", "Moves the cursor, and forgets unfinished messages.")
             .fails(404, "No such integration.")
             .fails(409, "A node runs an earlier release."),
@@ -64,6 +67,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         skip,
         Operation::new(Method::POST, "/api/v1/integrations/{name}/skip", ADMIN)
+            .harm(RouteHarm::IntegrationSkip)
             .named("skipIntegrationMessage", "Finishes one message without sending it.")
             .fails(404, "No such integration.")
             .fails(409, "The message is not unfinished."),
@@ -77,12 +81,15 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         retry,
         Operation::new(Method::POST, "/api/v1/integrations/{name}/dead_letters/retry", ADMIN)
+            .harm(RouteHarm::None)
             .named("retryDeadLetters", "Sends dead letters again with their first topic and id.")
+            .fails(409, "All dead letters are of a former integration with this name.")
             .fails(404, "No such integration."),
     );
     routes.add(
         discard,
         Operation::new(Method::POST, "/api/v1/integrations/{name}/dead_letters/discard", ADMIN)
+            .harm(RouteHarm::Discard(TOPIC_PREFIX, ""))
             .named("discardDeadLetters", "Gives up dead letters, so that retention deletes them.")
             .fails(404, "No such integration, and no dead letter of a former one.")
             .fails(409, "A node runs an earlier release."),
@@ -225,7 +232,7 @@ async fn retry(
     let retried = api.retry_dead_letters(format!("{TOPIC_PREFIX}{name}"), range, |letter| {
         is_own(letter, &row.created_at).then(|| encode_retry(&name, letter.record()))
     });
-    retried.await.map(Json)
+    retried.await?.unless_in_vain().map(Json)
 }
 
 async fn discard(

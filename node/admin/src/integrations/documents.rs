@@ -6,6 +6,7 @@ use axum::Extension;
 use axum::extract::State;
 use axum::http::{HeaderMap, Method, StatusCode};
 use holdfast_node_access::{Policy, Stored, StoredDocument};
+use holdfast_node_api::resources::ResourceKind;
 use holdfast_node_api::rights::{ADMIN, VIEWER};
 use holdfast_node_channel::query::access_answer::AccessAnswer;
 use holdfast_node_channel::query::{AccessDocument, AccessError};
@@ -32,7 +33,7 @@ use crate::context::input::{Body, Id, Shared, checked_body, checked_id};
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::http::typed::{Preconditions, Verbatim, Versioned};
-use crate::openapi::Operation;
+use crate::openapi::{Operation, RouteHarm};
 
 /// Adds the routes of this module.
 pub(super) fn add(routes: &mut Routes) {
@@ -44,13 +45,13 @@ pub(super) fn add(routes: &mut Routes) {
     );
     routes.add(
         put,
-        Operation::new(Method::PUT, "/api/v1/integrations/{name}", ADMIN)
+        Operation::new(Method::PUT, "/api/v1/integrations/{name}", ADMIN).harm(RouteHarm::Resource(ResourceKind::Integrations))
             .named("putIntegration", "Creates an integration, or changes it and keeps its cursor.")
             .fails(409, "The integration is defined in a file (`in_file`), there are too many, or a node runs an earlier release."),
     );
     routes.add(
         delete,
-        Operation::new(Method::DELETE, "/api/v1/integrations/{name}", ADMIN)
+        Operation::new(Method::DELETE, "/api/v1/integrations/{name}", ADMIN).harm(RouteHarm::Resource(ResourceKind::Integrations))
             .named("removeIntegration", "Removes an integration and its cursor.")
             .fails(404, "No such integration.")
             .fails(409, "The integration is defined in a file (`in_file`), there are too many, or a node runs an earlier release."),

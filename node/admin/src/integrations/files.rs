@@ -16,15 +16,15 @@ use holdfast_node_base::routing::hash;
 use holdfast_node_base::text;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::nodes::NodeAnswers;
-use holdfast_node_integration::row::{IntegrationRow, PauseCause, client_id};
+use holdfast_node_integration::row::{IntegrationRow, PauseCause};
 use holdfast_node_state::access::{AccessChange, Author};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::pauses::pause;
-use super::rows::{KIND, NewSettings, StoredIntegration, all, check_name, facts, outbound, session};
+use super::rows::{KIND, NewSettings, StoredIntegration, all, check_name, facts, outbound};
 use crate::auth::changes::document_change;
-use crate::backlog::{BacklogCounter, unsent};
+use crate::backlog::Backlog;
 use crate::context::integration_state::FileDigests;
 use crate::context::nodes::NodeQuestion;
 use crate::context::state::ApiState;
@@ -179,7 +179,7 @@ async fn changes_of_missing(
     let mut changes = Vec::new();
     for stored in missing.due(rows.iter().filter(|stored| stored.row.in_file && is_gone(&stored.name))) {
         // While its backlog is unknown, the next check decides.
-        let Ok(has_backlog) = has_backlog(api, &stored.name).await else { continue };
+        let Ok(has_backlog) = has_backlog(api, stored).await else { continue };
         if !has_backlog {
             changes.push(AccessChange::new(KIND, &stored.name, None).expecting(Some(stored.version)));
         } else if !stored.row.paused {
@@ -190,11 +190,9 @@ async fn changes_of_missing(
 }
 
 /// Whether messages wait for an integration. A count that does not end in time says yes.
-async fn has_backlog(api: &ApiState, name: &str) -> Result<bool, Problem> {
-    let recorded = api.recorded_sessions(vec![client_id(name)], None).await?.pop();
-    let waiting = recorded.map(|recorded| unsent(&recorded.cursor)).unwrap_or_default();
-    let count = BacklogCounter::new(api, Instant::now() + COUNT_MAX).await?.count(&waiting, &[]).await?;
-    Ok(count.words().is_some() || !session(api, name).await?.unfinished.is_empty())
+async fn has_backlog(api: &ApiState, stored: &StoredIntegration) -> Result<bool, Problem> {
+    let backlog = Backlog::of_integration(api, &stored.name, &stored.row).await?;
+    Ok(!backlog.count(api, Instant::now() + COUNT_MAX).await?.is_none())
 }
 
 /// The changes of rows that this node has to make for its files.

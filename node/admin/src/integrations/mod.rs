@@ -18,6 +18,7 @@ pub(crate) use commands::seek_offsets;
 pub(crate) use documents::stored_form;
 pub(crate) use files::{differing_files, local_files, watch};
 pub(crate) use pauses::pause_findings;
+pub(crate) use status::count_waiting;
 
 /// Adds the routes of this folder.
 pub(crate) fn add(routes: &mut Routes) {

@@ -58,7 +58,7 @@ pub(super) struct StoredIntegration {
 
 impl From<AccessDocument> for StoredIntegration {
     /// A row that cannot be read has no settings. It can be replaced or deleted.
-    fn from(AccessDocument { name, version, changed, document }: AccessDocument) -> Self {
+    fn from(AccessDocument { name, version, changed, document, .. }: AccessDocument) -> Self {
         Self { name, version, changed, row: serde_json::from_str(&document).unwrap_or_default() }
     }
 }

@@ -2,19 +2,22 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use axum::extract::State;
 use axum::http::Method;
 use axum::{Extension, Json};
+use futures_util::future::join_all;
 use holdfast_node_api::answer::Time;
 use holdfast_node_api::page::{Page, PageAnswer};
 use holdfast_node_api::rights::{Least, VIEWER};
 use holdfast_node_base::metrics::{IntegrationState, MessageResult};
-use holdfast_node_integration::row::{MessagePosition, PauseCause};
+use holdfast_node_integration::row::{IntegrationRow, MessagePosition, PauseCause};
 use holdfast_node_integration::settings::IntegrationSettings;
 use holdfast_node_integration::status::{ERRORS_MAX, GAPS_MAX, IntegrationLag, RecentError, Status};
 use serde::Serialize;
 use serde_json::Value;
+use tokio::time::timeout;
 use utoipa::ToSchema;
 
 use super::pauses;
@@ -22,10 +25,15 @@ use super::restored::wait_until_paused;
 use super::rows::{AddedFields, StoredIntegration, all, existing};
 use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
+use crate::backlog::{Backlog, MessageCount};
 use crate::context::input::{Id, Shared, checked_id};
 use crate::context::nodes::NodeQuestion;
+use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::openapi::Operation;
+
+/// Time in which a backlog is counted.
+const COUNT_MAX: Duration = Duration::from_millis(400);
 
 /// The answers of the nodes: the status of each integration by its name.
 type Answers = [(u64, BTreeMap<String, Status>)];
@@ -71,7 +79,7 @@ pub(super) struct IntegrationStatus {
     node: Option<u64>,
     #[schema(required)]
     epoch: Option<u64>,
-    lag: IntegrationLag,
+    lag: ShownLag,
     /// Delivered messages per second.
     rate: u64,
     /// The same over the last ten seconds, with its fraction.
@@ -87,6 +95,20 @@ pub(super) struct IntegrationStatus {
     gaps: Vec<ShownGap>,
     /// The newest first.
     errors: Vec<ShownError>,
+}
+
+/// The messages that wait for an integration.
+#[derive(Serialize, ToSchema)]
+#[schema(as = IntegrationLag)]
+struct ShownLag {
+    /// Messages in progress, plus those after the cursor that match a filter.
+    messages: u64,
+    /// Whether there may be more, because the count has ended early or a leader does not respond.
+    messages_are_more: bool,
+    /// Approximate size of the log from the oldest of these messages on, in bytes.
+    bytes: u64,
+    /// Approximate age of the oldest of these messages.
+    seconds: u64,
 }
 
 /// Finished messages by their result.
@@ -134,13 +156,18 @@ async fn list(
     let rows = all(&api).await?;
     let question = NodeQuestion::IntegrationStatus(None);
     let answers = if rows.is_empty() { Vec::new() } else { api.ask_nodes(&question).await?.answers };
-    let items = rows.iter().map(|stored| {
+    let mut statuses = Vec::new();
+    for stored in &rows {
+        statuses.push(merge(&api, stored, &answers, &requester));
+    }
+    let statuses = join_all(statuses).await;
+    let items = rows.iter().zip(statuses).map(|(stored, status)| {
         let filters = IntegrationSettings::parse(&stored.row.settings).map(|settings| settings.filters);
         IntegrationSummary {
             added: stored.added_fields(),
             kind: stored.row.settings.get("kind").and_then(Value::as_str).map(str::to_owned),
             topics: filters.into_iter().flatten().map(|(filter, _)| filter).collect(),
-            status: merge(stored, &answers, &requester),
+            status,
         }
     });
     Ok(Json(Page { items: items.collect(), next: None }.into()))
@@ -153,10 +180,15 @@ async fn get(
 ) -> Result<Json<IntegrationStatus>, Problem> {
     let stored = existing(&api, &checked_id(id)?).await?;
     let found = api.ask_nodes(&NodeQuestion::IntegrationStatus(Some(stored.name.clone()))).await?;
-    Ok(Json(merge(&stored, &found.answers, &requester)))
+    Ok(Json(merge(&api, &stored, &found.answers, &requester).await))
 }
 
-fn merge(stored: &StoredIntegration, answers: &Answers, requester: &Requester) -> IntegrationStatus {
+async fn merge(
+    api: &ApiState,
+    stored: &StoredIntegration,
+    answers: &Answers,
+    requester: &Requester,
+) -> IntegrationStatus {
     let nodes = || answers.iter().filter_map(|(node, all)| Some((*node, all.get(&stored.name)?)));
     let leaders = nodes().filter_map(|(node, status)| Some((node, status, status.progress.as_ref()?)));
     let leader = leaders.max_by_key(|(_, _, progress)| progress.epoch);
@@ -184,7 +216,7 @@ fn merge(stored: &StoredIntegration, answers: &Answers, requester: &Requester) -
         paused_by: stored.row.paused_by,
         node: leader.map(|(node, ..)| node),
         epoch: progress.and_then(|progress| progress.epoch),
-        lag: progress.map(|progress| progress.lag).unwrap_or_default(),
+        lag: shown_lag(api, stored, progress.map(|progress| progress.lag)).await,
         rate: progress.map_or(0, |progress| progress.rate),
         mean_rate: progress.map_or(0.0, |progress| progress.mean_rate),
         next_attempt: waiting.and_then(|waiting| waiting.next_attempt).map(Time),
@@ -200,6 +232,32 @@ fn merge(stored: &StoredIntegration, answers: &Answers, requester: &Requester) -
         gaps: gaps.collect(),
         errors: errors(nodes(), Least::Payloads.is_met_by(requester.rights)),
     }
+}
+
+/// `distance` is that of the cursor from the end of the log; `None`: no node runs the integration.
+async fn shown_lag(api: &ApiState, stored: &StoredIntegration, distance: Option<IntegrationLag>) -> ShownLag {
+    let count = match distance {
+        None => MessageCount::UNCOUNTED,
+        Some(distance) => count_waiting(api, &stored.name, &stored.row, distance).await,
+    };
+    let IntegrationLag { bytes, seconds, .. } = distance.filter(|_| !count.is_none()).unwrap_or_default();
+    ShownLag { messages: count.messages, messages_are_more: count.is_partial, bytes, seconds }
+}
+
+/// The messages that wait for an integration whose cursor has this distance from the end of the log.
+pub(crate) async fn count_waiting(
+    api: &ApiState,
+    name: &str,
+    row: &IntegrationRow,
+    distance: IntegrationLag,
+) -> MessageCount {
+    if distance.messages == 0 {
+        return MessageCount::exactly(0);
+    }
+    let deadline = Instant::now() + COUNT_MAX;
+    let count = async { Backlog::of_integration(api, name, row).await?.count(api, deadline).await };
+    // A group without a leader must not hold up the status that explains it.
+    timeout(4 * COUNT_MAX, count).await.ok().and_then(Result::ok).unwrap_or(MessageCount::UNCOUNTED)
 }
 
 /// The last errors of all nodes, the newest first.

@@ -40,7 +40,7 @@ use crate::auth::routes::Routes;
 use crate::context::input::{Body, Id, Shared, checked_body, checked_id};
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
-use crate::openapi::Operation;
+use crate::openapi::{Operation, RouteHarm};
 
 /// Messages that a preview shows.
 const SHOWN_MAX: usize = 10;
@@ -56,18 +56,21 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         test,
         Operation::new(Method::POST, "/api/v1/integrations/{name}/test", ADMIN)
+            .harm(RouteHarm::None)
             .named("testIntegration", "Connects from this node with saved or unsaved settings.")
             .fails(404, "No such integration."),
     );
     routes.add(
         preview,
         Operation::new(Method::POST, "/api/v1/integrations/{name}/preview", ADMIN)
+            .harm(RouteHarm::None)
             .named("previewIntegration", "Renders the last 10 matching messages, and sends none.")
             .fails(404, "No such integration."),
     );
     routes.add(
         warnings,
         Operation::new(Method::POST, "/api/v1/integrations/{name}/warnings", ADMIN)
+            .harm(RouteHarm::None)
             .named("integrationWarnings", "Names the likely mistakes in saved or unsaved settings.")
             .fails(404, "No such integration."),
     );

@@ -1,5 +1,7 @@
 //! Consumer groups, and the listeners at which consumers connect.
 
+use std::time::{Duration, Instant};
+
 use axum::extract::State;
 use axum::http::{Method, StatusCode};
 use axum::{Extension, Json};
@@ -10,17 +12,22 @@ use holdfast_node_channel::kafka::{GroupChange, GroupRefusal, KafkaQuery};
 use holdfast_node_channel::query::Query;
 use holdfast_node_state::access::AuditedAction;
 use serde::Deserialize;
+use tokio::time::timeout;
 use utoipa::ToSchema;
 
 use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
+use crate::backlog::{Backlog, MessageCount};
 use crate::context::input::{
     Body, Id, OnlyPageQuery, Shared, Url, checked, checked_body, checked_id, checked_page,
 };
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
-use crate::openapi::Operation;
+use crate::openapi::{Operation, RouteHarm};
 use crate::shared::reset_offsets;
+
+/// Time in which a response counts the backlogs.
+const COUNT_MAX: Duration = Duration::from_millis(400);
 
 /// Adds the routes of this module.
 pub(super) fn add(routes: &mut Routes) {
@@ -49,16 +56,19 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         reset,
         change(Method::POST, "/api/v1/kafka/groups/{id}/reset", OPERATOR)
+            .harm(RouteHarm::GroupReset)
             .named("resetConsumerGroup", "Resets the offsets of a group."),
     );
     routes.add(
         release,
         change(Method::POST, "/api/v1/kafka/groups/{id}/release", ADMIN)
+            .harm(RouteHarm::Always("gives the Kafka group to the next user who joins it"))
             .named("releaseConsumerGroup", "Gives a group with its offsets to the next user who joins it."),
     );
     routes.add(
         delete,
         change(Method::DELETE, "/api/v1/kafka/groups/{id}", OPERATOR)
+            .harm(RouteHarm::GroupReset)
             .named("removeConsumerGroup", "Removes a group with its offsets."),
     );
 }
@@ -78,15 +88,54 @@ async fn list(
     items.retain(|group| Some(&group.id) > page.after.as_ref());
     let next = (items.len() > page.limit).then(|| items[page.limit - 1].id.clone());
     items.truncate(page.limit);
+    let deadline = Instant::now() + COUNT_MAX;
+    for group in &mut items {
+        set_waiting(&api, group, deadline).await;
+    }
     Ok(Json(Page { items, next }.into()))
 }
 
 async fn get_one(State(api): Shared, id: Id) -> Result<Json<ConsumerGroup>, Problem> {
     let id = checked_id(id)?;
-    api.ask(|reply| Query::Kafka(KafkaQuery::Group(id.clone(), reply)))
-        .await?
-        .map(Json)
-        .map_err(|refusal| problem(&id, refusal))
+    let found = api.ask(|reply| Query::Kafka(KafkaQuery::Group(id.clone(), reply))).await?;
+    let mut group = found.map_err(|refusal| problem(&id, refusal))?;
+    set_waiting(&api, &mut group, Instant::now() + COUNT_MAX).await;
+    Ok(Json(group))
+}
+
+async fn set_waiting(api: &ApiState, group: &mut ConsumerGroup, deadline: Instant) {
+    let count = if group.behind == 0 {
+        MessageCount::exactly(0)
+    } else if Instant::now() < deadline {
+        let count = count_group(api, &group.id, None, |_| Some(u64::MAX), deadline);
+        // A partition without a leader must not hold up the list.
+        timeout(4 * COUNT_MAX, count).await.ok().and_then(Result::ok).unwrap_or(MessageCount::UNCOUNTED)
+    } else {
+        MessageCount::UNCOUNTED
+    };
+    group.waiting = count.messages;
+    group.waiting_is_more = count.is_partial;
+}
+
+/// The records that wait for a group before `target`, its new offset in a partition. It counts in one view, or else in all.
+pub(crate) async fn count_group(
+    api: &ApiState,
+    id: &str,
+    view: Option<&str>,
+    target: impl Fn(u16) -> Option<u64> + Copy,
+    deadline: Instant,
+) -> Result<MessageCount, Problem> {
+    let mut views = match api.ask(|reply| Query::Kafka(KafkaQuery::Group(id.to_owned(), reply))).await? {
+        Ok(group) => group.views,
+        Err(GroupRefusal::Unknown) => Vec::new(),
+        Err(_) => return Err(Problem::unavailable("the coordinator of a Kafka group does not respond")),
+    };
+    views.retain(|lag| view.is_none_or(|view| view == lag.view));
+    let mut count = MessageCount::default();
+    for lag in &views {
+        count += Backlog::of_view(api, lag).await?.passed(target).count(api, deadline).await?;
+    }
+    Ok(count)
 }
 
 #[derive(Deserialize, ToSchema)]

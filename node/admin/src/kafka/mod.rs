@@ -8,6 +8,7 @@ use crate::access::resource::add_routes;
 use crate::auth::routes::Routes;
 
 pub(crate) use findings::sample_groups;
+pub(crate) use groups::count_group;
 pub(crate) use views::Views;
 
 /// Adds the routes of this folder.

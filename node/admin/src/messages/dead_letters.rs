@@ -2,7 +2,9 @@
 //! log, so they are as durable as any message.
 
 use std::ops::RangeInclusive;
+use std::time::Instant;
 
+use axum::http::StatusCode;
 use holdfast_node_api::answer::Time;
 use holdfast_node_api::page::Page;
 use holdfast_node_base::cluster_time;
@@ -24,6 +26,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::owed_letters::LetterPage;
 use crate::auth::requester::Requester;
+use crate::backlog::MessageCount;
 use crate::context::input::page_query;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
@@ -70,6 +73,9 @@ pub(crate) struct Retried {
     /// Those that were left out, because they were retried before. It is omitted if there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     skipped: Option<usize>,
+    /// Those that were never retried, and that the caller has left out.
+    #[serde(skip)]
+    left_out: u64,
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -141,10 +147,31 @@ impl ListedLetter {
     }
 }
 
+impl Retried {
+    /// A retry is no success if all that it found are dead letters of a receiver that was removed.
+    pub(crate) fn unless_in_vain(self) -> Result<Self, Problem> {
+        if self.left_out == 0 || self.retried > 0 || self.skipped.is_some() {
+            return Ok(self);
+        }
+        let letters = MessageCount::exactly(self.left_out).words("dead letter");
+        let detail = format!(
+            "nothing was sent: the receiver of {letters} was removed. You can still list and read them"
+        );
+        Err(Problem::new(StatusCode::CONFLICT, detail).with_code("receiver_removed"))
+    }
+}
+
+impl RetryRange {
+    pub(crate) fn all() -> Self {
+        let last = HistoryPosition { time: u64::MAX, partition: u16::MAX, offset: u64::MAX };
+        Self { positions: HistoryPosition::default()..=last, again: false }
+    }
+}
+
 impl Retry {
     pub(crate) fn range(self) -> Result<RetryRange, Problem> {
-        let last = HistoryPosition { time: u64::MAX, partition: u16::MAX, offset: u64::MAX };
-        let positions = bound(self.from, HistoryPosition::default())?..=bound(self.to, last)?;
+        let (first, last) = RetryRange::all().positions.into_inner();
+        let positions = bound(self.from, first)?..=bound(self.to, last)?;
         Ok(RetryRange { again: self.again || positions.start() == positions.end(), positions })
     }
 }
@@ -247,6 +274,30 @@ impl ApiState {
         })
     }
 
+    /// Counts the dead letters with a Topic Filter that are owed. Below that feature level, those that were not retried.
+    pub(crate) async fn count_owed_letters(
+        &self,
+        filter: &str,
+        RetryRange { positions, .. }: RetryRange,
+        deadline: Instant,
+    ) -> Result<MessageCount, Problem> {
+        let knows_owed = self.shared().await?.allows(Feature::OwedMessages);
+        let mut query = self.range_query(filter, &positions).await?;
+        let mut messages = 0;
+        loop {
+            let LetterPage { page, owed } = self.read_dead_letters(query.clone()).await?;
+            for letter in page.messages.iter().filter(|letter| positions.contains(&letter.position())) {
+                let place = (letter.partition, letter.offset);
+                let is_owed = owed.contains(&place) || !knows_owed;
+                messages += u64::from(is_owed && !page.retried.contains_key(&place));
+            }
+            match page.next {
+                Some(next) if Instant::now() < deadline => query.from = next,
+                next => return Ok(MessageCount { messages, is_partial: next.is_some() }),
+            }
+        }
+    }
+
     /// Releases the dead letters with a Topic Filter, and hides those that were not retried from lists and retries.
     pub(crate) async fn discard_dead_letters(
         &self,
@@ -283,12 +334,16 @@ impl ApiState {
         let _turn = self.integrations.retry_turn.lock().await;
         let shared = self.shared().await?;
         let mut query = self.range_query(&filter, &positions).await?;
-        let mut result = Retried { retried: 0, skipped: None };
+        let mut result = Retried { retried: 0, skipped: None, left_out: 0 };
         loop {
             let LetterPage { page, owed } = self.read_dead_letters(query.clone()).await?;
             let (mut retries, mut marks, mut released) = (Vec::new(), Vec::new(), Vec::new());
             for letter in page.messages.iter().filter(|letter| positions.contains(&letter.position())) {
-                let Some(retry) = encode(letter) else { continue };
+                let Some(retry) = encode(letter) else {
+                    result.left_out +=
+                        u64::from(!page.retried.contains_key(&(letter.partition, letter.offset)));
+                    continue;
+                };
                 // An earlier retry may have failed between its mark and its release.
                 released.extend(owed.contains(&(letter.partition, letter.offset)).then(|| letter.clone()));
                 if !again && page.retried.contains_key(&(letter.partition, letter.offset)) {

@@ -28,7 +28,7 @@ use crate::auth::routes::Routes;
 use crate::context::input::{Body, Shared, Url, checked, checked_body, page_query};
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
-use crate::openapi::Operation;
+use crate::openapi::{Operation, RouteHarm};
 
 /// Messages that all partitions together read for one part of a page, and their bytes. The next part continues.
 const READ_MESSAGES_MAX: u64 = 2_048;
@@ -46,6 +46,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         cancel,
         Operation::new(Method::POST, "/api/v1/delayed/cancel", OPERATOR)
+            .harm(RouteHarm::Always("gives up the delayed messages that it names"))
             .named("cancelDelayedMessages", "Cancels delayed messages. The request can be repeated.")
             .fails(400, "An id is invalid."),
     );

@@ -10,6 +10,7 @@ mod topic_rule_test;
 mod publish;
 mod topics;
 mod trace;
+mod delivery_end;
 mod delayed;
 mod delayed_publish;
 mod republish_trace;

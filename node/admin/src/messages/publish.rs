@@ -28,7 +28,7 @@ use crate::context::input::{Body, Shared, checked_body};
 use crate::context::state::ApiState;
 use crate::http::local_node::message_limits;
 use crate::http::problem::Problem;
-use crate::openapi::Operation;
+use crate::openapi::{Operation, RouteHarm};
 
 /// Bytes of a topic, as for clients.
 const TOPIC_BYTES_MAX: usize = 4_096;
@@ -37,7 +37,7 @@ const TOPIC_BYTES_MAX: usize = 4_096;
 pub(super) fn add(routes: &mut Routes) {
     routes.add(
         publish,
-        Operation::new(Method::POST, "/api/v1/publish", OPERATOR)
+        Operation::new(Method::POST, "/api/v1/publish", OPERATOR).harm(RouteHarm::None)
             .named("publish", "Publishes a message. The response is sent when a majority of the replicas has the message on disk.")
             .answers(204, "It is stored.")
             .fails(400, "The message is invalid, or a topic rule refuses it: then `code` is topic_rule.")

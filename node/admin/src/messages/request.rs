@@ -35,7 +35,7 @@ use crate::auth::topic_access::TopicAccess;
 use crate::context::input::{Body, Shared, checked_body};
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
-use crate::openapi::Operation;
+use crate::openapi::{Operation, RouteHarm};
 
 const TIMEOUT_SECONDS_DEFAULT: u32 = 5;
 /// With the publish and the search for a cause, it fits the 30 seconds that the server gives each request.
@@ -48,6 +48,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         request,
         Operation::new(Method::POST, "/api/v1/request", OPERATOR)
+            .harm(RouteHarm::None)
             .named(
                 "request",
                 "Publishes a request, and returns the first answer. It also needs the permission `payloads`.",

@@ -28,7 +28,7 @@ use crate::context::input::{Body, Id, Shared, Url, checked, checked_body, checke
 use crate::context::state::ApiState;
 use crate::http::local_node::message_limits;
 use crate::http::problem::Problem;
-use crate::openapi::Operation;
+use crate::openapi::{Operation, RouteHarm};
 
 /// Dead letters that are read at once.
 const PAGE_LETTERS: usize = 1_024;
@@ -47,6 +47,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         retry,
         Operation::new(Method::POST, "/api/v1/access/topic_rules/{name}/dead_letters/retry", ADMIN)
+            .harm(RouteHarm::None)
             .named(
                 "retryTopicRuleDeadLetters",
                 "Publishes the dead letters of a topic rule that the rules accept now.",

@@ -20,13 +20,14 @@ use crate::auth::routes::Routes;
 use crate::context::input::{Body, Shared, checked_body};
 use crate::http::local_node::message_limits;
 use crate::http::problem::Problem;
-use crate::openapi::Operation;
+use crate::openapi::{Operation, RouteHarm};
 
 /// Adds the routes of this module.
 pub(super) fn add(routes: &mut Routes) {
     routes.add(
         test,
         Operation::new(Method::POST, "/api/v1/access/topic_rule_test", OPERATOR)
+            .harm(RouteHarm::None)
             .named("testTopicRules", "Applies the topic rules to a message, without publishing it."),
     );
 }

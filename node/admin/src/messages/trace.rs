@@ -1,31 +1,32 @@
 //! What has become of a message for one client: the first step that fails is the answer.
 
 use std::collections::BTreeSet;
+use std::time::Instant;
 
 use axum::Json;
 use axum::extract::State;
 use axum::http::Method;
-use holdfast_codec::{Qos, SubscribeOptions};
+use holdfast_codec::SubscribeOptions;
 use holdfast_node_api::answer::{DeliveryState, Time};
-use holdfast_node_api::format::counted;
 use holdfast_node_api::page::{Page, PageQuery};
 use holdfast_node_api::rights::VIEWER;
 use holdfast_node_base::cluster_time;
 use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage, parse_time};
-use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_base::topic::is_wildcard;
-use holdfast_node_channel::history::{HistoryRequest, MatchRange};
+use holdfast_node_channel::dropped_deliveries::DropCause;
+use holdfast_node_channel::history::HistoryRequest;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::status::{CursorSubscription, SessionCursor, SessionStatus, StatusQuery};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use super::delayed::next_due;
+use super::delivery_end::{DeliveryEnd, Drops};
 use super::republish_trace::republished;
 use crate::auth::routes::Routes;
+use crate::backlog::{Backlog, MessageCount};
 use crate::context::input::{Id, Shared, Url, checked, checked_id};
-use crate::context::nodes::NodeQuestion;
 use crate::context::sessions::is_unrecorded;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
@@ -33,8 +34,6 @@ use crate::openapi::Operation;
 
 /// Sessions that the answer to one message names.
 const RECEIVERS_MAX: usize = 20;
-/// Bytes of a PUBLISH of MQTT 5.0 beside topic, properties and payload, at least.
-const HEADER_BYTES_MIN: usize = 5;
 
 /// Adds the routes of this module.
 pub(super) fn add(routes: &mut Routes) {
@@ -95,10 +94,23 @@ struct Step {
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Receiver {
     client_id: String,
-    /// Whether the client has acknowledged the message.
-    state: DeliveryState,
-    /// Messages of the partition that come before it, whether they match or not.
+    state: ReceiverState,
+    /// Messages of the partition that wait for the session before it, at least.
     before: u64,
+}
+
+/// What has become of a message for a session. `dropped`: it was too large, or the client has refused it. `unknown`: the session
+/// has passed it, and no node knows how.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = DeliveryState)]
+enum ReceiverState {
+    Acknowledged,
+    Sent,
+    Waiting,
+    Dropped,
+    Expired,
+    Unknown,
 }
 
 impl Trace {
@@ -218,41 +230,33 @@ fn offset_in(offsets: &[u64], message: HistoryPosition) -> u64 {
     offsets.get(usize::from(message.partition)).copied().unwrap_or(0)
 }
 
-/// State of a message for a subscription that is not shared, and the next offset that it gets in the partition.
+/// State of a message for a subscription that is not shared.
 fn state(
     cursor: &SessionCursor,
     subscription: &CursorSubscription,
     message: HistoryPosition,
-) -> (DeliveryState, u64) {
+) -> DeliveryState {
     let next = offset_in(&cursor.next, message).max(offset_in(&subscription.starts, message));
     let is_in_flight = cursor.flights.contains(&(message.partition, message.offset));
     if !is_in_flight && subscription.replayed_to.is_some_and(|sent| sent < message) {
-        return (DeliveryState::Waiting, next);
+        return DeliveryState::Waiting;
     }
-    (DeliveryState::of(is_in_flight, message.offset, next), next)
+    DeliveryState::of(is_in_flight, message.offset, next)
 }
 
-/// The last step of a message that the cursor of a session has passed.
-fn passed_by(session: &SessionStatus, message: &LoggedMessage, has_expired: bool) -> (Option<bool>, String) {
-    let (client_id, record) = (&session.client.client_id, message.record());
-    let size = record.topic.len() + record.properties.len() + record.payload.len();
-    let packet_max = session.connection.as_ref().and_then(|connection| connection.packet_bytes_max);
-    let options =
-        session.cursor.subscriptions.iter().filter_map(|one| SubscribeOptions::from_u8(one.options).ok());
-    let qos = options.map(|options| options.qos).max().unwrap_or_default().min(record.qos);
-    if let Some(bytes) = packet_max.filter(|bytes| size + HEADER_BYTES_MIN > *bytes as usize) {
-        (Some(false), format!("The message is larger than the {bytes} bytes that {client_id} accepts."))
-    } else if has_expired {
-        (None, format!("{client_id} has received the message, unless it had expired before."))
-    } else if qos == Qos::AtMostOnce {
-        (
-            None,
-            format!(
-                "{client_id} gets the topic with QoS 0: the message was sent or dropped, and has no acknowledgement."
-            ),
-        )
+fn has_expired(message: &LoggedMessage) -> bool {
+    message
+        .record()
+        .expiry
+        .is_some_and(|seconds| message.stamp + u64::from(seconds) * 1_000 <= cluster_time::group_time())
+}
+
+/// The words for the number of messages that come before one in its partition.
+fn place_in_line(before: MessageCount) -> String {
+    if before.is_none() {
+        "the next message in its partition".to_owned()
     } else {
-        (Some(true), format!("{client_id} has received the message, and acknowledged it."))
+        format!("behind {} in its partition", before.words("older message"))
     }
 }
 
@@ -356,9 +360,7 @@ async fn trace_stored(
     let (partition, offset) = (found.partition.get(), found.offset);
     trace.add("committed", Some(true), format!("It is stored in partition {partition} at offset {offset}."));
     if let Some(subscription) = trace.add_subscription(&session, &found, shared.route) {
-        let has_expired =
-            found.record().expiry.is_some_and(|seconds| found.stamp + u64::from(seconds) * 1_000 <= now);
-        let (passed, detail) = api.delivery(&session, subscription, &found, has_expired).await?;
+        let (passed, detail) = api.delivery(&session, subscription, &found, has_expired(&found)).await?;
         let earlier = if has_lost {
             " Earlier messages in its partition were removed by retention before the client read them."
         } else {
@@ -398,45 +400,25 @@ impl ApiState {
     ) -> Result<(Option<bool>, String), Problem> {
         let (client_id, message) = (&session.client.client_id, found.position());
         let away = if session.client.node.is_some() { "" } else { ", which is not connected" };
-        let question = NodeQuestion::RefusedDelivery {
-            client_id: client_id.clone(),
-            partition: message.partition,
-            offset: message.offset,
-        };
-        if let Some(code) =
-            self.ask_nodes::<Option<u8>>(&question).await?.answers.into_iter().find_map(|(_, code)| code)
-        {
-            return Ok((
-                Some(false),
-                format!(
-                    "{client_id} has received the message, and refused it with the reason code 0x{code:02X}."
-                ),
-            ));
-        }
+        let drops = Drops::find(self, vec![client_id.clone()], message).await?;
+        let end = drops.end(session, found, has_expired);
         let detail = match state(&session.cursor, subscription, message) {
-            (DeliveryState::Sent, _) => {
+            // The drop may not be committed yet.
+            _ if drops.has(client_id) => return Ok(end.step(session)),
+            DeliveryState::Sent => {
                 format!("The message was sent, and not acknowledged by {client_id}{away}.")
             }
             _ if subscription.is_shared() => return self.shared_delivery(subscription, message).await,
-            (DeliveryState::Acknowledged, _) => return Ok(passed_by(session, found, has_expired)),
+            DeliveryState::Acknowledged => return Ok(end.step(session)),
             _ if has_expired => format!("The message has expired while it waited for {client_id}{away}."),
             _ if subscription.replayed_to.is_some() => {
                 format!("The message waits for {client_id}{away}, until its replay has come that far.")
             }
-            (_, next) => {
-                let all = self.session(client_id, None).await?.cursor.subscriptions;
-                let own = all.iter().filter(|one| !one.is_shared());
-                let starts = own.map(|one| {
-                    (
-                        one.plain(),
-                        offset_in(&one.starts, message).max(offset_in(&session.cursor.next, message)),
-                    )
-                });
-                let starts = starts.chain([(subscription.plain(), next)]).collect();
-                format!(
-                    "The message waits for {client_id}{away}. It is {}.",
-                    self.place_in_line(starts, message).await?
-                )
+            _ => {
+                let before = self
+                    .count_before(Backlog::of_session(&self.session(client_id, None).await?), message)
+                    .await?;
+                format!("The message waits for {client_id}{away}. It is {}.", place_in_line(before))
             }
         };
         Ok((Some(false), detail))
@@ -452,7 +434,12 @@ impl ApiState {
         let query = |reply| Query::Status(StatusQuery::Share { share: share.clone(), message, reply });
         Ok(match self.ask(query).await? {
             Some((DeliveryState::Waiting, next)) => {
-                let place = self.place_in_line([(subscription.plain(), next)].into(), message).await?;
+                let unread = Backlog::of_filters(
+                    [subscription.plain()],
+                    vec![(message.partition, next..u64::MAX)],
+                    false,
+                );
+                let place = place_in_line(self.count_before(unread, message).await?);
                 (Some(false), format!("The message waits for a member of {share}. It is {place}."))
             }
             Some((DeliveryState::Sent, _)) => {
@@ -467,23 +454,15 @@ impl ApiState {
         })
     }
 
-    /// Says how many messages of its partition come before a message. `starts`: Topic Filters with their next offsets.
-    async fn place_in_line(
+    /// The unread messages of a backlog that come before a message in its partition.
+    async fn count_before(
         &self,
-        starts: BTreeSet<(&str, u64)>,
+        backlog: Backlog,
         message: HistoryPosition,
-    ) -> Result<String, Problem> {
-        let range = |(filter, next): (&str, u64)| MatchRange {
-            filter: filter.to_owned(),
-            offsets: vec![(message.partition, next..message.offset)],
-        };
-        let ranges = starts.into_iter().map(range).collect();
-        let count = self.read(|reply| HistoryRequest::Count(ranges, reply)).await?;
-        Ok(match (count.total, count.is_partial) {
-            (0, false) => "the next message in its partition".to_owned(),
-            (total, false) => format!("behind {} in its partition", counted(total, "older message")),
-            (total, true) => format!("behind at least {} in its partition", counted(total, "older message")),
-        })
+    ) -> Result<MessageCount, Problem> {
+        let before = backlog.passed(|partition| (partition == message.partition).then_some(message.offset));
+        let found = before.find_unread(self, Instant::now()).await?;
+        Ok(MessageCount { messages: found.total, is_partial: found.is_partial })
     }
 
     /// Durable sessions that get a message, and whether there may be more. `publisher` is its client id.
@@ -496,22 +475,44 @@ impl ApiState {
         let page = PageQuery { limit: 4 * RECEIVERS_MAX, after: None };
         let Page { items, next } = self.recorded_subscriptions(topic, page).await?;
         let clients: BTreeSet<String> = items.into_iter().map(|one| one.client_id).collect();
-        let sessions = self.recorded_sessions(clients.into_iter().collect(), Some(topic)).await?;
+        let clients = Vec::from_iter(clients);
+        let sessions = self.recorded_sessions(clients.clone(), Some(topic)).await?;
+        let drops = Drops::find(self, clients, message).await?;
         let route = self.shared().await?.route;
         let mut receivers = Vec::new();
         let mut has_more = next.is_some();
-        for SessionStatus { client, cursor, .. } in sessions {
+        for session in &sessions {
+            let SessionStatus { client, cursor, .. } = session;
             let is_own = publisher == Some(&client.client_id);
-            let Some((how, subscription)) = best_match(&cursor, message, is_own, route) else { continue };
+            let Some((how, subscription)) = best_match(cursor, message, is_own, route) else { continue };
             has_more |= how == Match::MaybeLater;
-            if how <= Match::Replayed && cursor.allowed != Some(false) {
-                let (state, next) = state(&cursor, subscription, message);
-                let before = messages_between(message.partition, next, message.offset);
-                receivers.push(Receiver { client_id: client.client_id, state, before });
+            if how > Match::Replayed || cursor.allowed == Some(false) {
+                continue;
             }
+            if receivers.len() == RECEIVERS_MAX {
+                return Ok((receivers, true));
+            }
+            let mut before = 0;
+            let state = match state(cursor, subscription, message) {
+                DeliveryState::Sent => ReceiverState::Sent,
+                DeliveryState::Waiting if has_expired(found) => ReceiverState::Expired,
+                DeliveryState::Waiting => {
+                    if let Some(whole) =
+                        self.recorded_sessions(vec![client.client_id.clone()], None).await?.pop()
+                    {
+                        before = self.count_before(Backlog::of_session(&whole), message).await?.messages;
+                    }
+                    ReceiverState::Waiting
+                }
+                DeliveryState::Acknowledged => match drops.end(session, found, has_expired(found)) {
+                    DeliveryEnd::Acknowledged => ReceiverState::Acknowledged,
+                    DeliveryEnd::Dropped(DropCause::Expired) => ReceiverState::Expired,
+                    DeliveryEnd::Dropped(_) => ReceiverState::Dropped,
+                    DeliveryEnd::Unknown(_) => ReceiverState::Unknown,
+                },
+            };
+            receivers.push(Receiver { client_id: client.client_id.clone(), state, before });
         }
-        has_more |= receivers.len() > RECEIVERS_MAX;
-        receivers.truncate(RECEIVERS_MAX);
         Ok((receivers, has_more))
     }
 }

@@ -77,7 +77,9 @@ impl UnreadCount {
         share.connected_count = connected().count() as u64;
         // Without a connected member there may be no dispatcher that would take the name back.
         share.slow_member.take_if(|_| share.connected_count == 0);
+        share.unfinished.clear();
         if !std::mem::take(&mut share.unread).is_empty() {
+            share.waiting_is_more = self.is_partial;
             share.waiting += self.messages;
             share.oldest_waiting_seconds = share.oldest_waiting_seconds.max(self.oldest_seconds);
         }

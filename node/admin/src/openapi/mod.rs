@@ -5,6 +5,7 @@
 
 mod describe;
 mod operation;
+mod route_harm;
 mod simplify;
 
 use holdfast_node_api::rights::Least;
@@ -13,6 +14,7 @@ use serde_json::{Value, json};
 pub(crate) use describe::{Describe, DescribeHandler};
 pub(crate) use operation::Operation;
 use operation::{Schemas, register};
+pub(crate) use route_harm::RouteHarm;
 
 use crate::http::problem::ProblemDetails;
 

@@ -1,4 +1,4 @@
-//! One method of one path: its least rights, and its description.
+//! One method of one path: its least rights, its harm, and its description.
 
 use std::collections::BTreeMap;
 
@@ -6,6 +6,8 @@ use axum::http::Method;
 use holdfast_node_api::rights::Least;
 use serde_json::{Value, json};
 use utoipa::ToSchema;
+
+use super::route_harm::RouteHarm;
 
 /// Schemas by their names.
 pub(super) type Schemas = BTreeMap<String, Value>;
@@ -19,6 +21,7 @@ pub(crate) struct Operation {
     pub(crate) method: Method,
     pub(crate) path: &'static str,
     pub(crate) least: Least,
+    pub(crate) harm: RouteHarm,
     /// The Operation Object, without its parameters.
     fields: Value,
     /// Parameter Objects. Those of the path come first, in their order.
@@ -31,7 +34,13 @@ impl Operation {
     pub(crate) fn new(method: Method, path: &'static str, least: Least) -> Self {
         let names = path.split('/').filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'));
         let parameters = names.map(|name| json!({ "name": name, "in": "path", "required": true })).collect();
-        Self { method, path, least, fields: json!({}), parameters, schemas: Schemas::new() }
+        let harm = if method == Method::GET { RouteHarm::None } else { RouteHarm::Undeclared };
+        Self { method, path, least, harm, fields: json!({}), parameters, schemas: Schemas::new() }
+    }
+
+    /// Declares what its requests can harm.
+    pub(crate) fn harm(self, harm: RouteHarm) -> Self {
+        Self { harm, ..self }
     }
 
     /// Sets `operationId`, after which generated clients name their methods, and the summary.

@@ -22,15 +22,16 @@ use crate::access::resource::NamedResource;
 use crate::auth::changes::CHANGE_MAX;
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Shared, checked_body};
+use crate::context::removals::Removals;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
-use crate::openapi::Operation;
+use crate::openapi::{Operation, RouteHarm};
 
 /// Adds the routes of this module.
 pub(super) fn add(routes: &mut Routes) {
     routes.add(
         apply,
-        Operation::new(Method::POST, "/api/v1/apply", ADMIN)
+        Operation::new(Method::POST, "/api/v1/apply", ADMIN).harm(RouteHarm::Apply)
             .named("apply", "Saves or removes resources of one kind, and leaves those alone that are stored like this already.")
             .description("In the place of a secret, `***` keeps the stored one. A request without resources asks which nodes have not confirmed all that is stored.")
             .fails(409, "There are too many, no provider would be left, or a node runs an earlier release.")
@@ -125,6 +126,7 @@ async fn change_users(api: &ApiState, author: &Author, plans: &mut [Plan]) -> Re
     let unchanged: Vec<String> = unchanged.map(|plan| plan.result.name.clone()).collect();
     // Before the changes, because an error would hide which of them were made.
     let mut pending = BTreeSet::from_iter(api.unconfirmed(AccessScope::Credentials(unchanged)).await?);
+    let removed = Removals::owners(plans.iter().filter_map(|plan| plan.change.as_ref()));
     let changes = plans.iter_mut().map(|Plan { result, change, .. }| async move {
         let change = change.take()?;
         // No client has the rights of a new user yet, so no node has to confirm it.
@@ -135,5 +137,6 @@ async fn change_users(api: &ApiState, author: &Author, plans: &mut [Plan]) -> Re
     });
     let answers = join_all(changes).await.into_iter().flatten();
     pending.extend(answers.flat_map(|answer| answer.pending));
+    api.removals.end_sessions(removed).await;
     Ok(Vec::from_iter(pending))
 }

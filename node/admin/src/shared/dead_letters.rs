@@ -19,7 +19,7 @@ use crate::context::input::{Body, Id, Shared, Url, checked, checked_body, checke
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::messages::dead_letters::{DeadLetterQuery, Discard, Discarded, ListedLetter, Retried, Retry};
-use crate::openapi::Operation;
+use crate::openapi::{Operation, RouteHarm};
 
 /// Adds the routes of this module.
 pub(super) fn add(routes: &mut Routes) {
@@ -32,16 +32,19 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         retry,
         Operation::new(Method::POST, "/api/v1/shared_dead_letters/{name}/retry", ADMIN)
+            .harm(RouteHarm::None)
             .named(
                 "retrySharedDeadLetters",
                 "Sends the dead letters of a share name again, each to its own subscription alone.",
             )
             .description("Dead letters of a subscription that no longer exists are left out.")
+            .fails(409, "All dead letters are of subscriptions that no longer exist.")
             .fails(404, "No shared subscription has this share name."),
     );
     routes.add(
         discard,
         Operation::new(Method::POST, "/api/v1/shared_dead_letters/{name}/discard", ADMIN)
+            .harm(RouteHarm::Discard(SHARED_DEAD_LETTERS, "/#"))
             .named(
                 "discardSharedDeadLetters",
                 "Gives up dead letters of a share name, so that retention deletes them.",
@@ -115,5 +118,5 @@ async fn retry(
         let (subscription, record) = encode_shared_retry(&letter.record())?;
         subscriptions.contains(&subscription).then_some(record)
     });
-    retried.await.map(Json)
+    retried.await?.unless_in_vain().map(Json)
 }

@@ -1,14 +1,14 @@
 //! Samples the shared subscriptions for the health. A step takes one page of them, and counts a few backlogs in turn.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use holdfast_node_api::answer::SharedSubscription;
 use holdfast_node_api::page::{Page, PageQuery};
 use holdfast_node_base::cluster_time::group_time;
-use holdfast_node_channel::history::{HistoryRequest, MatchRange};
 use holdfast_node_channel::query::Query;
 
-use super::subscriptions::full_name;
+use super::subscriptions::{count_unread, full_name};
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::monitor::shares::{ShareSample, UnreadCount};
@@ -32,9 +32,11 @@ pub(crate) async fn sample_health(api: Arc<ApiState>) -> Result<(), Problem> {
             UnreadCount::default()
         } else if samples.len() < COUNTS_MAX {
             // One partition without a leader must not hide the findings of all others.
-            count(&api, &share)
-                .await
-                .unwrap_or_else(|_| UnreadCount { counted_at: group_time(), ..last_count(&share) })
+            count_unread(&api, &share, Instant::now()).await.unwrap_or_else(|_| UnreadCount {
+                counted_at: group_time(),
+                is_partial: true,
+                ..last_count(&share)
+            })
         } else {
             last_count(&share)
         };
@@ -51,12 +53,4 @@ pub(crate) async fn sample_health(api: Arc<ApiState>) -> Result<(), Problem> {
     shares.by_name.extend(samples);
     shares.after = next;
     Ok(())
-}
-
-async fn count(api: &ApiState, share: &SharedSubscription) -> Result<UnreadCount, Problem> {
-    let range = MatchRange { filter: share.filter.clone(), offsets: share.unread.clone() };
-    let count = api.read(|reply| HistoryRequest::Count(vec![range], reply)).await?;
-    let counted_at = group_time();
-    let oldest_seconds = count.oldest.map(|stamp| counted_at.saturating_sub(stamp) / 1_000);
-    Ok(UnreadCount { counted_at, messages: count.total, is_partial: count.is_partial, oldest_seconds })
 }

@@ -10,7 +10,7 @@ mod subscriptions;
 
 pub(crate) use health::sample_health;
 pub(crate) use policies::SharePolicies;
-pub(crate) use subscriptions::{full_name, reset_offsets};
+pub(crate) use subscriptions::{find_shares, full_name, reset_offsets};
 
 /// Adds the routes of this folder.
 pub(crate) fn add(routes: &mut Routes) {

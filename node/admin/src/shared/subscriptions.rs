@@ -1,5 +1,7 @@
 //! Shared subscriptions: a list, and their reset to another place in the log.
 
+use std::time::{Duration, Instant};
+
 use axum::extract::State;
 use axum::http::{Method, StatusCode};
 use axum::{Extension, Json};
@@ -19,10 +21,15 @@ use utoipa::ToSchema;
 use crate::auth::changes::CHANGE_MAX;
 use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
+use crate::backlog::Backlog;
 use crate::context::input::{Body, Id, OnlyPageQuery, Shared, Url, checked_body, checked_id, checked_page};
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
-use crate::openapi::Operation;
+use crate::monitor::shares::UnreadCount;
+use crate::openapi::{Operation, RouteHarm};
+
+/// Time in which a list counts the backlogs.
+const COUNT_MAX: Duration = Duration::from_millis(250);
 
 /// Adds the routes of this module.
 pub(super) fn add(routes: &mut Routes) {
@@ -34,6 +41,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         reset,
         Operation::new(Method::POST, "/api/v1/shared_subscriptions/{name}/reset", OPERATOR)
+            .harm(RouteHarm::ShareReset)
             .named("resetSharedSubscription", "Moves a shared subscription to another position in the log.")
             .description("`name`: `$share/name/filter`, percent-encoded.")
             .answers(202, "The new position is committed. Messages that members hold stay with them.")
@@ -52,11 +60,28 @@ async fn list(
 ) -> Result<Json<PageAnswer<SharedSubscription>>, Problem> {
     let found = api.page(checked_page(url)?, |page, reply| Query::SharedSubscriptions { page, reply });
     let mut page = found.await?.unwrap_or_default();
-    let state = api.monitor.state();
+    let deadline = Instant::now() + COUNT_MAX;
     for share in &mut page.items {
-        state.shares.unread(&full_name(share)).complete(share);
+        let is_counted = !share.unread.is_empty() && Instant::now() < deadline;
+        let count = if is_counted { count_unread(&api, share, deadline).await.ok() } else { None };
+        // The last sample may lack the newest messages.
+        let sampled =
+            || UnreadCount { is_partial: true, ..api.monitor.state().shares.unread(&full_name(share)) };
+        count.unwrap_or_else(sampled).complete(share);
     }
     Ok(Json(page.into()))
+}
+
+/// Counts the matching messages after the cursor.
+pub(super) async fn count_unread(
+    api: &ApiState,
+    share: &SharedSubscription,
+    deadline: Instant,
+) -> Result<UnreadCount, Problem> {
+    let count = Backlog::of_share(share).find_unread(api, deadline).await?;
+    let counted_at = cluster_time::group_time();
+    let oldest_seconds = count.oldest.map(|stamp| counted_at.saturating_sub(stamp) / 1_000);
+    Ok(UnreadCount { counted_at, messages: count.total, is_partial: count.is_partial, oldest_seconds })
 }
 
 pub(crate) fn full_name(share: &SharedSubscription) -> String {
@@ -110,15 +135,22 @@ pub(crate) async fn reset_offsets(api: &ApiState, to: &str) -> Result<Option<Vec
 
 /// The shared subscriptions with a share name.
 pub(super) async fn subscriptions_of(api: &ApiState, name: &str) -> Result<Vec<SharedSubscription>, Problem> {
-    let prefix = format!("$share/{name}/");
+    find_shares(api, &format!("$share/{name}/"), |share| share.share == name).await
+}
+
+/// Some of the shared subscriptions whose full names begin with `prefix`.
+pub(crate) async fn find_shares(
+    api: &ApiState,
+    prefix: &str,
+    is_wanted: impl Fn(&SharedSubscription) -> bool,
+) -> Result<Vec<SharedSubscription>, Problem> {
     let mut found = Vec::new();
-    let mut after = Some(prefix.clone());
-    while after.as_ref().is_some_and(|last| last.starts_with(&prefix)) {
-        let page = api
-            .page(PageQuery { limit: 100, after }, |page, reply| Query::SharedSubscriptions { page, reply })
-            .await?
-            .unwrap_or_default();
-        found.extend(page.items.into_iter().filter(|share| share.share == name));
+    let mut after = Some(prefix.to_owned());
+    while after.as_ref().is_some_and(|last| last.starts_with(prefix)) {
+        let page = PageQuery { limit: 1_000, after };
+        let page = api.page(page, |page, reply| Query::SharedSubscriptions { page, reply }).await?;
+        let page = page.unwrap_or_default();
+        found.extend(page.items.into_iter().filter(&is_wanted));
         after = page.next;
     }
     Ok(found)

@@ -42,6 +42,7 @@ impl Rows {
                 let row = table.get(kind, &name).map(|row| AccessDocument {
                     name: name.clone(),
                     version: row.version,
+                    created: row.created,
                     changed: Time(row.changed),
                     document: row.document.clone(),
                 });
@@ -51,6 +52,7 @@ impl Rows {
                 let rows = table.rows_of(kind, Bound::Unbounded).map(|(name, row)| AccessDocument {
                     name: name.to_owned(),
                     version: row.version,
+                    created: row.created,
                     changed: Time(row.changed),
                     document: row.document.clone(),
                 });

@@ -19,6 +19,7 @@ use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage};
 use holdfast_node_base::message::Record;
 use holdfast_node_channel::history::{HistoryDensity, HistoryPage, HistoryRequest};
 use holdfast_node_channel::kafka::{GroupRefusal, KafkaQuery};
+use holdfast_node_channel::query::harm::HarmQuery;
 use holdfast_node_channel::query::nodes::{AskedBy, NodeAnswers, NodesQuery};
 use holdfast_node_channel::query::publish_outcome::PublishOutcome;
 use holdfast_node_channel::query::status::{
@@ -174,8 +175,8 @@ fn answer(query: Query, ready: bool) {
         Query::AccessRows { reply, .. } => drop(reply.send(Page::default())),
         Query::Audit { reply, .. } => drop(reply.send(Page::default())),
         Query::Publishers { reply, .. } => drop(reply.send(Default::default())),
-        Query::ClosedBy { reply, .. } => drop(reply.send(0)),
-        Query::Harm(_) => {}
+        Query::Harm(HarmQuery::Connections { reply, .. }) => drop(reply.send(Default::default())),
+        Query::Harm(_) | Query::EndSession { .. } => {}
         Query::Policy { reply } => drop(reply.send(None)),
         Query::PublisherHash { reply, .. } => drop(reply.send(7)),
         Query::FurthestBehind { reply, .. } => drop(reply.send(Page::default())),
@@ -369,6 +370,7 @@ fn setup(send: Box<dyn Fn(Query) + Send + Sync>) -> ApiState {
         monitor: Monitor::default(),
         live: LiveReaders::default(),
         integrations: Arc::default(),
+        removals: crate::Removals::default(),
         metrics: None,
         answer_max: Duration::from_millis(200),
         hosts: Hosts::default(),
@@ -735,10 +737,11 @@ fn the_openapi_description_names_the_least_rights_of_each_route() {
         described.map(|methods| methods.as_object().expect("methods").len()).sum::<usize>(),
         declared.len()
     );
-    for (method, path, least) in declared {
+    for crate::auth::routes::DeclaredRoute { method, path, least, harm } in declared.iter() {
+        assert_ne!(*harm, crate::openapi::RouteHarm::Undeclared, "{method} {path} needs `.harm(..)`");
         let names = least.names();
         let expected = if names.is_empty() { json!([]) } else { json!([{"token": names}, {"login": names}]) };
-        let operation = &api["paths"][path][method.as_str().to_lowercase()];
+        let operation = &api["paths"][*path][method.as_str().to_lowercase()];
         assert_eq!(operation["security"], expected, "{method} {path}");
     }
 }

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 use std::path::Path;
 
+use holdfast_node_api::format::listed;
 use holdfast_node_base::clock::format_rfc_3339;
 use holdfast_node_base::units::duration;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -12,6 +13,7 @@ use ureq::http::Method;
 use super::files::read_document;
 use super::status::columns;
 use crate::client::{ApiClient, CallError};
+use crate::harm::print_harm;
 
 /// Rows that a list asks for at a time.
 const PAGE: usize = 1_000;
@@ -92,12 +94,12 @@ pub fn change_user(
             // Another command has created the user meanwhile.
             Err(CallError::Refused { status, .. }) if status.starts_with("412") => {
                 existing = api.find(&path)?;
-                api.send(Method::PATCH, &path, Some(&body))?
+                change_existing(api, &path, existing.as_ref(), &body)?
             }
             created => created?,
         }
     } else {
-        api.send(Method::PATCH, &path, Some(&body))?
+        change_existing(api, &path, existing.as_ref(), &body)?
     };
     let mut done =
         pending(&answer, &format!("the user {name} is {}", if new { "stored" } else { "changed" }));
@@ -115,6 +117,31 @@ pub fn change_user(
     })
 }
 
+/// `added_again` is the stored user, if the command was meant to add one. Taking its permissions is then a side effect.
+fn change_existing(
+    api: &ApiClient,
+    path: &str,
+    added_again: Option<&Value>,
+    body: &Value,
+) -> Result<Value, CallError> {
+    let Some(old) = added_again.filter(|old| !removed_roles(old, body).is_empty() || loses_rules(old, body))
+    else {
+        return api.send(Method::PATCH, path, Some(body));
+    };
+    let mut taken: Vec<_> =
+        removed_roles(old, body).iter().map(|role| format!("the role {}", cell(role))).collect();
+    taken.extend(loses_rules(old, body).then(|| "its imported rules".to_owned()));
+    let mut harm = api.harm_of(&Method::PATCH, path, Some(body))?;
+    harm.effects.insert(0, format!("the user exists already, and loses {}", listed(&taken)));
+    print_harm(&harm);
+    api.confirm("Make this change?")?;
+    api.send_confirmed(Method::PATCH, path, Some(body))
+}
+
+fn loses_rules(old: &Value, change: &Value) -> bool {
+    old["rules"].is_object() && change["roles"] == json!([])
+}
+
 fn removed_roles(old: &Value, change: &Value) -> Vec<Value> {
     let Some(kept) = change["roles"].as_array() else { return Vec::new() };
     old["roles"].as_array().into_iter().flatten().filter(|role| !kept.contains(role)).cloned().collect()
@@ -129,7 +156,7 @@ fn describe_overwrite(old: &Value, change: &Value) -> String {
     if !removed.is_empty() {
         lines.push(format!("removed roles: {}", cell(&removed.into())));
     }
-    if old["rules"].is_object() && change["roles"] == json!([]) {
+    if loses_rules(old, change) {
         lines.push("its imported rules are removed".to_owned());
     }
     let client_ids = &old["client_ids"];
@@ -169,6 +196,25 @@ pub fn show_access(api: &ApiClient, path: &str) -> Result<String, AccessCommandE
 /// [`AccessCommandError`] if the node refuses it or does not answer.
 pub fn list_access(api: &ApiClient, path: &str, fields: &[&str]) -> Result<String, AccessCommandError> {
     Ok(table(&api.pages(&format!("/api/v1/access/{path}"), usize::MAX)?, fields))
+}
+
+/// Sets a field of each item of a page.
+pub(super) fn with_column(mut page: Value, name: &str, text: impl Fn(&Value) -> String) -> Value {
+    for item in page["items"].as_array_mut().into_iter().flatten().filter(|item| item.is_object()) {
+        item[name] = text(item).into();
+    }
+    page
+}
+
+/// Marks each `waiting` of a page that is only a lower bound.
+pub(super) fn with_waiting(page: Value) -> Value {
+    with_column(page, "waiting", |item: &Value| {
+        match (item["waiting"].as_u64(), item["waiting_is_more"] == true) {
+            (None, _) | (Some(0), true) => "unknown".to_owned(),
+            (Some(count), true) => format!("{count}+"),
+            (Some(count), false) => count.to_string(),
+        }
+    })
 }
 
 /// Some fields of the items of a page.

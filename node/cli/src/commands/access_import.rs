@@ -9,12 +9,16 @@ use holdfast_node_base::feature::Feature;
 use holdfast_node_import::{AccessPlan, ImportFailed, Source, User, mosquitto, tbmq};
 use holdfast_node_state::access::AccessKind;
 use serde_json::{Value, json};
+use ureq::http::Method;
 
 use super::access::{AccessCommandError, all_rows, encode, pending};
 use crate::client::{ApiClient, CallError};
+use crate::harm::print_harm;
 
 /// Bytes at which a request is sent, half of what the API takes.
 const REQUEST_BYTES: usize = 1 << 20;
+/// Users whose harm is checked in one request. Each has up to 8 KiB, and the request up to 32 MiB.
+const CHECKED_USERS_MAX: usize = 2_000;
 /// A new cluster raises its feature level within these looks, one each 100 ms.
 const LEVEL_LOOKS: usize = 30;
 
@@ -102,6 +106,7 @@ pub fn store(api: &ApiClient, mut plan: AccessPlan, dry_run: bool) -> Result<Str
         return Ok(format!("{counts} would be stored\n{text}").trim_end().to_owned());
     }
     plan.hash_passwords(&cluster.cluster_id);
+    let api = &confirm(api, &plan)?;
     let unconfirmed = write(api, &plan, &providers)
         .map_err(|error| ImportFailed(format!("the import is not complete, and can be repeated: {error}")))?;
     let done = pending(&json!({ "pending": unconfirmed }), &format!("{counts} are stored"));
@@ -118,6 +123,28 @@ fn keep_acknowledgements(plan: &mut AccessPlan, cluster: &Cluster) -> &'static s
     }
     plan.acknowledge_refused_3x();
     "the roles have refused_3x = \"acknowledge\": forbidden messages of MQTT 3.x clients are acknowledged and dropped as before\n"
+}
+
+/// Gets the yes for the side effects of all requests before the first one is sent. Returns the client that sends them.
+fn confirm(api: &ApiClient, plan: &AccessPlan) -> Result<ApiClient, CallError> {
+    let roles = plan
+        .roles
+        .iter()
+        .map(|(name, role)| (Method::PUT, format!("access/roles/{}", encode(name)), json!(role)));
+    let lines = |users: &[User]| json!(users.iter().map(line).collect::<String>());
+    let users = plan
+        .users
+        .chunks(CHECKED_USERS_MAX)
+        .map(|users| (Method::POST, "access/import".to_owned(), lines(users)));
+    for (method, path, body) in roles.chain(users) {
+        let harm = api.harm_of(&method, &path, Some(&body))?;
+        if harm.needs_confirmation {
+            print_harm(&harm);
+            api.confirm("Import all the same?")?;
+            break;
+        }
+    }
+    Ok(api.confirmed())
 }
 
 fn refusal(cause: String) -> AccessCommandError {

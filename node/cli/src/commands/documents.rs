@@ -7,7 +7,7 @@ use holdfast_node_api::resources::ResourceKind;
 use serde_json::Value;
 use ureq::http::Method;
 
-use super::access::{AccessCommandError, add_block, encode, pending, table};
+use super::access::{AccessCommandError, add_block, encode, pending, table, with_column};
 use super::files::read_document;
 use super::shared::POLICY_COLUMNS;
 use crate::client::{ApiClient, CallError};
@@ -29,7 +29,7 @@ pub enum DocumentCommand {
         /// A TOML or JSON file
         file: PathBuf,
     },
-    /// Removes one, and disconnects its clients
+    /// Removes one, and disconnects its clients; a provider takes their sessions with it
     Remove {
         /// Its name
         name: String,
@@ -91,11 +91,4 @@ pub fn set_block(
         fields.retain(|field, _| field != "kind" && field != "value");
     }
     add_block(api, (kind, value), &block)
-}
-
-pub(super) fn with_column(mut page: Value, name: &str, text: impl Fn(&Value) -> String) -> Value {
-    for item in page["items"].as_array_mut().into_iter().flatten().filter(|item| item.is_object()) {
-        item[name] = text(item).into();
-    }
-    page
 }

@@ -4,11 +4,12 @@ use clap::Subcommand;
 use serde_json::{Value, json};
 use ureq::http::Method;
 
-use super::access::{cell, encode, table};
+use super::access::{cell, encode, table, with_waiting};
 use crate::client::{ApiClient, CallError};
 use crate::times::past;
 
-const SUMMARY: [&str; 8] = ["id", "user", "state", "member_count", "behind", "bytes", "age_seconds", "lost"];
+const SUMMARY: [&str; 9] =
+    ["id", "user", "state", "member_count", "behind", "bytes", "age_seconds", "lost", "waiting"];
 
 /// Commands for consumer groups.
 #[derive(Debug, Subcommand)]
@@ -50,7 +51,7 @@ impl GroupCommand {
     pub(super) fn run(&self, api: &ApiClient) -> Result<String, CallError> {
         let path = |id: &str, action: &str| format!("/api/v1/kafka/groups/{}{action}", encode(id));
         match self {
-            Self::List => Ok(table(&api.pages("/api/v1/kafka/groups", usize::MAX)?, &SUMMARY)),
+            Self::List => Ok(table(&with_waiting(api.pages("/api/v1/kafka/groups", usize::MAX)?), &SUMMARY)),
             Self::Show { id } => Ok(details(&api.get(&path(id, ""))?)),
             Self::Reset { id, to, view } => api
                 .send(Method::POST, &path(id, "/reset"), Some(&json!({ "to": to, "view": view })))
@@ -82,7 +83,7 @@ fn details(group: &Value) -> String {
         }
     }
     let tables: [(_, &[_]); 3] = [
-        (vec![group.clone()], &SUMMARY),
+        (items(&with_waiting(json!({ "items": [group] }))["items"]), &SUMMARY),
         (members, &["id", "client_id", "instance_id", "address"]),
         (partitions, &["view", "partition", "committed", "end", "behind", "member"]),
     ];

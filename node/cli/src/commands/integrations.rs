@@ -257,6 +257,15 @@ fn counts(object: &Value, fields: &[&str]) -> String {
     fields.iter().map(|field| format!("{} {field}", cell(&object[field]))).collect::<Vec<_>>().join(", ")
 }
 
+/// Marks a text that begins with the messages of a lag, if there may be more.
+fn lag_text(lag: &Value, text: String) -> String {
+    match lag["messages_are_more"].as_bool() {
+        Some(true) if lag["messages"] == 0 => "unknown".to_owned(),
+        Some(true) => format!("at least {text}"),
+        _ => text,
+    }
+}
+
 fn list_text(page: &Value) -> String {
     let fields = [
         "/name",
@@ -268,13 +277,13 @@ fn list_text(page: &Value) -> String {
         "/status/reason",
     ];
     let row = |item: &Value| {
-        fields
-            .map(|field| {
-                cell(
-                    item.pointer(field).or(item.pointer(&field.replace("mean_", ""))).unwrap_or(&Value::Null),
-                )
-            })
-            .into()
+        let text = |field: &str| {
+            let text = cell(
+                item.pointer(field).or(item.pointer(&field.replace("mean_", ""))).unwrap_or(&Value::Null),
+            );
+            if field.contains("/lag/") { lag_text(&item["status"]["lag"], text) } else { text }
+        };
+        fields.map(text).into()
     };
     columns(
         &["name", "kind", "state", "node", "messages/s", "lag", "reason"],
@@ -288,7 +297,7 @@ fn status_text(status: &Value) -> String {
         .filter(|name| !status[name].is_null());
     let mut lines: Vec<_> = present.map(|name| (name, cell(&status[name]))).collect();
     lines.push(("rate", format!("{} messages/s", cell(status.get("mean_rate").unwrap_or(&status["rate"])))));
-    lines.push(("lag", counts(&status["lag"], &["messages", "bytes", "seconds"])));
+    lines.push(("lag", lag_text(&status["lag"], counts(&status["lag"], &["messages", "bytes", "seconds"]))));
     lines.push((
         "messages",
         counts(&status["messages"], &["delivered", "dead_letter", "skipped", "expired", "lost"]),

@@ -5,7 +5,6 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use holdfast_node_api::format::printable;
 use serde_json::{Value, json};
-use ureq::http::Method;
 
 use super::access::{encode, table, with_query};
 use super::payload::PayloadArgs;
@@ -276,7 +275,7 @@ impl PublishArgs {
     pub fn run(&self, api: &ApiClient) -> Result<String, CallError> {
         let payload = self.payload.read()?;
         let message = self.body(&payload);
-        api.send(Method::POST, "/api/v1/publish", Some(&message))?;
+        api.post("/api/v1/publish", &message)?;
         api.set_result(json!({
             "topic": self.topic,
             "qos": self.qos,

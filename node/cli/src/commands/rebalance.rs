@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use holdfast_node_api::answer::{Cluster, NodeState};
 use holdfast_node_api::format::{counted, number};
 use serde_json::json;
-use ureq::http::Method;
 
 use crate::client::{ApiClient, CallError};
 
@@ -192,7 +191,7 @@ pub fn empty_node(
 }
 
 fn move_clients(api: &ApiClient, node: u64, body: &serde_json::Value) -> Result<u64, CallError> {
-    let answer = api.send(Method::POST, &format!("/api/v1/cluster/nodes/{node}/move-clients"), Some(body))?;
+    let answer = api.post(&format!("/api/v1/cluster/nodes/{node}/move-clients"), body)?;
     Ok(answer["disconnected"].as_u64().unwrap_or(0))
 }
 

@@ -6,9 +6,11 @@ use clap::{ArgGroup, Args};
 use holdfast_node_api::answer::{Cluster, NodeState, ReshapeAnswer, Shape};
 use holdfast_node_api::format::{duration, printable};
 use serde_json::{Value, json};
+use ureq::http::Method;
 
 use super::status::ready;
 use crate::client::{ApiArgs, ApiClient, CallError};
+use crate::harm::print_harm;
 use crate::times;
 use crate::warning::warn;
 
@@ -18,6 +20,8 @@ const REQUEST_MAX: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Time after a request without an answer in which the reshape may still begin.
 const BEGIN_MAX: Duration = Duration::from_secs(15);
+
+const QUESTION: &str = "Reshape the cluster?";
 
 /// Time without an answer that is no news, because each node starts anew once.
 const RESTART_MAX: Duration = Duration::from_secs(15);
@@ -41,9 +45,6 @@ pub struct ReshapeArgs {
     /// Check and say what would happen, and change nothing
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask on a terminal
-    #[arg(long)]
-    yes: bool,
     /// Maximum time to wait for completion
     #[arg(long, value_name = "TIME", value_parser = times::seconds, default_value = "30m")]
     wait: u64,
@@ -90,8 +91,12 @@ impl ReshapeArgs {
             return Ok(format!("{}\nNothing was changed.", description(&plan)));
         }
         report(&description(&plan));
-        if !self.yes {
-            api.ask_person("Reshape the cluster?")?;
+        let harm = api.harm_of(&Method::POST, ROUTE, Some(&self.body(false)))?;
+        if harm.needs_confirmation {
+            print_harm(&harm);
+            api.confirm(QUESTION)?;
+        } else {
+            api.ask_person(QUESTION)?;
         }
         let began = Instant::now();
         let doubt = match api.post_within(ROUTE, &self.body(false), REQUEST_MAX) {

@@ -8,11 +8,11 @@ use holdfast_node_api::resources::ResourceKind;
 use serde_json::{Value, json};
 use ureq::http::Method;
 
-use super::access::{cell, encode, pending, table, with_query};
+use super::access::{cell, encode, pending, table, with_column, with_query};
 use super::capture::CaptureArgs;
 use super::dead_letters;
 use super::delayed::DelayedCommand;
-use super::documents::{DocumentCommand, with_column};
+use super::documents::DocumentCommand;
 use super::files::read_settings;
 use super::groups::GroupCommand;
 use super::messages::payload;

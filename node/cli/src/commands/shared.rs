@@ -8,12 +8,12 @@ use holdfast_node_base::topic::SHARED_DEAD_LETTERS;
 use serde_json::json;
 use ureq::http::Method;
 
-use super::access::{encode, pending, table};
+use super::access::{encode, pending, table, with_waiting};
 use super::dead_letters;
 use crate::client::{ApiClient, CallError};
 use crate::times::past;
 
-const SUBSCRIPTION: [&str; 10] = [
+const SUBSCRIPTION: [&str; 11] = [
     "share",
     "filter",
     "node",
@@ -24,6 +24,7 @@ const SUBSCRIPTION: [&str; 10] = [
     "oldest_waiting_seconds",
     "dead_letters",
     "dispatchers",
+    "waiting",
 ];
 pub(super) const POLICY_COLUMNS: [&str; 6] =
     ["name", "ack_timeout", "attempts_max", "strategy", "warn_after", "dispatchers"];
@@ -128,7 +129,7 @@ impl SharedCommand {
         let letters_path = |name: &str| format!("/api/v1/shared_dead_letters/{}", encode(name));
         Ok(match self {
             Self::List { limit } => {
-                table(&api.pages("/api/v1/shared_subscriptions", limit.get())?, &SUBSCRIPTION)
+                table(&with_waiting(api.pages("/api/v1/shared_subscriptions", limit.get())?), &SUBSCRIPTION)
             }
             Self::Reset { share, to } => {
                 let path = format!("/api/v1/shared_subscriptions/{}/reset", encode(share));

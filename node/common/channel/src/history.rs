@@ -121,6 +121,9 @@ pub struct HistoryFilter {
     /// Also selects the dead letters of that source which log cleaning has kept. From feature level 18 on.
     #[serde(default)]
     pub reads_bundles: bool,
+    /// Also selects the copies of QoS 0 messages, which integrations and views read.
+    #[serde(default)]
+    pub with_copies: bool,
 }
 
 impl HistoryFilter {
@@ -139,7 +142,13 @@ impl HistoryFilter {
             selects_all: false,
             skips_retried: false,
             reads_bundles: false,
+            with_copies: false,
         }
+    }
+
+    /// Whether a record is of a kind that the filter can select.
+    pub fn reads(&self, record: &Record<'_>) -> bool {
+        !record.is_copy() || self.with_copies && !record.extension.is_queued()
     }
 
     /// Whether the filter selects a message.
@@ -183,6 +192,8 @@ pub struct MatchRange {
     pub filter: String,
     /// Numbers of partitions with their offsets.
     pub offsets: Vec<(u16, Range<u64>)>,
+    /// As in [`HistoryFilter`].
+    pub with_copies: bool,
 }
 
 /// Number of the messages that match some [`MatchRange`].
@@ -197,6 +208,10 @@ pub struct MatchCount {
     /// Group time of the oldest counted message, ms since 1970.
     #[doc(hidden)]
     pub oldest: Option<u64>,
+    /// Partition and offset of each counted message, in order.
+    pub positions: Vec<(u16, u64)>,
+    /// What a partial count has not looked at.
+    pub rest: Vec<MatchRange>,
 }
 
 /// A page of messages in the order of their times.

@@ -44,7 +44,7 @@ mod slow_readers;
 mod absent_filters;
 pub mod share_policy;
 pub mod share_limit;
-pub mod refused_deliveries;
+pub mod dropped_deliveries;
 pub mod view;
 mod removed_series;
 pub mod demand;

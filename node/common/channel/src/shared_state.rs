@@ -26,12 +26,12 @@ use crate::client_log::ClientLog;
 use crate::dead_letters::LetterUsageCell;
 use crate::delays::{Delays, WaitKind};
 use crate::demand::SharedDemand;
+use crate::dropped_deliveries::DroppedDeliveries;
 use crate::liveness::Liveness;
 use crate::memory_pressure::MemoryPressure;
 use crate::publish_load::PublishLoad;
 use crate::read_thresholds::ReadThresholds;
 use crate::reconnects::Reconnects;
-use crate::refused_deliveries::RefusedDeliveries;
 use crate::retained_usage::RetainedUsages;
 use crate::share_limit::ShareLimit;
 use crate::share_policy::SharePolicyCell;
@@ -161,9 +161,9 @@ pub struct SharedState {
     /// The topic rules in force.
     #[doc(hidden)]
     pub topic_rules: TopicRuleCell,
-    /// The last messages that subscribers have refused.
+    /// The last messages that sessions have passed without a successful delivery.
     #[doc(hidden)]
-    pub refused_deliveries: RefusedDeliveries,
+    pub dropped_deliveries: DroppedDeliveries,
     /// See [`SharedState::allows`]. 0 until the hub sets it, which allows nothing.
     feature_level: AtomicU32,
     /// Whether the cluster has an integration or a policy of shared subscriptions, and so may get dead letters.
@@ -247,7 +247,7 @@ impl SharedState {
             share_policies: SharePolicyCell::default(),
             share_limit: ShareLimit::default(),
             topic_rules: TopicRuleCell::default(),
-            refused_deliveries: RefusedDeliveries::default(),
+            dropped_deliveries: DroppedDeliveries::default(),
             workers: (0..workers).map(|_| WorkerState::default()).collect(),
             route,
             cleaned: route.all_partitions().map(|_| CleanedLog::default()).collect(),

@@ -292,7 +292,7 @@ fn get_credential(hub: &mut Hub, name: String, reply: Sender<Option<AccessDocume
     let in_file = policy.zip(id.user.as_deref()).is_some_and(|(policy, user)| policy.is_user(user));
     if in_file && id.client_id.is_none() {
         let (version, changed, document) = (0, Time(0), "{}".into());
-        return drop(reply.send(Some(AccessDocument { name, version, changed, document })));
+        return drop(reply.send(Some(AccessDocument { name, version, created: version, changed, document })));
     }
     let (group, query) = ReadCredential::of(&id, hub.groups.route);
     leader_queries::ask(hub, group, &query, ANSWER_TIMEOUT, |_, row| {
@@ -457,15 +457,16 @@ impl LeaderQuery for ListAudit {
 }
 
 fn credential_document(row: CredentialRow) -> Option<AccessDocument> {
-    let CredentialRow { name, version, changed, document, .. } = row;
-    Some(AccessDocument { name, version, changed: Time(changed), document: document?.into() })
+    let CredentialRow { name, version, created, changed, document, .. } = row;
+    Some(AccessDocument { name, version, created, changed: Time(changed), document: document?.into() })
 }
 
 fn document(name: &str, row: &AccessRow) -> AccessDocument {
-    let AccessRow { version, changed, document, .. } = row;
+    let AccessRow { version, created, changed, document } = row;
     AccessDocument {
         name: name.to_owned(),
         version: *version,
+        created: *created,
         changed: Time(*changed),
         document: document.clone(),
     }

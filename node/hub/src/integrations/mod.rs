@@ -228,7 +228,8 @@ fn forget_deleted(groups: &Groups, proposals: &mut ProposalQueue) {
             let exists = groups.meta().access().get(AccessKind::Integration, name).is_some();
             if !exists && knows_version(groups, record.core.configured) {
                 let client_id = record.core.client_id.clone();
-                proposals.push_op(group, Kind::Forget(Forget { client_id }), OnApplied::Nothing);
+                let forget = Forget { client_id, subject: None };
+                proposals.push_op(group, Kind::Forget(forget), OnApplied::Nothing);
                 release_dead_letters(name, groups, proposals);
             }
         }

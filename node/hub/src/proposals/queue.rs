@@ -553,7 +553,8 @@ mod tests {
 
     #[test]
     fn operations_go_in_entries_that_fit_a_frame_and_in_order() {
-        let forget = |number: usize| Kind::Forget(Forget { client_id: "x".repeat(number % 5_000) });
+        let forget =
+            |number: usize| Kind::Forget(Forget { client_id: "x".repeat(number % 5_000), subject: None });
         let ops: Vec<Op> = (0..2_000).map(|number| forget(number).into()).collect();
         let chunks = chunks(ops.clone());
         assert!(chunks.len() > 1 && chunks.iter().all(|ops| ops.encoded_len() < 2 * ENTRY_BYTES_MAX));

@@ -6,7 +6,7 @@ use holdfast_node_api::page::Page;
 use holdfast_node_channel::planned_access::{HarmedConnections, PlannedCredentials};
 use holdfast_node_channel::query::harm::{DurableSession, HarmQuery, SessionScan};
 use holdfast_node_channel::{CountClosed, Event, Tally};
-use holdfast_node_state::access::{AccessChange, AccessKind};
+use holdfast_node_state::access::AccessChange;
 use tokio::sync::oneshot::Sender;
 
 use crate::Hub;
@@ -18,29 +18,23 @@ pub(crate) fn answer(hub: &mut Hub, query: HarmQuery) {
             drop(reply.send(hub.access.planned_policy(&changes, hub.groups.meta())))
         }
         HarmQuery::Connections { changes, credentials, reply } => {
-            count_connections(hub, &changes, credentials, |harmed| reply.send(harmed).unwrap_or_default())
+            count_connections(hub, &changes, credentials, reply)
         }
         HarmQuery::Sessions { from, user, reply } => scan_sessions(hub, from, user, reply),
     }
-}
-
-/// Counts the connections that `changes` would close. Of a credential only a deletion counts.
-pub(crate) fn count_closed(hub: &mut Hub, changes: &[AccessChange], reply: Sender<u64>) {
-    let deleted = changes.iter().filter(|one| one.kind() == AccessKind::Credential && one.document.is_none());
-    let changed = deleted.map(|change| (change.name.clone(), None)).collect();
-    let credentials = PlannedCredentials { changed, ..PlannedCredentials::default() };
-    count_connections(hub, changes, credentials, |harmed| reply.send(harmed.closed).unwrap_or_default());
 }
 
 fn count_connections(
     hub: &mut Hub,
     changes: &[AccessChange],
     credentials: PlannedCredentials,
-    then: impl FnOnce(HarmedConnections) + Send + 'static,
+    reply: Sender<HarmedConnections>,
 ) {
     let policy = hub.access.planned_policy(changes, hub.groups.meta());
     let threads = hub.workers.len() + usize::from(hub.workers.kafka.is_some());
-    let finish = |sums: Vec<u64>| then(HarmedConnections { closed: sums[0], restricted: sums[1] });
+    let finish = |sums: Vec<u64>| {
+        reply.send(HarmedConnections { closed: sums[0], restricted: sums[1] }).unwrap_or_default()
+    };
     let question = Arc::new(CountClosed { policy, credentials, tally: Tally::new(threads, 2, finish) });
     hub.workers.send_to_all(|| Event::CountClosed(Arc::clone(&question)));
     hub.workers.send_to_kafka(Event::CountClosed(question));

@@ -275,7 +275,11 @@ pub(crate) fn disconnect(hub: &mut Hub, client_id: String, forget: bool, reply: 
             let Some(FoundOwner { has_session, owner }) = found else { return };
             hub.workers.wake_hub();
             if has_session && forget {
-                return hub.push_op(group, Kind::Forget(Forget { client_id }), OnApplied::Forget(reply));
+                return hub.push_op(
+                    group,
+                    Kind::Forget(Forget { client_id, subject: None }),
+                    OnApplied::Forget(reply),
+                );
             }
             if let Some(owner) = owner {
                 // A node that cannot be reached has no connections of clients either.
@@ -285,6 +289,12 @@ pub(crate) fn disconnect(hub: &mut Hub, client_id: String, forget: bool, reply: 
             let _ = reply.send(has_session);
         },
     );
+}
+
+/// Removes a session if it still belongs to `subject`. The reply is dropped if no leader answers.
+pub(crate) fn end(hub: &mut Hub, client_id: String, subject: String, reply: oneshot::Sender<bool>) {
+    let group = hub.groups.route.session_group(&client_id);
+    hub.push_op(group, Kind::Forget(Forget { client_id, subject: Some(subject) }), OnApplied::Forget(reply));
 }
 
 /// Closes a connection of this node for an operator.

@@ -141,7 +141,8 @@ impl LeaderSide {
                 }
                 &attach.client_id
             }
-            (Kind::Forget(Forget { client_id }) | Kind::Configure(Configure { client_id, .. }), _) => {
+            (Kind::Forget(_), Outcome::Stale) => return,
+            (Kind::Forget(Forget { client_id, .. }) | Kind::Configure(Configure { client_id, .. }), _) => {
                 let Some((_, sessions)) = cx.view.led(group) else { return };
                 for &previous in sessions.owners().of(client_id) {
                     let lost = SessionLost { client_id: client_id.clone(), previous };

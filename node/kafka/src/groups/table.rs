@@ -75,6 +75,9 @@ impl Group {
     ) -> ConsumerGroup {
         let generation = self.members.generation(is_detailed);
         ConsumerGroup {
+            // The admin API counts them in the log.
+            waiting: 0,
+            waiting_is_more: true,
             id: id.to_owned(),
             user: self.row.user.clone(),
             state: self.members.state(),

@@ -247,6 +247,22 @@ impl Policy {
             && !self.has_role(ANONYMOUS_ROLE)
     }
 
+    /// Whether clients without a credential may connect or use all topics, and `other` does not let them.
+    #[doc(hidden)]
+    pub fn is_more_open_than(&self, other: &Self) -> bool {
+        self.allows_anonymous_anywhere() && !other.allows_anonymous_anywhere()
+            || self.allows_anonymous() && !self.restricts_clients() && other.restricts_clients()
+    }
+
+    /// Whether a password file or a provider admits users that are not stored.
+    #[doc(hidden)]
+    pub fn has_external_users(&self) -> bool {
+        let is_stored = |method: &Method| matches!(method, Method::Basic(_) | Method::Scram(_));
+        self.files.users.is_some()
+            || self.files.listeners.iter().any(ListenerAccess::has_own_users)
+            || self.providers.iter().any(|provider| !is_stored(provider.method()))
+    }
+
     /// Whether credentials are or were stored.
     pub fn has_credentials(&self) -> bool {
         self.stored.has_credentials

@@ -62,6 +62,12 @@ impl<'a> Subject<'a> {
         self.mount_point.is_some() || matches!(self.user, SubjectUser::File { listener: Some(_), .. })
     }
 
+    /// The name of the provider that has admitted the user.
+    pub fn provider(self) -> Option<&'a str> {
+        let SubjectUser::Provider(rest) = self.user else { return None };
+        Some(rest.split_once(':')?.0)
+    }
+
     /// The name of the user.
     pub fn name(self) -> Option<&'a str> {
         match self.user {

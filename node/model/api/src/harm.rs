@@ -43,6 +43,9 @@ pub struct Harm {
     pub effects: Vec<String>,
     /// What the node could not find out, and why.
     pub unknown: Vec<String>,
+    /// Whether it gives up messages or widens permissions as a side effect, or may do so. Commands then need a yes.
+    #[serde(default)]
+    pub needs_confirmation: bool,
     /// Connections that it closes.
     pub connections: u64,
     /// Whether they are so many that a person should confirm it.
@@ -51,7 +54,10 @@ pub struct Harm {
     pub sessions: u64,
     /// Waiting messages that it gives up. A message counts once for each receiver.
     pub messages: u64,
-    /// Whether the count of messages has ended early, so that there may be more.
+    /// Owed dead letters that it gives up.
+    #[serde(default)]
+    pub dead_letters: u64,
+    /// Whether a count of messages or dead letters has ended early, so that there may be more.
     pub messages_are_more: bool,
     /// Disabled users that it lets in again.
     pub enabled_users: u64,

@@ -42,6 +42,12 @@ pub struct ConsumerGroup {
     pub member_count: usize,
     /// The members. Empty when groups are listed.
     pub members: Vec<ConsumerGroupMember>,
+    /// Records of its views that it has not committed.
+    #[serde(default)]
+    pub waiting: u64,
+    /// Whether the count has ended early, so that more may be waiting.
+    #[serde(default)]
+    pub waiting_is_more: bool,
     /// Consumer lag: offsets from the first unread record to the end, over all of the group's views.
     pub behind: u64,
     /// Approximate size of that lag in the log, in bytes.

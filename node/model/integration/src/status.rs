@@ -8,7 +8,6 @@ use holdfast_node_base::logged_message::LoggedMessage;
 use holdfast_node_base::metrics::{IntegrationMetrics, IntegrationState, MessageResult, RequestOutcome};
 use holdfast_node_base::offsets::messages_between;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 use crate::condition_errors::ConditionErrors;
 use crate::failure::{Failure, FailureKind};
@@ -93,7 +92,7 @@ pub struct Progress {
 }
 
 /// Distance of a committed cursor from the end of the log.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct IntegrationLag {
     /// Messages in progress, plus all messages after the cursor, whether or not they match.
     pub messages: u64,

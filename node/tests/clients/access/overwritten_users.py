@@ -22,12 +22,12 @@ def test_a_user_that_is_added_again_keeps_its_restrictions(own):
         put(own, f"roles/{role}", {"rules": EVERYTHING})
     login = "ann", shell.json("user add ann --role device --role spare --client-id pump")["password"]
     shell.text("user disable ann")
-    assert shell.text("user add ann --role device").splitlines()[1:] == [
+    assert shell.text("user add ann --role device --yes").splitlines()[1:] == [
         "the user existed already, and keeps its password", "removed roles: spare", "it keeps its client ids: pump",
         "it stays disabled until `holdfast user enable`"]
     assert attempt(own, "pump", login)[1] == 0x87
     shell.text("user enable ann")
-    assert shell.json("user add ann").items() >= {"existed": True, "removed_roles": ["device"]}.items()
+    assert shell.json("user add ann --yes").items() >= {"existed": True, "removed_roles": ["device"]}.items()
     assert [attempt(own, client_id, login)[1] for client_id in ("pump", "other")] == [0, 0x87]
     shell.text("user disable ann")
     assert "now valve, in place of pump" in shell.text("user add ann --client-id valve --password-stdin", data=b"kelp")

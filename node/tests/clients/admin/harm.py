@@ -14,54 +14,12 @@ import pytest
 import raw as mqtt
 from access_api import EVERYTHING, administer, attempt, bearer, enter, put, store
 from broker import binary, call, reserve_port, until
+from changes import ROLES, device, harm, planned, ready, run, sleep_with, users
 from integration_api import Integration, publish_all, running, running_cluster, sized
 from kafka_clients import LISTENER, put_view
 from kafka_wire import Wire
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(300)]
-ROLES = {"all": {"rules": EVERYTHING}}
-
-
-def run(node, *arguments, document=None):
-    """The exit code, the output, and the lines about harm. `document` goes into a file, which is the last argument."""
-    file = node.directory / "input.json"
-    file.write_text(json.dumps(document))
-    command = [binary(), *arguments, *([file] if document is not None else []), "--http", node.http]
-    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
-    assert "harm" not in done.stdout
-    harm = [line.removeprefix("harm: ") for line in done.stderr.splitlines() if line.startswith(("harm: ", "unknown harm: "))]
-    return types.SimpleNamespace(code=done.returncode, out=done.stdout, errors=done.stderr, harm=harm)
-
-
-def harm(node, *arguments, **options):
-    done = run(node, *arguments, **options)
-    assert done.code in (0, 3), done
-    return done.harm
-
-
-def planned(node, document, *flags):
-    return harm(node, "apply", "--dry-run", *flags, document=document)
-
-
-def users(*names, **fields):
-    return [{"user": name, "no_password": True, "roles": ["all"]} | fields for name in names]
-
-
-def ready(node):
-    until(lambda: call(node, "POST", "apply", {"resources": []})[0] == 200)
-    return node
-
-
-def device(node, name, **options):
-    return enter(node, name, (name, "any"), **options)
-
-
-def sleep_with(node, name, topic):
-    """Leaves a durable session with a subscription."""
-    client = device(node, name, durable=True)
-    client.subscribe(topic, 1)
-    client.close()
-    until(lambda: call(node, "GET", f"clients/{name}")[1]["state"] == "disconnected")
 
 
 @pytest.fixture
@@ -96,7 +54,7 @@ def test_a_plan_counts_over_all_nodes_and_safe_refuses_it_also_while_a_node_is_s
             assert (done.code, [line.split(" (")[0] for line in done.harm]) == (code, expected), done.errors
         assert not done.out and "nothing was changed" in done.errors
         assert {store(client, "t") for client in clients} == {0}
-        done = run(first, "apply", "--prune", document=older)
+        done = run(first, "apply", "--prune", "--yes", document=older)
         assert done.code == 0 and len(done.harm) == 4 and done.out.endswith("changes made\n")
         assert [client.end() for client in clients[1:]] == [0x98] * 3 + [0x87] * 2 and store(clients[0], "t") == 0
 
@@ -141,15 +99,20 @@ def test_an_unchanged_file_names_whom_it_lets_in_again_and_only_apply_asks(node)
     assert r"lets the clients of the block client_id/a\u001bb in again" in shown
 
 
-def test_with_many_connections_only_the_commands_ask_that_always_have(node):
+def test_with_many_connections_a_removal_asks_and_disabling_does_not(node):
     roles = ROLES | {"tenant": ROLES["all"] | {"mount_point": "t/"}}
     harm(node, "apply", document={"roles": roles, "users": users("fleet")})
     clients = [enter(node, f"pump-{number}", ("fleet", "any")) for number in range(10)]
-    code, shown = on_a_terminal(node, b"\n", "user", "disable", "fleet")
+    code, shown = on_a_terminal(node, b"\n", "user", "remove", "fleet")
     assert code == 1 and "This closes 10 connections. Go on? [y/N]" in shown
     code, shown = on_a_terminal(node, b"\n", "user", "roles", "fleet", "tenant")
     assert code == 0 and "harm: disconnects 10 clients" in shown and "y/N" not in shown
     assert {client.end() for client in clients} == {0x87}
+    for command in (["block", "add", "pattern", "pump-.*"], ["user", "disable", "fleet"]):
+        call(node, "DELETE", "access/blocks/pattern/pump-.*")
+        clients = [enter(node, f"pump-{number}", ("fleet", "any")) for number in range(10)]
+        code, shown = on_a_terminal(node, b"\n", *command)
+        assert code == 0 and "harm: disconnects 10 clients" in shown and "y/N" not in shown
 
 
 def test_an_integration_counts_the_backlog_that_its_new_filters_leave_behind(node, closed_port):
@@ -169,13 +132,12 @@ def test_an_integration_counts_the_backlog_that_its_new_filters_leave_behind(nod
     assert changed(topics=["erp/+/orders"]) == [ended, lost("3,000")]
     assert changed(topics=["erp/0/#"]) == [ended, lost("2,000")]
     assert changed(topics=["erp/#"], url=saved["url"] + "other") == []
-    assert changed(when="topic == 'a'") == [
-        "may skip 3,000 waiting messages of the integration orders, to which the new `when` applies"]
+    assert changed(when="topic == 'erp/0/order'") == [lost("2,000")]
     assert changed(dead_letter="drop", backlog_age="1h") == [
         "ends for the integration orders the dead letters and the protection of a part of its backlog"]
     assert planned(node, {"integrations": {}, "roles": ROLES}, "--prune")[1:] == [lost("3,000")]
     assert harm(node, "integration", "seek", "orders", "earliest") == []
-    assert harm(node, "integration", "set", "orders", document=saved | {"topics": ["erp/1/order", "erp/2/order"]})[1:] == [
+    assert harm(node, "integration", "set", "orders", "--yes", document=saved | {"topics": ["erp/1/order", "erp/2/order"]})[1:] == [
         lost("1,000")]
     assert harm(node, "integration", "seek", "orders", "now")[0].startswith("gives up")
     bridge = {"kind": "mqtt", "server": f"mqtt://127.0.0.1:{closed_port}", "client_id": "edge",
@@ -192,13 +154,14 @@ def test_whatever_leaves_the_event_of_a_backlog_is_harm(node, closed_port):
     edge.post("pause")
     edge.wait_state("paused")
     publish_all(node, [("a/1", b"")] * 3)
-    for change, cause in [({"drop_backlog": True}, "`drop_backlog`"), ({"qos0": "connected"}, "the new `qos0`"),
-                          ({"role": "part"}, "the new role")]:
+    enter(node, "sensor").send(mqtt.publish("a/2", b"", version=5))
+    edge.wait(lambda status: status["lag"]["messages"] == 4)
+    for change, lost in [({"drop_backlog": True}, "4 waiting messages"), ({"qos0": "connected"}, "1 waiting message"),
+                         ({"role": "part"}, "at least 3 waiting messages")]:
         done = run(node, "apply", "--safe", document={"integrations": {"edge": bridge | change}})
-        assert done.code == 1
-        assert done.harm[-1] == f"may skip 3 waiting messages of the integration edge, to which {cause} applies"
+        assert (done.code, done.harm[-1]) == (1, f"gives up {lost} of the integration edge")
     assert planned(node, {"roles": {"part": {"rules": EVERYTHING}}}) == [
-        "takes from the role part the permission to describe all Kafka groups"]
+        "gives those with the role part the permission to receive a/1", "takes from the role part the permission to describe all Kafka groups"]
 
 
 def test_roles_state_the_permissions_and_sessions_that_they_take(node):
@@ -211,7 +174,7 @@ def test_roles_state_the_permissions_and_sessions_that_they_take(node):
     assert planned(node, {"roles": {"every": ROLES["all"]}, "users": users("ann", "bob", roles=["every"])}, "--prune") == []
     assert planned(node, {"roles": {"all": {"rules": [{"allow": "publish", "topic": "#"}]}}}) == [
         "takes a permission in use from 1 connected client", "takes from the role all the permission to receive #",
-        "restricts the subscriptions of 1 offline session", "may drop 1 waiting message of those subscriptions"]
+        "restricts the subscriptions of 1 offline session", "may drop 1 waiting message of the restricted subscriptions"]
     assert planned(node, {"roles": {"all": ROLES["all"] | {"mount_point": "t/"}}}) == [
         "disconnects 1 client", "takes from the role all the sessions under the present mount point",
         "gives up 1 session", "gives up 1 waiting message of that session"]
@@ -241,12 +204,15 @@ def test_views_shares_and_topic_rules_state_their_backlogs_and_promises(node):
     member.close()
     until(lambda: call(node, "GET", "clients/member")[1]["state"] == "disconnected")
     publish_all(node, [("plant/1", b"")] * 7 + [("office/1", b"")] * 5)
+    (group,) = until(lambda: call(node, "GET", "kafka/groups")[1]["items"], lambda groups: groups[0]["waiting"] == 7)
+    assert not group["waiting_is_more"] and call(node, "GET", "kafka/groups/bi")[1]["waiting"] == 7
+    assert run(node, "group", "list").out.split()[-1] == "7"
 
     assert planned(node, {"views": {}, "topic_rules": {}, "shared_policies": {}, "roles": ROLES}, "--prune") == [
+        "ends the dead letters and the order by key of the shared policy crew",
         "ends `require` and `add` of the topic rule checked on plant/#",
         "removes the view plant, and the offsets of all groups in it",
-        "gives up 7 waiting messages of the Kafka group bi",
-        "ends the dead letters and the order by key of the shared policy crew"]
+        "gives up 7 waiting messages of the Kafka group bi"]
     assert planned(node, {"topic_rules": {"checked": rule | {"filter": "#", "expiry": "1m"}}}) == [
         "lets messages on # expire after 1m, also for these views: plant"]
     assert planned(node, {"blocks": {"address/127.0.0.1": {}}, "limits": {"sessions_max": 5}}) == ["disconnects 1 client"]
@@ -255,8 +221,11 @@ def test_views_shares_and_topic_rules_state_their_backlogs_and_promises(node):
 
     operator = bearer(call(node, "POST", "tokens", {"name": "shift", "role": "operator"}, administer(node))[1]["token"])
     for body, status in [({"request": {"method": "DELETE", "path": "access/users/ann"}}, 200), ({"resources": []}, 403),
-                         ({"request": {"method": "DELETE", "path": "kafka/%76iews/plant"}}, 403)]:
+                         ({"request": {"method": "DELETE", "path": "kafka/views/plant"}}, 403)]:
         assert call(node, "POST", "harm", body, operator)[0] == status
+    # No route takes this spelling, so the answer says nothing about the view.
+    answer = call(node, "POST", "harm", {"request": {"method": "DELETE", "path": "kafka/%76iews/plant"}}, operator)[1]
+    assert answer["unknown"] and not answer["effects"]
 
 
 def test_the_last_member_of_a_share_takes_its_backlog_with_it(node):

@@ -51,7 +51,7 @@ def test_a_mistyped_filter_in_an_apply_is_an_event_on_every_node_and_outlasts_th
     def apply(topic):
         file = tmp_path / "cluster.json"
         file.write_text(json.dumps({"integrations": {"erp": settings(target, "erp", topics=[topic])}}))
-        command(nodes[1], "apply", file)
+        command(nodes[1], "apply", file, "--yes")
 
     with running_cluster(tmp_path) as nodes:
         wait_for_level(nodes[1])
@@ -61,17 +61,20 @@ def test_a_mistyped_filter_in_an_apply_is_an_event_on_every_node_and_outlasts_th
         target.script = lambda request: 503
         order(nodes[3], range(300))
         erp.wait(lambda status: status["lag"]["messages"] == 300)
+        # The 16 unfinished ones are still sent, once the session has committed them.
+        mistake = {"request": {"method": "PUT", "path": "integrations/erp", "body": settings(target, "erp", topics=["erp/+/orders"])}}
+        until(lambda: call(nodes[2], "POST", "harm", mistake)[1]["messages"], lambda count: count == 284)
         apply("erp/+/orders")
         target.script = lambda request: 200
         order(nodes[3], range(300, 320))
         erp.wait(lambda status: not status["lag"]["messages"])
         nodes[1].kill()
         (event,) = until(lambda: events(nodes[2], "erp"))
-        assert "gave up a backlog of up to 300 messages, because its topic filters changed" in event
+        assert "gave up a backlog of 284 messages, because its topic filters changed" in event
         assert until(lambda: events(nodes[3], "erp")) == [event]
         until(lambda: call(nodes[2], "GET", "integrations/erp/status")[1].get("state") == "running")
         until(lambda: not call(nodes[2], "PUT", "integrations/erp", settings(target, "erp"))[0] >= 300)
-        assert len(arrived(target, "erp")) <= 16
+        assert len(arrived(target, "erp")) == 16
         until(lambda: call(nodes[3], "POST", "integrations/erp/resume", {})[0] < 300)
         command(nodes[3], *shlex.split(re.search("`holdfast ([^`]+)`", event)[1]))
         until(lambda: arrived(target, "erp") == set(range(320)))
@@ -83,7 +86,7 @@ def test_each_way_to_give_up_a_backlog_leaves_a_seek_that_brings_it_back(tmp_pat
 
     def set_from_file(name, **changes):
         (tmp_path / "one.json").write_text(json.dumps(settings(target, name, **changes)))
-        command(node, "integration", "set", name, tmp_path / "one.json")
+        command(node, "integration", "set", name, tmp_path / "one.json", "--yes")
 
     def write_file(topic):
         file.write_text(f'kind = "http"\nurl = "{target.url}/filed"\ntopics = ["{topic}"]\n')
@@ -105,7 +108,7 @@ def test_each_way_to_give_up_a_backlog_leaves_a_seek_that_brings_it_back(tmp_pat
         "given": ("its role changed", lambda: save("given", role="part"), lambda: save("given")),
         "ruled": ("its role changed", lambda: put(node, "roles/own", READS_A_PART), lambda: put(node, "roles/own", READS_ALL)),
         "sought": ("a seek passed it", lambda: command(node, "integration", "seek", "sought", "now"), lambda: None),
-        "removed": ("it was removed", lambda: command(node, "integration", "remove", "removed"), lambda: save("removed")),
+        "removed": ("it was removed", lambda: command(node, "integration", "remove", "removed", "--yes"), lambda: save("removed")),
         "pruned": ("it was removed", prune, lambda: save("pruned")),
         "filed": ("its topic filters changed", lambda: write_file("erp/+/orders"), lambda: write_file("erp/+/order")),
     }
@@ -128,12 +131,14 @@ def test_each_way_to_give_up_a_backlog_leaves_a_seek_that_brings_it_back(tmp_pat
         assert events(node, "harmless") == []
         save("harmless", topics=["erp/#"])
         save("limited", backlog_max=100)
-        assert "up to 40 messages, because `backlog_max` was lowered" in events(node, "limited")[0]
+        assert "its backlog of 40 messages, because `backlog_max` was lowered" in events(node, "limited")[0]
 
         for name, (cause, change, undo) in ways.items():
             change()
             (event,) = events(node, name)
-            assert f"Integration {name} gave up a backlog of up to 40 messages, because {cause}." in event
+            # One of the eight topics is still selected.
+            lost = 35 if name in ("set", "given", "ruled") else 40
+            assert f"Integration {name} gave up a backlog of {lost} messages, because {cause}." in event
             until(lambda event=event: any(event in line for line in node.lines))
             if cause != "it was removed":
                 Integration(node, name).post("resume")

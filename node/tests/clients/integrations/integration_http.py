@@ -333,7 +333,7 @@ def test_the_commands_operate_the_integration_of_the_documentation(node, target,
     oldest = node.status("orders", lambda status: status["state"] == "retrying" and status["oldest"])["oldest"]
     run("skip", "orders", "{partition}:{offset}".format(**oldest))
     node.status("orders", lambda status: status["oldest"] != oldest)
-    run("remove", "orders")
+    run("remove", "orders", "--yes")
     assert "404" in run("status", "orders", code=1)
 
 

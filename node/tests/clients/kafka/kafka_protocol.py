@@ -112,7 +112,7 @@ def test_offsets_end_with_their_view_whose_topics_cannot_change(node, name, end)
     call(node, "GET", "kafka/groups")
     assert metric(node, f'holdfast_kafka_group_behind{{group="{name} \\"\\\\",view="{name}"}}') == 1
     assert call(node, "PUT", f"kafka/views/{name}", {"topics": ["#"]})[0] == 409
-    holdfast("view", "remove", name, "--http", node.http)
+    holdfast("view", "remove", name, "--yes", "--http", node.http)
     put_view(node, name, "#")
     assert group_of(node, name)["views"] == []
     until(lambda: f'group="{name}"' not in call(node, "GET", "/metrics")[1])

@@ -80,7 +80,8 @@ function Heading({ id, client, block, finding, onChanged, children }) {
   const [level, state] = !isConnected ? ['plain', 'offline'] : connectionsUnknown.value ? ['plain', 'unknown'] : ['good', 'connected'];
   const ask = (action, kind) =>
     html`<button class=${kind} ...${needs('operator')} onClick=${() => setAsked(action)}>${action}</button>`;
-  const disconnect = () => send('DELETE', path`clients/${id}`).then(onChanged);
+  const closing = { method: 'DELETE', path: path`clients/${id}` };
+  const disconnect = () => send('DELETE', closing.path).then(onChanged);
   const unblock = () => send('DELETE', path`access/blocks/${block.kind}/${block.value}`).then(onChanged);
   const blocked = block && `the ${block.kind.replace('_', ' ')} ${block.value}`;
   const removal = { method: 'DELETE', path: path`clients/${id}?forget=true` };
@@ -110,7 +111,7 @@ function Heading({ id, client, block, finding, onChanged, children }) {
         All clients with ${blocked} can connect again.
       <//>`}
     ${asked === 'Disconnect' &&
-      html`<${Confirm} kind="spaced" action="Disconnect it" onConfirm=${disconnect} onClose=${setAsked}>
+      html`<${Confirm} kind="spaced" action="Disconnect it" request=${closing} onConfirm=${disconnect} onClose=${setAsked}>
         ${client?.will_topic ? 'The will message is published.' : 'The client has no will message.'} The session ${client?.session_expiry_seconds === 0
           ? 'is deleted'
           : 'is kept'}.

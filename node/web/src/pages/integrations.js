@@ -42,7 +42,12 @@ const COLUMNS = [
     kind: 'right soft optional',
     cell: ({ status: { lag } }) => lag.seconds >= 1 && duration(lag.seconds * 1000),
   },
-  { title: 'Lag', width: 90, kind: 'right', cell: ({ status }) => html`<${Amount} value=${status.lag.messages} />` },
+  {
+    title: 'Lag',
+    width: 90,
+    kind: 'right',
+    cell: ({ status: { lag } }) => html`<${Amount} value=${lag.messages} isMore=${lag.messages_are_more} />`,
+  },
 ];
 
 export default function Integrations({ item: name, query }) {

@@ -36,7 +36,12 @@ const COLUMNS = [
   { title: 'Topic filter', kind: 'mono', cell: (one) => one.filter },
   { title: 'State', width: 130, kind: 'essential', cell: (one) => html`<${ShareState} share=${one} />` },
   { title: 'Members', width: 140, cell: (one) => connected(one) },
-  { title: 'Waiting', width: 80, kind: 'right essential', cell: (one) => html`<${Amount} value=${one.waiting} />` },
+  {
+    title: 'Waiting',
+    width: 80,
+    kind: 'right essential',
+    cell: (one) => html`<${Amount} value=${one.waiting} isMore=${one.waiting_is_more} />`,
+  },
   { title: 'Oldest', width: 80, kind: 'right secondary', cell: (one) => oldest(one) },
   { title: 'Dead letters', width: 100, kind: 'right secondary', cell: (one) => html`<${Amount} value=${one.dead_letters} />` },
 ];
@@ -124,7 +129,7 @@ function Members({ name, share, onReset }) {
     html`<${Notice} level="warn" title="Held up.">Messages wait for <${ClientLink} id=${share.slow_member} />.<//>`}
     <${Facts}
       facts=${[
-        ['Waiting', count(share.waiting, 'message')],
+        ['Waiting', `${share.waiting_is_more ? 'at least ' : ''}${count(share.waiting, 'message')}`],
         ['Unacknowledged', count(share.unacknowledged, 'message')],
         ['Retrying', count(share.failing, 'message')],
         ['Oldest message', oldest(share)],

@@ -157,7 +157,8 @@ export async function sendConfirmed(method, target, body, version) {
   // A removal or a patch has had its own question. A few connections are what a form for a block or a provider is for.
   const effectsExpected = Number(harm.connections > 0);
   const isUnexpected = ['PUT', 'POST'].includes(method) && (harm.effects.length > effectsExpected || harm.unknown.length > 0);
-  const needsQuestion = warnings.length > 0 || harm.many || isUnexpected;
+  const hasSideEffect = method !== 'DELETE' && harm.needs_confirmation;
+  const needsQuestion = warnings.length > 0 || harm.many || isUnexpected || hasSideEffect;
   // The node refuses a change of another version than the edited one, and that is what the user has to see first.
   const isRefused = needsQuestion && harm.effects.length > 0 && (await hasOtherVersion(target, version));
   if (needsQuestion && !isRefused && !(await confirmChange(harm, warnings))) throw new Error('you cancelled the change');

@@ -6,7 +6,7 @@ import { useLoad } from 'lib/load.js';
 import { Notice } from './states.js';
 
 /**
- * @typedef {{effects: string[], unknown: string[], connections: number, many: boolean}} Harm
+ * @typedef {{effects: string[], unknown: string[], connections: number, many: boolean, needs_confirmation?: boolean}} Harm
  * @typedef {{method: string, path: string, body?: object}} PlannedRequest
  */
 

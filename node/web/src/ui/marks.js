@@ -15,8 +15,14 @@ export const NodeName = ({ id }) => id && html`<i class="swatch" style=${{ color
 export const Meter = ({ share }) =>
   html`<i class="meter ${share < 0.9 ? 'plain' : 'warn'}"><i style=${{ width: percent(Math.min(share, 1)) }} /></i>`;
 
-/** A number. Zero is soft. */
-export const Amount = ({ value }) => html`<span class=${value ? '' : 'soft'}>${number(value)}</span>`;
+/**
+ * A number. Zero is soft.
+ * @param {{value: number, isMore?: boolean}} props With `isMore`, the count has ended early.
+ */
+export function Amount({ value, isMore = false }) {
+  if (isMore) return html`<span title="There may be more.">${value ? `${number(value)}+` : 'unknown'}</span>`;
+  return html`<span class=${value ? '' : 'soft'}>${number(value)}</span>`;
+}
 
 /** A time. Pointing at it shows the zone and UTC. */
 export function Time({ at, children }) {

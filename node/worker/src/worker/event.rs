@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_codec::ReasonCode;
+use holdfast_codec::{ReasonCode, Version};
 use holdfast_log::GroupId;
 use holdfast_node_base::metrics::{Connect, count_ack_timeouts};
 use holdfast_node_base::routing::Partition;
@@ -313,6 +313,13 @@ impl Worker {
         };
         let session = handshake::session(&self.conns.env, &mut pending, attached);
         let durable = session.durable();
+        let window = &attached.record.window;
+        // Only MQTT 5.0 can drop a message that has not expired.
+        if attached.session_present && !window.follows_tail && session.version == Version::V5 {
+            let env = &self.conns.env;
+            let drops = &env.context.shared.dropped_deliveries;
+            drops.add_resumed(&session.client_id, env.now.group_time(), &window.next);
+        }
         let conn = self.conns.open(key, session);
         // A client that has taken the place of its former connection is counted now.
         conn.peer.admit();

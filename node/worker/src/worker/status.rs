@@ -165,6 +165,8 @@ fn cursor(session: &Session, tails: &Tails, route: Routing, topic: Option<&str>)
             .flat_map(|_| outbound.flights())
             .map(|one| (one.partition, one.offset))
             .collect(),
+        shared_flights: outbound.flights().filter(|one| one.share.is_some() && !one.exactly_once).count()
+            as u64,
         allowed: topic.map(|topic| session.client.authorize(topic).is_some()),
     }
 }

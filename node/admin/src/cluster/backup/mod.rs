@@ -23,7 +23,7 @@ use crate::context::input::{Shared, Url, checked};
 use crate::context::state::ApiState;
 use crate::http::patience::Patience;
 use crate::http::problem::Problem;
-use crate::openapi::Operation;
+use crate::openapi::{Operation, RouteHarm};
 
 pub(crate) mod results;
 pub(crate) mod status;
@@ -50,6 +50,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         hold_logs,
         Operation::new(Method::PUT, "/api/v1/backup/hold", ADMIN)
+            .harm(RouteHarm::None)
             .named(
                 "holdLogs",
                 "Pauses retention in all partitions for at least five seconds, except for its hard limit. \

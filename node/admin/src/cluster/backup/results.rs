@@ -22,7 +22,7 @@ use crate::context::input::{Body, Id, Shared, Url, checked, checked_body, checke
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::monitor::Subject;
-use crate::openapi::Operation;
+use crate::openapi::{Operation, RouteHarm};
 
 /// Bytes of the id of an attempt, at most.
 const ID_BYTES_MAX: usize = 64;
@@ -39,7 +39,7 @@ struct ResultQuery {
 pub(super) fn add(routes: &mut Routes) {
     routes.add(
         renew,
-        Operation::new(Method::PUT, "/api/v1/backup/attempts/{attempt}", ADMIN)
+        Operation::new(Method::PUT, "/api/v1/backup/attempts/{attempt}", ADMIN).harm(RouteHarm::None)
             .named(
                 "renewBackupAttempt",
                 "Reports that a backup runs. It counts as failed if neither this request nor its result follows within 30 seconds.",
@@ -51,6 +51,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         record,
         Operation::new(Method::POST, "/api/v1/backup/result", ADMIN)
+            .harm(RouteHarm::None)
             .named("recordBackup", "Records how a backup has ended. `holdfast backup` does this last.")
             .answers(204, "It is recorded.")
             .fails(409, "A node runs an earlier release.")

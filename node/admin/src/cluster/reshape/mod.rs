@@ -21,7 +21,7 @@ use crate::context::input::{Body, Shared, checked_body};
 use crate::context::nodes::NodeQuestion;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
-use crate::openapi::Operation;
+use crate::openapi::{Operation, RouteHarm};
 use effects::ShareLosses;
 use target::ReshapeRequest;
 
@@ -30,6 +30,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         reshape,
         Operation::new(Method::POST, "/api/v1/cluster/reshape", ADMIN)
+            .harm(RouteHarm::Reshape)
             .named(
                 "reshape",
                 "Raises the number of partitions or session groups, or changes the routing rules.",

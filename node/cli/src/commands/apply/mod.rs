@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Args;
-use holdfast_node_api::format::{counted, listed, printable};
+use holdfast_node_api::format::{counted, printable};
 use holdfast_node_api::harm::Harm;
 use holdfast_node_api::resources::{
     ApplyAction, ApplyRequest, ApplyResult, Document, Resource, ResourceKind,
@@ -37,9 +37,6 @@ pub struct ApplyArgs {
     /// Also remove what the input lacks, of the kinds that it names
     #[arg(long)]
     prune: bool,
-    /// Do not ask before a plan that does harm; without a terminal, removing an integration or a view needs this
-    #[arg(long)]
-    yes: bool,
     /// Refuse a plan that does harm, or whose harm is not known, and change nothing; also with --yes
     #[arg(long)]
     safe: bool,
@@ -102,7 +99,7 @@ impl ApplyArgs {
         } else {
             print_harm(&harm);
             self.check_safe(&harm)?;
-            self.confirm(api, &harm, &plan.steps)?;
+            confirm(api, &harm, &plan.steps)?;
             let mut unconfirmed = make_changes(api, plan.steps, report)?;
             // An earlier run may have made the changes that this one finds done.
             if plan.unchanged > 0 || self.prune {
@@ -127,25 +124,20 @@ impl ApplyArgs {
         let reason = if harm.effects.is_empty() { "its harm is not known" } else { "it does harm" };
         Err(ApplyError::Refused(format!("--safe refuses this plan, because {reason}")))
     }
+}
 
-    /// Asks on a terminal. Without one, only the removal of an integration or a view needs `--yes`, as scripts expect.
-    fn confirm(&self, api: &ApiClient, harm: &Harm, steps: &[Step]) -> Result<(), ApplyError> {
-        if self.yes {
-            return Ok(());
-        }
-        if api.can_ask() && !harm.is_none() {
-            return Ok(api.ask_person(&format!("Make {}?", counted(steps.len() as u64, "change")))?);
-        }
-        let removed = steps
-            .iter()
-            .map(|step| &step.resource)
-            .filter(|one| one.document.is_none() && one.kind.has_backlog());
-        let labels: Vec<_> = removed.map(|one| one.kind.label(&one.name)).collect();
-        if labels.is_empty() {
-            return Ok(());
-        }
-        let loss = printable(&format!("--prune gives up the messages that wait for {}", listed(&labels)));
-        Err(ApplyError::Refused(format!("{loss}; confirm that with --yes")))
+/// Asks on a terminal before any harm. Without one, a side effect needs `--yes`.
+fn confirm(api: &ApiClient, harm: &Harm, steps: &[Step]) -> Result<(), CallError> {
+    let question = format!("Make {}?", counted(steps.len() as u64, "change"));
+    // A message may arrive for an integration or a view at any moment.
+    let removes_reader =
+        steps.iter().any(|step| step.resource.document.is_none() && step.resource.kind.has_backlog());
+    if harm.needs_confirmation || removes_reader {
+        api.confirm(&question)
+    } else if harm.is_none() {
+        Ok(())
+    } else {
+        api.ask_person(&question)
     }
 }
 

@@ -173,7 +173,8 @@ impl Plan {
                 }
                 error => format!("the plan could not be checked: {error}"),
             };
-            Harm { unknown: vec![cause], ..Harm::default() }
+            let needs_confirmation = self.steps.iter().any(|step| step.result.action != ApplyAction::Create);
+            Harm { unknown: vec![cause], needs_confirmation, ..Harm::default() }
         })
     }
 

@@ -63,10 +63,14 @@ pub struct IntegrationSession {
     pub configured: Option<u64>,
     /// Unfinished messages of the session.
     pub unfinished: Vec<MessagePosition>,
-    /// The lowest offset that it needs of each partition that it reads. It is empty while the integration runs without a backlog.
+    /// The lowest offset that it needs of each partition that it reads.
     #[serde(default)]
     #[doc(hidden)]
     pub needed: BTreeMap<u32, u64>,
+    /// Whether it ran without a backlog at its last commit.
+    #[serde(default)]
+    #[doc(hidden)]
+    pub keeps_up: bool,
 }
 
 impl From<&SessionRecord> for IntegrationSession {
@@ -75,6 +79,7 @@ impl From<&SessionRecord> for IntegrationSession {
         let unfinished = flights.map(|one| MessagePosition { partition: one.partition, offset: one.offset });
         Self {
             configured: Some(record.core.configured),
+            keeps_up: false,
             unfinished: unfinished.collect(),
             needed: BTreeMap::new(),
         }

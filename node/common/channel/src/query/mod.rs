@@ -171,6 +171,15 @@ pub enum Query {
     /// Store messages that are admitted.
     #[doc(hidden)]
     Append(append::Append),
+    /// Remove a session, unless another user has taken its client id meanwhile. From `Feature::OwedMessages` on.
+    EndSession {
+        /// Client Identifier.
+        client_id: String,
+        /// The owner of the session.
+        subject: String,
+        /// Channel for the reply: whether it was removed.
+        reply: oneshot::Sender<bool>,
+    },
     /// Disconnect a client.
     Disconnect {
         /// Client Identifier.
@@ -268,13 +277,6 @@ pub enum Query {
         /// Client Identifier.
         client_id: String,
         /// Channel for the reply.
-        reply: oneshot::Sender<u64>,
-    },
-    /// Counts the connections of this node that changes of access would close.
-    ClosedBy {
-        /// The changes. Of a credential only a deletion counts.
-        changes: Vec<holdfast_node_state::access::AccessChange>,
-        /// Gets the number.
         reply: oneshot::Sender<u64>,
     },
     /// The users and rules in force.
@@ -383,6 +385,8 @@ pub struct AccessDocument {
     pub name: String,
     /// Version of the row.
     pub version: u64,
+    /// Version with which the row began.
+    pub created: u64,
     /// Time of its last change.
     pub changed: Time,
     /// The JSON document.

@@ -221,6 +221,9 @@ pub struct SessionCursor {
     pub next: Vec<u64>,
     /// Partition and offset of each unacknowledged message.
     pub flights: Vec<(u16, u64)>,
+    /// Unacknowledged messages that go back to their shared subscriptions if the session ends.
+    #[serde(default)]
+    pub shared_flights: u64,
     /// Whether the client may read the topic now. `None`: only its authentication provider knows.
     pub allowed: Option<bool>,
 }

@@ -97,11 +97,11 @@ impl LeaderQuery for SessionDocuments {
 fn integration(record: &SessionRecord, groups: &Groups) -> IntegrationSession {
     // A runner on another node has lost the leadership, and may have died long before its session says so.
     let runs_here = record.core.owner.is_some_and(|owner| owner.node == groups.node.get());
-    let mut session = IntegrationSession::from(record);
-    if !(runs_here && record.window.follows_tail) {
-        session.needed = groups.sessions(&record.core.client_id).needed_offsets(record);
+    IntegrationSession {
+        needed: groups.sessions(&record.core.client_id).needed_offsets(record),
+        keeps_up: runs_here && record.window.follows_tail,
+        ..IntegrationSession::from(record)
     }
-    session
 }
 
 fn answer(question: SessionQuestion, group: GroupId, hub: &mut Hub) -> String {

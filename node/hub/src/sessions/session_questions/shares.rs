@@ -139,7 +139,10 @@ pub(super) fn progress(share: &Share, groups: &Groups, ends: &[u64]) -> SharedSu
     let unread = window.next.iter().filter_map(|at| {
         Some((u16::try_from(at.partition).ok()?, at.next..*ends.get(at.partition as usize)?))
     });
+    let unfinished = window.assignments.iter().filter(|_| report.free > 0);
+    let unfinished = unfinished.filter_map(|one| Some((u16::try_from(one.partition).ok()?, one.offset)));
     SharedSubscription {
+        unfinished: unfinished.collect(),
         plain_share: share_names(&window.share, report.mount_bytes).nth(1).map(str::to_owned),
         unacknowledged: (window.assignments.len() as u64).saturating_sub(report.free),
         behind: share.stored_lag(&groups.log_starts, ends),

@@ -45,6 +45,7 @@ pub(super) fn session(groups: &Groups, record: &SessionRecord, topic: Option<&st
         // A session has no position in a partition that was opened while it was away, and maybe sealed too. The starts apply there.
         next: groups.sessions(&record.core.client_id).positions(record).to_dense(groups.route.partitions()),
         flights: flights.filter_map(|one| Some((u16::try_from(one.partition).ok()?, one.offset))).collect(),
+        shared_flights: window.flights.iter().filter(|one| one.share.is_some() && one.qos < 2).count() as u64,
         allowed: None,
     };
     let will_topic = record.core.will.as_ref().map(|will| will.topic.clone());

@@ -149,7 +149,7 @@ fn a_large_session_arrives_in_parts() {
 #[test]
 fn the_owner_of_a_removed_session_is_closed() {
     let (mut cluster, old) = connected();
-    cluster.commit(&Kind::Forget(Forget { client_id: ID.into() }));
+    cluster.commit(&Kind::Forget(Forget { client_id: ID.into(), subject: None }));
     cluster.run(10);
     assert!(!cluster.is_open(old) && cluster.world.sessions.owners().of(ID).is_empty());
 }

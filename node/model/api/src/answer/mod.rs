@@ -466,9 +466,12 @@ pub struct SharedSubscription {
     /// Number of the listed members that are connected.
     #[serde(default)]
     pub connected_count: u64,
-    /// Matching messages that no member holds, as last counted. A large backlog is counted only in part.
+    /// Matching messages that no member holds.
     #[serde(default)]
     pub waiting: u64,
+    /// Whether the count has ended early, so that more may be waiting.
+    #[serde(default)]
+    pub waiting_is_more: bool,
     /// Age of the oldest message that is waiting or unacknowledged.
     pub oldest_waiting_seconds: Option<u64>,
     /// Messages that have come back from members more than once, and are still being tried.
@@ -488,6 +491,12 @@ pub struct SharedSubscription {
     #[schema(ignore, value_type = Vec<u64>)]
     #[doc(hidden)]
     pub unread: Vec<(u16, std::ops::Range<u64>)>,
+    /// Partition and offset of each message that was assigned and is not finished, if some of them have come back. They only
+    /// travel between nodes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(ignore, value_type = Vec<u64>)]
+    #[doc(hidden)]
+    pub unfinished: Vec<(u16, u64)>,
     /// Threads that assign its messages. `node` is that of the first.
     #[serde(default = "one_dispatcher")]
     #[doc(hidden)]
@@ -519,6 +528,7 @@ impl SharedSubscription {
         let ages = self.last_dead_letter_seconds.into_iter().chain(shard.last_dead_letter_seconds);
         self.last_dead_letter_seconds = ages.min();
         self.unread.extend(shard.unread);
+        self.unfinished.extend(shard.unfinished);
     }
 }
 
@@ -573,10 +583,10 @@ pub struct Retained {
 }
 
 /// Delivery state of a message for a session.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DeliveryState {
-    /// The client has acknowledged the message, or it was sent at QoS 0.
+    /// The cursor has passed the message. It was acknowledged, unless it was dropped or sent at QoS 0.
     Acknowledged,
     /// The message was sent and is not yet acknowledged.
     Sent,

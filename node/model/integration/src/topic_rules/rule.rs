@@ -100,6 +100,11 @@ impl TopicRuleDocument {
         self.requirement().is_some_and(|requirement| requirement.condition.is_extended())
     }
 
+    /// Whether its condition reads the names of the publisher.
+    pub fn needs_names(&self) -> bool {
+        self.requirement().is_some_and(|requirement| requirement.condition.needs_names())
+    }
+
     /// Sentences about what is valid in its condition, and probably not meant.
     pub fn warnings(&self) -> Vec<String> {
         self.requirement().iter().flat_map(|requirement| requirement.condition.warnings()).collect()

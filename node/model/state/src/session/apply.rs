@@ -13,7 +13,8 @@ use super::event::{BY_OPERATOR, ConnectionEvent};
 use super::group::Sessions;
 use super::offset_vectors::put_row;
 use super::op::{
-    Attach, ChangeSubscription, Detach, Kind, RequestNumber, Subscribe, SubscriptionOutcome, Unsubscribe,
+    Attach, ChangeSubscription, Detach, Forget, Kind, RequestNumber, Subscribe, SubscriptionOutcome,
+    Unsubscribe,
 };
 use super::op::{ShareJoin, ShareLeave};
 use super::outbox::{ForgetTokens, LeaveShare, Task};
@@ -74,6 +75,7 @@ impl Sessions {
             Kind::OutboxDone(op) => {
                 self.outbox.done(op.number, changes).map_or(Outcome::Done, Outcome::WillsPublished)
             }
+            Kind::Forget(op) if self.has_other_subject(op) => Outcome::Stale,
             Kind::Forget(op) => {
                 self.add_event(&op.client_id, changes, |core| {
                     ConnectionEvent::ended(stamp, core, BY_OPERATOR)
@@ -107,6 +109,12 @@ impl Sessions {
                 Outcome::Access(self.access.apply(at, op, changes))
             }
         }
+    }
+
+    /// Whether the session that an operation means has ended, and another one may have its client id.
+    fn has_other_subject(&self, op: &Forget) -> bool {
+        let owner = self.sessions.get(&op.client_id).map(|record| &record.core.username);
+        op.subject.as_ref().is_some_and(|subject| owner != Some(subject))
     }
 
     /// Closes the boots of `node` up to `boot`: their sessions are disconnected at `stamp`.

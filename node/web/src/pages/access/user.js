@@ -172,7 +172,7 @@ function Actions({ stored, roles, part, onSaved, onRemoved }) {
         onConfirm=${() => sendConfirmed('DELETE', target, undefined, version).then(onRemoved)}
         onClose=${cancel}
       >
-        Clients of this user are disconnected, and the password is deleted permanently.
+        Clients of this user are disconnected, and their sessions and the password are deleted permanently.
       <//>`;
     default:
       return html`<div class="actions">

@@ -30,11 +30,12 @@ function Effects({ plan, onClose }) {
     return html`<${Notice} level="warn" role="alert" title="It cannot begin now.">${plan.obstacles.join(' ')}<//>`;
   }
   const { partitions, session_groups: groups, routing_rules: rules } = plan.to;
-  const begin = () => send('POST', 'cluster/reshape', { partitions, session_groups: groups, routing_rules: rules });
+  const request = { method: 'POST', path: 'cluster/reshape', body: { partitions, session_groups: groups, routing_rules: rules } };
+  const begin = () => send('POST', request.path, request.body);
   return html`
     ${plan.warnings.map((warning) => html`<${Notice} level="warn" title="Warning.">${warning}<//>`)}
     <ul class="lines">${plan.effects.map((effect) => html`<li>${effect}</li>`)}</ul>
-    <${Confirm} action="Reshape the cluster" onConfirm=${begin} onClose=${onClose}>
+    <${Confirm} action="Reshape the cluster" request=${request} onConfirm=${begin} onClose=${onClose}>
       The cluster pauses for about ${duration(plan.pause_seconds * 1000)}. A reshape cannot be undone.
     <//>
   `;

@@ -34,8 +34,13 @@ const ERROR_COLUMNS = [
   { title: 'Last', width: 96, kind: 'right soft', cell: ({ last }) => html`<${Age} at=${last} />` },
 ];
 
+function lagSentence({ messages, messages_are_more: isMore }) {
+  if (!messages) return isMore ? 'The lag is not known.' : 'No messages are waiting.';
+  return `The lag is ${isMore ? 'at least ' : ''}${count(messages, 'message')}.`;
+}
+
 function sentence({ state, reason, lag, mean_rate: rate, next_attempt: next }) {
-  const behind = lag.messages ? `The lag is ${count(lag.messages, 'message')}.` : 'No messages are waiting.';
+  const behind = lagSentence(lag);
   if (state === 'running') return `The integration delivers ${count(rate, 'message')} per second. ${behind}`;
   if (state === 'paused' && reason) return `The integration is paused, because ${reason}. ${behind}`;
   if (state === 'paused') return `The integration sends nothing until you resume it. ${behind}`;
@@ -145,7 +150,7 @@ function Figures({ settings, status: { node, lag, oldest, messages, when_errors:
     ['Changed', html`<${Time} at=${settings.changed} />${settings.source === 'file' && ', in its file'}`],
   ];
   const behind = [
-    ['Messages', html`<${Amount} value=${lag.messages} />`],
+    ['Messages', html`<${Amount} value=${lag.messages} isMore=${lag.messages_are_more} />`],
     ['Size', bytes(lag.bytes)],
     [
       'Oldest',

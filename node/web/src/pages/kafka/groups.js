@@ -20,7 +20,7 @@ import { List, Table } from 'ui/table.js';
  * @typedef {{client_id: string, instance_id?: string, address: string, partitions: Record<string, number[]>}} Member
  * @typedef {{view: string, near_limit: boolean, partitions: {partition: number}[]}} ViewLag
  * @typedef {{id: string, user?: string, state: string, coordinator: number, protocol: string, member_count: number, behind: number,
- *   bytes: number, age_seconds: number, lost: number, members: Member[], views: ViewLag[]}} Group
+ *   waiting: number, waiting_is_more: boolean, bytes: number, age_seconds: number, lost: number, members: Member[], views: ViewLag[]}} Group
  */
 
 /** @param {Group} group */
@@ -34,7 +34,7 @@ function state(group) {
 const oldest = ({ age_seconds: seconds }) => seconds > 0 && duration(seconds * 1000);
 
 /** @type {Column} */
-const BEHIND = { title: 'Lag', width: 90, kind: 'right', cell: ({ behind }) => html`<${Amount} value=${behind} />` };
+const BEHIND = { title: 'Offset lag', width: 100, kind: 'right', cell: ({ behind }) => html`<${Amount} value=${behind} />` };
 /** @type {Column[]} */
 const COLUMNS = [
   { title: 'Group', cell: ({ id }) => html`<a class="ink" href=${linkHere({ group: id })} data-row><b>${id}</b></a>` },
@@ -42,7 +42,12 @@ const COLUMNS = [
   { title: 'Views', kind: 'mono', cell: (/** @type {Group} */ { views }) => views.map(({ view }) => view).join(', ') },
   { title: 'Members', width: 84, kind: 'right optional', cell: (group) => html`<${Amount} value=${group.member_count} />` },
   { title: 'Oldest', width: 100, kind: 'right soft optional', cell: oldest },
-  BEHIND,
+  {
+    title: 'Waiting',
+    width: 90,
+    kind: 'right',
+    cell: (group) => html`<${Amount} value=${group.waiting} isMore=${group.waiting_is_more} />`,
+  },
 ];
 /** @type {Column[]} */
 const PARTITION_COLUMNS = [
@@ -82,6 +87,13 @@ function Selected({ id }) {
   </div>`;
 }
 
+/** @param {Group} group */
+function lagSentence({ views, waiting, waiting_is_more: isMore }) {
+  if (!views.length) return 'The group has not committed an offset yet, so no messages are retained for it.';
+  if (!waiting) return isMore ? 'The lag of the group is not known.' : 'The group has no lag.';
+  return `The group is ${isMore ? 'at least ' : ''}${count(waiting, 'message')} behind.`;
+}
+
 /** @param {{group: Group}} props */
 function Details({ group }) {
   const facts = [
@@ -103,9 +115,8 @@ function Details({ group }) {
       <${Table} label="Offsets in ${view}" columns=${PARTITION_COLUMNS} items=${rows} />
     </div>`;
   }
-  const calm = group.views.length ? 'The group has no lag.' : 'The group has not committed an offset yet, so no messages are retained for it.';
   return html`
-    <p>${group.behind ? `The group is ${count(group.behind, 'message')} behind. This count includes topics outside its views.` : calm}</p>
+    <p>${lagSentence(group)}</p>
     ${group.lost > 0 &&
       html`<${Notice} level="warn" title="The group lost up to ${count(group.lost, 'message')}.">The messages were deleted before the group committed them.<//>`}
     <${Facts} facts=${facts} />

@@ -11,7 +11,14 @@ import { Facts, Payload, Publisher } from 'ui/details.js';
 import { Dot, Time } from 'ui/marks.js';
 import { Loaded } from 'ui/states.js';
 
-const STATES = { acknowledged: 'acknowledged', sent: 'sent, not acknowledged', waiting: 'waiting', unknown: 'not recorded' };
+const STATES = {
+  acknowledged: 'acknowledged',
+  sent: 'sent, not acknowledged',
+  waiting: 'waiting',
+  dropped: 'too large, or refused',
+  expired: 'expired',
+  unknown: 'passed; no record of how',
+};
 
 /** `listed` is the message as a list has it. The rest is read from the log. */
 export function MessageDetail({ listed, onClose }) {

@@ -3,7 +3,7 @@
 use holdfast_codec::{Ack, ReasonCode};
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::routing::hash;
-use holdfast_node_channel::refused_deliveries::RefusedDelivery;
+use holdfast_node_channel::dropped_deliveries::DropCause;
 use holdfast_node_channel::{ConnectionKey, MessageOutcome};
 use holdfast_node_context::close::Close;
 use holdfast_node_session::{Flight, Step};
@@ -171,15 +171,10 @@ fn complete_qos2(sender: &mut SessionSender<'_>, packet_id: u16, step: Step) {
 /// The client has answered a PUBLISH with a Reason Code of 0x80 or above. It is not sent again [MQTT-4.4.0-2].
 #[cold]
 fn count_refusal(sender: &mut SessionSender<'_>, packet_id: u16, reason: ReasonCode) {
-    let open = &mut sender.open;
-    let Some(&mut Flight { partition, offset, .. }) = open.session.outbound.by_id(packet_id) else { return };
-    let refusal = RefusedDelivery {
-        client: hash(open.session.client_id.as_bytes()),
-        partition,
-        offset,
-        reason_code: reason.get(),
-    };
-    open.env.context.shared.refused_deliveries.add(refusal);
+    if sender.open.session.outbound.by_id(packet_id).is_none() {
+        return;
+    }
+    sender.note_dropped_flight(packet_id, DropCause::Refused(reason.get()));
     // A flight does not keep its topic.
-    count_drop(open, Dropped::Refused, "");
+    count_drop(&mut sender.open, Dropped::Refused, "");
 }

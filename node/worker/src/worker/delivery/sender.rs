@@ -14,7 +14,9 @@ use holdfast_node_backlog::receiver::{Receiver, receiver_of_record, receiver_of_
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::{Dropped, MessageResult};
+use holdfast_node_base::routing::hash;
 use holdfast_node_channel::MessageOutcome;
+use holdfast_node_channel::dropped_deliveries::{DropCause, DroppedDelivery};
 use holdfast_node_session::{AliasesOut, Flight, Step};
 use holdfast_node_tail::origin::LogPosition;
 
@@ -301,7 +303,10 @@ impl SessionSender<'_> {
         } else {
             self.unexpired(&record, source.stamp())
         };
-        let Some(mut message) = message else { return self.discard_flight(packet_id) };
+        let Some(mut message) = message else {
+            self.note_dropped_flight(packet_id, DropCause::Expired);
+            return self.discard_flight(packet_id);
+        };
         let form =
             PublishForm { qos, retain, dup, ids: &ids, packet_id: PacketId::new(packet_id), authorized };
         self.emit(&mut message, form, class, Some(bytes_of(&source)), || source.stamp());
@@ -362,7 +367,26 @@ impl SessionSender<'_> {
     fn discard_too_large(&mut self, topic: &str, packet_id: Option<PacketId>) {
         count_drop(&mut self.open, Dropped::PacketTooLarge, topic);
         if let Some(packet_id) = packet_id {
+            self.note_dropped_flight(packet_id.get(), DropCause::TooLarge);
             self.finish_flight(packet_id.get(), MessageOutcome::Refused(ReasonCode::PacketTooLarge.get()));
+        }
+    }
+
+    /// Tells the trace that the session passes a message of the log without a successful delivery.
+    #[cold]
+    pub(super) fn note_dropped(&self, position: LogPosition, cause: DropCause) {
+        let client = hash(self.open.session.client_id.as_bytes());
+        let LogPosition { partition, offset } = position;
+        let dropped =
+            DroppedDelivery { client, partition, offset, time: self.open.env.now.group_time(), cause };
+        self.open.env.context.shared.dropped_deliveries.add(dropped);
+    }
+
+    /// The same for the message of a flight.
+    #[cold]
+    pub(super) fn note_dropped_flight(&mut self, packet_id: u16, cause: DropCause) {
+        if let Some(&mut Flight { partition, offset, .. }) = self.open.session.outbound.by_id(packet_id) {
+            self.note_dropped(LogPosition::new(partition, offset), cause);
         }
     }
 

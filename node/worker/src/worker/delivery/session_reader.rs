@@ -9,6 +9,7 @@ use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::routing::{Cover, Partition};
 use holdfast_node_channel::ReadRequest;
+use holdfast_node_channel::dropped_deliveries::DropCause;
 use holdfast_node_context::awaited::Awaited;
 use holdfast_node_context::environment::Environment;
 use holdfast_node_session::{Lag, Session};
@@ -126,7 +127,12 @@ impl BacklogReader for SessionReader<'_> {
         };
         let Some(receiver) = &receiver else { return true };
         let must_wait = follows_unwritten(session, receiver, record);
-        let Some(mut message) = sender.unexpired(record, origin.stamp()) else { return true };
+        let Some(mut message) = sender.unexpired(record, origin.stamp()) else {
+            if let Some(position) = origin.position() {
+                sender.note_dropped(position, DropCause::Expired);
+            }
+            return true;
+        };
         let is_done =
             !must_wait && self.delivery.offer(self.conns, receiver, &mut message, origin) == Offer::Done;
         self.budget = self.budget.saturating_sub(is_done.into());

@@ -475,6 +475,9 @@ pub struct Forget {
     /// Client Identifier.
     #[prost(string, tag = "1")]
     pub client_id: String,
+    /// Only if the session belongs to this subject. From `Feature::OwedMessages` on.
+    #[prost(string, optional, tag = "2")]
+    pub subject: Option<String>,
 }
 
 /// A member joins.

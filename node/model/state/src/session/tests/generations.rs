@@ -50,7 +50,7 @@ fn a_generation_ends_with_the_seek_of_its_last_partition_or_with_its_session() {
     seek(&mut world, 1);
     assert_eq!(forgetting_partitions(&world, first), [0, 1]);
     assert!(forgetting_partitions(&world, second).is_empty());
-    world.apply(1, Forget { client_id: ID.into() });
+    world.apply(1, Forget { client_id: ID.into(), subject: None });
     assert_eq!(forgetting_partitions(&world, second), [0, 1]);
 }
 

@@ -108,7 +108,7 @@ fn operation(machine: &Sessions, (what, who, x, y): Step) -> Option<Kind> {
         15 if x > 127 => Kind::Sweep(Sweep { sessions_max: 1 }),
         14..=15 => Kind::Expire(Expire {}),
         16 => Kind::OutboxDone(OutboxDone { number: machine.outbox().lowest_open().unwrap_or(0) }),
-        17 if x > 200 => Kind::Forget(Forget { client_id }),
+        17 if x > 200 => Kind::Forget(Forget { client_id, subject: None }),
         17 | 18 => Kind::Watermark(some_watermark(x, y)),
         19 => Kind::ShareJoin(ShareJoin {
             share,

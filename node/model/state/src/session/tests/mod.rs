@@ -317,7 +317,7 @@ fn mqtt_3_1_2_23_a_session_that_never_expires_stays() {
 fn removing_a_session_publishes_its_will_and_returns_its_owner() {
     let mut world = World::new();
     world.attach(0, Attach { will: Some(will(60)), ..attach(60) });
-    let forget = Forget { client_id: ID.into() };
+    let forget = Forget { client_id: ID.into(), subject: None };
     assert_eq!(world.apply(1, forget.clone()), Outcome::SessionRemoved(Some(owner(1, 1))));
     assert_eq!((world.wills(), world.machine.len()), (1, 0));
     assert_eq!(world.apply(2, forget), Outcome::SessionRemoved(None));
@@ -382,7 +382,7 @@ fn a_lower_epoch_changes_nothing() {
     assert_all_stale(&mut world, newer + 1, "an epoch that was never given");
     world.apply(3, detach(newer));
     assert_all_stale(&mut world, newer, "detached");
-    world.apply(4, Forget { client_id: ID.into() });
+    world.apply(4, Forget { client_id: ID.into(), subject: None });
     assert_all_stale(&mut world, newer, "forgotten");
 }
 

@@ -71,7 +71,7 @@ fn an_owner_that_confirmed_its_end_in_time_is_settled() {
 fn an_unsettled_owner_is_known_beyond_the_end_of_its_session() {
     let ends: [fn(&mut World); 2] = [
         |world| {
-            world.apply(1, Forget { client_id: ID.into() });
+            world.apply(1, Forget { client_id: ID.into(), subject: None });
         },
         |world| {
             world.attach(1, Attach { clean_start: true, expiry: 0, ..on(OTHER, 1, 1) });
@@ -126,7 +126,7 @@ fn tokens_of_a_session_that_ends_are_owed_to_each_partition_once() {
 fn a_session_without_tokens_owes_nothing() {
     let mut world = World::new();
     world.attach(0, on(NODE, 1, 1));
-    world.apply(1, Forget { client_id: ID.into() });
+    world.apply(1, Forget { client_id: ID.into(), subject: None });
     world.apply(2, detach(1));
     assert_eq!(world.machine.outbox().lowest_open(), None);
 }

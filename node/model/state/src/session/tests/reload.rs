@@ -91,7 +91,7 @@ fn sessions_are_walked_in_order_and_counted() {
         (vec!["a", "b", "c"], vec!["b", "c"], vec!["b", "c"])
     );
     assert_eq!(world.machine.totals(), Totals { connected: 2, subscriptions: 2 });
-    world.apply(3, Forget { client_id: "b".into() });
-    world.apply(3, Forget { client_id: "a".into() });
+    world.apply(3, Forget { client_id: "b".into(), subject: None });
+    world.apply(3, Forget { client_id: "a".into(), subject: None });
     assert_eq!(world.machine.totals(), Totals { connected: 1, subscriptions: 0 });
 }

@@ -57,7 +57,7 @@ fn a_session_that_is_online_or_was_used_after_the_decision_is_not_replaced() {
             world.apply(1, detach(world.epoch()));
         },
         |world| {
-            world.apply(1, Forget { client_id: ID.into() });
+            world.apply(1, Forget { client_id: ID.into(), subject: None });
             world.attach(1, connect("valve", 3));
             world.apply(1, detach(world.epoch()));
         },

@@ -1,0 +1,53 @@
+"""Commands that change something, with the harm that they state."""
+
+import json
+import subprocess
+import types
+
+from access_api import EVERYTHING, enter
+from broker import binary, call, until
+
+ROLES = {"all": {"rules": EVERYTHING}}
+
+
+def run(node, *arguments, document=None):
+    """The exit code, the output, and the lines about harm. `document` goes into a file, which is the last argument."""
+    file = node.directory / "input.json"
+    file.write_text(json.dumps(document))
+    command = [binary(), *arguments, *([file] if document is not None else []), "--http", node.http]
+    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
+    assert "harm" not in done.stdout
+    harm = [line.removeprefix("harm: ") for line in done.stderr.splitlines() if line.startswith(("harm: ", "unknown harm: "))]
+    return types.SimpleNamespace(code=done.returncode, out=done.stdout, errors=done.stderr, harm=harm)
+
+
+def harm(node, *arguments, **options):
+    done = run(node, *arguments, **options)
+    assert done.code in (0, 3), done
+    return done.harm
+
+
+def planned(node, document, *flags):
+    return harm(node, "apply", "--dry-run", *flags, document=document)
+
+
+def users(*names, **fields):
+    return [{"user": name, "no_password": True, "roles": ["all"]} | fields for name in names]
+
+
+def ready(node):
+    until(lambda: call(node, "POST", "apply", {"resources": []})[0] == 200)
+    until(lambda: call(node, "GET", "cluster")[1]["feature_level"] >= 18)
+    return node
+
+
+def device(node, name, **options):
+    return enter(node, name, (name, "any"), **options)
+
+
+def sleep_with(node, name, topic):
+    """Leaves a durable session with a subscription."""
+    client = device(node, name, durable=True)
+    client.subscribe(topic, 1)
+    client.close()
+    until(lambda: call(node, "GET", f"clients/{name}")[1]["state"] == "disconnected")
