@@ -7,6 +7,7 @@ import pytest
 from access_api import EVERYTHING, attempt, enter, put, store
 from broker import call, until
 from changes import ROLES, device, harm, planned, ready, run, sleep_with, users
+from http_target import Answer, HttpTarget
 from integration_api import publish_all, running, running_cluster
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(300)]
@@ -50,18 +51,35 @@ def test_a_removed_user_takes_its_sessions_with_it_on_every_node(tmp_path):
         assert {store(erp, "to/all") for _ in range(3)} == {0}
 
         assert harm(nodes[2], "user", "remove", "idle") == ["removes the user idle", "gives up 1 session"]
-        assert refused(nodes[3], "user", "remove", "ann")[1:] == ["gives up 1 session", "gives up 3 waiting messages of that session"]
+        assert refused(nodes[3], "user", "remove", "ann")[1:] == [
+            "gives up 1 session", "gives up 3 waiting messages of that session"]
         assert sessions(first) == ["ann", "bob", "bob-2", "kept"]
         harm(nodes[3], "user", "remove", "ann", "--yes")
         assert sessions(first) == ["bob", "bob-2", "kept"]
 
         fleet = {"users": users("erp", "kept")}
         assert refused(nodes[2], "apply", "--prune", document=fleet)[1:] == [
-            "gives up 2 sessions", "gives up 3 waiting messages of those sessions", "gives up 3 waiting messages of $share/crew/to/#"]
+            "gives up 2 sessions", "gives up 3 waiting messages of those sessions",
+            "gives up 3 waiting messages of $share/crew/to/#"]
         harm(nodes[2], "apply", "--prune", "--yes", document=fleet)
         assert sessions(first) == ["kept"]
         until(lambda: not call(first, "GET", "shared_subscriptions")[1]["items"])
         assert device(first, "kept", durable=True).message().topic == "to/all"
+
+
+def test_a_removed_provider_ends_the_sessions_of_its_clients_and_a_disabled_one_does_not(node):
+    with HttpTarget(lambda _: Answer(200, b'{"result": "success"}', {"Content-Type": "application/json"})) as service:
+        harm(node, "apply", document={"roles": ROLES, "users": users("ann")})
+        provider = {"position": 100, "roles": ["all"], "http": {"url": service.url}}
+        put(node, "providers/service", provider)
+        for name in ("ann", "guest"):
+            sleep_with(node, name, "to/#")
+    assert store(enter(node, "sender", ("ann", "any")), "to/all") == 0
+    harm(node, "provider", "set", "service", document=provider | {"enabled": False})
+    assert sessions(node) == ["ann", "guest"]
+    assert refused(node, "provider", "remove", "service") == ["gives up 1 session", "gives up 1 waiting message of that session"]
+    harm(node, "provider", "remove", "service", "--yes")
+    assert sessions(node) == ["ann"]
 
 
 def test_blocking_and_disabling_need_no_yes_while_a_node_is_silent(tmp_path):
@@ -81,7 +99,8 @@ def test_blocking_and_disabling_need_no_yes_while_a_node_is_silent(tmp_path):
 
 
 def test_a_lifted_deny_and_a_second_user_add_need_a_yes(node):
-    harm(node, "apply", document={"roles": ROLES | {"guard": DENYING, "spare": {}}, "users": users("ann", roles=["all", "guard"])})
+    roles = ROLES | {"guard": DENYING, "spare": {}}
+    harm(node, "apply", document={"roles": roles, "users": users("ann", roles=["all", "guard"])})
     assert refused(node, "user", "add", "ann") == [
         "the user exists already, and loses the role all and the role guard",
         "takes from the user ann the permission to publish to # and the permission to receive #"]
@@ -110,7 +129,8 @@ def test_a_narrower_role_needs_a_yes_only_for_waiting_messages(node):
     harm(node, "apply", document={"roles": ROLES, "users": users("ann", "bob")})
     sleep_with(node, "bob", "plant/#")
     assert store(device(node, "ann"), "plant/1") == 0
-    assert refused(node, "role", "set", "all", "--allow", "office/#")[-1] == "may drop 1 waiting message of the restricted subscriptions"
+    lost = refused(node, "role", "set", "all", "--allow", "office/#")[-1]
+    assert lost == "may drop 1 waiting message of the restricted subscriptions"
     harm(node, "role", "set", "all", "--allow", "plant/#")
 
 

@@ -175,7 +175,8 @@ def test_prune_removes_only_named_kinds_asks_for_backlogs_and_opens_nothing(node
     assert code == 1 and 'certificate rule pumps: it has the role "device"' in text, text
     wanted = {"roles": {"other": {}}, "certificate_rules": {}, "providers": {}, "integrations": {}, "views": {}}
     code, text = apply(node, wanted, "--prune")
-    assert code == 1 and all(words in text for words in ("removes the integration orders", "removes the view sensors", "--yes")), text
+    assert code == 1 and "--yes" in text, text
+    assert "removes the integration orders" in text and "removes the view sensors" in text, text
     code, text = apply(node, wanted, "--prune", "--yes")
     assert code == 0 and text.index("removed integration orders") < text.index("removed role reader"), text
     left = json.loads(succeed(node, "export", "--json"))

@@ -137,8 +137,8 @@ def test_an_integration_counts_the_backlog_that_its_new_filters_leave_behind(nod
         "ends for the integration orders the dead letters and the protection of a part of its backlog"]
     assert planned(node, {"integrations": {}, "roles": ROLES}, "--prune")[1:] == [lost("3,000")]
     assert harm(node, "integration", "seek", "orders", "earliest") == []
-    assert harm(node, "integration", "set", "orders", "--yes", document=saved | {"topics": ["erp/1/order", "erp/2/order"]})[1:] == [
-        lost("1,000")]
+    narrow = saved | {"topics": ["erp/1/order", "erp/2/order"]}
+    assert harm(node, "integration", "set", "orders", "--yes", document=narrow)[1:] == [lost("1,000")]
     assert harm(node, "integration", "seek", "orders", "now")[0].startswith("gives up")
     bridge = {"kind": "mqtt", "server": f"mqtt://127.0.0.1:{closed_port}", "client_id": "edge",
               "in": [{"filter": "a/#"}, {"filter": "b"}]}
@@ -161,7 +161,8 @@ def test_whatever_leaves_the_event_of_a_backlog_is_harm(node, closed_port):
         done = run(node, "apply", "--safe", document={"integrations": {"edge": bridge | change}})
         assert (done.code, done.harm[-1]) == (1, f"gives up {lost} of the integration edge")
     assert planned(node, {"roles": {"part": {"rules": EVERYTHING}}}) == [
-        "gives those with the role part the permission to receive a/1", "takes from the role part the permission to describe all Kafka groups"]
+        "gives those with the role part the permission to receive a/1",
+        "takes from the role part the permission to describe all Kafka groups"]
 
 
 def test_roles_state_the_permissions_and_sessions_that_they_take(node):

@@ -62,7 +62,8 @@ def test_a_mistyped_filter_in_an_apply_is_an_event_on_every_node_and_outlasts_th
         order(nodes[3], range(300))
         erp.wait(lambda status: status["lag"]["messages"] == 300)
         # The 16 unfinished ones are still sent, once the session has committed them.
-        mistake = {"request": {"method": "PUT", "path": "integrations/erp", "body": settings(target, "erp", topics=["erp/+/orders"])}}
+        mistyped = settings(target, "erp", topics=["erp/+/orders"])
+        mistake = {"request": {"method": "PUT", "path": "integrations/erp", "body": mistyped}}
         until(lambda: call(nodes[2], "POST", "harm", mistake)[1]["messages"], lambda count: count == 284)
         apply("erp/+/orders")
         target.script = lambda request: 200
@@ -108,7 +109,8 @@ def test_each_way_to_give_up_a_backlog_leaves_a_seek_that_brings_it_back(tmp_pat
         "given": ("its role changed", lambda: save("given", role="part"), lambda: save("given")),
         "ruled": ("its role changed", lambda: put(node, "roles/own", READS_A_PART), lambda: put(node, "roles/own", READS_ALL)),
         "sought": ("a seek passed it", lambda: command(node, "integration", "seek", "sought", "now"), lambda: None),
-        "removed": ("it was removed", lambda: command(node, "integration", "remove", "removed", "--yes"), lambda: save("removed")),
+        "removed": ("it was removed", lambda: command(node, "integration", "remove", "removed", "--yes"),
+                    lambda: save("removed")),
         "pruned": ("it was removed", prune, lambda: save("pruned")),
         "filed": ("its topic filters changed", lambda: write_file("erp/+/orders"), lambda: write_file("erp/+/order")),
     }
