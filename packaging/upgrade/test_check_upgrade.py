@@ -79,6 +79,15 @@ def test_each_entry_about_access_ends_with_its_cure(tmp_path):
         assert_effects(node, "grant topics: desk")
 
 
+def test_an_open_port_beside_a_listener_with_users_is_listed(tmp_path):
+    (tmp_path / "users").write_text("# none yet\n")
+    config = f'[listener.outside]\nkind = "mqtt"\naddress = "127.0.0.1:0"\npassword_file = "{tmp_path}/users"\n'
+    with running(tmp_path, config) as node:
+        assert_effects(node, "no administrator", "will refuse clients without a user name")
+    with running(tmp_path, f"allow_anonymous = true\n{config}") as node:
+        assert_effects(node, "no administrator")
+
+
 def test_dropped_publishes_of_mqtt_3_and_failing_conditions_are_listed(tmp_path):
     with running(tmp_path, 'retention.when_full = "drop_oldest"\n') as node:
         put(node, "roles/anonymous", {"rules": [{"allow": "both", "topic": "plant/#"}, {"allow": "both", "topic": "$delayed/#"}]})

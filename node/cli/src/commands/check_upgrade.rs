@@ -114,6 +114,13 @@ impl Check<'_> {
         entries.any(|entry| !matches!(text(&entry["value"]), "" | "false"))
     }
 
+    /// Whether a node leaves anonymous access to the default, and only named listeners have users or rules.
+    fn is_open_beside_a_guarded_listener(&self, node: &Value) -> bool {
+        let of_node = ["allow_anonymous", "access.password_file", "access.acl_file"];
+        of_node.iter().all(|key| self.setting(node, key).is_empty())
+            && self.has_setting(&[".password_file", ".acl_file", ".user_from_certificate"])
+    }
+
     fn nodes(&mut self, cluster: &Value) {
         let silent: Vec<_> = items(&self.settings["missing_nodes"]).map(Value::to_string).collect();
         self.add_for(
@@ -144,6 +151,13 @@ impl Check<'_> {
             self.add(
                 "There is no administrator, and the console and the admin API will need a login or token",
                 "`holdfast admin add NAME`, and `holdfast token new NAME --role ROLE` for each program",
+            );
+        }
+        // With stored users or a provider, 0.6.0 refuses these clients too.
+        if !has_accounts && self.any_node(|node| self.is_open_beside_a_guarded_listener(node)) {
+            self.add(
+                "A listener has its own users or rules, so the others will refuse clients without a user name",
+                "`allow_anonymous = true` in a named listener for those clients, or for the whole node",
             );
         }
         let is_open = self.any_node(|node| {

@@ -132,6 +132,19 @@ def test_anonymous_clients_beside_users_have_only_their_role(tmp_path):
         assert [store(enter(node, ""), topic) for topic in ("public/a", "t")] == [0, REFUSED]
 
 
+@pytest.mark.parametrize("guard", ['password_file = "{}/users"', 'acl_file = "{}/acl"',
+                                   'user_from_certificate = true\nproxy_from = ["127.0.0.1"]'])
+def test_users_or_rules_of_one_listener_close_the_others_to_anonymous_clients(tmp_path, guard):
+    write_users(tmp_path / "users", "ann")
+    (tmp_path / "acl").write_text("topic public/#\n")
+    config = named_listener("a", "allow_anonymous = true") + named_listener("b", "") + named_listener("c", guard.format(tmp_path))
+    with running(tmp_path, LISTENER + config) as node:
+        places = [node, listener(node, "mqtt", 2), listener(node, "mqtt", 1)]
+        assert [attempt(place, "", None)[1] for place in places] == [REFUSED, REFUSED, 0]
+        assert Wire(node).log_in(*ANN) == 58
+        refusal(node, "(allow_anonymous)")
+
+
 def test_an_acl_file_decides_about_anonymous_clients_beside_users(tmp_path):
     (tmp_path / "acl").write_text("topic public/#\n")
     with running(tmp_path, f'allow_anonymous = true\naccess.acl_file = "{tmp_path}/acl"\n') as node:

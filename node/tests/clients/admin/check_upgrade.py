@@ -43,6 +43,8 @@ def test_a_cluster_without_findings_passes_and_is_told_what_was_not_checked():
     ({"cluster": {"feature_level": 17, "nodes": [{}, {}]}}, "no link key", "stop all nodes"),
     ({"settings": settings() | {"missing_nodes": [3]}}, "are not checked: 3", "start them"),
     ({"settings": settings(allow_anonymous="false")}, "no administrator", "admin add"),
+    ({"settings": settings(listener__outside__password_file="users"), "admins": [{"name": "eve"}]},
+     "will refuse clients without a user name", "allow_anonymous = true"),
     ({"settings": settings(listeners__http="0.0.0.0:8083"),
       "tokens": [{"name": "night", "role": "admin"}, {"name": "prometheus", "role": "metrics"}]},
      "machines: night\n", "http.tls"),

@@ -7,6 +7,7 @@ use holdfast_node_base::refused_3x::Refused3x;
 use holdfast_node_base::text;
 
 use crate::Access;
+use crate::key::LISTENER;
 use crate::layers::Layers;
 use crate::mistake::{Mistakes, Origin};
 
@@ -27,7 +28,7 @@ pub(super) fn finish(layers: &Layers) -> Option<Access> {
         grant_parts: layers.text("access.partial")? == "filter",
         anonymous: match layers.switch("allow_anonymous") {
             Some(true) => AnonymousClients::Allowed,
-            None if !is_configured(layers) => AnonymousClients::AllowedWithoutCredentials,
+            None if is_anonymous_allowed(layers) => AnonymousClients::AllowedWithoutCredentials,
             _ => AnonymousClients::Refused,
         },
         refused_3x: match &*layers.text("access.refused_3x")? {
@@ -43,9 +44,18 @@ pub(super) fn is_configured(layers: &Layers) -> bool {
     FILES.iter().any(|key| layers.text(key).is_some())
 }
 
-/// Whether clients without a user name are let in.
+/// Whether clients without a user name are let in. Beside a listener with users or rules, they could read all of its topics.
 pub(super) fn is_anonymous_allowed(layers: &Layers) -> bool {
-    layers.switch("allow_anonymous").unwrap_or_else(|| !is_configured(layers))
+    layers.switch("allow_anonymous").unwrap_or_else(|| !is_configured(layers) && !has_listener_access(layers))
+}
+
+/// Whether a named listener has users or rules of its own.
+fn has_listener_access(layers: &Layers) -> bool {
+    layers.values.keys().filter(|key| key.starts_with(LISTENER)).any(|key| match key.rsplit('.').next() {
+        Some("password_file" | "acl_file") => layers.text(key).is_some(),
+        Some("user_from_certificate") => layers.switch(key) == Some(true),
+        _ => false,
+    })
 }
 
 /// Reads the files of a table, and adds what is wrong with them.
