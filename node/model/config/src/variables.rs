@@ -11,6 +11,8 @@ const PREFIX: &str = "HOLDFAST";
 
 /// Names the settings file, so a near miss of it loses all settings.
 const CONFIG: &str = "HOLDFAST_CONFIG";
+/// Other names for it, which are too far from it for a typo.
+const CONFIG_SYNONYMS: [&str; 5] = ["cfg", "conf", "conf_file", "configfile", "configuration"];
 
 /// The other variables of this program that are no settings.
 const OTHER_NAMES: [&str; 7] = [
@@ -23,6 +25,10 @@ const OTHER_NAMES: [&str; 7] = [
     "HOLDFAST_TOKEN",
 ];
 
+/// Words that show the wish to protect a node, however far the rest of the name is from a setting.
+const PROTECTING_WORDS: [&str; 9] =
+    ["access", "acl", "acls", "auth", "oidc", "passwd", "passwords", "ssl", "tls"];
+
 /// What to do about a variable that is no setting.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum UnknownVariable {
@@ -34,10 +40,13 @@ pub(crate) enum UnknownVariable {
     Refuse(String),
 }
 
-/// The name after the prefix, which may be in lowercase or have one wrong letter. `None`: the variable is not meant for us.
+/// The name after the prefix, which may be in lowercase, have one wrong letter, or lack its separator. `None`: the variable is not
+/// meant for us.
 pub(crate) fn without_prefix(variable: &str) -> Option<&str> {
-    let (first, rest) = variable.split_once(['_', '.', '-'])?;
-    (osa_distance(&first.to_uppercase(), PREFIX) <= 1).then_some(rest)
+    let is_prefix = |start: &str| osa_distance(&start.to_uppercase(), PREFIX) <= 1;
+    let separator = variable.match_indices(['_', '.', '-']).find(|(at, _)| is_prefix(&variable[..*at]));
+    let run_together = variable.strip_prefix(PREFIX).filter(|name| !name.is_empty());
+    separator.map(|(at, _)| &variable[at + 1..]).or(run_together)
 }
 
 /// Decides about a variable that is no setting.
@@ -50,16 +59,18 @@ pub(crate) fn judge(variable: &str, value: &str) -> UnknownVariable {
     let name = name.to_lowercase();
     let others: Vec<&str> = OTHER_NAMES.into_iter().chain([CONFIG]).filter_map(without_prefix).collect();
     let ignored = format!("the environment variable {variable} is not a setting and is ignored");
-    match meant_variable(&name, &others).map(|meant| format!("{PREFIX}_{meant}")) {
+    let is_protecting = name.split(['_', '.', '-']).any(|word| PROTECTING_WORDS.contains(&word));
+    let meant = meant_variable(&name, &others).map(|meant| format!("{PREFIX}_{meant}"));
+    match meant.or_else(|| CONFIG_SYNONYMS.contains(&name.as_str()).then(|| CONFIG.to_owned())) {
         Some(meant) if OTHER_NAMES.contains(&meant.as_str()) => {
             UnknownVariable::Warn(format!("{ignored}; did you mean {meant}?"))
         }
         Some(meant) => {
             UnknownVariable::Refuse(format!("no such setting; did you mean {meant}? Rename or unset it"))
         }
-        None if name.starts_with("access_") => {
-            UnknownVariable::Refuse("no such setting in the section access; rename or unset it".to_owned())
-        }
+        None if is_protecting => UnknownVariable::Refuse(
+            "no such setting, so the node would run without that protection; rename or unset it".to_owned(),
+        ),
         None => UnknownVariable::Warn(ignored),
     }
 }
@@ -95,6 +106,9 @@ mod tests {
             ("HOLDFAST_access.acl_file", "ACCESS_ACL_FILE"),
             ("holdfast_access_acl_file", "ACCESS_ACL_FILE"),
             ("HOLDFST_ACCESS_ACL_FILE", "ACCESS_ACL_FILE"),
+            ("HOLD_FAST_ACCESS_ACL_FILE", "ACCESS_ACL_FILE"),
+            ("HOLDFASTACCESS_ACL_FILE", "ACCESS_ACL_FILE"),
+            ("HOLDFAST_CONF", "CONFIG"),
             ("HOLDFAST_PASSWORDFILE", "ACCESS_PASSWORD_FILE"),
             ("HOLDFAST_PASSWORD_FILE", "ACCESS_PASSWORD_FILE"),
             ("HOLDFAST_ACCESS_PASSWD_FILE", "ACCESS_PASSWORD_FILE"),
@@ -109,7 +123,13 @@ mod tests {
             let text = format!("no such setting; did you mean HOLDFAST_{meant}? Rename or unset it");
             assert_eq!(judge(typed, "x"), UnknownVariable::Refuse(text), "{typed}");
         }
-        assert!(matches!(judge("HOLDFAST_ACCESS_RULES", "x"), UnknownVariable::Refuse(_)));
+    }
+
+    #[test]
+    fn a_name_that_asks_for_protection_is_refused_without_a_near_setting() {
+        for name in ["ACCESS_RULES", "ACL", "ACL_PATH", "PASSWORDS", "AUTH_ENABLED", "TLS_VERIFY"] {
+            assert!(matches!(judge(&format!("HOLDFAST_{name}"), "x"), UnknownVariable::Refuse(_)), "{name}");
+        }
     }
 
     #[test]
