@@ -10,7 +10,7 @@ use std::sync::Arc;
 use holdfast_node_access::logins::{Digest, ProviderReason, RefusedClient, ScramNames};
 use holdfast_node_access::{
     Admission, CredentialId, CredentialProof, FoundCredential, Identity, Method, PASSWORD_FILE, Policy,
-    Principal, Proof, Provider, ProviderAnswer, ScramExchange, Shown,
+    Principal, Proof, Provider, ProviderAnswer, ScramExchange, Shown, is_jwt,
 };
 use holdfast_node_base::metrics::count_provider_answer;
 use holdfast_node_channel::{Secret, SecretResult, TokenCheck};
@@ -140,11 +140,12 @@ impl Attempt {
 
     /// The client from this address, for operators.
     pub fn client(&self, address: IpAddr) -> RefusedClient {
-        let user = self.user().filter(|user| !self.is_token(user)).map(str::to_owned);
+        // Even if no provider looks for a token there, an operator could log in with it.
+        let user = self.user().filter(|user| !is_jwt(user.as_bytes())).map(str::to_owned);
         RefusedClient { client_id: self.login.client_id.to_string(), user, address }
     }
 
-    /// Whether a provider takes the user name for a token, which must not be shown.
+    /// Whether a provider takes the user name for a token.
     fn is_token(&self, user: &str) -> bool {
         self.providers.iter().any(|provider| {
             matches!(provider.method(), Method::Token(tokens) if tokens.find(Some(user), None).is_some())
@@ -538,6 +539,8 @@ impl Attempt {
 
     /// Refuses a client whom a provider has accepted, so the answer is not that of the provider.
     fn refuse_identified(&mut self, answer: ProviderAnswer) -> AttemptStep {
+        // A success has no reason, and operators would take it for the answer that has decided.
+        self.answers.retain(|said| !matches!(said.answer, ProviderAnswer::Success(_)));
         self.answers.push(Answered { provider: "access".into(), answer });
         AttemptStep::Refuse
     }

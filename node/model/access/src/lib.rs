@@ -63,7 +63,7 @@ pub use provider::{
     BasicSettings, CertificateRuleDocument, CertificateSettings, ClientCertificate, ClusterSecret,
     Connection, CredentialKind, Identity, KeySet, Mechanism, Method, OnError, Provider, ProviderAnswer,
     ProviderDocument, ProviderFault, Reason, RuleVersion, ScramExchange, ScramSettings, Secrets, Service,
-    ServiceSettings, Shown, TokenPlace, TokenSettings, Tokens, check_secret_name, is_private_key,
+    ServiceSettings, Shown, TokenPlace, TokenSettings, Tokens, check_secret_name, is_jwt, is_private_key,
     mark_named_claims, name_implied_claims,
 };
 #[doc(hidden)]

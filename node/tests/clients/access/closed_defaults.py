@@ -104,7 +104,7 @@ def test_a_disabled_user_is_refused_whoever_else_knows_it(tmp_path):
         assert [client.expect(mqtt.DISCONNECT)[0] for client in clients] == [REFUSED] * len(ways)
         assert [attempt(*way)[1] for way in ways] == [REFUSED] * len(ways)
         assert (Wire(second).log_in(*ANN), Wire(second).log_in(*BOB)) == (58, 0)
-        refusal(second, "is disabled")
+        assert all(said["reason"] for node in (second, third) for said in refusal(node, "is disabled")["reasons"])
         assert store(bystander, "t") == REFUSED, "it is still connected, and has no role"
         holdfast("user", "enable", "ann", "--http", first.http)
         assert [attempt(*way)[1] for way in ways] == [0] * len(ways)

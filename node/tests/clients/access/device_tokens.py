@@ -222,6 +222,12 @@ def test_a_service_is_understood_in_its_dialect(node, dialect):
         assert json.loads(service.requests[0].body)["user" if dialect == "holdfast" else "username"] == "ann"
 
 
+def test_a_token_in_place_of_the_user_name_is_not_among_the_refusals(node):
+    _, signed = login()
+    assert attempt(node, "mixed-up", (signed, "kelp"))[1] == 0x87
+    assert refusal(node, "mixed-up")["user"] is None
+
+
 def test_an_unverified_email_address_neither_names_nor_admits_a_client(node):
     def codes():
         return [attempt(node, "", login(email="a@b.example", email_verified=flag))[1] for flag in (True, None, False, "false")]

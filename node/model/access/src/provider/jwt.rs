@@ -285,6 +285,11 @@ fn public_key(pem: &str) -> Result<DecodingKey, ProviderFault> {
         .map_err(|_| ProviderFault::PublicKey)
 }
 
+/// Whether the bytes have the form of a token.
+pub fn is_jwt(bytes: &[u8]) -> bool {
+    decode_header(bytes).is_ok()
+}
+
 /// Whether a text in PEM format has a private key.
 pub fn is_private_key(pem: &str) -> bool {
     pem.contains("PRIVATE KEY")
@@ -330,7 +335,7 @@ impl Tokens {
             TokenPlace::UserName => user?.as_bytes(),
         };
         // Most passwords are no tokens, which shows without a key.
-        decode_header(token).is_ok().then_some(token)
+        is_jwt(token).then_some(token)
     }
 
     /// Verifies a token. `names` are those of the CONNECT packet; `now` is the wall time, ms since 1970; `level` is the feature

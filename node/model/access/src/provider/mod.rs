@@ -33,7 +33,7 @@ pub use database_url::DatabaseUrl;
 pub use fault::{ProviderFault, check_secret_name};
 pub use implied_claims::{mark_named_claims, name_implied_claims};
 pub use jwk::parse_jwk;
-pub use jwt::{TokenPlace, TokenSettings, Tokens, is_private_key};
+pub use jwt::{TokenPlace, TokenSettings, Tokens, is_jwt, is_private_key};
 pub use key_set::KeySet;
 pub use public_part::PublicPart;
 pub use request_body::Shown;
