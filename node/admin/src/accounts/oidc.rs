@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_node_access::{is_claim_verified, parse_jwk};
+use holdfast_node_access::{is_claim_verified, is_self_asserted, parse_jwk};
 use holdfast_node_api::secret::SecretDigest;
 use holdfast_node_base::cluster_time::date;
 use holdfast_node_base::{pem, text};
@@ -33,10 +33,6 @@ const REQUEST_MAX: Duration = Duration::from_secs(5);
 const ANSWER_BYTES_MAX: u64 = 1 << 20;
 /// Length of `sub` (Core, 2), and of a name to show.
 const NAME_MAX: usize = 255;
-/// Standard claims that people can often edit themselves (Core, 5.1 and 5.7): endings of addresses, and whole names.
-const SELF_ASSERTED_ENDINGS: [&str; 2] = ["email", "phone_number"];
-const SELF_ASSERTED_NAMES: [&str; 6] =
-    ["name", "given_name", "family_name", "middle_name", "nickname", "preferred_username"];
 
 /// OpenID Connect Discovery 1.0, 3.
 #[derive(Deserialize)]
@@ -274,9 +270,7 @@ fn verified_flag(claims: &Value, name: &str) -> Option<bool> {
 
 /// Whether people may have entered a claim themselves, and the provider does not say that it has checked it.
 fn lacks_verification(claims: &Value, name: &str) -> bool {
-    let is_self_asserted = SELF_ASSERTED_NAMES.contains(&name)
-        || SELF_ASSERTED_ENDINGS.iter().any(|ending| name.ends_with(ending));
-    is_self_asserted && !claim(claims, name).is_null() && verified_flag(claims, name).is_none()
+    is_self_asserted(name) && !claim(claims, name).is_null() && verified_flag(claims, name).is_none()
 }
 
 fn verifier(secret: &str) -> PkceCodeVerifier {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use holdfast_node_access::DatabaseUrl;
+use holdfast_node_access::{DatabaseUrl, is_self_asserted};
 use holdfast_node_api::format::{listed, printable};
 use holdfast_node_base::feature::Feature;
 use serde_json::{Value, json};
@@ -19,9 +19,6 @@ const NOT_CHECKED: [&str; 5] = [
     "subscribers of single topics below `$delayed/`, and commands that send an operator.key to another machine without TLS",
     "your scripts: see \"Upgrade steps\" in the changelog",
 ];
-/// Claims that single sign-on takes only if they are verified.
-const PERSONAL_CLAIMS: &str =
-    "email phone_number name given_name family_name middle_name nickname preferred_username";
 
 /// Returns the report, and whether it lists anything.
 ///
@@ -217,10 +214,8 @@ impl Check<'_> {
             "These operators will not be able to add users, set passwords or grant topics",
             "give the permission `payloads` to those who have to",
         );
-        let claim =
-            self.setting(&node, "oidc.groups_claim").rsplit('.').next().unwrap_or_default().to_owned();
-        if self.has_setting(&["oidc.issuer"]) && PERSONAL_CLAIMS.split(' ').any(|personal| personal == claim)
-        {
+        let claim = self.setting(&node, "oidc.groups_claim").to_owned();
+        if self.has_setting(&["oidc.issuer"]) && is_self_asserted(&claim) {
             self.add(
                 format!(
                     "Single sign-on will refuse people for whom the issuer does not send `{claim}_verified`"

@@ -67,7 +67,7 @@ pub use provider::{
     mark_named_claims, name_implied_claims,
 };
 #[doc(hidden)]
-pub use provider::{DEFAULT_PROVIDER, Database, DatabaseUrl, is_claim_verified, parse_jwk};
+pub use provider::{DEFAULT_PROVIDER, Database, DatabaseUrl, is_claim_verified, is_self_asserted, parse_jwk};
 pub use quotas::{Quotas, subscription_bytes};
 pub use role::{Role, Rule, Verdict};
 pub use role_document::{

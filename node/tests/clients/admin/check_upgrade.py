@@ -49,6 +49,7 @@ def test_a_cluster_without_findings_passes_and_is_told_what_was_not_checked():
       "tokens": [{"name": "night", "role": "admin"}, {"name": "prometheus", "role": "metrics"}]},
      "machines: night\n", "http.tls"),
     ({"settings": settings(oidc__issuer="https://a", oidc__groups_claim="email")}, "`email_verified`", "groups_claim"),
+    ({"settings": settings(oidc__issuer="https://a", oidc__groups_claim="work_email")}, "`work_email_verified`", "groups_claim"),
     ({"settings": settings(oidc__operator_groups="a,b", oidc__payloads_groups="a")}, "topics: the group b\n", "`payloads`"),
     ({"integrations": [{"name": "rows"}], "rows": {"url": "postgres://a@db.example/b"}}, "rows will need", "sslmode"),
     ({"refusals": [{"client_id": name, "reasons": DROPPED} for name in ("old", "new")], "old": 404, "new": {"protocol": "5.0"}},

@@ -9,6 +9,11 @@ use crate::template::Names;
 
 pub(super) type Claims = Map<String, Value>;
 
+/// Standard claims that people can often edit themselves (OpenID Connect Core, 5.1 and 5.7): endings of addresses, and whole names.
+const ADDRESS_ENDINGS: [&str; 2] = ["email", "phone_number"];
+const PERSONAL_NAMES: [&str; 6] =
+    ["name", "given_name", "family_name", "middle_name", "nickname", "preferred_username"];
+
 /// Values that a claim must have. Each element of a list is a value, and so is each word of `scope` and `scp`.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -81,6 +86,16 @@ impl RequiredClaim {
 pub(super) fn find<'a>(claims: &'a Claims, path: &str) -> Option<&'a Value> {
     let below = |(dot, _): (usize, _)| find(claims.get(&path[..dot])?.as_object()?, &path[dot + 1..]);
     claims.get(path).or_else(|| path.match_indices('.').find_map(below))
+}
+
+/// Whether a claim holds an e-mail address or a phone number, as `https://app.example/email` does too.
+pub(super) fn is_address(path: &str) -> bool {
+    ADDRESS_ENDINGS.iter().any(|ending| path.ends_with(ending))
+}
+
+/// Whether people may have entered a claim themselves.
+pub fn is_self_asserted(path: &str) -> bool {
+    is_address(path) || PERSONAL_NAMES.contains(&path)
 }
 
 /// What the issuer says about a claim that people may enter themselves: `email_verified` for `email` (OpenID Connect Core, 5.1).

@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 pub(crate) use certificate::{CertificateRule, admit_certificate};
 pub use certificate::{CertificateRuleDocument, ClientCertificate};
-pub use claims::is_claim_verified;
+pub use claims::{is_claim_verified, is_self_asserted};
 pub use connection::Connection;
 pub use database::Database;
 pub use database_url::DatabaseUrl;
