@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use holdfast_node_access::{DatabaseUrl, is_self_asserted};
+use holdfast_node_access::{DatabaseUrl, TokenSettings, is_self_asserted};
 use holdfast_node_api::format::{listed, printable};
 use holdfast_node_base::feature::Feature;
 use serde_json::{Value, json};
@@ -232,6 +232,13 @@ impl Check<'_> {
         let jwt = &provider["jwt"];
         if jwt.is_null() {
             return;
+        }
+        let settings: TokenSettings = serde_json::from_value(jwt.clone()).unwrap_or_default();
+        if let Some(claim) = settings.address_claims().next() {
+            self.add(
+                format!("{label} will refuse tokens without `{claim}_verified`"),
+                "let the issuer send it, or allow `null` for it in `jwt.require` after the upgrade",
+            );
         }
         let required = items(&jwt["require"]).filter(|required| required["claim"] == "aud");
         let audiences: Vec<_> = required.chain(jwt["claims"].get("aud")).map(Value::to_string).collect();

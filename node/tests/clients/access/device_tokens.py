@@ -236,8 +236,10 @@ def test_an_unverified_email_address_neither_names_nor_admits_a_client(node):
     for settings in ({"user_claim": "email"}, {"claims": {"email": "a@b.example"}}, {"roles_claim": "email"},
                      {"require": [{"claim": "email", "any_of": ["a@b.example"]}]}):
         tokens(node, **settings)
-        assert codes() == [0, 0, 0x87, 0x87], settings
+        assert codes() == [0, 0x87, 0x87, 0x87], settings
     refusal(node, "has not verified")
+    tokens(node, user_claim="email", require=[{"claim": "email_verified", "any_of": [True, None]}])
+    assert codes() == [0, 0, 0x87, 0x87]
     tokens(node, user_claim="email", require=[{"claim": "email_verified", "any_of": [True, False]}])
     assert attempt(node, "", login(email="a@b.example", email_verified=False))[1] == 0
 

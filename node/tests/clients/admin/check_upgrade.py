@@ -51,6 +51,8 @@ def test_a_cluster_without_findings_passes_and_is_told_what_was_not_checked():
     ({"settings": settings(oidc__issuer="https://a", oidc__groups_claim="email")}, "`email_verified`", "groups_claim"),
     ({"settings": settings(oidc__issuer="https://a", oidc__groups_claim="work_email")}, "`work_email_verified`", "groups_claim"),
     ({"settings": settings(oidc__operator_groups="a,b", oidc__payloads_groups="a")}, "topics: the group b\n", "`payloads`"),
+    ({"providers": [{"name": "app", "jwt": {"user_claim": "email", "claims": {"aud": "a"}}}], "admins": [{"name": "eve"}]},
+     "without `email_verified`", "jwt.require"),
     ({"integrations": [{"name": "rows"}], "rows": {"url": "postgres://a@db.example/b"}}, "rows will need", "sslmode"),
     ({"refusals": [{"client_id": name, "reasons": DROPPED} for name in ("old", "new")], "old": 404, "new": {"protocol": "5.0"}},
      "Client old will be disconnected", "refused_3x"),

@@ -9,6 +9,8 @@ use crate::template::Names;
 
 pub(super) type Claims = Map<String, Value>;
 
+/// Makes the name of the flag by which an issuer says that it has verified a claim.
+pub(super) const VERIFIED_ENDING: &str = "_verified";
 /// Standard claims that people can often edit themselves (OpenID Connect Core, 5.1 and 5.7): endings of addresses, and whole names.
 const ADDRESS_ENDINGS: [&str; 2] = ["email", "phone_number"];
 const PERSONAL_NAMES: [&str; 6] =
@@ -20,7 +22,7 @@ const PERSONAL_NAMES: [&str; 6] =
 pub struct RequiredClaim {
     /// Name of the claim. Dots select nested claims, as in `realm_access.roles`.
     pub claim: String,
-    /// The claim must have at least one of these values.
+    /// The claim must have at least one of these values. For a flag such as `email_verified`, `null` stands for a token without it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub any_of: Vec<Value>,
     /// The claim must have all of these values.
@@ -76,6 +78,11 @@ impl RolesClaim {
 
 impl RequiredClaim {
     pub(super) fn is_met(&self, claims: &Claims, names: Names<'_>) -> bool {
+        // Some issuers never say whether they have verified an address.
+        let may_lack = self.claim.ends_with(VERIFIED_ENDING) && self.any_of.contains(&Value::Null);
+        if may_lack && find(claims, &self.claim).is_none_or(Value::is_null) {
+            return self.all_of.is_empty();
+        }
         let Some(found) = values(claims, &self.claim) else { return false };
         let has = |wanted| found.iter().any(|value| !value.is_null() && *value == fill(wanted, names));
         self.all_of.iter().all(has) && (self.any_of.is_empty() || self.any_of.iter().any(has))
@@ -101,7 +108,7 @@ pub fn is_self_asserted(path: &str) -> bool {
 /// What the issuer says about a claim that people may enter themselves: `email_verified` for `email` (OpenID Connect Core, 5.1).
 /// `None`: nothing.
 pub fn is_claim_verified(claims: &Claims, path: &str) -> Option<bool> {
-    let flag = find(claims, &format!("{path}_verified")).filter(|flag| !flag.is_null())?;
+    let flag = find(claims, &format!("{path}{VERIFIED_ENDING}")).filter(|flag| !flag.is_null())?;
     // Some issuers send a string.
     Some(*flag == true || flag.as_str().is_some_and(|text| text.eq_ignore_ascii_case("true")))
 }

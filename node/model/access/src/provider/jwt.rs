@@ -14,7 +14,8 @@ use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
 use super::claims::{
-    Claims, RequiredClaim, RolesClaim, RulesClaim, fill, find, is_claim_verified, placeholder, values,
+    Claims, RequiredClaim, RolesClaim, RulesClaim, VERIFIED_ENDING, fill, find, is_address,
+    is_claim_verified, placeholder, values,
 };
 use super::connection::{Connection, url};
 use super::fault::{ProviderFault, check_secret_name};
@@ -31,8 +32,9 @@ const EXPIRY_MAX: u64 = 253_402_300_800_000;
 const EXPIRED: &str = "the token has expired";
 const UNNAMED_AUDIENCE: &str = "the token has an audience, and the provider names none";
 const UNNAMED_RULES: &str = "the token has rules, and the provider does not name their claim";
+const UNKNOWN_VERIFICATION: &str = "the token does not say whether the issuer has verified";
 /// Beginnings of the reasons for which a whole fleet with genuine tokens may be refused.
-pub(super) const NO_GUESSES: [&str; 3] = [EXPIRED, UNNAMED_AUDIENCE, UNNAMED_RULES];
+pub(super) const NO_GUESSES: [&str; 4] = [EXPIRED, UNNAMED_AUDIENCE, UNNAMED_RULES, UNKNOWN_VERIFICATION];
 
 /// JWT settings. Set exactly one of `secret_file`, `public_key` and `jwks_url`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -252,14 +254,32 @@ impl TokenSettings {
         self.claims.keys().chain(required).chain(&self.user_claim).chain(roles)
     }
 
-    /// A named claim that its holder has entered, and the issuer has not verified. Settings that name the flag decide themselves.
-    fn unverified_claim(&self, claims: &Claims) -> Option<&'static str> {
-        let is_named = |name: &str| self.named_claims().any(|named| named == name);
-        ["email", "phone_number"].into_iter().find(|claim| {
-            is_named(claim)
-                && !is_named(&format!("{claim}_verified"))
-                && is_claim_verified(claims, claim) == Some(false)
-        })
+    /// The named claims that hold an address, and count only if it is verified. Settings that name the flag decide themselves.
+    pub fn address_claims(&self) -> impl Iterator<Item = &String> {
+        let has_named_flag =
+            |claim: &str| self.named_claims().any(|named| named.strip_suffix(VERIFIED_ENDING) == Some(claim));
+        self.named_claims().filter(move |claim| is_address(claim) && !has_named_flag(claim))
+    }
+
+    /// Refuses a token with an address that anybody could have entered at the issuer.
+    fn check_addresses(&self, claims: &Claims, level: u32) -> Result<(), String> {
+        for claim in self.address_claims().filter(|claim| find(claims, claim).is_some()) {
+            match is_claim_verified(claims, claim) {
+                Some(false) => {
+                    return Err(format!(
+                        "the issuer has not verified the claim `{claim}` ({claim}_verified)"
+                    ));
+                }
+                // Nodes below this level do not understand the `null`.
+                None if Feature::ClosedDefaults.is_allowed_at(level) => {
+                    return Err(format!(
+                        r#"{UNKNOWN_VERIFICATION} `{claim}`; if nobody can choose it, add {{"claim": "{claim}_verified", "any_of": [true, null]}} to jwt.require"#
+                    ));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
     fn connection(&self) -> Result<Connection, ProviderFault> {
@@ -373,9 +393,7 @@ impl Tokens {
 
     fn identity(&self, claims: &Claims, names: Names<'_>, now: u64, level: u32) -> Result<Identity, String> {
         let expires_at = expiry(claims, now)?;
-        if let Some(claim) = self.settings.unverified_claim(claims) {
-            return Err(format!("the issuer has not verified the claim `{claim}` ({claim}_verified)"));
-        }
+        self.settings.check_addresses(claims, level)?;
         for (name, required) in &self.settings.claims {
             let required = fill(required, names);
             let is_met = match claims.get(name) {
@@ -475,6 +493,14 @@ mod tests {
             taken(chosen, json!({ "aud": "wiki", "roles": ["backend"] }), LEVEL),
             Some((false, false))
         );
+    }
+
+    #[test]
+    fn an_address_without_its_flag_counts_until_that_can_be_allowed() {
+        let settings = json!({ "user_claim": "app/email" });
+        let address = json!({ "app/email": "ann@plant.example" });
+        assert!(taken(settings.clone(), address.clone(), LEVEL - 1).is_some());
+        assert!(taken(settings, address, LEVEL).is_none());
     }
 
     #[test]
