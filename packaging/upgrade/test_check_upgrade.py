@@ -100,7 +100,8 @@ def test_dropped_publishes_of_mqtt_3_and_failing_conditions_are_listed(tmp_path)
         clients[0].publish("plant/7", '{"c": "35"}', 1)
         clients[0].publish("$delayed/a", "x", 1, retain=True)
         until(lambda: call(node, "GET", "integrations/rows/status")[1]["when_errors"])
-        assert_effects(node, "no administrator", "Integration rows will need verified TLS", "`when` fails", "`$delayed/`", "failing: rows",
+        assert_effects(node, "no administrator", "Integration rows will need verified TLS", "`when` fails", "`$delayed/`",
+                       "failing: rows",
                        "pump-4 will be disconnected if it uses MQTT 3.x and QoS 1 or 2, because it may not publish to plnt/7")
         for client in clients:
             client.disconnect()

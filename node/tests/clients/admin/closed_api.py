@@ -3,8 +3,9 @@
 import pytest
 from access_api import add_user, bearer, enter, put, store
 from broker import Broker, call, holdfast, until
-from cluster import Cluster
 from tab import Tab, chromium, expect
+
+from cluster import Cluster
 
 pytestmark = pytest.mark.usefixtures("holdfast_only")
 

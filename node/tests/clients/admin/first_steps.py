@@ -65,7 +65,8 @@ def test_start_refuses_to_ignore_the_file_of_its_directory(tmp_path):
     (tmp_path / "holdfast.toml").write_text('data_dir = "data"\nallow_anonymous = false\n')
     (tmp_path / "data").mkdir()
     ports = ("--mqtt", "0", "--http", "0", "--cluster", "0")
-    for cwd, flags, file in [(tmp_path, (), "holdfast.toml"), ("/", ("--data-dir", tmp_path / "data"), tmp_path / "holdfast.toml")]:
+    for cwd, flags, file in [(tmp_path, (), "holdfast.toml"),
+                             ("/", ("--data-dir", tmp_path / "data"), tmp_path / "holdfast.toml")]:
         done = run("start", *ports, *flags, cwd=cwd)
         assert done.returncode == 2 and f"start with --config {file}," in done.stderr, done.stderr
     assert sorted(path.name for path in tmp_path.rglob("*")) == ["data", "holdfast.toml"]
@@ -84,7 +85,8 @@ def test_start_refuses_a_near_miss_of_a_setting(tmp_path, monkeypatch, variable)
 def test_start_takes_ports_alone_and_names_the_variable_that_it_ignores(tmp_path):
     node = Broker(tmp_path, "--ws", "0")
     node.http = node.cluster = "0"
-    node.environment = {"HOLDFAST_IMAGE": "kelp", "HOLDFAST_MQTT_PORT": "tcp://127.0.0.1:1883", "HOLDFAST_STORAGE_BYTES_MAX": "10GB"}
+    node.environment = {"HOLDFAST_IMAGE": "kelp", "HOLDFAST_MQTT_PORT": "tcp://127.0.0.1:1883",
+                        "HOLDFAST_STORAGE_BYTES_MAX": "10GB"}
     node.start()
     try:
         assert all(address.startswith("127.0.0.1:") for address in node.listeners.values())

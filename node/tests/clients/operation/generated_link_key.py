@@ -7,6 +7,7 @@ import tempfile
 
 import pytest
 from broker import Broker, binary, call, holdfast, until
+
 from cluster import Cluster
 
 pytestmark = pytest.mark.usefixtures("holdfast_only")
@@ -21,7 +22,8 @@ def of_user(home):
 
 def refusal(directory, variables, *flags):
     command = [binary(), "start", "--seeds", "127.0.0.1:1,127.0.0.1:2", "--mqtt", "0", "--http", "0", "--cluster", "0", *flags]
-    done = subprocess.run(command, cwd=directory, env=os.environ | variables, capture_output=True, text=True, timeout=60, check=False)
+    done = subprocess.run(command, cwd=directory, env=os.environ | variables, capture_output=True, text=True, timeout=60,
+                          check=False)
     assert done.returncode == 2, done.stderr
     return done.stderr
 
