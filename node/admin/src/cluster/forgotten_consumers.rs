@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use holdfast_node_api::answer::{Cluster, Node};
 use holdfast_node_api::findings::Finding;
 use holdfast_node_api::format::{duration, size};
+use holdfast_node_base::topic::dead_letter_source;
 use holdfast_node_channel::cleaning::{HOLDERS_MAX, NEARLY_FULL_PERCENT, RetentionReport};
 
 use super::removals::Holding;
@@ -74,30 +75,36 @@ pub(super) fn backlogs_fill_disk(cluster: &Cluster, state: &MonitorState) -> Vec
     };
     let forecasts = cluster.nodes.iter().filter_map(|node| backlogs.forecast(node));
     let Some(forecast) = forecasts.max_by_key(|forecast| forecast.percent) else { return Vec::new() };
+    let letter_bytes = letter_bytes(reports);
+    let consumer_bytes = backlogs.held_bytes.saturating_sub(letter_bytes);
+    // Dead letters have a limit and a finding of their own.
+    if letter_bytes > consumer_bytes {
+        return Vec::new();
+    }
     let outlook = outlook(forecast, state.drops_oldest);
     let holdings = largest_holdings(reports);
     let largest_bytes = holdings.first().map_or(0, |(_, bytes)| *bytes);
-    // It would not help to remove one of very many.
-    let is_spread = largest_bytes < backlogs.held_bytes / 10;
+    // It would not help to remove one of very many, and a sample does not tell which is the largest.
+    if largest_bytes < consumer_bytes / 10 {
+        let detail = format!("Many consumers hold {} of messages: {outlook}.", size(consumer_bytes));
+        let advice =
+            "Let them read their backlogs, shorten the expiry of sessions or messages, or add disk space.";
+        return vec![FindingCode::BacklogFillsDisk.with_advice("", detail, advice)];
+    }
     let named = holdings.into_iter().filter(|(_, bytes)| *bytes >= largest_bytes / 2);
     let finding = |(holding, bytes): (Holding, u64)| {
-        let of_all = if is_spread {
-            format!(", and many others {}", size(backlogs.held_bytes - bytes))
-        } else {
-            String::new()
-        };
-        let detail = format!("{} holds {} of messages{of_all}: {outlook}.", holding.title(), size(bytes));
-        let advice = if is_spread {
-            "Let the consumers read their backlogs, shorten the expiry of sessions or messages, or add disk space."
-        } else {
-            "Let it read its backlog."
-        };
-        holding.add_removal(
-            FindingCode::BacklogFillsDisk.with_advice(holding.subject(), detail, advice),
-            &state.shares,
-        )
+        let detail = format!("{} holds {} of messages: {outlook}.", holding.title(), size(bytes));
+        let finding =
+            FindingCode::BacklogFillsDisk.with_advice(holding.subject(), detail, "Let it read its backlog.");
+        holding.add_removal(finding, &state.shares)
     };
-    named.take(if is_spread { 1 } else { HOLDERS_MAX }).map(finding).collect()
+    named.take(HOLDERS_MAX).map(finding).collect()
+}
+
+/// The bytes of the dead letters that are among the largest holders.
+fn letter_bytes(reports: &[RetentionReport]) -> u64 {
+    let holders = reports.iter().flat_map(|report| &report.owed.holders);
+    holders.filter(|holder| dead_letter_source(&holder.name).is_some()).map(|holder| holder.bytes).sum()
 }
 
 /// Gives the findings about low disks the remedy of the consumer that fills them. Another node would fill up too.

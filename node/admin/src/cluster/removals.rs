@@ -2,6 +2,7 @@
 
 use holdfast_node_api::findings::{Consumer, ConsumerKind, Finding};
 use holdfast_node_api::format::printable;
+use holdfast_node_base::topic::dead_letter_source;
 use holdfast_node_channel::kept_history::{Keeper, KeeperKind, is_whole_name};
 use holdfast_node_integration::row::CLIENT_ID_PREFIX;
 
@@ -20,7 +21,7 @@ impl Holding {
     pub(super) fn of_holder(name: &str, is_shared: bool) -> Option<Self> {
         let consumer = |kind, name: &str| Self::Consumer(Consumer { kind, name: name.to_owned() });
         match name.strip_prefix(CLIENT_ID_PREFIX) {
-            _ if name.starts_with("$dead_letter") => None,
+            _ if dead_letter_source(name).is_some() => None,
             _ if is_shared => Some(Self::Share(name.to_owned())),
             Some(integration) => Some(consumer(ConsumerKind::Integration, integration)),
             None => Some(consumer(ConsumerKind::Session, name)),

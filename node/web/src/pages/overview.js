@@ -8,12 +8,15 @@ import { clock, cluster, connectionsUnknown, health, isOutdated, latest, level a
 import { useLoad } from 'lib/load.js';
 import { link } from 'lib/router.js';
 import { CatchUpMeter, remainder } from 'ui/catch-up.js';
-import { RemoveConsumer, consumerPage } from 'ui/consumers.js';
+import { consumerPage } from 'ui/consumers.js';
+import { lazy } from 'ui/lazy.js';
 import { Dot, Meter, NodeName, Time, nodeColor } from 'ui/marks.js';
 import { Loading } from 'ui/states.js';
 import { Chart, Ranges, Timeline, axis, place, range, series, spanStyle, useSteps } from 'ui/timeline.js';
 import { Title } from 'ui/title.js';
 
+/** Its form needs the styles that the first page loads without. */
+const RemoveConsumer = lazy('ui/remove-consumer');
 const EVENTS_MAX = 4;
 /** All changes of access share one row, so that they leave room for the other events. */
 const EVENT_GAPS_MS = { leader_changed: BURST_GAP_MS, node_started: BURST_GAP_MS, access_changed: Infinity };
