@@ -127,6 +127,7 @@ const EXAMPLES: &[&str] = &[
     "topic-rule test plant/7/command 120 --user ann",
     "topic-rule dead-letters commands",
     "topic-rule retry commands --from 1h",
+    "topic-rule discard commands --to 1h",
     "cert-rule list",
     "cert-rule show pumps",
     "cert-rule set pumps pumps.json",

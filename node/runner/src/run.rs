@@ -16,7 +16,7 @@ use holdfast_node_channel::query::publish_outcome::PublishOutcome;
 use holdfast_node_channel::{Event, Mailbox, Request};
 use holdfast_node_ingress::AdmittedEntry;
 use holdfast_node_integration::assignment::{Assignment, StartRun};
-use holdfast_node_integration::dead_letter::{DeadLetter, TOPIC_PREFIX};
+use holdfast_node_integration::dead_letter::{DeadLetter, NO_ROOM, TOPIC_PREFIX};
 use holdfast_node_integration::failure::{Failure, FailureKind};
 use holdfast_node_integration::settings::{DeadLetterAction, KindSettings};
 use holdfast_node_integration::status::Waiting;
@@ -132,7 +132,7 @@ impl Run {
         while !self.try_publish(&record).await {
             let source = format!("{TOPIC_PREFIX}{}", self.assignment.name);
             let reason = if self.context.outbound.shared.dead_letters.is_stopped(&source) {
-                "its dead letters have used up their room; retry or discard them"
+                NO_ROOM
             } else {
                 "the log cannot accept a dead letter or reply at the moment"
             };

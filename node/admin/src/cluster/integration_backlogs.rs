@@ -14,8 +14,6 @@ use crate::context::state::ApiState;
 
 /// Integrations that are named.
 const NAMED_MAX: usize = 3;
-/// Time after a refused write for which an integration counts as waiting for room, ms. It tries each second.
-const WAITING_MAX: u64 = 3_000;
 
 /// The part of the log that an integration keeps from retention.
 #[derive(Debug)]
@@ -37,10 +35,9 @@ impl IntegrationBacklog {
     /// `None`: another node runs the integration. `now` is group time, ms.
     fn of(name: String, status: &Status, reports: &[RetentionReport], now: u64) -> Option<Self> {
         let progress = status.progress.as_ref()?;
-        let lacks_room = status.no_room_at.is_some_and(|at| now.saturating_sub(at) < WAITING_MAX);
         let obstacle = match progress.state {
             IntegrationState::Paused => Some(Obstacle::Paused),
-            _ if lacks_room => Some(Obstacle::NoRoom),
+            _ if status.lacks_room(now) => Some(Obstacle::NoRoom),
             IntegrationState::Retrying | IntegrationState::Misconfigured => Some(Obstacle::Failing),
             _ => None,
         };

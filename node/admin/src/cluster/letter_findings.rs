@@ -15,7 +15,7 @@ pub(super) fn letter_findings(usage: &LetterUsage) -> Vec<Finding> {
     let mut sources: Vec<_> = usage.sources.iter().collect();
     sources.sort_by_key(|(_, count)| std::cmp::Reverse(count.bytes));
     let findings = sources.into_iter().take(FINDINGS_MAX).map(|(source, count)| {
-        let Source { code, kind, command, name } = Source::of(source);
+        let Source { code, kind, command, name, subject } = Source::of(source);
         let mut detail = format!("{kind} {name} has {} that nobody has dealt with.", counted(count.letters, "dead letter"));
         if usage.is_stopped(source) {
             detail += &format!(" It has stopped, because dead letters have used up their {}.", size(usage.room_bytes));
@@ -23,7 +23,7 @@ pub(super) fn letter_findings(usage: &LetterUsage) -> Vec<Finding> {
         let advice = format!(
             "List them with `holdfast {command} dead-letters {name}`. Fix the cause and `retry` them, or `discard` them."
         );
-        code.with_advice(name, detail, &advice)
+        code.with_advice(subject, detail, &advice)
     });
     findings.collect()
 }
@@ -34,6 +34,8 @@ struct Source<'a> {
     kind: &'static str,
     command: &'static str,
     name: &'a str,
+    /// The name, with `rule:` before that of a topic rule. An integration may have the same name.
+    subject: &'a str,
 }
 
 impl<'a> Source<'a> {
@@ -44,13 +46,14 @@ impl<'a> Source<'a> {
                 kind: "Share name",
                 command: "shared",
                 name,
+                subject: name,
             };
         }
         let code = FindingCode::DeadLetters;
-        let name = topic.strip_prefix(DEAD_LETTERS).unwrap_or(topic);
-        match name.strip_prefix("rule:") {
-            Some(name) => Self { code, kind: "Topic rule", command: "topic-rule", name },
-            None => Self { code, kind: "Integration", command: "integration", name },
+        let subject = topic.strip_prefix(DEAD_LETTERS).unwrap_or(topic);
+        match subject.strip_prefix("rule:") {
+            Some(name) => Self { code, kind: "Topic rule", command: "topic-rule", name, subject },
+            None => Self { code, kind: "Integration", command: "integration", name: subject, subject },
         }
     }
 }

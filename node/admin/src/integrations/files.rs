@@ -14,6 +14,7 @@ use axum::http::StatusCode;
 use holdfast_node_base::housekeeping;
 use holdfast_node_base::routing::hash;
 use holdfast_node_base::text;
+use holdfast_node_base::topic::DEAD_LETTERS;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::nodes::NodeAnswers;
 use holdfast_node_integration::row::{IntegrationRow, PauseCause};
@@ -189,8 +190,12 @@ async fn changes_of_missing(
     Ok(changes)
 }
 
-/// Whether messages wait for an integration. A count that does not end in time says yes.
+/// Whether messages wait for an integration, or dead letters that its removal would give up. A count that does not end in time says yes.
 async fn has_backlog(api: &ApiState, stored: &StoredIntegration) -> Result<bool, Problem> {
+    let letter_source = format!("{DEAD_LETTERS}{}", stored.name);
+    if api.shared().await?.dead_letters.get().sources.contains_key(&letter_source) {
+        return Ok(true);
+    }
     let backlog = Backlog::of_integration(api, &stored.name, &stored.row).await?;
     Ok(!backlog.count(api, Instant::now() + COUNT_MAX).await?.is_none())
 }

@@ -28,7 +28,9 @@ pub(super) async fn pause(
 pub(super) fn reason(cause: PauseCause) -> &'static str {
     match cause {
         PauseCause::Restore => "the cluster was restored from a backup",
-        PauseCause::MissingFile => "its file in integrations.dir is missing, and it has a backlog",
+        PauseCause::MissingFile => {
+            "its file in integrations.dir is missing, and it has a backlog or dead letters"
+        }
     }
 }
 
@@ -38,7 +40,7 @@ fn advice(cause: PauseCause) -> &'static str {
             "If this cluster replaces the old one, run `holdfast integration resume --all`. In a trial, leave them paused: they have the targets of the live cluster."
         }
         PauseCause::MissingFile => {
-            "Put the file back, and the integration continues. To give up its backlog, run `holdfast integration remove NAME`."
+            "Put the file back, and the integration continues. To give up its backlog and dead letters, run `holdfast integration remove NAME`."
         }
     }
 }
@@ -56,7 +58,7 @@ pub(crate) async fn pause_findings(api: &ApiState) -> Vec<Finding> {
         };
         let why = match cause {
             PauseCause::Restore => "since the restore of a backup",
-            PauseCause::MissingFile => "with a backlog and without a file in integrations.dir",
+            PauseCause::MissingFile => "with undelivered messages and without a file in integrations.dir",
         };
         Some(FindingCode::IntegrationPaused.with_advice(
             first,

@@ -238,7 +238,7 @@ impl ApiState {
             from,
             page.limit,
         );
-        let LetterPage { page: found, owed } = self.read_dead_letters(query).await?;
+        let LetterPage { page: found, owed } = self.first_dead_letters(query).await?;
         let item = |letter: &LoggedMessage| {
             let place = (letter.partition, letter.offset);
             ListedLetter::new(letter, found.retried.get(&place).copied(), owed.contains(&place))
@@ -247,6 +247,20 @@ impl ApiState {
             items: found.messages.iter().filter_map(item).collect(),
             next: found.next.as_ref().map(ToString::to_string),
         })
+    }
+
+    /// The first page that has a letter, as far as the time allows. Discarded ones leave whole pages empty.
+    async fn first_dead_letters(&self, mut query: HistoryQuery) -> Result<LetterPage, Problem> {
+        let deadline = Instant::now() + self.answer_max / 2;
+        loop {
+            let found = self.read_dead_letters(query.clone()).await?;
+            match &found.page.next {
+                Some(next) if found.page.messages.is_empty() && Instant::now() < deadline => {
+                    query.from = next.clone()
+                }
+                _ => return Ok(found),
+            }
+        }
     }
 
     /// Whether the log may have a dead letter with a Topic Filter.

@@ -12,16 +12,17 @@ use holdfast_node_api::rights::{ADMIN, Least};
 use holdfast_node_base::cluster_time;
 use holdfast_node_base::logged_message::LoggedMessage;
 use holdfast_node_channel::delayed::DelayedSender;
-use holdfast_node_channel::history::{HistoryCursor, HistoryFilter, HistoryRequest};
+use holdfast_node_channel::history::{HistoryCursor, HistoryFilter};
 use holdfast_node_channel::query::Query;
 use holdfast_node_ingress::{self as ingress, Entrance, MessageLimits, Origin, Permission};
+use holdfast_node_integration::dead_letter::RULE_TOPIC_PREFIX;
 use holdfast_node_integration::topic_rules::{RefusedMessage, RuleApplier, dead_letter_topic};
 use holdfast_node_state::access::{AccessKind, AuditedAction, Author};
 use holdfast_node_state::partition::delayed::DelayHeader;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::dead_letters::{DeadLetterQuery, ListedLetter, Retried, Retry};
+use super::dead_letters::{DeadLetterQuery, Discard, Discarded, ListedLetter, Retried, Retry};
 use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Id, Shared, Url, checked, checked_body, checked_id, checked_name};
@@ -54,6 +55,17 @@ pub(super) fn add(routes: &mut Routes) {
             )
             .fails(404, "No such rule, and no dead letter of a former one."),
     );
+    routes.add(
+        discard,
+        Operation::new(Method::POST, "/api/v1/access/topic_rules/{name}/dead_letters/discard", ADMIN)
+            .harm(RouteHarm::Discard(RULE_TOPIC_PREFIX, ""))
+            .named(
+                "discardTopicRuleDeadLetters",
+                "Gives up dead letters of a topic rule, so that retention deletes them.",
+            )
+            .fails(404, "No such rule, and no dead letter of a former one.")
+            .fails(409, "A node runs an earlier release."),
+    );
 }
 
 /// The name in the path, or a problem with status 404.
@@ -77,6 +89,18 @@ async fn list(
 ) -> Result<Json<PageAnswer<ListedLetter>>, Problem> {
     let topic = dead_letter_topic(&known_rule(&api, id).await?);
     Ok(Json(api.list_dead_letters(&requester, topic, checked(url)?).await?.into()))
+}
+
+async fn discard(
+    State(api): Shared,
+    Extension(author): Extension<Author>,
+    id: Id,
+    body: Body<Discard>,
+) -> Result<Json<Discarded>, Problem> {
+    let range = checked_body(body)?.range()?;
+    let name = known_rule(&api, id).await?;
+    api.audit(&author, vec![AuditedAction::new("topic_rule_discard", &name, None)]).await?;
+    api.discard_dead_letters(dead_letter_topic(&name), range).await.map(Json)
 }
 
 /// Dead letters of a topic rule that are published.
@@ -117,7 +141,7 @@ async fn retained_times(api: &ApiState, letters: &str) -> Result<RetainedTimes, 
     let mut next = Some(HistoryCursor::default());
     while let Some(from) = next {
         let query = api.dead_letter_query(HistoryFilter::topics(letters), from, PAGE_LETTERS);
-        let page = api.read(|reply| HistoryRequest::Page(Box::new(query), reply)).await?;
+        let page = api.read_dead_letters(query).await?.page;
         let messages = page.messages.iter().filter_map(|letter| RefusedMessage::of(letter.record()));
         times.extend(messages.filter(|message| message.retain).map(|message| (message.topic, None)));
         next = page.next;

@@ -280,6 +280,17 @@ pub enum TopicRuleCommand {
         #[arg(long)]
         again: bool,
     },
+    /// Gives up dead letters, so that retention deletes them
+    Discard {
+        /// Name of the rule, which may have been removed
+        name: String,
+        /// Time or position of the first [default: the oldest]
+        #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = crate::times::past)]
+        from: Option<String>,
+        /// Time or position of the last [default: the newest]
+        #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = crate::times::past)]
+        to: Option<String>,
+    },
 }
 
 /// Commands for limits.
@@ -479,6 +490,9 @@ impl TopicRuleCommand {
             }
             Self::Retry { name, from, to, again } => {
                 dead_letters::retry(api, &letters(name), from.as_deref(), to.as_deref(), *again)
+            }
+            Self::Discard { name, from, to } => {
+                dead_letters::discard(api, &letters(name), from.as_deref(), to.as_deref())
             }
             Self::Document(command) => command.run(api, ResourceKind::TopicRules),
             Self::Test(args) => args.run(api),

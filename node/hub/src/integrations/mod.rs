@@ -157,6 +157,7 @@ impl Integrations {
         let wanted = self.supervisors.iter().filter(|(name, _)| only.is_none_or(|only| only == *name));
         let statuses = wanted.map(|(name, one)| {
             let mut status = one.status.lock().clone();
+            status.waiting = one.waiting(&status, now.group, groups);
             status.progress = one.progress(status.waiting.as_ref(), now, groups, &self.samples);
             status.holds_only_matches = !holds_ranges(one.settings(), groups);
             (name.clone(), status)

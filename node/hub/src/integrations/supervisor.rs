@@ -16,9 +16,10 @@ use holdfast_node_base::feature::Feature;
 use holdfast_node_base::metrics::{IntegrationState, MessageResult};
 use holdfast_node_base::routing::{Cover, META, Routing};
 use holdfast_node_integration::assignment::{Assignment, IntegrationRole, StartRun};
+use holdfast_node_integration::dead_letter::{NO_ROOM, TOPIC_PREFIX};
 use holdfast_node_integration::row::{CursorCommand, IntegrationRow, MessagePosition, client_id};
 use holdfast_node_integration::settings::IntegrationSettings;
-use holdfast_node_integration::status::{Progress, StatusRecorder, Waiting};
+use holdfast_node_integration::status::{Progress, Status, StatusRecorder, Waiting};
 use holdfast_node_state::access::{AccessKind, AccessRow, AccessTable};
 use holdfast_node_state::session::claims::Claim;
 use holdfast_node_state::session::op::{Configure, ConfiguredFilter, CursorChange, Kind};
@@ -254,6 +255,14 @@ impl Supervisor {
         Phase::Held
     }
 
+    /// Why its messages wait at the group time `now`, ms. One that waits to store a dead letter has no failing request.
+    pub(super) fn waiting(&self, status: &Status, now: u64, groups: &Groups) -> Option<Waiting> {
+        let is_stopped = status.lacks_room(now)
+            && groups.leaders.shared().dead_letters.is_stopped(&format!("{TOPIC_PREFIX}{}", self.name));
+        let for_room = || Waiting { is_misconfigured: false, reason: NO_ROOM.to_owned(), next_attempt: None };
+        status.waiting.clone().or_else(|| is_stopped.then(for_room))
+    }
+
     /// State and lag; `None` if another node reports them.
     ///
     /// `waiting` is from the copy of the status that is reported with them. The run may have changed the original since.
@@ -347,7 +356,7 @@ impl Supervisor {
         self.rates.truncate(9);
         self.rates.push_front(new as f64 / passed.as_secs_f64());
         self.rate = self.rates[0].round() as u64;
-        let waiting = self.status.lock().waiting.clone();
+        let waiting = self.waiting(&self.status.lock(), now.group, groups);
         let progress = self.progress(waiting.as_ref(), now, groups, samples);
         let is_stalled =
             new == 0 && progress.as_ref().is_some_and(|progress| progress.state != IntegrationState::Running);

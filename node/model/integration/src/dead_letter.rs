@@ -18,6 +18,8 @@ use crate::row::{CLIENT_ID_PREFIX, client_id};
 
 /// Start of the topics of dead letters.
 pub const TOPIC_PREFIX: &str = DEAD_LETTERS;
+/// Why an integration stores no further dead letter.
+pub const NO_ROOM: &str = "its dead letters have used up their room; retry or discard them";
 /// Stands in the place of the time of a retry, for a dead letter that an operator has discarded.
 pub const DISCARDED: u64 = 0;
 /// Start of those of topic rules. The name of no integration has a colon.

@@ -19,6 +19,8 @@ pub const ERRORS_MAX: usize = 20;
 pub const GAPS_MAX: usize = 64;
 /// Time between two log lines about failures of one integration, at least. Unit: ms.
 const LOG_INTERVAL: u64 = 10_000;
+/// Time after a refused write for which an integration counts as waiting for room. It tries each second.
+const NO_ROOM_MS: u64 = 3_000;
 
 /// Status of an integration on one node. Times are in ms since 1970.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -52,6 +54,11 @@ pub struct Status {
 }
 
 impl Status {
+    /// Whether it waits for room in the log at the group time `now`, ms.
+    pub fn lacks_room(&self, now: u64) -> bool {
+        self.no_room_at.is_some_and(|at| now.saturating_sub(at) < NO_ROOM_MS)
+    }
+
     /// The last error, if ten messages or more in a row have become dead letters, the last within an hour.
     #[doc(hidden)]
     pub fn refusal_of_all(&self, now: u64) -> Option<String> {

@@ -166,6 +166,7 @@ def test_a_lagging_consumer_that_is_back_within_the_stated_absence_loses_nothing
             for root in 20 * ["audit", "audit", "plant"]:
                 sensor.publish(f"{root}/1")
             time.sleep(0.2)
+        lagging.message()
         lagging.send(b"\xe0\0").end()
         # Rounds follow every two seconds, and the tests' absence is 24 seconds.
         left_at = time.monotonic()
@@ -185,7 +186,7 @@ def test_an_integration_that_is_paused_or_failing_for_the_stated_absence_loses_i
         sensor.fill("plant")
         assert out.status()["messages"]["lost"] == 0
         wait_for_room(node)
-        assert "$integration/out" in until(lambda: findings(node).get("messages_removed"))["text"]
+        assert "$integration/out" in until(lambda: findings(node).get("messages_removed"))["detail"]
         counted = until(lambda: out.status()["messages"]["lost"])
 
         # A worker may still have the removed messages in memory.
@@ -195,13 +196,33 @@ def test_an_integration_that_is_paused_or_failing_for_the_stated_absence_loses_i
         sent = sensor.accepted["plant"]
         out.wait(lambda status: status["messages"]["delivered"] and not status["lag"]["messages"])
         kept = sorted({int(request.body[:10]) for request in target.wait_accepted(300)})
-        assert kept[0] > sent[100] and kept[-300:] == sent[-300:]
-        assert counted <= len(sent) - len(kept)
+        # The messages that it was retrying stay, as those in flight to a session do.
+        retried = {int(request.body[:10]) for request in target.requests if request.status == 503}
+        assert retried <= set(kept) and kept[-300:] == sent[-300:]
+        assert len(sent) - len(kept) >= max(counted, 100)
+
+
+def test_an_integration_that_its_dead_letters_have_stopped_loses_its_oldest_messages_and_no_letter(tmp_path):
+    def letters():
+        return [letter["position"] for letter in out.call("GET", "/dead_letters?limit=1000")["items"] if letter["owed"]]
+
+    with nodes_with(tmp_path, [LOOPBACK + SMALL + DROP]) as [node], HttpTarget() as target:
+        until(lambda: call(node, "GET", "cluster")[1]["feature_level"] >= 18)
+        out = Integration(node).to_http(target, topics=["plant/#"], url=target.url + "/${payload.missing}", window=2)
+        sensor = Sensor(node)
+        for _ in range(600):
+            sensor.publish("plant/1")
+        out.wait_state("retrying")
+        before = letters()
+        sensor.fill("plant")
+        wait_for_room(node)
+        assert lost([node]) > 0 and len(before) > 300 and letters() == before
 
 
 def test_a_working_integration_keeps_its_range_and_so_does_the_forgotten_session_within_it(tmp_path):
     may_answer = threading.Event()
-    with nodes_with(tmp_path, [LOOPBACK + SMALL + DROP]) as [node], HttpTarget(lambda request: may_answer.wait(300) and 200) as target:
+    slow_target = HttpTarget(lambda request: may_answer.wait(300) and 200)
+    with nodes_with(tmp_path, [LOOPBACK + SMALL + DROP]) as [node], slow_target as target:
         forget(node, "forgotten", "#")
         sensor = Sensor(node)
         for number in range(1_200):

@@ -40,7 +40,9 @@ def publish_until_warned(node, is_good):
     raise AssertionError(f"no warning at 40 % of the space: {findings(node)}")
 
 
-@pytest.mark.parametrize(("topic_filter", "subject"), [("orders/#", "-old 'app'"), ("$share/crew/orders/#", "$share/crew/orders/#")])
+@pytest.mark.parametrize(
+    ("topic_filter", "subject"), [("orders/#", "-old 'app'"), ("$share/crew/orders/#", "$share/crew/orders/#")]
+)
 def test_the_finding_has_the_time_that_is_left_and_a_command_that_ends_it(tmp_path, topic_filter, subject):
     with running(tmp_path, SMALL) as node:
         finding = warning_about(node, "-old 'app'", topic_filter)

@@ -1,8 +1,10 @@
-"""A dead letter is owed until it is retried, discarded or taken, and only its source stops when such letters use up their room."""
+"""A dead letter is owed until it is retried, discarded or taken, and only its source stops when they use up their room."""
+
+import signal
 
 import pytest
 import raw as mqtt
-from access_api import enter, findings
+from access_api import enter, findings, put, refusal
 from broker import call, holdfast, until
 from http_target import Answer, HttpTarget
 from integration_api import Integration, numbers, publish, publish_all, running, running_cluster
@@ -29,7 +31,7 @@ def outlast_history(node):
 
     ends = [partition["next_offset"] for partition in partitions()]
     publish_all(node, ((f"camera/{number}", bytes(1 << 16)) for number in range(60 * len(ends))))
-    until(partitions, lambda found: all(one["first_offset"] >= end for one, end in zip(found, ends)))
+    until(partitions, lambda found: all(one["first_offset"] >= end for one, end in zip(found, ends, strict=True)))
 
 
 def test_dead_letters_outlast_the_history_and_restarts_until_they_are_retried_or_discarded(tmp_path):
@@ -108,10 +110,66 @@ def test_beyond_their_room_only_the_source_of_the_letters_stops(tmp_path):
         other = Integration(node, "other").to_http(target, url=broken, topics=["other"])
         publish(node, range(120), size=1 << 16)
         until(lambda: "It has stopped" in counted(node, "dead_letters"))
-        out.wait(lambda status: "used up their room" in str(status["errors"]))
+        assert "used up their room" in out.wait_state("retrying")["reason"]
         publish_all(node, [("other", b"")])
         other.wait_counts(dead_letter=1)
         assert 63 <= out.status()["messages"]["dead_letter"] < 120
 
         out.to_http(target)
         until(lambda: out.post("dead_letters/retry") and set(numbers(target)) == set(range(120)))
+
+
+def device_of_3x(node):
+    device = mqtt.Raw(node).send(mqtt.connect("pump", clean=False))
+    device.expect(mqtt.CONNACK)
+    return device
+
+
+def test_an_old_letter_of_a_rule_replaces_no_newer_retained_message(tmp_path):
+    with running(tmp_path, "partitions = 2\n" + SHORT_HISTORY) as node:
+        until(lambda: call(node, "GET", "cluster")[1]["feature_level"] >= 18)
+        put(node, "topic_rules/valves", {"filter": "valve", "require": "false"})
+        device = device_of_3x(node).publish("valve", b"old", retain=True)
+        call(node, "DELETE", "access/topic_rules/valves")
+        outlast_history(node)
+        device.publish("valve", b"new", retain=True)
+        assert holdfast("topic-rule", "retry", "valves", "--http", node.http).strip() == "1 sent again"
+        assert enter(node, "").subscribe("valve").message().payload == b"new"
+
+
+@pytest.mark.parametrize("qos", [1, 2])
+def test_beyond_their_room_a_rule_acknowledges_no_refused_message_until_its_letters_are_discarded(tmp_path, qos):
+    with running(tmp_path, 'storage.bytes_max = "40MiB"\n') as node:
+        until(lambda: call(node, "GET", "cluster")[1]["feature_level"] >= 18)
+        put(node, "topic_rules/pictures", {"filter": "camera", "require": "false"})
+        device = device_of_3x(node)
+        # The last one fills the 4 MiB.
+        for _ in range(64):
+            device.publish("camera", bytes(1 << 16), qos)
+        until(lambda: "It has stopped" in counted(node, "dead_letters"))
+        assert findings(node)["dead_letters"]["subject"] == "rule:pictures"
+        for dup in (False, True):
+            device.publish("other", b"", 1, packet_id=2).send(mqtt.publish("camera", b"waits", qos, 1, dup=dup)).expect_closed()
+            device = device_of_3x(node)
+        assert refusal(node, "used up their room")["client_id"] == "pump"
+
+        assert holdfast("topic-rule", "discard", "pictures", "--http", node.http).strip() == "64 discarded"
+        until(lambda: "dead_letters" not in findings(node))
+        device.publish("camera", b"waits", qos, dup=True)
+        assert letters(node, "access/topic_rules/pictures/dead_letters") == [("camera", True)]
+
+
+def test_a_missing_file_does_not_give_up_the_dead_letters_of_its_integration(tmp_path):
+    file = tmp_path / "in/out.toml"
+    file.parent.mkdir()
+    with HttpTarget(lambda _: 400) as target:
+        file.write_text(f'kind = "http"\ntopics = ["t/#"]\nurl = "{target.url}"\n')
+        with running(tmp_path, f'integrations.dir = "{file.parent}"\n') as node:
+            until(lambda: call(node, "GET", "cluster")[1]["feature_level"] >= 18)
+            publish(node, [0])
+            Integration(node).wait_counts(dead_letter=1)
+            until(lambda: counted(node, "dead_letters"))
+            file.unlink()
+            node.process.send_signal(signal.SIGHUP)
+            Integration(node).wait_state("paused")
+            assert letters(node) == [("t/0", True)]

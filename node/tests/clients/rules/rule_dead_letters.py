@@ -89,13 +89,16 @@ def test_a_rule_can_drop_instead_and_an_unknown_name_is_an_error(nodes, rule, sp
     assert call(nodes[0], "POST", "access/topic_rules/unknown/dead_letters/retry", {})[0] == 404
 
 
-def test_the_console_lists_and_retries_them_and_saves_the_choice_to_drop(nodes, rule, speak, name):
+def test_the_console_lists_retries_and_discards_them_and_saves_the_choice_to_drop(nodes, rule, speak, name):
     rule(require=TYPO)
     speak(4, broker=nodes[1]).publish(f"{name}/<b>", b'{"c":1}', 1)
     with chromium() as browser:
         tab = Tab(browser, f"http://{nodes[0].http}/", user=None).open(f"rules?name={name}", f"{name}/<b>")
         tab.click("Send again")
         tab.sees("The rules still refuse 1 message.")
+        tab.click("Discard all")
+        tab.click("Discard them")
+        until(lambda: letters(nodes[0], name) == [])
         tab.field("Drop refused messages of MQTT 3.x and bridges, without dead letters").check()
         tab.click("Save")
         until(lambda: call(nodes[0], "GET", f"access/topic_rules/{name}")[1].get("dead_letter") == "drop")

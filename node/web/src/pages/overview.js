@@ -27,6 +27,7 @@ const SUBJECT_PAGES = {
   client_behind: 'clients',
   client_id_conflict: 'clients',
   client_reconnecting: 'clients',
+  dead_letters: 'integrations',
   integration_failing: 'integrations',
   integration_when_errors: 'integrations',
   messages_dropped: 'drops',
@@ -39,9 +40,13 @@ const FINDING_PAGES = {
   publish_refused: 'access',
   provider_unusable: 'access/providers',
   integration_paused: 'integrations',
+  shared_dead_letters: 'shared',
   unsafe_fsync: 'settings',
   certificate_ends: 'settings',
 };
+/** The starts of the subjects that are no client ids. */
+const RULE_PREFIX = 'rule:';
+const INTEGRATION_PREFIX = '$integration/';
 
 const latency = (ms) => (ms < 1000 ? `${number(ms)} ms` : `${number(ms / 1000)} s`);
 
@@ -136,14 +141,21 @@ function Events() {
   </div>`;
 }
 
+/** The page that shows most about a finding. */
+function pageOf(code, subject, consumers) {
+  if (code === 'dead_letters' && subject.startsWith(RULE_PREFIX)) return link('rules', '', { name: subject.slice(RULE_PREFIX.length) });
+  if (SUBJECT_PAGES[code]) return link(SUBJECT_PAGES[code], subject);
+  if (FINDING_PAGES[code]) return link(FINDING_PAGES[code]);
+  if (subject.startsWith('$share/')) return link('shared', '', { name: subject });
+  if (subject.startsWith(INTEGRATION_PREFIX)) return link('integrations', subject.slice(INTEGRATION_PREFIX.length));
+  if (subject && (code.startsWith('shared_') || code === 'messages_removed')) return link('clients', subject);
+  if (consumers[0]) return consumerPage(consumers[0]);
+  return code.startsWith('group_') ? link('kafka', '', { group: subject }) : link('cluster');
+}
+
 function Findings({ findings, muted = [], last_finding: last }) {
   function entry({ code, level, subject, detail, advice, consumers = [] }) {
-    const own = SUBJECT_PAGES[code];
-    const page = code.startsWith('group_') ? link('kafka', '', { group: subject }) : link(FINDING_PAGES[code] ?? 'cluster');
-    const isShare = subject.startsWith('$share/');
-    const isHolder = subject && (isShare || code.startsWith('shared_') || code === 'messages_removed');
-    const holderPage = isShare ? link('shared', '', { name: subject }) : link('clients', subject);
-    const href = own ? link(own, subject) : isHolder ? holderPage : consumers[0] ? consumerPage(consumers[0]) : page;
+    const href = pageOf(code, subject, consumers);
     const effects = findings.filter(({ cause }) => cause === code).map((effect) => html`<small>${effect.detail}</small>`);
     return html`<li class="entry">
       <${Dot} level=${level} />

@@ -22,9 +22,10 @@ const close = () => location.assign(address());
  * @param {string} [props.plural]
  * @param {object[]} props.columns Those between the name and the time of the last change.
  * @param {Function} props.Editor Gets the properties for a `DocumentEditor`. `stored` is empty for a new document.
+ * @param {any} [props.belowList] Shown below the list, where there is room for a table.
  * @param {any} [props.children] Shown while nothing is selected.
  */
-export function Documents({ target, noun, plural = `${noun}s`, sentence, columns, empty, Editor, children }) {
+export function Documents({ target, noun, plural = `${noun}s`, sentence, columns, empty, Editor, belowList, children }) {
   const { name, new: isNew } = route.value.query;
   const list = useList(target);
   function onDone() {
@@ -48,6 +49,7 @@ export function Documents({ target, noun, plural = `${noun}s`, sentence, columns
         <button class="primary" ...${needs('admin')} onClick=${() => location.assign(address({ new: 1 }))}>New ${noun}</button>
       </div>
       <${List} label=${capital(plural)} list=${list} columns=${all} empty=${empty} isSelected=${(one) => one.name === name} />
+      ${belowList}
     </div>
     <div class="sticky ${name || isNew ? 'open' : ''}">
       ${name || isNew ? html`<${Selected} key=${name} ...${{ name, target, noun, onDone, Editor }} />` : children}

@@ -63,6 +63,7 @@ const ACTIONS = {
   reshape: ({ name }) => `began a reshape to ${name}`,
   reset: ({ name }) => `reset the shared subscription ${name}`,
   topic_rule_retry: ({ name }) => `retried dead letters of the topic rule ${name}`,
+  topic_rule_discard: ({ name }) => `discarded dead letters of the topic rule ${name}`,
   shared_retry: ({ name }) => `retried dead letters of the shared subscription ${name}`,
   shared_discard: ({ name }) => `discarded dead letters of the shared subscription ${name}`,
   provider: ({ name }) => `tested the provider ${name.replace(/\/test$/, '')}`,

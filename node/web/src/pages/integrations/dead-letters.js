@@ -1,4 +1,4 @@
-/** Messages that an integration, a shared subscription or a topic rule has given up. They stay in the log, also after they were sent again. */
+/** Messages that an integration, a shared subscription or a topic rule has given up. They stay listed after they were sent again, until retention deletes them. */
 import { useState } from 'preact/hooks';
 import { get, send } from 'lib/api.js';
 import { capital, count, moment } from 'lib/format.js';
@@ -19,9 +19,12 @@ export function DeadLetters({ target, title = 'Dead letters' }) {
   const list = useList(target, showsRetried ? {} : { skip_retried: true }, latest.value);
   const [opened, setOpened] = useState(null);
   const [isAsked, setAsked] = useState(false);
+  const [isDiscardAsked, setDiscardAsked] = useState(false);
   const [result, setResult] = useState(null);
   const { run, error } = useAction();
   const retry = (range) => send('POST', `${target}/retry`, range).then(setResult).then(list.reload);
+  const discarding = { method: 'POST', path: `${target}/discard`, body: {} };
+  const discard = () => send('POST', discarding.path, discarding.body).then(() => setResult(null)).then(list.reload);
   const items = list.data?.items ?? [];
   const time = ({ time: at, position }) =>
     html`<button
@@ -50,12 +53,17 @@ export function DeadLetters({ target, title = 'Dead letters' }) {
         ${(!showsRetried || items.some((one) => one.retried)) &&
           html`<${Check} label="Hide retried" checked=${!showsRetried} onChange=${() => setShowsRetried(!showsRetried)} />`}
         ${(list.data?.next_cursor || items.some((one) => !one.retried)) &&
-          html`<button class="small" ...${needs('admin')} onClick=${() => setAsked(true)}>Send all again</button>`}
+          html`<button class="small" ...${needs('admin')} onClick=${() => setAsked(true)}>Send all again</button>
+            <button class="small bad" ...${needs('admin')} onClick=${() => setDiscardAsked(true)}>Discard all</button>`}
       </div>
     </div>
     ${isAsked &&
       html`<${Confirm} action="Send them" onConfirm=${() => retry({})} onClose=${setAsked}>
         All dead letters that have not been retried yet are sent again.
+      <//>`}
+    ${isDiscardAsked &&
+      html`<${Confirm} action="Discard them" request=${discarding} onConfirm=${discard} onClose=${setDiscardAsked}>
+        All dead letters that have not been retried yet are given up permanently.
       <//>`}
     <${ActionError} error=${error} />
     ${result &&

@@ -5,6 +5,7 @@ import { moment, number } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { latest } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
+import { route } from 'lib/router.js';
 import { DocumentEditor, Documents } from 'ui/documents.js';
 import { Check, Field } from 'ui/forms.js';
 import { Allowed, State } from 'ui/states.js';
@@ -12,7 +13,7 @@ import { Title } from 'ui/title.js';
 import { DeadLetters } from '../integrations/dead-letters.js';
 import { MessageTest } from './message-test.js';
 
-/** @typedef {{filter?: string, expiry?: string, add?: string[], require?: string, deny_delete?: boolean, dead_letter?: string, name?: string}} Rule */
+/** @typedef {{filter?: string, expiry?: string, add?: string[], require?: string, deny_delete?: boolean, dead_letter?: string}} Rule */
 /** @typedef {{name: string, count: number, last: string, cause: string}} Refusals */
 
 const PROPERTIES = {
@@ -46,7 +47,16 @@ function Refused({ refusals }) {
   return html`<a href="#/drops/topic_rule" title=${title}>${number(refusals.count)}</a>`;
 }
 
+/**
+ * They outlast their rule, so they do not depend on its form.
+ * @param {{name: string}} props
+ */
+function RuleLetters({ name }) {
+  return html`<${Allowed} least="payloads"><${DeadLetters} target=${path`access/topic_rules/${name}/dead_letters`} /><//>`;
+}
+
 export function TopicRules() {
+  const { name } = route.value.query;
   const { data } = useLoad(() => get('access/topic_rule_refusals'), [], latest.value);
   /** @type {(rule: {name: string}) => unknown} */
   const refused = ({ name }) => data && html`<${Refused} refusals=${data.items.find((/** @type {Refusals} */ one) => one.name === name)} />`;
@@ -58,6 +68,7 @@ export function TopicRules() {
       sentence=${html`All matching rules apply to a new message. See <a href="#/drops/topic_rule">whose messages they refuse</a>.`}
       columns=${[...COLUMNS, { title: 'Refused', width: 76, kind: 'right essential', cell: refused }]}
       Editor=${Editor}
+      belowList=${name && html`<${RuleLetters} key=${name} name=${name} />`}
       empty=${html`<${State} title="There are no rules yet" text="A rule checks messages, lets them expire, or names their sender." />`}
     >
       <${MessageTest} />
@@ -106,6 +117,5 @@ function Editor(props) {
     <${Check} label="Refuse the deletion of retained messages" name="deny_delete" initial=${stored.deny_delete} />
     <${Check} label="Drop refused messages of MQTT 3.x and bridges, without dead letters" name="drops" initial=${stored.dead_letter === 'drop'} />
   <//>`;
-  const letters = stored.name && html`<${Allowed} least="payloads"><${DeadLetters} target=${path`access/topic_rules/${stored.name}/dead_letters`} /><//>`;
-  return html`<div ref=${frame}><section>${form}</section><section><${MessageTest} readRule=${readRule} /></section>${letters}</div>`;
+  return html`<div ref=${frame}><section>${form}</section><section><${MessageTest} readRule=${readRule} /></section></div>`;
 }

@@ -8,7 +8,7 @@ use holdfast_node_base::refused_3x::Refused3x;
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_context::close::Close;
 use holdfast_node_ingress::Checked;
-use holdfast_node_integration::topic_rules::{RuleLetter, RuleRefusal, Sender};
+use holdfast_node_integration::topic_rules::{RuleLetter, RuleRefusal, Sender, dead_letter_topic};
 use holdfast_node_session::Session;
 
 use super::publisher::Publisher;
@@ -79,10 +79,31 @@ impl Publisher {
         if !(cannot_be_told && publish.packet_id.is_some() && refusal.keeps_dead_letter) {
             return self.refuse_with(conns, key, publish, ReasonCode::PayloadFormatInvalid);
         }
+        if conns.env.context.shared.dead_letters.is_stopped(&dead_letter_topic(&refusal.rule)) {
+            return self.refuse_without_room(conns, key, message.topic, publish, refusal);
+        }
         // The letter takes the way of the message, so the acknowledgement follows its commit, and QoS 2 stores it once.
         let mut letter = RuleLetter::new(&message, delay, refusal, date);
-        let record = letter.record(message, sender(session));
+        let record = letter.record(message, sender(conns.open_session(key)));
         self.store(conns, key, record, publish)
+    }
+
+    /// Leaves a refused message with its publisher, because the dead letters of its rule have used up their room.
+    fn refuse_without_room(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        topic: &str,
+        publish: &Publish<'_>,
+        refusal: &RuleRefusal,
+    ) -> Result<(), Close> {
+        if conns.open_session(key).version == Version::V5 {
+            // A bridge does not acknowledge this to its target.
+            return self.refuse_with(conns, key, publish, ReasonCode::QuotaExceeded);
+        }
+        let cause = format!("{refusal}; its dead letters have used up their room, so retry or discard them");
+        let reason = ProviderReason::failure("topic rules", cause);
+        self.disconnect_3x(conns, key, topic, reason, ReasonCode::PayloadFormatInvalid)
     }
 }
 
