@@ -1,6 +1,7 @@
 //! Events of a storm as its clients saw them, and the only input of the checkers.
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -125,6 +126,13 @@ pub enum EventKind {
         node: u16,
         /// Time at which the answered packet was sent.
         began: Duration,
+        /// Set if that packet was a QoS 2 message that a resumed session has sent again.
+        repeat: Option<Repeat>,
+    },
+    /// A reshape has sealed the partitions, not later than this event.
+    Sealed {
+        /// Time before which it had not.
+        since: Duration,
     },
     /// A node began to serve a connection of this client id. Reported by the node.
     Opened {
@@ -225,6 +233,15 @@ pub enum EventKind {
     Order(OrderEvent),
     /// An event of a time in which links are only thin or lossy.
     Progress(ProgressEvent),
+}
+
+/// A QoS 2 message that is sent again after a CONNACK with Session Present.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Repeat {
+    /// Time at which it was sent first.
+    pub first_sent: Duration,
+    /// Time of the CONNECT.
+    pub connect_sent: Duration,
 }
 
 /// An event for the checker of progress.
@@ -379,6 +396,8 @@ struct Times {
     killed: Vec<(u32, Duration)>,
     /// Times in which a disk was full, with a margin for messages that are sent again.
     disk_full: Vec<(Duration, Duration)>,
+    /// For each reshape with new partitions, the time within which it has sealed the old ones.
+    seals: Vec<Range<Duration>>,
 }
 
 /// Messages that were refused while a disk was full may arrive this much later.
@@ -425,6 +444,17 @@ impl History {
         self.times.get_or_init(|| self.times()).sent.get(&message).copied()
     }
 
+    /// The time after which a node must have reached a majority to answer a packet that was sent at `began`.
+    ///
+    /// A reshape marks the stored QoS 2 messages in their sessions. The repeat of such a message needs no commit but that of its
+    /// CONNECT.
+    pub fn majority_needed_after(&self, began: Duration, repeat: Option<Repeat>) -> Duration {
+        let Some(Repeat { first_sent, connect_sent }) = repeat else { return began };
+        let seals = &self.times.get_or_init(|| self.times()).seals;
+        let has_crossed_seal = seals.iter().any(|seal| first_sent < seal.end && seal.start < began);
+        if has_crossed_seal { connect_sent } else { began }
+    }
+
     /// Whether a disk was full at this time or shortly before or after. Order is not promised then: a message that is
     /// refused, and sent again because the refusal was lost, arrives after later ones.
     pub fn disk_was_full(&self, at: Duration) -> bool {
@@ -454,6 +484,7 @@ impl History {
                     times.acked.entry(*message).or_insert(event.at);
                 }
                 EventKind::Killed(round) => times.killed.push((*round, event.at)),
+                EventKind::Sealed { since } => times.seals.push(*since..event.at),
                 // Messages in flight at that time are refused too.
                 EventKind::Room(false) => {
                     times.disk_full.push((event.at.saturating_sub(DISK_FULL_MARGIN), Duration::MAX))

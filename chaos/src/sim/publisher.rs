@@ -15,7 +15,7 @@ use super::bursts::{Bursts, Publication};
 use super::recorder::Recorder;
 use crate::wire::{self, Ack, Level, Packet, Publish};
 use crate::workload::payload;
-use crate::workload::publisher::may_ack_without_commit;
+use crate::workload::publisher::SendTimes;
 use holdfast_chaos_checkers::history::{EventKind, Message};
 
 /// Messages that an impatient publisher sends when it reconnects, so that each topic gets some.
@@ -39,10 +39,7 @@ struct Flight {
     qos: u8,
     retain: bool,
     step: Step,
-    /// Time at which it was last sent.
-    sent: Duration,
-    /// Time after which its node must have reached a majority to acknowledge it.
-    asked: Duration,
+    times: SendTimes,
 }
 
 /// What a publisher sends.
@@ -116,7 +113,7 @@ impl Publisher {
 
     /// Time at which the oldest unanswered message was sent.
     pub(super) fn waits_since(&self) -> Option<Duration> {
-        self.flights.front().map(|flight| flight.sent)
+        self.flights.front().map(|flight| flight.times.last)
     }
 
     /// Messages in flight as text, for failure messages.
@@ -148,9 +145,7 @@ impl Publisher {
             self.flights.retain(|flight| flight.step == Step::Publish);
         }
         for flight in &mut self.flights {
-            flight.sent = recorder.at();
-            let counts_from_connect = may_ack_without_commit(flight.qos, session_present);
-            flight.asked = if counts_from_connect { connect_sent } else { flight.sent };
+            flight.times.resend(recorder.at(), flight.qos, session_present.then_some(connect_sent));
         }
         for flight in &self.flights {
             match flight.step {
@@ -170,7 +165,7 @@ impl Publisher {
                     recorder.record(EventKind::Acked(self.flights[at].message));
                 }
                 if !refused && !self.has_silent_refusals {
-                    recorder.served(self.flights[at].asked);
+                    recorder.served(self.flights[at].times.last);
                 }
                 self.flights.remove(at);
             }
@@ -180,7 +175,8 @@ impl Publisher {
             (Ack::Pubrec, Some(at)) => {
                 if self.flights[at].step == Step::Publish {
                     recorder.record(EventKind::Acked(self.flights[at].message));
-                    recorder.served(self.flights[at].asked);
+                    let times = self.flights[at].times;
+                    recorder.served_publish(times.last, times.repeat);
                     self.flights[at].step = Step::Release;
                 }
                 wire::ack(out, Ack::Pubrel, packet_id);
@@ -210,8 +206,8 @@ impl Publisher {
             self.sent += 1;
             recorder.record(EventKind::Sent(message));
             let packet_id = if qos > 0 { self.free_packet_id() } else { 0 };
-            let sent = recorder.at();
-            let flight = Flight { packet_id, message, qos, retain, step: Step::Publish, sent, asked: sent };
+            let times = SendTimes::new(recorder.at());
+            let flight = Flight { packet_id, message, qos, retain, step: Step::Publish, times };
             self.send(&flight, false, out, recorder);
             if qos > 0 {
                 self.flights.push_back(flight);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::clock::Time;
 use super::ledger::Ledger;
-use holdfast_chaos_checkers::history::{Event, EventKind, History, Message, OrderEvent};
+use holdfast_chaos_checkers::history::{Event, EventKind, History, Message, OrderEvent, Repeat};
 
 pub(super) struct Recorder {
     time: Arc<Time>,
@@ -42,8 +42,13 @@ impl Recorder {
 
     /// Records an answer to the current client. `began` is the time of its request.
     pub(super) fn served(&mut self, began: Duration) {
+        self.served_publish(began, None);
+    }
+
+    /// The same for a PUBLISH.
+    pub(super) fn served_publish(&mut self, began: Duration, repeat: Option<Repeat>) {
         let ConnectionRef { client, connection, node } = self.current;
-        self.record(EventKind::Served { client, connection, node, began });
+        self.record(EventKind::Served { client, connection, node, began, repeat });
     }
 
     pub(super) fn order(&mut self, event: OrderEvent) {

@@ -48,11 +48,15 @@ impl Reshapes {
         Self { seed, left, plan: None, repeat_at: 0, recorded: 0 }
     }
 
-    /// A node has got a new shape. The first one to have new partitions tells the checkers, if there are several dispatchers.
+    /// A node has got a new shape. The first one to have new partitions tells the checkers.
     pub(super) fn record_new_shape(&mut self, host: &Host, recorder: &mut Recorder) {
         let generations = host.shape().sealed.len();
-        if generations > self.recorded && host.config.settings.share_dispatchers > 1 {
-            self.recorded = generations;
+        if generations <= self.recorded {
+            return;
+        }
+        self.recorded = generations;
+        recorder.record(EventKind::Sealed { since: recorder.at() });
+        if host.config.settings.share_dispatchers > 1 {
             recorder.order(OrderEvent::DispatchersReshaped);
         }
     }

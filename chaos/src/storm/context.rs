@@ -27,8 +27,20 @@ pub(super) struct StormContext<'a> {
     /// Whether the present round has only one kind of fault.
     pub(super) is_single_fault: AtomicBool,
     fault_log: Mutex<FaultLog>,
+    seals: Mutex<Seals>,
     aborted: AtomicBool,
     kills: AtomicU32,
+}
+
+/// What is known of the reshapes that seal partitions.
+#[derive(Default)]
+struct Seals {
+    /// The most partitions that any node has reported.
+    partitions: Option<usize>,
+    /// Time at which that number was first seen.
+    seen_at: Duration,
+    /// Time of the first request for a reshape since then.
+    requested_at: Option<Duration>,
 }
 
 /// Injected faults, as events of the history and as spans of the report.
@@ -73,6 +85,7 @@ impl<'a> StormContext<'a> {
             addresses: NodeAddresses::new(addresses),
             recovery_timeout,
             fault_log: Mutex::default(),
+            seals: Mutex::default(),
             is_single_fault: AtomicBool::new(false),
             aborted: AtomicBool::new(false),
             kills: AtomicU32::new(0),
@@ -92,6 +105,20 @@ impl<'a> StormContext<'a> {
         let mut fault_log = self.lock_log();
         let at = self.now();
         fault_log.events.push(Event { at, kind });
+    }
+
+    /// A reshape is about to be requested.
+    pub(super) fn note_reshape_request(&self) {
+        self.seals.lock().unwrap_or_else(PoisonError::into_inner).requested_at.get_or_insert(self.now());
+    }
+
+    /// A node reports its number of partitions. A new one shows that a reshape has sealed the former partitions.
+    pub(super) fn note_partitions(&self, count: usize) {
+        let mut seals = self.seals.lock().unwrap_or_else(PoisonError::into_inner);
+        if count > *seals.partitions.get_or_insert(count) {
+            self.record(EventKind::Sealed { since: seals.requested_at.unwrap_or(seals.seen_at) });
+            *seals = Seals { partitions: Some(count), seen_at: self.now(), requested_at: None };
+        }
     }
 
     /// Records the start of a fault that affects these nodes and links, counted from 0.

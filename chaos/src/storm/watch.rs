@@ -43,6 +43,9 @@ pub(super) fn watch(context: &StormContext<'_>, index: usize) -> NodeObservation
         if let Ok(view) = view {
             observed.view_error = None;
             let at = context.now();
+            if !joining {
+                context.note_partitions(view.partitions.len());
+            }
             let count = view.partitions.len() + view.session_groups.len();
             own_restarts += u32::from(group_count.replace(count).is_some_and(|before| before != count));
             // The view is dropped if the node was restarted meanwhile.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use holdfast_chaos_checkers::history::{Event, EventKind};
+use holdfast_chaos_checkers::history::{Event, EventKind, Repeat};
 
 /// Signals of the test to its clients, and their counters.
 pub(crate) struct Signals {
@@ -130,8 +130,13 @@ impl Recorder {
 
     /// Records an answer on the current connection. `began` is the time of the request.
     pub(crate) fn served(&mut self, began: Duration) {
+        self.served_publish(began, None);
+    }
+
+    /// The same for a PUBLISH.
+    pub(crate) fn served_publish(&mut self, began: Duration, repeat: Option<Repeat>) {
         let ConnectionRef { client, connection, node } = self.current;
-        self.record(EventKind::Served { client, connection, node, began });
+        self.record(EventKind::Served { client, connection, node, began, repeat });
     }
 
     /// Counts a message that was sent and awaits its acknowledgement.

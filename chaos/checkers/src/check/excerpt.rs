@@ -100,6 +100,7 @@ fn is_about(history: &History, witness: &str, kind: &EventKind) -> bool {
         | EventKind::Struck(_)
         | EventKind::Isolated(_)
         | EventKind::Rejoined(_)
+        | EventKind::Sealed { .. }
         | EventKind::Room(_) => true,
         EventKind::Reused { .. } | EventKind::Broken { .. } | EventKind::Overdue { .. } => true,
         EventKind::Led { group, .. } | EventKind::Known { group, .. } | EventKind::Derived { group, .. } => {
@@ -144,13 +145,16 @@ fn describe(history: &History, kind: &EventKind) -> String {
             format!("connected {client}, Session Present {}", u8::from(*session_present))
         }
         EventKind::Unanswered { client } => format!("a CONNECT of {client} had no answer"),
-        EventKind::Served { client, connection, node, began } => format!(
+        EventKind::Served { client, connection, node, began, .. } => format!(
             "{} received an answer on connection {connection} from node {} to its request of {:.6}",
             history.clients[usize::from(*client)],
             node + 1,
             began.as_secs_f64()
         ),
         EventKind::Struck(text) => format!("storm: {text}"),
+        EventKind::Sealed { since } => {
+            format!("storm: a reshape has sealed the partitions since {:.6}", since.as_secs_f64())
+        }
         EventKind::Killed(count) => format!("storm: kill {count}"),
         EventKind::Isolated(bits) => format!("storm: {} isolated", nodes(*bits)),
         EventKind::Rejoined(bits) => format!("storm: {} no longer isolated", nodes(*bits)),

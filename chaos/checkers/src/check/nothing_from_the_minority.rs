@@ -36,7 +36,8 @@ pub(super) fn check(history: &History) -> Vec<String> {
                 isolations.push(Isolation { nodes, from, is_minority, answers: Vec::new() });
             }
             EventKind::Rejoined(nodes) => isolations.retain(|isolation| isolation.nodes != nodes),
-            EventKind::Served { client, node, began, .. } => {
+            EventKind::Served { client, node, began, repeat, .. } => {
+                let began = history.majority_needed_after(began, repeat);
                 for isolation in isolations.iter_mut().filter(|isolation| began > isolation.from) {
                     if isolation.nodes & 1 << node == 0 {
                         isolation.is_minority = true;

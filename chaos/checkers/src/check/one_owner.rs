@@ -56,7 +56,8 @@ struct Span {
 fn by_answers(history: &History) -> Vec<String> {
     let mut spans: BTreeMap<u16, BTreeMap<u64, Span>> = BTreeMap::new();
     for event in &history.events {
-        let EventKind::Served { client, connection, node, began } = event.kind else { continue };
+        let EventKind::Served { client, connection, node, began, repeat } = event.kind else { continue };
+        let began = history.majority_needed_after(began, repeat);
         let first =
             Span { connection, node, first_answer: event.at, last_question: began, last_answer: event.at };
         let span = spans.entry(client).or_default().entry(connection).or_insert(first);

@@ -260,7 +260,7 @@ fn violations_in_cluster(kinds: Vec<EventKind>) -> Vec<Violation> {
 /// An answer on this connection, to a request sent at second `began`. The node has the number of the connection.
 fn served(connection: u64, began: u64) -> EventKind {
     let (node, began) = (connection as u16, Duration::from_secs(began));
-    EventKind::Served { client: 0, connection, node, began }
+    EventKind::Served { client: 0, connection, node, began, repeat: None }
 }
 
 #[test]
@@ -290,12 +290,31 @@ fn an_answer_from_an_isolated_node_is_detected() {
 }
 
 #[test]
+fn only_a_reshape_between_a_qos_2_message_and_its_repeat_excuses_the_pubrec_of_an_isolated_node() {
+    let second = Duration::from_secs;
+    // The message is sent at second 10, the CONNECT at 20, and the repeat at 22. The node is isolated at 21.
+    let violations = |sealed_at: Option<u64>| {
+        let mut history = History::default();
+        (history.nodes, history.clients) = (3, vec!["plain".into()]);
+        let repeat = Some(crate::history::Repeat { first_sent: second(10), connect_sent: second(20) });
+        let pubrec = EventKind::Served { client: 0, connection: 1, node: 1, began: second(22), repeat };
+        let seal = sealed_at.map(|at| (at, EventKind::Sealed { since: second(at - 1) }));
+        let events = [(21, EventKind::Isolated(0b010)), (23, pubrec)].into_iter().chain(seal);
+        history.events = events.map(|(at, kind)| Event { at: second(at), kind }).collect();
+        history.events.sort_by_key(|event| event.at);
+        super::nothing_from_the_minority::check(&history).len()
+    };
+    assert_eq!([None, Some(5), Some(15), Some(30)].map(violations), [1, 1, 0, 1]);
+}
+
+#[test]
 fn three_isolated_nodes_of_seven_may_answer_only_if_the_others_do_not() {
     let violations = |isolated: u64, answering: &[u16]| {
         let mut history = valid_history();
         (history.nodes, history.clients) = (7, vec!["plain".into()]);
         let began = Duration::from_secs(20);
-        let answer = |node: &u16| EventKind::Served { client: 0, connection: 1, node: *node, began };
+        let answer =
+            |node: &u16| EventKind::Served { client: 0, connection: 1, node: *node, began, repeat: None };
         push(&mut history.events, EventKind::Isolated(isolated));
         answering.iter().for_each(|node| push(&mut history.events, answer(node)));
         super::nothing_from_the_minority::check(&history).len()
@@ -321,7 +340,8 @@ fn qos_0_out_of_order_is_a_violation_only_within_a_connection() {
         kinds.extend([EventKind::Sent(four), delivered(0, four), delivered(0, three)]);
         check(kinds)
     };
-    let connack = EventKind::Served { client: 0, connection: 9, node: 1, began: Duration::ZERO };
+    let connack =
+        EventKind::Served { client: 0, connection: 9, node: 1, began: Duration::ZERO, repeat: None };
     let only_order = |violations: Vec<Violation>| {
         violations.into_iter().filter(|violation| violation.promise == "order_per_publisher").count()
     };
@@ -351,7 +371,7 @@ fn a_repeated_qos_0_message_is_detected_also_after_a_session_has_moved() {
 
 /// A CONNACK on this connection to this node.
 fn connack(connection: u64, node: u16) -> EventKind {
-    EventKind::Served { client: 0, connection, node, began: Duration::ZERO }
+    EventKind::Served { client: 0, connection, node, began: Duration::ZERO, repeat: None }
 }
 
 #[test]

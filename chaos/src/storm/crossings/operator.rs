@@ -74,6 +74,7 @@ impl Operator<'_> {
             "session_groups": count("session_groups") * (1 + self.seed.below(2)),
             "routing_rules": self.pick(&[&[][..], &["+"], &["+/+"]]),
         });
+        self.context.note_reshape_request();
         matches!(api::send(self.context, node, "POST cluster/reshape", &shape), Ok((200, _)))
     }
 

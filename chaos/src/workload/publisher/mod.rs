@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use super::payload;
 use super::recorder::{Recorder, Signals};
 use crate::wire::{self, Ack, Level, Packet, Publish};
-use holdfast_chaos_checkers::history::{EventKind, Message, PublisherFacts};
+use holdfast_chaos_checkers::history::{EventKind, Message, PublisherFacts, Repeat};
 
 /// Messages in flight, at most; below the default Receive Maximum of any broker.
 const IN_FLIGHT_MAX: usize = 16;
@@ -31,15 +31,28 @@ struct Flight {
     packet_id: u16,
     message: Message,
     step: Step,
-    /// Time after which its node must have reached a majority to acknowledge it.
-    asked: Duration,
+    times: SendTimes,
 }
 
-/// Whether a node may acknowledge a message that is resent after a CONNACK without another commit.
-///
-/// After a reshape, the session that the CONNECT has resumed knows which QoS 2 messages a majority has stored.
-pub(crate) fn may_ack_without_commit(qos: u8, session_present: bool) -> bool {
-    session_present && qos == 2
+/// When a message in flight was sent.
+#[derive(Clone, Copy)]
+pub(crate) struct SendTimes {
+    first: Duration,
+    pub(crate) last: Duration,
+    pub(crate) repeat: Option<Repeat>,
+}
+
+impl SendTimes {
+    pub(crate) fn new(now: Duration) -> Self {
+        Self { first: now, last: now, repeat: None }
+    }
+
+    /// It is sent again on a new connection. `resumed_by` is the time of the CONNECT, if that has resumed the session.
+    pub(crate) fn resend(&mut self, now: Duration, qos: u8, resumed_by: Option<Duration>) {
+        self.last = now;
+        let repeat = |connect_sent| Repeat { first_sent: self.first, connect_sent };
+        self.repeat = if qos == 2 { resumed_by.map(repeat) } else { None };
+    }
 }
 
 pub(crate) struct Publisher {
@@ -106,9 +119,9 @@ impl Publisher {
             self.flights.retain(|flight| flight.step == Step::Publish);
             (self.flights.len()..before).for_each(|_| recorder.flight_finished());
         }
-        let counts_from_connect = may_ack_without_commit(self.facts.qos, session_present);
-        let asked = if counts_from_connect { connect_sent } else { recorder.now() };
-        self.flights.iter_mut().for_each(|flight| flight.asked = asked);
+        for flight in &mut self.flights {
+            flight.times.resend(recorder.now(), self.facts.qos, session_present.then_some(connect_sent));
+        }
         for flight in &self.flights {
             match flight.step {
                 Step::Publish => self.encode(flight, session_present, out),
@@ -161,7 +174,8 @@ impl Publisher {
             let seq = self.sent / self.topics.len() as u64 + 1;
             let message = Message { publisher: self.index, topic, seq };
             let packet_id = if self.is_acknowledged() { self.free_packet_id() } else { 0 };
-            let flight = Flight { packet_id, message, step: Step::Publish, asked: recorder.now() };
+            let flight =
+                Flight { packet_id, message, step: Step::Publish, times: SendTimes::new(recorder.now()) };
             self.sent += 1;
             recorder.record(EventKind::Sent(message));
             self.encode(&flight, false, out);
@@ -173,7 +187,8 @@ impl Publisher {
     }
 
     fn acked(&self, at: usize, recorder: &mut Recorder) {
-        recorder.served(self.flights[at].asked);
+        let times = self.flights[at].times;
+        recorder.served_publish(times.last, times.repeat);
         recorder.record(EventKind::Acked(self.flights[at].message));
     }
 
