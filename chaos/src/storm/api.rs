@@ -1,8 +1,10 @@
 //! Changes of a storm's own cluster through the admin API, while nodes fail.
 
+use std::fs;
 use std::io;
 use std::time::{Duration, Instant};
 
+use holdfast_node::admin::OPERATOR_KEY_FILE;
 use serde_json::Value;
 use ureq::Agent;
 use ureq::http::Request;
@@ -39,18 +41,23 @@ pub(super) fn change(context: &StormContext<'_>, request: &str, body: &Value) ->
     Err(io::Error::other(format!("{request} did not succeed; {last}")))
 }
 
-/// Sends a request once to one node, which has neither TLS nor administrators. Returns status and body.
+/// Sends a request once to one node, which has no TLS. Returns status and body.
 pub(super) fn send(
     context: &StormContext<'_>,
     node: usize,
     request: &str,
     body: &Value,
 ) -> io::Result<(u16, String)> {
-    let address = &context.node(node).api().ok_or(io::ErrorKind::Unsupported)?.http;
+    let api = context.node(node).api().ok_or(io::ErrorKind::Unsupported)?;
+    let address = &api.http;
+    // A cluster with users needs a credential. Each start of a node writes a new key.
+    let data_dir = api.data_dir.as_ref().ok_or(io::ErrorKind::Unsupported)?;
+    let key = fs::read_to_string(data_dir.join(OPERATOR_KEY_FILE))?;
     let (method, path) = request.split_once(' ').ok_or(io::ErrorKind::InvalidInput)?;
     let request = Request::builder()
         .method(method)
         .uri(format!("http://{address}/api/v1/{path}"))
+        .header("authorization", format!("Bearer {}", key.trim()))
         .header("content-type", "application/json")
         .body(if body.is_null() { String::new() } else { body.to_string() })
         .map_err(io::Error::other)?;
