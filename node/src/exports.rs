@@ -137,6 +137,9 @@ pub mod admin {
         NodeActionError, drain, hand_over, maintain, pause_moves, remove, replace, undrain,
     };
     pub use holdfast_node_cli::commands::status::{ready, status};
+    // For simulations.
+    #[doc(hidden)]
+    pub use holdfast_node_channel::query::dead_letters::{LetterOffsets, LetterQuery};
 }
 
 /// Integrations: they send messages from the log to other systems.

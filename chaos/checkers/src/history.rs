@@ -59,6 +59,11 @@ pub enum EventKind {
         /// Client identifier.
         client: String,
     },
+    /// An operator has asked to end the session of a client that is away.
+    Forgotten {
+        /// Client identifier.
+        client: String,
+    },
     /// A subscriber received a successful SUBACK for all its filters.
     Subscribed {
         /// Index into [`History::subscribers`].

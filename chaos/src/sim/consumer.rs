@@ -9,6 +9,10 @@ use holdfast_chaos_checkers::history::Message;
 
 /// Start of the topics of dead letters.
 const DEAD_LETTERS: &str = "$dead_letter_shared/";
+/// The topic of the dead letters of the one topic rule.
+pub(super) const RULE_LETTERS: &str = "$dead_letter/rule:ruled";
+/// The topics whose messages that rule may refuse.
+pub(super) const RULED_TOPICS: [&str; 2] = ["d/ruled/0", "d/ruled/1"];
 /// Attempts of one message that end in a crash, at most. Their delays double.
 const CRASHES_MAX: u32 = 3;
 /// Reason Code Unspecified error.
@@ -56,6 +60,11 @@ impl Consumer {
             accept(out, qos, packet_id, recorder);
             return true;
         }
+        if let Some(message) = parse_rule_letter(&name, payload) {
+            recorder.ledger.rule_letters.insert(message);
+            accept(out, qos, packet_id, recorder);
+            return true;
+        }
         if let (Some(share), Ok(message)) = (&self.share, payload::decode(payload, &topic)) {
             let may_fail = self.fails && qos > 0 && !recorder.ledger.is_calm;
             let job = recorder.ledger.job_mut(share, message);
@@ -96,6 +105,14 @@ impl Consumer {
 pub(super) fn parse_dead_letter<'a>(topic: &'a str, payload: &[u8]) -> Option<(&'a str, Message)> {
     let (share, original) = topic.strip_prefix(DEAD_LETTERS)?.split_once('/')?;
     Some((share, payload::decode(payload, original.as_bytes()).ok()?))
+}
+
+/// The message of a dead letter of a topic rule. The checksum of its payload tells its topic.
+pub(super) fn parse_rule_letter(topic: &str, payload: &[u8]) -> Option<Message> {
+    if topic != RULE_LETTERS {
+        return None;
+    }
+    RULED_TOPICS.iter().find_map(|original| payload::decode(payload, original.as_bytes()).ok())
 }
 
 /// Acknowledges a message that only the ledger has.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::Sim;
 use super::client::{Client, Role, WillMessage};
-use super::consumer::Consumer;
+use super::consumer::{Consumer, RULE_LETTERS, RULED_TOPICS};
 use super::node_config::NodeConfig;
 use super::publisher::Publisher;
 use super::scenario;
@@ -22,10 +22,10 @@ const MOUNT_POINT: &str = "tenants/ann/";
 const TENANT: &str = "tenant-";
 /// The topics that rules concern.
 pub(super) const RULED: &str = "d/ruled/";
-/// The publisher with MQTT 3.1.1, which is acknowledged although a rule refuses its message.
+/// The publisher with MQTT 3.1.1, which cannot be told that its message is refused.
 pub(super) const OLD_DEVICE: &str = "old-device";
 pub(super) const DELAYER: &str = "delayer";
-/// The subscriber of all dead letters.
+/// Start of the names of the subscribers of dead letters.
 pub(super) const COLLECTOR: &str = "collector";
 /// Start of the names of the clients that each try one node after the faults.
 pub(super) const PROBE: &str = "probe-";
@@ -33,7 +33,6 @@ pub(super) const PROBE: &str = "probe-";
 pub(super) const PROBE_TOPICS: [&str; 3] = ["d/0", "d/ruled/0", "tenants/ann/d/0"];
 
 const PLAIN_TOPICS: [&str; 4] = ["d/0", "d/1", "d/2", "d/3"];
-const RULED_TOPICS: [&str; 2] = ["d/ruled/0", "d/ruled/1"];
 const TENANT_TOPICS: [&str; 2] = ["tenants/ann/d/0", "tenants/ann/d/1"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,10 +52,16 @@ pub(super) enum Feature {
     /// The operator withdraws roles and credentials, and blocks clients.
     Withdrawals,
     OrderlyStops,
+    /// The operator forgets sessions, and resets shared subscriptions.
+    GivingUp,
+    /// Workers and storage have the settings of a node that is started without any.
+    DefaultSettings,
+    /// A subscriber takes the dead letters of the topic rule. Otherwise they stay until the end.
+    CollectedRuleLetters,
 }
 
 /// Each feature with its name, and the number of seeds in 8 that have it.
-const FEATURES: [(Feature, &str, u64); 12] = [
+const FEATURES: [(Feature, &str, u64); 15] = [
     (Feature::AbsentSessions, "seeds with absent sessions", 4),
     (Feature::Qos2, "seeds with QoS 2", 6),
     (Feature::Shares, "seeds with shared subscriptions", 7),
@@ -69,6 +74,9 @@ const FEATURES: [(Feature, &str, u64); 12] = [
     (Feature::TightRetention, "seeds with tight retention", 3),
     (Feature::Withdrawals, "seeds with withdrawals", 6),
     (Feature::OrderlyStops, "seeds with orderly stops", 4),
+    (Feature::GivingUp, "seeds in which the operator gives up messages", 3),
+    (Feature::DefaultSettings, "seeds with default settings", 2),
+    (Feature::CollectedRuleLetters, "seeds that collect the dead letters of rules", 3),
 ];
 
 #[derive(Clone, Debug)]
@@ -77,13 +85,12 @@ pub(super) struct Features(Vec<Feature>);
 impl Features {
     pub(super) fn draw(sim: &Sim) -> Self {
         let mut seed = Seed::new(sim.seed ^ STREAM);
-        Self(
-            FEATURES
-                .iter()
-                .filter(|(.., often)| seed.below(8) < *often)
-                .map(|(feature, ..)| *feature)
-                .collect(),
-        )
+        let drawn = FEATURES.iter().filter(|(.., often)| seed.below(8) < *often);
+        let mut features: Vec<Feature> = drawn.map(|(feature, ..)| *feature).collect();
+        if features.contains(&Feature::DefaultSettings) {
+            features.retain(|feature| *feature != Feature::TightRetention);
+        }
+        Self(features)
     }
 
     pub(super) fn has(&self, feature: Feature) -> bool {
@@ -100,8 +107,11 @@ impl Features {
     }
 
     pub(super) fn configure(&self, config: &mut NodeConfig) {
-        config.limits.age = Duration::from_secs(if self.has(Feature::TightRetention) { 1 } else { 3_600 });
         config.keeps_counts = true;
+        if self.has(Feature::DefaultSettings) {
+            return config.use_defaults();
+        }
+        config.limits.age = Duration::from_secs(if self.has(Feature::TightRetention) { 1 } else { 3_600 });
     }
 
     /// Creates the history and the clients, the publishers first. They stay away until the cluster is set up.
@@ -159,6 +169,9 @@ impl Cast<'_> {
         self.add_consumer("sub-narrow", "d/0", 1, None);
         if self.features.has(Feature::TopicRules) {
             self.add_consumer("sub-ruled", "d/ruled/#", qos, None);
+            if self.features.has(Feature::CollectedRuleLetters) {
+                self.add_consumer(&format!("{COLLECTOR}-of-rules"), RULE_LETTERS, 1, None);
+            }
         }
         if self.features.has(Feature::Tenants) {
             self.add_consumer("tenant-sub", "d/#", qos, None);
@@ -246,6 +259,11 @@ impl Cast<'_> {
         client.will_message = Some(WillMessage { publisher, topic, name: topic_name, delay, seq: 0 });
         self.clients.push(client);
     }
+}
+
+/// Whether the messages of a publisher may be published long after their acknowledgement.
+pub(super) fn may_delay(publisher: &PublisherFacts) -> bool {
+    publisher.will || publisher.name == DELAYER || publisher.name.starts_with(TENANT)
 }
 
 /// Empty if the client has none.

@@ -1,7 +1,7 @@
 //! The facts of the scenario `crossings` that a history lacks: what the operator has changed, what members have refused, and
 //! what the nodes have counted.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -16,8 +16,10 @@ pub(super) enum Condition {
     NoPolicy(String),
     /// A topic rule gives messages an expiry.
     Expiring,
-    /// A topic rule refuses messages.
-    Refusing,
+    /// A topic rule refuses messages, and is told to store no dead letters.
+    Dropping,
+    /// The session of this client is forgotten, or the shared subscription with this name is reset.
+    GivenUp(String),
 }
 
 /// One message in one shared subscription.
@@ -58,6 +60,8 @@ pub(super) struct Ledger {
     periods: BTreeMap<Condition, Vec<Range<Duration>>>,
     /// By share name.
     jobs: BTreeMap<String, HashMap<Message, Job>>,
+    /// The messages whose dead letters of a topic rule have reached their collector, or are listed at the end.
+    pub(super) rule_letters: BTreeSet<Message>,
     /// Whether the faults have ended, so that members fail no more.
     pub(super) is_calm: bool,
     /// The publishers that each try one node after the faults, by their indexes in the history.
@@ -82,6 +86,11 @@ impl Ledger {
         if let Some(last) = self.periods.get_mut(condition).and_then(|periods| periods.last_mut()) {
             last.end = last.end.min(at);
         }
+    }
+
+    /// The time at which a condition was first requested.
+    pub(super) fn first_begin(&self, condition: &Condition) -> Option<Duration> {
+        Some(self.periods.get(condition)?.first()?.start)
     }
 
     /// Whether a condition may have held at some of these times.

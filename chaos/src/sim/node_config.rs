@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_node::bootstrap::{storage_limits, worker_settings};
 use holdfast_node::cluster::{FORMAT, Identity, Member};
 use holdfast_node::codec::Limits as PacketLimits;
-use holdfast_node::config::Fault;
+use holdfast_node::config::{Config, Fault, Sources};
 use holdfast_node::hub::{PlacementSettings, StorageLimits};
 use holdfast_node::read_thresholds::ReadThresholds;
 use holdfast_node::state::meta::ClusterKey;
@@ -194,6 +195,18 @@ impl NodeConfig {
         log.keep_bytes = tiny_or(log.keep_bytes, [1_024, 8_192]);
         let settings = Arc::get_mut(&mut self.settings).expect("no node has the settings yet");
         settings.tail_bytes_max = tiny_or(settings.tail_bytes_max, [2_048, 16_384]);
+    }
+
+    /// Takes the settings of workers and storage from a node that is started without any.
+    pub(super) fn use_defaults(&mut self) {
+        // A real node takes these two from its machine, which must not change a simulation.
+        let of_machine =
+            [("HOLDFAST_WORKERS", self.workers.to_string()), ("HOLDFAST_MEMORY_MAX", "4GiB".to_owned())];
+        let environment = of_machine.map(|(name, value)| (name.to_owned(), value)).into();
+        let config =
+            Config::load(&Sources { environment, ..Sources::default() }).expect("the defaults are valid");
+        self.settings = Arc::new(Settings { fault: self.fault, ..worker_settings(&config) });
+        self.limits = storage_limits(&config);
     }
 
     /// Gives a publisher as much room as a real node does, so that it can fill the queues of a link.

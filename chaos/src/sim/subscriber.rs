@@ -69,6 +69,12 @@ impl Subscriber {
         self.delayed_acks.clear();
     }
 
+    /// The operator has told it that its session is gone. A late CONNECT may have made an empty one, so Session Present does not.
+    pub(super) fn forget_session(&mut self) {
+        self.receiver.on_connected(false);
+        self.subscribed = false;
+    }
+
     pub(super) fn on_connected(&mut self, session_present: bool, out: &mut Vec<u8>, recorder: &mut Recorder) {
         self.receiver.on_connected(session_present);
         // The broker may have failed between SUBSCRIBE and SUBACK, so Session Present does not prove that the

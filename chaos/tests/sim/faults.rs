@@ -79,7 +79,11 @@ const FOUND_AT_ONCE: &[(Fault, &str, u8, u64)] = &[
     (Fault::NeededPassesRecord, "a fetch differs from the log", 3, 1),
     (Fault::FloorIgnoresGroup, "a fetch differs from the log", 3, 1),
     (Fault::DiscardDenied, "books_balance", 1, 10),
-    (Fault::MemberStaysOut, "heals", 1, 15),
+    (Fault::AcknowledgeDenied, "books_balance", 1, 3),
+    (Fault::RuleDropsRefused, "books_balance", 1, 3),
+    (Fault::FloorIgnoresLetters, "books_balance", 1, 15),
+    (Fault::ForgetKeepsSession, "it was given up with the session", 1, 1),
+    (Fault::MemberStaysOut, "heals", 1, 3),
     (Fault::AckBeforeSync, "history_agrees", 1, 14),
     (Fault::ForgetTokens, "replay_agrees", 3, 1),
     (Fault::StartNotAdded, "backlog_agrees", 1, 68),
@@ -107,7 +111,12 @@ fn scenario_of(fault: Fault) -> Scenario {
         | Fault::CommitOfOldGeneration
         | Fault::NeededPassesRecord
         | Fault::FloorIgnoresGroup => Scenario::Kafka,
-        Fault::DiscardDenied | Fault::MemberStaysOut => Scenario::Crossings,
+        Fault::DiscardDenied
+        | Fault::MemberStaysOut
+        | Fault::AcknowledgeDenied
+        | Fault::RuleDropsRefused
+        | Fault::FloorIgnoresLetters
+        | Fault::ForgetKeepsSession => Scenario::Crossings,
         _ => Scenario::Standard,
     }
 }

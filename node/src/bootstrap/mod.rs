@@ -62,6 +62,9 @@ use watchdog::Watchdog;
 pub use access::AccessFileError;
 pub use listeners::certificate_faults;
 pub use threads::Failed;
+// For simulations.
+#[doc(hidden)]
+pub use settings::{limits as storage_limits, settings as worker_settings};
 
 pub use crate::error_chain::chain;
 #[doc(hidden)]

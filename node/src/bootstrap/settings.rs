@@ -27,7 +27,8 @@ const OUTPUTS_BYTES_MIN: usize = 16 * 1024 * 1024;
 /// A smaller message is copied for each receiver, which is cheaper than a write of its own.
 const SHARED_PAYLOAD_BYTES_MIN: usize = 32 * 1024;
 
-pub(super) fn settings(config: &Config) -> Settings {
+/// The settings of a worker.
+pub fn settings(config: &Config) -> Settings {
     let mqtt = &config.mqtt;
     let limits = packet_limits(config);
     let listeners = config.listeners.mqtt.iter().map(|listener| listener.name.clone());
@@ -87,7 +88,8 @@ fn outstanding_bytes_max(config: &Config) -> usize {
     worker_bytes.clamp(OUTSTANDING_BYTES_MIN, OUTSTANDING_BYTES_MAX)
 }
 
-pub(super) fn limits(config: &Config) -> StorageLimits {
+/// The limits of the storage.
+pub fn limits(config: &Config) -> StorageLimits {
     let least = config.storage.reserve_bytes_needed();
     if config.storage.reserve_bytes < least {
         tracing::warn!(least, "storage.reserve_bytes is small: a disk that runs full may stop the node");

@@ -88,6 +88,7 @@ fn is_about(history: &History, witness: &str, kind: &EventKind) -> bool {
         | EventKind::LiveSeen { message, .. } => named(message),
         EventKind::Connected { client, .. }
         | EventKind::Unanswered { client }
+        | EventKind::Forgotten { client }
         | EventKind::Opened { client, .. }
         | EventKind::Closed { client, .. } => witness.contains(client.as_str()),
         EventKind::Served { client, connection, .. } => {
@@ -144,6 +145,7 @@ fn describe(history: &History, kind: &EventKind) -> String {
         EventKind::Connected { client, session_present } => {
             format!("connected {client}, Session Present {}", u8::from(*session_present))
         }
+        EventKind::Forgotten { client } => format!("storm: the session of {client} is forgotten"),
         EventKind::Unanswered { client } => format!("a CONNECT of {client} had no answer"),
         EventKind::Served { client, connection, node, began, .. } => format!(
             "{} received an answer on connection {connection} from node {} to its request of {:.6}",

@@ -17,6 +17,12 @@ pub(super) fn check(history: &History) -> Vec<String> {
                 unanswered.insert(client);
                 continue;
             }
+            // A CONNECT that was still under way may have made a new session.
+            EventKind::Forgotten { client } => {
+                connections.remove(client.as_str());
+                unanswered.insert(client);
+                continue;
+            }
             EventKind::Killed(round) => {
                 kills = *round;
                 continue;

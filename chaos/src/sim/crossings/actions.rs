@@ -7,12 +7,13 @@ use holdfast_node::state::access::{AccessChange, AccessKind, CREDENTIALS_IN_USE,
 use serde_json::{Value, json};
 
 use super::changes::{Change, Changes};
+use super::giving_up::GivingUp;
 use super::retries::Retries;
 use super::stops::Stops;
 use crate::seed::Seed;
 use crate::sim::Sim;
 use crate::sim::client::Role;
-use crate::sim::features::{COLLECTOR, DELAYER, Feature, Features, RULED, mount_point_of};
+use crate::sim::features::{COLLECTOR, DELAYER, Feature, Features, OLD_DEVICE, RULED, mount_point_of};
 use crate::sim::ledger::Condition;
 use crate::sim::world::World;
 use holdfast_chaos_checkers::history::EventKind;
@@ -34,10 +35,14 @@ enum Action {
     Stop,
     /// A disk fills, or has room again.
     Disk,
+    /// A session is forgotten.
+    Forget,
+    /// A shared subscription is reset to the end.
+    Reset,
 }
 
 /// Each action with the feature that it needs, and the most that a storm expects of it.
-const ACTIONS: [(Action, Option<Feature>, u64); 7] = [
+const ACTIONS: [(Action, Option<Feature>, u64); 9] = [
     (Action::Permission, Some(Feature::Withdrawals), 80),
     (Action::Policy, Some(Feature::Policies), 10),
     (Action::TopicRule, Some(Feature::TopicRules), 10),
@@ -45,6 +50,8 @@ const ACTIONS: [(Action, Option<Feature>, u64); 7] = [
     (Action::Absence, Some(Feature::AbsentSessions), 20),
     (Action::Stop, Some(Feature::OrderlyStops), 4),
     (Action::Disk, None, 4),
+    (Action::Forget, Some(Feature::GivingUp), 3),
+    (Action::Reset, Some(Feature::GivingUp), 2),
 ];
 
 /// How a client loses its permission.
@@ -69,6 +76,7 @@ pub(super) struct Actions {
     changes: Changes,
     retries: Retries,
     pub(super) stops: Stops,
+    pub(super) giving_up: GivingUp,
 }
 
 impl Actions {
@@ -90,6 +98,7 @@ impl Actions {
             changes: Changes::default(),
             retries: Retries::default(),
             stops: Stops::default(),
+            giving_up: GivingUp::default(),
         };
         if features.controls_access() {
             let settings = [CREDENTIALS_IN_USE, PASSWORDLESS_IN_USE];
@@ -128,7 +137,8 @@ impl Actions {
     pub(super) fn finish(&mut self, world: &mut World) -> bool {
         self.retries.advance(world);
         self.changes.advance(world);
-        self.changes.is_empty()
+        self.giving_up.advance(world);
+        self.changes.is_empty() && self.giving_up.are_all_forgotten()
     }
 
     /// Returns all permissions, and removes the topic rule.
@@ -136,7 +146,7 @@ impl Actions {
         for (client, withdrawal) in std::mem::take(&mut self.withdrawn) {
             self.change_permission(world, &client, withdrawal, false);
         }
-        let ends = vec![Condition::Expiring, Condition::Refusing];
+        let ends = vec![Condition::Expiring, Condition::Dropping];
         self.changes.push(Change { rows: vec![row(AccessKind::TopicRule, RULE, None)], ends });
     }
 
@@ -150,6 +160,8 @@ impl Actions {
             Action::Retry => self.retries.begin(world),
             Action::Absence => self.toggle_absence(world),
             Action::Stop => self.stops.begin(world),
+            Action::Forget => self.giving_up.forget(world, &mut self.seed),
+            Action::Reset => self.giving_up.reset(world, &mut self.seed),
             Action::Disk => {
                 let host = self.seed.below(world.hosts.len() as u64) as usize;
                 let full = world.hosts.iter().position(|host| host.full);
@@ -162,8 +174,8 @@ impl Actions {
         // What a plain subscriber loses is owed to nobody, so members are the better target.
         let weight = |name: &str, role: &Role| match role {
             Role::Consumer(consumer) if consumer.share.is_some() => 6,
-            Role::Consumer(_) => usize::from(name != COLLECTOR),
-            _ => usize::from(name == DELAYER),
+            Role::Consumer(_) => usize::from(!name.starts_with(COLLECTOR)),
+            _ => usize::from(name == DELAYER || name == OLD_DEVICE),
         };
         let names =
             world.clients.iter().flat_map(|one| std::iter::repeat_n(&one.name, weight(&one.name, &one.role)));
@@ -202,7 +214,8 @@ impl Actions {
             }
         };
         // A consumer that may not connect keeps its session, and all that it is owed. A delayed message is checked when it is due.
-        let ends_entitlement = withdrawal == Withdrawal::Role || client == DELAYER;
+        // Any other message is owed once it is acknowledged, whatever its publisher may do.
+        let ends_entitlement = withdrawal == Withdrawal::Role && client != OLD_DEVICE || client == DELAYER;
         let mut condition = ends_entitlement.then(|| Condition::Withdrawn(client.to_owned()));
         if let Some(condition) = condition.take_if(|_| is_withdrawn) {
             world.recorder.ledger.begin(condition, now);
@@ -238,17 +251,20 @@ impl Actions {
 
     fn edit_rule(&mut self, world: &mut World) {
         let filter = format!("{RULED}#");
-        let (rule, condition) = match self.seed.below(4) {
+        let mut refusing = json!({ "filter": filter, "require": "levels[2] == '0'" });
+        let (rule, condition) = match self.seed.below(6) {
             0 => (Some(json!({ "filter": filter, "expiry": "2s" })), Some(Condition::Expiring)),
             1 => {
-                (Some(json!({ "filter": filter, "require": "levels[2] == '0'" })), Some(Condition::Refusing))
+                refusing["dead_letter"] = json!("drop");
+                (Some(refusing), Some(Condition::Dropping))
             }
+            3 | 4 => (Some(refusing), None),
             2 => (Some(json!({ "filter": "#", "add": ["client_id", "time"] })), None),
             _ => (None, None),
         };
         world.counts.add("edited topic rules");
         let now = world.recorder.record(EventKind::Struck(format!("the topic rule is {}", json!(rule))));
-        let mut ends = vec![Condition::Expiring, Condition::Refusing];
+        let mut ends = vec![Condition::Expiring, Condition::Dropping];
         if let Some(condition) = condition {
             ends.retain(|other| *other != condition);
             world.recorder.ledger.begin(condition, now);
@@ -261,6 +277,9 @@ impl Actions {
             (0..world.clients.len()).filter(|at| matches!(world.clients[*at].role, Role::Consumer(_)));
         let consumers: Vec<usize> = consumers.collect();
         let client = consumers[self.seed.below(consumers.len() as u64) as usize];
+        if self.giving_up.has_forgotten(client) {
+            return;
+        }
         world.clients[client].retired ^= true;
         if world.clients[client].retired {
             world.counts.add("long absences");
@@ -277,7 +296,7 @@ fn row(kind: AccessKind, name: &str, document: Option<Value>) -> AccessChange {
 
 /// Each client has a role of its own name.
 fn role(client: &str, is_withdrawn: bool) -> AccessChange {
-    let filters = ["#", "$dead_letter_shared/#"].into_iter().filter(|_| !is_withdrawn);
+    let filters = ["#", "$dead_letter/#", "$dead_letter_shared/#"].into_iter().filter(|_| !is_withdrawn);
     let rules: Vec<Value> = filters.map(|filter| json!({ "allow": "both", "topic": filter })).collect();
     let mount_point = Some(mount_point_of(client)).filter(|prefix| !prefix.is_empty());
     row(AccessKind::Role, client, Some(json!({ "rules": rules, "mount_point": mount_point })))

@@ -9,12 +9,13 @@ use holdfast_node::state::access::{AccessChange, AccessKind, AccessOp, AccessOut
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use crate::sim::ledger::Condition;
+use crate::sim::node::Node;
 use crate::sim::world::World;
 
 /// A role that nobody has. Each change of the meta group writes it, because a row that is deleted has no version.
 const SERIAL_ROLE: &str = "serial";
 /// Time after which an unanswered request is repeated, in microseconds.
-const ANSWER_MICROS_MAX: u64 = 2_000_000;
+pub(super) const ANSWER_MICROS_MAX: u64 = 2_000_000;
 /// Pause after a refusal, in microseconds.
 const PAUSE_MICROS: u64 = 50_000;
 
@@ -90,9 +91,12 @@ impl Changes {
 
 /// Passes a query to any node that serves. If there is none, its channel is closed.
 pub(super) fn ask(world: &mut World, query: Query) {
-    let serving: Vec<_> = world.hosts.iter().filter(|host| host.is_running() && host.is_serving()).collect();
-    let chosen = serving.get(world.seed.below(serving.len() as u64) as usize);
-    if let Some(node) = chosen.and_then(|host| host.node.as_ref()) {
+    if let Some(node) = any_serving_node(world) {
         node.ask(query);
     }
+}
+
+pub(super) fn any_serving_node(world: &mut World) -> Option<&Node> {
+    let serving: Vec<_> = world.hosts.iter().filter(|host| host.is_running() && host.is_serving()).collect();
+    serving.get(world.seed.below(serving.len() as u64) as usize)?.node.as_ref()
 }

@@ -15,7 +15,7 @@ pub(super) fn check(history: &History, ledger: &Ledger) -> Vec<String> {
     for recipient in recipients(history) {
         let mut wanted =
             probes.iter().map(|probe| probe.message).filter(|probe| recipient.reads(history, *probe));
-        if let Some(missed) = wanted.find(|probe| !recipient.delivered.contains(probe)) {
+        if let Some(missed) = wanted.find(|probe| !recipient.delivered.contains_key(probe)) {
             broken.push(format!(
                 "after the faults, {} did not reach {}",
                 history.describe(missed),

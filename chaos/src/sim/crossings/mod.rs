@@ -8,14 +8,16 @@
 mod heals;
 mod books_balance;
 mod actions;
+mod giving_up;
 mod retries;
+mod rule_letters;
+mod questions;
 mod stops;
 mod changes;
 #[cfg(test)]
 mod tests;
 
-use holdfast_node::admin::{Page, PageQuery, Query, SharedSubscription};
-use tokio::sync::oneshot;
+use holdfast_node::admin::{PageQuery, Query};
 
 use super::client::{Client, Role};
 use super::faults::FaultRates;
@@ -31,6 +33,7 @@ use super::{Sim, forgotten, one_node};
 use actions::Actions;
 use holdfast_chaos_checkers::check::Violation;
 use holdfast_chaos_checkers::history::{EventKind, History};
+use questions::{answer, wait};
 
 /// Promises whose checkers know no withdrawn permissions, dead letters or delays. [`books_balance`] replaces the first three.
 pub(super) const NOT_JUDGED: [&str; 6] = [
@@ -43,10 +46,6 @@ pub(super) const NOT_JUDGED: [&str; 6] = [
 ];
 /// A single node gets this many steps for each of `--steps`, and faults in one of them. Its steps do less than in other scenarios.
 const STEPS_OF_ONE_NODE: u32 = 5;
-/// Longest wait for changes and answers without faults, in microseconds.
-const WAIT_MICROS_MAX: u64 = 60_000_000;
-/// Longest step without faults, in microseconds.
-const QUIET_STEP_MICROS_MAX: u64 = 100;
 /// Times that a node is tried. It may need some seconds to see that its disk has room again.
 const PROBES_MAX: usize = 5;
 
@@ -76,6 +75,9 @@ pub(super) fn run(world: &mut World, sim: &Sim) {
         heal(world, sim, &mut actions);
         probe_nodes(world);
         read_counts(world);
+    }
+    if features.has(Feature::TopicRules) && !features.has(Feature::CollectedRuleLetters) {
+        rule_letters::read_owed(world);
     }
 }
 
@@ -165,6 +167,7 @@ fn heal(world: &mut World, sim: &Sim, actions: &mut Actions) {
         world.clients[client].retired = false;
     }
     wait_until_quiet(world, "after the faults");
+    actions.giving_up.end(world);
     world.end_delayed_wills();
 }
 
@@ -195,44 +198,18 @@ fn probe_nodes(world: &mut World) {
 
 /// Notes what the nodes have counted as dropped, and what they say of the shared subscriptions.
 fn read_counts(world: &mut World) {
-    let mut answer = oneshot::channel::<Page<SharedSubscription>>().1;
-    wait(world, "the list of shared subscriptions", |world| {
-        match answer.try_recv() {
-            Ok(page) => {
-                for share in page.items {
-                    let unfinished = share.unacknowledged + share.waiting;
-                    let status = ShareStatus { unfinished, dead_letters: share.dead_letters };
-                    world.recorder.ledger.shares.insert(share.share, status);
-                }
-                return true;
-            }
-            Err(oneshot::error::TryRecvError::Empty) => {}
-            Err(oneshot::error::TryRecvError::Closed) => {
-                let (reply, receiver) = oneshot::channel();
-                answer = receiver;
-                changes::ask(
-                    world,
-                    Query::SharedSubscriptions { page: PageQuery { limit: 100, after: None }, reply },
-                );
-            }
-        }
-        false
+    let page = answer(world, "the list of shared subscriptions", |node, reply| {
+        node.ask(Query::SharedSubscriptions { page: PageQuery { limit: 100, after: None }, reply });
     });
+    for share in page.into_iter().flat_map(|page| page.items) {
+        let unfinished = share.unacknowledged + share.waiting;
+        let status = ShareStatus { unfinished, dead_letters: share.dead_letters };
+        world.recorder.ledger.shares.insert(share.share, status);
+    }
     for host in &mut world.hosts {
         host.publish_counts();
         for (reason, count) in host.processes.iter().flat_map(|shared| shared.totals().activity().dropped) {
             *world.recorder.ledger.dropped.entry(reason).or_default() += count;
-        }
-    }
-}
-
-/// Runs steps without faults until something has happened.
-fn wait(world: &mut World, what: &str, mut has_happened: impl FnMut(&mut World) -> bool) {
-    let until = world.now() + WAIT_MICROS_MAX;
-    while world.failures.is_empty() && !has_happened(world) {
-        several_nodes::step(world, QUIET_STEP_MICROS_MAX, true);
-        if world.now() > until {
-            world.failures.push(format!("heals: waited in vain for {what}"));
         }
     }
 }

@@ -64,6 +64,43 @@ fn a_subscriber_is_owed_a_message_unless_its_role_is_withdrawn_after_it_was_sent
 }
 
 #[test]
+fn a_change_is_no_reason_for_a_gap_that_the_subscriber_had_passed_before() {
+    let next = Message { seq: 2, ..MESSAGE };
+    let mut history = history(None, &[MESSAGE, next]);
+    deliver(&mut history, next);
+    for condition in [withdrawn(), Condition::GivenUp("consumer".to_owned())] {
+        for (begin, is_excused) in [(Duration::from_millis(10_500), true), (second(20), false)] {
+            let mut ledger = Ledger::default();
+            ledger.begin(condition.clone(), begin);
+            assert_eq!(balances(&history, &ledger), is_excused, "{condition:?} from {begin:?}");
+        }
+    }
+}
+
+#[test]
+fn a_message_that_was_given_up_or_refused_by_a_rule_must_not_arrive() {
+    let mut history = history(None, &[RULED]);
+    let mut forgotten = Ledger::default();
+    forgotten.begin(Condition::GivenUp("consumer".to_owned()), Duration::from_millis(11_500));
+    let mut refused = Ledger::default();
+    refused.rule_letters.insert(RULED);
+    assert!(balances(&history, &forgotten) && balances(&history, &refused));
+    deliver(&mut history, RULED);
+    assert!(!balances(&history, &forgotten) && !balances(&history, &refused));
+}
+
+#[test]
+fn a_reset_gives_up_no_message_that_is_sent_after_its_confirmation() {
+    let history = history(Some(SHARE), &[MESSAGE]);
+    let reset = Condition::GivenUp(SHARE.to_owned());
+    let mut ledger = Ledger::default();
+    ledger.begin(reset.clone(), second(1));
+    assert!(balances(&history, &ledger));
+    ledger.end(&reset, second(2));
+    assert!(!balances(&history, &ledger));
+}
+
+#[test]
 fn under_a_policy_a_counted_drop_does_not_replace_the_dead_letter() {
     let history = history(Some(SHARE), &[MESSAGE]);
     let mut ledger = Ledger::default();
@@ -103,7 +140,7 @@ fn a_stored_retry_is_owed_anew_and_each_counted_dead_letter_has_to_arrive() {
 #[test]
 fn a_rule_excuses_only_the_messages_that_were_published_under_it() {
     let history = history(None, &[RULED]);
-    for condition in [Condition::Expiring, Condition::Refusing] {
+    for condition in [Condition::Expiring, Condition::Dropping] {
         for (begin, is_excused) in [(5, true), (20, false)] {
             let mut ledger = Ledger::default();
             ledger.dropped.insert("topic_rule".to_owned(), 1);

@@ -264,6 +264,7 @@ impl LeaderQuery for FindOwner {
 /// Disconnects a client for an operator, and removes its session with `forget`. The reply tells whether there was a
 /// session; it is dropped if no leader answers.
 pub(crate) fn disconnect(hub: &mut Hub, client_id: String, forget: bool, reply: oneshot::Sender<bool>) {
+    let forget = forget && !Fault::ForgetKeepsSession.is_in(hub.groups.fault);
     let group = hub.groups.route.session_group(&client_id);
     let query = FindOwner { client_id: client_id.clone() };
     leader_queries::ask(

@@ -123,11 +123,19 @@ pub enum Fault {
     RetainedNotMoved,
     /// The answer to a survey lacks its last retained message.
     SurveyLosesMessage,
+    /// An MQTT 3.x client gets an acknowledgement for a message that it may not publish.
+    AcknowledgeDenied,
+    /// A topic rule acknowledges a refused message of MQTT 3.x, and stores no dead letter.
+    RuleDropsRefused,
+    /// Retention ignores the dead letters that are owed.
+    FloorIgnoresLetters,
+    /// An operator is told that a session is forgotten, and it stays.
+    ForgetKeepsSession,
 }
 
 impl Fault {
     /// All faults with their names.
-    pub const ALL: [(&str, Fault); 59] = [
+    pub const ALL: [(&str, Fault); 63] = [
         ("ack-before-sync", Fault::AckBeforeSync),
         ("never-sync", Fault::NeverSync),
         ("forget-cursor", Fault::ForgetCursor),
@@ -187,6 +195,10 @@ impl Fault {
         ("session-kept-twice", Fault::SessionKeptTwice),
         ("retained-not-moved", Fault::RetainedNotMoved),
         ("survey-loses-message", Fault::SurveyLosesMessage),
+        ("acknowledge-denied", Fault::AcknowledgeDenied),
+        ("rule-drops-refused", Fault::RuleDropsRefused),
+        ("floor-ignores-letters", Fault::FloorIgnoresLetters),
+        ("forget-keeps-session", Fault::ForgetKeepsSession),
     ];
 
     /// The fault with this name.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_node_base::fault::Fault;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_state::session::claims::Claim;
 use holdfast_node_state::session::record::Position;
@@ -11,6 +12,9 @@ use crate::groups::table::Groups;
 
 /// Lowers the floor of the sessions to the oldest owed letter of a partition.
 pub(super) fn with_dead_letters(floors: Floors, partition: Partition, groups: &Groups) -> Floors {
+    if Fault::FloorIgnoresLetters.is_in(groups.fault) {
+        return floors;
+    }
     let oldest = groups.machines.partitions[partition.index()].dead_letters.iter().next();
     Floors { sessions: oldest.map_or(floors.sessions, |(offset, _)| offset.min(floors.sessions)), ..floors }
 }

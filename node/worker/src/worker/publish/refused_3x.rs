@@ -2,6 +2,7 @@
 
 use holdfast_codec::{Publish, Qos, ReasonCode, Version};
 use holdfast_node_access::logins::ProviderReason;
+use holdfast_node_base::fault::Fault;
 use holdfast_node_base::refused_3x::Refused3x;
 use holdfast_node_base::topic::bridge_state;
 use holdfast_node_channel::ConnectionKey;
@@ -20,6 +21,9 @@ const ALTERNATIVE: &str =
 
 /// Whether the client is disconnected for a PUBLISH whose message is stored nowhere.
 pub(super) fn disconnects(conns: &mut Connections, key: ConnectionKey, publish: &Publish<'_>) -> bool {
+    if Fault::AcknowledgeDenied.is_in(conns.env.settings.fault) {
+        return false;
+    }
     let setting = conns.env.settings.refused_3x;
     let session = conns.open_session(key);
     session.version < Version::V5

@@ -2,6 +2,7 @@
 
 use holdfast_codec::{Publish, ReasonCode, Version};
 use holdfast_node_access::logins::ProviderReason;
+use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::refused_3x::Refused3x;
@@ -71,12 +72,14 @@ impl Publisher {
             let reason = ProviderReason::failure("topic rules", format!("{refusal} (access.refused_3x)"));
             return self.disconnect_3x(conns, key, message.topic, reason, ReasonCode::PayloadFormatInvalid);
         }
+        let keeps_letter =
+            refusal.keeps_dead_letter && !Fault::RuleDropsRefused.is_in(conns.env.settings.fault);
         let date = conns.env.date();
         let session = conns.open_session(key);
         keep_rule_name(session, publish, refusal);
         // A disconnect would make a device, or the target of a bridge, repeat the message without end.
         let cannot_be_told = session.version < Version::V5 || session.client.integration.is_some();
-        if !(cannot_be_told && publish.packet_id.is_some() && refusal.keeps_dead_letter) {
+        if !(cannot_be_told && publish.packet_id.is_some() && keeps_letter) {
             return self.refuse_with(conns, key, publish, ReasonCode::PayloadFormatInvalid);
         }
         if conns.env.context.shared.dead_letters.is_stopped(&dead_letter_topic(&refusal.rule)) {

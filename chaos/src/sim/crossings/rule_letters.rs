@@ -1,0 +1,63 @@
+//! The dead letters of the topic rule that nobody has collected. They are owed, so a list has them whatever retention has deleted.
+//!
+//! The list is read as `holdfast topic-rule dead-letters` does: first from the history, and then the leaders say which are owed.
+
+use std::time::Duration;
+
+use holdfast_node::admin::{LetterOffsets, LetterQuery, Query};
+use holdfast_node::history::{
+    HistoryCursor, HistoryError, HistoryFilter, HistoryPage, HistoryQuery, HistoryRequest, LoggedMessage,
+};
+
+use super::questions::answer;
+use crate::sim::consumer::{RULE_LETTERS, parse_rule_letter};
+use crate::sim::world::World;
+
+/// Letters of one page, at most.
+const PAGE_MESSAGES_MAX: usize = 50;
+
+/// Enters the owed letters into the ledger.
+pub(super) fn read_owed(world: &mut World) {
+    let mut from = Some(HistoryCursor::default());
+    while let Some(cursor) = from {
+        let page: Option<HistoryPage> = answer(world, "a page of dead letters", |node, reply| {
+            // After an error the reply is dropped, and another node is asked.
+            let reply =
+                Box::new(|page: Result<HistoryPage, HistoryError>| drop(page.map(|page| reply.send(page))));
+            node.ask_history(HistoryRequest::Page(Box::new(query(cursor.clone())), reply));
+        });
+        let Some(page) = page else { return };
+        enter_owed(world, &page.messages);
+        from = page.next;
+    }
+}
+
+fn enter_owed(world: &mut World, letters: &[LoggedMessage]) {
+    if letters.is_empty() {
+        return;
+    }
+    let mut offsets = LetterOffsets::new();
+    letters.iter().for_each(|letter| offsets.entry(letter.partition).or_default().push(letter.offset));
+    let owed = answer(world, "the owed dead letters", |node, reply| {
+        node.ask(Query::DeadLetters(LetterQuery::FindOwed(offsets.clone(), reply)));
+    });
+    let Some(owed) = owed else { return };
+    for letter in letters.iter().filter(|letter| owed[&letter.partition].offsets.contains(&letter.offset)) {
+        world.counts.add("owed dead letters at the end");
+        let record = letter.record();
+        world.recorder.ledger.rule_letters.extend(parse_rule_letter(record.topic, record.payload));
+    }
+}
+
+fn query(from: HistoryCursor) -> HistoryQuery {
+    HistoryQuery {
+        filter: HistoryFilter { reads_bundles: true, ..HistoryFilter::topics(RULE_LETTERS) },
+        from,
+        until: u64::MAX,
+        below: Vec::new(),
+        messages_max: PAGE_MESSAGES_MAX,
+        bytes_max: usize::MAX,
+        read_max: u64::MAX,
+        time_max: Duration::MAX,
+    }
+}
