@@ -1,5 +1,5 @@
-//! The promise of features that cross: each acknowledged message, for each consumer that is entitled to it, is delivered, is a
-//! dead letter, or is a counted drop.
+//! The promise of features that cross: each acknowledged message has one end for each consumer that is entitled to it. It is
+//! delivered, is a dead letter, or was given up by the operator. A change gives up as many messages as it has announced.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 pub enum Guarantee {
     /// Repeats are allowed.
     AtLeastOnce,
-    /// A repeat is a violation.
+    /// A repeat is a violation. A message that has arrived may also be a dead letter, because its acknowledgement may be lost.
+    NoRepeats,
+    /// A repeat is a violation, and so is the dead letter of a message that has arrived.
     ExactlyOnce,
 }
 
@@ -40,15 +42,24 @@ struct Entry {
     has_dead_letter: bool,
     /// The consumer is no longer entitled to it.
     is_excused: bool,
+    /// It is among the messages of which a change has announced to give up some.
+    is_at_stake: bool,
     may_repeat: bool,
+    /// A trace has said that the consumer has got it, when it had not.
+    has_false_trace: bool,
 }
 
 impl Entry {
+    fn is_missing(&self) -> bool {
+        self.answer == Answer::Acknowledged && self.deliveries == 0 && !self.has_dead_letter
+    }
+
     fn is_owed(&self) -> bool {
-        self.answer == Answer::Acknowledged
-            && !self.is_excused
-            && self.deliveries == 0
-            && !self.has_dead_letter
+        self.is_missing() && !self.is_excused && !self.is_at_stake
+    }
+
+    fn is_given_up(&self) -> bool {
+        self.is_missing() && self.is_at_stake
     }
 }
 
@@ -61,12 +72,14 @@ pub struct Account {
     foreign: Vec<String>,
     /// Drops that the broker has counted. A counter does not say which messages they were.
     counted_drops: usize,
+    /// Messages that changes have announced to give up.
+    announced: usize,
 }
 
 impl Account {
     /// An account without messages.
     pub fn new(guarantee: Guarantee) -> Self {
-        Self { guarantee, entries: BTreeMap::new(), foreign: Vec::new(), counted_drops: 0 }
+        Self { guarantee, entries: BTreeMap::new(), foreign: Vec::new(), counted_drops: 0, announced: 0 }
     }
 
     /// Notes a message before it is published.
@@ -100,6 +113,28 @@ impl Account {
         self.counted_drops = 0;
     }
 
+    /// Ends the entitlement to one message, such as one that expires.
+    pub fn excuse(&mut self, message: u64) {
+        self.entries.entry(message).or_default().is_excused = true;
+    }
+
+    /// Notes a change that has announced to give up `count` messages. It may choose them only among `at_stake`.
+    pub fn announce(&mut self, count: usize, at_stake: impl IntoIterator<Item = u64>) {
+        self.announced += count;
+        at_stake.into_iter().for_each(|message| self.entries.entry(message).or_default().is_at_stake = true);
+    }
+
+    /// Notes that a trace says that the consumer has got and acknowledged a message.
+    pub fn trace_as_delivered(&mut self, message: u64) {
+        let entry = self.entries.entry(message).or_default();
+        entry.has_false_trace |= entry.deliveries == 0;
+    }
+
+    /// Whether the consumer has got a message.
+    pub fn has_received(&self, message: u64) -> bool {
+        self.entries.get(&message).is_some_and(|entry| entry.deliveries > 0)
+    }
+
     /// The acknowledged messages.
     pub fn acknowledged(&self) -> BTreeSet<u64> {
         self.matching(|entry| entry.answer == Answer::Acknowledged).collect()
@@ -107,7 +142,8 @@ impl Account {
 
     /// Whether the messages below this number have settled.
     pub fn is_settled_below(&self, end: u64) -> bool {
-        self.entries.range(..end).filter(|(_, entry)| entry.is_owed()).count() <= self.counted_drops
+        let count = |is: fn(&Entry) -> bool| self.entries.range(..end).filter(|(_, entry)| is(entry)).count();
+        count(Entry::is_owed) <= self.counted_drops && count(Entry::is_given_up) <= self.announced
     }
 
     /// The account of a cluster that is restored from a backup that has just ended. `acknowledged` is from its beginning.
@@ -124,7 +160,7 @@ impl Account {
     pub fn summary(&self) -> String {
         let acknowledged = self.acknowledged().len();
         let letters = self.matching(|entry| entry.has_dead_letter).count();
-        let excused = self.matching(|entry| Entry { is_excused: false, ..*entry }.is_owed()).count();
+        let excused = self.matching(Entry::is_missing).count();
         format!(
             "{acknowledged} acknowledged, {letters} dead letters, {excused} no longer owed or counted as dropped"
         )
@@ -133,22 +169,36 @@ impl Account {
     /// Describes each violation of the promise.
     pub fn violations(&self) -> Vec<String> {
         let mut found = Vec::new();
+        let given_up = self.matching(Entry::is_given_up).count();
+        if given_up != self.announced {
+            found.push(format!(
+                "the change has announced {} messages, and given up {given_up}",
+                self.announced
+            ));
+        }
         let mut report = |what: &str, messages: Vec<u64>| {
             let first = &messages[..messages.len().min(5)];
             found
                 .extend((!first.is_empty()).then(|| format!("{} {what}, such as {first:?}", messages.len())));
         };
-        if !self.is_settled_below(u64::MAX) {
+        if self.matching(Entry::is_owed).count() > self.counted_drops {
             let what =
                 format!("acknowledged messages are missing ({} drops were counted)", self.counted_drops);
             report(&what, self.matching(Entry::is_owed).collect());
         }
         if self.guarantee == Guarantee::ExactlyOnce {
+            let both =
+                self.matching(|entry| entry.deliveries > 0 && entry.has_dead_letter && !entry.may_repeat);
+            report("messages have arrived and are dead letters too", both.collect());
+        }
+        if self.guarantee != Guarantee::AtLeastOnce {
             let repeated = self.matching(|entry| entry.deliveries > 1 && !entry.may_repeat);
             report("messages have arrived twice", repeated.collect());
         }
         let refused = self.matching(|entry| entry.answer == Answer::Refused && entry.deliveries > 0);
         report("refused messages have arrived", refused.collect());
+        let traced = self.matching(|entry| entry.has_false_trace);
+        report("messages were traced as delivered when they had not arrived", traced.collect());
         found.extend(self.foreign.first().map(|payload| format!("{payload:?} was not published for it")));
         found
     }
@@ -193,6 +243,39 @@ mod tests {
             let found = account(&["1", "2", "3", extra]).violations();
             assert!(found.len() == 1 && found[0].contains(words), "{found:?}");
         }
+    }
+
+    #[test]
+    fn a_message_has_one_end() {
+        let mut account = account(&["1", "2", "3"]);
+        account.receive(b"2", Receipt::DeadLetter);
+        assert_eq!(account.violations(), ["1 messages have arrived and are dead letters too, such as [2]"]);
+        assert!(Account { guarantee: Guarantee::NoRepeats, ..account }.violations().is_empty());
+    }
+
+    #[test]
+    fn a_change_gives_up_as_many_messages_as_it_has_announced_and_no_others() {
+        let violations = |announced: usize, delivered: &[&str]| {
+            let mut account = account(delivered);
+            account.announce(announced, [1, 2]);
+            account.violations()
+        };
+        assert!(violations(2, &["3"]).is_empty() && violations(1, &["2", "3"]).is_empty());
+        assert_eq!(violations(1, &["3"]), ["the change has announced 1 messages, and given up 2"]);
+        assert_eq!(violations(2, &["1", "3"]), ["the change has announced 2 messages, and given up 1"]);
+        assert!(violations(2, &[])[0].ends_with("such as [3]"));
+    }
+
+    #[test]
+    fn a_trace_must_not_be_ahead_of_the_delivery() {
+        let mut account = account(&["1", "2"]);
+        account.trace_as_delivered(2);
+        account.trace_as_delivered(3);
+        account.receive(b"3", Receipt::Delivery);
+        assert_eq!(
+            account.violations(),
+            ["1 messages were traced as delivered when they had not arrived, such as [3]"]
+        );
     }
 
     #[test]

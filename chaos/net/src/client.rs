@@ -60,6 +60,18 @@ impl Client {
         will: Option<&Will<'_>>,
         timeout: Duration,
     ) -> io::Result<(Client, Connack)> {
+        let mut out = Vec::new();
+        wire::connect_with(&mut out, connect, will, endpoint.login());
+        Client::open_encoded(endpoint, connect.level, &out, timeout)
+    }
+
+    /// Like [`Client::open`], with a CONNECT that the caller has encoded.
+    pub fn open_encoded(
+        endpoint: &Endpoint,
+        level: Level,
+        connect: &[u8],
+        timeout: Duration,
+    ) -> io::Result<(Client, Connack)> {
         let stream = TcpStream::connect_timeout(&endpoint.address, timeout)?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(READ_TIMEOUT))?;
@@ -70,13 +82,11 @@ impl Client {
             unsent: Vec::new(),
             unwritten: None,
             receive_maximum: u16::MAX,
-            level: connect.level,
+            level,
             buffer: Vec::new(),
             last_read_at: Instant::now(),
         };
-        let mut out = Vec::new();
-        wire::connect_with(&mut out, connect, will, endpoint.login());
-        client.send(&out)?;
+        client.send(connect)?;
         let deadline = Instant::now() + timeout;
         let mut connack = None;
         let mut announced_maximum = u16::MAX;

@@ -1,5 +1,6 @@
 //! Changes of a storm's own cluster through the admin API, while nodes fail.
 
+use std::fmt::Write as _;
 use std::fs;
 use std::io;
 use std::time::{Duration, Instant};
@@ -64,6 +65,14 @@ pub(super) fn send(
     let config = Agent::config_builder().timeout_global(Some(REQUEST_TIMEOUT)).http_status_as_error(false);
     let mut response = config.proxy(None).build().new_agent().run(request).map_err(io::Error::other)?;
     Ok((response.status().as_u16(), response.body_mut().read_to_string().map_err(io::Error::other)?))
+}
+
+/// A value for the path or the query of a URL.
+pub(super) fn escaped(text: &str) -> String {
+    text.bytes().fold(String::new(), |mut escaped, byte| {
+        let _ = write!(escaped, "%{byte:02X}");
+        escaped
+    })
 }
 
 /// Pauses or resumes all integrations. `operation` is the last part of the route.

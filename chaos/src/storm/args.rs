@@ -8,6 +8,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use holdfast_node::admin::ApiArgs;
 
+use super::nemesis::FILL_DISK;
 use super::{Outcome, Storm, crossings, nemesis};
 use crate::broker::find_holdfast;
 use crate::cluster::{Cluster, ClusterConfig, Hooks};
@@ -16,6 +17,8 @@ use crate::seed::Seed;
 
 /// Settings of the nodes: logs are compacted early, so that a node that was away for long needs a snapshot.
 const SETTINGS: [(&str, &str); 2] = [("HOLDFAST_RETENTION_AGE", "1m"), ("HOLDFAST_RETENTION_BYTES", "1MiB")];
+/// In the scenario `crossings`, one of this many seeds leaves retention and storage at their defaults.
+const SEEDS_FOR_DEFAULTS: u64 = 4;
 
 /// The clients and faults of a storm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -128,7 +131,9 @@ impl StormArgs {
                 "--scenario crossings works neither with --targets nor with --secured",
             ));
         }
-        let mut storm = Storm::with_faults(self.cluster()?, self.seed, names, &nemesis::of_crossings())?;
+        let mut faults = nemesis::of_crossings();
+        faults.retain(|fault| fault.name != FILL_DISK || !self.has_default_storage());
+        let mut storm = Storm::with_faults(self.cluster()?, self.seed, names, &faults)?;
         let directory = storm.cluster.directory().map(PathBuf::from);
         storm.restored_node = Some(ClusterConfig { nodes: 1, spares: 0, directory, ..self.config()? });
         Ok(storm)
@@ -158,11 +163,22 @@ impl StormArgs {
         Cluster::local(&self.config()?, &mut Seed::new(!self.seed))
     }
 
+    /// A disk of the default size cannot be filled.
+    fn has_default_storage(&self) -> bool {
+        self.scenario == Scenario::Crossings
+            && self.seed % SEEDS_FOR_DEFAULTS == SEEDS_FOR_DEFAULTS - 1
+            && !self.nemesis.iter().any(|name| name == FILL_DISK)
+    }
+
     fn config(&self) -> io::Result<ClusterConfig> {
-        let of_scenario = crossings::SETTINGS.into_iter().filter(|_| self.scenario == Scenario::Crossings);
+        let of_scenario = match self.scenario {
+            Scenario::Standard => SETTINGS.to_vec(),
+            Scenario::Crossings if self.has_default_storage() => crossings::SETTINGS.to_vec(),
+            Scenario::Crossings => [&SETTINGS[..], &crossings::SETTINGS, &[crossings::SMALL_DISK]].concat(),
+        };
         let mode = self.ignore_local_replicas.then_some(("HOLDFAST_IGNORE_LOCAL_REPLICAS", "1"));
         let replacement = (self.nodes > 3).then_some(("HOLDFAST_CLUSTER_REPLACE_AFTER", "5s"));
-        let environment = SETTINGS.into_iter().chain(of_scenario).chain(mode).chain(replacement);
+        let environment = of_scenario.into_iter().chain(mode).chain(replacement);
         Ok(ClusterConfig {
             binary: find_holdfast(self.holdfast.as_deref())?,
             nodes: usize::from(self.nodes),

@@ -217,12 +217,15 @@ impl StormRun<'_> {
         Ok(())
     }
 
-    /// Prints the summaries, and notes the violations.
+    /// Prints the results, and notes the violations.
     fn note(&mut self, results: impl IntoIterator<Item = Result<String, String>>) -> io::Result<()> {
         for result in results {
             match result {
                 Ok(summary) => self.print(&summary)?,
-                Err(violation) => self.failures.push(violation),
+                Err(violation) => {
+                    self.print(&violation)?;
+                    self.failures.push(violation);
+                }
             }
         }
         Ok(())
@@ -283,7 +286,7 @@ impl StormRun<'_> {
         }
         self.print("no more faults: waiting for all deliveries")?;
         if !self.context.is_aborted() {
-            self.note(self.crossings.map(Crossings::finish_actions))?;
+            self.note_checks(self.crossings.map(Crossings::finish_actions).unwrap_or_default())?;
             self.failures.extend(drain(&signals, QUIET));
             self.note(self.work_queue.map(WorkQueue::settle))?;
             self.note(self.republish.map(Republish::settle))?;

@@ -17,6 +17,8 @@ pub(super) const SILENCE_MAX: Duration = Duration::from_secs(5);
 pub(super) const HEAL_MAX: Duration = Duration::from_secs(240);
 /// Enough topics to reach every partition.
 pub(super) const BALLAST_TOPICS: u64 = 64;
+/// Expiry of a durable session, in seconds.
+pub(super) const SESSION_EXPIRY: u32 = 86_400;
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
 pub(super) fn is_running(context: &StormContext<'_>) -> bool {
@@ -41,23 +43,17 @@ pub(super) fn stay_connected(
 
 /// Connects with a durable session. After a failure it waits a moment, so the caller may try again at once.
 pub(super) fn connect_durable(endpoint: &Endpoint, client_id: &str) -> Option<Client> {
-    connect(endpoint, client_id, 86_400)
+    connect(endpoint, client_id, Level::V5, SESSION_EXPIRY)
 }
 
 /// As [`connect_durable`], with a session that ends with its connection.
 pub(super) fn connect_clean(endpoint: &Endpoint, client_id: &str) -> Option<Client> {
-    connect(endpoint, client_id, 0)
+    connect(endpoint, client_id, Level::V5, 0)
 }
 
-fn connect(endpoint: &Endpoint, client_id: &str, expiry: u32) -> Option<Client> {
-    let connect = Connect {
-        level: Level::V5,
-        client_id,
-        clean: expiry == 0,
-        keep_alive: 0,
-        expiry,
-        receive_maximum: 0,
-    };
+/// As [`connect_durable`], with any version. `expiry` is in seconds; 0: the session ends with its connection.
+pub(super) fn connect(endpoint: &Endpoint, client_id: &str, level: Level, expiry: u32) -> Option<Client> {
+    let connect = Connect { level, client_id, clean: expiry == 0, keep_alive: 0, expiry, receive_maximum: 0 };
     let accepted =
         Client::open(endpoint, &connect, SILENCE_MAX).ok().filter(|(_, connack)| connack.code == 0);
     if accepted.is_none() {

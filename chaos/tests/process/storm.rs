@@ -1,5 +1,7 @@
 //! Storms over a real node with all faults, and with a fault in the node's code.
 
+use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use holdfast_chaos::cluster::{Cluster, ClusterConfig, Hooks};
@@ -107,23 +109,48 @@ fn number(variable: &str, default: u64) -> u64 {
     }
 }
 
-/// Only the command offers this scenario.
+/// The command for a storm of the scenario `crossings` over one node. Only the command offers this scenario.
+fn crossings(directory: &Path, seed: u64, seconds: u64) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast-chaos"));
+    command
+        .args(["storm", "--scenario", "crossings", "--nodes", "1", "--nemesis", "kill,rolling-restart"])
+        .args(["--rate", "5", "--patience", "60s"])
+        .args(["--seed", &seed.to_string()])
+        .args(["--duration", &seconds.to_string()])
+        .arg("--holdfast")
+        .arg(binary::holdfast())
+        // A storm that fails keeps the data of its nodes.
+        .env("TMPDIR", directory)
+        .current_dir(directory);
+    command
+}
+
 #[test]
 fn the_books_of_features_that_cross_balance_also_after_a_restore() {
     let directory = tempfile::tempdir().expect("a directory");
-    let output = std::process::Command::new(env!("CARGO_BIN_EXE_holdfast-chaos"))
-        .args(["storm", "--scenario", "crossings", "--nodes", "1", "--nemesis", "kill,rolling-restart"])
-        .args(["--rate", "5", "--patience", "60s"])
-        .args(["--seed", &number("STORM_SEED", SEED_OF_ALL_PARTS).to_string()])
-        .args(["--duration", &number("STORM_SECONDS", 10).to_string()])
-        .arg("--holdfast")
-        .arg(binary::holdfast())
-        .current_dir(directory.path())
-        .output()
-        .expect("the command runs");
+    let seed = number("STORM_SEED", SEED_OF_ALL_PARTS);
+    let output =
+        crossings(directory.path(), seed, number("STORM_SECONDS", 10)).output().expect("the command runs");
     let progress = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{progress}{}", String::from_utf8_lossy(&output.stdout));
-    for line in ["after the restore: thresholds: crossed on", "after the restore: backlog_is_delivered: "] {
+    for line in [
+        "judged, of 12 kinds of change",
+        "after the restore: thresholds: crossed on",
+        "after the restore: backlog_is_delivered: ",
+    ] {
         assert!(progress.contains(line), "{progress}");
+    }
+}
+
+/// Shows that the trials can fail. The fault exists in debug builds only.
+#[test]
+fn trials_reveal_a_harm_and_a_trace_that_leave_out_messages_in_flight() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut command = crossings(directory.path(), SEED_OF_ALL_PARTS, 1);
+    let output = command.env("HOLDFAST_FAULT", "status-omits-flights").output().expect("the command runs");
+    let progress = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success(), "{progress}");
+    for violation in ["the change has announced", "were traced as delivered when they had not arrived"] {
+        assert!(progress.contains(violation), "{progress}");
     }
 }

@@ -89,6 +89,8 @@ const FOUND_AT_ONCE: &[(Fault, &str, u8, u64)] = &[
     (Fault::StartNotAdded, "backlog_agrees", 1, 68),
     (Fault::ForgetCursor, "backlog_is_delivered", 1, 1),
 ];
+/// Faults that show only in the admin API. `chaos/tests/process/storm.rs` has their tests.
+const FOUND_BY_STORMS: &[Fault] = &[Fault::StatusOmitsFlights];
 /// Faults in code that runs only without a local replica.
 const WITHOUT_REPLICAS: &[Fault] = &[Fault::SurveyLosesMessage, Fault::AcceptFormerFeed];
 /// Simulations of each fault, at most.
@@ -147,6 +149,7 @@ in_parts! {
 fn every_promise_and_every_fault_is_tested() {
     let promises: BTreeSet<&str> = FAULTS.iter().map(|(_, promise, ..)| *promise).collect();
     assert_eq!(promises, PROMISES.iter().map(|promise| promise.name).collect());
-    let faults: BTreeSet<&str> = FAULTS.iter().chain(FOUND_AT_ONCE).map(|(fault, ..)| fault.name()).collect();
+    let simulated = FAULTS.iter().chain(FOUND_AT_ONCE).map(|(fault, ..)| fault);
+    let faults: BTreeSet<&str> = simulated.chain(FOUND_BY_STORMS).map(|fault| fault.name()).collect();
     assert_eq!(faults, Fault::ALL.iter().map(|(name, _)| *name).collect());
 }

@@ -76,7 +76,27 @@ pub fn connect_with(
     will: Option<&Will<'_>>,
     login: Option<&Login>,
 ) {
-    let mut properties = Vec::new();
+    connect_with_properties(out, connect, will, login, Vec::new());
+}
+
+/// Appends a CONNECT of MQTT 5.0 with a Maximum Packet Size.
+pub fn connect_limited(
+    out: &mut Vec<u8>,
+    connect: &Connect<'_>,
+    login: Option<&Login>,
+    packet_bytes_max: u32,
+) {
+    let property = [&[0x27][..], &packet_bytes_max.to_be_bytes()].concat();
+    connect_with_properties(out, connect, None, login, property);
+}
+
+fn connect_with_properties(
+    out: &mut Vec<u8>,
+    connect: &Connect<'_>,
+    will: Option<&Will<'_>>,
+    login: Option<&Login>,
+    mut properties: Vec<u8>,
+) {
     if connect.expiry > 0 {
         properties.push(0x11);
         properties.extend_from_slice(&connect.expiry.to_be_bytes());

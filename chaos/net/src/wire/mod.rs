@@ -9,7 +9,8 @@ pub use decode::{Packet, ProtocolError, take};
 #[doc(hidden)]
 pub use encode::subscribe_from;
 pub use encode::{
-    Connect, Login, Publish, Will, ack, connect, connect_with, disconnect, ping, publish, subscribe,
+    Connect, Login, Publish, Will, ack, connect, connect_limited, connect_with, disconnect, ping, publish,
+    subscribe,
 };
 
 mod decode;

@@ -1,6 +1,5 @@
 //! A real cluster under audit: MQTT over sockets, and the admin API.
 
-use std::fmt::Write as _;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -11,6 +10,7 @@ use holdfast_chaos_checkers::readers::{Backlog, Listing, Trace};
 use holdfast_node::clock::parse_rfc_3339;
 use serde_json::Value;
 
+use super::super::api::escaped;
 use super::super::context::StormContext;
 use crate::audit::{Reply, Site};
 use crate::client::Client;
@@ -60,14 +60,6 @@ impl<'a> StormSite<'a> {
             Err(error) => Err(failed(error.to_string())),
         }
     }
-}
-
-/// A value for the query of a URL.
-fn escaped(text: &str) -> String {
-    text.bytes().fold(String::new(), |mut escaped, byte| {
-        let _ = write!(escaped, "%{byte:02X}");
-        escaped
-    })
 }
 
 /// The message of the workload in a message of the API.

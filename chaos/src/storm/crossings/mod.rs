@@ -4,6 +4,7 @@
 //! backup which was made under traffic.
 
 mod backup;
+mod trials;
 mod operator;
 mod consumers;
 mod sources;
@@ -21,6 +22,7 @@ use serde_json::Value;
 use self::backup::Backup;
 use self::operator::Operator;
 use self::parts::HOOK;
+use self::trials::Trials;
 use self::world::World;
 use super::api;
 use super::audit::{self, Past};
@@ -33,11 +35,10 @@ use crate::wait::wait_until;
 use crate::workload::recorder::Signals;
 
 /// Settings of the nodes, beside those of every storm.
-pub(super) const SETTINGS: [(&str, &str); 3] = [
-    ("HOLDFAST_ALLOW_ANONYMOUS", "true"),
-    ("HOLDFAST_INTEGRATIONS_TARGETS_ALLOWED", "127.0.0.1"),
-    ("HOLDFAST_STORAGE_BYTES_MAX", "96MiB"),
-];
+pub(super) const SETTINGS: [(&str, &str); 2] =
+    [("HOLDFAST_ALLOW_ANONYMOUS", "true"), ("HOLDFAST_INTEGRATIONS_TARGETS_ALLOWED", "127.0.0.1")];
+/// The limit that `fill-disk` reaches.
+pub(super) const SMALL_DISK: (&str, &str) = ("HOLDFAST_STORAGE_BYTES_MAX", "96MiB");
 /// Reshapes of one storm. One that the faults do not allow until their end is left out.
 const RESHAPES: usize = 2;
 /// Pause after a backup that has failed.
@@ -47,6 +48,7 @@ const RESTORED_TRAFFIC: Duration = Duration::from_secs(5);
 
 pub(super) struct Crossings {
     world: World,
+    trials: Trials,
     seed: Seed,
     /// Tells the operator that the faults are over.
     is_ending: AtomicBool,
@@ -61,6 +63,7 @@ impl Crossings {
         let world = World::create(context, &mut seed)?;
         Ok(Self {
             world,
+            trials: Trials::new(context)?,
             seed,
             is_ending: AtomicBool::new(false),
             reshapes: AtomicUsize::new(0),
@@ -84,7 +87,14 @@ impl Crossings {
     ) {
         self.start_clients(scope, context);
         scope.spawn(move || {
-            let result = self.operate(context, auditor, duration);
+            let result = thread::scope(|scope| {
+                scope.spawn(|| self.trials.run(context, self.seed.clone().branch().branch()));
+                let result = self.operate(context, auditor, duration);
+                self.world.are_sources_paused.store(true, Ordering::SeqCst);
+                self.trials.end_faults();
+                result
+            });
+            self.world.are_sources_paused.store(false, Ordering::SeqCst);
             *self.operator_result.lock().unwrap_or_else(PoisonError::into_inner) = Some(result);
         });
     }
@@ -142,9 +152,16 @@ impl Crossings {
         Ok((actions, backup.map_or_else(|| backup::take(&self.world, context, auditor), Ok)?))
     }
 
-    /// Lets the operator finish while the clients still publish. Returns a summary, or the action that has failed.
-    pub(super) fn finish_actions(&self) -> Result<String, String> {
+    /// Lets the operator and the trials finish while the clients still publish. Returns lines as [`Crossings::settle`] does.
+    pub(super) fn finish_actions(&self) -> Vec<Result<String, String>> {
         self.is_ending.store(true, Ordering::SeqCst);
+        let mut lines = vec![self.wait_for_operator()];
+        lines.extend(self.trials.lines());
+        lines
+    }
+
+    /// Returns a summary, or the action that has failed.
+    fn wait_for_operator(&self) -> Result<String, String> {
         loop {
             match &*self.operator_result.lock().unwrap_or_else(PoisonError::into_inner) {
                 Some(Ok((actions, _))) => {

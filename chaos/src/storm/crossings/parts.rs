@@ -2,7 +2,7 @@
 //!
 //! Their topics begin with `$`, or lie below a mount point that the other clients of a storm may not read.
 
-use holdfast_chaos_checkers::books::Guarantee::{self, AtLeastOnce, ExactlyOnce};
+use holdfast_chaos_checkers::books::Guarantee::{self, AtLeastOnce, ExactlyOnce, NoRepeats};
 use holdfast_chaos_checkers::books::Receipt;
 use serde_json::{Value, json};
 
@@ -108,7 +108,7 @@ pub(super) const ALL: &[Part] = &[
     Part {
         name: SHARE,
         source: source(SourceKind::Publish, "$cross/share"),
-        accounts: &[("share whose policy is removed", ExactlyOnce)],
+        accounts: &[("share whose policy is removed", NoRepeats)],
         consumers: &[
             user("share-1", SHARE_FILTER, Behavior::Steady),
             user("share-2", SHARE_FILTER, Behavior::Steady),
@@ -165,7 +165,10 @@ pub(super) const ALL: &[Part] = &[
         name: RULED,
         source: source(SourceKind::Publish, "$cross/ruled"),
         accounts: &[("topic with a rule", ExactlyOnce)],
-        consumers: &[anonymous("ruled", "$cross/ruled/#")],
+        consumers: &[
+            anonymous("ruled", "$cross/ruled/#"),
+            dead_letters("ruled-letters", "$dead_letter/rule:ruled"),
+        ],
         integrations: &[],
     },
 ];

@@ -1,4 +1,6 @@
 //! The clients whose messages enter the books. None sends a message twice.
+//!
+//! Half of their connections use MQTT 3.1.1, which has no way to refuse a message.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -8,7 +10,7 @@ use std::time::{Duration, Instant};
 use holdfast_chaos_checkers::books::Answer;
 
 use super::super::context::{StormContext, random_duration};
-use super::super::side_client::{SILENCE_MAX, connect_clean, is_running};
+use super::super::side_client::{SILENCE_MAX, connect, is_running};
 use super::parts::{Part, SourceKind};
 use super::world::World;
 use crate::client::Client;
@@ -19,6 +21,8 @@ use crate::workload::recorder::Signals;
 
 /// Messages that are under way together, at most.
 const BURST_MAX: u64 = 12;
+/// A connection ends after one of this many bursts.
+const BURSTS_OF_CONNECTION: u64 = 16;
 const TOPICS: u64 = 24;
 const DELAY_SECONDS_MAX: u64 = 15;
 const IDLE_INTERVAL: Duration = Duration::from_millis(50);
@@ -27,23 +31,33 @@ const IDLE_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) fn run(world: &World, context: &StormContext<'_>, part: &Part, mut seed: Seed) {
     let mut client = None;
     while is_running(context) {
-        if !Signals::on(&context.signals.publish) || !world.have_all_subscribed() {
+        let is_paused = !Signals::on(&context.signals.publish) || Signals::on(&world.are_sources_paused);
+        if is_paused || !world.have_all_subscribed() {
             thread::sleep(IDLE_INTERVAL);
         } else if part.source.kind == SourceKind::Will {
             leave_will(world, context, part, &mut seed);
-        } else if let Some(open) = &mut client {
-            if publish_burst(world, open, part, &mut seed).is_err() {
+        } else if let Some((open, level)) = &mut client {
+            if publish_burst(world, open, *level, part, &mut seed).is_err()
+                || seed.below(BURSTS_OF_CONNECTION) == 0
+            {
                 client = None;
             }
             wait_until(random_duration(&mut seed, 0, 250), || Signals::on(&world.is_backing_up));
         } else {
             let endpoint = world.endpoint(context, part.source.user, &mut seed);
-            client = connect_clean(&endpoint, &format!("{}-source", part.name));
+            let level = [Level::V4, Level::V5][seed.below(2) as usize];
+            client = connect(&endpoint, &format!("{}-source", part.name), level, 0).map(|open| (open, level));
         }
     }
 }
 
-fn publish_burst(world: &World, client: &mut Client, part: &Part, seed: &mut Seed) -> io::Result<()> {
+fn publish_burst(
+    world: &World,
+    client: &mut Client,
+    level: Level,
+    part: &Part,
+    seed: &mut Seed,
+) -> io::Result<()> {
     let mut out = Vec::new();
     let mut unanswered = BTreeMap::new();
     for packet_id in (1..).take(1 + seed.below(BURST_MAX) as usize) {
@@ -62,7 +76,7 @@ fn publish_burst(world: &World, client: &mut Client, part: &Part, seed: &mut See
             retain: false,
             packet_id,
         };
-        wire::publish(&mut out, Level::V5, &publish);
+        wire::publish(&mut out, level, &publish);
     }
     let mut incomplete = unanswered.len();
     let deadline = Instant::now() + SILENCE_MAX;

@@ -53,6 +53,8 @@ pub(super) struct World {
     pub(super) parts: Vec<&'static Part>,
     /// Sources make no pause meanwhile, so that each part of the backup has other messages.
     pub(super) is_backing_up: AtomicBool,
+    /// Sources publish nothing meanwhile. Counts and traces have a low priority, so the last trials need idle CPU time.
+    pub(super) are_sources_paused: AtomicBool,
     books: Arc<Mutex<Books>>,
     /// Messages of all parts have different numbers, so one that reaches the wrong consumer is noticed.
     next_message: AtomicU64,
@@ -78,6 +80,7 @@ impl World {
         let world = Self {
             parts,
             is_backing_up: AtomicBool::new(false),
+            are_sources_paused: AtomicBool::new(false),
             books,
             next_message: AtomicU64::new(1),
             logins,
@@ -169,6 +172,6 @@ fn add_users(
     Ok(logins)
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

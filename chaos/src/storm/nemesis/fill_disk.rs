@@ -20,7 +20,7 @@ const FILL_MAX: Duration = Duration::from_secs(120);
 
 pub(super) fn inject(context: &StormContext<'_>, seed: &mut Seed, duration: Duration) -> io::Result<()> {
     let words = "paused integrations hold the log until the disks are full".to_owned();
-    let span = context.begin_fault("fill-disk", (&context.cluster.members(), &[]), words);
+    let span = context.begin_fault(super::FILL_DISK, (&context.cluster.members(), &[]), words);
     // It has work in every partition. Its outputs are smaller than their sources.
     let publish = json!({ "topic": "$cross/weight", "value": "1" });
     let integration = json!({ "kind": "republish", "topics": ["$ballast/+"], "publish": publish });

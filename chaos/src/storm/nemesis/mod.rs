@@ -172,7 +172,7 @@ pub(super) const ALL: [Nemesis; 20] = [
 /// What an operator does to the nodes in the scenario `crossings`.
 const OF_OPERATOR: [Nemesis; 2] = [
     Nemesis {
-        name: "fill-disk",
+        name: FILL_DISK,
         description: "paused integrations hold the log until the disks are full",
         unavailable: |_| None,
         inject: fill_disk::inject,
@@ -190,12 +190,15 @@ pub(super) fn of_crossings() -> Vec<Nemesis> {
     ALL.into_iter().filter(|nemesis| nemesis.name != "thin-link").chain(OF_OPERATOR).collect()
 }
 
+/// The fault that pauses and resumes all integrations, and needs a small disk.
+pub(super) const FILL_DISK: &str = "fill-disk";
+
 /// Faults that need packets of a real size. A storm with one of them has the MTU of Ethernet from its start.
 pub(super) const NEED_ETHERNET_MTU: [&str; 2] = ["thin-link", "lossy-link"];
 
 /// Faults that are never paired. Another fault could start their nodes halfway, or hide a node's later state from all others.
 /// `replace` needs the one free slot, and `fill-disk` waits for all nodes, which are started only at the end of a round.
-pub(super) const UNPAIRED: [&str; 4] = ["old-copy", "new-address", "replace", "fill-disk"];
+pub(super) const UNPAIRED: [&str; 4] = ["old-copy", "new-address", "replace", FILL_DISK];
 
 fn needs_restart(cluster: &Cluster) -> Option<String> {
     let can_all = cluster.nodes().iter().all(|node| node.can_restart());

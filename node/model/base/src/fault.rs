@@ -131,11 +131,13 @@ pub enum Fault {
     FloorIgnoresLetters,
     /// An operator is told that a session is forgotten, and it stays.
     ForgetKeepsSession,
+    /// The status of a session leaves out its messages in flight, so the harm counts too few, and a trace calls them delivered.
+    StatusOmitsFlights,
 }
 
 impl Fault {
     /// All faults with their names.
-    pub const ALL: [(&str, Fault); 63] = [
+    pub const ALL: [(&str, Fault); 64] = [
         ("ack-before-sync", Fault::AckBeforeSync),
         ("never-sync", Fault::NeverSync),
         ("forget-cursor", Fault::ForgetCursor),
@@ -199,6 +201,7 @@ impl Fault {
         ("rule-drops-refused", Fault::RuleDropsRefused),
         ("floor-ignores-letters", Fault::FloorIgnoresLetters),
         ("forget-keeps-session", Fault::ForgetKeepsSession),
+        ("status-omits-flights", Fault::StatusOmitsFlights),
     ];
 
     /// The fault with this name.

@@ -4,6 +4,7 @@ use holdfast_node_access::{
     Action, CredentialId, Principal, Proof, Rights, SecurityContext, Subject, SubjectUser,
 };
 use holdfast_node_api::answer::{Client, DeliveryState};
+use holdfast_node_base::fault::Fault;
 use holdfast_node_base::logged_message::HistoryPosition;
 use holdfast_node_channel::query::status::{CursorSubscription, SessionCursor};
 use holdfast_node_state::session::record::SessionRecord;
@@ -49,12 +50,17 @@ pub(super) fn session(groups: &Groups, record: &SessionRecord, topic: Option<&st
         allowed: None,
     };
     let will_topic = record.core.will.as_ref().map(|will| will.topic.clone());
-    RecordedSession {
+    let mut session = RecordedSession {
         client: client(record, groups, &groups.ends()),
         will_topic,
         cursor,
         subject: record.core.username.clone(),
+    };
+    if Fault::StatusOmitsFlights.is_in(groups.fault) {
+        session.client.inflight = 0;
+        session.cursor.flights.clear();
     }
+    session
 }
 
 /// State of a message in a shared subscription, and the next offset that it dispatches in that partition.
