@@ -1,6 +1,7 @@
 //! Actions of the hub when one of its proposals is committed. Each proposal carries its action as a tag.
 
 use holdfast_log::GroupId;
+use holdfast_node_channel::kept_history::Keeper;
 use holdfast_node_channel::query::NodeReply;
 use holdfast_node_channel::query::publish_outcome::PublishReply;
 use holdfast_node_channel::query::subscription::SubscriptionReply;
@@ -61,6 +62,14 @@ pub(crate) enum RecordRun {
     },
 }
 
+/// The replays of the log that an operation begins.
+#[derive(Debug)]
+pub(crate) struct NewReplays {
+    pub(crate) keeper: Keeper,
+    /// Topic Filter and start of each. The start is a group time, ms.
+    pub(crate) starts: Vec<(String, u64)>,
+}
+
 /// Tag of one session operation.
 #[derive(Debug)]
 pub(crate) enum OnApplied {
@@ -69,7 +78,7 @@ pub(crate) enum OnApplied {
     /// A worker gets the outcome.
     Reply(ReplyTo),
     /// A worker gets the outcome when the logs are held for these replays.
-    Replay(ReplyTo, Box<crate::storage::log_bounds::NewReplays>),
+    Replay(ReplyTo, Box<NewReplays>),
     /// The window of a shared subscription.
     ShareFlush {
         /// Worker that dispatches it.

@@ -14,6 +14,7 @@ use holdfast_node_state::session::record::{Position, position};
 
 use crate::Hub;
 use crate::peers::leader_queries::{LeaderQuery, QueryOrigin, ask_all};
+use crate::proposals::on_commit::NewReplays;
 
 /// Time that the leaders have to answer.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
@@ -92,14 +93,6 @@ pub(crate) fn read(
             then(hub, answers.iter().map(|bounds| bounds.first..bounds.next).collect());
         }
     });
-}
-
-/// The replays of the log that an operation begins.
-#[derive(Debug)]
-pub(crate) struct NewReplays {
-    keeper: Keeper,
-    /// Topic Filter and start of each. The start is a group time, ms.
-    starts: Vec<(String, u64)>,
 }
 
 pub(crate) fn replays_of(op: &Subscribe) -> NewReplays {
