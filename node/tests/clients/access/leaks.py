@@ -65,6 +65,8 @@ def add_resources(site, url):
 def plant_messages(site):
     for user in ("pump-1", "pump-17"):
         site.connect(user, durable=True).subscribe(f"plant/{user}/command", 1).send(b"\xe0\0").expect_closed()
+    member = site.connect("pump-17", durable=True, client_id="pump-17-worker")
+    member.subscribe("$share/jobs/plant/pump-17/command", 1).send(b"\xe0\0").expect_closed()
     with contextlib.closing(site.connect("backend")) as backend:
         for user in ("pump-1", "pump-19", "pump-20"):
             backend.publish(f"plant/{user}/recipe", PAYLOAD, retain=True)

@@ -28,7 +28,8 @@ listeners = {{ mqtts = "127.0.0.1:0", ws = "127.0.0.1:0", kafka = "127.0.0.1:0" 
 tls = {{ cert = ["{folder}/certs/server.pem"], key = ["{folder}/certs/server.key"] }}
 """
 JWT_KEY = f"{MARK}-signing-key-of-32-bytes-or-more".encode()
-FILTERS = ["#", "plant/#", "+/+/+", "plant/{user}/#", "$share/thieves/plant/#", "$SYS/#", "$dead_letter/#", "$events/#"]
+FILTERS = ["$share/jobs/plant/{user}/command", "#", "plant/#", "+/+/+", "plant/{user}/#", "$share/thieves/plant/#",
+           "$SYS/#", "$dead_letter/#", "$events/#"]
 FROM_FIRST = b"\x26" + mqtt.string("holdfast-from") + mqtt.string("first")
 QUERY = {"filter": "#", "from": "first", "topic": "plant/pump-1/recipe"}
 PLACEHOLDERS = {"client_id": ["pump-1"], "user": ["pump-1"], "name": ["hook", "device", "tokens", "plant", "ann"],
@@ -139,9 +140,9 @@ class Site:
         client.socket = WebSocket(client.socket, f"{node.host}:{port}", "/mqtt", headers or {})
         return client if client.socket.is_open else client.close()
 
-    def connect(self, user, durable=False):
+    def connect(self, user, durable=False, client_id=None):
         client = self.open("mqtts", self.nodes[0])
-        client.send(mqtt.connect(user, 5, not durable, 0, mqtt.HOUR if durable else b"", login=self.logins[user]))
+        client.send(mqtt.connect(client_id or user, 5, not durable, 0, mqtt.HOUR if durable else b"", login=self.logins[user]))
         assert client.expect(mqtt.CONNACK)[1] == 0
         return client
 
