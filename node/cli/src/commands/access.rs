@@ -4,6 +4,7 @@ use std::fmt::Write;
 use std::path::Path;
 
 use holdfast_node_api::format::listed;
+use holdfast_node_api::harm::Harm;
 use holdfast_node_base::clock::format_rfc_3339;
 use holdfast_node_base::units::duration;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -285,11 +286,30 @@ pub fn allow_topics(
     if replay {
         role["replay"] = true.into();
     }
+    // Unlike a file, the flags cannot keep a restriction, so its end is a side effect.
+    let lifted = api.find(&role_path(name))?.as_ref().map(restrictions).unwrap_or_default();
+    if !lifted.is_empty() {
+        let effects = vec![format!("the role exists already, and loses {}", listed(&lifted))];
+        print_harm(&Harm { effects, ..Harm::default() });
+        api.confirm("Replace the role?")?;
+    }
     save_role(api, name, &role)
 }
 
+/// The parts of a role that keep its users from topics.
+fn restrictions(role: &Value) -> Vec<String> {
+    let mut rules = ["rules", "first_match"].into_iter().filter_map(|field| role[field].as_array()).flatten();
+    let denies = rules.any(|rule| !rule["deny"].is_null() && rule["deny"] != json!([]));
+    let parts = [(denies, "its deny rules"), (role["mount_point"].is_string(), "its mount point")];
+    parts.into_iter().filter(|(has, _)| *has).map(|(_, words)| words.to_owned()).collect()
+}
+
+fn role_path(name: &str) -> String {
+    format!("/api/v1/access/roles/{}", encode(name))
+}
+
 fn save_role(api: &ApiClient, name: &str, role: &Value) -> Result<String, AccessCommandError> {
-    let answer = api.send(Method::PUT, &format!("/api/v1/access/roles/{}", encode(name)), Some(role))?;
+    let answer = api.send(Method::PUT, &role_path(name), Some(role))?;
     Ok(pending(&answer, &format!("the role {name} is saved")))
 }
 

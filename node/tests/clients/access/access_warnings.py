@@ -40,7 +40,7 @@ def test_a_command_names_the_restrictions_that_it_overwrites(own):
     role = {"rules": [*EVERYTHING, {"deny": "both", "topic": "valves/%u"}], "mount_point": "t/", "quotas": {"sessions": 1}}
     put(own, "roles/device", role)
     assert not warnings(own, "role", "set", "device", "--file", document=role)
-    text = warnings(own, "role", "set", "device", "--allow", "#")
+    text = warnings(own, "role", "set", "device", "--allow", "#", "--yes")
     assert 'its mount point, its quotas and its deny rule for "valves/${user}"' in text
     assert not warnings(own, "block", "add", "user", "eve")
     assert "lasted longer" in warnings(own, "block", "add", "user", "eve", "--until", "1h")

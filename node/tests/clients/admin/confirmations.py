@@ -114,6 +114,18 @@ def test_a_lifted_deny_and_a_second_user_add_need_a_yes(node):
     assert call(node, "GET", "access/users/ann")[1]["roles"] == []
 
 
+@pytest.mark.parametrize(("role", "lost"), [
+    (DENYING, "its deny rules"),
+    ({"first_match": [{"deny": ["publish"], "topic": "secret/#"}]}, "its deny rules"),
+    ({"rules": EVERYTHING, "mount_point": "tenant/"}, "its mount point"),
+])
+def test_allow_needs_a_yes_to_replace_a_role_with_a_restriction(node, role, lost):
+    put(node, "roles/guard", role)
+    assert refused(node, "role", "set", "guard", "--allow", "#") == [f"the role exists already, and loses {lost}"]
+    harm(node, "role", "set", "guard", "--allow", "#", "--yes")
+    assert harm(node, "role", "set", "guard", "--allow", "#", "--replay") == []
+
+
 def test_a_removal_that_lets_others_in_needs_a_yes(node):
     opened = "opens the cluster to clients that do not authenticate"
     tokens = {"jwt": {"secret_file": "key"}}
