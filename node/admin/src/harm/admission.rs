@@ -106,7 +106,8 @@ fn of_admission(row: &ChangedRow, report: &mut Report) {
     let [former, claims] = [row.before(), row.after()].map(permission_claims);
     // A role that is taken away may have denied something.
     let has_other_roles = old["roles"] != new["roles"] || claims.iter().any(|one| !former.contains(one));
-    let has_other_clients = ["common_name", "client_id"].iter().any(|field| old[field] != new[field]);
+    let has_other_clients = ["common_name", "client_id"].iter().any(|field| old[field] != new[field])
+        || ends_required_claim(&old["jwt"], &new["jwt"]);
     if report.is_apply && (has_other_roles || has_other_clients) {
         report.side_effect(format!("gives the {label} other roles or other clients"));
     }
@@ -115,6 +116,14 @@ fn of_admission(row: &ChangedRow, report: &mut Report) {
         let claims = format!("{} of a token (jwt.roles_claim, jwt.rules_claims)", listed(&dropped));
         report.effect(format!("makes the {label} take no permissions from {claims}"));
     }
+}
+
+/// Whether the JWT settings `new` drop or change a claim that `old` requires of a token.
+fn ends_required_claim(old: &Value, new: &Value) -> bool {
+    let mut claims = old["claims"].as_object().into_iter().flatten();
+    let mut required = old["require"].as_array().into_iter().flatten();
+    claims.any(|(name, value)| new["claims"][name.as_str()] != *value)
+        || required.any(|one| new["require"].as_array().is_none_or(|all| !all.contains(one)))
 }
 
 /// The claims of a token from which a provider takes roles or rules.

@@ -137,6 +137,17 @@ def test_a_removal_that_lets_others_in_needs_a_yes(node):
     assert refused(node, "apply", document=trusting) == ["gives the provider tokens other roles or other clients"]
 
 
+def test_apply_needs_a_yes_to_accept_tokens_without_a_required_claim(node):
+    def provider(**required):
+        return {"providers": {"tokens": {"jwt": {"secret_file": "key"} | required}}}
+
+    issuer, group = {"claims": {"iss": "plant"}}, {"require": [{"claim": "groups", "any_of": ["devices"]}]}
+    harm(node, "apply", document=provider())
+    assert harm(node, "apply", "--safe", document=provider(**issuer, **group)) == []
+    for kept in (issuer, group):
+        assert refused(node, "apply", document=provider(**kept)) == ["gives the provider tokens other roles or other clients"]
+
+
 def test_a_narrower_role_needs_a_yes_only_for_waiting_messages(node):
     harm(node, "apply", document={"roles": ROLES, "users": users("ann", "bob")})
     sleep_with(node, "bob", "plant/#")
