@@ -10,6 +10,7 @@ use futures_util::future::try_join_all;
 use holdfast_node_access::{
     Credential, CredentialId, Policy, Principal, Proof, Rights, SecurityContext, Subject, SubjectUser,
 };
+use holdfast_node_api::answer::{Client, SharedSubscription};
 use holdfast_node_api::resources::ResourceKind;
 use holdfast_node_channel::planned_access::loses_messages;
 use holdfast_node_channel::query::harm::DurableSession;
@@ -21,6 +22,7 @@ use super::report::Report;
 use crate::backlog::{Backlog, MessageCount};
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
+use crate::shared::find_shares;
 
 /// Sessions or credentials that are read at once.
 const READ_MAX: usize = 256;
@@ -76,6 +78,7 @@ impl Search<'_> {
             }
         }
         give_up(api, ended.len() as u64, ended_backlogs, report).await?;
+        ended.extend(self.removed_clean_members(api).await?);
         consumers::of_departures(api, &ended.iter().map(String::as_str).collect(), None, report).await?;
         report.counted("restricts the subscriptions of", restricted_offline, "offline session");
         let count = count_messages(api, restricted_backlogs, report.count_deadline()).await?;
@@ -89,6 +92,43 @@ impl Search<'_> {
 
     fn removed_providers(&self) -> impl Iterator<Item = &str> {
         self.change.of_kind(ResourceKind::Providers).filter(|row| row.is_removed()).map(|row| row.name())
+    }
+
+    /// The members of shared subscriptions whose clean sessions end, because their users or providers are removed.
+    async fn removed_clean_members(&self, api: &ApiState) -> Result<Vec<String>, Problem> {
+        let removes_user = self.change.users.values().any(|user| user.new.is_none());
+        if !removes_user && self.removed_providers().next().is_none() {
+            return Ok(Vec::new());
+        }
+        let mut members = Vec::new();
+        for share in find_shares(api, "", |_: &SharedSubscription| true).await? {
+            // Only a durable member has its unacknowledged messages recorded.
+            let clean = share.members.into_iter().filter(|member| member.unacknowledged.is_none());
+            members.extend(clean.map(|member| member.client_id));
+        }
+        members.sort_unstable();
+        members.dedup();
+        let mut removed = Vec::new();
+        for part in members.chunks(READ_MAX) {
+            for session in api.recorded_sessions(part.to_vec(), None).await? {
+                if self.removes_owner_of(&session.client) {
+                    removed.push(session.client.client_id);
+                }
+            }
+        }
+        Ok(removed)
+    }
+
+    fn removes_owner_of(&self, client: &Client) -> bool {
+        let user = client.user.as_deref();
+        if let Some(provider) = user.and_then(|user| Subject::parse(user).provider()) {
+            return self.removed_providers().any(|name| name == provider);
+        }
+        let credentials = CredentialId::candidates(user, &client.client_id);
+        credentials
+            .iter()
+            .filter_map(|id| self.change.users.get(&id.row_name()))
+            .any(|user| user.new.is_none())
     }
 
     /// The credentials of these sessions that the change leaves alone, if their roles may change. By row name.

@@ -82,6 +82,17 @@ def test_a_removed_provider_ends_the_sessions_of_its_clients_and_a_disabled_one_
     assert sessions(node) == ["ann"]
 
 
+def test_removing_the_user_of_the_last_clean_member_of_a_share_needs_a_yes(node):
+    harm(node, "apply", document={"roles": ROLES, "users": users("erp", "ann", "bob")})
+    member = device(node, "ann").subscribe("$share/crew/jobs", 1)
+    erp = device(node, "erp")
+    assert {store(erp, "jobs") for _ in range(4)} == {0}
+    assert len([member.message() for _ in range(4)]) == 4
+    until(lambda: call(node, "GET", "shared_subscriptions")[1]["items"][0]["unacknowledged"] == 4)
+    assert harm(node, "user", "remove", "bob") == ["removes the user bob"]
+    assert refused(node, "user", "remove", "ann")[-1] == "gives up 4 waiting messages of $share/crew/jobs"
+
+
 def test_blocking_and_disabling_need_no_yes_while_a_node_is_silent(tmp_path):
     with running_cluster(tmp_path) as nodes:
         first = ready(nodes[1])
