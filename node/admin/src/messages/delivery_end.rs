@@ -3,12 +3,15 @@
 //! Invariant: it counts as acknowledged only if every other end is ruled out.
 
 use holdfast_codec::{Qos, SubscribeOptions};
+use holdfast_node_access::{ANONYMOUS_ROLE, Credential, CredentialId};
+use holdfast_node_api::answer::Client;
 use holdfast_node_base::cluster_time::date_of;
 use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage};
 use holdfast_node_channel::dropped_deliveries::{DropCause, FoundDrops};
 use holdfast_node_channel::query::nodes::NodeAnswers;
 use holdfast_node_channel::query::status::SessionStatus;
 use holdfast_node_integration::row::CLIENT_ID_PREFIX;
+use holdfast_node_state::access::AccessKind;
 
 use crate::context::nodes::NodeQuestion;
 use crate::context::state::ApiState;
@@ -74,7 +77,26 @@ impl Drops {
     }
 
     /// The end of a message that the cursor has passed. The cursor has only the subscriptions that match it.
-    pub(super) fn end(
+    pub(super) async fn end(
+        &self,
+        api: &ApiState,
+        session: &SessionStatus,
+        message: &LoggedMessage,
+        has_expired: bool,
+    ) -> Result<DeliveryEnd, Problem> {
+        let end = self.remembered_end(session, message, has_expired);
+        // A session never sees a message that it may not read, so no node remembers such a drop.
+        if matches!(end, DeliveryEnd::Acknowledged)
+            && rights_changed_at(api, &session.client).await? > message.stamp
+        {
+            return Ok(DeliveryEnd::Unknown(
+                "has passed the message. Its user or a role has changed since then, so it may not have been allowed to read it",
+            ));
+        }
+        Ok(end)
+    }
+
+    fn remembered_end(
         &self,
         session: &SessionStatus,
         message: &LoggedMessage,
@@ -120,6 +142,26 @@ impl Drops {
             )
         }
     }
+}
+
+/// Group time of the last change of a client's stored user or of its roles, ms.
+async fn rights_changed_at(api: &ApiState, client: &Client) -> Result<u64, Problem> {
+    let mut changed_at = 0;
+    let mut roles: Vec<Box<str>> = client.user.is_none().then(|| ANONYMOUS_ROLE.into()).into_iter().collect();
+    for id in CredentialId::candidates(client.user.as_deref(), &client.client_id) {
+        let Some(row) = api.row(AccessKind::Credential, &id.row_name()).await? else { continue };
+        // A session is never older than its user.
+        if row.version != row.created {
+            changed_at = row.changed.0;
+        }
+        roles = serde_json::from_str::<Credential>(&row.document).map(|user| user.roles).unwrap_or_default();
+        break;
+    }
+    for role in roles {
+        let row = api.row(AccessKind::Role, &role).await?;
+        changed_at = changed_at.max(row.map_or(0, |row| row.changed.0));
+    }
+    Ok(changed_at)
 }
 
 fn packet_bytes_max(session: &SessionStatus) -> Option<u32> {

@@ -401,7 +401,7 @@ impl ApiState {
         let (client_id, message) = (&session.client.client_id, found.position());
         let away = if session.client.node.is_some() { "" } else { ", which is not connected" };
         let drops = Drops::find(self, vec![client_id.clone()], message).await?;
-        let end = drops.end(session, found, has_expired);
+        let end = drops.end(self, session, found, has_expired).await?;
         let detail = match state(&session.cursor, subscription, message) {
             // The drop may not be committed yet.
             _ if drops.has(client_id) => return Ok(end.step(session)),
@@ -504,12 +504,14 @@ impl ApiState {
                     }
                     ReceiverState::Waiting
                 }
-                DeliveryState::Acknowledged => match drops.end(session, found, has_expired(found)) {
-                    DeliveryEnd::Acknowledged => ReceiverState::Acknowledged,
-                    DeliveryEnd::Dropped(DropCause::Expired) => ReceiverState::Expired,
-                    DeliveryEnd::Dropped(_) => ReceiverState::Dropped,
-                    DeliveryEnd::Unknown(_) => ReceiverState::Unknown,
-                },
+                DeliveryState::Acknowledged => {
+                    match drops.end(self, session, found, has_expired(found)).await? {
+                        DeliveryEnd::Acknowledged => ReceiverState::Acknowledged,
+                        DeliveryEnd::Dropped(DropCause::Expired) => ReceiverState::Expired,
+                        DeliveryEnd::Dropped(_) => ReceiverState::Dropped,
+                        DeliveryEnd::Unknown(_) => ReceiverState::Unknown,
+                    }
+                }
             };
             receivers.push(Receiver { client_id: client.client_id.clone(), state, before });
         }

@@ -5,9 +5,9 @@ import time
 
 import pytest
 import raw as mqtt
-from access_api import enter, store
+from access_api import enter, put, store
 from broker import call, until
-from changes import ROLES, harm, planned, ready, run
+from changes import ROLES, device, harm, planned, ready, run, users
 from integration_api import Integration, publish_all, running, running_cluster, target
 
 __all__ = ["target"]
@@ -158,3 +158,23 @@ def test_a_message_that_was_too_large_or_has_expired_is_not_called_acknowledged(
     assert [told("t/large"), told("t/old")] == [(False, "dropped"), (False, "expired")]
     node.restart()
     assert [until(lambda topic=topic: told(topic)) for topic in ("t/large", "t/old")] == [(None, "unknown")] * 2
+
+
+def test_a_message_that_was_forbidden_for_a_while_is_not_called_acknowledged(node):
+    def told(topic):
+        return call(node, "GET", f"clients/ann/trace?topic={topic}")[1]["steps"][-1]
+
+    roles = ROLES | {"reader": ROLES["all"]}
+    narrow = {"rules": [*ROLES["all"]["rules"], {"deny": "subscribe", "topic": "t/secret"}]}
+    harm(node, "apply", "--yes", document={"roles": roles, "users": users("ann", roles=["reader"]) | users("bob")})
+    ann = device(node, "ann", durable=True).subscribe("t/#", 1)
+    bob = device(node, "bob")
+    put(node, "roles/reader", narrow)
+    assert store(bob, "t/secret") in (0, 0x10) and store(bob, "t/open") == 0
+    message = ann.message()
+    assert message.topic == "t/open"
+    ann.acknowledge(mqtt.PUBACK, message.packet_id)
+    until(lambda: told("t/open")["passed"])
+    put(node, "roles/reader", ROLES["all"])
+    step = until(lambda: told("t/secret"), lambda step: "has passed" in step["detail"] or step["passed"])
+    assert step["passed"] is None and "may not have been allowed" in step["detail"]
