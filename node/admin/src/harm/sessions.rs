@@ -11,6 +11,7 @@ use holdfast_node_access::{
     Credential, CredentialId, Policy, Principal, Proof, Rights, SecurityContext, Subject, SubjectUser,
 };
 use holdfast_node_api::answer::{Client, SharedSubscription};
+use holdfast_node_api::format::counted;
 use holdfast_node_api::resources::ResourceKind;
 use holdfast_node_channel::planned_access::loses_messages;
 use holdfast_node_channel::query::harm::DurableSession;
@@ -30,6 +31,8 @@ const READ_MAX: usize = 256;
 /// What the client of a session loses.
 pub(super) enum Lost {
     Session,
+    /// Its session stays under the former mount point, because a role that is wrong for a moment must destroy nothing.
+    MountPoint,
     /// It may no longer read all messages of these filters.
     Subscriptions(Vec<String>),
 }
@@ -56,12 +59,17 @@ impl Search<'_> {
         let user = only.and_then(|name| CredentialId::from_row_name(name)?.user).map(String::from);
         let (mut ended, mut ended_backlogs) = (Vec::new(), Vec::new());
         let (mut restricted_offline, mut restricted_backlogs) = (0, Vec::new());
+        let mut locked_out = 0;
         let mut from = None;
         loop {
             let (sessions, rest) = api.durable_sessions(from, user.clone()).await?;
             let unchanged = self.unchanged_credentials(api, &sessions).await?;
             for session in sessions {
                 let Some(lost) = self.lost(&session, &unchanged) else { continue };
+                if matches!(lost, Lost::MountPoint) {
+                    locked_out += 1;
+                    continue;
+                }
                 let backlogs = if matches!(lost, Lost::Session) {
                     ended.push(session.client_id.clone());
                     &mut ended_backlogs
@@ -76,6 +84,12 @@ impl Search<'_> {
             if from.is_none() {
                 break;
             }
+        }
+        if locked_out > 0 {
+            let sessions = counted(locked_out, "session");
+            report.side_effect(format!(
+                "leaves {sessions} under the former mount point, where messages collect unread"
+            ));
         }
         give_up(api, ended.len() as u64, ended_backlogs, report).await?;
         ended.extend(self.removed_clean_members(api).await?);
@@ -177,7 +191,7 @@ impl Search<'_> {
         let mut filters = session.filters.clone();
         let Some(after) = context(&self.after, new) else { return Some(Lost::Subscriptions(filters)) };
         if before.mount_point() != after.mount_point() {
-            return Some(Lost::Session);
+            return Some(Lost::MountPoint);
         }
         filters.retain(|filter| loses_messages(Some(&before), &after, filter, false));
         (!filters.is_empty()).then_some(Lost::Subscriptions(filters))

@@ -178,7 +178,7 @@ def test_roles_state_the_permissions_and_sessions_that_they_take(node):
         "restricts the subscriptions of 1 offline session", "may drop 1 waiting message of the restricted subscriptions"]
     assert planned(node, {"roles": {"all": ROLES["all"] | {"mount_point": "t/"}}}) == [
         "disconnects 1 client", "takes from the role all the sessions under the present mount point",
-        "gives up 1 session", "gives up 1 waiting message of that session"]
+        "leaves 1 session under the former mount point, where messages collect unread"]
     assert "takes from the user bob the permission to publish to #" in planned(node, {"users": users("bob", roles=[])})[0]
     assert harm(node, "client", "unsubscribe", "ann", "plant/main") == []
     assert harm(node, "client", "disconnect", "bob", "--forget") == [
