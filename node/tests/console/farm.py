@@ -134,6 +134,7 @@ class Farm:
         self.api("PUT", f"admins/{ADMIN}", {"role": "admin", "password": PASSWORD})
         for name, rules in ROLES.items():
             self.api("PUT", f"access/roles/{name}", {"rules": rules})
+        self.api("PUT", "access/roles/anonymous", {"rules": [{"allow": "both", "topic": topic} for topic in ("#", "$SYS/#")]})
         for name, roles in USERS.items():
             self.passwords[name] = self.api("PUT", f"access/users/{name}", {"roles": roles})["password"]
         self.api("PUT", "access/providers/passwords", {"position": 1, "basic": {}})

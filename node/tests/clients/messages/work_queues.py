@@ -154,7 +154,7 @@ class Queue:
             return [
                 one
                 for one in call(self.nodes[1], "GET", "health")[1]["findings"]
-                if one["code"] == code and self.filter in one["detail"]
+                if one["code"] == code and (self.filter in one["detail"] or one["subject"] == self.share)
             ]
 
         return until(found)[0]

@@ -13,8 +13,8 @@ export const identity = signal(null);
 export const needsLogin = signal(false);
 /** Whether it does so although there is no administrator who could log in. */
 export const lacksAdministrator = signal(false);
-/** `{resolve, reject}` of a change that waits until the first administrator is created. */
-export const awaitedAdministrator = signal(null);
+/** A change that waits until the first administrator is created. */
+export const awaitedAdministrator = signal(/** @type {{resolve: Function, reject: Function} | null} */ (null));
 let clockOffset = 0;
 
 /** The time of the node, ms since 1970. The clock of the browser may be wrong. */
