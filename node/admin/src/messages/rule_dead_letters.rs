@@ -71,9 +71,14 @@ pub(super) fn add(routes: &mut Routes) {
 /// The name in the path, or a problem with status 404.
 async fn known_rule(api: &ApiState, id: Id) -> Result<String, Problem> {
     let name = checked_name(checked_id(id)?)?;
-    let exists = api.row(AccessKind::TopicRule, &name).await?.is_some();
-    if exists || api.has_dead_letters(&dead_letter_topic(&name)).await? {
-        return Ok(name);
+    check_known(api, &name).await?;
+    Ok(name)
+}
+
+async fn check_known(api: &ApiState, name: &str) -> Result<(), Problem> {
+    let exists = api.row(AccessKind::TopicRule, name).await?.is_some();
+    if exists || api.has_dead_letters(&dead_letter_topic(name)).await? {
+        return Ok(());
     }
     Err(Problem::new(
         StatusCode::NOT_FOUND,
@@ -87,8 +92,11 @@ async fn list(
     id: Id,
     url: Url<DeadLetterQuery>,
 ) -> Result<Json<PageAnswer<ListedLetter>>, Problem> {
-    let topic = dead_letter_topic(&known_rule(&api, id).await?);
-    Ok(Json(api.list_dead_letters(&requester, topic, checked(url)?).await?.into()))
+    let name = checked_name(checked_id(id)?)?;
+    // This comes first, because it refuses a requester who may not read the letters.
+    let page = api.list_dead_letters(&requester, dead_letter_topic(&name), checked(url)?).await?;
+    check_known(&api, &name).await?;
+    Ok(Json(page.into()))
 }
 
 async fn discard(
