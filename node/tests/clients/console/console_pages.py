@@ -608,7 +608,9 @@ def test_the_overview_says_what_happened_when_a_node_is_killed(tab, new_tab, far
     expect(orphan.main).not_to_contain_text("No response from")
 
 
-def test_a_node_is_drained_from_its_row(tab):
+def test_a_node_is_drained_from_its_row(tab, farm):
+    # The page shows a finding in place of its own sentence.
+    farm.api("POST", "integrations/orders/dead_letters/discard", {})
     row = tab.open("cluster").row("node 3")
     row.get_by_role("button", name="Drain").click()
     tab.click("Drain node 3")

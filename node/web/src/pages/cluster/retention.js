@@ -14,13 +14,29 @@ import { Table } from 'ui/table.js';
  * @typedef {{history_bytes: number, owed_bytes: number, holders: Holder[], keepers: Keeper[]}} Usage
  */
 
+/**
+ * The holders that are no sessions: the start of the name, the kind, and the page for the rest of the name.
+ * @type {[string, string, (name: string) => string][]}
+ */
+const OTHER_HOLDERS = [
+  ['$integration/', 'integration', (name) => link('integrations', name)],
+  ['$dead_letter/rule:', 'dead letters', (name) => link('rules', '', { name })],
+  ['$dead_letter/', 'dead letters', (name) => link('integrations', name)],
+  ['$dead_letter_shared/', 'dead letters', () => link('shared')],
+];
+
+/** @param {Holder} holder */
+function described({ name, shared }) {
+  const other = OTHER_HOLDERS.find(([prefix]) => name.startsWith(prefix));
+  if (other) return { kind: other[1], page: other[2](name.slice(other[0].length)) };
+  if (shared) return { kind: 'shared subscription', page: link('shared', '', { name }) };
+  return { kind: 'session', page: link('clients', name) };
+}
+
 /** @type {{title: string, width?: number, kind?: string, cell: (holder: Holder) => unknown}[]} */
 const COLUMNS = [
-  {
-    title: 'Owed most',
-    cell: ({ name, shared }) => html`<a href=${shared ? link('shared', '', { name }) : link('clients', name)}>${name}</a>`,
-  },
-  { title: 'Kind', width: 180, kind: 'optional', cell: ({ shared }) => (shared ? 'shared subscription' : 'session') },
+  { title: 'Owed most', cell: (holder) => html`<a href=${described(holder).page}>${holder.name}</a>` },
+  { title: 'Kind', width: 180, kind: 'optional', cell: (holder) => described(holder).kind },
   { title: 'Size', width: 100, kind: 'essential right', cell: ({ bytes: size }) => bytes(size) },
 ];
 
