@@ -204,6 +204,7 @@ pub fn open(config: HubConfig) -> Result<OpenedHub, OpenError> {
     let mut lease = BootLease::new(config.lease, single_node, config.seed);
     lease.cluster.load(groups.meta(), now);
     let subscribe_time_max = subscribe_time_max(single_node, config.lease);
+    let sys_topics = SysTopics::new(node.get(), config.sys_interval, now);
     let local = LocalNode {
         identity: config.identity,
         advertised: config.advertised,
@@ -226,10 +227,7 @@ pub fn open(config: HubConfig) -> Result<OpenedHub, OpenError> {
         feeds: PartitionFeeds::new(route, config.seed, Arc::clone(&shared)),
         shares: ShareExchange::default(),
         maintenance: Maintenance::new(config.limits, config.flush_on_thread, subscribe_time_max),
-        sys_topics: SysTopicsPublisher::new(
-            SysTopics::new(node.get(), config.sys_interval, now),
-            Arc::clone(&shared),
-        ),
+        sys_topics: SysTopicsPublisher::new(sys_topics, Arc::clone(&shared)),
         access: AccessControl::new(Arc::clone(&shared), config.access, worker_count),
         lists: VecDeque::new(),
         stop: StopPhase::default(),

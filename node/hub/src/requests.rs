@@ -109,12 +109,7 @@ impl Hub {
             Request::SessionResumed { client_id, epoch } => takeover::resumed(self, client_id, epoch),
             Request::InputDrained { by, open } => takeover::input_drained(self, by, open),
             Request::Query(query) => self.answer_query(query)?,
-            Request::Kafka(request) => match *request {
-                KafkaRequest::RemovalsFound(cut, found) => {
-                    crate::storage::retention::removals_found(self, &cut, found)
-                }
-                request => self.relay_kafka(request),
-            },
+            Request::Kafka(request) => self.handle_kafka(*request),
             Request::AccessFiles(files) => {
                 let Self { access, groups, integrations, workers, .. } = self;
                 access.files_changed(files, groups.meta(), integrations, workers);
@@ -149,7 +144,10 @@ impl Hub {
         }
     }
 
-    fn relay_kafka(&mut self, request: KafkaRequest) {
+    fn handle_kafka(&mut self, request: KafkaRequest) {
+        if let KafkaRequest::RemovalsFound(cut, found) = request {
+            return crate::storage::retention::removals_found(self, &cut, found);
+        }
         let now = self.clock.monotonic();
         self.kafka.handle(request, self.serving.as_mut(), &mut self.peers, now);
     }

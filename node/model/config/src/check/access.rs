@@ -31,7 +31,7 @@ pub(super) fn finish(layers: &Layers) -> Option<Access> {
             None if is_anonymous_allowed(layers) => AnonymousClients::AllowedWithoutCredentials,
             _ => AnonymousClients::Refused,
         },
-        refused_3x: match &*layers.text("access.refused_3x")? {
+        refused_3x: match layers.text("access.refused_3x")? {
             "acknowledge" => Refused3x::Acknowledge,
             "close" => Refused3x::Close,
             _ => Refused3x::Auto,
