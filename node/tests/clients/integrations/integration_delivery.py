@@ -167,7 +167,8 @@ def test_an_integration_holds_only_the_messages_that_it_matches(tmp_path, target
         device.publish("other", b"", 1)
         publish_all(nodes[2], ((f"camera/{number}", bytes(1 << 16)) for number in range(300)))
         until(oldest_offsets, lambda offsets: min(offsets) > 41)
-        assert [holder["name"] for holder in call(nodes[1], "GET", "retention")[1]["holders"]] == ["$integration/out"]
+        holders = until(lambda: call(nodes[1], "GET", "retention")[1]["holders"])
+        assert [holder["name"] for holder in holders] == ["$integration/out"]
         # A worker may still have the removed messages in memory.
         for node in nodes.values():
             node.restart()

@@ -10,7 +10,7 @@ import threading
 
 import pytest
 from access_api import findings, metric
-from broker import holdfast, until
+from broker import call, holdfast, until
 from integration_api import publish_all, running
 from kafka_clients import CLIENTS, FULL_SIZE, LISTENER, address, by_confluent, by_kcat, group_of, kafka_cluster, put_view
 from kafka_wire import Wire, advance
@@ -126,7 +126,9 @@ def test_only_uncommitted_records_repeat_while_members_and_nodes_come_and_go(tmp
 
 def test_an_absent_group_holds_the_log_within_its_limit_and_a_quiet_view_holds_none(tmp_path):
     def starts():
-        return [part.start for part in Wire(node).fetch("t", {0: 0, 1: 0}, bytes_max=1).values()]
+        # A fetch before a lost record is out of range, and names no start.
+        ends = {number: part["next_offset"] for number, part in enumerate(call(node, "GET", "cluster")[1]["partitions"])}
+        return [part.start for part in Wire(node).fetch("t", ends, bytes_max=1).values()]
 
     with running(tmp_path, LISTENER + 'partitions = 2\nsession_groups = 2\nretention.bytes = "1MiB"\n') as node:
         for name in ("t", "quiet"):
