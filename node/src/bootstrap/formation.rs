@@ -59,7 +59,7 @@ impl Membership {
     }
 
     /// Warns of settings that count only at the founding, if the cluster has others.
-    pub(super) fn check_founding_settings(&self, config: &Config) {
+    fn check_founding_settings(&self, config: &Config) {
         let Identity { partitions, session_groups, .. } = self.identity;
         let sealed: usize = self.identity.sealed.iter().map(|one| one.ends.len()).sum();
         let partitions = u32::from(partitions) - sealed as u32;
@@ -144,7 +144,9 @@ impl FormationContext<'_> {
         let dir = &self.config.data_dir;
         crate::layout_1::convert_at_start(dir, self.config.replicas)?;
         let _directory_lock = crate::set_aside::lock_for_start(dir)?;
-        Ok(Membership { _directory_lock, ..self.read_or_form(socket, seed)? })
+        let membership = Membership { _directory_lock, ..self.read_or_form(socket, seed)? };
+        membership.check_founding_settings(self.config);
+        Ok(membership)
     }
 
     fn read_or_form(&self, socket: UdpSocket, seed: u64) -> Result<Membership, NodeError> {

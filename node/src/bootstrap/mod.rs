@@ -359,11 +359,10 @@ impl Node {
         let cluster = socket.local_addr().unwrap_or(config.listeners.cluster);
         let metrics = install_metrics(config)?;
         let (inbox, history) = (Arc::new(Mailbox::blocking()), Arc::new(Mailbox::blocking()));
-        let broker = broker(Arc::clone(&inbox), Arc::clone(&history));
         let (operator_key, backup) = (Arc::new(OnceLock::new()), Arc::new(OnceLock::new()));
         let integrations = integrations::setup(config, http.local_addr().into_iter().chain([cluster]));
         let setup = ApiState {
-            broker,
+            broker: broker(Arc::clone(&inbox), Arc::clone(&history)),
             metrics,
             answer_max: ANSWER_MAX,
             node: reserved.node.clone(),
@@ -386,7 +385,6 @@ impl Node {
         let held = socket.try_clone().ok();
         let formation = FormationContext { config, clock: &clock, inbox: &inbox, stopping };
         let membership = formation.join_or_found(socket, seed)?;
-        membership.check_founding_settings(config);
         let _socket = held.filter(|_| membership.link.is_none());
         let mut foreign_check = ForeignClusterCheck::new(&membership, config, &clock);
         let channels =
@@ -397,8 +395,7 @@ impl Node {
         reserved.describe(config, &membership.advertised, admin.address());
         let mut opened = channels.open(config, membership, resources)?;
         // The directory is locked now, so this is not the key of another process.
-        let key = write_operator_key(&config.data_dir).map_err(NodeError::OperatorKey)?;
-        let _ = operator_key.set(key.digest);
+        let _operator_key = issue_operator_key(config, &operator_key)?;
         let serving = Arc::clone(&opened.serving);
         let rate = AcceptRate { shared: Arc::clone(&opened.shared), clock: Arc::clone(&channels.clock) };
         let access = AccessThreads::start(config, &files, &channels, &opened.shared)?;
@@ -417,7 +414,7 @@ impl Node {
             http: admin.address(),
             cluster,
             _socket,
-            _operator_key: key.file,
+            _operator_key,
             hub: channels.inbox,
             workers: channels.workers,
             listeners,
@@ -544,6 +541,13 @@ fn http_access(config: &Config, operator_key: &Arc<OnceLock<SecretDigest>>) -> R
         first_password: access::first_password(config)?,
         passwords: PasswordHasher::default(),
     })
+}
+
+/// Writes a new operator key, and gives its digest to the API. The returned file has to stay open.
+fn issue_operator_key(config: &Config, digest: &OnceLock<SecretDigest>) -> Result<std::fs::File, NodeError> {
+    let key = write_operator_key(&config.data_dir).map_err(NodeError::OperatorKey)?;
+    let _ = digest.set(key.digest);
+    Ok(key.file)
 }
 
 fn install_metrics(config: &Config) -> Result<Option<Metrics>, NodeError> {
