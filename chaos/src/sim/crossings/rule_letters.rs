@@ -22,8 +22,11 @@ pub(super) fn read_owed(world: &mut World) {
     while let Some(cursor) = from {
         let page: Option<HistoryPage> = answer(world, "a page of dead letters", |node, reply| {
             // After an error the reply is dropped, and another node is asked.
-            let reply =
-                Box::new(|page: Result<HistoryPage, HistoryError>| drop(page.map(|page| reply.send(page))));
+            let reply = Box::new(|page: Result<HistoryPage, HistoryError>| {
+                if let Ok(page) = page {
+                    let _ = reply.send(page);
+                }
+            });
             node.ask_history(HistoryRequest::Page(Box::new(query(cursor.clone())), reply));
         });
         let Some(page) = page else { return };
