@@ -181,7 +181,7 @@ def test_any_node_shows_the_listeners_of_all(nodes):
 def test_a_client_of_the_http_port_is_a_client_as_any_other(nodes, connect, name):
     other = connect("", nodes[1])
     other.subscribe(f"{name}/will", 1)
-    client = over_http(nodes[0], name, will={"topic": f"{name}/will", "payload": "gone", "qos": 1})
+    client = over_http(nodes[0], name, headers=nodes[0].operator(), will={"topic": f"{name}/will", "payload": "gone", "qos": 1})
     assert [client.subscribe(topic, 2) for topic in (name, "secret/plans")] == [2, 0x87]
     for publisher in (client, other):
         publisher.publish(name, "kelp" * 50_000, 2)

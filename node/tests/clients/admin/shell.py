@@ -101,8 +101,10 @@ def test_subscribe_sees_qos_0_and_publish_takes_bytes_and_properties(shell, conn
 def test_a_context_tries_its_next_address_and_brings_its_token(shell):
     dead = f"127.0.0.1:{free_port()}"
     administer(shell.node)
-    assert all(way in shell.text("status", 1) for way in ("--token-file", "HOLDFAST_TOKEN", "--data-dir"))
     assert "hf_" not in str(shell.json("token new ci --role viewer --out token --data-dir data"))
+    # A command would find this key by itself, and need no token.
+    (shell.node.directory / "data/operator.key").unlink()
+    assert all(way in shell.text("status", 1) for way in ("--token-file", "HOLDFAST_TOKEN", "--data-dir"))
     shell.environment["HOLDFAST_URL"] = dead
     assert "no response" in shell.text("status --check", 3)
     shell.text(f"context set plant --http {dead},{shell.node.http} --token-file token")

@@ -370,7 +370,8 @@ def test_a_raw_secret_is_sent_as_it_is_written(node, target, client, name):
 
 def test_the_health_names_an_integration_whose_target_refuses_everything(node, serve, name):
     def findings():
-        return [one["advice"] for one in call(node, "GET", "health")[1]["findings"] if one["subject"] == name]
+        found = call(node, "GET", "health")[1]["findings"]
+        return [one["advice"] for one in found if (one["code"], one["subject"]) == ("integration_failing", name)]
 
     target = serve(lambda _: 400)
     node.save(name, kind="http", url=target.url)

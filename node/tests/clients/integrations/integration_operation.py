@@ -116,7 +116,7 @@ def test_wrong_settings_and_the_client_ids_of_integrations_are_refused(node, tar
     assert call(node, "DELETE", "clients/$integration%2Fout?forget=true")[0] == 409
     schemas, (item,) = call(node, "GET", "openapi.json")[1]["components"]["schemas"], call(node, "GET", "integrations")[1]["items"]
     assert set(item) == set(schemas["IntegrationSummary"]["properties"])
-    assert set(item["status"]) == set(schemas["IntegrationStatus"]["properties"])
+    assert {*item["status"], "paused_by"} == set(schemas["IntegrationStatus"]["properties"])
 
 
 def test_the_description_of_the_api_has_the_fields_of_each_kind(node):

@@ -98,7 +98,7 @@ def test_a_client_cannot_forge_events_or_dead_letters(start, connect, speak):
     for topic in ["$dead_letter/x", "$integration/x", "$events/client/forger"]:
         reader.subscribe(topic, 1)
         assert speak(5, broker=broker).send(publish(topic, b"x", 1, 1, version=5)).expect(PUBACK)[2] == 0x87
-        speak(4, broker=broker).publish(topic, b"x", 0).publish(topic, b"x", 2, retain=True)
+        speak(4, broker=broker).publish(topic, b"x", 0).send(publish(topic, b"x", 2, 1, retain=True)).expect_closed()
     for _ in range(2):
         speak(4, "forger", broker, will=Will("$events/client/forger", b"x", 1)).close()
         event(reader, event="disconnected")
