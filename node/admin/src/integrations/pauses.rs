@@ -20,7 +20,9 @@ pub(super) async fn pause(
 ) -> Result<AccessChange, Problem> {
     // A node of an earlier release could not read a row with the cause.
     let paused_by = api.shared().await?.allows(Feature::OwedMessages).then_some(cause);
-    let row = IntegrationRow { paused: true, paused_by, ..stored.row.clone() };
+    // A republish integration would take the new version for new settings, and store its outputs again.
+    let unchanged_since = paused_by.map(|_| stored.row.unchanged_since.unwrap_or(stored.version));
+    let row = IntegrationRow { paused: true, paused_by, unchanged_since, ..stored.row.clone() };
     Ok(document_change(KIND, &stored.name, &row).expecting(Some(stored.version)))
 }
 

@@ -223,7 +223,7 @@ impl NewSettings {
         if old.is_none() && api.ask(|reply| Query::Cluster { reply }).await?.allows(Feature::Imports) {
             row.created_at = offsets_at(api, "now").await?;
         }
-        Ok(IntegrationRow { settings: self.document, starts, ..row })
+        Ok(IntegrationRow { settings: self.document, starts, unchanged_since: None, ..row })
     }
 }
 

@@ -239,6 +239,11 @@ impl Supervisor {
             partitions: groups.route.partitions(),
             former_partitions: groups.route.former_partitions(),
             version: own.version.max(self.role_version.unwrap_or(0)),
+            unchanged_since: own
+                .row
+                .unchanged_since
+                .unwrap_or(own.version)
+                .max(self.role_version.unwrap_or(0)),
             was_reconfigured: self.was_reconfigured,
         });
         let (sender, stop) = watch::channel(false);

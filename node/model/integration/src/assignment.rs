@@ -45,6 +45,8 @@ pub struct Assignment {
     /// Version of its row or of its role, whichever has changed last.
     #[doc(hidden)]
     pub version: u64,
+    /// From this version on, its settings and its role have been the same.
+    pub unchanged_since: u64,
     /// Whether this process has found its session at an earlier version of its row.
     #[doc(hidden)]
     pub was_reconfigured: bool,

@@ -28,6 +28,10 @@ pub struct IntegrationRow {
     /// Why Holdfast has paused it. `None` also if that happened below feature level 18.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused_by: Option<PauseCause>,
+    /// An earlier version of the row that had the same settings. Holdfast notes it when it pauses the integration, from feature
+    /// level 18 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unchanged_since: Option<u64>,
     /// Offset of each partition at which it begins to read, unless it has a cursor there.
     pub starts: Vec<u64>,
     /// End of each partition at its creation. Dead letters before it are of an earlier integration with its name.

@@ -27,7 +27,9 @@ pub(super) fn resume(opened: &OpenedFeed, assignment: &Assignment) -> Vec<Genera
 fn has_changed_during_backup(opened: &OpenedFeed, assignment: &Assignment) -> bool {
     match opened.target.name.split_once(' ') {
         Some((cluster, version)) => {
-            cluster != assignment.cluster && version.parse() != Ok(assignment.version)
+            let unchanged = assignment.unchanged_since..=assignment.version;
+            cluster != assignment.cluster
+                && !version.parse().is_ok_and(|version: u64| unchanged.contains(&version))
         }
         // Earlier releases have recorded no name. The epochs show their restore too, but nothing shows a change of the role.
         None => opened.epoch >= opened.target.epoch + RECOVERY_GAP && assignment.was_reconfigured,

@@ -120,7 +120,9 @@ def assert_nothing_is_missing(node, owed):
     await_all(everything, lambda: republished(node, "chain"))
     await_all(everything, lambda: republished(node, "old", "new"))
     await_all(AFTER, lambda: republished(node, "late"))
-    assert sorted(number for number in republished(node, "copy") if number in everything) == sorted(everything)
+    # Also the messages from the time during the backup are stored once, if at all.
+    copies = sorted(republished(node, "copy"))
+    assert copies == sorted(everything.union(copies))
     for name in ("absent", "member"):
         receive(node, name, map(str, everything))
     receive(node, "tokens", owed)

@@ -586,6 +586,7 @@ fn a_bridge_is_slowed_like_a_client_and_hears_of_each_handled_byte() {
         partitions: 4,
         former_partitions: Vec::new(),
         version: 1,
+        unchanged_since: 1,
         was_reconfigured: false,
     };
     let (sender, mut events) = tokio::sync::mpsc::unbounded_channel();
