@@ -9,7 +9,7 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from access_api import administer, bearer
+from access_api import administer, allow_anonymous, bearer
 from broker import Broker, call, until
 from http_target import HttpTarget
 from sizing.case import FAILURES
@@ -55,6 +55,8 @@ def soak(node_count: int, restarts: bool, waves: int) -> list[Sample]:
     samples: list[Sample] = []
     with running_cluster(node_count, CONFIG) as cluster, HttpTarget() as target:
         nodes = cluster.nodes
+        # The devices have no names, and the users of the waves would take their topics away.
+        allow_anonymous(nodes[0])
         # The operator's key is valid for one start of one node, and a token for all.
         token = Api(nodes[0], administer(nodes[0]))("POST", "tokens", {"name": "soak", "role": "admin"})
         headers = bearer(token["token"])

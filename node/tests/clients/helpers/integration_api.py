@@ -94,12 +94,12 @@ def target():
         yield server
 
 
-def publish_all(node, messages):
+def publish_all(node, messages, client_id=""):
     """Publishes topics and payloads at QoS 1, 500 at a time, and waits for the acknowledgements."""
     messages = iter(messages)
     with contextlib.closing(mqtt.Raw(node)) as client, client.socket.makefile("rb") as answers:
         client.socket.settimeout(WAIT_SECONDS)
-        client.send(mqtt.connect("")).expect(mqtt.CONNACK)
+        client.send(mqtt.connect(client_id)).expect(mqtt.CONNACK)
         while part := list(itertools.islice(messages, 500)):
             client.send(b"".join(mqtt.publish(*message, 1, at) for at, message in enumerate(part, 1)))
             assert answers.read(4 * len(part)) == PUBACKS[:4 * len(part)]

@@ -24,6 +24,11 @@ def counted(node, code):
     return findings(node).get(code, {}).get("detail", "")
 
 
+def publish_as_sensor(node, number):
+    """An integration waits, and makes no letter, if the messages of several publishers fail in the same way."""
+    publish_all(node, [(f"t/{number}", b"%d" % number)], "sensor")
+
+
 def outlast_history(node):
     """Publishes until retention has deleted all that is history now."""
     def partitions():
@@ -44,7 +49,7 @@ def test_dead_letters_outlast_the_history_and_restarts_until_they_are_retried_or
         publish_all(node, [("jobs", b"job")])
         member.send(mqtt.packet(mqtt.PUBACK << 4, member.message().packet_id.to_bytes(2, "big") + b"\x80"))
         for number in range(3):
-            publish(node, [number])
+            publish_as_sensor(node, number)
             until(lambda number=number: len(letters(node)) > number)
         outlast_history(node)
         for one in nodes.values():
@@ -73,7 +78,7 @@ def test_dead_letters_outlast_the_history_and_restarts_until_they_are_retried_or
 def test_a_letter_is_taken_only_by_a_durable_subscriber_or_an_integration_that_delivers_it(tmp_path):
     with running(tmp_path) as node, HttpTarget() as target, HttpTarget(lambda _: Answer(400, b"no")) as refusing:
         def fail(number):
-            publish(node, [number])
+            publish_as_sensor(node, number)
             until(lambda: len(letters(node)) > number)
 
         Integration(node).to_http(target, url=target.url + "/${payload.missing}")

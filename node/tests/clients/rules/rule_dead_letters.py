@@ -100,6 +100,6 @@ def test_the_console_lists_retries_and_discards_them_and_saves_the_choice_to_dro
         tab.click("Discard them")
         until(lambda: letters(nodes[0], name) == [])
         tab.field("Drop refused messages of MQTT 3.x and bridges, without dead letters").check()
-        tab.click("Save")
+        tab.click("Save", "Apply anyway")
         until(lambda: call(nodes[0], "GET", f"access/topic_rules/{name}")[1].get("dead_letter") == "drop")
         assert not tab.faults
