@@ -166,7 +166,7 @@ def test_a_message_that_was_forbidden_for_a_while_is_not_called_acknowledged(nod
 
     roles = ROLES | {"reader": ROLES["all"]}
     narrow = {"rules": [*ROLES["all"]["rules"], {"deny": "subscribe", "topic": "t/secret"}]}
-    harm(node, "apply", "--yes", document={"roles": roles, "users": users("ann", roles=["reader"]) | users("bob")})
+    harm(node, "apply", "--yes", document={"roles": roles, "users": users("ann", roles=["reader"]) + users("bob")})
     ann = device(node, "ann", durable=True).subscribe("t/#", 1)
     bob = device(node, "bob")
     put(node, "roles/reader", narrow)
