@@ -107,6 +107,11 @@ impl Leaders {
         self.groups.get(&group).and_then(|known| known.leader)
     }
 
+    /// The highest term of `group` in which this node has known a leader.
+    pub(crate) fn term(&self, group: GroupId) -> Option<Term> {
+        self.groups.get(&group).map(|row| row.term)
+    }
+
     /// The leader of `group` in the form that workers use.
     pub(crate) fn lead(&self, group: GroupId) -> LeaderView {
         self.groups.get(&group).map_or(LeaderView::default(), |known| {

@@ -45,6 +45,25 @@ struct DispatcherTerm {
     resets: VecDeque<(u64, TaskState)>,
 }
 
+impl DispatcherTerm {
+    /// Notes that a reset begins. If it must not, the error is the answer to its question.
+    fn begin_reset(&mut self, id: u64, known_term: Option<u64>) -> Result<(), TaskState> {
+        if let Some((_, state)) = self.resets.iter().find(|(known, _)| *known == id) {
+            return Err(*state);
+        }
+        // An earlier leader may have confirmed it since, and a second reset would skip the messages after that.
+        // A node that still waits asks again in this term.
+        if known_term.is_some_and(|known| known < self.term) {
+            return Err(TaskState::Running);
+        }
+        if self.resets.len() == RESETS_MAX {
+            self.resets.pop_front();
+        }
+        self.resets.push_back((id, TaskState::Running));
+        Ok(())
+    }
+}
+
 impl DispatcherTerms {
     /// Begins to dispatch the shared subscriptions of `group` in `term`. The caller requests the members of `nodes`.
     pub(crate) fn start(&mut self, group: GroupId, term: u64, nodes: BTreeSet<NodeId>, now: Duration) {
@@ -205,15 +224,11 @@ impl DispatcherTerms {
                     workers.send(dispatcher, Event::ShareMemberLeft { share, client_id });
                 }
             }
-            DispatcherTask::Reset { share, id, next, at_log_start } => {
+            DispatcherTask::Reset { share, id, next, at_log_start, known_term } => {
                 let Some(term) = self.terms.get_mut(&group) else { return TaskState::Running };
-                if let Some((_, state)) = term.resets.iter().find(|(known, _)| *known == id) {
-                    return *state;
+                if let Err(state) = term.begin_reset(id, known_term) {
+                    return state;
                 }
-                if term.resets.len() == RESETS_MAX {
-                    term.resets.pop_front();
-                }
-                term.resets.push_back((id, TaskState::Running));
                 let next = next.into_iter().map(|(partition, next)| Position { partition, next }).collect();
                 self.reset(ShareReset { share, next, at_log_start, id: Some(id) }, groups, workers);
             }
@@ -322,6 +337,15 @@ mod tests {
     use holdfast_node_channel::Mailbox;
 
     use super::*;
+
+    #[test]
+    fn a_reset_begins_once_and_only_for_a_question_of_this_term() {
+        let mut term = DispatcherTerm { term: 10, ..DispatcherTerm::default() };
+        assert_eq!(term.begin_reset(1, Some(9)), Err(TaskState::Running));
+        assert_eq!(term.begin_reset(1, Some(10)), Ok(()));
+        assert_eq!(term.begin_reset(1, Some(10)), Err(TaskState::Running));
+        assert_eq!(term.begin_reset(2, None), Ok(()));
+    }
 
     #[test]
     fn messages_are_dispatched_when_all_nodes_have_reported_or_at_the_timeout() {

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use holdfast_log::Term;
 use holdfast_node_channel::query::ResetOutcome;
 use holdfast_node_channel::{ShareMessageKind, ShareReset};
 use tokio::sync::oneshot::Sender;
@@ -41,6 +42,7 @@ impl OpenReset {
             id: shard.id.unwrap_or_default(),
             next: shard.next.iter().map(|at| (at.partition, at.next)).collect(),
             at_log_start: shard.at_log_start.clone(),
+            known_term: hub.groups.leaders.term(hub.groups.route.share_group(&shard.share)).map(Term::get),
         };
         let tasks = self.shards.iter().map(task).collect();
         ask_dispatchers(hub, tasks, |hub, states| self.answered(hub, states));

@@ -31,7 +31,15 @@ pub(crate) enum DispatcherTask {
     /// Store the dead letters of a member whose session has ended. `epoch` and `number` name the request of its leave.
     StoreDeadLetters { share: String, client_id: String, epoch: u64, number: u64 },
     /// Continue at these offsets by partition, once for each `id`.
-    Reset { share: String, id: u64, next: Vec<(u32, u64)>, at_log_start: Vec<u32> },
+    Reset {
+        share: String,
+        id: u64,
+        next: Vec<(u32, u64)>,
+        at_log_start: Vec<u32>,
+        /// The term of the group that the asking node knows. `None` from an earlier release.
+        #[serde(default)]
+        known_term: Option<u64>,
+    },
 }
 
 impl DispatcherTask {
