@@ -266,7 +266,7 @@ impl ApiState {
     /// Whether the log may have a dead letter with a Topic Filter.
     pub(crate) async fn has_dead_letters(&self, topics: &str) -> Result<bool, Problem> {
         let query = self.dead_letter_query(HistoryFilter::topics(topics), HistoryCursor::default(), 1);
-        let page = self.read_dead_letters(query).await?.page;
+        let page = self.first_dead_letters(query).await?.page;
         Ok(!page.messages.is_empty() || page.next.is_some())
     }
 
