@@ -194,7 +194,7 @@ def test_an_integration_that_is_paused_or_failing_for_the_stated_absence_loses_i
         target.script = lambda request: 200
         until(lambda: call(node, "POST", f"{out.path}/resume", {})[0] < 300)
         sent = sensor.accepted["plant"]
-        out.wait(lambda status: status["messages"]["delivered"] and not status["lag"]["messages"])
+        out.wait(lambda status: status["messages"]["delivered"] and not any(status["lag"].values()))
         kept = sorted({int(request.body[:10]) for request in target.wait_accepted(300)})
         # The messages that it was retrying stay, as those in flight to a session do.
         retried = {int(request.body[:10]) for request in target.requests if request.status == 503}
