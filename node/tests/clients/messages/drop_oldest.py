@@ -179,7 +179,8 @@ def test_a_lagging_consumer_that_is_back_within_the_stated_absence_loses_nothing
 @pytest.mark.parametrize("is_paused, limit", [(False, {}), (True, {"backlog_max": "10GiB"})])
 def test_an_integration_that_is_paused_or_failing_for_the_stated_absence_loses_its_oldest_messages(tmp_path, is_paused, limit):
     with nodes_with(tmp_path, [LOOPBACK + SMALL + DROP]) as [node], HttpTarget(lambda request: 503) as target:
-        out = Integration(node).to_http(target, topics=["plant/#"], format="raw", **limit)
+        # The messages of the window stay, and those of a default one would take all the room of this small disk.
+        out = Integration(node).to_http(target, topics=["plant/#"], format="raw", window=64, **limit)
         if is_paused:
             out.post("pause")
         sensor = Sensor(node)
