@@ -162,11 +162,13 @@ impl Recipient<'_> {
         let is_disowned = publisher == DELAYER
             && ledger.may_hold(&Condition::Withdrawn(DELAYER.to_owned()), sent..Duration::MAX);
         if is_under(Condition::Expiring) || is_disowned || self.has_lost_entitlement(history, ledger, owed) {
-            Fate::Settled
-        } else if publisher == OLD_DEVICE && is_under(Condition::Dropping) {
-            Fate::Dropped("topic_rule")
-        } else {
-            self.undelivered(history, ledger, message, sent, &job)
+            return Fate::Settled;
+        }
+        match self.undelivered(history, ledger, message, sent, &job) {
+            // A reset has given it up, so the rule need not have counted it.
+            Fate::Settled => Fate::Settled,
+            _ if publisher == OLD_DEVICE && is_under(Condition::Dropping) => Fate::Dropped("topic_rule"),
+            fate => fate,
         }
     }
 
