@@ -159,6 +159,11 @@ impl PartitionReader {
         self
     }
 
+    /// The first offset that a partition has ever had.
+    fn began_at(&self, partition: Partition) -> u64 {
+        self.route.map_or(0, |route| route.generation_of(partition).first_offset())
+    }
+
     /// The owed messages below the start of the log, for questions about what a session waits for. No page of the history has them.
     pub(crate) fn bundles(&self, partition: Partition) -> Result<Bundles<'_>, ReadError> {
         // The hub publishes an index moments after its cut, and no delivery depends on these answers.
@@ -263,7 +268,9 @@ impl PartitionReader {
         let (partition, skips_retried) = (question.partition, question.filter.skips_retried);
         // The mark of a retry may be anywhere behind its letter.
         let (first, end) = self.bounds(partition);
-        if question.filter.reads_bundles && question.from < first {
+        // A partition that a reshape has opened begins above 0, and has no index of bundles before its first cut.
+        let is_cut = self.began_at(partition) < first;
+        if question.filter.reads_bundles && is_cut && question.from < first {
             return self.read_kept(question, first);
         }
         self.index_dead_letters_below(partition, end)?;
@@ -573,7 +580,7 @@ impl PartitionReader {
     /// Time since which the partition has all messages, if older ones are deleted.
     pub(crate) fn cut_at(&self, partition: Partition) -> Option<u64> {
         let (first, _) = self.bounds(partition);
-        let began_at = self.route.map_or(0, |route| route.generation_of(partition).first_offset());
+        let began_at = self.began_at(partition);
         (first > began_at).then(|| self.time_before(partition, first))
     }
 }

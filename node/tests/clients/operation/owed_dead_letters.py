@@ -8,6 +8,7 @@ from access_api import enter, findings, put, refusal
 from broker import call, holdfast, until
 from http_target import Answer, HttpTarget
 from integration_api import Integration, numbers, publish, publish_all, running, running_cluster
+from reshaping import reshape
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(300)]
 SHORT_HISTORY = 'retention.bytes = "1MiB"\n'
@@ -106,6 +107,22 @@ def test_a_letter_is_taken_only_by_a_durable_subscriber_or_an_integration_that_d
         until(lambda: "dead_letters" not in findings(node))
         assert holdfast("integration", "discard", "out", "--http", node.http).strip() == "3 discarded"
         assert call(node, "GET", "integrations/out/dead_letters")[0] == 404
+
+
+def test_letters_are_listed_and_retried_after_a_reshape(tmp_path):
+    with running_cluster(tmp_path, lambda _: "") as nodes, HttpTarget(lambda _: Answer(400, b"no")) as target:
+        node = nodes[1]
+        until(lambda: call(node, "GET", "cluster")[1]["feature_level"] >= 18)
+        out = Integration(node).to_http(target)
+        publish_as_sensor(node, 0)
+        until(lambda: letters(node))
+        reshape(list(nodes.values()), "--partitions", "20")
+        publish_as_sensor(node, 1)
+        for one in nodes.values():
+            until(lambda one=one: letters(one) == [("t/0", True), ("t/1", True)])
+        target.script = lambda _: 200
+        assert out.post("dead_letters/retry") == {"retried": 2}
+        until(lambda: sorted(numbers(target)) == [0, 1])
 
 
 def test_beyond_their_room_only_the_source_of_the_letters_stops(tmp_path):
