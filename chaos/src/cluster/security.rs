@@ -78,6 +78,8 @@ impl Security {
         for (variable, file) in files {
             process.set_variable(variable, &self.folder.join(file).display().to_string());
         }
+        // The audit replays the log.
+        process.set_variable("HOLDFAST_ACCESS_REPLAY_USERS", USER);
         process.set_variable("HOLDFAST_HTTP_TLS", "true");
         let api =
             ApiArgs { ca: Some(self.folder.join("ca.pem")), ..local_api(format!("https://{http}"), process) };
