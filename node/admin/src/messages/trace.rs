@@ -401,15 +401,15 @@ impl ApiState {
         let (client_id, message) = (&session.client.client_id, found.position());
         let away = if session.client.node.is_some() { "" } else { ", which is not connected" };
         let drops = Drops::find(self, vec![client_id.clone()], message).await?;
-        let end = drops.end(self, session, found, has_expired).await?;
+        let end = drops.end(self, session, found, has_expired);
         let detail = match state(&session.cursor, subscription, message) {
             // The drop may not be committed yet.
-            _ if drops.has(client_id) => return Ok(end.step(session)),
+            _ if drops.has(client_id) => return Ok(end.await?.step(session)),
             DeliveryState::Sent => {
                 format!("The message was sent, and not acknowledged by {client_id}{away}.")
             }
             _ if subscription.is_shared() => return self.shared_delivery(subscription, message).await,
-            DeliveryState::Acknowledged => return Ok(end.step(session)),
+            DeliveryState::Acknowledged => return Ok(end.await?.step(session)),
             _ if has_expired => format!("The message has expired while it waited for {client_id}{away}."),
             _ if subscription.replayed_to.is_some() => {
                 format!("The message waits for {client_id}{away}, until its replay has come that far.")
