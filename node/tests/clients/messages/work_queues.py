@@ -423,7 +423,8 @@ def test_attempts_are_counted_over_a_failover(cluster, queue):
     queue.publish(["crash"])
     member.message()
     member.close()
-    until(lambda: queue.status()["waiting"] == 1)
+    # An unread message waits too, so only `behind` shows that the failure is committed.
+    until(queue.status, lambda status: (status["waiting"], status["unacknowledged"], status["behind"]) == (1, 0, 0))
     replace_dispatcher(cluster, queue)
     member = enter(queue.nodes[0], f"{queue.name}-0", durable=True)
     assert member.message().payload == b"crash"
