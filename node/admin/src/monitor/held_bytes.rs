@@ -18,6 +18,8 @@ struct Sample {
     /// Group time, ms.
     time: u64,
     bytes: u64,
+    /// The size of the logs. It is exact and current, which `bytes` is not.
+    log_bytes: u64,
 }
 
 /// The held bytes of the cluster since they were lowest.
@@ -27,7 +29,9 @@ pub(crate) struct HeldBytes(VecDeque<Sample>);
 impl HeldBytes {
     /// `now` is group time, ms.
     pub(crate) fn sample(&mut self, now: u64, reports: &[RetentionReport]) {
-        self.add(Sample { time: now, bytes: reports.iter().map(RetentionReport::held_bytes).sum() });
+        let bytes = reports.iter().map(RetentionReport::held_bytes).sum();
+        let log_bytes = reports.iter().map(|report| report.log_bytes).sum();
+        self.add(Sample { time: now, bytes, log_bytes });
     }
 
     fn add(&mut self, new: Sample) {
@@ -54,11 +58,15 @@ impl HeldBytes {
             return None;
         }
         let middle = &self.0[self.0.len() / 2];
-        let rate = |from: &Sample, to: &Sample| {
-            to.bytes.saturating_sub(from.bytes) as f64 * 1_000.0 / (to.time - from.time) as f64
+        let rate = |from: &Sample, to: &Sample, of: fn(&Sample) -> u64| {
+            of(to).saturating_sub(of(from)) as f64 * 1_000.0 / (to.time - from.time) as f64
         };
+        let held = |sample: &Sample| sample.bytes;
         // The first estimate of a new leader is a jump, which only one half has.
-        Some(rate(first, middle).min(rate(middle, last))).filter(|rate| *rate > 0.0)
+        let steady = rate(first, middle, held).min(rate(middle, last, held));
+        // An estimate that comes late is a jump too, but then the logs have grown as much.
+        let confirmed = rate(first, last, held).min(rate(first, last, |sample| sample.log_bytes));
+        (steady > 0.0).then_some(steady.max(confirmed))
     }
 }
 
@@ -69,7 +77,9 @@ mod tests {
     /// The growth after a sample each second for ten minutes.
     fn growth(bytes_at: impl Fn(u64) -> u64) -> Option<f64> {
         let mut held = HeldBytes::default();
-        (0..600).for_each(|second| held.add(Sample { time: second * 1_000, bytes: bytes_at(second) }));
+        (0..600).for_each(|second| {
+            held.add(Sample { time: second * 1_000, bytes: bytes_at(second), log_bytes: 0 })
+        });
         held.growth()
     }
 
@@ -82,5 +92,14 @@ mod tests {
         );
         assert_eq!(growth(|second| if second > 50 { 1 << 30 } else { 7 }), None);
         assert_eq!(growth(|second| 1_000 - second), None);
+    }
+
+    #[test]
+    fn an_estimate_that_comes_late_does_not_hide_the_growth() {
+        let mut held = HeldBytes::default();
+        for (second, bytes) in [(10, 10_000), (50, 11_000), (60, 60_000)] {
+            held.add(Sample { time: second * 1_000, bytes, log_bytes: second * 1_000 });
+        }
+        assert_eq!(held.growth(), Some(1_000.0));
     }
 }
