@@ -34,7 +34,7 @@ run_step() {
         scripts/clients.sh --durations 10 --dist load --maxschedchunk 1 -n 6 -k integration_ &&
             DISK_FULL_SIZE=1 scripts/clients.sh --durations 10 --dist load --maxschedchunk 1 -n 3 drop_oldest.py &&
             scripts/clients.sh --durations 10 events.py console_pages.py api_description.py retained_storage.py backup_stores.py &&
-            scripts/clients.sh --durations 10 outdated_wills.py connection_order.py connection_order_of_five.py unattended_backups.py
+            scripts/clients.sh --durations 10 late_wills.py connection_order.py connection_order_of_five.py unattended_backups.py
         ;;
     without-replicas) scripts/without-replicas.sh all ;;
     interop) scripts/clients.sh interop ;;

@@ -203,7 +203,6 @@ impl Node {
             net: environment.net(),
             answer_non_member: Box::new(|_| None),
             lease: config.lease,
-            drop_outdated_wills: false,
             access: Arc::default(),
             sys_interval: SYS_INTERVAL,
         })

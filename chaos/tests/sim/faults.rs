@@ -56,6 +56,7 @@ const FAULTS: &[(Fault, &str, u8, u64)] = &[
     (Fault::LagsTakeTurns, "order_per_connection", 1, 1),
     (Fault::Qos0Unnumbered, "order_per_connection", 1, 1),
     (Fault::WillWithoutDependencies, "order_per_connection", 3, 27),
+    (Fault::OvertakeWill, "order_per_connection", 3, 1),
     (Fault::MoveHeldBucket, "shared_key_order", 1, 5),
     (Fault::OpenBeforeSealed, "order_per_publisher", 1, 14),
     (Fault::WindowDropsSealed, "qos2_once", 1, 25),
@@ -103,7 +104,9 @@ fn scenario_of(fault: Fault) -> Scenario {
         | Fault::ReorderRetained
         | Fault::Qos0Unnumbered
         | Fault::WillWithoutDependencies => Scenario::OrderCalm,
-        Fault::ForgetAhead | Fault::LagsTakeTurns | Fault::MoveHeldBucket => Scenario::OrderReconnects,
+        Fault::ForgetAhead | Fault::LagsTakeTurns | Fault::OvertakeWill | Fault::MoveHeldBucket => {
+            Scenario::OrderReconnects
+        }
         Fault::FloorIgnoresSession | Fault::CleaningIgnoresAbsent | Fault::CleaningIgnoresFlights => {
             Scenario::Forgotten
         }

@@ -133,8 +133,6 @@ finding_codes! {
     OutputsWait = "outputs_wait", Warn, Acceptable, [],
         "Slow clients are reading different large messages. Raise mqtt.outgoing_node_bytes and memory_max, or update fewer devices at a time.";
     MessagesDropped = "messages_dropped", Warn, Acceptable, [], "";
-    OutdatedWills = "outdated_wills", Warn, Acceptable, [],
-        "Let these devices publish their state again. To prevent it, set mqtt.drop_outdated_wills = true on all nodes, or give each device a fixed client id.";
     BacklogFillsDisk = "backlog_fills_disk", Warn, Threat, [], "";
     BacklogNearLimit = "backlog_near_limit", Warn, Threat, [],
         "At the limit the oldest are deleted. Start or speed up the consumer, or raise the limit.";

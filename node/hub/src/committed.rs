@@ -129,7 +129,7 @@ impl Hub {
         match tag {
             Some(OnCommit::Outbox(group, numbers)) => {
                 for number in numbers {
-                    self.push_op(group, Kind::OutboxDone(OutboxDone { number }), OnApplied::Nothing);
+                    self.push_op(group, Kind::OutboxDone(OutboxDone::new(number)), OnApplied::Nothing);
                 }
             }
             Some(OnCommit::Fence(producer)) => takeover::partition_fenced(self, producer),
@@ -187,7 +187,7 @@ impl Hub {
                 }
             }
             (OnApplied::Outbox { group, number }, _) => {
-                self.push_op(group, Kind::OutboxDone(OutboxDone { number }), OnApplied::Nothing);
+                self.push_op(group, Kind::OutboxDone(OutboxDone::new(number)), OnApplied::Nothing);
             }
             (tag @ OnApplied::Subscription(_), Outcome::Subscription(_, Some(join))) => {
                 // If this node fails now, the client joins when it connects.

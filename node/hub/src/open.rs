@@ -18,7 +18,6 @@ use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::sys_topics::SysTopics;
 use holdfast_node_channel::{Event, LogAccess, Mailbox, Request};
 use holdfast_node_state::meta::ClusterKey;
-use holdfast_node_state::partition::OnOutdatedWill;
 use holdfast_node_time::HubClock;
 
 use crate::Hub;
@@ -109,9 +108,6 @@ pub struct HubConfig {
     pub access: Arc<FileAccess>,
     /// Interval between two publications of the `$SYS` topics; zero: they are not served.
     pub sys_interval: Duration,
-    /// `mqtt.drop_outdated_wills`.
-    #[doc(hidden)]
-    pub drop_outdated_wills: bool,
 }
 
 /// An error that prevents the opening of a hub.
@@ -281,9 +277,6 @@ fn open_groups(config: &HubConfig, leaders: Leaders, route: Routing) -> Result<G
     let log = Config { sabotage: Fault::of_log(config.fault), in_steps: true, ..config.log.clone() };
     let mut startup = Startup::new(Arc::clone(&config.store), log, config.seed, specs)?;
     let mut machines = StateMachines::new(route, node, config.limits.retained_cache_bytes, config.fault);
-    if config.drop_outdated_wills {
-        machines.on_outdated_will = OnOutdatedWill::Drop;
-    }
     restore_all(&mut startup, &mut machines, route, &existing)?;
     let mut engine = startup.start(config.clock.monotonic())?;
     if !config.members.is_empty() {

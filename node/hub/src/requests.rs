@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 use holdfast_cluster::founding::{JoinAnswer, JoinOutcome, JoinRequest};
 use holdfast_cluster::link::{Frame, Incoming, Proposed};
 use holdfast_log::{GroupId, Message, NodeId};
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::metrics::Direction;
 use holdfast_node_channel::kafka::{KafkaEvent, KafkaRequest};
 use holdfast_node_channel::query::append::Writer;
@@ -465,13 +464,8 @@ impl Hub {
     /// Sends the status of this node to the others.
     pub(crate) fn send_status(&mut self) {
         let (now, boot) = (self.clock.now(), self.boot());
-        let has_renewals = self.groups.meta().allows(Feature::OutdatedWills);
         let status = NodeStatus {
-            renewals: if has_renewals {
-                self.lease.renewals.for_status(self.node(), now.group)
-            } else {
-                Vec::new()
-            },
+            renewals: self.lease.renewals.for_status(self.node(), now.group),
             system_time: self.clock.system_time(),
             group_time: self.clock.reported_time(),
             leads: self.groups.leaders.announcement(),

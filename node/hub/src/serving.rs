@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use holdfast_log::{Body, BootEpoch, GroupId, NodeId};
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::routing::META;
 use holdfast_node_channel::ShareFlush;
 use holdfast_node_state::meta::reshape::ReshapeStage;
@@ -115,7 +114,7 @@ pub(crate) fn close_boots(
     known.copy_before_close(group, node, proposals);
     // A reshape closes the boots of nodes that are not dead.
     let may_have_wills = groups.is_session_group(group) && last.boot > 0 && !groups.is_reshaping();
-    if may_have_wills && groups.meta().allows(Feature::OutdatedWills) {
+    if may_have_wills {
         proposals.push_op_first(group, Kind::LastRenewal(last));
     }
     proposals.push(group, Body::CloseBoot { node, boot: BootEpoch::new(last.boot) }, OnCommit::Nothing);

@@ -187,7 +187,6 @@ impl NodeChannels {
             lease: config.cluster.lease,
             access: Arc::new(access),
             sys_interval: config.mqtt.sys_interval,
-            drop_outdated_wills: config.mqtt.drop_outdated_wills,
         })
         .map_err(|error| match error {
             OpenError::Hub(HubError::Reshaped(shape)) => adopt_shape(&config.data_dir, &shape),

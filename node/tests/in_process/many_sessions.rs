@@ -50,7 +50,6 @@ impl Bench {
         let clock = Arc::new(TestClock::default());
         let (inbox, worker) = (Arc::new(Mailbox::blocking()), Arc::new(Mailbox::blocking()));
         let opened = hub::open(HubConfig {
-            drop_outdated_wills: false,
             founding_key: ClusterKey::new([7; 32]),
             identity: Identity {
                 format: FORMAT,

@@ -172,7 +172,6 @@ pub(crate) fn plan(
         founding_key: ClusterKey::new([7; 32]),
         access: Arc::default(),
         sys_interval: Duration::from_secs(10),
-        drop_outdated_wills: false,
         identity: Identity {
             format: FORMAT,
             cluster_id: uuid(1),

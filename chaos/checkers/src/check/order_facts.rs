@@ -31,7 +31,7 @@ pub(super) struct Delivery {
     pub(super) at: Duration,
 }
 
-/// Two messages of one connection, of which the later one was delivered first.
+/// Two messages of one connection, or a will and a message of the next connection, of which the later one was delivered first.
 #[derive(Clone, Copy)]
 pub(super) struct Inversion {
     pub(super) earlier: Delivery,
@@ -64,6 +64,8 @@ pub(super) struct OrderFacts {
     accepted_at: HashMap<Message, Duration>,
     /// The retained messages that a log has. They are stored also at QoS 0.
     retained: HashSet<Message>,
+    /// Time at which the client of a will lost a connection that had been accepted.
+    due_at: HashMap<Message, Duration>,
     /// By connection.
     interrupted_at: HashMap<u64, Duration>,
     /// Times of the waits that were given up, by subscriber.
@@ -102,6 +104,9 @@ impl OrderFacts {
                 }
                 EventKind::Acked(message) | EventKind::Delivered { message, .. } => {
                     facts.accepted_at.entry(message).or_insert(at);
+                }
+                EventKind::WillDue(will) => {
+                    facts.due_at.insert(will, at);
                 }
                 EventKind::Order(OrderEvent::Interrupted { connection }) => {
                     facts.interrupted_at.entry(connection).or_insert(at);
@@ -162,6 +167,47 @@ impl OrderFacts {
                 Err(pair) => found.push(pair),
             }
             delivered.insert(origin.position, earlier);
+        }
+        found
+    }
+
+    /// One inversion for each will that a subscriber got after a message of a later connection of the same client, unless an
+    /// exception covers it.
+    pub(super) fn overtaken_wills(
+        &self,
+        history: &History,
+        index: u16,
+        excuses: &mut Excuses,
+    ) -> Vec<Inversion> {
+        let mut by_client: HashMap<&str, Vec<Delivery>> = HashMap::new();
+        let mut seen = HashSet::new();
+        let mut found = Vec::new();
+        for event in &history.events {
+            let EventKind::Delivered { subscriber, message, retained: false } = event.kind else { continue };
+            let Some(origin) = self.origins.get(&message) else { continue };
+            if subscriber != index || !seen.insert(message) {
+                continue;
+            }
+            let delivery = Delivery { subscriber, message, sent_at: origin.at, at: event.at };
+            let delivered =
+                by_client.entry(&history.publishers[usize::from(message.publisher)].name).or_default();
+            if let Some(due_at) = self.due_at.get(&message) {
+                // The times of the exceptions count from the end of its connection, not from its CONNECT.
+                let earlier = Delivery { sent_at: *due_at, ..delivery };
+                let is_later = |other: &&Delivery| {
+                    other.sent_at >= *due_at && self.origins[&other.message].connection != origin.connection
+                };
+                let pairs = delivered.iter().filter(is_later).map(|&later| Inversion { earlier, later });
+                match pairs
+                    .map(|pair| self.excuse(history, &pair).ok_or(pair))
+                    .collect::<Result<BTreeSet<_>, _>>()
+                {
+                    Ok(needed) => needed.into_iter().for_each(|excuse| excuses.add(excuse)),
+                    Err(pair) => found.push(pair),
+                }
+            } else if origin.position != WILL_POSITION {
+                delivered.push(delivery);
+            }
         }
         found
     }

@@ -1,4 +1,5 @@
-//! First deliveries keep the order of their connection, whatever their topics and QoS, and the will comes last. The retained
+//! First deliveries keep the order of their connection, whatever their topics and QoS, and the will comes last, but before
+//! the messages of the client's next connection. The retained
 //! messages of one topic keep their stored order, also where that inverts a connection.
 
 use std::collections::{HashMap, HashSet};
@@ -14,8 +15,10 @@ pub(super) fn check(history: &History) -> Vec<String> {
 pub(super) fn judge(history: &History, excuses: &mut Excuses) -> Vec<String> {
     let facts = OrderFacts::of(history);
     let subscribers = (0u16..).zip(&history.subscribers).filter(|(_, subscriber)| subscriber.group.is_none());
-    let inversions =
-        subscribers.flat_map(|(index, _)| facts.inversions(history, &[index], |_| true, |_| None, excuses));
+    let inversions = subscribers.flat_map(|(index, _)| {
+        let of_connections = facts.inversions(history, &[index], |_| true, |_| None, excuses);
+        of_connections.into_iter().chain(facts.overtaken_wills(history, index, excuses))
+    });
     inversions.map(|pair| pair.describe(history)).chain(retained_inversions(history, &facts)).collect()
 }
 

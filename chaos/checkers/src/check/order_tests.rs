@@ -96,6 +96,18 @@ fn a_will_comes_last_unless_its_connection_was_interrupted_before_it() {
 }
 
 #[test]
+fn a_will_comes_before_the_messages_of_the_next_connection_of_its_client() {
+    let due = vec![EventKind::WillDue(WILL)];
+    let of = |next, order: &[Message]| {
+        violations(&[sent(7, &[WILL]), due.clone(), sent(8, &[next]), got(0, order)])
+    };
+    assert_eq!([of(A1, &[WILL, A1]), of(A1, &[A1, WILL]), of(QOS0, &[QOS0, WILL])], [0, 1, 1]);
+    assert_eq!(of(B1, &[B1, WILL]), 0);
+    // The CONNECT of a connection without CONNACK may have been the later one for the broker.
+    assert_eq!(violations(&[sent(7, &[WILL]), sent(8, &[A1]), got(0, &[A1, WILL])]), 0);
+}
+
+#[test]
 fn a_timeout_excuses_only_its_subscriber_and_its_time() {
     let timeout = |subscriber| event(OrderEvent::TimedOut { subscriber });
     assert_eq!(violations(&[sent(7, &[A1, A2]), timeout(0), got(0, &[A2, A1])]), 0);

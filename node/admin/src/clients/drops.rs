@@ -107,9 +107,6 @@ pub(super) fn in_words(reason: &str) -> &'static str {
         "integration_copy" => "the log did not take the copy of QoS 0 for an integration",
         "lifecycle_event" => "the log did not take a lifecycle event",
         "birth_certificate" => "the log did not take the copy of a Sparkplug birth",
-        "outdated_will" => {
-            "the topic of a will got a newer retained message after the node of its client had died"
-        }
         "refused" => "the subscriber answered with a reason code of 0x80 or above",
         _ => "the reason is not known",
     }

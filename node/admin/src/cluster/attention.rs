@@ -45,7 +45,6 @@ pub(crate) fn needs_attention(cluster: &Cluster, state: &MonitorState) -> Vec<Fi
     findings.extend(minutes.first().into_iter().flat_map(refusals));
     findings.extend(cluster.nodes.iter().flat_map(|node| delay_findings(cluster, node.id, &node.load)));
     findings.extend(dropped(&minutes));
-    findings.extend(super::will_findings::outdated_wills(state));
     findings.extend(slow.into_iter().filter_map(|client| slow_consumer(client, state)).take(CLIENTS_MAX));
     findings.extend(growing_backlog(state, &findings));
     findings.extend(state.shares.findings());

@@ -19,7 +19,6 @@ mod letter_findings;
 mod removals;
 mod delay_findings;
 mod thread_findings;
-mod will_findings;
 mod trust_findings;
 mod placement_findings;
 mod replication_findings;

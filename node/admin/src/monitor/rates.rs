@@ -126,11 +126,6 @@ impl ClusterRates {
         self.steps.range((since.saturating_add(1), 0)..).map(|(_, step)| step)
     }
 
-    /// Outdated wills that have replaced a newer value, in the steps that have ended after a time.
-    pub(crate) fn outdated_wills_since(&self, since: u64) -> u64 {
-        self.of_nodes(since).fold(0, |sum, step| sum.saturating_add(step.activity.outdated_wills))
-    }
-
     /// The complete steps that have ended after a time.
     pub(crate) fn since(&self, since: u64) -> Vec<ClusterStep> {
         let steps: Vec<&NodeStep> =

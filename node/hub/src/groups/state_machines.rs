@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use holdfast_log::SnapshotRows;
 use holdfast_log::{
     Body, BootEpoch, CommittedEntry, Engine, GroupId, Kind, LogError, NodeId, Proposal, Proposer, Refusal,
     StateBatch,
 };
+use holdfast_log::{Reader, SnapshotRows};
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::feature::Feature;
-use holdfast_node_base::message::{BootTag, records};
+use holdfast_node_base::message::records;
 use holdfast_node_base::metrics::count_producer_fences;
 use holdfast_node_base::offsets::OffsetGaps;
 use holdfast_node_base::routing::{META, Partition, Routing};
@@ -19,7 +19,6 @@ use holdfast_node_state::changes::Changes;
 use holdfast_node_state::meta::{Meta, MetaKind, MetaOp, MetaOutcome};
 use holdfast_node_state::partition::bundles::BundleUpdate;
 use holdfast_node_state::partition::{Admission, Command, CommandKind, PartitionState, RetainedMemory};
-use holdfast_node_state::partition::{EntrySource, OnOutdatedWill};
 use holdfast_node_state::producer::ProducerEpoch;
 use holdfast_node_state::session::op::Ops;
 use holdfast_node_state::session::{EntryOutcomes, KeptOutcomes, Outcome, Sessions};
@@ -38,10 +37,6 @@ pub(crate) struct StateMachines {
     admissions: Vec<Admission>,
     /// Fenced producer epochs whose records were refused, until their nodes are informed.
     refused_producers: BTreeSet<ProducerEpoch>,
-    /// What this node does with outdated wills in the partitions that it leads. It never decides how an entry applies.
-    pub(crate) on_outdated_will: OnOutdatedWill,
-    /// Outdated wills in admitted proposals, until they are counted.
-    pub(crate) outdated_wills: u32,
     /// Applied next offset of each partition.
     pub(crate) next_offsets: Vec<u64>,
     /// Number of sessions of each session group that have expired since the last [`StateMachines::take_expired`].
@@ -102,8 +97,6 @@ impl StateMachines {
             retained_memory,
             admissions: route.all_partitions().map(|_| Admission::default()).collect(),
             refused_producers: BTreeSet::new(),
-            on_outdated_will: OnOutdatedWill::Publish,
-            outdated_wills: 0,
             preloaded: BTreeSet::new(),
             next_offsets: vec![0; usize::from(route.partitions())],
             expired: vec![0; usize::from(route.session_groups())],
@@ -215,6 +208,7 @@ impl StateMachines {
         proposal: Proposal,
         producer: ProducerEpoch,
         engine: &mut Engine,
+        reader: &Reader,
     ) -> Result<(), Refusal> {
         let Some(partition) = Partition::of_group(proposal.group) else { return engine.propose(proposal) };
         // Records that are not appended now must not count as pending, and another node may name an unknown group.
@@ -240,9 +234,10 @@ impl StateMachines {
         if Fault::ForgetTokens.is_in(self.fault) {
             return engine.propose(proposal);
         }
-        let mut admitted = admission.admit(machine, count, bytes);
-        let source = EntrySource { boot: boot_tag(proposal.proposer()), stamp: proposal.stamp.get() };
-        self.outdated_wills += admission.judge_wills(machine, source, &mut admitted, self.on_outdated_will);
+        let admitted = admission.admit(machine, count, bytes);
+        // If the store fails, the will is published as if it were in time.
+        let read_row = |key: &[u8]| reader.state_get(proposal.group, &[key]).ok()?.pop()?;
+        let admitted = admission.judge_wills(machine, proposal.stamp.get(), admitted, read_row);
         engine.propose(Proposal { body: admitted.into_body(), ..proposal })
     }
 
@@ -294,14 +289,7 @@ impl StateMachines {
                 let skip = Fault::KeepRetained.is_in(self.fault) && entry.base.get() % 4 == 1
                     || Fault::SkipApply.is_in(self.fault) && entry.base.get() % 8 == 1;
                 if !skip || records(&entry.payload).any(|record| record.token.is_some()) {
-                    let proposer = Some(boot_tag(entry.proposer));
-                    machine.apply_from(
-                        proposer,
-                        entry.base.get(),
-                        entry.stamp.get(),
-                        &entry.payload,
-                        changes,
-                    );
+                    machine.apply(entry.base.get(), entry.stamp.get(), &entry.payload, changes);
                 }
                 if let Some(bundle) = BundleUpdate::of_entry(entry) {
                     machine.bundles.apply(bundle, entry, changes);
@@ -414,10 +402,6 @@ impl StateMachines {
     pub(crate) fn forget_expired(&mut self) {
         self.expired.fill(0);
     }
-}
-
-fn boot_tag(proposer: Proposer) -> BootTag {
-    BootTag::new(proposer.node.get(), proposer.boot.get())
 }
 
 fn unknown(group: GroupId) -> StateMachineError {

@@ -10,7 +10,7 @@ use holdfast_log::{
 };
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::metrics::{
-    Dropped, GroupKind, Latencies, count_lost_entries, count_order_timeouts, count_producer_fences,
+    GroupKind, Latencies, count_lost_entries, count_order_timeouts, count_producer_fences,
     count_window_commits,
 };
 use holdfast_node_base::offsets;
@@ -19,7 +19,7 @@ use holdfast_node_channel::cleaning::RetentionReport;
 use holdfast_node_channel::sys_topics::Stored;
 use holdfast_node_state::meta::Meta;
 use holdfast_node_state::partition::bundles::BundleIndex;
-use holdfast_node_state::partition::{Command, CommandKind, OnOutdatedWill, Purge};
+use holdfast_node_state::partition::{Command, CommandKind, Purge};
 use holdfast_node_state::producer::ProducerEpoch;
 use holdfast_node_state::session::LogStart;
 use holdfast_node_state::session::{Sessions, Totals};
@@ -166,25 +166,7 @@ impl Groups {
             // The leader table of the proposer is older than the removal of this node's replica.
             return Err(Refusal::NotLeader { leader: None });
         }
-        let result = self.machines.admit(self.without_outdated_cut(proposal), producer, &mut self.engine);
-        self.count_outdated_wills();
-        result
-    }
-
-    /// Counts those that are dropped, or else those that replace a newer value, for the finding that names the setting.
-    fn count_outdated_wills(&mut self) {
-        let wills = std::mem::take(&mut self.machines.outdated_wills);
-        if wills == 0 {
-            return;
-        }
-        let totals = self.leaders.shared().totals();
-        match self.machines.on_outdated_will {
-            OnOutdatedWill::Publish => totals.add_outdated_wills(wills.into()),
-            OnOutdatedWill::Drop => {
-                Dropped::OutdatedWill.add(wills);
-                totals.add_dropped(Dropped::OutdatedWill, wills.into());
-            }
-        }
+        self.machines.admit(self.without_outdated_cut(proposal), producer, &mut self.engine, &self.reader)
     }
 
     /// Replaces the log start of a former leader by a harmless command. It does not respect the holds of this leader, and

@@ -23,7 +23,7 @@ const CLOSING_MS: u64 = 10_000;
 pub(crate) struct KnownRenewals {
     by_node: BTreeMap<u64, Known>,
     /// Age from which on a renewal is repeated. A node that has missed it must have it when the lease ends, or an earlier one
-    /// would drop a will in doubt.
+    /// would make a will late in doubt.
     repeat_age: u64,
     /// Age above which a renewal does not count: this node has probably missed later ones.
     age_max: u64,

@@ -6,7 +6,6 @@
 use holdfast_cluster::placement::MemberState;
 use holdfast_log::{Index, Term};
 use holdfast_node_base::fault::Fault;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::routing::META;
 use holdfast_node_state::meta::MetaKind;
 
@@ -101,10 +100,8 @@ fn note_own_renewal(hub: &mut Hub) {
 fn request_renewal(hub: &mut Hub) {
     let Some(boot) = hub.boot() else { return };
     note_own_renewal(hub);
-    if hub.groups.meta().allows(Feature::OutdatedWills) {
-        // Both have the same interval, so from now on they are due in the same turn.
-        hub.peers.send_status_soon();
-    }
+    // Both have the same interval, so from now on they are due in the same turn.
+    hub.peers.send_status_soon();
     let (sent, timeout) = (hub.clock.monotonic(), hub.lease.length());
     leader_queries::ask(hub, META, &RenewLease { boot }, timeout, move |hub, answer| {
         let Some(answer) = answer.filter(|_| hub.boot() == Some(boot)) else { return };

@@ -59,6 +59,8 @@ pub(crate) enum RecordRun {
         group: GroupId,
         /// Number of the outbox entry.
         number: u64,
+        /// Whether it is a will, and not a lifecycle event.
+        is_will: bool,
     },
 }
 

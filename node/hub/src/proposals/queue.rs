@@ -8,7 +8,7 @@ use holdfast_cluster::{PendingProposal, Proposals, is_probe};
 use holdfast_log::{Body, BootEpoch, CommittedEntry, GroupId, NodeId, Refusal, Sequence, Stamp};
 use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::{Dependencies, Dependency, PathMasks, Via, append_dependencies};
-use holdfast_node_base::message::{ENTRY_BYTES_MAX, EntryFlags, PackedRecords, Record};
+use holdfast_node_base::message::{ENTRY_BYTES_MAX, EntryFlags, Order, PackedRecords, Record};
 use holdfast_node_base::routing::{META, Partition, Routing};
 use holdfast_node_channel::query::publish_outcome::{PublishOutcome, PublishReply};
 use holdfast_node_channel::{Event, PublishBatch, Refused};
@@ -202,10 +202,11 @@ impl ProposalQueue {
         origin: (GroupId, u64),
     ) {
         let (group, number) = origin;
+        let is_will = record.order.number() == Order::LAST;
         self.add_records(
             partition,
             [*record].into_iter().collect(),
-            Some(RecordRun::Outbox { group, number }),
+            Some(RecordRun::Outbox { group, number, is_will }),
         );
     }
 
@@ -338,8 +339,14 @@ impl ProposalQueue {
                     // The receiver may have given up.
                     let _ = reply.send(PublishOutcome::Stored);
                 }
-                RecordRun::Outbox { group, number } => {
-                    self.push_op(group, Kind::OutboxDone(OutboxDone { number }), OnApplied::Nothing);
+                RecordRun::Outbox { group, number, is_will } => {
+                    let place = self.paths.last_committed(partition).filter(|_| is_will);
+                    let will_place = Dependency::encode_all(place.into_iter().collect());
+                    self.push_op(
+                        group,
+                        Kind::OutboxDone(OutboxDone { number, will_place }),
+                        OnApplied::Nothing,
+                    );
                 }
             }
         }
@@ -408,8 +415,7 @@ impl ProposalQueue {
         let new = !self.touched.is_empty() || !self.ops.is_empty();
         let flag_if =
             |feature, flag| if groups.meta().allows(feature) { flag } else { EntryFlags::default() };
-        self.level_flags = flag_if(Feature::OutdatedWills, EntryFlags::ORIGINS)
-            .or(flag_if(Feature::OwedMessages, EntryFlags::OWED_LETTERS));
+        self.level_flags = flag_if(Feature::OwedMessages, EntryFlags::OWED_LETTERS);
         self.number_entries(now);
         for (group, (ops, tags)) in std::mem::take(&mut self.ops) {
             let (mut tags, received) = (tags.into_iter(), self.pending.completed(group).get());
@@ -559,7 +565,7 @@ mod tests {
         let chunks = chunks(ops.clone());
         assert!(chunks.len() > 1 && chunks.iter().all(|ops| ops.encoded_len() < 2 * ENTRY_BYTES_MAX));
         assert_eq!(chunks.into_iter().flat_map(|ops| ops.ops).collect::<Vec<_>>(), ops);
-        let one: Op = Kind::OutboxDone(OutboxDone { number: 1 }).into();
+        let one: Op = Kind::OutboxDone(OutboxDone::new(1)).into();
         assert_eq!(super::chunks(vec![one.clone()]), vec![Ops { ops: vec![one], received: 0 }]);
     }
 }

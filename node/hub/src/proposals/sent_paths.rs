@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use holdfast_log::{GroupId, NodeId};
-use holdfast_node_base::message::{Dependency, Path, PathMasks, PathPoint, Via};
+use holdfast_node_base::message::{Dependencies, Dependency, Path, PathMasks, PathPoint, Via};
 use holdfast_node_base::routing::Partition;
 
 const IDLE: Duration = Duration::from_secs(PathMasks::IDLE_SECONDS as u64);
@@ -16,6 +16,16 @@ pub(crate) struct SentPaths {
     boot: u64,
     logs: BTreeMap<Partition, SentLog>,
     routers: BTreeMap<NodeId, SentRounds>,
+    /// The logs in which any node has stored wills that new connections of this one follow.
+    wills: BTreeMap<Path, FollowedWill>,
+}
+
+/// The last will on a path that a connection follows.
+#[derive(Debug, Default)]
+struct FollowedWill {
+    point: PathPoint,
+    /// Time of the last such connect.
+    since: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -38,7 +48,13 @@ struct SentRounds {
 
 impl SentPaths {
     pub(super) fn new(node: NodeId, boot: u64) -> Self {
-        Self { node: node.get(), boot, logs: BTreeMap::new(), routers: BTreeMap::new() }
+        Self {
+            node: node.get(),
+            boot,
+            logs: BTreeMap::new(),
+            routers: BTreeMap::new(),
+            wills: BTreeMap::new(),
+        }
     }
 
     pub(super) fn proposed(&mut self, partition: Partition, sequence: u64) {
@@ -49,6 +65,22 @@ impl SentPaths {
         let log = Partition::of_group(group).and_then(|partition| self.logs.get_mut(&partition));
         if let Some(log) = log.filter(|log| log.committed < sequence.min(log.proposed)) {
             (log.committed, log.committed_at) = (sequence.min(log.proposed), now);
+        }
+    }
+
+    /// The dependency on the records that this boot has committed in a partition.
+    pub(super) fn last_committed(&self, partition: Partition) -> Option<Dependency> {
+        let path = Path { sender: self.node, via: Via::Log(partition.get()) };
+        let committed = PathPoint { boot: self.boot, sequence: self.logs.get(&partition)?.committed };
+        Some(Dependency { path, committed, pending: 0 })
+    }
+
+    /// A connection begins whose messages follow these wills. Whoever depends on their partitions then depends on them.
+    pub(crate) fn follow_wills(&mut self, places: Dependencies<'_>, now: Duration) {
+        self.wills.retain(|_, will| now <= will.since + IDLE);
+        for place in places {
+            let will = self.wills.entry(place.path).or_default();
+            *will = FollowedWill { point: place.committed.max(will.point), since: now };
         }
     }
 
@@ -93,10 +125,19 @@ impl SentPaths {
             .routers
             .iter()
             .filter(move |(_, rounds)| masks.routes & rounds.partitions != 0 && now <= rounds.sent_at + IDLE);
+        let wills = self.wills.iter().filter(move |(path, will)| {
+            matches!(path.via, Via::Log(partition) if masks.logs & PathMasks::bit(partition) != 0)
+                && now <= will.since + IDLE
+        });
         logs.map(move |(partition, log)| {
             on(Via::Log(partition.get()), log.committed, log.proposed - log.committed)
         })
         .chain(routers.map(move |(router, rounds)| on(Via::Router(router.get()), rounds.last, 0)))
+        .chain(wills.map(|(path, will)| Dependency {
+            path: *path,
+            committed: will.point,
+            pending: 0,
+        }))
     }
 }
 
@@ -119,5 +160,18 @@ mod tests {
         paths.committed(partition.group(), 5, 2 * IDLE);
         assert_eq!(at(&paths, 3 * IDLE), [(Via::Log(1), 4, 0)]);
         assert_eq!(at(&paths, 4 * IDLE), []);
+    }
+
+    #[test]
+    fn the_will_that_another_node_has_stored_is_a_dependency_of_its_partition_for_a_while() {
+        let partition = Partition::new(1);
+        let mut leader = SentPaths::new(NodeId::new(2), 7);
+        leader.proposed(partition, 4);
+        leader.committed(partition.group(), 4, IDLE);
+        let place = leader.last_committed(partition).expect("it has committed");
+        let mut paths = SentPaths::new(NodeId::new(1), 1);
+        paths.follow_wills(Dependencies(&Dependency::encode_all(vec![place])), IDLE);
+        let of = |logs, now| Vec::from_iter(paths.dependencies(PathMasks { logs, routes: 0 }, now));
+        assert_eq!([of(2, 2 * IDLE), of(1, IDLE), of(2, 3 * IDLE)], [vec![place], vec![], vec![]]);
     }
 }

@@ -12,7 +12,7 @@ use holdfast_node_base::cluster_time;
 use holdfast_node_base::events::EventKind;
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::feature::Feature;
-use holdfast_node_base::message::{Awaits, BootTag, Dependencies, Order, WillMark, low_epoch};
+use holdfast_node_base::message::{Awaits, Dependencies, Order, WillNote, low_epoch};
 use holdfast_node_base::message::{Extension, ExtensionFields, Record, Token};
 use holdfast_node_base::metrics::{Dropped, Limited};
 use holdfast_node_base::routing::{Partition, Routing};
@@ -157,7 +157,7 @@ impl OutboxProgress {
             }
             match &entry.task {
                 Some(Task::Will(_)) if Fault::DropWill.is_in(groups.fault) && number % 3 == 0 => {
-                    proposals.push_op(group, Kind::OutboxDone(OutboxDone { number }), OnApplied::Nothing);
+                    proposals.push_op(group, Kind::OutboxDone(OutboxDone::new(number)), OnApplied::Nothing);
                 }
                 Some(Task::Will(will)) => {
                     let token =
@@ -230,7 +230,7 @@ fn push_will(
 ) -> usize {
     let number = token.token;
     let record = will_record(will, groups.meta().publisher(client_id), token, groups.route);
-    let done = Kind::OutboxDone(OutboxDone { number });
+    let done = Kind::OutboxDone(OutboxDone::new(number));
     let Ok(Ok(checked)) = rights.as_ref().map(|rights| check_due(rights.as_ref(), record)) else {
         Dropped::NotAuthorized.add(1);
         proposals.push_op(group, done, OnApplied::Nothing);
@@ -252,11 +252,15 @@ fn push_will(
     let mut marked_block = Vec::new();
     let retain = will.retain && has_room_to_retain(will, groups);
     let names = will_names(client_id, will, groups, &mut block);
-    let mark = will_mark(will).filter(|_| retain && admitted.retain);
+    let is_marked = retain && admitted.retain && groups.meta().allows(Feature::LateWills);
     let record = admitted.with_header(Record {
         retain,
-        order: will_order(will, groups),
-        extension: mark.map_or(names, |mark| mark.encode(names, &mut marked_block)),
+        order: will_order(will),
+        extension: if is_marked {
+            WillNote::Due(will.mark()).encode(names, &mut marked_block)
+        } else {
+            names
+        },
         ..record
     });
     let partition = groups.route.partition_of_slot(record.slot);
@@ -337,19 +341,10 @@ fn will_record(will: &Will, publisher: u64, token: Token, route: Routing) -> Rec
     }
 }
 
-/// What lets the partition tell whether a will is outdated. `None`: its connection has not ended with its boot.
-fn will_mark(will: &Will) -> Option<WillMark> {
-    let lost = will.lost_boot.as_ref()?;
-    Some(WillMark { boot: BootTag::new(lost.node, lost.boot), renewed_at: lost.renewed_at })
-}
-
 /// Also a will without dependencies has a number, so that it does not overtake the backlog of a subscriber.
-fn will_order(will: &Will, groups: &Groups) -> Order {
-    match will.order {
-        Some(_) => Order::new(Order::LAST, Awaits::Proposed),
-        None if groups.meta().presumes(Feature::Order) => Order::new(Order::LAST, Awaits::Nothing),
-        None => Order::default(),
-    }
+fn will_order(will: &Will) -> Order {
+    let has_dependencies = will.order.as_ref().is_some_and(|order| !order.dependencies.is_empty());
+    Order::new(Order::LAST, if has_dependencies { Awaits::Proposed } else { Awaits::Nothing })
 }
 
 /// The names of the client of a will, if an integration reads its topic or a quota counts it.

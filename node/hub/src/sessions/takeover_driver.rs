@@ -6,6 +6,7 @@ use holdfast_codec::ReasonCode;
 use holdfast_log::{GroupId, NodeId};
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::feature::Feature;
+use holdfast_node_base::message::Dependencies;
 use holdfast_node_channel::{self as channel, ConnectionKey, DrainId, Released};
 use holdfast_node_state::partition::CommandKind;
 use holdfast_node_state::producer::ProducerEpoch;
@@ -96,7 +97,8 @@ pub(crate) fn receive(hub: &mut Hub, from: NodeId, batch: Batch) {
 
 /// A replica on this node has applied a session operation.
 pub(crate) fn applied(hub: &mut Hub, group: GroupId, op: &Kind, outcome: &Outcome) {
-    if hub.groups.leads(group) {
+    // A follower may lead when the client returns.
+    if hub.groups.leads(group) || matches!(outcome, Outcome::WillsPublished(_)) {
         handle(hub, Event::Applied(group, op, outcome));
     }
 }
@@ -153,6 +155,12 @@ fn carry_out(hub: &mut Hub, action: Action) {
         Action::Accept(owner, attached) => {
             let Some(serving) = &mut hub.serving else { return };
             serving.proposals.push_closed_boots(attached.unfenced_boots.iter().copied(), &hub.groups);
+            if !Fault::OvertakeWill.is_in(hub.groups.fault) {
+                serving
+                    .proposals
+                    .paths
+                    .follow_wills(Dependencies(&attached.will_place), hub.clock.monotonic());
+            }
             send_to_worker(&mut hub.workers, owner, |connection| {
                 channel::Event::Attached(connection, attached)
             });

@@ -82,7 +82,7 @@ impl WaitingLeaves {
                 self.leaves.push((leave, then));
             } else if let OnApplied::Outbox { group, number } = then {
                 // A reshape stores nothing, and waits for the outboxes. Afterwards the member is found as an orphan.
-                hub.push_op(group, Kind::OutboxDone(OutboxDone { number }), OnApplied::Nothing);
+                hub.push_op(group, Kind::OutboxDone(OutboxDone::new(number)), OnApplied::Nothing);
             }
         }
         hub.workers.wake_hub();

@@ -2,7 +2,7 @@
 //!
 //! A client may send DISCONNECT and connect again at once, so the owner reads its input before the CONNECT is
 //! proposed. The answer waits until each previous owner has released the session or is fenced. It also waits for a
-//! will that is due, so that "offline" never overwrites a later "online".
+//! will that is due, and names its place in the log, so that "offline" never follows a later "online".
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::Hasher as _;
@@ -22,6 +22,7 @@ use super::context::{Action, Context, REPEAT_INTERVAL, Route};
 use super::fences::Fences;
 use super::freshness;
 use super::probes::Probes;
+use super::recent_wills::RecentWills;
 use crate::message::{
     AttachRefused, AttachedPart, ConnectRefusal, DrainInput, MessageKind, RequestAttach, SessionLost,
 };
@@ -43,6 +44,7 @@ pub(super) struct LeaderSide {
     next_check: Duration,
     pub(super) probes: Probes,
     pub(super) fences: Fences,
+    wills: RecentWills,
 }
 
 #[derive(Debug)]
@@ -153,8 +155,11 @@ impl LeaderSide {
             (
                 Kind::Detach(Detach { client_id, .. }) | Kind::OwnerReleased(OwnerReleased { client_id, .. }),
                 _,
-            )
-            | (_, Outcome::WillsPublished(client_id)) => client_id,
+            ) => client_id,
+            (Kind::OutboxDone(done), Outcome::WillsPublished(client_id)) => {
+                self.wills.insert(cx.view.publisher(client_id), &done.will_place, cx.now);
+                client_id
+            }
             (Kind::ProducerFenced(_), _) => return self.advance_group(group, cx),
             (Kind::RegisterProducer(producer), _) => return freshness::report(group, *producer, None, cx),
             _ => return,
@@ -172,6 +177,7 @@ impl LeaderSide {
     }
 
     pub(super) fn tick(&mut self, cx: &mut Context<'_>) {
+        self.wills.remove_old(cx.now);
         if self.probes.tick(cx) || cx.now >= self.next_check {
             self.next_check = cx.now + REPEAT_INTERVAL;
             self.advance_all(cx);
@@ -203,7 +209,7 @@ impl LeaderSide {
     fn advance(&mut self, number: u64, cx: &mut Context<'_>) {
         let Some(request) = self.requests.get_mut(&number) else { return };
         while request.stage != Stage::Finished {
-            let next = request.step(&mut self.probes, &mut self.fences, cx);
+            let next = request.step(&mut self.probes, &mut self.fences, &self.wills, cx);
             if next == request.stage {
                 return;
             }
@@ -222,7 +228,13 @@ impl LeaderSide {
 
 impl OpenRequest {
     /// Does the work of the stage and returns the next one, or the same one to wait.
-    fn step(&mut self, probes: &mut Probes, fences: &mut Fences, cx: &mut Context<'_>) -> Stage {
+    fn step(
+        &mut self,
+        probes: &mut Probes,
+        fences: &mut Fences,
+        wills: &RecentWills,
+        cx: &mut Context<'_>,
+    ) -> Stage {
         let attach = &self.message.attach;
         let is_abandoned = self.stage != Stage::Proposed && cx.now > self.received_at + 2 * RETRY_MAX;
         let sessions = match cx.view.led(self.group) {
@@ -246,7 +258,9 @@ impl OpenRequest {
         let stays_with_its_user =
             |core: &Core| !attach.may_have_session_of(&core.username) && !attach.replaces(core, owner);
         match self.stage {
-            Stage::Committed if owner == Some(new) => self.answer_if_ready(sessions, probes, fences, cx),
+            Stage::Committed if owner == Some(new) => {
+                self.answer_if_ready(sessions, probes, fences, wills, cx)
+            }
             _ if owner == Some(new) => Stage::Committed,
             _ if sessions.owners().is_closed(new.node, new.boot) => Stage::Finished,
             Stage::New | Stage::Draining(_) if self.message.has_ended => {
@@ -315,6 +329,7 @@ impl OpenRequest {
         sessions: &Sessions,
         probes: &mut Probes,
         fences: &mut Fences,
+        wills: &RecentWills,
         cx: &mut Context<'_>,
     ) -> Stage {
         let is_first = self.repeat_at == self.since;
@@ -350,7 +365,8 @@ impl OpenRequest {
         if waits {
             return Stage::Committed;
         }
-        if let Some(attached) = sessions.attached(client_id) {
+        if let Some(mut attached) = sessions.attached(client_id) {
+            attached.will_place = wills.place_of(cx.view.publisher(client_id));
             let fits = cx.is_own(*new) || attached.encoded_len() <= PART_BYTES;
             self.reply(if fits { MessageKind::Attached(attached) } else { self.next_part(&attached) }, cx);
         }

@@ -20,6 +20,7 @@ mod lost_sessions;
 mod freshness;
 mod fences;
 mod probes;
+mod recent_wills;
 mod context;
 pub mod producer_gate;
 pub mod message;

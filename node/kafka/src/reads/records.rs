@@ -56,6 +56,7 @@ impl<'a> RecordFormat<'a> {
             .any(|(prefix, filter)| record.topic.starts_with(prefix) && matches_filter(filter, record.topic))
             && stamp >= *since
             && (!record.is_copy() || *copies && !record.extension.is_queued())
+            && !record.is_repeat()
             && record.expiry.is_none_or(|seconds| now.saturating_sub(stamp) < 1_000 * u64::from(seconds))
     }
 

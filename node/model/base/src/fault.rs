@@ -89,6 +89,8 @@ pub enum Fault {
     Qos0Unnumbered,
     /// A will does not wait for the messages of its connection.
     WillWithoutDependencies,
+    /// The messages of a connection do not wait for the will of the connection before it.
+    OvertakeWill,
     /// A key moves to another member while the former one has unacknowledged messages of it.
     MoveHeldBucket,
     /// A replica that is behind tells a Kafka consumer that its offset is out of range.
@@ -137,7 +139,7 @@ pub enum Fault {
 
 impl Fault {
     /// All faults with their names.
-    pub const ALL: [(&str, Fault); 64] = [
+    pub const ALL: [(&str, Fault); 65] = [
         ("ack-before-sync", Fault::AckBeforeSync),
         ("never-sync", Fault::NeverSync),
         ("forget-cursor", Fault::ForgetCursor),
@@ -180,6 +182,7 @@ impl Fault {
         ("lags-take-turns", Fault::LagsTakeTurns),
         ("qos0-unnumbered", Fault::Qos0Unnumbered),
         ("will-without-dependencies", Fault::WillWithoutDependencies),
+        ("overtake-will", Fault::OvertakeWill),
         ("move-held-bucket", Fault::MoveHeldBucket),
         ("out-of-range-at-follower", Fault::OutOfRangeAtFollower),
         ("marker-too-far", Fault::MarkerTooFar),

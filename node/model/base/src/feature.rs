@@ -129,8 +129,6 @@ pub enum Feature {
     BacklogEvents,
     /// A partition that is about to be full drops the oldest messages of offline sessions.
     DropOldest,
-    /// A partition drops the retained will of a dead node's client if the topic has a newer value.
-    OutdatedWills,
     /// `replaceable_sessions` of roles.
     ReplaceableSessions,
     /// `secret_url` of integrations and providers.
@@ -139,6 +137,8 @@ pub enum Feature {
     ClosedDefaults,
     /// The stored fields and entries that keep an owed message until it has an end.
     OwedMessages,
+    /// The times and notes by which a partition tells that a will is late.
+    LateWills,
 }
 
 impl Feature {
@@ -202,9 +202,8 @@ impl Feature {
             | Self::BacklogEvents
             | Self::SecretUrls
             | Self::DropOldest
-            | Self::OutdatedWills
             | Self::ReplaceableSessions => 17,
-            Self::ClosedDefaults | Self::OwedMessages => 18,
+            Self::ClosedDefaults | Self::OwedMessages | Self::LateWills => 18,
         }
     }
 
@@ -249,8 +248,8 @@ mod tests {
                 ShareShards ShareRuns ShareMemberRows ShareMountPoints BackupRelay BackupResults ClientMoves
                 Mutes Apply StopEvents;
             17: AnyNodeNumber IntentRows MixedQos0 RetainedSurveys BackupAttempts BacklogEvents DropOldest
-                OutdatedWills ReplaceableSessions SecretUrls;
-            18: ClosedDefaults OwedMessages;
+                ReplaceableSessions SecretUrls;
+            18: ClosedDefaults OwedMessages LateWills;
         };
         for (feature, level) in pinned {
             assert_eq!(feature.level(), level, "{feature:?}");

@@ -406,9 +406,6 @@ pub struct Mqtt {
     pub is_shared_inflight_max_set: bool,
     /// Whether the subscriptions at QoS 0 of a durable session get the messages that were published while it was offline.
     pub queue_qos0_subscriptions: bool,
-    /// Whether the retained will of a dead node's client is dropped if its topic has got a newer value.
-    #[doc(hidden)]
-    pub drop_outdated_wills: bool,
     /// Maximum length of a client id, in bytes.
     pub client_id_bytes_max: usize,
     /// Maximum number of levels of a topic or filter.

@@ -80,7 +80,7 @@ impl DeadLetter {
         self.describe(cluster, time, &mut properties);
         let name = failure.subscription.split('/').nth(1).unwrap_or_default();
         let topic = format!("{SHARED_DEAD_LETTERS}{name}/{}", record.topic);
-        let extension = if record.is_copy() { Extension::default() } else { record.extension };
+        let extension = record.extension.names();
         encode_for(&topic, Record { properties: &properties, extension, ..record })
     }
 

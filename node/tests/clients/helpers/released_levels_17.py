@@ -10,8 +10,7 @@ from owed_messages import leave, receive
 from provider_examples import token
 from released_levels import SESSIONS_STAY, session
 
-CONFIG = SESSIONS_STAY + LOOPBACK + (
-    "partitions = 2\nsession_groups = 1\nallow_anonymous = true\nmqtt.drop_outdated_wills = true\n")
+CONFIG = SESSIONS_STAY + LOOPBACK + "partitions = 2\nsession_groups = 1\nallow_anonymous = true\n"
 KEY = b"kelp" * 8
 OWNER = ("owner", "kelp")
 # More than a session keeps in its core, and than a partition keeps in one row.
@@ -68,7 +67,7 @@ def fill(node, part):
     fill_integrations(node, part)
     leave(session(node, f"{part}-receiver", False, login=OWNER).subscribe(f"{part}/once", 1))
     leave(publish_without_pubrel(node, part, False))
-    # With `drop_outdated_wills`, its row names the boot through which it came.
+    # Its row names the boot through which it came.
     enter(node, "publisher", OWNER).publish(f"{part}/status", b"online", retain=True)
     assert call(node, "POST", "backup/result", {"destination": f"{part}.backup", "bytes": 0, "error": "no room"})[0] == 204
     # Cursors are committed a little later.

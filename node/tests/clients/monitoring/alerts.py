@@ -129,7 +129,7 @@ def test_each_reason_of_a_drop_fires_the_one_alert_that_describes_it(tmp_path):
         "GapOfRetention": "retention_gap",
     }
     expected = {reason: [alert] for alert, reasons in alerts.items() for reason in reasons.split()}
-    expected |= {"expired": [], "outdated_will": []}
+    expected |= {"expired": []}
     table = (ROOT / "docs/reference/monitoring.md").read_text().partition("## Dropped messages")[2]
     assert set(re.findall(r"^\| `(\w+)` \|", table, re.M)) == set(expected)
     check_firing(tmp_path,

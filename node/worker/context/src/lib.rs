@@ -1,6 +1,7 @@
 //! What every part of a worker uses: clock, settings, counters, and the requests of the current turn.
 
 mod samples;
+pub mod stalls;
 pub mod environment;
 pub mod event_queue;
 pub mod local_demand;

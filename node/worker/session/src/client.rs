@@ -12,6 +12,7 @@ use holdfast_node_base::metrics::Limited;
 use holdfast_node_channel::delayed::Permissions;
 use holdfast_node_channel::retained_usage::SharedUsage;
 use holdfast_node_ingress::Permission;
+use holdfast_node_integration::settings::KindSettings;
 
 use super::{Feed, IntegrationClient, Subscription};
 
@@ -22,6 +23,8 @@ pub struct SessionClient {
     pub bridge: bool,
     /// Whether it gets the copies of QoS 0 messages from the log. Only integrations do.
     pub reads_copies: bool,
+    /// Whether it collects messages, and so needs no repeat behind a late will. That is every integration but a bridge.
+    pub(super) skips_repeats: bool,
     /// Whether it has set Request Problem Information to 0, so that acknowledgements get no Reason String.
     #[doc(hidden)]
     pub declines_reasons: bool,
@@ -81,7 +84,10 @@ impl SessionClient {
     /// The same client, which may be an integration.
     pub fn with_integration(self, integration: Option<Box<IntegrationClient>>) -> Self {
         let reads_copies = integration.as_ref().is_some_and(|own| own.assignment.settings.forwards_qos0);
-        Self { integration, reads_copies, ..self }
+        let is_bridge =
+            |own: &IntegrationClient| matches!(own.assignment.settings.kind, KindSettings::Mqtt(_));
+        let skips_repeats = integration.as_deref().is_some_and(|own| !is_bridge(own));
+        Self { integration, reads_copies, skips_repeats, ..self }
     }
 
     /// The rule that keeps it from publishing to a topic.

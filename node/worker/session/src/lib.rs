@@ -207,7 +207,7 @@ impl Session {
     #[doc(hidden)]
     pub fn reads(&self, record: &Record<'_>) -> bool {
         match record.extension {
-            _ if !record.is_copy() => true,
+            _ if !record.is_copy() => !self.client.skips_repeats || !record.is_repeat(),
             queued if queued.is_queued() => queued.client_id() == Some(&self.client_id),
             _ => self.client.reads_copies,
         }

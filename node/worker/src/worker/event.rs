@@ -18,6 +18,7 @@ use holdfast_node_state::session::op::{Detach, Kind};
 use holdfast_node_state::session::{Attached, Outcome};
 
 use super::connect::{handshake, held_connacks};
+use super::connection::retained_will::RetainedWill;
 use super::delivery::arrivals;
 use super::delivery::broadcasts;
 use super::delivery::check_holds;
@@ -320,7 +321,11 @@ impl Worker {
             let drops = &env.context.shared.dropped_deliveries;
             drops.add_resumed(&session.client_id, env.now.group_time(), &window.next);
         }
+        let will = attached.record.core.will.as_deref();
+        let will = will
+            .and_then(|will| RetainedWill::new(will, self.conns.env.context.route, self.now.group_time()));
         let conn = self.conns.open(key, session);
+        conn.retained_will = will;
         // A client that has taken the place of its former connection is counted now.
         conn.peer.admit();
         conn.keep_alive.start(second, pending.keep_alive);

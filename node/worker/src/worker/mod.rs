@@ -34,10 +34,12 @@ use std::sync::atomic::Ordering;
 use holdfast_codec::{Disconnect, ReasonCode, Version};
 use holdfast_node_access::logins::ProviderReason;
 use holdfast_node_base::fault::Fault;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::PathMasks;
 use holdfast_node_base::metrics::{Connect, Count};
 use holdfast_node_channel::{ConnectionKey, Request};
 use holdfast_node_context::environment::Environment;
+use holdfast_node_context::stalls::Stalls;
 use holdfast_node_state::session::op::Detach;
 
 use closing::ClosingConnections;
@@ -89,6 +91,7 @@ pub struct Worker {
     writes: WriteTurns,
     walks: walks::Walks,
     waits: waits::ClientWaits,
+    stalls: Stalls,
 }
 
 impl Worker {
@@ -115,6 +118,7 @@ impl Worker {
             writes: WriteTurns::default(),
             walks: walks::Walks::default(),
             waits: waits::ClientWaits::default(),
+            stalls: Stalls::default(),
             conns: Connections::new(env),
         }
     }
@@ -294,6 +298,7 @@ impl Worker {
     fn follow_clock(&mut self) {
         let env = &mut self.conns.env;
         let before = std::mem::replace(&mut env.now, self.now);
+        self.stalls.follow_clock(before, self.now);
         self.publisher.numbering.update(env);
         if before.monotonic != self.now.monotonic
             && self.walks.boot_change.is_none()
@@ -452,7 +457,11 @@ impl Worker {
         let unanswered = session.requests.unanswered > 0;
         self.conns.env.update_demand();
         let event = client_events::of_detach(&mut self.conns, key, &client_id, close);
-        let detach = Detach { client_id, epoch, discard_will, expiry, window, event, will_order: None };
+        let is_wanted = !discard_will && self.conns.env.context.shared.allows(Feature::LateWills);
+        let will = self.conns.get(key).and_then(|conn| conn.retained_will.take());
+        let heard_at = will.filter(|_| is_wanted).map(|will| will.heard_at);
+        let detach =
+            Detach { client_id, epoch, discard_will, expiry, window, event, will_order: None, heard_at };
         self.closing.begin(&mut self.conns.env, key, closing::Ending { detach, paths }, unsettled);
         if unanswered {
             self.requests.remove_connection(key);

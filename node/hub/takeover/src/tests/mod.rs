@@ -88,9 +88,26 @@ fn a_connack_waits_for_the_will_unless_a_disconnect_has_come_before() {
         let new = cluster.connect(NEW, ID);
         let will = cluster.world.sessions.outbox().lowest_open();
         assert_eq!((cluster.is_open(new), will.is_none()), (disconnects, disconnects));
-        cluster.commit(&Kind::OutboxDone(OutboxDone { number: will.unwrap_or(0) }));
+        cluster.commit(&Kind::OutboxDone(OutboxDone::new(will.unwrap_or(0))));
         assert!(cluster.wait_for(new) <= 10);
     }
+}
+
+#[test]
+fn the_answer_names_the_place_of_a_will_for_ten_seconds() {
+    let mut cluster = Cluster::led_by(LEADER);
+    let old = cluster.begin(OLD, with_will());
+    cluster.wait_for(old);
+    let new = cluster.connect(NEW, ID);
+    let number = cluster.world.sessions.outbox().lowest_open().unwrap();
+    let will_place = prost::bytes::Bytes::from_static(&[1, 2, 3, 4, 0]);
+    cluster.commit(&Kind::OutboxDone(OutboxDone { number, will_place: will_place.clone() }));
+    cluster.wait_for(new);
+    assert_eq!(cluster.accepted[&new].will_place, will_place);
+    cluster.run(11_000);
+    let later = cluster.connect(OLD, ID);
+    cluster.wait_for(later);
+    assert!(cluster.accepted[&later].will_place.is_empty());
 }
 
 #[test]

@@ -22,10 +22,8 @@ impl EntryFlags {
     /// The entry may move older tokens to rows of their own. From feature level 17 on.
     #[doc(hidden)]
     pub const TOKEN_ROWS: Self = Self(4);
-    /// The rows of its retained messages name the boot of its proposer. From feature level 17 on.
-    #[doc(hidden)]
-    pub const ORIGINS: Self = Self(8);
-    /// A record has a [`super::WillMark`]. Only proposals have this flag. From feature level 17 on.
+    // Entries of 0.6.0 may have the flag 8, which means nothing any more.
+    /// A record has a [`super::WillMark`]. Only proposals have this flag.
     #[doc(hidden)]
     pub const MARKED_WILLS: Self = Self(16);
     /// Its dead letters are owed, and get rows. From feature level 18 on.

@@ -142,7 +142,14 @@ impl<'a> Extension<'a> {
         self.0.first().is_some_and(|flags| flags & COPY != 0)
     }
 
+    /// The block with only the names. That of a copy has none.
+    #[must_use]
+    pub fn names(self) -> Self {
+        self.split_names().unwrap_or_default().0
+    }
+
     /// The block with only the names, and the bytes that follow them. `None`: there is no block, or it is that of a copy.
+    #[inline]
     pub(super) fn split_names(self) -> Option<(Self, &'a [u8])> {
         let (flags, mut rest) = self.0.split_first().filter(|_| !self.is_copy())?;
         for _ in 0..flags.count_ones() {

@@ -22,7 +22,7 @@ mod generation;
 mod excerpt;
 mod packed;
 mod entry;
-mod origin;
+mod will_note;
 mod extension;
 mod order;
 
@@ -37,9 +37,8 @@ pub use excerpt::Excerpt;
 pub use extension::{Extension, ExtensionFields};
 pub use generation::Generation;
 pub use order::{Awaits, Dependencies, Dependency, Order, Path, PathMasks, PathPoint, Via};
-#[doc(hidden)]
-pub use origin::{BootTag, WillMark};
 pub use packed::{ENTRY_BYTES_MAX, PackedRecords};
+pub use will_note::{WillMark, WillNote, WillTag};
 
 const RETAIN: u8 = 0b0000_0100;
 const EXPIRY: u8 = 0b0000_1000;
@@ -108,6 +107,12 @@ impl<'a> Record<'a> {
         self.extension.is_copy()
     }
 
+    /// Whether it repeats the retained value behind a late will. Those who collect messages have that value already.
+    #[inline]
+    pub fn is_repeat(&self) -> bool {
+        WillNote::of(self) == Some(WillNote::Repeat)
+    }
+
     /// Whether `$share/name/filter` gets it, if its topic matches.
     #[doc(hidden)]
     #[inline]
@@ -145,7 +150,7 @@ impl<'a> Record<'a> {
 
     /// Flags that an entry with this record needs.
     pub fn entry_flags(&self) -> EntryFlags {
-        if WillMark::of(self).is_some() {
+        if self.retain && matches!(WillNote::of(self), Some(WillNote::Due(_))) {
             return EntryFlags::STATEFUL.or(EntryFlags::MARKED_WILLS);
         }
         let stateful = self.retain

@@ -20,10 +20,6 @@ pub struct Activity {
     pub refused: BTreeMap<String, u64>,
     /// Stored publishes, by the upper bound of the time to their result in ms.
     pub settled: BTreeMap<u64, u64>,
-    /// Outdated wills that have replaced a newer retained value.
-    #[doc(hidden)]
-    #[serde(skip_serializing_if = "is_zero")]
-    pub outdated_wills: u64,
 }
 
 impl Activity {
@@ -42,7 +38,6 @@ impl Activity {
         combine(&mut self.dropped, &other.dropped, by);
         combine(&mut self.refused, &other.refused, by);
         combine(&mut self.settled, &other.settled, by);
-        self.outdated_wills = by(self.outdated_wills, other.outdated_wills);
     }
 
     /// One count.
@@ -58,10 +53,6 @@ impl Activity {
             (slower > all / 100).then_some(*time)
         })
     }
-}
-
-fn is_zero(count: &u64) -> bool {
-    *count == 0
 }
 
 fn combine<K: Ord + Clone>(own: &mut BTreeMap<K, u64>, other: &BTreeMap<K, u64>, by: fn(u64, u64) -> u64) {

@@ -62,13 +62,10 @@ pub enum Dropped {
     Refused,
     /// A topic rule has refused it.
     TopicRule,
-    /// The retained will of a dead node's client: its topic has a newer value.
-    #[doc(hidden)]
-    OutdatedWill,
 }
 
 impl Dropped {
-    pub(super) const LABELS: [&str; 18] = [
+    pub(super) const LABELS: [&str; 17] = [
         "outgoing_full",
         "expired",
         "packet_too_large",
@@ -86,7 +83,6 @@ impl Dropped {
         "birth_certificate",
         "refused",
         "topic_rule",
-        "outdated_will",
     ];
 
     /// Name in metrics and events.

@@ -48,7 +48,6 @@ pub struct NodeTotals {
     dropped: [AtomicU64; Dropped::LABELS.len()],
     connects: [AtomicU64; Connect::LABELS.len()],
     settled: TimeHistogram,
-    outdated_wills: AtomicU64,
 }
 
 impl NodeTotals {
@@ -61,12 +60,6 @@ impl NodeTotals {
     pub fn add_dropped(&self, reason: Dropped, messages: u64) {
         self.add(Count::PublishDropped, messages);
         self.dropped[reason as usize].fetch_add(messages, Ordering::Relaxed);
-    }
-
-    /// Counts outdated wills that replace a newer retained value.
-    #[doc(hidden)]
-    pub fn add_outdated_wills(&self, wills: u64) {
-        self.outdated_wills.fetch_add(wills, Ordering::Relaxed);
     }
 
     /// Counts a connection that was refused outside of workers, also in the metrics.
@@ -85,14 +78,7 @@ impl NodeTotals {
         let mut refused = read(Connect::LABELS.map(str::to_owned), &self.connects);
         refused.remove(Connect::LABELS[Connect::Accepted as usize]);
         let dropped = read(Dropped::LABELS.map(str::to_owned), &self.dropped);
-        let outdated_wills = self.outdated_wills.load(Ordering::Relaxed);
-        Activity {
-            counts: read(0.., &self.counts),
-            dropped,
-            refused,
-            settled: self.settled.read(),
-            outdated_wills,
-        }
+        Activity { counts: read(0.., &self.counts), dropped, refused, settled: self.settled.read() }
     }
 
     /// All counts.

@@ -204,7 +204,6 @@ fn mqtt(layers: &Layers, memory_max: u64) -> Option<Mqtt> {
         shared_inflight_max: short(layers.number("mqtt.shared_inflight_max")?),
         is_shared_inflight_max_set: layers.origin("mqtt.shared_inflight_max") != Origin::Default,
         queue_qos0_subscriptions: layers.switch("mqtt.queue_qos0_subscriptions")?,
-        drop_outdated_wills: layers.switch("mqtt.drop_outdated_wills")?,
         client_id_bytes_max: wide(layers.number("mqtt.client_id_bytes_max")?),
         topic_levels_max: wide(layers.number("mqtt.topic_levels_max")?),
         allow_control_characters: layers.switch("mqtt.allow_control_characters")?,

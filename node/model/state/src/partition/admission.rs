@@ -1,5 +1,5 @@
-//! Admission: the leader of a partition removes repeated messages and outdated wills from proposals, and refuses fenced
-//! producer epochs.
+//! Admission: the leader of a partition removes repeated messages from proposals, decides which wills are late, and refuses
+//! fenced producer epochs.
 //!
 //! The leader checks each proposal before it appends it, in order, after it has applied the first entry of its own
 //! term. Admitted tokens and fences are remembered until they are applied. So all records in the log are valid, and
@@ -13,7 +13,7 @@ use holdfast_node_base::message::{EntryFlags, Record, assemble, records};
 use holdfast_node_base::message::{append_dependencies, dependencies};
 use prost::Message as _;
 
-use super::outdated_wills::{EntrySource, OnOutdatedWill, PendingEntries};
+use super::late_wills::PendingEntries;
 use super::{Command, CommandKind, PartitionState, Settle};
 use crate::producer::{HighestEpochs, ProducerEpoch};
 
@@ -62,22 +62,25 @@ impl Admission {
         })
     }
 
-    /// Decides about the marked wills among admitted records, which the caller then appends. Returns how many are outdated.
-    #[doc(hidden)]
+    /// Decides about the marked wills among admitted records, which the caller then appends with this stamp.
+    ///
+    /// `read_row` gives the applied row of a key, for retained messages that are not in memory.
     pub fn judge_wills(
         &mut self,
         state: &PartitionState,
-        source: EntrySource,
-        admitted: &mut Admitted,
-        action: OnOutdatedWill,
-    ) -> u32 {
-        let Admitted::Records { payload, .. } = admitted else { return 0 };
-        let mut outdated = 0;
-        if EntryFlags::of(payload).contains(EntryFlags::MARKED_WILLS) {
-            (*payload, outdated) = self.entries.judge(state, source, payload, action);
+        stamp: u64,
+        mut admitted: Admitted,
+        read_row: impl Fn(&[u8]) -> Option<Bytes>,
+    ) -> Admitted {
+        if let Admitted::Records { payload, .. } = &admitted
+            && EntryFlags::of(payload).contains(EntryFlags::MARKED_WILLS)
+        {
+            admitted = self.entries.judge(state, stamp, payload, read_row);
         }
-        self.entries.push(source, payload);
-        outdated
+        if let Admitted::Records { payload, .. } = &admitted {
+            self.entries.push(stamp, payload);
+        }
+        admitted
     }
 
     /// Whether the records of a producer epoch are refused.
@@ -133,7 +136,7 @@ pub fn keep_records(payload: &Bytes, mut keep: impl FnMut(&Record<'_>) -> bool) 
     if count == 0 {
         return Admitted::Nothing;
     }
-    let mut flags = EntryFlags::of(payload).and(EntryFlags::ORIGINS.or(EntryFlags::OWED_LETTERS));
+    let mut flags = EntryFlags::of(payload).and(EntryFlags::OWED_LETTERS);
     let mut kept = Vec::with_capacity(payload.len());
     let mut left_out = left_out.into_iter().peekable();
     for (ordinal, record) in records(payload).enumerate() {

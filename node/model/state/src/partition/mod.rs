@@ -4,7 +4,7 @@
 //! Pure: an entry changes the state and returns [`Changes`]. The state depends only on the log.
 
 mod admission;
-mod outdated_wills;
+mod late_wills;
 pub mod dead_letters;
 pub mod bundles;
 #[doc(hidden)]
@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use holdfast_codec::Qos;
-use holdfast_node_base::message::{BootTag, EntryFlags, Record, records};
+use holdfast_node_base::message::{EntryFlags, Record, records};
 use holdfast_node_base::offsets::OffsetGaps;
 use prost::Message;
 
@@ -43,8 +43,6 @@ use view_removals::{NoteRemovals, VIEW_REMOVALS, ViewRemovals};
 
 pub use admission::{Admission, Admitted, keep_records};
 pub use memory::RetainedMemory;
-#[doc(hidden)]
-pub use outdated_wills::{EntrySource, OnOutdatedWill};
 pub use owners::{OwnedRetained, topic_digest};
 pub use replacements::RetainedVersion;
 pub use retained::{Retained, RetainedRow};
@@ -161,19 +159,6 @@ impl PartitionState {
 
     /// Applies the records of an entry that starts at offset `base`.
     pub fn apply(&mut self, base: u64, stamp: u64, payload: &[u8], changes: &mut Changes) {
-        self.apply_from(None, base, stamp, payload, changes);
-    }
-
-    /// The same for an entry whose proposer may be known.
-    #[doc(hidden)]
-    pub fn apply_from(
-        &mut self,
-        proposer: Option<BootTag>,
-        base: u64,
-        stamp: u64,
-        payload: &[u8],
-        changes: &mut Changes,
-    ) {
         let flags = EntryFlags::of(payload);
         // Any record from before the state was loaded may be a retained one of QoS 0.
         self.retained_qos0_end.get_or_insert(base);
@@ -196,8 +181,7 @@ impl PartitionState {
                 self.dead_letters.store(offset, &record, changes);
             }
             if record.retain {
-                let origin = proposer.and_then(|proposer| outdated_wills::origin(&record, flags, proposer));
-                self.retain(offset, stamp, &record, origin, changes);
+                self.retain(offset, stamp, &record, changes);
                 if record.qos == Qos::AtMostOnce {
                     self.retained_qos0_end = Some(offset + 1);
                 }
@@ -282,10 +266,10 @@ impl PartitionState {
 
     fn load_retained(&mut self, topic: &[u8], value: &[u8]) -> Option<()> {
         let topic = std::str::from_utf8(topic).ok()?;
-        let (row, origin) = RetainedRow::decode_with_origin(value)?;
+        let row = RetainedRow::decode(value)?;
         let (record, _) =
             Record::decode(row.record).filter(|(record, rest)| record.topic == topic && rest.is_empty())?;
-        self.insert(&record, row, origin);
+        self.insert(&record, row);
         Some(())
     }
 
@@ -326,14 +310,7 @@ impl PartitionState {
     }
 
     /// A PUBLISH with RETAIN replaces the topic's retained message; an empty payload removes it [MQTT-3.3.1-6].
-    fn retain(
-        &mut self,
-        offset: u64,
-        stamp: u64,
-        record: &Record<'_>,
-        origin: Option<BootTag>,
-        changes: &mut Changes,
-    ) {
+    fn retain(&mut self, offset: u64, stamp: u64, record: &Record<'_>, changes: &mut Changes) {
         if record.payload.is_empty() {
             self.remove(record.topic, changes);
             return;
@@ -341,16 +318,13 @@ impl PartitionState {
         if let Some(old) = self.take(record.topic) {
             self.replacements.push(offset, old);
         }
-        let mut row = RetainedRow::encode(offset, stamp, record);
-        self.insert(record, RetainedRow::decode(&row).expect("just encoded"), origin);
-        if let Some(BootTag(tag)) = origin {
-            row.extend_from_slice(&tag);
-        }
+        let row = RetainedRow::encode(offset, stamp, record);
+        self.insert(record, RetainedRow::decode(&row).expect("just encoded"));
         changes.put_bytes(RetainedRow::key(record.topic), row);
     }
 
-    fn insert(&mut self, record: &Record<'_>, row: RetainedRow<'_>, origin: Option<BootTag>) {
-        let retained = Retained::new(record, row, origin, self.memory.has_room(row.record.len()));
+    fn insert(&mut self, record: &Record<'_>, row: RetainedRow<'_>) {
+        let retained = Retained::new(record, row, self.memory.has_room(row.record.len()));
         if let Some(at) = retained.expires_at() {
             self.deadlines.insert((at, record.topic.into()));
         }

@@ -47,7 +47,7 @@ impl PartitionState {
             Some(header) if self.delayed.contains(header.key(offset, stamp)) => {}
             Some(_) => self.delayed.store(offset, stamp, &record, changes),
             None if self.retained.contains_key(record.topic) => {}
-            None => self.retain(offset, stamp, &record, None, changes),
+            None => self.retain(offset, stamp, &record, changes),
         }
     }
 

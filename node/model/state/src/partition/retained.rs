@@ -1,6 +1,6 @@
 //! A retained message: its row on disk, and its entry in the index.
 
-use holdfast_node_base::message::{BootTag, Record};
+use holdfast_node_base::message::Record;
 
 use super::memory::Footprint;
 use super::replacements::RetainedVersion;
@@ -11,7 +11,7 @@ const ENTRY_BYTES: usize = 112;
 
 /// The value of a row: offset and stamp as u64 in little-endian order, then the record without its token.
 ///
-/// From feature level 17 on, the tag of the boot through which the message came may follow.
+/// In a row of 0.6.0 two more bytes may follow, which mean nothing any more.
 #[derive(Clone, Copy, Debug)]
 pub struct RetainedRow<'a> {
     /// Offset of the message.
@@ -40,20 +40,13 @@ impl<'a> RetainedRow<'a> {
 
     /// `None`: the value is too short.
     pub fn decode(value: &'a [u8]) -> Option<Self> {
-        Some(Self::decode_with_origin(value)?.0)
-    }
-
-    pub(super) fn decode_with_origin(value: &'a [u8]) -> Option<(Self, Option<BootTag>)> {
         let (offset, value) = value.split_first_chunk()?;
         let (stamp, rest) = value.split_first_chunk()?;
-        let (record, origin) = match rest.split_last_chunk() {
-            Some((record, tag)) if has_own_length(record) => (record, Some(BootTag(*tag))),
-            _ => (rest, None),
+        let record = match rest.split_last_chunk::<2>() {
+            Some((record, _)) if has_own_length(record) => record,
+            _ => rest,
         };
-        Some((
-            Self { offset: u64::from_le_bytes(*offset), stamp: u64::from_le_bytes(*stamp), record },
-            origin,
-        ))
+        Some(Self { offset: u64::from_le_bytes(*offset), stamp: u64::from_le_bytes(*stamp), record })
     }
 }
 
@@ -75,17 +68,10 @@ pub struct Retained {
     bytes: u32,
     /// Whether it has an expiry or an owner, which the index has to know.
     needs_header: bool,
-    /// The boot through which it came. `None`: that is unknown.
-    pub(super) origin: Option<BootTag>,
 }
 
 impl Retained {
-    pub(super) fn new(
-        decoded: &Record<'_>,
-        row: RetainedRow<'_>,
-        origin: Option<BootTag>,
-        is_cached: bool,
-    ) -> Self {
+    pub(super) fn new(decoded: &Record<'_>, row: RetainedRow<'_>, is_cached: bool) -> Self {
         let needs_header = decoded.expiry.is_some() || decoded.extension.owner().is_some();
         let mut header = Vec::new();
         if needs_header && !is_cached {
@@ -101,7 +87,7 @@ impl Retained {
         }
         let record = if is_cached { row.record } else { &header }.into();
         let bytes = u32::try_from(row.record.len()).expect("a record fits a packet");
-        Self { offset: row.offset, stamp: row.stamp, record, bytes, needs_header, origin }
+        Self { offset: row.offset, stamp: row.stamp, record, bytes, needs_header }
     }
 
     /// The message. The default state keeps each one in memory.

@@ -186,7 +186,7 @@ impl Sessions {
         self.boots.add(core.owner);
         core.expiry = op.expiry;
         core.since = stamp;
-        core.will = op.will.clone().map(Box::new);
+        core.will = op.will.clone().map(|will| Box::new(will.of_epoch(epoch)));
         core.level = op.level;
         core.keep_alive = op.keep_alive;
         core.peer.clone_from(&op.peer);
@@ -254,7 +254,8 @@ impl Sessions {
             if op.discard_will {
                 core.will = None;
             } else if let Some(will) = &mut core.will {
-                will.order.clone_from(&op.will_order);
+                will.order = op.will_order.clone().or(will.order.take());
+                will.heard_at = op.heard_at;
             }
             // A session of expiry 0 cannot be made durable at its end [MQTT-3.1.2-23, 3.14.2.2.2].
             if let Some(expiry) = op.expiry

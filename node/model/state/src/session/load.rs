@@ -323,7 +323,7 @@ impl Sessions {
         self.intent_rows.complete(&mut record.core);
         let session_present = record.core.incarnation != self.number | record.core.epoch;
         let unfenced_boots = self.previous_owners.unfenced_boots().collect();
-        Some(Box::new(Attached { record, session_present, publisher: 0, unfenced_boots }))
+        Some(Box::new(Attached { record, session_present, unfenced_boots, ..Attached::default() }))
     }
 
     /// Whether an operation is a CONNECT that was applied before, or whose boot is closed. A leader proposes it for

@@ -44,4 +44,7 @@ pub struct Attached {
     /// Boots that have to be closed in a partition before the connection publishes there.
     #[prost(message, repeated, tag = "4")]
     pub unfenced_boots: Vec<ProducerEpoch>,
+    /// The place of a recent will of the client id, encoded as a dependency. The messages of the connection follow it.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub will_place: bytes::Bytes,
 }

@@ -3,9 +3,13 @@
 //! The types are protobuf messages because they are both disk format and parts of log entries: fields are added and
 //! never changed. A connected clean session has a record too, so that each client id has one owner.
 
+use std::hash::Hasher as _;
+
 use holdfast_codec::{RetainHandling, SubscribeOptions};
 use holdfast_node_base::message::Record;
+use holdfast_node_base::message::{WillMark, WillTag};
 use holdfast_node_base::routing::hash;
+use siphasher::sip::SipHasher13;
 
 use super::order::{Ahead, WillOrder};
 
@@ -79,13 +83,19 @@ pub struct Will {
     /// The address of its client, if rules may ask for it. From feature level 9 on.
     #[prost(message, optional, boxed, tag = "12")]
     pub address: Option<Box<String>>,
-    /// Set when the connection ends.
+    /// Set when the connection ends. With `connected_at` it has the epoch from the start.
     #[prost(message, optional, boxed, tag = "13")]
     pub order: Option<Box<WillOrder>>,
     /// Set in a retained will when the boot of its connection is closed. From feature level 17 on.
     #[prost(message, optional, boxed, tag = "14")]
     #[doc(hidden)]
     pub lost_boot: Option<Box<LostBoot>>,
+    /// Group time of its CONNECT, ms. From feature level 18 on.
+    #[prost(uint64, optional, tag = "15")]
+    pub connected_at: Option<u64>,
+    /// Set in a retained will when its node ends the connection: the group time of the client's last bytes, ms.
+    #[prost(uint64, optional, tag = "16")]
+    pub heard_at: Option<u64>,
 }
 
 /// A boot that was closed while it had connections.
@@ -104,6 +114,32 @@ pub struct LostBoot {
 }
 
 impl Will {
+    /// Its tag, which every node and version computes alike.
+    pub fn tag(&self) -> WillTag {
+        let mut hasher = SipHasher13::new();
+        hasher.write(self.topic.as_bytes());
+        hasher.write(&self.payload);
+        let [first, second, ..] = hasher.finish().to_le_bytes();
+        WillTag([first, second])
+    }
+
+    /// The will of the connection with this epoch, by which subscribers sort it before the messages of later connections.
+    pub(super) fn of_epoch(mut self, epoch: u64) -> Self {
+        if self.connected_at.is_some() {
+            self.order = Some(Box::new(WillOrder { epoch, ..WillOrder::default() }));
+        }
+        self
+    }
+
+    /// What lets its partition tell whether it is late.
+    pub fn mark(&self) -> WillMark {
+        // What a dead node has heard is unknown, but it has heard nothing much later than its last renewal.
+        let renewed_at = self.lost_boot.as_ref().map(|lost| lost.renewed_at);
+        let heard_until = self.heard_at.or(renewed_at).unwrap_or(u64::MAX);
+        let heard_from = self.heard_at.or(self.connected_at).unwrap_or(heard_until);
+        WillMark { tag: self.tag(), heard_from: heard_from.min(heard_until), heard_until }
+    }
+
     /// The bytes with which it counts for quotas.
     #[doc(hidden)]
     pub fn bytes(&self) -> u64 {

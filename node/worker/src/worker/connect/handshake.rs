@@ -11,7 +11,9 @@ use holdfast_codec::{
 };
 use holdfast_node_access::{Mechanism, Policy};
 use holdfast_node_base::fault::Fault;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::Record;
+use holdfast_node_base::message::{Dependencies, Via};
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::topic::{delayed, is_reserved};
 use holdfast_node_channel::ConnectionKey;
@@ -21,7 +23,7 @@ use holdfast_node_ingress::{self as ingress, Entrance, Origin, Rejected, new_rec
 use holdfast_node_integration::bridge::mapping::{CLUSTER_PROPERTY, cluster_property};
 use holdfast_node_integration::row::CLIENT_ID_PREFIX;
 use holdfast_node_session::{
-    DeliveryWindow, Inbound, Lifetime, Outbound, Session, SessionClient, TopicAliases,
+    DeliveryWindow, Inbound, Lifetime, Outbound, Session, SessionClient, TopicAliases, UsedPath,
 };
 use holdfast_node_state::session::Attached;
 use holdfast_node_state::session::op::Attach;
@@ -155,6 +157,8 @@ fn will(env: &mut Environment, connect: &Connect<'_>) -> Option<Will> {
         client: None,
         is_owned: false,
         lost_boot: None,
+        connected_at: env.context.shared.allows(Feature::LateWills).then(|| env.now.group_time()),
+        heard_at: None,
         listener: None,
     })
 }
@@ -213,6 +217,10 @@ pub(crate) fn session(env: &Environment, pending: &mut PendingConnack, attached:
     }
     let mut inbound = Inbound::resume(core, pending.version == Version::V5);
     inbound.has_will = pending.has_will;
+    // To subscribers, the will of the connection before is as if it were the first message of this one.
+    if let Some(Via::Log(partition)) = Dependencies(&attached.will_place).next().map(|place| place.path.via) {
+        inbound.paths.note(UsedPath::Log(partition), false, env.second());
+    }
     let mut client = SessionClient::new(pending.bridge, pending.access.take())
         .with_receive_maximum(pending.receive_maximum)
         .with_integration(pending.integration.take())

@@ -15,6 +15,7 @@ use holdfast_node_state::session::op::Attach;
 use super::connection_index::Followed;
 use super::delivery_cutoff::DeliveryCutoff;
 use super::output_memory::OutputMemory;
+use super::retained_will::RetainedWill;
 use super::tap::Tap;
 use holdfast_node_authentication::Attempt;
 
@@ -342,6 +343,8 @@ pub struct Conn {
     pub(crate) followed: Followed,
     /// `None`: its packets are not captured.
     pub(crate) tap: Option<Box<Tap>>,
+    /// `None`: it has no will, or one without RETAIN.
+    pub(crate) retained_will: Option<Box<RetainedWill>>,
 }
 
 impl Conn {
@@ -367,6 +370,7 @@ impl Conn {
             held_connack: None,
             followed: Followed::default(),
             tap: None,
+            retained_will: None,
         }
     }
 

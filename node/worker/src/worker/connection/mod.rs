@@ -9,6 +9,7 @@ mod idle_buffers;
 pub(crate) mod conn;
 mod output_memory;
 mod tap;
+pub(crate) mod retained_will;
 mod connection_index;
 mod slots;
 pub(crate) mod delivery_cutoff;

@@ -1,7 +1,7 @@
 //! Numbers for the records of connections that publish on several paths.
 
 use holdfast_node_base::feature::Feature;
-use holdfast_node_base::message::{Order, PathMasks};
+use holdfast_node_base::message::{Awaits, Order, PathMasks};
 use holdfast_node_context::environment::Environment;
 use holdfast_node_session::{Inbound, UsedPath};
 
@@ -25,7 +25,9 @@ impl Numbering {
     /// The order of the next message of a connection, and the paths that it depends on.
     #[inline]
     pub(crate) fn next(&mut self, inbound: &mut Inbound, path: UsedPath) -> (Order, PathMasks) {
-        match inbound.paths.note(path, inbound.has_unacknowledged(), self.second) {
+        let awaits = inbound.paths.note(path, inbound.has_unacknowledged(), self.second);
+        // The will of its last connection may wait in a backlog, however old it is. Only a numbered record waits behind it.
+        match awaits.or(inbound.has_will.then_some(Awaits::Nothing)) {
             Some(awaits) if self.is_allowed => {
                 self.last += 1;
                 (Order::new(self.last, awaits), inbound.paths.masks(matches!(path, UsedPath::Log(_))))

@@ -2,8 +2,9 @@
 //! the log, in one batch for each partition and turn.
 
 use holdfast_codec::{AckKind, PacketId, Publish, Qos, ReasonCode, Version, encode_ack};
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::{
-    ENTRY_BYTES_MAX, EntryFlags, Extension, ExtensionFields, PackedRecords, Record, low_epoch,
+    ENTRY_BYTES_MAX, EntryFlags, Extension, ExtensionFields, PackedRecords, Record, WillNote, low_epoch,
 };
 use holdfast_node_base::message::{Order, PathMasks};
 use holdfast_node_base::metrics::{Dropped, Limited};
@@ -64,6 +65,15 @@ pub(crate) struct Publisher {
     /// `None` until the first message under a topic rule.
     pub(super) topic_rules: Option<Box<RuleApplier>>,
     pub(crate) rule_pauses: RulePauses,
+}
+
+/// The note for a retained message on the topic of its connection's retained will.
+fn birth_note(conns: &mut Connections, key: ConnectionKey, record: &Record<'_>) -> Option<WillNote> {
+    let context = &conns.env.context;
+    let slot = context.shared.allows(Feature::LateWills).then(|| context.route.topic_slot(record.topic))?;
+    let will = conns.get(key)?.retained_will.as_ref()?;
+    // On another topic of the slot the note does no harm, because the tag includes the topic.
+    (will.slot == slot).then_some(WillNote::Birth(will.tag))
 }
 
 /// Acknowledgement that a publish needs.
@@ -258,7 +268,7 @@ impl Publisher {
         Ok(())
     }
 
-    /// Stores a message, with the names of its client if an integration reads it or a quota counts it.
+    /// Stores a message, with the names of its client if an integration reads it or a quota counts it, and the note of a birth.
     #[inline]
     fn store_with_names(
         &mut self,
@@ -268,12 +278,17 @@ impl Publisher {
         publish: &Publish<'_>,
     ) -> Result<(), Close> {
         let is_owned = publish.retain && conns.open_session(key).client.counts_retained();
-        if !is_owned && !conns.env.demand.of_topic(record.topic).names {
+        let has_names = is_owned || conns.env.demand.of_topic(record.topic).names;
+        let note = publish.retain.then(|| birth_note(conns, key, &record)).flatten();
+        if !has_names && note.is_none() {
             return self.store(conns, key, record, publish);
         }
         let (mut block, session) = (std::mem::take(&mut self.block), conns.open_session(key));
         let owner = is_owned.then(|| session.client.subject()).flatten();
-        let extension = ExtensionFields { owner: owner.as_deref(), ..session.names() }.encode(&mut block);
+        let fields = ExtensionFields { owner: owner.as_deref(), ..session.names() };
+        let names = if has_names { fields.encode(&mut block) } else { Extension::default() };
+        let mut noted_block = Vec::new();
+        let extension = note.map_or(names, |note| note.encode(names, &mut noted_block));
         self.store(conns, key, Record { extension, ..record }, publish)?;
         self.block = block;
         Ok(())

@@ -2,7 +2,7 @@
 
 mod admission;
 mod delayed;
-mod outdated_wills;
+mod late_wills;
 
 use std::collections::BTreeMap;
 

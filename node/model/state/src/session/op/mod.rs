@@ -266,6 +266,9 @@ pub struct Detach {
     /// For the will, if the connection has published lately.
     #[prost(message, optional, boxed, tag = "7")]
     pub will_order: Option<Box<WillOrder>>,
+    /// For a retained will: the group time of the client's last bytes, ms. From feature level 18 on.
+    #[prost(uint64, optional, tag = "8")]
+    pub heard_at: Option<u64>,
 }
 
 /// Values of the event `disconnected` that only the node of the connection knows.
@@ -462,11 +465,21 @@ pub struct LastRenewal {
 }
 
 /// A task of the outbox is done.
-#[derive(Clone, Copy, PartialEq, prost::Message)]
+#[derive(Clone, PartialEq, prost::Message)]
 pub struct OutboxDone {
     /// Number of the outbox entry.
     #[prost(uint64, tag = "1")]
     pub number: u64,
+    /// Of a will: its place in the log, encoded as a dependency. It changes no state.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub will_place: bytes::Bytes,
+}
+
+impl OutboxDone {
+    /// The end of a task that has stored no will.
+    pub fn new(number: u64) -> Self {
+        Self { number, ..Self::default() }
+    }
 }
 
 /// Removal of a session.

@@ -107,7 +107,7 @@ fn operation(machine: &Sessions, (what, who, x, y): Step) -> Option<Kind> {
         13 => Kind::Release(Release { client_id, epoch, packet_ids: vec![u32::from(x % 4)] }),
         15 if x > 127 => Kind::Sweep(Sweep { sessions_max: 1 }),
         14..=15 => Kind::Expire(Expire {}),
-        16 => Kind::OutboxDone(OutboxDone { number: machine.outbox().lowest_open().unwrap_or(0) }),
+        16 => Kind::OutboxDone(OutboxDone::new(machine.outbox().lowest_open().unwrap_or(0))),
         17 if x > 200 => Kind::Forget(Forget { client_id, subject: None }),
         17 | 18 => Kind::Watermark(some_watermark(x, y)),
         19 => Kind::ShareJoin(ShareJoin {
@@ -136,6 +136,7 @@ fn detach(client_id: String, epoch: u64, x: u8, y: u8) -> Detach {
         window: (y > 127).then(|| window(x, y)),
         event: (x > 127).then(Box::default),
         will_order: (x > 99).then(Box::default),
+        heard_at: (y > 99).then_some(y.into()),
     }
 }
 

@@ -331,7 +331,7 @@ fn a_published_will_leaves_the_outbox_once_and_a_second_confirmation_changes_not
     let number = world.machine.outbox().lowest_open().unwrap();
     assert!(world.machine.outbox().holds_will_of(ID) && !world.machine.outbox().holds_will_of("other"));
     for said in [Outcome::WillsPublished(ID.into()), Outcome::Done] {
-        assert_eq!(world.apply(2, OutboxDone { number }), said);
+        assert_eq!(world.apply(2, OutboxDone::new(number)), said);
         assert_eq!(world.machine.outbox().lowest_open(), None);
         assert!(!world.machine.outbox().holds_will_of(ID));
     }

@@ -332,7 +332,7 @@ impl Storm {
         let partition = &mut self.partitions[task.partition as usize];
         partition.remembered.retain(|(incarnation, _)| *incarnation != task.incarnation);
         partition.close_boots(&self.world.machine);
-        self.world.apply(self.stamp, OutboxDone { number: *number });
+        self.world.apply(self.stamp, OutboxDone::new(*number));
     }
 }
 

@@ -50,7 +50,7 @@ fn numbers_are_never_assigned_twice_even_after_a_reload() {
         world.apply(round, detach(core.epoch));
         let number = world.machine.outbox().lowest_open().unwrap();
         next(number, "outbox");
-        world.apply(round, OutboxDone { number });
+        world.apply(round, OutboxDone::new(number));
         assert!(world.machine.is_empty() && world.rows.len() == 1, "only the counter is left");
         world.machine = world.reloaded();
     }
