@@ -3,6 +3,8 @@
 use std::io::{Error, ErrorKind, Result};
 use std::path::Path;
 
+use encoding_rs::UTF_8;
+
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// Reads a file with [`decode`].
@@ -15,12 +17,13 @@ pub fn read(path: impl AsRef<Path>) -> Result<String> {
 /// # Errors
 /// The first line in another encoding. It is not guessed: a rule with a misread name would deny nothing.
 pub fn decode(bytes: &[u8]) -> Result<String> {
-    let (text, is_whole) = valid_start(bytes);
+    let (text, _, is_malformed) = UTF_8.decode(bytes);
     let text = text.replace(if text.contains('\n') { "\r\n" } else { "\r" }, "\n");
     // UTF-16 without a mark has zero bytes.
-    let before = text.split('\0').next().unwrap_or_default();
-    if !is_whole || before.len() < text.len() {
-        let line = 1 + before.matches('\n').count();
+    if let Some(offset) =
+        text.find(|char| char == '\0' || (is_malformed && char == char::REPLACEMENT_CHARACTER))
+    {
+        let line = 1 + text[..offset].matches('\n').count();
         return Err(Error::new(
             ErrorKind::InvalidData,
             format!("line {line} is not UTF-8; save the file as UTF-8"),
@@ -32,27 +35,10 @@ pub fn decode(bytes: &[u8]) -> Result<String> {
 
 /// The bytes in UTF-8, if they are text behind a byte order mark. All others stay as they are, because a secret may be binary.
 pub fn without_mark(bytes: Vec<u8>) -> Vec<u8> {
-    let (text, is_whole) = valid_start(&bytes);
+    let (text, encoding, is_malformed) = UTF_8.decode(&bytes);
     // Most random bytes are valid UTF-16, but hardly any are Latin letters in it.
-    let is_text =
-        |rest: &&str| is_whole && (text.as_bytes() == bytes || rest.chars().all(|char| char < '\u{250}'));
-    text.strip_prefix(BYTE_ORDER_MARK).filter(is_text).map_or(bytes, Into::into)
-}
-
-/// The text up to the first invalid character, and whether there is none.
-fn valid_start(bytes: &[u8]) -> (String, bool) {
-    let unit = match bytes {
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
-        _ => {
-            let valid = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
-            return (valid.to_owned(), valid.len() == bytes.len());
-        }
-    };
-    let units = bytes.as_chunks().0.iter().copied().map(unit);
-    let text: String = char::decode_utf16(units).map_while(|char| char.ok()).collect();
-    let is_whole = 2 * text.encode_utf16().count() == bytes.len();
-    (text, is_whole)
+    let is_text = !is_malformed && (encoding == UTF_8 || text.chars().all(|char| char < '\u{250}'));
+    if is_text { text.into_owned().into_bytes() } else { bytes }
 }
 
 #[cfg(test)]
@@ -81,6 +67,11 @@ mod tests {
         for (saved, line) in [(&b"a\r\nb\r\nK\xfcche"[..], 3), (b"a\0\n\0", 1), (b"\xff\xfea\0\n\0b", 2)] {
             assert!(decode(saved).unwrap_err().to_string().starts_with(&format!("line {line} ")));
         }
+    }
+
+    #[test]
+    fn a_replacement_character_that_was_saved_is_text() {
+        assert_eq!(decode("a\u{fffd}".as_bytes()).unwrap(), "a\u{fffd}");
     }
 
     #[test]
