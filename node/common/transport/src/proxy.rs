@@ -1,22 +1,19 @@
 //! PROXY protocol, versions 1 and 2: a load balancer sends the address of the client before the client's own bytes.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::borrow::Cow;
+use std::net::SocketAddr;
 
 use holdfast_node_access::ClientCertificate;
 use holdfast_node_base::characters::has_disallowed;
+use ppp::{v1, v2};
 
 /// Longest header that is read, in bytes. Additional fields of version 2 count.
 const HEADER_BYTES_MAX: usize = 1_024;
 /// Longest header of version 1, in bytes, with its line end.
 const V1_BYTES_MAX: usize = 107;
 const V1_START: &[u8] = b"PROXY ";
-const V2_START: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
 /// Bytes of a header of version 2 before its addresses.
 const V2_FIXED: usize = 16;
-/// `PP2_TYPE_SSL`: the field about the TLS connection that the load balancer has terminated.
-const TYPE_SSL: u8 = 0x20;
-/// `PP2_SUBTYPE_SSL_CN`: the Common Name of the client's certificate, inside that field.
-const SUBTYPE_COMMON_NAME: u8 = 0x22;
 /// `PP2_CLIENT_SSL`: the client uses TLS.
 const CLIENT_SSL: u8 = 0b001;
 /// `PP2_CLIENT_CERT_CONN` and `PP2_CLIENT_CERT_SESS`: it has shown a certificate, on this connection or in a resumed session.
@@ -46,85 +43,61 @@ pub struct InvalidHeader;
 pub(super) fn parse(bytes: &[u8]) -> Result<Option<Header>, InvalidHeader> {
     if bytes.starts_with(V1_START) {
         parse_v1(bytes)
-    } else if bytes.starts_with(V2_START) {
-        parse_v2(bytes)
-    } else if V1_START.starts_with(bytes) || V2_START.starts_with(bytes) {
+    } else if V1_START.starts_with(bytes) {
         Ok(None)
     } else {
-        Err(InvalidHeader)
+        parse_v2(bytes)
     }
 }
 
 fn parse_v1(bytes: &[u8]) -> Result<Option<Header>, InvalidHeader> {
+    // `ppp` gets only whole lines, because it takes one that is cut inside an address for invalid.
     let line = &bytes[..bytes.len().min(V1_BYTES_MAX)];
     let Some(end) = line.windows(2).position(|pair| pair == b"\r\n") else {
         return if line.len() < V1_BYTES_MAX { Ok(None) } else { Err(InvalidHeader) };
     };
-    let text = std::str::from_utf8(&line[V1_START.len()..end]).map_err(|_| InvalidHeader)?;
     let len = end + 2;
-    let words: Vec<&str> = text.split(' ').collect();
-    let client = match words[..] {
-        // The rest of such a line has no meaning.
-        ["UNKNOWN", ..] => return Ok(Some(Header { len, client: None })),
-        ["TCP4", from, to, port, _] => {
-            let [from, _to]: [Ipv4Addr; 2] = both(from, to)?;
-            (IpAddr::V4(from), port)
-        }
-        ["TCP6", from, to, port, _] => {
-            let [from, _to]: [Ipv6Addr; 2] = both(from, to)?;
-            (from.to_canonical(), port)
-        }
-        _ => return Err(InvalidHeader),
-    };
-    let port = client.1.parse().map_err(|_| InvalidHeader)?;
-    Ok(Some(Header { len, client: Some(SocketAddr::new(client.0, port)) }))
-}
-
-fn both<T: std::str::FromStr>(from: &str, to: &str) -> Result<[T; 2], InvalidHeader> {
-    let parse = |text: &str| text.parse().map_err(|_| InvalidHeader);
-    Ok([parse(from)?, parse(to)?])
-}
-
-fn parse_v2(bytes: &[u8]) -> Result<Option<Header>, InvalidHeader> {
-    let Some(fixed) = bytes.first_chunk::<V2_FIXED>() else { return Ok(None) };
-    let [.., command, family, high, low] = *fixed;
-    let len = V2_FIXED + usize::from(u16::from_be_bytes([high, low]));
-    if len > HEADER_BYTES_MAX || !matches!(command, 0x20 | 0x21) {
-        return Err(InvalidHeader);
+    // The rest of such a line has no meaning. `ppp` refuses it if it has the addresses that the specification shows there.
+    if line.starts_with(b"PROXY UNKNOWN ") {
+        return Ok(Some(Header { len, client: None }));
     }
-    let Some(addresses) = bytes.get(V2_FIXED..len) else { return Ok(None) };
-    let client = match (command, family) {
-        // LOCAL: a health check of the load balancer. Unspecified or a Unix socket: there is no client address.
-        (0x20, _) | (_, 0x00 | 0x31) => None,
-        (_, 0x11) => {
-            let (from, ports) = addresses.split_first_chunk::<4>().ok_or(InvalidHeader)?;
-            Some(SocketAddr::new(Ipv4Addr::from(*from).into(), port(ports, 4)?))
-        }
-        (_, 0x21) => {
-            let (from, ports) = addresses.split_first_chunk::<16>().ok_or(InvalidHeader)?;
-            Some(SocketAddr::new(Ipv6Addr::from(*from).to_canonical(), port(ports, 16)?))
-        }
-        _ => return Err(InvalidHeader),
+    let client = match v1::Header::try_from(&line[..len]).map_err(|_| InvalidHeader)?.addresses {
+        v1::Addresses::Unknown => None,
+        v1::Addresses::Tcp4(ends) => Some((ends.source_address, ends.source_port).into()),
+        v1::Addresses::Tcp6(ends) => Some((ends.source_address.to_canonical(), ends.source_port).into()),
     };
     Ok(Some(Header { len, client }))
 }
 
-/// The client's port, behind the destination address of `skipped` bytes.
-fn port(after_client: &[u8], skipped: usize) -> Result<u16, InvalidHeader> {
-    match after_client.get(skipped..skipped + 4) {
-        Some([high, low, ..]) => Ok(u16::from_be_bytes([*high, *low])),
-        _ => Err(InvalidHeader),
-    }
+fn parse_v2(bytes: &[u8]) -> Result<Option<Header>, InvalidHeader> {
+    let header = match v2::Header::try_from(bytes) {
+        Ok(header) if header.len() <= HEADER_BYTES_MAX => header,
+        Err(v2::ParseError::Incomplete(_)) => return Ok(None),
+        Err(v2::ParseError::Partial(_, length)) if V2_FIXED + length <= HEADER_BYTES_MAX => return Ok(None),
+        _ => return Err(InvalidHeader),
+    };
+    let client = match (header.command, header.protocol, header.addresses) {
+        // A health check of the load balancer.
+        (v2::Command::Local, ..) => None,
+        (_, v2::Protocol::Unspecified, v2::Addresses::Unspecified) => None,
+        (_, v2::Protocol::Stream, v2::Addresses::Unix(_)) => None,
+        (_, v2::Protocol::Stream, v2::Addresses::IPv4(ends)) => {
+            Some((ends.source_address, ends.source_port).into())
+        }
+        (_, v2::Protocol::Stream, v2::Addresses::IPv6(ends)) => {
+            Some((ends.source_address.to_canonical(), ends.source_port).into())
+        }
+        _ => return Err(InvalidHeader),
+    };
+    Ok(Some(Header { len: header.len(), client }))
 }
 
 /// The client certificate that a whole header vouches for. `None` in any doubt, so that the client has no identity.
 pub(super) fn verified_certificate(header: &[u8]) -> Option<ClientCertificate> {
-    let address_bytes = match header.strip_prefix(V2_START)? {
-        [0x21, 0x11, ..] => 12,
-        [0x21, 0x21, ..] => 36,
-        _ => return None,
-    };
-    let ssl = only_field(header.get(V2_FIXED + address_bytes..)?, TYPE_SSL)?;
+    // Only a header that names a client can vouch for one.
+    parse_v2(header).ok()??.client?;
+    let header = v2::Header::try_from(header).ok()?;
+    let ssl = only_field(header.tlv_bytes(), v2::Type::SSL)?;
     let (flags, rest) = ssl.split_first()?;
     let (verify_error, fields) = rest.split_first_chunk::<4>()?;
     // The error alone proves nothing: there is none for a client without a certificate.
@@ -132,7 +105,8 @@ pub(super) fn verified_certificate(header: &[u8]) -> Option<ClientCertificate> {
     if !has_certificate || *verify_error != [0; 4] {
         return None;
     }
-    let name = str::from_utf8(only_field(fields, SUBTYPE_COMMON_NAME)?).ok()?;
+    let name = only_field(fields, v2::Type::SSLCommonName)?;
+    let name = str::from_utf8(&name).ok()?;
     let is_usable = !name.is_empty() && !has_disallowed(name);
     is_usable.then(|| ClientCertificate {
         names: vec![Some(name.into())],
@@ -142,15 +116,13 @@ pub(super) fn verified_certificate(header: &[u8]) -> Option<ClientCertificate> {
 }
 
 /// The value of one type in a list of type-length-value fields. `None`: it is missing or repeated, or the list is cut short.
-fn only_field(mut fields: &[u8], wanted: u8) -> Option<&[u8]> {
+fn only_field(fields: &[u8], wanted: v2::Type) -> Option<Cow<'_, [u8]>> {
     let mut found = None;
-    while !fields.is_empty() {
-        let (&[kind, high, low], rest) = fields.split_first_chunk::<3>()?;
-        let (value, rest) = rest.split_at_checked(u16::from_be_bytes([high, low]).into())?;
-        if kind == wanted && found.replace(value).is_some() {
+    for field in v2::TypeLengthValues::from(fields) {
+        let field = field.ok()?;
+        if field.kind == u8::from(wanted) && found.replace(field.value).is_some() {
             return None;
         }
-        fields = rest;
     }
     found
 }
@@ -161,7 +133,7 @@ mod tests {
 
     fn v2(command: u8, family: u8, addresses: &[u8]) -> Vec<u8> {
         let len = u16::try_from(addresses.len()).expect("short").to_be_bytes();
-        [V2_START, &[command, family], &len, addresses].concat()
+        [v2::PROTOCOL_PREFIX, &[command, family], &len, addresses].concat()
     }
 
     fn client(bytes: &[u8]) -> Result<Option<String>, InvalidHeader> {
@@ -182,6 +154,7 @@ mod tests {
             (b"PROXY TCP6 ::ffff:203.0.113.7 ::1 7 443\r\n".to_vec(), Some("203.0.113.7:7")),
             (b"PROXY UNKNOWN\r\n".to_vec(), None),
             (b"PROXY UNKNOWN anything at all\r\n".to_vec(), None),
+            (b"PROXY UNKNOWN ffff::1 ffff::2 65535 65535\r\n".to_vec(), None),
             (v2(0x21, 0x11, &v4), Some("203.0.113.7:56324")),
             (v2(0x21, 0x21, &v6), Some("[2001:db8::9]:7")),
             // Additional fields are skipped.
@@ -218,6 +191,8 @@ mod tests {
             &v2(0x21, 0x11, &[0; 11]),
             &v2(0x21, 0x21, &[0; 35]),
             &v2(0x21, 0x11, &[0; HEADER_BYTES_MAX]),
+            &v2(0x21, 0x11, &[0; HEADER_BYTES_MAX])[..V2_FIXED],
+            b"PROXY TCP4 203.0.113.7 10.0.0.1 1 2 \n\r\n",
         ] {
             assert_eq!(parse(bytes), Err(InvalidHeader), "{}", bytes.escape_ascii());
         }
