@@ -1,8 +1,8 @@
 //! Requests to services and key sets: directly or through a proxy, within limits of time and size.
 
 use std::cell::RefCell;
-use std::collections::HashMap;
 use std::net::SocketAddr;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -14,13 +14,11 @@ use holdfast_node_integration::connection::connector::{Route, StreamIo, connect,
 use holdfast_node_integration::connection::proxy::tunnel;
 use holdfast_node_integration::connection::server::Server;
 use holdfast_node_integration::connection::tls::TlsFiles;
-use holdfast_node_integration::failure::Steps;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::Incoming;
-use hyper::client::conn::http1;
-use hyper::header::{ACCEPT, HOST, HeaderValue, LOCATION, USER_AGENT};
-use hyper::{Method, Request, Response, Uri};
-use hyper_util::rt::TokioIo;
+use holdfast_node_integration::failure::{Failure, Steps};
+use holdfast_node_integration::http::answer::{Answer, BodyEnd};
+use holdfast_node_integration::http::client::{HttpClient, Origin};
+use hyper::header::{ACCEPT, HeaderValue, LOCATION};
+use hyper::{Method, Request, Uri};
 use rustls::ClientConfig;
 
 /// Time for a whole request, with the wait for its turn.
@@ -29,8 +27,8 @@ pub(crate) const TOTAL_MAX: Duration = Duration::from_secs(5);
 /// Bytes of an answer.
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
 
-/// TLS configurations that are kept. There are at most 16 providers.
-const TLS_CONFIGS_MAX: usize = 32;
+/// Servers whose connections are kept. There are at most 16 providers.
+const SERVERS_MAX: usize = 32;
 /// Redirects that a read follows.
 const REDIRECTS_MAX: usize = 3;
 
@@ -40,11 +38,9 @@ pub(crate) enum RequestError {
     #[error("the service did not respond within {} s", TOTAL_MAX.as_secs())]
     Late,
     #[error("the service cannot be reached: {0} (see `ca` and `proxy` of the provider)")]
-    Unreachable(String),
+    Unreachable(Failure),
     #[error("the CA certificates for the service cannot be used")]
     Authorities,
-    #[error("the service does not speak HTTP: {0}")]
-    Http(#[from] hyper::Error),
     #[error("the service's response is too long or incomplete")]
     Body,
     #[error(
@@ -53,40 +49,35 @@ pub(crate) enum RequestError {
     Redirect,
 }
 
-pub(crate) fn request(method: Method, url: &Uri, body: Bytes) -> Request<Full<Bytes>> {
-    let mut request = Request::new(Full::new(body));
+pub(crate) fn request(method: Method, url: &Uri, body: Bytes) -> Request<Bytes> {
+    let mut request = Request::new(body);
     *request.method_mut() = method;
-    let path = url.path_and_query().map_or("/", |path| path.as_str());
-    *request.uri_mut() = path.parse().unwrap_or_default();
-    let host = url.authority().and_then(|host| HeaderValue::from_str(host.as_str()).ok());
-    if let Some(host) = host {
-        request.headers_mut().insert(HOST, host);
-    }
-    request
-        .headers_mut()
-        .insert(USER_AGENT, HeaderValue::from_static(concat!("holdfast/", env!("CARGO_PKG_VERSION"))));
+    *request.uri_mut() = url.clone();
     request.headers_mut().insert(ACCEPT, HeaderValue::from_static("application/json, */*;q=0.5"));
     request
 }
 
+/// The clients of the servers that providers call.
 #[derive(Default)]
-pub(crate) struct HttpClient {
-    /// By the authorities that they accept.
-    tls: RefCell<HashMap<Option<Box<str>>, Arc<ClientConfig>>>,
+pub(crate) struct HttpClients {
+    /// The oldest first.
+    known: RefCell<Vec<KnownServer>>,
 }
 
-impl HttpClient {
+/// A connection serves only providers that trust the same authorities, and use the same proxy.
+struct KnownServer {
+    url: Uri,
+    connection: Connection,
+    client: Rc<HttpClient>,
+}
+
+impl HttpClients {
     /// Reads an address. It follows redirects that keep scheme, host and port.
-    pub(crate) async fn get(
-        &self,
-        url: &Uri,
-        connection: &Connection,
-    ) -> Result<Response<Vec<u8>>, RequestError> {
+    pub(crate) async fn get(&self, url: &Uri, connection: &Connection) -> Result<Answer, RequestError> {
         let (mut url, deadline) = (url.clone(), Instant::now() + TOTAL_MAX);
         for _ in 0..=REDIRECTS_MAX {
-            let answer =
-                self.send(&url, connection, request(Method::GET, &url, Bytes::new()), deadline).await?;
-            let Some(location) = answer.headers().get(LOCATION).filter(|_| answer.status().is_redirection())
+            let answer = self.send(&request(Method::GET, &url, Bytes::new()), connection, deadline).await?;
+            let Some(location) = answer.headers.get(LOCATION).filter(|_| answer.status.is_redirection())
             else {
                 return Ok(answer);
             };
@@ -102,74 +93,91 @@ impl HttpClient {
     /// Sends a request. A redirect is an answer like any other.
     pub(crate) async fn send(
         &self,
-        url: &Uri,
+        request: &Request<Bytes>,
         connection: &Connection,
-        mut request: Request<Full<Bytes>>,
         deadline: Instant,
-    ) -> Result<Response<Vec<u8>>, RequestError> {
-        let whole = async {
-            let (target, is_secure) = (server(url), url.scheme_str() == Some("https"));
-            // A proxy resolves names itself, so of its target only an address can be checked.
-            if let Some(why) = target
-                .host
-                .parse()
-                .ok()
-                .and_then(|ip| refusal_for_providers(SocketAddr::new(ip, target.port)))
-            {
-                return Err(RequestError::Unreachable(format!("calls to {target} are not allowed: {why}")));
-            }
-            let next_hop = server(connection.proxy.as_ref().unwrap_or(url));
-            let stream = connect(
-                Route::Direct(&next_hop),
-                refusal_for_providers,
-                || Ok(None),
-                TOTAL_MAX,
-                &mut Steps::default(),
-            )
-            .await;
-            let mut stream = stream.map_err(|failure| RequestError::Unreachable(failure.reason))?.into_io();
-            match connection.proxy {
-                Some(_) if is_secure => {
-                    stream = tunnel(stream, &target)
-                        .await
-                        .map_err(|failure| RequestError::Unreachable(failure.reason))?
-                }
-                // RFC 9112, 3.2.2.
-                Some(_) => *request.uri_mut() = url.clone(),
-                None => {}
-            }
-            if is_secure {
-                let secured = handshake(&target, self.tls(connection.ca.as_deref())?, stream).await;
-                stream = Box::new(secured.map_err(|failure| RequestError::Unreachable(failure.reason))?);
-            }
-            let (head, body) = exchange(stream, request).await?.into_parts();
-            let body =
-                Limited::new(body, ANSWER_BYTES_MAX).collect().await.map_err(|_| RequestError::Body)?;
-            Ok(Response::from_parts(head, text::without_mark(body.to_bytes().into())))
+    ) -> Result<Answer, RequestError> {
+        let client = self.client(request.uri(), connection)?;
+        let sent = client.send(request, ANSWER_BYTES_MAX, &|| true);
+        let Ok(result) = tokio::time::timeout_at(deadline.into(), sent).await else {
+            // The other connections may be dead as well, and each would turn another client away.
+            client.reconnect();
+            return Err(RequestError::Late);
         };
-        tokio::time::timeout_at(deadline.into(), whole).await.unwrap_or(Err(RequestError::Late))
+        let answer = result.map_err(RequestError::Unreachable)?;
+        if answer.end != BodyEnd::Complete {
+            return Err(RequestError::Body);
+        }
+        Ok(Answer { body: text::without_mark(answer.body), ..answer })
     }
 
-    /// The TLS configuration for these authorities. It is made once: those of the system are many.
-    fn tls(&self, authorities: Option<&str>) -> Result<Arc<ClientConfig>, RequestError> {
-        let mut all = self.tls.borrow_mut();
-        let key = authorities.map(Into::into);
-        if let Some(config) = all.get(&key) {
-            return Ok(Arc::clone(config));
-        }
-        if all.len() >= TLS_CONFIGS_MAX {
-            all.clear();
-        }
-        let files = TlsFiles {
-            ca: authorities.map(|pem| Box::<[u8]>::from(pem.as_bytes()).into()),
-            cert: None,
-            key: None,
-            skip_name_check: false,
+    fn client(&self, url: &Uri, connection: &Connection) -> Result<Rc<HttpClient>, RequestError> {
+        let mut known = self.known.borrow_mut();
+        let is_same = |one: &&KnownServer| {
+            one.url.scheme() == url.scheme()
+                && one.url.authority() == url.authority()
+                && one.connection == *connection
         };
-        let config = Arc::new(files.config().map_err(|_| RequestError::Authorities)?);
-        all.insert(key, Arc::clone(&config));
-        Ok(config)
+        if let Some(one) = known.iter().find(is_same) {
+            return Ok(Rc::clone(&one.client));
+        }
+        if known.len() >= SERVERS_MAX {
+            known.remove(0);
+        }
+        let client = Rc::new(new_client(url, connection)?);
+        known.push(KnownServer {
+            url: url.clone(),
+            connection: connection.clone(),
+            client: Rc::clone(&client),
+        });
+        Ok(client)
     }
+}
+
+fn new_client(url: &Uri, connection: &Connection) -> Result<HttpClient, RequestError> {
+    let is_secure = url.scheme_str() == Some("https");
+    let tls = is_secure.then(|| tls_config(connection.ca.as_deref())).transpose()?;
+    let target = server(url);
+    let proxy = connection.proxy.as_ref().map(server);
+    let is_forwarded = proxy.is_some() && !is_secure;
+    let origin = Origin { url: url.clone(), server: target.clone(), is_forwarded, timeout: TOTAL_MAX };
+    Ok(HttpClient::new(origin, move || {
+        let opening = tokio::time::timeout(TOTAL_MAX, open(target.clone(), proxy.clone(), tls.clone()));
+        async {
+            opening.await.unwrap_or_else(|_| Err(Failure::unavailable("timeout: there is no connection")))
+        }
+    }))
+}
+
+async fn open(
+    target: Server,
+    proxy: Option<Server>,
+    tls: Option<Arc<ClientConfig>>,
+) -> Result<Box<dyn StreamIo>, Failure> {
+    // A proxy resolves names itself, so of its target only an address can be checked.
+    let address = target.host.parse().ok().map(|ip| SocketAddr::new(ip, target.port));
+    if let Some(why) = address.and_then(refusal_for_providers) {
+        return Err(Failure::misconfigured(format!("calls to {target} are not allowed: {why}")));
+    }
+    let route = Route::Direct(proxy.as_ref().unwrap_or(&target));
+    let mut stream =
+        connect(route, refusal_for_providers, || Ok(None), TOTAL_MAX, &mut Steps::default()).await?.into_io();
+    let Some(tls) = tls else { return Ok(stream) };
+    if proxy.is_some() {
+        stream = tunnel(stream, &target).await?;
+    }
+    Ok(Box::new(handshake(&target, tls, stream).await?))
+}
+
+/// `None`: the authorities of the system.
+fn tls_config(authorities: Option<&str>) -> Result<Arc<ClientConfig>, RequestError> {
+    let files = TlsFiles {
+        ca: authorities.map(|pem| Box::<[u8]>::from(pem.as_bytes()).into()),
+        cert: None,
+        key: None,
+        skip_name_check: false,
+    };
+    files.config().map(Arc::new).map_err(|_| RequestError::Authorities)
 }
 
 fn server(url: &Uri) -> Server {
@@ -192,14 +200,4 @@ fn same_origin(url: &Uri, location: &str) -> Option<Uri> {
         .parse()
         .ok()
         .filter(|target: &Uri| target.scheme() == url.scheme() && server(target) == server(url))
-}
-
-async fn exchange(
-    stream: Box<dyn StreamIo>,
-    request: Request<Full<Bytes>>,
-) -> Result<Response<Incoming>, RequestError> {
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    // It ends when sender and answer are dropped. Its errors reach them.
-    tokio::task::spawn_local(connection);
-    Ok(sender.send_request(request).await?)
 }

@@ -21,7 +21,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::attempt::HELD_UP;
 use crate::database_client::DatabaseClient;
-use crate::http_client::{HttpClient, TOTAL_MAX, request};
+use crate::http_client::{HttpClients, TOTAL_MAX, request};
 
 /// Requests at one time.
 const REQUESTS_MAX: usize = 100;
@@ -199,7 +199,7 @@ fn question_bytes(question: &ServiceQuestion) -> usize {
 pub(crate) struct Http {
     /// By name and edition of the provider.
     health: RefCell<HashMap<(Arc<str>, u64), Health>>,
-    client: HttpClient,
+    services: HttpClients,
     databases: DatabaseClient,
 }
 
@@ -239,11 +239,11 @@ impl Http {
         for (name, value) in service.headers() {
             headers.insert(name, value.clone());
         }
-        let sent = self.client.send(service.url(), service.connection(), request, deadline).await;
+        let sent = self.services.send(&request, service.connection(), deadline).await;
         // A service that answers is there. What it says to one client must not decide about others.
         self.asked(&provider, sent.is_ok());
         match sent {
-            Ok(answer) => service.answer(answer.status(), answer.body(), &client_id, user.as_deref()),
+            Ok(answer) => service.answer(answer.status, &answer.body, &client_id, user.as_deref()),
             Err(error) => ProviderAnswer::Unavailable(error.to_string().into()),
         }
     }
@@ -252,9 +252,9 @@ impl Http {
     pub(crate) async fn read_keys(&self, provider: &Provider) -> Result<(), String> {
         let Method::Token(tokens) = provider.method() else { return Ok(()) };
         let Some(set) = tokens.key_set() else { return Ok(()) };
-        match self.client.get(set.url(), tokens.connection()).await {
-            Ok(answer) if answer.status() == StatusCode::OK => set.replace(answer.body()),
-            Ok(answer) => Err(format!("the server responded with {}", answer.status())),
+        match self.services.get(set.url(), tokens.connection()).await {
+            Ok(answer) if answer.status == StatusCode::OK => set.replace(&answer.body),
+            Ok(answer) => Err(format!("the server responded with {}", answer.status)),
             Err(error) => Err(error.to_string()),
         }
     }

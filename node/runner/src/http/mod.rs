@@ -3,7 +3,6 @@
 mod auth;
 mod status;
 mod pool;
-mod early_answer;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -185,6 +185,21 @@ def test_a_key_set_is_read_through_firewall_redirect_private_authority_and_proxy
             until(lambda: attempt(node, "", signed)[1] == 0, seconds=30)
 
 
+def test_logins_share_a_connection_to_their_service_and_a_closed_one_refuses_nobody(node):
+    success = b'{"result": "success"}'
+    with HttpTarget(lambda _: Answer(body=success)) as service:
+        put(node, "providers/one", {"http": {"url": service.url}})
+        assert [attempt(node, "", (f"ann-{number}", "kelp"))[1] for number in range(5)] == [0] * 5
+        assert (len(service.requests), service.connections) == (5, 1)
+        # The service closes the idle connection just when the next request arrives.
+        service.script = lambda _: None if len(service.requests) == 6 else Answer(body=success)
+        assert attempt(node, "", ("bob", "kelp"))[1] == 0
+        assert (len(service.requests), service.connections) == (7, 2)
+        # A request that ends each connection is not repeated for ever.
+        service.script = lambda _: None
+        assert attempt(node, "", ("eve", "kelp"))[1] == 0x88 and len(service.requests) <= 9
+
+
 def test_a_request_has_each_header_once_and_the_placeholders_of_other_brokers(node):
     body = {"u": "${username}", "c": "${clientid}@${clientId}", "p": "${password}"}
     forms = {"application/json": json.loads, "application/x-www-form-urlencoded": lambda text: dict(urllib.parse.parse_qsl(text))}

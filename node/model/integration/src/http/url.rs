@@ -1,7 +1,6 @@
 //! The URL of a target. Placeholders in it cannot change the host, the depth of the path, or the parameters of the query.
 
 use hyper::Uri;
-use hyper::header::HeaderValue;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 
 use crate::connection::secret::SecretSource;
@@ -29,8 +28,6 @@ pub struct UrlTemplate {
     pub is_https: bool,
     /// Host and port.
     pub server: Server,
-    /// The header `Host`.
-    pub host: HeaderValue,
     /// Scheme and authority.
     pub origin: String,
     /// Path and query.
@@ -52,12 +49,16 @@ impl UrlTemplate {
         }
         let is_https = scheme == "https";
         let server = Server::parse(authority, if is_https { 443 } else { 80 });
-        let (server, host) =
-            server.zip(authority.parse().ok()).ok_or_else(|| invalid("host or port is invalid"))?;
+        let server = server.ok_or_else(|| invalid("host or port is invalid"))?;
         let path =
             TextTemplate::parse_with_secrets(field, &format!("/{}", path.strip_prefix('/').unwrap_or(path)))?;
         request_target(path.sample()).ok_or_else(|| invalid("path or query is invalid"))?;
-        Ok(Self { is_https, server, host, origin: format!("{scheme}://{authority}"), path })
+        Ok(Self { is_https, server, origin: format!("{scheme}://{authority}"), path })
+    }
+
+    /// Scheme and authority as a URL.
+    pub fn origin_url(&self) -> Uri {
+        self.origin.parse().expect("scheme and authority were checked")
     }
 
     /// Path and query for a message. Secrets come from `secrets`, or else are masked.

@@ -8,10 +8,14 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::outbound::StreamIo;
+use crate::connection::connector::StreamIo;
 
 /// A connection that discards writes after the server has closed it. The next read gives the answer, or the end.
-pub(super) struct EarlyAnswerStream(pub(super) Box<dyn StreamIo>);
+pub(super) struct EarlyAnswerStream {
+    pub(super) stream: Box<dyn StreamIo>,
+    /// Whether a proxy reads the requests.
+    pub(super) is_forwarded: bool,
+}
 
 fn unless_closed<T>(result: io::Result<T>, otherwise: T) -> io::Result<T> {
     match result {
@@ -28,7 +32,7 @@ impl AsyncRead for EarlyAnswerStream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(context, buffer)
+        Pin::new(&mut self.stream).poll_read(context, buffer)
     }
 }
 
@@ -38,7 +42,7 @@ impl AsyncWrite for EarlyAnswerStream {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(context, bytes).map(|result| unless_closed(result, bytes.len()))
+        Pin::new(&mut self.stream).poll_write(context, bytes).map(|result| unless_closed(result, bytes.len()))
     }
 
     fn poll_write_vectored(
@@ -47,18 +51,20 @@ impl AsyncWrite for EarlyAnswerStream {
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let length = parts.iter().map(|part| part.len()).sum();
-        Pin::new(&mut self.0).poll_write_vectored(context, parts).map(|result| unless_closed(result, length))
+        Pin::new(&mut self.stream)
+            .poll_write_vectored(context, parts)
+            .map(|result| unless_closed(result, length))
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.0.is_write_vectored()
+        self.stream.is_write_vectored()
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(context).map(|result| unless_closed(result, ()))
+        Pin::new(&mut self.stream).poll_flush(context).map(|result| unless_closed(result, ()))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(context)
+        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }
