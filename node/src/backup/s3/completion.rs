@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use rusty_s3::S3Action;
 
-use super::client::{Client, Failure, SIGNATURE_TIME, error_code, successful, text_of};
+use super::client::{Client, SIGNATURE_TIME};
+use super::http::{Failure, error_code, successful, text_of};
 
 /// The header with the mark.
 pub(super) const MARK_HEADER: &str = "x-amz-meta-holdfast-upload";
@@ -44,9 +45,10 @@ impl Completion<'_> {
     }
 
     fn request(&self) -> Result<(), Failure> {
-        let Client { agent, bucket, credentials, key } = self.client;
+        let Client { agent, bucket, keys, key } = self.client;
+        let credentials = keys.current()?;
         let etags = self.etags.iter().map(String::as_str);
-        let action = bucket.complete_multipart_upload(Some(credentials), key, self.upload_id, etags);
+        let action = bucket.complete_multipart_upload(Some(&credentials), key, self.upload_id, etags);
         let url = action.sign(SIGNATURE_TIME);
         let body =
             action.body().map_err(|error| Failure { cause: error.to_string(), is_transient: false })?;
@@ -64,8 +66,9 @@ impl Completion<'_> {
 
     /// Whether the object under the key is that of this upload.
     fn has_object(&self) -> Result<bool, Failure> {
-        let Client { agent, bucket, credentials, key } = self.client;
-        let url = bucket.head_object(Some(credentials), key).sign(SIGNATURE_TIME);
+        let Client { agent, bucket, keys, key } = self.client;
+        let credentials = keys.current()?;
+        let url = bucket.head_object(Some(&credentials), key).sign(SIGNATURE_TIME);
         let response = agent.head(url.as_str()).config().timeout_global(Some(LOOK_MAX)).build().call()?;
         if response.status() == 404 {
             return Ok(false);

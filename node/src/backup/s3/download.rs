@@ -5,7 +5,8 @@ use std::io::{self, Read};
 use rusty_s3::S3Action;
 use ureq::BodyReader;
 
-use super::client::{Client, Failure, SIGNATURE_TIME, successful};
+use super::client::{Client, SIGNATURE_TIME};
+use super::http::{Failure, successful};
 use super::object::Object;
 
 pub(in crate::backup) struct Download {
@@ -48,7 +49,8 @@ impl Read for Download {
 
 impl Progress {
     fn request(&mut self, client: &Client) -> Result<BodyReader<'static>, Failure> {
-        let url = client.bucket.get_object(Some(&client.credentials), &client.key).sign(SIGNATURE_TIME);
+        let credentials = client.keys.current()?;
+        let url = client.bucket.get_object(Some(&credentials), &client.key).sign(SIGNATURE_TIME);
         let mut request = client.agent.get(url.as_str());
         if self.offset > 0 {
             request = request.header("range", format!("bytes={}-", self.offset));

@@ -5,8 +5,14 @@ mod upload;
 mod completion;
 mod part_size;
 mod client;
+mod keys;
+mod key_source;
+mod credential_process;
+mod sts;
 mod settings;
-mod profile;
+mod profiles;
+mod ini;
+mod http;
 mod object;
 
 pub(super) use download::Download;

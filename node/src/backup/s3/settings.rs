@@ -1,96 +1,106 @@
-//! Keys, region and endpoint, from the variables and files that the tools of AWS use. No metadata service is asked.
+//! Region and endpoints, as boto3 finds them.
 
 use std::io::{self, Write};
-use std::path::PathBuf;
 
 use holdfast_node_api::format::printable;
-use holdfast_node_base::text;
-use rusty_s3::{Credentials, UrlStyle};
+use rusty_s3::UrlStyle;
 
-use super::profile::{self, Section};
+use super::ini::Section;
+use super::profiles::{Profiles, variable};
 
 /// Stores without regions accept this one.
 const DEFAULT_REGION: &str = "us-east-1";
+/// The regions that are not under `amazonaws.com`, by the start of their names. From `partitions.json` of botocore 1.45.
+const DOMAINS: [(&str, &str); 6] = [
+    ("cn-", "amazonaws.com.cn"),
+    ("eusc-", "amazonaws.eu"),
+    ("us-iso-", "c2s.ic.gov"),
+    ("us-isob-", "sc2s.sgov.gov"),
+    ("eu-isoe-", "cloud.adc-e.uk"),
+    ("us-isof-", "csp.hci.ic.gov"),
+];
 
-pub(super) struct Settings {
-    pub(super) credentials: Credentials,
+/// Where a service of AWS is, or a server that stands for it.
+pub(super) struct Service {
     pub(super) region: String,
     /// `None`: that of AWS for the region.
     pub(super) endpoint: Option<String>,
-    /// Where the name of the bucket is wanted in a URL.
-    pub(super) style: UrlStyle,
-    pub(super) ca: Option<PathBuf>,
+    pub(super) uses_fips: bool,
+    pub(super) uses_dual_stack: bool,
 }
 
-impl Settings {
-    /// Variables come before the file of credentials, and that before the file of settings.
-    pub(super) fn load() -> io::Result<Self> {
-        let profile = variable("AWS_PROFILE").unwrap_or_else(|| "default".to_owned());
-        let config = read_file("AWS_CONFIG_FILE", "config")?;
-        let mut values = profile::profile(&config, &profile);
-        values.extend(profile::profile(&read_file("AWS_SHARED_CREDENTIALS_FILE", "credentials")?, &profile));
-        let setting = |variables: &[&str], name: &str| {
-            variables.iter().find_map(|name| variable(name)).or_else(|| values.get(name).cloned())
-        };
-        // The three parts of a key never come from different places.
-        let names = ["aws_access_key_id", "aws_secret_access_key", "aws_session_token"];
-        let of_variables = names.map(|name| variable(&name.to_uppercase()));
-        let has_variables = of_variables[..2].iter().any(Option::is_some);
-        let credentials = match if has_variables {
-            of_variables
-        } else {
-            names.map(|name| values.get(name).cloned())
-        } {
-            [Some(key), Some(secret), Some(token)] => Credentials::new_with_token(key, secret, token),
-            [Some(key), Some(secret), None] => Credentials::new(key, secret),
-            _ => {
-                let advice = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or name a file in AWS_SHARED_CREDENTIALS_FILE";
-                return Err(io::Error::other(format!(
-                    "there are no keys for the profile {profile}; {advice}"
-                )));
-            }
-        };
-        let endpoint = endpoint(&config, &values)?;
-        // Few stores beside AWS have a host name for each bucket.
-        let usual_style = if endpoint.is_some() { UrlStyle::Path } else { UrlStyle::VirtualHost };
+impl Service {
+    /// `id` is `s3` or `sts`.
+    pub(super) fn find(profiles: &Profiles, id: &str) -> io::Result<Self> {
+        let region = variable("AWS_REGION").or_else(|| profiles.setting("AWS_DEFAULT_REGION", "region"));
+        let endpoint = endpoint(profiles, id)?;
+        let is_aws = endpoint.is_none();
         Ok(Self {
-            credentials,
-            region: setting(&["AWS_REGION", "AWS_DEFAULT_REGION"], "region")
-                .unwrap_or_else(|| DEFAULT_REGION.to_owned()),
+            region: region.unwrap_or_else(|| DEFAULT_REGION.to_owned()),
             endpoint,
-            style: addressing_style(&values).unwrap_or(usual_style),
-            ca: setting(&["AWS_CA_BUNDLE"], "ca_bundle").map(PathBuf::from),
+            uses_fips: is_aws && profiles.is_on("AWS_USE_FIPS_ENDPOINT", "use_fips_endpoint"),
+            uses_dual_stack: is_aws && profiles.is_on("AWS_USE_DUALSTACK_ENDPOINT", "use_dualstack_endpoint"),
         })
     }
 }
 
-/// A secret that was pasted often has a line end.
-fn variable(name: &str) -> Option<String> {
-    Some(std::env::var(name).ok()?.trim().to_owned()).filter(|value| !value.is_empty())
+/// The address of the store.
+pub(super) struct Store {
+    pub(super) region: String,
+    pub(super) endpoint: String,
+    /// Where the name of the bucket is wanted in a URL.
+    pub(super) style: UrlStyle,
 }
 
-/// Reads the file that a variable names, or else the one in `~/.aws` if it can.
-fn read_file(variable_name: &str, usual: &str) -> io::Result<String> {
-    match variable(variable_name) {
-        Some(path) => text::read(&path)
-            .map_err(|error| io::Error::other(format!("{variable_name} names {path}: {error}"))),
-        None => Ok(std::env::home_dir()
-            .and_then(|home| text::read(home.join(".aws").join(usual)).ok())
-            .unwrap_or_default()),
+impl Store {
+    pub(super) fn find(profiles: &Profiles) -> io::Result<Self> {
+        let service = Service::find(profiles, "s3")?;
+        let (endpoint, usual_style) = match &service.endpoint {
+            // Few stores beside AWS have a host name for each bucket.
+            Some(endpoint) => (endpoint.clone(), UrlStyle::Path),
+            None => (s3_of_aws(&service)?, UrlStyle::VirtualHost),
+        };
+        Ok(Self {
+            region: service.region,
+            endpoint,
+            style: addressing_style(&profiles.selected).unwrap_or(usual_style),
+        })
     }
+}
+
+fn s3_of_aws(service: &Service) -> io::Result<String> {
+    let region = &service.region;
+    // With another character, the region would end the host name.
+    if !region.chars().all(|char| char.is_ascii_alphanumeric() || char == '-') {
+        return Err(io::Error::other(format!(
+            "\"{region}\" is no region of AWS; correct AWS_REGION, or `region` in the profile"
+        )));
+    }
+    let fips = if service.uses_fips { "-fips" } else { "" };
+    let dual_stack = if service.uses_dual_stack { ".dualstack" } else { "" };
+    let domain = DOMAINS
+        .iter()
+        .find(|(start, _)| region.starts_with(start))
+        .map_or("amazonaws.com", |(_, domain)| domain);
+    Ok(format!("https://s3{fips}{dual_stack}.{region}.{domain}"))
 }
 
 /// The endpoint in the order of boto3: variables, the `services` of the profile, the profile itself.
-fn endpoint(config: &str, values: &Section) -> io::Result<Option<String>> {
-    if let Some(url) = variable("AWS_ENDPOINT_URL_S3").or_else(|| variable("AWS_ENDPOINT_URL")) {
+fn endpoint(profiles: &Profiles, id: &str) -> io::Result<Option<String>> {
+    if profiles.is_on("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS", "ignore_configured_endpoint_urls") {
+        return Ok(None);
+    }
+    let own_variable = format!("AWS_ENDPOINT_URL_{}", id.to_uppercase());
+    if let Some(url) = variable(&own_variable).or_else(|| variable("AWS_ENDPOINT_URL")) {
         return Ok(Some(url));
     }
+    let values = &profiles.selected;
     // boto3 ignores the nested ones, which are those of awscli-plugin-endpoint. Release 0.5.0 follows them.
-    let names = ["endpoint_url", "s3/endpoint_url", "s3api/endpoint_url"];
-    let of_profile = names.into_iter().find_map(|name| values.get(name).cloned());
+    let names = ["endpoint_url".to_owned(), format!("{id}/endpoint_url"), format!("{id}api/endpoint_url")];
+    let of_profile = names.iter().find_map(|name| values.get(name).cloned());
     let Some(name) = values.get("services") else { return Ok(of_profile) };
-    let mut services = profile::services(config, name);
-    if let Some(url) = services.remove("s3/endpoint_url") {
+    let mut services = profiles.services(name);
+    if let Some(url) = services.remove(&format!("{id}/endpoint_url")) {
         return Ok(Some(url));
     }
     let mistake = if services.is_empty() {
@@ -98,7 +108,7 @@ fn endpoint(config: &str, values: &Section) -> io::Result<Option<String>> {
             "the profile has `services = {name}`, but the config file has no settings under [services {name}]"
         )
     } else if services.contains_key("endpoint_url") {
-        format!("`endpoint_url` under [services {name}] must be indented below a line `s3 =`")
+        format!("`endpoint_url` under [services {name}] must be indented below a line `{id} =`")
     } else {
         return Ok(of_profile);
     };

@@ -4,15 +4,16 @@ use std::io::{self, Read, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use aws_smithy_xml::decode::{Document, try_data};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use md5::{Digest, Md5};
 use rusty_s3::S3Action;
-use rusty_s3::actions::CreateMultipartUpload;
 use ureq::SendBody;
 
-use super::client::{CONNECT_MAX, Client, Failure, SIGNATURE_TIME, TRANSFER_MAX, successful, text_of};
+use super::client::{Client, SIGNATURE_TIME};
 use super::completion::{Completion, MARK_HEADER};
+use super::http::{CONNECT_MAX, Failure, TRANSFER_MAX, successful, text_of};
 use super::object::Object;
 use super::part_size::{PARTS_MAX, PLANNED_PARTS, PartSize};
 use crate::backup::interrupt;
@@ -45,13 +46,12 @@ impl<'a> Upload<'a> {
             getrandom::u64().map_err(|_| io::Error::other("the system's random number generator failed"))?;
         let mark = format!("{random:016x}");
         let id = client.retry(|| {
-            let mut action = client.bucket.create_multipart_upload(Some(&client.credentials), &client.key);
+            let credentials = client.keys.current()?;
+            let mut action = client.bucket.create_multipart_upload(Some(&credentials), &client.key);
             action.headers_mut().insert(MARK_HEADER, mark.as_str());
             let request = client.agent.post(action.sign(SIGNATURE_TIME).as_str()).header(MARK_HEADER, &mark);
             let text = text_of(successful(request.send(""))?)?;
-            let foreign =
-                |_| Failure { cause: "its response is not that of S3".to_owned(), is_transient: false };
-            Ok(CreateMultipartUpload::parse_response(&text).map_err(foreign)?.upload_id().to_owned())
+            upload_id(&text).ok_or_else(|| Failure::permanent("its response is not that of S3"))
         })?;
         let (spare_client, upload_id) = (client.clone(), id.clone());
         interrupt::when_abandoned(move || cancel(&spare_client, &upload_id));
@@ -88,9 +88,10 @@ impl<'a> Upload<'a> {
 
     /// One attempt. Returns the ETag of the part.
     fn put_part(&self, number: u16, digest: &str) -> Result<String, Failure> {
-        let Client { agent, bucket, credentials, key } = &self.client;
+        let Client { agent, bucket, keys, key } = &self.client;
+        let credentials = keys.current()?;
         let mut action =
-            bucket.upload_part(Some(credentials), key, number, self.id.as_deref().unwrap_or_default());
+            bucket.upload_part(Some(&credentials), key, number, self.id.as_deref().unwrap_or_default());
         action.headers_mut().insert("content-md5", digest);
         let send_max = TRANSFER_MAX.max(Duration::from_secs((self.part.len() / BYTES_PER_SECOND_MIN) as u64));
         let request = agent
@@ -148,8 +149,21 @@ impl Drop for Upload<'_> {
     }
 }
 
-fn cancel(Client { agent, bucket, credentials, key }: &Client, id: &str) {
-    let url = bucket.abort_multipart_upload(Some(credentials), key, id).sign(SIGNATURE_TIME);
+/// The id in the answer that begins an upload. Any namespace or none will do: Backblaze B2 has left it out.
+fn upload_id(xml: &str) -> Option<String> {
+    let mut document = Document::new(xml);
+    let mut result = document.root_element().ok()?;
+    while let Some(mut field) = result.next_tag() {
+        if field.start_el().local() == "UploadId" {
+            return try_data(&mut field).ok().map(String::from).filter(|id| !id.is_empty());
+        }
+    }
+    None
+}
+
+fn cancel(Client { agent, bucket, keys, key }: &Client, id: &str) {
+    let Ok(credentials) = keys.current() else { return };
+    let url = bucket.abort_multipart_upload(Some(&credentials), key, id).sign(SIGNATURE_TIME);
     // A silent store must not delay the report of the failure.
     let request = agent.delete(url.as_str()).config().timeout_global(Some(CONNECT_MAX)).build();
     // If this fails too, the parts stay invisible until a rule of the bucket removes them.
@@ -167,5 +181,26 @@ impl Read for CountedBody<'_> {
         let count = self.rest.read(buffer)?;
         self.sent_bytes.fetch_add(count as u64, Ordering::Relaxed);
         Ok(count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_id_of_an_upload_is_read_with_and_without_the_namespace() {
+        let answer = |attributes: &str, id: &str| {
+            let result = "InitiateMultipartUploadResult";
+            format!(
+                "<?xml version=\"1.0\"?>\n<{result}{attributes}>\n <Key>k</Key>\n <UploadId>{id}</UploadId></{result}>"
+            )
+        };
+        for attributes in ["", " xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\""] {
+            assert_eq!(upload_id(&answer(attributes, "a&amp;b")).as_deref(), Some("a&b"));
+        }
+        for foreign in ["", "{}", "<html><p>Welcome</p></html>", &answer("", "")] {
+            assert_eq!(upload_id(foreign), None, "{foreign}");
+        }
     }
 }

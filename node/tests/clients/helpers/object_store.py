@@ -18,12 +18,17 @@ class ObjectStore(http.server.ThreadingHTTPServer):
     connection. `after` runs when the action has had its effect.
     """
 
-    def __init__(self, parts_max=10_000, equal_parts=False, path_style=True, certificate=None):
-        """R2 has `equal_parts`, Scaleway a `parts_max` of 1,000, and Alibaba OSS no `path_style`."""
+    def __init__(self, parts_max=10_000, equal_parts=False, path_style=True, certificate=None, namespace=True):
+        """R2 has `equal_parts`, Scaleway a `parts_max` of 1,000, Alibaba OSS no `path_style`, and Backblaze has sent no
+        `namespace`.
+        """
         super().__init__(("127.0.0.1", 0), Handler)
         self.parts_max, self.equal_parts, self.path_style = parts_max, equal_parts, path_style
         self.before = self.after = lambda _: None
         self.uploads, self.objects, self.actions, self.hosts = {}, {}, [], []
+        self.attributes = f' xmlns="{NAMESPACE}"' if namespace else ""
+        # The key id and the session token of each action, and the key ids that are refused.
+        self.keys, self.expired = [], set()
         self.tls = certificate and ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         if certificate:
             self.tls.load_cert_chain(certificate)
@@ -49,7 +54,7 @@ class ObjectStore(http.server.ThreadingHTTPServer):
             number = str(len(self.actions))
             self.uploads[number] = {"parts": {}, "meta": {key: value for key, value in headers.items() if "-meta-" in key}}
             result = "InitiateMultipartUploadResult"
-            return 200, {}, f'<{result} xmlns="{NAMESPACE}"><UploadId>{number}</UploadId></{result}>'.encode()
+            return 200, {}, f'<{result}{self.attributes}><UploadId>{number}</UploadId></{result}>'.encode()
         if action in ("head", "get"):
             found = self.objects.get(name)
             return (200, found["meta"], b"".join(found["parts"].values())) if found else error(404, "NoSuchKey")
@@ -94,9 +99,12 @@ class Handler(http.server.BaseHTTPRequestHandler):
         action = {"POST": of_post, "PUT": "part", "DELETE": "abort"}.get(self.command, self.command.lower())
         store.actions.append(action)
         store.hosts.append(self.headers["host"])
+        key = query.get("X-Amz-Credential", "").split("/")[0]
+        store.keys.append((key, query.get("X-Amz-Security-Token")))
         bucket, is_in_host, _ = self.headers["host"].partition(".localhost")
         name = bucket + url.path if is_in_host else url.path[1:]
         fault = store.before(action) or (None if is_in_host or store.path_style else 403)
+        fault = fault or (400 if key in store.expired else None)
         if not fault:
             status, headers, content = store.act(action, name, query, self.headers, body)
             fault = store.after(action)

@@ -1,4 +1,4 @@
-//! Reads the files in `~/.aws`. They have the syntax of INI, with one level of nesting:
+//! The syntax of the files in `~/.aws`. It is INI, with one level of nesting:
 //!
 //! ```text
 //! [profile night]
@@ -11,14 +11,14 @@ use std::collections::BTreeMap;
 /// The values of a section. A nested one has a name like `s3/addressing_style`.
 pub(super) type Section = BTreeMap<String, String>;
 
-/// The values under `[NAME]` or `[profile NAME]`.
-pub(super) fn profile(text: &str, name: &str) -> Section {
+/// The values under `[NAME]` or `[profile NAME]`. `None`: there is no such section.
+pub(super) fn profile(text: &str, name: &str) -> Option<Section> {
     section(text, |title| title == name || is_title(title, "profile", name))
 }
 
 /// The values under `[services NAME]`.
 pub(super) fn services(text: &str, name: &str) -> Section {
-    section(text, |title| is_title(title, "services", name))
+    section(text, |title| is_title(title, "services", name)).unwrap_or_default()
 }
 
 /// A name with spaces stands in quotes.
@@ -28,9 +28,10 @@ fn is_title(title: &str, kind: &str, name: &str) -> bool {
         .is_some_and(|(first, rest)| first == kind && rest.trim().trim_matches(['"', '\'']) == name)
 }
 
-fn section(text: &str, is_wanted: impl Fn(&str) -> bool) -> Section {
+fn section(text: &str, is_wanted: impl Fn(&str) -> bool) -> Option<Section> {
     let mut values = Section::new();
     let mut is_inside = false;
+    let mut is_found = false;
     // The last name without a value, and its indentation. The lines that are indented further belong to it.
     let mut parent: Option<(String, usize)> = None;
     for whole_line in text.lines() {
@@ -40,6 +41,7 @@ fn section(text: &str, is_wanted: impl Fn(&str) -> bool) -> Section {
         }
         if let Some((title, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             is_inside = is_wanted(title.trim());
+            is_found |= is_inside;
             parent = None;
         } else if is_inside && let Some((name, value)) = line.split_once(['=', ':']) {
             let name = name.trim().to_lowercase();
@@ -54,7 +56,7 @@ fn section(text: &str, is_wanted: impl Fn(&str) -> bool) -> Section {
             }
         }
     }
-    values
+    is_found.then_some(values)
 }
 
 #[cfg(test)]
@@ -69,10 +71,11 @@ mod tests {
     fn a_profile_has_only_its_own_values() {
         let text = "region = none\n[default]\r\nAWS_Key = a=b:c \r\n# region = old\n\n[profile night] ; cron\nregion: eu\n\
                     [services night]\nregion = us\n[profile  \"by day\"]\nregion=ap";
-        assert_eq!(pairs(&profile(text, "default")), [("aws_key", "a=b:c")]);
-        assert_eq!(pairs(&profile(text, "night")), [("region", "eu")]);
-        assert_eq!(pairs(&profile(text, "by day")), [("region", "ap")]);
+        assert_eq!(pairs(&profile(text, "default").unwrap()), [("aws_key", "a=b:c")]);
+        assert_eq!(pairs(&profile(text, "night").unwrap()), [("region", "eu")]);
+        assert_eq!(pairs(&profile(text, "by day").unwrap()), [("region", "ap")]);
         assert_eq!(pairs(&services(text, "night")), [("region", "us")]);
+        assert_eq!(profile(text, "nihgt"), None);
     }
 
     #[test]
@@ -85,6 +88,6 @@ mod tests {
             ("secret", "s"),
             ("sqs/url", "http://b"),
         ];
-        assert_eq!(pairs(&profile(text, "default")), expected);
+        assert_eq!(pairs(&profile(text, "default").unwrap()), expected);
     }
 }
