@@ -32,7 +32,7 @@ use holdfast_node_cli::commands::resources::ResourceCommand;
 use holdfast_node_cli::commands::status::{StatusLayout, check, status_in};
 use holdfast_node_cli::commands::{access::table, nodes::force_hand_over};
 use holdfast_node_cli::help::arrange;
-use holdfast_node_cli::{ImportCommand, build_text};
+use holdfast_node_cli::{ImportCommand, build_text, with_suggestion};
 use holdfast_node_import::emqx;
 use serde_json::json;
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -56,9 +56,10 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     raise_stack_limit();
-    let Cli { command, json } =
-        Cli::from_arg_matches(&arrange(Cli::command()).version(VERSION).get_matches())
-            .unwrap_or_else(|error| error.exit());
+    let matches = arrange(Cli::command()).version(VERSION).try_get_matches();
+    let Cli { command, json } = matches
+        .and_then(|matches| Cli::from_arg_matches(&matches))
+        .unwrap_or_else(|error| with_suggestion(error).exit());
     output::set_json(json);
     if !catches_signals(&command) {
         exit_on_signals_as_init();

@@ -54,6 +54,7 @@ const EXAMPLES: &[&str] = &[
     "topics plant",
     "trace pump-07 plant/7/order",
     "clients --user pumps --state disconnected",
+    "client list --behind",
     "client show pump-07",
     "client events pump-07",
     "client capture pump-07 --for 5m",

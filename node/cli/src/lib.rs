@@ -25,6 +25,7 @@ pub use recovery::{BackupArgs, RecoverArgs};
 #[doc(hidden)]
 pub use recovery::{BackupCommand, RestoreArgs, SetAsideArgs};
 pub use start_args::StartArgs;
+pub use suggestions::with_suggestion;
 
 mod access;
 mod cert_texts;
@@ -33,6 +34,7 @@ mod import;
 mod placement;
 mod recovery;
 mod start_args;
+mod suggestions;
 #[doc(hidden)]
 pub mod help;
 pub mod passwd;

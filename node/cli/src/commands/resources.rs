@@ -15,7 +15,7 @@ use super::delayed::DelayedCommand;
 use super::documents::DocumentCommand;
 use super::files::read_settings;
 use super::groups::GroupCommand;
-use super::messages::payload;
+use super::messages::{ClientsArgs, payload};
 use super::shared::SharedCommand;
 use super::status::columns;
 use super::topic_rule_test::TopicRuleTestArgs;
@@ -33,7 +33,7 @@ pub struct ListArgs {
 /// The commands.
 #[derive(Debug, Subcommand)]
 pub enum ResourceCommand {
-    /// Shows or disconnects one client
+    /// Lists clients, and shows or disconnects one
     Client {
         /// The command.
         #[command(subcommand)]
@@ -208,9 +208,11 @@ pub enum ResourceCommand {
     },
 }
 
-/// Commands for one client.
+/// Commands for clients.
 #[derive(Debug, Subcommand)]
 pub enum ClientCommand {
+    /// Lists clients and sessions, as `holdfast clients` does
+    List(ClientsArgs),
     /// Shows its session, and whether it keeps up
     Show {
         /// Client Identifier
@@ -405,18 +407,14 @@ impl ResourceCommand {
 
 impl ClientCommand {
     fn run(&self, api: &ApiClient) -> Result<String, CallError> {
-        let (Self::Show { client_id }
-        | Self::Events { client_id }
-        | Self::Capture(CaptureArgs { client_id, .. })
-        | Self::Disconnect { client_id, .. }
-        | Self::Subscribe { client_id, .. }
-        | Self::Unsubscribe { client_id, .. }) = self;
-        let path = format!("/api/v1/clients/{}", encode(client_id));
-        let change = |method, rest: String, body: Option<Value>, done: &str| {
-            api.send(method, &(path.clone() + &rest), body.as_ref()).map(|_| format!("{client_id} {done}"))
+        let path = |client_id| format!("/api/v1/clients/{}", encode(client_id));
+        let change = |method, client_id, rest: String, body: Option<Value>, done: &str| {
+            api.send(method, &(path(client_id) + &rest), body.as_ref()).map(|_| format!("{client_id} {done}"))
         };
         match self {
-            Self::Show { .. } => {
+            Self::List(args) => args.run(api),
+            Self::Show { client_id } => {
+                let path = path(client_id);
                 let (mut client, rates): (serde_json::Map<String, Value>, Value) =
                     (api.get(&path)?, api.get(&format!("{path}/rates"))?);
                 client.extend(
@@ -432,7 +430,9 @@ impl ClientCommand {
                     client.iter().map(|(name, value)| vec![name.clone(), cell(value)]).collect(),
                 ))
             }
-            Self::Events { .. } => Ok(table(&api.get(&format!("{path}/events"))?, &["time", "detail"])),
+            Self::Events { client_id } => {
+                Ok(table(&api.get(&format!("{}/events", path(client_id)))?, &["time", "detail"]))
+            }
             Self::Capture(args) => {
                 let mut lines = Vec::new();
                 args.run(api, |line, _| {
@@ -441,20 +441,23 @@ impl ClientCommand {
                 })?;
                 Ok(lines.join("\n"))
             }
-            Self::Disconnect { forget, .. } => change(
+            Self::Disconnect { client_id, forget } => change(
                 Method::DELETE,
+                client_id,
                 format!("?forget={forget}"),
                 None,
                 if *forget { "is removed" } else { "is disconnected" },
             ),
-            Self::Subscribe { filter, qos, .. } => change(
+            Self::Subscribe { client_id, filter, qos } => change(
                 Method::POST,
+                client_id,
                 "/subscriptions".to_owned(),
                 Some(json!({ "filter": filter, "qos": qos })),
                 "is subscribed",
             ),
-            Self::Unsubscribe { filter, .. } => change(
+            Self::Unsubscribe { client_id, filter } => change(
                 Method::DELETE,
+                client_id,
                 format!("/subscriptions?filter={}", encode(filter)),
                 None,
                 "is unsubscribed",

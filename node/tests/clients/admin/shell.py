@@ -57,6 +57,8 @@ def test_each_list_shows_its_rows_as_text_and_as_json(shell):
     shell.text("client subscribe pump-07 plant/#")
     worker, _ = attempt(shell.node, "worker", ("ann", password))
     worker.subscribe("$share/erp/orders", 1)
+    assert shell.json("client list pump --user ann")["items"][0]["client_id"] == "pump-07"
+    assert "holdfast client list" in shell.text("session list", code=2)
     for line, word in [
         ("clients --user ann --node 1 --state connected --contains 07", "pump-07"), ("client events thief", "blocked"),
         ("subscriptions --topic plant/a", "pump-07"), ("subscriptions --client-id pump-07", "plant/#"), ("shared list", "erp"),
