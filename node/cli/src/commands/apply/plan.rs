@@ -53,9 +53,7 @@ impl Plan {
         let is_surplus = |one: &&Resource| {
             prune && input.kinds.contains(&one.kind) && !named.contains(&(one.kind, one.name.clone()))
         };
-        for resource in stored.iter().rev().filter(is_surplus) {
-            plan.add_removal(resource, input);
-        }
+        plan.add_removals(stored.iter().rev().filter(is_surplus), input);
         // A role may deny something, so a user that loses one can gain permissions.
         let removes_role =
             |step: &Step| step.resource.kind == ResourceKind::Roles && step.resource.document.is_none();
@@ -178,37 +176,40 @@ impl Plan {
         })
     }
 
-    fn add_removal(&mut self, stored: &Resource, input: &Input) {
-        let Resource { kind, name, .. } = stored;
-        let mut providers =
-            input.resources.iter().filter(|((kind, _), _)| *kind == ResourceKind::Providers).peekable();
+    /// Plans the removal of these resources, except those that a cluster needs.
+    fn add_removals<'a>(&mut self, surplus: impl Iterator<Item = &'a Resource>, input: &Input) {
         let is_basic = |provider: &Document| provider.contains_key("basic");
-        let saves_basic = |Step { resource, .. }: &Step| {
+        let providers = || input.resources.iter().filter(|((kind, _), _)| *kind == ResourceKind::Providers);
+        // Each of these walks the whole input, so none may be repeated for each resource.
+        let has_providers = providers().next().is_some();
+        let has_basic = providers().any(|(_, provider)| is_basic(&provider.document));
+        let saves_basic = self.steps.iter().any(|Step { resource, .. }| {
             resource.kind == ResourceKind::Providers && resource.document.as_ref().is_some_and(is_basic)
-        };
-        let has_providers = providers.peek().is_some();
-        let has_basic = providers.any(|(_, provider)| is_basic(&provider.document));
-        let reason = match kind {
-            ResourceKind::Roles if name == ANONYMOUS_ROLE => {
-                "without it, clients without a user name may do everything"
-            }
-            ResourceKind::Providers if !has_providers => {
-                "without any provider, clients may not have to authenticate"
-            }
-            ResourceKind::Providers if name == IMPLIED_PROVIDER && !has_basic => "stored users need it",
-            // The node itself removes it when it saves another provider for passwords.
-            ResourceKind::Providers if name == IMPLIED_PROVIDER && self.steps.iter().any(saves_basic) => {
-                return;
-            }
-            _ => {
-                let result =
-                    ApplyResult { name: name.clone(), action: ApplyAction::Remove, ..ApplyResult::default() };
-                return self
-                    .steps
-                    .push(Step { resource: Resource { document: None, ..stored.clone() }, result });
-            }
-        };
-        self.kept.push(format!("{} is kept: {reason}", kind.label(name)));
+        });
+        for stored in surplus {
+            let Resource { kind, name, .. } = stored;
+            let reason = match kind {
+                ResourceKind::Roles if name == ANONYMOUS_ROLE => {
+                    "without it, clients without a user name may do everything"
+                }
+                ResourceKind::Providers if !has_providers => {
+                    "without any provider, clients may not have to authenticate"
+                }
+                ResourceKind::Providers if name == IMPLIED_PROVIDER && !has_basic => "stored users need it",
+                // The node itself removes it when it saves another provider for passwords.
+                ResourceKind::Providers if name == IMPLIED_PROVIDER && saves_basic => continue,
+                _ => {
+                    let result = ApplyResult {
+                        name: name.clone(),
+                        action: ApplyAction::Remove,
+                        ..ApplyResult::default()
+                    };
+                    self.steps.push(Step { resource: Resource { document: None, ..stored.clone() }, result });
+                    continue;
+                }
+            };
+            self.kept.push(format!("{} is kept: {reason}", kind.label(name)));
+        }
     }
 
     /// No change may leave a resource with a role that does not exist. One that has lacked it before may stay as it is.
