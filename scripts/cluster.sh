@@ -3,6 +3,20 @@
 # Arguments go to each `holdfast start`. Ctrl-C stops all three gracefully.
 set -eu
 data=${CLUSTER_DATA:-${XDG_DATA_HOME:-$HOME/.local/share}/holdfast/cluster}
+# Each node needs a directory of its own, so --data-dir names the folder that has the three.
+previous=
+for argument; do
+    shift
+    case $previous,$argument in
+    --data-dir,*) data=$argument ;;
+    *,--data-dir=*) data=${argument#--data-dir=} ;;
+    *,--data-dir) ;;
+    *) set -- "$@" "$argument" ;;
+    esac
+    previous=$argument
+done
+# The nodes report a flag without its value.
+[ "$previous" != --data-dir ] || set -- "$@" --data-dir
 mkdir -p "$data"
 # A node warns of each variable with its prefix that is no setting.
 unset HOLDFAST_RUN_DATA HOLDFAST_ROCKSDB

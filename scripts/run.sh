@@ -2,7 +2,18 @@
 # Starts the optimised binary as a single node on loopback, and prints its addresses first. Run it through scripts/env.sh.
 set -eu
 data=${HOLDFAST_RUN_DATA:-${XDG_DATA_HOME:-$HOME/.local/share}/holdfast/run}
-mkdir -p "$data"
+# The node refuses a flag that is given twice, so the default is added only if the arguments name no directory.
+is_named=
+previous=
+for argument; do
+    case $previous in --data-dir) data=$argument ;; esac
+    case $argument in
+    --data-dir) is_named=yes ;;
+    --data-dir=*) is_named=yes data=${argument#*=} ;;
+    esac
+    previous=$argument
+done
+[ -n "$is_named" ] || mkdir -p "$data"
 # The node warns of each variable with its prefix that is no setting.
 unset HOLDFAST_RUN_DATA HOLDFAST_ROCKSDB
 cat >&2 <<TEXT
@@ -21,4 +32,5 @@ cat >&2 <<TEXT
 
 TEXT
 [ $# -eq 0 ] || echo "  Where these arguments say otherwise, they hold: $*" >&2
-exec "$CARGO_TARGET_DIR/local/holdfast" start --data-dir "$data" "$@"
+[ -n "$is_named" ] || set -- --data-dir "$data" "$@"
+exec "$CARGO_TARGET_DIR/local/holdfast" start "$@"
