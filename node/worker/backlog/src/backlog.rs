@@ -295,7 +295,7 @@ impl Backlog {
             .filter(|(_, lag)| lag.is_readable())
             .min_by_key(|(_, lag)| lag.head)
             .map(|(at, _)| at);
-        let holds_up = merge != Merge::Partitions && (oldest.is_some() || !self.loaded.reorder.is_empty());
+        let holds_up = merge.spans_partitions() && (oldest.is_some() || !self.loaded.reorder.is_empty());
         if holds_up && lags.iter().any(|lag| lag.reading) {
             if lags.iter().any(|lag| lag.reading && !lag.is_overdue)
                 && now < *self.reading_since.get_or_insert(now) + WAIT_MAX
@@ -389,8 +389,9 @@ impl Backlog {
             if self.pages.is_ahead(partition, offset) {
                 continue;
             }
-            let (position, awaits, live) =
-                (LogPosition::new(partition, offset), record.order.awaits(), &*reader.worker().1);
+            let position = LogPosition::new(partition, offset);
+            let awaits = merge.awaits(&record, entry);
+            let live = &*reader.worker().1;
             let passes = merge == Merge::Partitions || self.loaded.reorder.is_empty() && live.passes(&record);
             let mut follows_waiting = || {
                 let key = Key::of(&record, keeps_topics);

@@ -139,6 +139,8 @@ pub struct LiveOrder {
     /// Answers to barriers, each behind the records that came before it.
     barriers: VecDeque<(Ticket, Event)>,
     postponed: Postponed,
+    /// The ticket behind that of the last record that a shared subscription has waited for.
+    shared_end: Ticket,
     /// The records below this ticket leave before the last notice of a pause is confirmed.
     pause_after: Ticket,
     /// Bytes of the sources.
@@ -226,7 +228,11 @@ impl LiveOrder {
             version: matches.version,
             shares: shares(),
         };
+        let is_shared = record.shares.is_some();
         let ticket = self.reorder.push(key, (record, wait.clone()));
+        if is_shared {
+            self.shared_end = ticket + 1;
+        }
         let Some(LogPosition { partition, offset }) = position else { return true };
         if self.offsets.is_empty() {
             self.offsets.resize_with(env.context.route.partitions().into(), VecDeque::new);
@@ -248,7 +254,8 @@ impl LiveOrder {
 
     /// Postpones the record that was held last, for the shared subscriptions that do not wait for its turn.
     pub fn postpone(&mut self, record: &Record<'_>, shares: Option<Rc<[u32]>>) {
-        self.postponed.push(record, self.reorder.tickets().end - 1, shares);
+        self.shared_end = self.reorder.tickets().end;
+        self.postponed.push(record, self.shared_end - 1, shares);
     }
 
     /// Whether any record is postponed.
@@ -267,10 +274,10 @@ impl LiveOrder {
 
     /// A notice of a pause has come. The dispatchers may end when it is confirmed.
     pub fn note_pause(&mut self) {
-        self.pause_after = self.postponed.end;
+        self.pause_after = self.shared_end;
     }
 
-    /// Whether a record that was postponed before the last notice may still wait.
+    /// Whether a shared subscription may still wait for a record that came before the last notice.
     #[inline]
     pub fn holds_up_pause(&self) -> bool {
         self.reorder.tickets().start < self.pause_after

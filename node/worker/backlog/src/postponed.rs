@@ -1,4 +1,4 @@
-//! Routed QoS 0 messages that shared subscriptions without the client as key get later than at their arrival.
+//! Routed QoS 0 messages that shared subscriptions without a key get later than at their arrival.
 //!
 //! These subscriptions get stored records as they arrive, and keep the QoS 0 of a topic in order. A message that has left its
 //! publisher before an earlier retained one was committed would pass that one. So they get it before the next stored record of
@@ -17,8 +17,6 @@ use holdfast_node_order::Ticket;
 pub(crate) struct Postponed {
     /// By publisher and hash of the topic. Each queue is sorted by rank, and none is empty.
     queues: HashMap<(u64, u64), VecDeque<PostponedRecord>, RandomState>,
-    /// The ticket behind that of the last record that was ever added.
-    pub(crate) end: Ticket,
 }
 
 #[derive(Debug)]
@@ -55,7 +53,6 @@ impl Postponed {
             queue.partition_point(|other| other.rank <= rank),
             PostponedRecord { rank, ticket, shares },
         );
-        self.end = ticket + 1;
     }
 
     /// Removes the first record of the same publisher and topic, unless it is later than `record`.

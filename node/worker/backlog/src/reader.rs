@@ -1,6 +1,7 @@
 //! What a backlog needs of the session or dispatcher that reads it.
 
-use holdfast_node_base::message::Record;
+use holdfast_log::Entry;
+use holdfast_node_base::message::{Awaits, Record, dependencies};
 use holdfast_node_context::environment::Environment;
 use holdfast_node_order::Key;
 use holdfast_node_session::Lag;
@@ -14,6 +15,8 @@ use crate::live::LiveOrder;
 pub enum Merge {
     /// That of each partition.
     Partitions,
+    /// That of each topic of a connection. The log has it, except for QoS 0 that was routed.
+    Topics,
     /// That of each connection. The reader gets stored records as they arrive, and lags to order them.
     Connections,
     /// The same for the session in this slot, which gets the records that wait in the worker from there.
@@ -21,6 +24,22 @@ pub enum Merge {
 }
 
 impl Merge {
+    /// The dependencies of an entry that count for one of its records.
+    #[inline(always)]
+    pub fn awaits(self, record: &Record<'_>, entry: &Entry) -> Awaits {
+        match (self, record.order.awaits()) {
+            (Self::Partitions, _) | (_, Awaits::Nothing) => Awaits::Nothing,
+            (Self::Topics, _) if dependencies(&entry.payload).has_router() => Awaits::Routers,
+            (Self::Topics, _) => Awaits::Nothing,
+            (Self::Connections | Self::Session(_), awaits) => awaits,
+        }
+    }
+
+    /// Whether an earlier record may lie in another partition.
+    pub(crate) fn spans_partitions(self) -> bool {
+        matches!(self, Self::Connections | Self::Session(_))
+    }
+
     /// Whether neither a record nor an earlier one of its publisher is still to come from the worker.
     #[inline(always)]
     pub(crate) fn is_free(self, live: &LiveOrder, key: &Key, position: Option<LogPosition>) -> bool {

@@ -174,6 +174,12 @@ impl Dependency {
 pub struct Dependencies<'a>(pub &'a [u8]);
 
 impl Dependencies<'_> {
+    /// Whether a path is a router.
+    #[inline]
+    pub fn has_router(mut self) -> bool {
+        self.any(|one| matches!(one.path.via, Via::Router(_)))
+    }
+
     #[inline(always)]
     fn next_number(&mut self) -> Option<u64> {
         match *self.0 {
@@ -215,6 +221,7 @@ mod tests {
         assert_eq!(*bytes, [2, 9, 3, 9, 0, 2, 10, 3, 0xac, 2, 1]);
         assert!(Dependencies(&bytes).eq([router, log]));
         assert!(Dependencies(&bytes[..9]).eq([router]));
+        assert!(Dependencies(&bytes).has_router() && !Dependencies(&bytes[5..]).has_router());
     }
 
     #[test]

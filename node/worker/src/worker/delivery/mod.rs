@@ -315,7 +315,7 @@ impl Delivery {
         let needs_merge = record.order.is_numbered()
             && match backlogs::merge_of(session, receiver.slot) {
                 Merge::Partitions => false,
-                Merge::Connections => true,
+                Merge::Topics | Merge::Connections => true,
                 Merge::Session(_) => !session.outbound.lags.is_empty(),
             };
         let is_behind = needs_merge

@@ -26,20 +26,26 @@ use super::unfinished::{HeldBy, Qos0Message, Unfinished};
 const QUEUED_QOS0_BYTES_MAX: usize = 16 << 20;
 
 impl SharedSubscription {
-    /// Assigns a QoS 0 message, or keeps it behind the free messages of its publisher for as long as order is promised.
+    /// Assigns a QoS 0 message, or keeps it behind the free messages of its key for as long as order is promised.
     pub(super) fn assign_qos0(&mut self, env: &mut Environment, record: &Record<'_>, stamp: u64) {
-        if !(self.orders_connections() && self.free.waiting_keys.contains(&record.publisher)) {
-            return self.send_qos0(env, record, stamp);
-        }
+        let Some(key) = self.waiting_key_of(record) else { return self.send_qos0(env, record, stamp) };
         if self.waiting_qos0.bytes > QUEUED_QOS0_BYTES_MAX {
             return env.counters.dropped(Dropped::QueueFull);
         }
         let until = env.now.monotonic + WAIT_MAX;
-        let mut message =
-            Qos0Message { after: self.last_message, key: record.publisher, until, stamp, record: Vec::new() };
+        let mut message = Qos0Message { after: self.last_message, key, until, stamp, record: Vec::new() };
         record.encode(&mut message.record);
         self.waiting_qos0.bytes += message.bytes();
         self.waiting_qos0.queue.push_back(message);
+    }
+
+    /// The key of a message, if free messages of that key wait.
+    fn waiting_key_of(&self, record: &Record<'_>) -> Option<u64> {
+        if self.free.waiting_keys.is_empty() {
+            return None;
+        }
+        let key = self.buckets.as_ref()?.key(record);
+        self.free.waiting_keys.contains(&key).then_some(key)
     }
 
     /// Assigns a QoS 0 message, whether its member has room or not.

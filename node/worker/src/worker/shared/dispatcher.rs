@@ -368,7 +368,7 @@ impl Dispatcher {
                 let routed_term = self.router_terms.get(row(share.group)).copied();
                 share.dispatch_qos0(context, message.record, stamp, routed_term)
             }
-            Origin::Log(from) => share.dispatch_logged(context.env, message.record, from),
+            Origin::Log(from) => share.dispatch_logged(context, message.record, from),
         };
         self.mark_changed(at as usize);
         if must_read {
@@ -380,8 +380,7 @@ impl Dispatcher {
     #[inline]
     pub(crate) fn waits_for_turn(&self, at: u32, origin: Origin<'_>) -> bool {
         // A dispatcher sorts stored messages itself.
-        origin.position().is_none()
-            && self.shares.get(at as usize).is_some_and(SharedSubscription::orders_connections)
+        origin.position().is_none() && self.shares.get(at as usize).is_some_and(SharedSubscription::has_key)
     }
 
     /// Records have arrived or left the worker.

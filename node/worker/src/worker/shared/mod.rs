@@ -41,6 +41,8 @@ mod deadlines;
 #[cfg(test)]
 mod order_tests;
 #[cfg(test)]
+mod topic_order_tests;
+#[cfg(test)]
 mod tests;
 
 use std::sync::Arc;

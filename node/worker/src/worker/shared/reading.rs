@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_node_backlog::{Backlog, BacklogReader, LiveOrder, Merge, Stop, first_waiting_partition};
-use holdfast_node_base::message::Record;
+use holdfast_node_base::message::{Awaits, Record};
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::matches_filter;
@@ -45,7 +45,7 @@ impl SharedSubscription {
         }
         self.assign_free(context);
         let was_behind = !self.cursor.lags.is_empty();
-        let merge = if self.orders_connections() { Merge::Connections } else { Merge::Partitions };
+        let merge = self.merge();
         let stop = self.with_backlog(context, |backlog, reader| backlog.read(reader, merge));
         // One that is held up tries again and again, and must not commit each time.
         self.dirty |= was_behind && stop != Stop::Full;
@@ -72,9 +72,7 @@ impl SharedSubscription {
             env.counters.dropped(Dropped::LeaderMoved);
         } else if is_for_previous || self.members.is_empty() {
             env.counters.dropped(Dropped::Disconnected);
-        } else if self.orders_connections()
-            && self.cursor.backlog().must_hold(record, is_behind, context.order)
-        {
+        } else if self.has_key() && self.cursor.backlog().must_hold(record, is_behind, context.order) {
             let tails = self.cursor.unread_ends(context.tails);
             self.with_backlog(context, |backlog, reader| backlog.hold(reader, record, stamp, tails));
             return true;
@@ -88,10 +86,11 @@ impl SharedSubscription {
     /// or the message may have overtaken another one. Returns whether it has to read on.
     pub(super) fn dispatch_logged(
         &mut self,
-        env: &mut Environment,
+        context: &mut ShareContext<'_>,
         record: &Record<'_>,
         from: LogRecord<'_>,
     ) -> bool {
+        let env = &mut *context.env;
         let position = from.position;
         if !record.is_for_share(self.subscription())
             || !self.cursor.follows_tail(position.partition)
@@ -102,12 +101,26 @@ impl SharedSubscription {
         }
         let first_waiting = first_waiting_partition(env.context.route, env.settings.fault, &self.cursor.lags);
         let must_merge =
-            self.orders_connections() && record.order.is_numbered() || position.partition >= first_waiting;
+            self.may_have_overtaken(context.order, record, from) || position.partition >= first_waiting;
         if must_merge || !self.assign_new(env, record, from) {
             self.cursor.start_lag(position.partition, position.offset);
             self.dirty = true;
         }
         must_merge
+    }
+
+    /// Whether an earlier message with the key of a stored one may be unassigned.
+    fn may_have_overtaken(&mut self, live: &LiveOrder, record: &Record<'_>, from: LogRecord<'_>) -> bool {
+        match self.merge() {
+            Merge::Partitions => false,
+            // Routed QoS 0 may be on its way, or wait in the worker or in the backlog.
+            Merge::Topics => {
+                Merge::Topics.awaits(record, from.entry) != Awaits::Nothing
+                    || live.has_publisher(record.publisher)
+                    || self.cursor.backlog().has_qos0()
+            }
+            Merge::Connections | Merge::Session(_) => record.order.is_numbered(),
+        }
     }
 
     /// Entries came from the log.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use holdfast_log::GroupId;
+use holdfast_node_backlog::Merge;
 use holdfast_node_base::feature::Feature;
 use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_base::share_shard::{Shard, subscription_of};
@@ -191,7 +192,7 @@ impl SharedSubscription {
     pub(super) fn follow_policy(&mut self, env: &Environment) -> bool {
         let policy = env.context.shared.share_policies.get().of(&self.name, self.report.mount_bytes).copied();
         let mut strategy = env.strategy_of(&self.name, self.report.mount_bytes);
-        // No shard sees all messages of a publisher. A policy cannot ask for that, but the settings can once it is removed.
+        // No shard sees all messages of a publisher. The API refuses such a strategy, but a node may restart with it in its settings.
         if !self.shard.is_only() && is_by_publisher(strategy) {
             tracing::warn!(subscription = ?self.subscription(), "a shared subscription with several dispatchers cannot keep the order of a publisher, so it uses hash_topic");
             strategy = SharedStrategy::HashTopic;
@@ -306,7 +307,7 @@ impl SharedSubscription {
                 client_id: to.map_or_else(String::new, |to| to.client_id.to_string()),
                 incarnation: to.map_or(0, |to| to.incarnation),
                 // With any other strategy the offsets say enough about the order.
-                number: if has_details && self.orders_connections() { message.number } else { 0 },
+                number: if has_details && self.merge() == Merge::Connections { message.number } else { 0 },
                 failure: failure.map(|failure| Box::new(failure.committed.clone())),
             });
         }
@@ -333,9 +334,18 @@ impl SharedSubscription {
         }
     }
 
-    /// Whether it keeps the order of each publisher.
-    pub(super) fn orders_connections(&self) -> bool {
-        self.buckets.as_ref().is_some_and(Buckets::is_by_publisher)
+    /// The order that its strategy keeps.
+    pub(super) fn merge(&self) -> Merge {
+        match &self.buckets {
+            None => Merge::Partitions,
+            Some(buckets) if buckets.is_by_publisher() => Merge::Connections,
+            Some(_) => Merge::Topics,
+        }
+    }
+
+    /// Whether its strategy has a key, so that stored and routed messages must not pass each other.
+    pub(super) fn has_key(&self) -> bool {
+        self.buckets.is_some()
     }
 
     /// Whether a message to a member needs a commit of its own. Otherwise they are assignments that follow an earlier one.

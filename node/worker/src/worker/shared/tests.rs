@@ -17,18 +17,18 @@ use holdfast_node_state::session::record::Position;
 use super::*;
 use crate::worker::{Now, Outgoing, Settings, Worker, WorkerContext, WorkerCounters};
 
-const SHARE: &str = "$share/crew/a";
+pub(super) const SHARE: &str = "$share/crew/a";
 const OWNER: Owner = Owner { node: 1, boot: 1, worker: 0, connection: 7 };
-const TERM: u64 = 3;
+pub(super) const TERM: u64 = 3;
 
 /// A worker that dispatches the shared subscriptions of a session group.
-struct Node {
-    worker: Worker,
-    shared: Arc<SharedState>,
+pub(super) struct Node {
+    pub(super) worker: Worker,
+    pub(super) shared: Arc<SharedState>,
 }
 
 impl Node {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let context = WorkerContext::sample();
         let (route, shared) = (context.route, Arc::clone(&context.shared));
         let mut worker =
@@ -49,7 +49,7 @@ impl Node {
     }
 
     /// Ends a turn. Returns the window that is to be committed, and the events for the worker itself.
-    fn flush(&mut self) -> (Option<ShareFlush>, Vec<Event>) {
+    pub(super) fn flush(&mut self) -> (Option<ShareFlush>, Vec<Event>) {
         let mut out = self.end_turn();
         let flush = out.requests.drain(..).find_map(|request| match request {
             Request::ShareWindow(flush) => Some(*flush),
@@ -69,7 +69,7 @@ impl Node {
         events.into_iter().map(count).sum()
     }
 
-    fn set_strategy(&mut self, strategy: SharedStrategy) {
+    pub(super) fn set_strategy(&mut self, strategy: SharedStrategy) {
         let policy = SharePolicy { strategy: Some(strategy), ..SharePolicy::default() };
         self.shared.share_policies.set(SharePolicies([("crew".to_owned(), policy)].into()));
         self.worker.dispatcher.follow_policies(&self.worker.conns.env);
@@ -106,7 +106,7 @@ fn window(offset: u64) -> ShareWindow {
     }
 }
 
-fn member() -> ShareMember {
+pub(super) fn member() -> ShareMember {
     ShareMember {
         mount_bytes: 0,
         share: SHARE.into(),
@@ -198,7 +198,7 @@ fn a_qos_0_message_is_assigned_by_the_dispatcher_that_its_router_names_unless_it
 
 #[test]
 fn a_waiting_qos_0_message_is_assigned_once_although_the_strategy_changes() {
-    let strategies = [SharedStrategy::HashTopic, SharedStrategy::Sticky];
+    let strategies = [SharedStrategy::RoundRobin, SharedStrategy::Sticky];
     for (before, after) in strategies.into_iter().flat_map(|before| strategies.map(|after| (before, after))) {
         let mut node = Node::new();
         let window = ShareWindow { share: SHARE.into(), ..ShareWindow::default() };
