@@ -46,8 +46,8 @@ pub(crate) trait NamedResource: Send + Sync + 'static {
         async { Ok(changes) }
     }
 
-    fn check_removal(_name: &str) -> Result<(), Problem> {
-        Ok(())
+    fn check_removal(_: &ApiState, _name: &str) -> impl Future<Output = Result<(), Problem>> + Send {
+        async { Ok(()) }
     }
 }
 
@@ -130,7 +130,7 @@ async fn remove<R: NamedResource>(
     let Some(row) = api.row(kind, &name).await? else {
         return api.removed_already(kind, &name, missing(R::KIND, &name)).await;
     };
-    R::check_removal(&name)?;
+    R::check_removal(&api, &name).await?;
     let version = expected_version(&headers)?.or(Some(row.version));
     api.change(Some(&author), vec![AccessChange::new(kind, name, None).expecting(version)]).await
 }

@@ -31,7 +31,7 @@ impl NamedResource for Roles {
         encoded(Self::KIND, &role)
     }
 
-    fn check_removal(name: &str) -> Result<(), Problem> {
+    async fn check_removal(_: &ApiState, name: &str) -> Result<(), Problem> {
         if name == ANONYMOUS_ROLE {
             let detail = "removing this role could give anonymous clients more permissions; save it without rules instead";
             return Err(Problem::new(StatusCode::CONFLICT, detail).with_code("anonymous_role"));

@@ -83,7 +83,7 @@ async fn compare(api: &ApiState, resource: Resource, planned_roles: &Document) -
             ApplyAction::Update
         }
         (Some(old), None) => {
-            check_removal(kind, &row_name, old)?;
+            check_removal(api, kind, &row_name, old).await?;
             ApplyAction::Remove
         }
         _ => return Ok(Plan { result, ..Plan::default() }),
@@ -111,9 +111,10 @@ fn row_name(kind: ResourceKind, name: &str) -> Result<String, Problem> {
     }
 }
 
-fn check_removal(kind: ResourceKind, name: &str, stored: &str) -> Result<(), Problem> {
+async fn check_removal(api: &ApiState, kind: ResourceKind, name: &str, stored: &str) -> Result<(), Problem> {
     match kind {
-        ResourceKind::Roles => Roles::check_removal(name),
+        ResourceKind::Roles => Roles::check_removal(api, name).await,
+        ResourceKind::SharedPolicies => SharePolicies::check_removal(api, name).await,
         ResourceKind::Integrations if is_in_file(stored) => {
             Err(Problem::new(StatusCode::CONFLICT, "a file in `integrations.dir` has it"))
         }

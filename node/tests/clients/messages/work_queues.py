@@ -318,6 +318,19 @@ def test_with_several_dispatchers_a_member_gets_jobs_that_came_back_one_at_a_tim
     assert sorted(again) == sorted(jobs)
 
 
+def test_a_policy_stays_while_the_settings_would_give_its_dispatchers_a_publisher_as_key(cluster, queue):
+    queue.share = "keyed"
+    divide(queue)
+    member = queue.join(0)
+    node = cluster.nodes[1]
+    for method, body in [("DELETE", None), ("PUT", {"attempts_max": 3})]:
+        status, problem = call(node, method, "shared_policies/keyed", body)
+        assert status == 409 and "3 dispatchers" in problem["detail"] and "mqtt.shared_strategy" in problem["detail"]
+    member.send(mqtt.unsubscribe(queue.filter, version=5)).expect(mqtt.UNSUBACK)
+    until(lambda: queue.name not in queue.command("list"))
+    queue.command("unset", queue.share)
+
+
 def test_a_subscription_keeps_its_dispatchers_until_its_last_member_leaves(cluster, queue):
     divide(queue)
     member = queue.join(0)
