@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use holdfast_node_base::events::{EventKind, EventKinds};
 use holdfast_node_base::topic::Trie;
 
-/// Events other than `connected` and `disconnected` that a node writes in a second, at most.
+/// Events about refusals that all strangers of a node cause in a second, at most. So many may each connection that has logged in.
 pub const EVENTS_PER_SECOND: usize = 200;
 
 /// Demand of all integrations together.
@@ -134,13 +134,13 @@ impl SharedDemand {
         Arc::clone(&self.index.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// The rate limit of events.
+    /// The rate limit of the events that strangers cause.
     pub fn event_limit(&self) -> MutexGuard<'_, EventLimit> {
         self.limit.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Rate limit of the events that the workers of a node write. Seconds are those of the monotonic clock.
+/// Rate limit of the events that strangers cause on a node. Seconds are those of the monotonic clock.
 #[derive(Debug, Default)]
 pub struct EventLimit {
     second: u32,

@@ -1,10 +1,12 @@
 """Lifecycle events, as subscribers of `$events/client/+` get them."""
 
+import collections
 import json
 import os
 import time
 
 import pytest
+from access_api import add_user, enter
 from broker import Broker, holdfast, until
 from cluster import Cluster
 from raw import CONNACK, PUBACK, SUBACK, UNSUBACK, Will, packet, publish, string, subscribe, unsubscribe
@@ -139,7 +141,7 @@ def test_dropped_messages_are_counted_for_their_client(start, connect, speak):
     assert count == 10
 
 
-def test_events_above_the_limit_are_summed_up(start, connect, speak):
+def test_requests_without_effect_above_the_limit_are_summed_up(start, connect, speak):
     broker = start(["unsubscribed"])
     reader = connect(broker=broker)
     reader.subscribe("$events/client/+", 1)
@@ -152,6 +154,54 @@ def test_events_above_the_limit_are_summed_up(start, connect, speak):
         found = event(reader, event="unsubscribed")
         single, summed = single + (found["client_id"] is not None), summed + found.get("count", 0)
     assert single + summed == 3000 and 200 <= single <= 200 * seconds
+
+
+def clients_of(reader, kind, count):
+    """The client ids of the next events of a kind. A summary has none."""
+    return {event(reader, event=kind)["client_id"] or pytest.fail("a summary") for _ in range(count)}
+
+
+@pytest.mark.timeout(180)
+@pytest.mark.parametrize("count", [1, 3])
+def test_each_of_a_thousand_devices_has_its_own_events(tmp_path, connect, raw, count):
+    cluster = Cluster(tmp_path, count)
+    try:
+        for node in cluster.nodes:
+            node.config = settings(["subscribed", "unsubscribed", "message_dropped"])
+        cluster.start()
+        cluster.wait_for_preferred_leaders()
+        reader = connect(broker=cluster.nodes[-1])
+        reader.subscribe("$events/client/+", 1)
+        small = b"\x27\0\0\0\x64"
+        devices = {f"d{number}": raw(cluster.nodes[0]) for number in range(1000)}
+        for client_id, device in devices.items():
+            device.send(connect_packet(client_id, 5, keep_alive=0, props=small) + subscribe("fleet", 1, version=5))
+        assert clients_of(reader, "subscribed", 1000) == set(devices)
+        reader.publish("fleet", "x" * 200, 1)
+        assert clients_of(reader, "message_dropped", 1000) == set(devices)
+        for device in devices.values():
+            device.send(unsubscribe("fleet", version=5))
+        assert clients_of(reader, "unsubscribed", 1000) == set(devices)
+    finally:
+        cluster.stop()
+
+
+def test_neither_strangers_nor_another_user_displace_the_refusal_of_a_user(start, raw):
+    broker = start(["authentication_failed", "authorization_failed"])
+    watcher = add_user(broker, "watcher", rules=[{"allow": "subscribe", "topic": "$events/#"}])
+    reader = enter(broker, "reader", watcher).subscribe("$events/client/+")
+    noisy, quiet = (enter(broker, client_id, watcher) for client_id in ("noisy", "quiet"))
+    began = time.monotonic()
+    strangers = [raw(broker).send(connect_packet(f"stranger-{number}", 5)) for number in range(300)]
+    assert {stranger.expect(CONNACK)[1] for stranger in strangers} == {0x87}
+    noisy.send(publish("secret", b"", version=5) * 3000).nothing()
+    quiet.send(publish("secret", b"", version=5)).nothing()
+    seconds = int(time.monotonic() - began) + 2
+    counts = collections.Counter()
+    while counts.total() < 3301:
+        found = json.loads(reader.message().payload)
+        counts[found["client_id"]] += found.get("count", 1)
+    assert counts["quiet"] == 1 and 200 <= counts["noisy"] <= 200 * seconds
 
 
 @pytest.mark.timeout(120 + MOVES)

@@ -28,6 +28,8 @@ pub struct EventQueue {
     pub drops: BTreeMap<(ConnectionKey, &'static str), (EventClient, u64)>,
     /// Dropped messages for which `drops` had no room.
     pub other_drops: u64,
+    /// Events about refusals in this second, for each connection that has logged in.
+    pub refusals: BTreeMap<ConnectionKey, usize>,
     /// Second of the monotonic clock in which they are counted.
     second: u32,
 }

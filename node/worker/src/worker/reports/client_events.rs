@@ -1,8 +1,11 @@
 //! Lifecycle events of the clients of a worker.
 //!
 //! For `connected` and `disconnected` the worker only marks its operations; the session group writes them. It writes
-//! the other kinds itself, within the rate limit of the node, and nobody waits for their commit. There is no event
-//! about a topic that begins with `$`, so events cannot cause events.
+//! the other kinds itself, and nobody waits for their commit. There is no event about a topic that begins with `$`, so
+//! events cannot cause events.
+//!
+//! Only refusals have a rate limit, because they need no permission. No flood of them displaces the events of a client
+//! that has logged in.
 
 use std::sync::Arc;
 
@@ -30,6 +33,27 @@ const FILTER_BYTES_MAX: usize = 16 * 1024;
 
 /// Characters of a name that a refused client has claimed, at most. Anybody can cause such events.
 const CLAIMED_NAME_MAX: usize = 256;
+
+/// Connections and reasons whose dropped messages a worker reports in a second. Further drops are summed up. A broadcast to a slow
+/// fleet would otherwise fill the room that events share with the copies for integrations.
+const DROPS_MAX: usize = 10_000;
+
+/// What has caused an event.
+#[derive(Clone, Copy, Debug)]
+enum Cause {
+    /// Something that the client may do.
+    Allowed,
+    /// A refused request of this connection, which has logged in.
+    RefusedUser(ConnectionKey),
+    /// A refused request of a client that has not logged in.
+    RefusedStranger,
+}
+
+impl Cause {
+    fn refusal(key: ConnectionKey, has_logged_in: bool) -> Self {
+        if has_logged_in { Self::RefusedUser(key) } else { Self::RefusedStranger }
+    }
+}
 
 /// The events that a CONNECT asks its session group for.
 pub(crate) fn of_attach(env: &Environment, user: Option<&str>) -> Option<Box<WantedEvents>> {
@@ -77,7 +101,9 @@ pub(crate) fn authentication_failed(
     reason: &str,
 ) {
     let kind = EventKind::AuthenticationFailed;
-    if let Some(client) = claimed(conns, key, client_id, user).filter(|_| admit(&conns.env, kind, 1)) {
+    if let Some(client) = claimed(conns, key, client_id, user)
+        && admit(&mut conns.env, kind, Cause::RefusedStranger)
+    {
         write(&mut conns.env, kind, Some(&client), json!({ "reason": reason }));
     }
 }
@@ -91,7 +117,9 @@ pub(crate) fn will_refused(
     topic: &str,
 ) {
     let kind = EventKind::AuthorizationFailed;
-    if let Some(client) = claimed(conns, key, client_id, user).filter(|_| admit(&conns.env, kind, 1)) {
+    if let Some(client) = claimed(conns, key, client_id, user)
+        && admit(&mut conns.env, kind, Cause::refusal(key, user.is_some()))
+    {
         write(&mut conns.env, kind, Some(&client), json!({ "action": "will", "topic": topic }));
     }
 }
@@ -99,7 +127,8 @@ pub(crate) fn will_refused(
 /// A client may not `publish` to a topic, or not `subscribe` to a filter.
 #[cold]
 pub(crate) fn authorization_failed(conns: &mut Connections, key: ConnectionKey, action: &str, topic: &str) {
-    report(conns, key, EventKind::AuthorizationFailed, || json!({ "action": action, "topic": topic }));
+    let cause = refusal_of(conns, key);
+    report(conns, key, EventKind::AuthorizationFailed, cause, || json!({ "action": action, "topic": topic }));
 }
 
 /// The filters of a SUBSCRIBE or UNSUBSCRIBE that events name, each with its index in the packet.
@@ -153,7 +182,10 @@ pub(crate) fn request_answered(
             json!({ "filter": filter, "result": result })
         }
     };
-    report(conns, key, kind, || json!({ "filters": filters.iter().map(describe).collect::<Value>() }));
+    let has_effect = |reason: ReasonCode| !reason.is_error() && reason != ReasonCode::NoSubscriptionExisted;
+    let is_allowed = filters.iter().any(|(at, _)| has_effect(reasons[*at]));
+    let cause = if is_allowed { Cause::Allowed } else { refusal_of(conns, key) };
+    report(conns, key, kind, cause, || json!({ "filters": filters.iter().map(describe).collect::<Value>() }));
 }
 
 /// As [`count_drop`], for the session in `slot`, which may have ended.
@@ -183,7 +215,7 @@ pub(crate) fn add_drops(open: &mut OpenConnection<'_>, why: Dropped, messages: u
     let queue = &mut open.env.events;
     if let Some((_, count)) = queue.drops.get_mut(&(open.key, why.label())) {
         *count += messages;
-    } else if queue.drops.len() >= EVENTS_PER_SECOND {
+    } else if queue.drops.len() >= DROPS_MAX {
         queue.other_drops += messages;
     } else if let Some(client) = connected(open) {
         open.env.events.drops.insert((open.key, why.label()), (client, messages));
@@ -196,8 +228,9 @@ pub(crate) fn write_counts(env: &mut Environment) {
     if !env.events.begin_second(second) {
         return;
     }
+    env.events.refusals.clear();
     for ((_, reason), (client, count)) in std::mem::take(&mut env.events.drops) {
-        if admit(env, kind, count) {
+        if admit(env, kind, Cause::Allowed) {
             write(env, kind, Some(&client), json!({ "reason": reason, "count": count }));
         }
     }
@@ -236,25 +269,46 @@ fn claimed(
     Some(EventClient { client_id: short(client_id).into(), user: user.map(short), address, epoch: None })
 }
 
+fn refusal_of(conns: &mut Connections, key: ConnectionKey) -> Cause {
+    let context = conns.session(key).and_then(|session| session.client.security_context());
+    Cause::refusal(key, context.is_some_and(|context| context.principal().has_logged_in()))
+}
+
 /// Writes an event of a connected client, if it is wanted and within the rate limit.
-fn report(conns: &mut Connections, key: ConnectionKey, kind: EventKind, details: impl FnOnce() -> Value) {
-    if conns.session(key).is_some_and(|session| is_client(&session.client_id)) && admit(&conns.env, kind, 1) {
+fn report(
+    conns: &mut Connections,
+    key: ConnectionKey,
+    kind: EventKind,
+    cause: Cause,
+    details: impl FnOnce() -> Value,
+) {
+    if conns.session(key).is_some_and(|session| is_client(&session.client_id))
+        && admit(&mut conns.env, kind, cause)
+    {
         let client = conns.open_at(key.slot).and_then(|open| connected(&open));
         write(&mut conns.env, kind, client.as_ref(), details());
     }
 }
 
-/// Whether an event is wanted and within the rate limit. Above the limit it adds `count` to the sum of its kind.
-fn admit(env: &Environment, kind: EventKind, count: u64) -> bool {
+/// Whether an event is wanted and within the rate limit. Above the limit it is added to the sum of its kind.
+fn admit(env: &mut Environment, kind: EventKind, cause: Cause) -> bool {
     if !env.demand.wants(kind) {
         return false;
     }
-    let mut limit = env.context.shared.demand().event_limit();
-    let admitted = limit.admit(env.second());
-    if !admitted {
-        limit.omit(kind, count);
+    let demand = env.context.shared.demand();
+    let is_admitted = match cause {
+        Cause::Allowed => true,
+        Cause::RefusedUser(key) => {
+            let refusals = env.events.refusals.entry(key).or_default();
+            *refusals += 1;
+            *refusals <= EVENTS_PER_SECOND
+        }
+        Cause::RefusedStranger => demand.event_limit().admit(env.second()),
+    };
+    if !is_admitted {
+        demand.event_limit().omit(kind, 1);
     }
-    admitted
+    is_admitted
 }
 
 fn write(env: &mut Environment, event: EventKind, client: Option<&EventClient>, details: Value) {
