@@ -59,6 +59,16 @@ fn key_of_version_1(certificate: &CertificateDer<'_>) -> Option<SubjectPublicKey
     Some(parse(certificate).ok().filter(is_version_1)?.public_key().raw.to_vec().into())
 }
 
+/// rustls has a variant for a critical extension that webpki does not handle, but passes that error on as any other.
+fn with_own_variant(error: Error) -> Error {
+    if let Error::InvalidCertificate(CertificateError::Other(other)) = &error
+        && matches!(other.0.downcast_ref(), Some(webpki::Error::UnsupportedCriticalExtension))
+    {
+        return CertificateError::UnhandledCriticalExtension.into();
+    }
+    error
+}
+
 impl ClientCertVerifier for ClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
         !self.is_optional
@@ -75,7 +85,7 @@ impl ClientCertVerifier for ClientVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         if !self.authorities.needs_direct_path(leaf) {
-            let verified = self.webpki.verify_client_cert(leaf, others, now)?;
+            let verified = self.webpki.verify_client_cert(leaf, others, now).map_err(with_own_variant)?;
             if self.webpki_has_lists {
                 return Ok(verified);
             }

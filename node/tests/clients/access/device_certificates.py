@@ -31,6 +31,9 @@ v3 middle -CA ca.crt -CAkey ca.key; v3 modern -CA ca.crt -CAkey ca.key $leaf
 v1 localhost ca "-newkey rsa:2048"; v1 weak ca "-newkey rsa:1024"; v1 sha1 ca "$ec -sha1"; v1 pump ca "$ec"
 v1 forged impostor "$ec"; v1 constrained narrow "$ec"; v1 deep middle "$ec"; v1 child pump "$ec"
 v3 heir -config /dev/null -CA pump.crt -CAkey pump.key $leaf
+policy="-addext certificatePolicies=critical,2.23.140.1.2.1"
+v3 bound -CA ca.crt -CAkey ca.key $leaf $policy; v3 strict -CA ca.crt -CAkey ca.key $policy
+v3 below -CA strict.crt -CAkey strict.key $leaf; cat strict.crt >> below.crt
 cat middle.crt >> deep.crt; cat pump.crt >> child.crt; cat pump.crt >> heir.crt
 : > index; printf '[ca]\ndefault_ca=d\n[d]\ndatabase=index\ndefault_md=sha256\ndefault_crl_days=30\n' > ca.cnf
 as() { issuer=$1; shift; openssl ca -config ca.cnf -cert $issuer.crt -keyfile $issuer.key "$@"; }
@@ -86,6 +89,18 @@ def handshake(node, certs, name, version=VERSIONS[1]):
             assert answer[2][1] == 0
             return client
     return None
+
+
+@pytest.mark.parametrize("name", ["bound", "below"])
+def test_a_critical_policy_is_refused_in_plain_words(tmp_path, certs, name):
+    with running(tmp_path, mutual(certs)) as node:
+        assert not handshake(node, certs, name)
+        refusal(node, "has a critical certificate policy")
+
+
+def test_an_intermediate_ca_with_a_critical_policy_can_be_trusted_directly(tmp_path, certs):
+    with running(tmp_path, settings(certs, f'client_certificate = "required"\nclient_ca = "{certs}/strict.crt"')) as node:
+        assert handshake(node, certs, "below")
 
 
 @pytest.mark.parametrize("version", VERSIONS)

@@ -75,6 +75,10 @@ fn of_certificate(error: &CertificateError) -> String {
         Fault::UnsupportedSignatureAlgorithmContext { .. } => {
             "its certificate has a weak or unknown signature, such as SHA-1; it needs a new one"
         }
+        Fault::UnhandledCriticalExtension => {
+            "its certificate, or that of an intermediate CA, has a critical certificate policy or another critical extension that Holdfast \
+            cannot check; issue it again without the flag `critical`, or add that intermediate CA to listener.*.client_ca"
+        }
         _ => return format!("its certificate cannot be used: {error} (listener.*.client_ca)"),
     };
     reason.to_owned()
