@@ -106,8 +106,9 @@ fn of_admission(row: &ChangedRow, report: &mut Report) {
     let [former, claims] = [row.before(), row.after()].map(permission_claims);
     // A role that is taken away may have denied something.
     let has_other_roles = old["roles"] != new["roles"] || claims.iter().any(|one| !former.contains(one));
-    let has_other_clients = ["common_name", "client_id"].iter().any(|field| old[field] != new[field])
-        || ends_required_claim(&old["jwt"], &new["jwt"]);
+    let has_other_clients =
+        ["common_name", "client_id", "identity"].iter().any(|field| old[field] != new[field])
+            || ends_required_claim(&old["jwt"], &new["jwt"]);
     if report.is_apply && (has_other_roles || has_other_clients) {
         report.side_effect(format!("gives the {label} other roles or other clients"));
     }

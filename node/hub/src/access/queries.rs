@@ -74,13 +74,20 @@ fn has_named_permissions(change: &AccessChange) -> bool {
         || provider.is_some_and(|provider| provider.pointer("/jwt/rules_claims").is_some())
 }
 
+fn has_identity(change: &AccessChange) -> bool {
+    let provider =
+        text_of(change, AccessKind::Provider).and_then(|text| serde_json::from_str::<Value>(text).ok());
+    provider.is_some_and(|provider| provider.get("identity").is_some())
+}
+
 /// Whether a change uses a feature.
 type Detector = fn(&AccessChange) -> bool;
 
 /// The features that a change may use, from the highest level to the lowest.
-const DETECTORS: [(Feature, Detector); 23] = [
+const DETECTORS: [(Feature, Detector); 24] = [
     (Feature::ClosedDefaults, has_public_parts),
     (Feature::ClosedDefaults, has_named_permissions),
+    (Feature::ClosedDefaults, has_identity),
     (Feature::OwedMessages, |change| {
         text_of(change, AccessKind::TopicRule).is_some_and(|rule| rule.contains(r#""dead_letter":"#))
     }),
@@ -512,13 +519,15 @@ mod tests {
     }
 
     #[test]
-    fn the_permission_to_replay_and_named_rule_claims_wait_for_their_feature_level() {
+    fn the_permission_to_replay_named_rule_claims_and_an_identity_wait_for_their_feature_level() {
         for (kind, document, is_new) in [
             (AccessKind::Role, r#"{"replay":true}"#, true),
             (AccessKind::Role, r#"{"rules":[{"allow":"both","topic":"replay"}]}"#, false),
             (AccessKind::Credential, r#"{"rules":{"replay":true}}"#, true),
             (AccessKind::Provider, r#"{"jwt": {"rules_claims" : []}}"#, true),
             (AccessKind::Provider, r#"{"jwt":{"roles_claim":true}}"#, false),
+            (AccessKind::Provider, r#"{"identity" : "client_id", "http":{"url":"http://x"}}"#, true),
+            (AccessKind::Provider, r#"{"http":{"url":"http://x","body":{"identity":"${user}"}}}"#, false),
         ] {
             let changes = vec![AccessChange::new(kind, "name", Some(document.to_owned()))];
             let feature = required_feature(&AccessOp { changes, author: None, actions: Vec::new() });

@@ -2,6 +2,7 @@
 
 use crate::credential::Credential;
 use crate::policy::Policy;
+use crate::provider::Method;
 use crate::stored::ANONYMOUS_ROLE;
 use crate::subject::{Subject, SubjectUser};
 
@@ -21,7 +22,7 @@ impl Succession {
     /// Decides by the policy of the node.
     pub fn of(policy: &Policy, owner: Subject<'_>, client: Subject<'_>) -> Self {
         let can_return = match owner.user {
-            _ if is_same_user(policy, owner.user, client.user) => {
+            _ if is_same_user(policy, owner.user, client.user) || is_same_device(policy, owner, client) => {
                 if owner.mount_point == client.mount_point {
                     return Self::Resume;
                 }
@@ -81,6 +82,13 @@ fn is_same_user<'a>(policy: &Policy, owner: SubjectUser<'a>, client: SubjectUser
         _ => None,
     };
     owner == client || in_file(owner).is_some_and(|entry| in_file(client) == Some(entry))
+}
+
+/// Whether both are clients of a provider that identifies by the client id. The session may be older than that setting.
+fn is_same_device(policy: &Policy, owner: Subject<'_>, client: Subject<'_>) -> bool {
+    let provider = policy.providers().iter().find(|provider| Some(&**provider.name()) == client.provider());
+    owner.provider() == client.provider()
+        && provider.is_some_and(|provider| matches!(provider.method(), Method::Service(service) if service.identifies_by_client_id()))
 }
 
 /// Whether a listener gives the user this mount point, or like it none.

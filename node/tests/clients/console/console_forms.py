@@ -207,6 +207,26 @@ def test_replay_and_the_claims_of_tokens_are_given_in_the_forms(tab, node):
             call(node, "DELETE", f"access/providers/{name}")
 
 
+@pytest.mark.parametrize("before, choice, after", [("client_id", None, "client_id"), ("client_id", "the user", None),
+                                                   (None, "the client id", "client_id")])
+def test_the_form_of_a_service_keeps_and_changes_its_identity(tab, node, before, choice, after):
+    with HttpTarget() as service:
+        put(node, "providers/fleet", {"enabled": False, "identity": before, "http": {"url": service.url}})
+    try:
+        identity = tab.open("access/providers?name=fleet").field("A session belongs to")
+        expect(identity).to_have_value(before or "")
+        if choice:
+            identity.select_option(label=choice)
+        assert not tab.violations()
+        tab.fill({"Position": "7"})
+        tab.click("Save")
+        stored = until(lambda: call(node, "GET", "access/providers/fleet")[1], lambda found: found.get("position") == 7, 20)
+        assert stored.get("identity") == after
+    finally:
+        for name in ("fleet", "basic-implied"):
+            call(node, "DELETE", f"access/providers/{name}")
+
+
 def test_saving_a_role_keeps_and_changes_its_replaceable_sessions(tab, node):
     label, kept = "Roles that may replace its offline sessions", {"quotas": {"sessions": 2}, "kafka_groups": "read"}
     for role in ("pumps", "east,west"):

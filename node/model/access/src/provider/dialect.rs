@@ -30,6 +30,9 @@ struct ServiceAnswer {
     result: ServiceResult,
     #[serde(default)]
     reason: Option<String>,
+    /// The lasting name of a client whose user name is a credential.
+    #[serde(default)]
+    user: Option<Box<str>>,
     #[serde(default)]
     roles: Option<Vec<Box<str>>>,
     #[serde(default)]
@@ -75,6 +78,9 @@ struct TbmqRules {
 
 type Understood = Result<ProviderAnswer, Box<dyn Error>>;
 
+/// Bytes of the user name in a response, at most. Stored users have the same limit.
+const USER_BYTES_MAX: usize = 1_024;
+
 const DENIED: &str = "the service denies the client";
 const IGNORED: &str = "the service does not know the client";
 
@@ -89,12 +95,14 @@ impl Dialect {
         json!({ client_id: "${client_id}", user: "${user}", "password": "${password}" })
     }
 
-    pub(super) fn answer(self, status: StatusCode, body: &[u8], names: Names<'_>) -> ProviderAnswer {
-        let client = Identity {
-            subject: names.user.unwrap_or(names.client_id).into(),
-            user: names.user.map(Into::into),
-            ..Identity::default()
-        };
+    /// `client` is who the client is unless the response says otherwise, and `names` are those that it has sent.
+    pub(super) fn answer(
+        self,
+        status: StatusCode,
+        body: &[u8],
+        client: Identity,
+        names: Names<'_>,
+    ) -> ProviderAnswer {
         let by_status = || format!("the service responded with {status}").into();
         let understood = match (self, status.as_u16()) {
             (Self::Holdfast, 200) => of_holdfast(body, client),
@@ -124,15 +132,26 @@ fn success(client: Identity, rules: Option<Value>, expires: Option<f64>) -> Prov
 }
 
 fn of_holdfast(body: &[u8], client: Identity) -> Understood {
-    let ServiceAnswer { result, reason, roles, rules, patterns, expires } = serde_json::from_slice(body)?;
+    let ServiceAnswer { result, reason, user, roles, rules, patterns, expires } =
+        serde_json::from_slice(body)?;
     let reason = reason.unwrap_or_else(|| "the service gives no reason".to_owned());
     let rules = (rules.is_some() || patterns.is_some())
         .then(|| json!({ "rules": rules.unwrap_or(json!([])), "patterns": patterns.unwrap_or(json!({})) }));
     Ok(match result {
         ServiceResult::Failure => ProviderAnswer::Failure(reason.into()),
         ServiceResult::Skipped => ProviderAnswer::Skipped(reason.into()),
-        ServiceResult::Success => success(Identity { roles, ..client }, rules, expires),
+        ServiceResult::Success => success(Identity { roles, ..named(client, user)? }, rules, expires),
     })
+}
+
+/// The client with the user name of the response, if that has one.
+fn named(client: Identity, user: Option<Box<str>>) -> Result<Identity, String> {
+    let Some(user) = user else { return Ok(client) };
+    // U+0000 separates the parts of a subject.
+    if !(1..=USER_BYTES_MAX).contains(&user.len()) || user.contains(char::is_control) {
+        return Err(format!("`user` must have from 1 to {USER_BYTES_MAX} bytes, and no control characters"));
+    }
+    Ok(Identity { subject: user.clone(), user: Some(user), ..client })
 }
 
 fn of_emqx(body: &[u8], client: Identity, names: Names<'_>) -> Understood {

@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
-use super::ProviderAnswer;
 use super::connection::{Connection, url};
 use super::dialect::Dialect;
 use super::fault::{ProviderFault, check_secret_name};
 use super::request_body::{PLACEHOLDERS, Shown, filled, form, texts, unknown_placeholder};
 use super::secrets::Secrets;
+use super::{Identity, ProviderAnswer};
 use crate::template::Names;
 
 /// Start and end of the placeholder for a secret of the node in a header.
@@ -53,6 +53,17 @@ fn default_body() -> Value {
     Dialect::Holdfast.default_body()
 }
 
+/// What tells the clients of a service apart.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ClientIdentity {
+    /// The user that the response names, or else the user name that the client has sent.
+    #[default]
+    User,
+    /// The client id, which the service has to verify. It is also the user name, unless the response names one.
+    ClientId,
+}
+
 /// The service, ready to be asked.
 #[derive(Debug)]
 pub struct Service {
@@ -61,6 +72,7 @@ pub struct Service {
     body: Value,
     connection: Connection,
     dialect: Dialect,
+    identity: ClientIdentity,
 }
 
 impl ServiceSettings {
@@ -150,14 +162,25 @@ impl Service {
     ///
     /// # Errors
     /// [`ProviderFault`]: the provider is not available on this node.
-    pub(super) fn new(settings: &ServiceSettings, secrets: &Secrets) -> Result<Self, ProviderFault> {
+    pub(super) fn new(
+        settings: &ServiceSettings,
+        identity: ClientIdentity,
+        secrets: &Secrets,
+    ) -> Result<Self, ProviderFault> {
         let secret = |name: &str| {
             let found = secrets.get(name).and_then(|secret| std::str::from_utf8(secret).ok());
             found.ok_or_else(|| ProviderFault::NoSecret(name.to_owned()))
         };
         let (headers, connection, dialect) =
             (settings.headers(secret)?, settings.connection()?, settings.dialect.unwrap_or_default());
-        Ok(Self { url: url(&settings.url)?, headers, body: settings.body.clone(), connection, dialect })
+        Ok(Self {
+            url: url(&settings.url)?,
+            headers,
+            body: settings.body.clone(),
+            connection,
+            dialect,
+            identity,
+        })
     }
 
     /// Its address.
@@ -179,6 +202,11 @@ impl Service {
     #[doc(hidden)]
     pub fn connection(&self) -> &Connection {
         &self.connection
+    }
+
+    /// Whether a session belongs to the client id, whatever the user name is.
+    pub(crate) fn identifies_by_client_id(&self) -> bool {
+        self.identity == ClientIdentity::ClientId
     }
 
     /// Whether the service gets the password.
@@ -210,7 +238,20 @@ impl Service {
         client_id: &str,
         user: Option<&str>,
     ) -> ProviderAnswer {
-        self.dialect.answer(status, body, Names { user, client_id, common_name: None })
+        let names = Names { user, client_id, common_name: None };
+        let user = if self.identifies_by_client_id() { Some(client_id) } else { user };
+        let client = Identity {
+            subject: user.unwrap_or(client_id).into(),
+            user: user.map(Into::into),
+            ..Identity::default()
+        };
+        let mut answer = self.dialect.answer(status, body, client, names);
+        if self.identifies_by_client_id()
+            && let ProviderAnswer::Success(client) = &mut answer
+        {
+            client.subject = client_id.into();
+        }
+        answer
     }
 }
 
@@ -228,11 +269,41 @@ mod tests {
         Secrets::new([("token".to_owned(), b"kelp\n".to_vec())].into_iter())
     }
 
+    fn plain_service(identity: ClientIdentity) -> Service {
+        Service::new(&settings(json!({ "url": "http://x" })), identity, &secrets()).expect("a service")
+    }
+
+    #[test]
+    fn a_client_is_the_user_of_the_response_or_of_its_connect_or_its_client_id() {
+        for (identity, named, subject, user) in [
+            (ClientIdentity::User, None, "car|17", Some("car|17")),
+            (ClientIdentity::User, Some("ann"), "ann", Some("ann")),
+            (ClientIdentity::ClientId, None, "car", Some("car")),
+            (ClientIdentity::ClientId, Some("ann"), "car", Some("ann")),
+        ] {
+            let body = json!({ "result": "success", "user": named }).to_string();
+            let answer =
+                plain_service(identity).answer(StatusCode::OK, body.as_bytes(), "car", Some("car|17"));
+            let ProviderAnswer::Success(client) = answer else { panic!("{answer:?}") };
+            assert_eq!((&*client.subject, client.user.as_deref()), (subject, user));
+        }
+    }
+
+    #[test]
+    fn a_response_that_names_no_usable_user_admits_nobody() {
+        for user in [json!(""), json!("a\0b"), json!("a\nb"), json!(7), json!("a".repeat(1_025))] {
+            let body = json!({ "result": "success", "user": user }).to_string();
+            let answer =
+                plain_service(ClientIdentity::User).answer(StatusCode::OK, body.as_bytes(), "car", None);
+            assert_eq!(answer.result(), "unavailable", "{user}");
+        }
+    }
+
     #[test]
     fn a_request_has_what_the_client_shows_and_cannot_be_changed_by_it() {
         let document =
             json!({ "url": "https://x/auth", "headers": { "authorization": "Bearer ${secret:token}" } });
-        let service = Service::new(&settings(document), &secrets()).expect("a service");
+        let service = Service::new(&settings(document), ClientIdentity::User, &secrets()).expect("a service");
         let text = service.headers()[0].1.to_str().expect("text");
         assert_eq!(text, "Bearer kelp");
         assert!(!format!("{service:?}").contains("kelp"));
@@ -249,7 +320,7 @@ mod tests {
 
     #[test]
     fn only_a_clear_answer_admits_a_client() {
-        let service = Service::new(&settings(json!({ "url": "http://x" })), &secrets()).expect("a service");
+        let service = plain_service(ClientIdentity::User);
         let result =
             |status, body: &str| service.answer(status, body.as_bytes(), "pump", Some("ann")).result();
         assert_eq!(result(StatusCode::OK, r#"{"result": "success"}"#), "success");

@@ -11,7 +11,7 @@ use super::jwt::{TokenSettings, Tokens};
 use super::public_part::PublicPart;
 use super::scram::Mechanism;
 use super::secrets::Secrets;
-use super::service::{Service, ServiceSettings};
+use super::service::{ClientIdentity, Service, ServiceSettings};
 use crate::CredentialId;
 
 /// An authentication provider. It has exactly one method.
@@ -34,6 +34,9 @@ pub struct ProviderDocument {
     /// Roles for the clients that the provider admits, unless it returns other roles.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub roles: Vec<Box<str>>,
+    /// What tells the clients of `http` apart. A session belongs to it. Default: `user`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub identity: Option<ClientIdentity>,
     /// Authenticates with the passwords of stored credentials.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub basic: Option<BasicSettings>,
@@ -129,6 +132,7 @@ impl Default for ProviderDocument {
             enabled: switched_on(),
             on_error: OnError::default(),
             roles: Vec::new(),
+            identity: None,
             basic: None,
             certificate: None,
             jwt: None,
@@ -204,6 +208,10 @@ impl ProviderDocument {
         if !self.roles.is_empty() && (basic.is_some() || certificate.is_some() || scram.is_some()) {
             return Err(ProviderFault::Roles);
         }
+        if self.identity.is_some() && http.is_none() {
+            let reason = "applies only to `http`; the other methods know who a client is";
+            return Err(ProviderFault::Setting("identity", reason.to_owned()));
+        }
         jwt.as_ref().map_or(Ok(()), TokenSettings::check)?;
         self.postgres.iter().try_for_each(DatabaseSettings::check)?;
         http.as_ref().map_or(Ok(()), ServiceSettings::check)
@@ -227,7 +235,9 @@ impl ProviderDocument {
             (Some(basic), ..) => Method::Basic(basic.clone()),
             (_, Some(jwt), ..) => Method::Token(Tokens::new(jwt, secrets)?),
             (_, _, Some(scram), _) => Method::Scram(scram.clone()),
-            (.., Some(http)) => Method::Service(Service::new(http, secrets)?),
+            (.., Some(http)) => {
+                Method::Service(Service::new(http, self.identity.unwrap_or_default(), secrets)?)
+            }
             _ => match &self.postgres {
                 Some(database) => Method::Database(Database::new(database, secrets)?),
                 None => Method::Certificate,

@@ -12,6 +12,7 @@ import { KINDS } from './provider-kinds.js';
 import { ProviderTest } from './provider-test.js';
 
 const ON_ERROR = { refuse: 'refuse the client', skip: 'try the next provider' };
+const IDENTITIES = { '': 'the user', client_id: 'the client id' };
 
 const kindOf = (provider) => Object.keys(KINDS).find((kind) => provider[kind]) ?? 'basic';
 
@@ -42,7 +43,9 @@ function ProviderEditor(props) {
   const { stored } = props;
   const [kind, setKind] = useState(kindOf(stored));
   const [settings, setSettings] = useState(stored[kind] ?? {});
+  const [identity, setIdentity] = useState(stored.identity === 'client_id' ? 'client_id' : '');
   const { fields, note, hasRoles } = KINDS[kind];
+  const method = { [kind]: settings, identity: (kind === 'http' && identity) || undefined };
   function choose(chosen) {
     setKind(chosen);
     setSettings(stored[chosen] ?? {});
@@ -52,7 +55,7 @@ function ProviderEditor(props) {
     enabled: Boolean(values.enabled),
     on_error: values.on_error,
     roles: parseList(values.roles ?? ''),
-    [kind]: settings,
+    ...method,
   });
   return html`<${DocumentEditor} ...${props} read=${read} removal="The clients that this provider authenticated are disconnected.">
     <div class="fields">
@@ -67,6 +70,14 @@ function ProviderEditor(props) {
     </div>
     <p class="small soft">${note}</p>
     <${SettingFields} key=${kind} fields=${fields} settings=${settings} onChange=${setSettings} />
+    ${kind === 'http' &&
+      html`<${Field}
+        label="A session belongs to"
+        options=${Object.entries(IDENTITIES)}
+        value=${identity}
+        onInput=${({ target }) => setIdentity(target.value)}
+        hint="Choose the client id if the user name changes with each login. Your service must then verify the client id."
+      />`}
     ${hasRoles &&
       html`<${Field}
         label="Roles for authenticated clients"
@@ -81,5 +92,5 @@ function ProviderEditor(props) {
         : 'Once any provider exists, stored users can connect only through a provider for stored passwords or SCRAM.'}
     <//>
   <//>
-  <${ProviderTest} key=${kind} name=${stored.name ?? 'new'} provider=${{ [kind]: settings }} />`;
+  <${ProviderTest} key=${kind} name=${stored.name ?? 'new'} provider=${method} />`;
 }

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use holdfast_codec::{ReasonCode, Violation};
+use holdfast_node_access::Method;
 use holdfast_node_access::logins::{ProviderReason, RefusedClient};
 use holdfast_node_base::characters;
 use holdfast_node_channel::ConnectionKey;
@@ -85,6 +86,7 @@ const BAD_TOPIC: &str =
     "a topic is invalid, is longer than 4096 bytes, or has too many levels (mqtt.topic_levels_max)";
 const FOREIGN_SESSION: &str = "its client id belongs to a session of another user, password file or mount point; only an \
     offline one can be replaced, if a role of its owner allows that (replaceable_sessions)";
+const CHANGING_USER: &str = r#"if its user name changes with each login, let the HTTP service name the `user` in its response, or give the provider "identity": "client_id""#;
 
 /// The same where the code says it all.
 pub(crate) fn connect_by_code(conns: &mut Connections, key: ConnectionKey, code: ReasonCode) {
@@ -118,6 +120,10 @@ pub(crate) fn connect_by_code(conns: &mut Connections, key: ConnectionKey, code:
             ("mqtt", "its client id is reserved, or empty where MQTT needs one")
         }
         ReasonCode::BadAuthenticationMethod => ("access", "no provider offers its Authentication Method"),
+        ReasonCode::NotAuthorized if has_service(conns, key) => {
+            let reason = format!("{FOREIGN_SESSION}; {CHANGING_USER}");
+            return connect(conns, key, code, None, &[ProviderReason::failure("session", reason)]);
+        }
         ReasonCode::NotAuthorized => ("session", FOREIGN_SESSION),
         ReasonCode::MalformedPacket => {
             let reason = format!("the topic or a property of its will {}", characters::REFUSAL);
@@ -129,7 +135,13 @@ pub(crate) fn connect_by_code(conns: &mut Connections, key: ConnectionKey, code:
     connect(conns, key, code, None, &[ProviderReason::failure(part, reason)]);
 }
 
-/// The same for a client that is blocked.
+/// Whether an HTTP service may have admitted the client of a connection.
+fn has_service(conns: &mut Connections, key: ConnectionKey) -> bool {
+    let Some(policy) = conns.policy(key) else { return false };
+    policy.providers().iter().any(|provider| matches!(provider.method(), Method::Service(_)))
+}
+
+/// Reports a client that is blocked.
 pub(crate) fn blocked(conns: &mut Connections, key: ConnectionKey, user: Option<&str>) {
     connect(conns, key, ReasonCode::Banned, user, &[ProviderReason::failure("access", "it is blocked")]);
 }
