@@ -80,7 +80,7 @@ clients *args:
 [group("Check and test")]
 test-long *args: rocksdb
     @scripts/tools.sh nextest
-    @scripts/test-tools.sh --optional test
+    @scripts/test-tools.sh --optional interop
     {{env}} scripts/test-long.sh {{args}}
 
 # Simulated clusters on virtual time, one seed after the other: `./just sim seed=17 --seeds 500 --nodes 5`
@@ -111,10 +111,10 @@ fuzz seconds="60" target="": rocksdb
     @scripts/tools.sh fuzz
     {{env}} scripts/fuzz.sh {{seconds}} {{target}}
 
-# Try what the clients of others can, with one node and with three, and write the table of docs/reference/mqtt.md
+# Try other people's clients, Home Assistant and Zigbee2MQTT on one node and on three, and write the table of docs/reference/mqtt.md
 [group("Other programs")]
 interop *args: rocksdb
-    @scripts/test-tools.sh --optional test
+    @scripts/test-tools.sh --optional interop
     {{env}} {{build_programs}}
     {{env}} scripts/clients.sh interop {{args}}
 

@@ -3,6 +3,7 @@
 # it cannot. If nothing is missing, it prints nothing.
 #
 #   scripts/test-tools.sh test           all that the tests use
+#   scripts/test-tools.sh interop        the same, and Home Assistant and Zigbee2MQTT
 #   scripts/test-tools.sh bench          mosquitto, to measure beside, and the servers and clients of Kafka
 #   scripts/test-tools.sh differential   mosquitto and Hypothesis
 #   scripts/test-tools.sh fonts          the fonts of the pictures of the console
@@ -20,7 +21,7 @@ main() {
     is_optional=no
     if [ "${1:-}" = --optional ]; then is_optional=yes && shift; fi
     case ${1:-} in
-    test | bench | differential | fonts) ;;
+    test | interop | bench | differential | fonts) ;;
     *) sed -n '2,/^set /s/^# \{0,1\}//p' "$0" && exit 2 ;;
     esac
     "$root/scripts/tools.sh" pytest
@@ -50,9 +51,16 @@ group_test() {
     have weed || conda seaweedfs weed
     console_tools
     other_clients
+    application node-red 5.0.7
     python sparkplug "$tests/clients/requirements/sparkplug.txt" --only-binary :all:
     python schemathesis "$tests/clients/requirements/schemathesis.txt" --only-binary :all:
     has_linters || step linters "from PyPI and npm into .tools" "$root/scripts/tools.sh" linters
+}
+
+group_interop() {
+    group_test
+    application zigbee2mqtt 2.14.1
+    home_assistant
 }
 
 group_bench() {
@@ -104,6 +112,35 @@ install_mqtt_js() {
     cp "$tests/interop/package-lock.json" "$tools/js/npm-shrinkwrap.json"
     (cd "$tools/js" && run_npm ci) || { rm -rf "$tools/js" && return 1; }
     mv "$tools/js/npm-shrinkwrap.json" "$tools/js/package-lock.json"
+}
+
+# application PACKAGE VERSION: a program from npm. These need a newer Node.js than Debian has.
+application() {
+    conda nodejs node 22.22.3
+    javascript "$1" "$1" "$2"
+}
+
+# It needs a newer Python than the tests do, so it gets an environment of its own.
+home_assistant() {
+    requirements_of_home=$tests/clients/requirements/home-assistant.txt
+    if has_requirements home-assistant "$requirements_of_home"; then
+        return
+    elif have micromamba; then
+        step home-assistant "from conda-forge and PyPI into .tools" install_home_assistant
+    else
+        lack home-assistant "that needs micromamba"
+    fi
+}
+
+install_home_assistant() {
+    environment=$tools/home-assistant
+    rm -rf "$environment"
+    conda_install home-assistant python=3.14.8 &&
+        "$environment/bin/python" -m pip install --quiet --no-compile -r "$requirements_of_home" >"$tools/pip.log" 2>&1 &&
+        cp "$requirements_of_home" "$environment/requirements.txt" && return
+    say "Home Assistant could not be installed (details in .tools/micromamba.log and .tools/pip.log)"
+    rm -rf "$environment"
+    return 1
 }
 
 build_rumqttc() {
@@ -207,12 +244,12 @@ install_javascript() {
     run_npm install --ignore-scripts --prefix "$tools/$1" "$2@$3" || { rm -rf "${tools:?}/$1" && return 1; }
 }
 
-# conda PACKAGE PROGRAM
+# conda PACKAGE PROGRAM [VERSION]
 conda() {
     if [ -x "$tools/$1/bin/$2" ]; then
         return
     elif have micromamba; then
-        step "$1" "from conda-forge into .tools" conda_install "$1" "$1"
+        step "$1" "from conda-forge into .tools" conda_install "$1" "$1${3:+=$3}"
     else
         lack "$1" "that needs micromamba"
     fi

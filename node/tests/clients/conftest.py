@@ -10,7 +10,8 @@ import pytest
 HERE = pathlib.Path(__file__).parent
 # Files import each other by their bare names, so no two may have the same one.
 sys.path[:0] = [str(folder) for folder in [*sorted(HERE.glob("*/")), HERE.parent / "interop", HERE.parent / "console"]]
-collect_ignore = ["conftest.py", "helpers"]
+# The two applications are large, so only `./just interop` installs them, and names their files.
+collect_ignore = ["conftest.py", "helpers", "applications/home_assistant.py", "applications/zigbee2mqtt.py"]
 
 import tools  # noqa: E402
 from broker import Broker  # noqa: E402
