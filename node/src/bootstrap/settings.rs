@@ -40,7 +40,7 @@ pub fn settings(config: &Config) -> Settings {
         receive_maximum: mqtt.receive_maximum,
         receive_maximum_strict: mqtt.receive_maximum_strict,
         topic_alias_maximum: mqtt.topic_alias_max,
-        topic_alias_out_max: mqtt.topic_alias_max,
+        topic_alias_out_max: mqtt.topic_alias_out_max,
         keep_alive_max: mqtt.keep_alive_max,
         shared_strategies: config.shared_strategies.clone(),
         session_expiry_max: u32::try_from(mqtt.session_expiry_max.as_secs()).unwrap_or(u32::MAX),

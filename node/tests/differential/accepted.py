@@ -204,11 +204,6 @@ ACCEPTED = {
         "Retained messages, and those of different publishers, have no order (4.6). So it is open which of them fit into a "
         "Receive Maximum.",
         [*(replace(RETAIN, topic=f"~/{level}") for level in "dcba"), ONE_AT_A_TIME, SUBSCRIBE]),
-    "topic-aliases": Accepted(
-        Reason.SPECIFICATION,
-        "Holdfast uses the Topic Aliases that a client offers (3.3.2.3.4), which can also make a message fit. "
-        "Mosquitto uses none.",
-        [Connect("a", properties={"topic_alias_maximum": 1}), SUBSCRIBE, PUBLISH, PUBLISH]),
     "receive-maximum": Accepted(
         Reason.MOSQUITTO_FAULT,
         "Mosquitto exceeds a Receive Maximum [MQTT-3.3.4-9] after an acknowledgement (db__message_delete_outgoing), and when it "

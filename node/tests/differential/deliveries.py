@@ -5,7 +5,7 @@ merges the copies for overlapping subscriptions, and applies the two limits that
 """
 
 import itertools
-from collections import Counter, defaultdict
+from collections import defaultdict
 from dataclasses import dataclass, field
 
 import raw
@@ -66,8 +66,6 @@ class Session:
         # The copies that a message stands for when it is sent again. Those at QoS 0 are not repeated.
         self.merged: dict[int, list[Packet]] = {}
         self.discarded: set[int] = set()
-        # The messages of each topic that mosquitto has sent.
-        self.topics_sent: Counter[str] = Counter()
         # These wait for room in the Receive Maximum.
         self.waiting: list[Delivery] = []
         # The client has got these during the present step.
@@ -105,7 +103,6 @@ class Session:
     def accept(self, client: Client, messages: list[Packet], step: Step) -> None:
         """Takes the messages that one step has caused."""
         is_replay = isinstance(step, Subscribe)
-        self.topics_sent.update(message.topic for message in messages)
         copies: dict[object, list[Packet]] = defaultdict(list)
         for position, message in enumerate(messages):
             if message.packet_id in self.known:
@@ -170,7 +167,6 @@ class Session:
                 continue
             self.waiting.remove(delivery)
             if size_max < FOREVER and encoding.size(message) > size_max and self.allowances.use("maximum-packet-size"):
-                self.check_alias(message, size_max)
                 self.discard(client, message)
                 client.flights.pop(message.packet_id, None)
                 continue
@@ -183,12 +179,6 @@ class Session:
         topics = [flight.message.topic for flight in client.flights.values() if flight.message.qos == 1]
         if self.is_durable and any(match.is_shared for topic in topics for match in self.matching(topic)):
             self.allowances.skip_step("returned-to-share")
-
-    def check_alias(self, message: Packet, size_max: int) -> None:
-        """Skips a message that fits only if Holdfast has a Topic Alias for it."""
-        may_have_alias = self.options.number("topic_alias_maximum", 0) and self.topics_sent[message.topic] > 1
-        if may_have_alias and encoding.size(message._replace(topic="").with_properties(topic_alias=1)) <= size_max:
-            self.allowances.skip_step("topic-aliases")
 
     def check_publish(self, client: Client, message: Publish | Will) -> None:
         """Skips a publish or a will if mosquitto's result does not tell what this session must get."""

@@ -84,8 +84,6 @@ class Stage:
             self.inboxes[other_connection(name)].append(packet)
             return
         client = self.clients[name]
-        if packet.property("topic_alias") and self.allowances.use("topic-aliases"):
-            packet = packet.with_properties(topic_alias=None)
         if client.is_repeated_pubrel(packet) and self.allowances.use("repeated-pubrel"):
             connection.send(raw.acknowledge(raw.PUBCOMP, packet.packet_id))
             return

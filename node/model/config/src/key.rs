@@ -199,6 +199,7 @@ pub const KEYS: &[Key] = &[
     key("mqtt.receive_maximum", count(1, 65_535), "1000"),
     key("mqtt.receive_maximum_strict", Kind::Switch, "false"),
     key("mqtt.topic_alias_max", count(0, 65_535), "32"),
+    key("mqtt.topic_alias_out_max", count(0, 65_535), "0"),
     key("mqtt.keep_alive_max", seconds(1, 65_535), "65535s"),
     // Linux allows at most 32767 seconds.
     key("mqtt.tcp_keep_alive", seconds(0, 9 * 60 * 60), "5m"),

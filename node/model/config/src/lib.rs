@@ -389,6 +389,8 @@ pub struct Mqtt {
     pub receive_maximum_strict: bool,
     /// Topic Alias Maximum that is sent to clients.
     pub topic_alias_max: u16,
+    /// Topic Aliases that the broker sets for one connection at most.
+    pub topic_alias_out_max: u16,
     /// Maximum Keep Alive, in seconds. It replaces a longer one, or none.
     pub keep_alive_max: u16,
     /// Time without data after which the kernel sends keep-alive probes; `None`: never.

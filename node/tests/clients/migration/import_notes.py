@@ -19,7 +19,6 @@ NOTES = {
     "log_dest topic": "nothing is published below $SYS/broker/log",
     "user mosquitto": "keeps the user that starts it",
     "ciphers AES128-SHA": "it has no effect",
-    "max_topic_alias_broker 0": "this limit does not apply",
 }
 
 
@@ -34,6 +33,11 @@ def test_a_directive_with_another_effect_is_a_note_that_states_the_difference_an
         assert any(f": note: {directive.split()[0]}: " in line and difference in line for line in report), directive
     settings = tomllib.loads((tmp_path / "node/holdfast.toml").read_text())
     assert "retention" not in settings and settings["mqtt"]["queue_qos0_subscriptions"]
+
+
+def test_aliases_towards_clients_are_those_of_the_strictest_listener(tmp_path):
+    outcomes(Site(tmp_path), ["max_topic_alias_broker 10", "listener <b>", "max_topic_alias_broker 4"])
+    assert tomllib.loads((tmp_path / "node/holdfast.toml").read_text())["mqtt"]["topic_alias_out_max"] == 4
 
 
 def test_a_value_with_the_same_effect_is_no_note(tmp_path):

@@ -12,7 +12,7 @@ from retained_order import GOODBYE, retain, take
 from cluster import Cluster
 
 pytestmark = [pytest.mark.timeout(240), pytest.mark.usefixtures("holdfast_only")]
-SETTINGS = "mqtt.queue_qos0_subscriptions = false\nmqtt.shared_inflight_max = 600\n"
+SETTINGS = "mqtt.queue_qos0_subscriptions = false\nmqtt.shared_inflight_max = 600\nmqtt.topic_alias_out_max = 32\n"
 ALIAS, IDENTIFIER = 0x23, 0x0B
 NO_LOCAL, AS_PUBLISHED = 4, 8
 
@@ -50,10 +50,10 @@ def window(node, client_id):
 
 
 @pytest.mark.parametrize("qos", [0, 1, 2])
-def test_an_alias_counts_once_it_is_written_and_is_left_out_where_it_does_not_fit(speak, name, qos):
-    reader = speak(clean=False, props=mqtt.HOUR + b"\x22\0\x0a\x27\0\0\1\0").subscribe(name, qos)
+def test_an_alias_counts_once_it_is_written_and_is_left_out_where_it_does_not_fit(nodes, speak, name, qos):
+    reader = speak(broker=nodes[0], clean=False, props=mqtt.HOUR + b"\x22\0\x0a\x27\0\0\1\0").subscribe(name, qos)
     exact = 256 - (len(mqtt.publish(name, bytes(200), qos, 1, version=5)) - 200)
-    writer = speak()
+    writer = speak(broker=nodes[0])
     for size in (300, exact, 5, exact + 1):
         writer.publish(name, bytes(size), qos)
     found = [take(reader) for _ in range(3)]

@@ -1,6 +1,7 @@
 """Topic aliases: a number stands for a topic within one connection and direction."""
 
 import pytest
+from integration_api import running
 
 
 def alias_maximum(client):
@@ -33,25 +34,18 @@ def test_a_bad_alias_ends_the_connection(connect, name, alias):
     assert publisher.wait_closed().value in (0x82, 0x94)
 
 
-def test_mqtt_3_3_2_11_the_broker_keeps_to_the_maximum_of_the_client(connect, name):
-    subscriber = connect(TopicAliasMaximum=2)
-    subscriber.subscribe(f"{name}/#", 1)
-    publisher = connect()
-    for number in range(12):
-        publisher.publish(f"{name}/{number % 4}", "x", 1)
-    for number in range(12):
-        message = subscriber.message()
-        alias = getattr(message.properties, "TopicAlias", None)
-        assert alias is None or alias in (1, 2)
-        assert message.topic in ("", f"{name}/{number % 4}")
-        assert message.topic or alias
-
-
-def test_without_a_maximum_the_broker_sends_no_alias(connect, name):
-    subscriber = connect()
-    subscriber.subscribe(f"{name}/a", 1)
-    publisher = connect()
-    for _ in range(3):
-        publisher.publish(f"{name}/a", "x", 1)
-        message = subscriber.message()
-        assert message.topic == f"{name}/a" and not hasattr(message.properties, "TopicAlias")
+@pytest.mark.usefixtures("holdfast_only")
+def test_mqtt_3_3_2_11_the_broker_keeps_to_the_maximum_of_the_client(connect, tmp_path):
+    with running(tmp_path, "mqtt.topic_alias_out_max = 3\n") as node:
+        subscribers = {count: connect(broker=node, TopicAliasMaximum=stated) for count, stated in ((2, 2), (3, 9))}
+        subscribers[0] = connect(broker=node)
+        for subscriber in subscribers.values():
+            subscriber.subscribe("#", 1)
+        publisher = connect(broker=node)
+        for topic in "abcdabcd":
+            publisher.publish(topic, "x", 1)
+        for count, subscriber in subscribers.items():
+            found = [subscriber.message() for _ in range(8)]
+            aliases = [1, 2, 3][:count] + [None] * (4 - count)
+            assert [getattr(message.properties, "TopicAlias", None) for message in found] == aliases * 2
+            assert "".join(message.topic for message in found) == "abcd" + "abcd"[count:]

@@ -44,15 +44,14 @@ const DIRECTIVES: &[(Scope, &str, Outcome, &str)] = &[
     (Security, "psk_file", NeedsConsent, PSK),
     (Security, "allow_zero_length_clientid", NeedsConsent, "a client without an id is admitted, and gets one from the node"),
     (Security, "auto_id_prefix", NotSupported, ID_PREFIX),
-    (Listener, "listener port bind_address socket_domain protocol mount_point max_connections max_topic_alias certfile keyfile cafile \
-        capath crlfile require_certificate use_identity_as_username websockets_origin listener_allow_anonymous", NotNeeded, UNUSED),
+    (Listener, "listener port bind_address socket_domain protocol mount_point max_connections max_topic_alias max_topic_alias_broker \
+        certfile keyfile cafile capath crlfile require_certificate use_identity_as_username websockets_origin listener_allow_anonymous", NotNeeded, UNUSED),
     (Listener, "ciphers ciphers_tls1.3 dhparamfile", Note, CIPHERS),
     (Listener, "tls_version", NeedsConsent, "TLS 1.2 and 1.3 are served; for others use a proxy that terminates TLS"),
     (Listener, "tls_engine tls_engine_kpass_sha1 tls_keyform", NotSupported, "keys are read from files; use a proxy that terminates TLS"),
     (Listener, "disable_client_cert_date_checks", NeedsConsent, "expired certificates are refused; renew them"),
     (Listener, "http_dir", NotSupported, "serve the files with a web server"),
     (Listener, "max_qos maximum_qos", NeedsConsent, "every QoS is served; set it in the clients"),
-    (Listener, "max_topic_alias_broker", Note, "this limit does not apply: a client that announces a Topic Alias Maximum gets messages with aliases"),
     (Listener, "listener_auto_id_prefix", NotSupported, ID_PREFIX),
     (Listener, "psk_hint", NeedsConsent, PSK),
     (Listener, "plugin_use", NeedsConsent, PLUGINS),

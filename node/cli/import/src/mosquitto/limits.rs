@@ -66,6 +66,22 @@ fn read_qos0(conf: &Conf, settings: &mut Settings) {
     }
 }
 
+fn read_aliases(conf: &Conf, settings: &mut Settings) {
+    let of_listeners = |name: &'static str, taken_as: &'static str| {
+        conf.listeners.iter().filter_map(move |section| section.get(name)?.taken(taken_as).number())
+    };
+    let from_clients = of_listeners("max_topic_alias", "mqtt.topic_alias_max, the highest of all listeners");
+    if let Some(aliases) = from_clients.max() {
+        settings.set("mqtt.topic_alias_max", aliases.clamp(0, 65_535));
+    }
+    // A listener that turns them off has devices that cannot take them.
+    let to_clients =
+        of_listeners("max_topic_alias_broker", "mqtt.topic_alias_out_max, the lowest of all listeners");
+    if let Some(aliases) = to_clients.min() {
+        settings.set("mqtt.topic_alias_out_max", aliases.clamp(0, 65_535));
+    }
+}
+
 pub(super) fn read(conf: &Conf, settings: &mut Settings) {
     let number = |name, taken_as: &str| conf.global.get(name)?.taken(taken_as).number();
     for (name, key, max, unit) in LIMITS {
@@ -89,12 +105,7 @@ pub(super) fn read(conf: &Conf, settings: &mut Settings) {
         settings.set("mqtt.retained_available", is_on);
     }
     read_qos0(conf, settings);
-    let aliases = conf.listeners.iter().filter_map(|section| {
-        section.get("max_topic_alias")?.taken("mqtt.topic_alias_max, the highest of all listeners").number()
-    });
-    if let Some(aliases) = aliases.max() {
-        settings.set("mqtt.topic_alias_max", aliases.clamp(0, 65_535));
-    }
+    read_aliases(conf, settings);
     if let Some(expiry) = conf.global.get("persistent_client_expiration")
         && let Some(seconds) = expiry
             .taken("mqtt.session_expiry_max")

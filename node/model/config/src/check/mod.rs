@@ -196,6 +196,7 @@ fn mqtt(layers: &Layers, memory_max: u64) -> Option<Mqtt> {
         receive_maximum: short(layers.number("mqtt.receive_maximum")?),
         receive_maximum_strict: layers.switch("mqtt.receive_maximum_strict")?,
         topic_alias_max: short(layers.number("mqtt.topic_alias_max")?),
+        topic_alias_out_max: short(layers.number("mqtt.topic_alias_out_max")?),
         keep_alive_max: short(layers.time("mqtt.keep_alive_max")?.as_secs()),
         tcp_keep_alive: Some(layers.time("mqtt.tcp_keep_alive")?).filter(|time| !time.is_zero()),
         session_expiry_max: layers.time("mqtt.session_expiry_max")?,
