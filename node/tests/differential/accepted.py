@@ -110,11 +110,6 @@ ACCEPTED = {
         Reason.SPECIFICATION,
         "Holdfast answers a PUBREC or PUBREL for no message with 0x92 (3.6.2.1, 3.7.2.1), and mosquitto with 0x00.",
         [Release("a")], is_noticed=False),
-    "message-expiry-zero": Accepted(
-        Reason.SPECIFICATION,
-        "A message with a Message Expiry Interval of 0 expires [MQTT-3.3.2-5], in Holdfast after a second. Mosquitto removes the "
-        "property, and keeps the message.",
-        [replace(PUBLISH, properties={"message_expiry": 0})]),
     "reserved-topics": Accepted(
         Reason.SAFETY,
         "No client may forge what the broker publishes. Holdfast has more such prefixes than `$SYS`.",

@@ -69,7 +69,7 @@ ODD_FILTERS = ["~/+/+", "~/+/#", "~/+/b", "~/a/+", "~/+/a", "~/+/", "~//#", "~/a
 USER_PROPERTIES = [(("k", "v"),), (("z", "1"), ("a", "2"), ("z", "1")), (("", ""), ("\xe9", "\ufeff \U0001f30a"))]
 MESSAGE_PROPERTIES = combinations(
     user=[None, None, *USER_PROPERTIES, (("k", "v"),) * 128], payload_format=[None, None, 0, 1],
-    message_expiry=[None, None, HOUR, FOREVER], content_type=[None, None, "text/plain", ""],
+    message_expiry=[None, None, 0, HOUR, FOREVER], content_type=[None, None, "text/plain", ""],
     response_topic=[None, None, "reply/to", "$x//"], correlation_data=[None, None, b"\0\xff", b""])
 REASONS = combinations(reason_string=[None, "why", ""], user=[None, USER_PROPERTIES[1]])
 # Around the Maximum Packet Sizes below, and where the Remaining Length takes another byte.

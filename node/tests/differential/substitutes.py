@@ -133,8 +133,6 @@ def without_old_options(mosquitto: Recorder, step: Subscribe, wanted: Filter) ->
 
 def publish(mosquitto: Recorder, step: Publish) -> None:
     client = mosquitto.clients[step.client]
-    if step.properties.get("message_expiry") == 0:
-        mosquitto.allowances.skip_step("message-expiry-zero")
     if step.topic.startswith(("$events/", "$CONTROL/")) and mosquitto.allowances.use("reserved-topics"):
         step = replace(step, topic=f"$SYS/{step.topic}")
     if step.qos < 2 or step.releases or not mosquitto.allowances.use("qos2-before-pubrel"):

@@ -69,7 +69,7 @@ pub(super) struct Message {
     /// Store it as the retained message of the topic. An empty payload deletes the retained message.
     #[serde(default)]
     pub(super) retain: bool,
-    /// Seconds until it expires.
+    /// Seconds until it expires. With 0 it does not expire.
     pub(super) expiry_seconds: Option<u32>,
     pub(super) content_type: Option<String>,
     /// Payload Format Indicator.

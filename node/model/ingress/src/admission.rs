@@ -68,6 +68,8 @@ pub fn check<'a>(
             return Err(Rejected::Reserved);
         }
     }
+    // An interval of 0 is none, as in mosquitto and EMQX. Applications send it for "does not expire".
+    record.expiry = record.expiry.filter(|seconds| *seconds > 0);
     if origin.permission.allows(&record) { Ok(Checked(record)) } else { Err(Rejected::Forbidden) }
 }
 

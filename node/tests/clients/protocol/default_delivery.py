@@ -1,10 +1,13 @@
 """What subscribers get with default settings, where MQTT leaves a choice. On one node and on three."""
 
 import contextlib
+import time
 
 import pytest
+import raw as mqtt
+from broker import call
 from integration_api import running
-from retained_order import take
+from retained_order import GOODBYE, take
 
 from cluster import Cluster
 
@@ -35,3 +38,22 @@ def test_a_client_that_announces_topic_aliases_gets_whole_topics(nodes, speak, n
         writer.publish(topic, b"x", qos)
         message = take(device)
         assert (message.topic, message.properties) == (topic, [])
+
+
+def test_a_message_with_an_expiry_of_0_is_kept(nodes, speak, name):
+    never = b"\x02\0\0\0\0"
+    speak(5, name, nodes[0], clean=False).subscribe(f"{name}/+", 1).send(GOODBYE).end()
+    witness = speak(broker=nodes[0]).subscribe(f"{name}/+", 1)
+    speak(broker=nodes[-1]).publish(f"{name}/command", b"on", retain=True, props=never)
+    speak(broker=nodes[-1], will=mqtt.Will(f"{name}/will", b"off", 1, True, never)).close()
+    message = {"topic": f"{name}/api", "payload": "on", "retain": True, "expiry_seconds": 0}
+    assert call(nodes[-1], "POST", "publish", message)[0] == 204
+
+    def expect_all(reader):
+        found = sorted((one.topic, one.properties) for one in [take(reader) for _ in range(3)])
+        assert found == [(f"{name}/{level}", []) for level in ("api", "command", "will")]
+
+    expect_all(witness)
+    time.sleep(1.1)  # the shortest interval is a second of real time
+    expect_all(speak(5, name, nodes[-1], clean=False))
+    expect_all(speak(broker=nodes[0]).subscribe(f"{name}/+", 1))

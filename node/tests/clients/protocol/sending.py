@@ -186,13 +186,6 @@ def test_qos_0_right_behind_the_connack_of_a_returning_member_arrives(speak, nam
         assert take(speak(4, name, clean=False).publish(name, bytes([number]), 0)).payload[0] == number
 
 
-@pytest.mark.parametrize("qos", [0, 1, 2])
-def test_a_message_with_an_expiry_of_0_reaches_connected_subscribers(speak, name, qos):
-    readers = [speak().subscribe(name, qos) for _ in range(4)]
-    speak().publish(name, b"now", qos, props=b"\x02\0\0\0\0")
-    assert [values(take(reader), 0x02) for reader in readers] == [[0]] * 4
-
-
 def test_a_resent_retained_message_of_the_client_itself_keeps_the_identifier_of_no_local(speak, name):
     client = speak(5, name, clean=False).publish(name, b"own", retain=True)
     assert values(client.subscribe(name, 1 | NO_LOCAL, props=identifier(1)).message(), IDENTIFIER) == [1]

@@ -229,7 +229,7 @@ impl Environment {
     pub fn expiry_left(&self, record: &Record<'_>, stamp: u64) -> Option<Option<u32>> {
         let Some(seconds) = record.expiry else { return Some(None) };
         let passed = self.now.group_time().saturating_sub(stamp) / 1_000;
-        // An interval of 0 lasts for a second, or no connected subscriber would get the message.
+        // Only 0.6.0 stores an interval of 0. It lasts for a second, or no connected subscriber would get the message.
         let is_alive = passed < u64::from(seconds.max(1));
         is_alive.then(|| Some(seconds - passed as u32))
     }

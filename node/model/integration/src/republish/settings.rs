@@ -117,7 +117,8 @@ impl RepublishSettings {
                     publisher: 0,
                     // With an owner epoch, a node that has lost the session would leave the record out and still report success.
                     epoch: 0,
-                    expiry: source.expiry,
+                    // In the last second of its source 0 is left, which would never expire.
+                    expiry: source.expiry.map(|seconds| seconds.max(1)),
                     token: None,
                     order: Order::default(),
                     extension: Extension::default(),
