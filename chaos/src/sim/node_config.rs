@@ -79,7 +79,7 @@ fn draw_worker_settings(seed: &mut Seed, fault: Option<Fault>) -> Settings {
         session_expiry_max: u32::MAX - 1,
         inflight_max: [1, 3, 10, 100][seed.below(4) as usize],
         inflight_default: 0,
-        queue_qos0_subscriptions: true,
+        queue_qos0_subscriptions: false,
         out_bytes_max: [1_024, 65_536][seed.below(2) as usize],
         queued_qos0_bytes_max: 16_384,
         large_outputs_bytes_max: usize::MAX,
@@ -145,7 +145,7 @@ impl NodeConfig {
             reserve_bytes: 1 << 20,
             low_percent: 80,
             drops_oldest: false,
-            queues_qos0: true,
+            queues_qos0: false,
             retained_index_bytes: u64::MAX,
             retained_cache_bytes: [0, 1 << 20][key_seed.below(2) as usize],
         };

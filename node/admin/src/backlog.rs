@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::{AddAssign, Range};
 use std::time::Instant;
 
+use holdfast_codec::Qos;
 use holdfast_node_api::answer::SharedSubscription;
 use holdfast_node_api::format::counted;
 use holdfast_node_api::kafka::ViewLag;
@@ -83,9 +84,16 @@ impl Backlog {
             return Self { unfinished, ..Self::default() };
         }
         let unread = cursor.subscriptions.iter().filter(|one| !one.is_shared()).map(|one| {
-            let starts = one.starts.iter().zip(&cursor.next).map(|(start, next)| *start.max(next));
-            let offsets = (0..).zip(starts.map(|start| start..u64::MAX)).collect();
-            MatchRange { filter: one.filter.clone(), offsets, with_copies: false }
+            let partitions = 0..one.starts.len().min(cursor.next.len());
+            let owed =
+                partitions.map(|partition| cursor.first_owed(one, partition, Qos::ExactlyOnce)..u64::MAX);
+            let offsets = (0..).zip(owed).filter(|(_, offsets)| !offsets.is_empty()).collect();
+            MatchRange {
+                filter: one.filter.clone(),
+                offsets,
+                with_copies: false,
+                qos0_from: cursor.qos0_from.clone(),
+            }
         });
         let is_partial = client.subscriptions > SessionCursor::SUBSCRIPTIONS_MAX as u64;
         Self { unread: unread.collect(), unfinished, is_partial, ..Self::default() }
@@ -156,8 +164,12 @@ impl Backlog {
         offsets: Vec<(u16, Range<u64>)>,
         with_copies: bool,
     ) -> Self {
-        let range =
-            |filter: &str| MatchRange { filter: filter.to_owned(), offsets: offsets.clone(), with_copies };
+        let range = |filter: &str| MatchRange {
+            filter: filter.to_owned(),
+            offsets: offsets.clone(),
+            with_copies,
+            qos0_from: Vec::new(),
+        };
         Self { unread: filters.into_iter().map(range).collect(), ..Self::default() }
     }
 

@@ -292,6 +292,7 @@ fn open_groups(config: &HubConfig, leaders: Leaders, route: Routing) -> Result<G
     }
     let mut groups = Groups::new(engine, machines, leaders, route);
     groups.fault = config.fault;
+    groups.queues_qos0 = config.limits.queues_qos0;
     for group in route.all_groups().filter(|_| !config.members.is_empty()) {
         groups.leaders.shared().set_local(group, should_be_local(&groups, group, false));
     }

@@ -244,11 +244,15 @@ impl HistoryReader {
             }
             Ok::<_, HistoryError>((found, partition, question.offsets))
         };
-        for MatchRange { filter: topics, offsets, with_copies } in ranges {
+        for MatchRange { filter: topics, offsets, with_copies, qos0_from } in ranges {
             let (covers, before) = (self.route.stored_cover(&topics), found.len());
             let searches = offsets.into_iter().filter_map(|(number, offsets)| {
                 let partition = self.route.numbered(number.into()).filter(|one| covers.contains(*one))?;
-                Some(search(partition, FindMatches { topics: topics.clone(), offsets, with_copies }))
+                let qos0_from = qos0_from.get(partition.index()).copied().unwrap_or(0);
+                Some(search(
+                    partition,
+                    FindMatches { topics: topics.clone(), offsets, with_copies, qos0_from },
+                ))
             });
             let mut rest = Vec::new();
             for result in stream::iter(searches).buffered(PARALLEL_READS).collect::<Vec<_>>().await {
@@ -258,7 +262,7 @@ impl HistoryReader {
             }
             if !rest.is_empty() {
                 count.is_partial = true;
-                count.rest.push(MatchRange { filter: topics.clone(), offsets: rest, with_copies });
+                count.rest.push(MatchRange { filter: topics.clone(), offsets: rest, with_copies, qos0_from });
             }
             count.by_filter.insert(topics, (found.len() - before) as u64);
         }

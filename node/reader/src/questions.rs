@@ -5,8 +5,10 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use holdfast_codec::Qos;
 use holdfast_log::ReadError;
 use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage};
+use holdfast_node_base::message::{Record, records};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::dead_letter_source;
 use holdfast_node_channel::history::HistoryFilter;
@@ -261,6 +263,15 @@ pub(crate) struct FindMatches {
     pub(crate) offsets: Range<u64>,
     #[serde(default)]
     pub(crate) with_copies: bool,
+    /// Messages of QoS 0 below this offset are left out.
+    #[serde(default)]
+    pub(crate) qos0_from: u64,
+}
+
+impl FindMatches {
+    fn includes(&self, offset: u64, record: &Record<'_>) -> bool {
+        self.offsets.contains(&offset) && (record.qos > Qos::AtMostOnce || offset >= self.qos0_from)
+    }
 }
 
 /// The result of one read for [`FindMatches`].
@@ -281,8 +292,10 @@ impl Question for FindMatches {
         let bundles = reader.bundles(partition)?;
         if self.offsets.start < bundles.log_start() {
             let kept = bundles.search(self.offsets.start, std::slice::from_ref(&self.topics))?;
-            let offsets = kept.entries.iter().flat_map(|entry| entry.base.get()..entry.end().get());
-            let offsets = offsets.filter(|offset| self.offsets.contains(offset)).collect();
+            let found =
+                kept.entries.iter().flat_map(|entry| (entry.base.get()..).zip(records(&entry.payload)));
+            let included = found.filter(|(offset, record)| self.includes(*offset, record));
+            let offsets = included.map(|(offset, _)| offset).collect();
             return Ok(Matches { offsets, rest: kept.through..self.offsets.end, bytes: kept.bytes });
         }
         let (first, end) = reader.bounds(partition);
@@ -290,7 +303,9 @@ impl Question for FindMatches {
         let mut question = ReadMessages::of_topics(&self.topics, from..below);
         question.filter.with_copies = self.with_copies;
         let answer = question.answer(partition, reader)?;
-        let offsets = answer.messages.iter().map(|message| message.offset).collect();
+        let included =
+            answer.messages.iter().filter(|message| self.includes(message.offset, &message.record()));
+        let offsets = included.map(|message| message.offset).collect();
         let bytes = if from < below { answer.bytes.max(1_024) } else { 0 };
         Ok(Matches { offsets, rest: answer.next..below, bytes })
     }

@@ -184,11 +184,6 @@ ACCEPTED = {
         [Subscribe("a", [Filter("$queue/~/a")]), PUBLISH]),
 
     # Delivery
-    "queued-qos0": Accepted(
-        Reason.RELEASED,
-        "An absent session gets stored messages even if it receives them at QoS 0, which is optional (4.1). The test sets "
-        "`mqtt.queue_qos0_subscriptions = false`.",
-        [DURABLE, Subscribe("a", [Filter("~/a")]), Drop("a"), PUBLISH, DURABLE]),
     "qos0-behind-backlog": Accepted(
         Reason.GUARANTEE,
         "A QoS 0 message waits for the messages before it (guarantees 3 and 10). In mosquitto it overtakes those that wait for "

@@ -23,7 +23,7 @@ max_inflight_messages 1000
 max_packet_size 8388608
 """
 # The settings that remove other accepted differences, by the names of those.
-HOLDFAST_ALIGNMENT = {"queued-qos0": "mqtt.queue_qos0_subscriptions = false", "refused-3x": 'access.refused_3x = "acknowledge"'}
+HOLDFAST_ALIGNMENT = {"refused-3x": 'access.refused_3x = "acknowledge"'}
 # `user` matters only to root, who would otherwise lose access to the directory.
 MOSQUITTO_SETTINGS = """
 allow_anonymous true

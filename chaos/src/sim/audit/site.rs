@@ -257,6 +257,7 @@ impl Site for SimSite<'_> {
             let offsets =
                 subscription.starts.iter().zip(&cursor.next).map(|(start, next)| *start.max(next)..u64::MAX);
             MatchRange {
+                qos0_from: Vec::new(),
                 filter: subscription.filter.clone(),
                 offsets: (0..).zip(offsets).collect(),
                 with_copies: false,

@@ -3,11 +3,14 @@
 
 use std::collections::HashMap;
 
+use holdfast_codec::Qos;
 use holdfast_node_api::answer::{Client, Subscription};
 use holdfast_node_api::page::{Page, PageQuery};
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::harm::{DurableSession, HarmQuery, SessionScan};
-use holdfast_node_channel::query::status::{ConnectionStatus, CursorQuestion, SessionStatus, StatusQuery};
+use holdfast_node_channel::query::status::{
+    ConnectionStatus, CursorQuestion, SessionCursor, SessionStatus, StatusQuery,
+};
 use holdfast_node_channel::query::subscription::{
     RecordedSubscriptions, SubscriptionSearch, UnrecordedSearch,
 };
@@ -58,8 +61,8 @@ impl ApiState {
         let answers = self.ask_members::<Vec<ConnectionStatus>>(Some(node), &question).await?.answers;
         for status in answers.into_iter().flat_map(|(_, found)| found) {
             update_counts(&mut session.client, &status);
-            (session.connection, session.cursor) =
-                (Some(status.connection), status.cursor.unwrap_or_default());
+            session.connection = Some(status.connection);
+            session.cursor = with_recorded_starts(status.cursor.unwrap_or_default(), &session.cursor);
         }
         Ok(session)
     }
@@ -172,6 +175,16 @@ pub(crate) fn is_unrecorded(client: &Client) -> bool {
 /// Client id and number of the node, while the client is connected.
 pub(crate) fn id_and_node(client: &Client) -> Option<(String, u64)> {
     Some((client.client_id.clone(), client.node?))
+}
+
+/// A worker moves the starts of a subscription at QoS 0 when its client returns. Only the record knows since when it exists.
+fn with_recorded_starts(mut cursor: SessionCursor, recorded: &SessionCursor) -> SessionCursor {
+    for live in cursor.subscriptions.iter_mut().filter(|one| one.qos() == Qos::AtMostOnce) {
+        if let Some(found) = recorded.subscriptions.iter().find(|one| one.filter == live.filter) {
+            live.starts.clone_from(&found.starts);
+        }
+    }
+    cursor
 }
 
 fn update_counts(client: &mut Client, status: &ConnectionStatus) {

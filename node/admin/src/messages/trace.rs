@@ -6,7 +6,7 @@ use std::time::Instant;
 use axum::Json;
 use axum::extract::State;
 use axum::http::Method;
-use holdfast_codec::SubscribeOptions;
+use holdfast_codec::{Qos, SubscribeOptions};
 use holdfast_node_api::answer::{DeliveryState, Time};
 use holdfast_node_api::page::{Page, PageQuery};
 use holdfast_node_api::rights::VIEWER;
@@ -129,7 +129,7 @@ impl Trace {
     ) -> Option<&'a CursorSubscription> {
         let client_id = &session.client.client_id;
         let is_own = self.client_id.as_ref() == Some(client_id);
-        let (passed, detail, found) = match best_match(&session.cursor, message.position(), is_own, route) {
+        let (passed, detail, found) = match best_match(&session.cursor, message, is_own, route) {
             _ if is_unrecorded(&session.client) && session.connection.is_none() => (
                 None,
                 format!("Only the node of {client_id} knows its subscriptions, and it does not respond."),
@@ -138,7 +138,7 @@ impl Trace {
             None => (Some(false), format!("No subscription of {client_id} matches the topic."), None),
             Some((how, one)) => {
                 let (passed, rest) = match how {
-                    Match::Plain | Match::Shared => (Some(true), ""),
+                    Match::Plain | Match::Shared | Match::Missed => (Some(true), ""),
                     Match::Replayed => (Some(true), ", with a replay that includes the message"),
                     Match::MaybeReplayed => {
                         (None, " later, with a replay that may have begun after the message")
@@ -175,6 +175,8 @@ enum Match {
     Plain,
     Replayed,
     Shared,
+    /// It would be sent at QoS 0, and was stored while the client was absent.
+    Missed,
     /// The replay began at a time relative to the SUBSCRIBE, which is not kept.
     MaybeReplayed,
     /// Nothing is left to read in the sealed partition of the message, and a reshape keeps no start in such a partition.
@@ -185,12 +187,13 @@ enum Match {
 }
 
 /// The subscription that is most likely to deliver a message. `is_own`: the client has published it.
-fn best_match(
-    cursor: &SessionCursor,
-    message: HistoryPosition,
+fn best_match<'a>(
+    cursor: &'a SessionCursor,
+    found: &LoggedMessage,
     is_own: bool,
     route: Routing,
-) -> Option<(Match, &CursorSubscription)> {
+) -> Option<(Match, &'a CursorSubscription)> {
+    let message = found.position();
     let is_in_flight = cursor.flights.contains(&(message.partition, message.offset));
     let relation = |one: &CursorSubscription| {
         let from = one.replayed_from.as_deref();
@@ -199,6 +202,8 @@ fn best_match(
             Match::Shared
         } else if is_own && SubscribeOptions::from_u8(one.options).is_ok_and(|options| options.no_local) {
             Match::NoLocal
+        } else if is_missed(cursor, one, found) {
+            Match::Missed
         } else if message.offset >= offset_in(&one.starts, message) {
             Match::Plain
         } else if replayed.into_iter().chain(one.replayed_to).any(|start| start < message) {
@@ -212,6 +217,13 @@ fn best_match(
         }
     };
     cursor.subscriptions.iter().map(|one| (relation(one), one)).min_by_key(|(how, one)| (*how, &one.filter))
+}
+
+/// Whether a subscription has not come to a message, and will pass it because an absent session keeps nothing at QoS 0.
+fn is_missed(cursor: &SessionCursor, subscription: &CursorSubscription, found: &LoggedMessage) -> bool {
+    let partition = found.partition.index();
+    let first_owed = cursor.first_owed(subscription, partition, found.record().qos);
+    !subscription.is_shared() && (cursor.next_of(subscription, partition)..first_owed).contains(&found.offset)
 }
 
 /// Whether a subscription may have read all of the sealed partition of a message. It may also have begun behind the message.
@@ -236,7 +248,7 @@ fn state(
     subscription: &CursorSubscription,
     message: HistoryPosition,
 ) -> DeliveryState {
-    let next = offset_in(&cursor.next, message).max(offset_in(&subscription.starts, message));
+    let next = cursor.next_of(subscription, message.partition.into());
     let is_in_flight = cursor.flights.contains(&(message.partition, message.offset));
     if !is_in_flight && subscription.replayed_to.is_some_and(|sent| sent < message) {
         return DeliveryState::Waiting;
@@ -263,13 +275,7 @@ fn place_in_line(before: MessageCount) -> String {
 /// Whether a session stands below the offset up to which retention has deleted owed messages of a partition.
 fn has_lost_messages(cursor: &SessionCursor, partition: usize, lost_below: u64) -> bool {
     let mut plain = cursor.subscriptions.iter().filter(|subscription| !subscription.is_shared());
-    plain.any(|subscription| {
-        subscription
-            .starts
-            .get(partition)
-            .max(cursor.next.get(partition))
-            .is_some_and(|next| *next < lost_below)
-    })
+    plain.any(|subscription| cursor.first_owed(subscription, partition, Qos::ExactlyOnce) < lost_below)
 }
 
 /// The answer for a topic without a stored message, in a partition whose oldest messages are deleted.
@@ -410,6 +416,10 @@ impl ApiState {
             }
             _ if subscription.is_shared() => return self.shared_delivery(subscription, message).await,
             DeliveryState::Acknowledged => return Ok(end.await?.step(session)),
+            _ if is_missed(&session.cursor, subscription, found) => format!(
+                "{client_id} gets the message with QoS 0, so it was not kept while the client was offline. \
+                 Publish and subscribe with QoS 1 or 2."
+            ),
             _ if has_expired => format!("The message has expired while it waited for {client_id}{away}."),
             _ if subscription.replayed_to.is_some() => {
                 format!("The message waits for {client_id}{away}, until its replay has come that far.")
@@ -484,7 +494,7 @@ impl ApiState {
         for session in &sessions {
             let SessionStatus { client, cursor, .. } = session;
             let is_own = publisher == Some(&client.client_id);
-            let Some((how, subscription)) = best_match(cursor, message, is_own, route) else { continue };
+            let Some((how, subscription)) = best_match(cursor, found, is_own, route) else { continue };
             has_more |= how == Match::MaybeLater;
             if how > Match::Replayed || cursor.allowed == Some(false) {
                 continue;

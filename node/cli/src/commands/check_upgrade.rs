@@ -1,6 +1,6 @@
 //! `holdfast check-upgrade`: what the defaults of 0.7.0 will refuse in a cluster that runs 0.6.0. It changes nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use holdfast_node_access::{DatabaseUrl, TokenSettings, is_self_asserted};
@@ -12,13 +12,17 @@ use super::access::encode;
 use crate::client::{ApiClient, CallError};
 
 /// What the API of 0.6.0 does not show.
-const NOT_CHECKED: [&str; 5] = [
+const NOT_CHECKED: [&str; 6] = [
     "clients that replay with `holdfast-from`: with access control, they need `replay` in a role or `access.replay_users` after the upgrade",
     "MQTT 3.x publishes that were dropped before a node's last start, or before its latest refusals",
     "the start of the nodes: a holdfast.toml without --config, a misspelled HOLDFAST_ variable and a link key that all users can read are refused",
     "subscribers of single topics below `$delayed/`, and commands that send an operator.key to another machine without TLS",
+    "subscriptions at QoS 0 beyond the first 10,000 clients and subscriptions, and absent subscribers of wills and retained messages of QoS 0",
     "your scripts: see \"Upgrade steps\" in the changelog",
 ];
+
+/// Clients and subscriptions that are read. A cluster can have millions.
+const SAMPLE_ITEMS: usize = 10_000;
 
 /// Returns the report, and whether it lists anything.
 ///
@@ -38,6 +42,7 @@ pub fn check_upgrade(api: &ApiClient) -> Result<(String, bool), CallError> {
     providers.iter().for_each(|provider| check.provider(provider));
     check.integrations()?;
     check.publishes()?;
+    check.subscriptions()?;
 
     let found = check.found;
     let mut lines: Vec<_> = found
@@ -295,6 +300,24 @@ impl Check<'_> {
                 );
             }
         }
+        Ok(())
+    }
+
+    fn subscriptions(&mut self) -> Result<(), CallError> {
+        if !self.is_default_somewhere("mqtt.queue_qos0_subscriptions") {
+            return Ok(());
+        }
+        let subscriptions = self.api.pages("/api/v1/subscriptions", SAMPLE_ITEMS)?;
+        let at_qos0 = items(&subscriptions["items"]).filter(|one| one["qos"] == 0 && one["share"].is_null());
+        let subscribers: BTreeSet<_> = at_qos0.map(|one| text(&one["client_id"])).collect();
+        let clients = self.api.pages("/api/v1/clients", SAMPLE_ITEMS)?;
+        let durable = items(&clients["items"]).filter(|client| client["session_expiry_seconds"] != 0);
+        let affected = durable.map(|client| text(&client["client_id"])).filter(|id| subscribers.contains(id));
+        self.add_for(
+            &Vec::from_iter(affected.map(str::to_owned)),
+            "These durable sessions subscribe at QoS 0, and will not get what they miss or have missed while they are offline",
+            "subscribe at QoS 1, or set `mqtt.queue_qos0_subscriptions = true`; set it to false if they need no backlog",
+        );
         Ok(())
     }
 

@@ -194,6 +194,8 @@ pub struct MatchRange {
     pub offsets: Vec<(u16, Range<u64>)>,
     /// As in [`HistoryFilter`].
     pub with_copies: bool,
+    /// For each partition: messages of QoS 0 below this offset are left out. Empty if none is.
+    pub qos0_from: Vec<u64>,
 }
 
 /// Number of the messages that match some [`MatchRange`].

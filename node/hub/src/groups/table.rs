@@ -22,6 +22,7 @@ use holdfast_node_state::partition::bundles::BundleIndex;
 use holdfast_node_state::partition::{Command, CommandKind, Purge};
 use holdfast_node_state::producer::ProducerEpoch;
 use holdfast_node_state::session::LogStart;
+use holdfast_node_state::session::record::SessionRecord;
 use holdfast_node_state::session::{Sessions, Totals};
 use prost::Message;
 
@@ -56,6 +57,8 @@ pub(crate) struct Groups {
     pub(crate) retention: Vec<RetentionReport>,
     /// The start of each log, a tick old at most where it is local.
     pub(crate) log_starts: Vec<LogStart>,
+    /// `mqtt.queue_qos0_subscriptions`.
+    pub(crate) queues_qos0: bool,
 }
 
 /// Change of the leader of a group.
@@ -97,7 +100,13 @@ impl Groups {
             reports: GroupReports::default(),
             retention: vec![RetentionReport::default(); route.partitions().into()],
             log_starts: vec![LogStart::default(); route.partitions().into()],
+            queues_qos0: false,
         }
+    }
+
+    /// The stored messages after the cursor of a session, for each partition that it reads. `ends` are the next offsets.
+    pub(crate) fn lag_of(&self, record: &SessionRecord, ends: &[u64]) -> Vec<(u32, u64)> {
+        record.stored_lag(self.route, &self.log_starts, ends, self.queues_qos0)
     }
 
     /// State of the meta group.

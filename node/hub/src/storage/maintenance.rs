@@ -275,6 +275,7 @@ impl Maintenance {
         let Some(group) = self.uncounted.pop() else { return };
         let count = self.backlogs.entry(group).or_default();
         count.starts.clone_from(&groups.log_starts);
+        count.queues_qos0 = groups.queues_qos0;
         if !count.step(groups.machines.sessions_of(group), groups.route, &groups.ends(), COUNTED_MAX) {
             self.uncounted.push(group);
             self.counting_turns += 1;

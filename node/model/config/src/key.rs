@@ -210,7 +210,7 @@ pub const KEYS: &[Key] = &[
     key("mqtt.inflight_max", count(1, 65_535), "65535"),
     key("mqtt.inflight_default", count(0, 65_535), "0"),
     key("mqtt.shared_inflight_max", count(1, 65_535), "64"),
-    key("mqtt.queue_qos0_subscriptions", Kind::Switch, "true"),
+    key("mqtt.queue_qos0_subscriptions", Kind::Switch, "false"),
     // Client ids of 23 bytes must be accepted [MQTT-3.1.3-5].
     key("mqtt.client_id_bytes_max", count(23, 65_535), "1024"),
     key("mqtt.topic_levels_max", count(1, 65_535), "128"),

@@ -56,6 +56,12 @@ def test_a_cluster_without_findings_passes_and_is_told_what_was_not_checked():
     ({"integrations": [{"name": "rows"}], "rows": {"url": "postgres://a@db.example/b"}}, "rows will need", "sslmode"),
     ({"refusals": [{"client_id": name, "reasons": DROPPED} for name in ("old", "new")], "old": 404, "new": {"protocol": "5.0"}},
      "Client old will be disconnected", "refused_3x"),
+    ({"settings": settings(mqtt__queue_qos0_subscriptions=None),
+      "clients": [{"client_id": name, "session_expiry_seconds": seconds}
+                  for name, seconds in (("clean", 0), ("member", 60), ("meter", 60), ("relay", None))],
+      "subscriptions": [{"client_id": "clean", "qos": 0}, {"client_id": "member", "qos": 0, "share": "crew"},
+                        {"client_id": "meter", "qos": 1}, {"client_id": "relay", "qos": 0}]},
+     "offline: relay\n", "queue_qos0_subscriptions = true"),
 ])
 def test_each_finding_comes_alone_with_its_cure(changes, effect, cure):
     code, text = check(**changes)

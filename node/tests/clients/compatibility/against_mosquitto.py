@@ -74,9 +74,9 @@ def test_the_example_of_an_accepted_difference_still_differs(brokers, name):
 
     if mosquitto_version() != MOSQUITTO_VERSION:
         pytest.skip(f"the examples are for mosquitto {MOSQUITTO_VERSION}")
-    # Three examples need other settings, and one needs the latency of a cluster.
-    if nodes := {"default-limits": 1, "queued-qos0": 1, "refused-3x": 1, "qos0-after-connack": 3}.get(name):
-        with start_brokers(nodes, without=name) as own_brokers:
+    # Two examples need other settings.
+    if name in ("default-limits", "refused-3x"):
+        with start_brokers(1, without=name) as own_brokers:
             assert differs(own_brokers)
     else:
         assert differs(brokers)

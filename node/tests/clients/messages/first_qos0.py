@@ -169,6 +169,7 @@ def test_partitions_without_a_leader_hold_up_neither_a_connack_nor_the_others(tm
         member = enter(first, "member").subscribe("$share/crew/plant/#", 1)
         leave(enter(second, "device", durable=True).subscribe("plant/#", 1))
         leave(enter(second, "worker", durable=True).subscribe("$share/night/plant/#", 1))
+        leave(enter(second, "relay", durable=True).subscribe("plant/#", 0))
         forgetful = enter(second, "forgetful", durable=True).subscribe("plant/#", 1)
         publisher = enter(third, "publisher")
         send_to_all(publisher, b"before", qos=1)
@@ -184,8 +185,10 @@ def test_partitions_without_a_leader_hold_up_neither_a_connack_nor_the_others(tm
         receive_all(member, itertools.product(served, [b"stored"]))
 
         device, worker, forgetful = (resume(second, client_id) for client_id in ("device", "worker", "forgetful"))
+        relay = resume(second, "relay")
         send_to_all(enter(third, "commander"), b"live", topics=served)
         receive_all(member, itertools.product(served, [b"live"]))
+        assert not receive_all(relay, itertools.product(served, [b"live"]))
         owed = set(itertools.product(served, [b"before", b"stored", b"live"]))
         assert not receive_all(device, owed)
         # A dispatcher also reads from a replica that has lost its majority.
@@ -205,3 +208,5 @@ def test_partitions_without_a_leader_hold_up_neither_a_connack_nor_the_others(tm
         assert resent == [message._replace(dup=True) for message in unacknowledged]
         send_to_all(publisher, b"after", qos=1, topics=rest)
         receive_all(member, itertools.product(rest, [b"after"]))
+        # The subscription at QoS 0 is still connected, and has skipped the backlog of these partitions too.
+        assert not receive_all(relay, itertools.product(rest, [b"after"]))

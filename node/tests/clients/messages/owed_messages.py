@@ -71,7 +71,7 @@ def trace(node, client_id, query):
 
 
 def test_filters_no_local_expiry_and_the_setting_for_qos_0_decide_what_is_kept(tmp_path):
-    with running(tmp_path, TIGHT + "mqtt.queue_qos0_subscriptions = false\n") as node:
+    with running(tmp_path, TIGHT) as node:
         for client_id, topic, options in [
             ("siren", "alarm/#", 2),
             ("once", "alarm/#", 1),

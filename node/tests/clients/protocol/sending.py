@@ -12,7 +12,7 @@ from retained_order import GOODBYE, retain, take
 from cluster import Cluster
 
 pytestmark = [pytest.mark.timeout(240), pytest.mark.usefixtures("holdfast_only")]
-SETTINGS = "mqtt.queue_qos0_subscriptions = false\nmqtt.shared_inflight_max = 600\nmqtt.topic_alias_out_max = 32\n"
+SETTINGS = "mqtt.queue_qos0_subscriptions = true\nmqtt.shared_inflight_max = 600\nmqtt.topic_alias_out_max = 32\n"
 ALIAS, IDENTIFIER = 0x23, 0x0B
 NO_LOCAL, AS_PUBLISHED = 4, 8
 
@@ -105,8 +105,8 @@ def test_no_local_lends_nothing_to_an_overlapping_subscription(speak, name, qos)
     assert (found.qos, found.retain, values(found, IDENTIFIER)) == (0, False, [2])
 
 
-def test_a_subscription_at_qos_0_gets_what_it_missed_unless_the_setting_is_off(nodes, shared, speak, name):
-    for first, second, missed in [(shared, shared, ["a", "state", "b"]), (nodes[0], nodes[-1], ["b"])]:
+def test_a_subscription_at_qos_0_gets_what_it_missed_only_if_the_setting_is_on(nodes, shared, speak, name):
+    for first, second, missed in [(nodes[0], nodes[-1], ["a", "state", "b"]), (shared, shared, ["b"])]:
         speak(4, name, first, clean=False).subscribe(f"{name}/+", 0).subscribe(f"{name}/b", 1).send(GOODBYE).end()
         writer = speak(broker=first)
         for _ in range(2):

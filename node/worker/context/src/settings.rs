@@ -120,7 +120,7 @@ impl Default for Settings {
             shared_strategies: SharedStrategies::default(),
             inflight_max: u16::MAX,
             inflight_default: 0,
-            queue_qos0_subscriptions: true,
+            queue_qos0_subscriptions: false,
             out_bytes_max: 1 << 20,
             queued_qos0_bytes_max: 0,
             large_outputs_bytes_max: usize::MAX,

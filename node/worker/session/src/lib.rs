@@ -226,6 +226,13 @@ impl Session {
         self.durable() || is_resumed()
     }
 
+    /// The end of a partition when the client returned, as long as the session lags there since then. The records below it were
+    /// stored in its absence.
+    pub fn returned_at(&self, partition: u16) -> Option<u64> {
+        let lag = self.outbound.lags.iter().find(|lag| lag.partition == partition && lag.is_resumed)?;
+        self.client.integration.is_none().then_some(lag.fed_from)
+    }
+
     /// Whether the session group keeps subscriptions, cursor and QoS 2 states.
     pub fn durable(&self) -> bool {
         self.lifetime.is_durable()

@@ -484,7 +484,7 @@ impl Worker {
             delivery::finish_restore(conns, delivery, key, &starts, open);
             self.requests.joining.insert_resumed(conns, key);
         } else {
-            delivery::confirm_partitions(conns, delivery, key, open);
+            delivery::confirm_partitions(conns, delivery, key, starts, open);
         }
         held_connacks::release_if_ready(conns, delivery, key);
     }

@@ -64,11 +64,16 @@ pub(crate) fn read_connections(conns: &mut Connections, delivery: &Delivery, que
     for key in &question.connections {
         conns.follow_captures(*key);
         let Some(mut status) = status(conns, tails, *key) else { continue };
+        let queues_qos0 = conns.env.settings.queue_qos0_subscriptions;
         let session = conns.open_session(*key);
         status.cursor =
             question.cursor.as_ref().map(|wanted| cursor(session, tails, route, wanted.topic.as_deref()));
         if let Some(cursor) = &mut status.cursor {
             rewind_to_unsent(delivery, session, key.slot, &mut cursor.next);
+            if !queues_qos0 {
+                let returned_at = |partition| session.returned_at(partition).unwrap_or(0);
+                cursor.qos0_from = (0..route.partitions()).map(returned_at).collect();
+            }
         }
         // The receiver may have given up.
         let _ = question.found.send(status);
@@ -160,6 +165,7 @@ fn cursor(session: &Session, tails: &Tails, route: Routing, topic: Option<&str>)
     SessionCursor {
         subscriptions: subscriptions.take(SessionCursor::SUBSCRIPTIONS_MAX).collect(),
         next,
+        qos0_from: Vec::new(),
         flights: topic
             .iter()
             .flat_map(|_| outbound.flights())

@@ -56,8 +56,8 @@ fn read_sizes(conf: &Conf, settings: &mut Settings) {
 fn read_qos0(conf: &Conf, settings: &mut Settings) {
     let key = "mqtt.queue_qos0_subscriptions";
     let queues_qos0 = conf.global.switch("queue_qos0_messages", key) == Some(true);
-    settings.set(key, queues_qos0);
     if queues_qos0 && let Some(directive) = conf.global.get("queue_qos0_messages") {
+        settings.set(key, true);
         let text = format!(
             "an absent session gets no message that was published with QoS 0, so publish with QoS 1; \
              {key} keeps those also for a subscription with QoS 0, and only a bridge queues both"

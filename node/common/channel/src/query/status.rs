@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use holdfast_codec::{Qos, SubscribeOptions};
 use holdfast_node_api::answer::{Client, Cluster, DeliveryState, Subscription};
 use holdfast_node_api::page::Page;
 use holdfast_node_base::cluster_time::ClockJump;
@@ -219,6 +220,9 @@ pub struct SessionCursor {
     pub subscriptions: Vec<CursorSubscription>,
     /// Next offset to send, for each partition.
     pub next: Vec<u64>,
+    /// For each partition: nothing below this offset is sent at QoS 0, because the client was absent. Empty if all is sent.
+    #[serde(default)]
+    pub qos0_from: Vec<u64>,
     /// Partition and offset of each unacknowledged message.
     pub flights: Vec<(u16, u64)>,
     /// Unacknowledged messages that go back to their shared subscriptions if the session ends.
@@ -247,6 +251,19 @@ impl SessionCursor {
     /// Subscriptions of a cursor, at most.
     pub const SUBSCRIPTIONS_MAX: usize = 100;
 
+    /// The next offset of a partition that a plain subscription reads.
+    pub fn next_of(&self, subscription: &CursorSubscription, partition: usize) -> u64 {
+        let offset_in = |offsets: &[u64]| offsets.get(partition).copied().unwrap_or(0);
+        offset_in(&self.next).max(offset_in(&subscription.starts))
+    }
+
+    /// The first offset of a partition at which a plain subscription is still to get a message that was published with `qos`.
+    pub fn first_owed(&self, subscription: &CursorSubscription, partition: usize, qos: Qos) -> u64 {
+        let is_qos0 = subscription.qos().min(qos) == Qos::AtMostOnce;
+        let qos0_from = self.qos0_from.get(partition).copied().filter(|_| is_qos0);
+        self.next_of(subscription, partition).max(qos0_from.unwrap_or(0))
+    }
+
     /// Whether the cursor for a topic includes the subscription with this filter.
     pub fn includes(filter: &str, topic: Option<&str>) -> bool {
         topic.is_none_or(|topic| matches_filter(without_share(filter), topic))
@@ -254,6 +271,11 @@ impl SessionCursor {
 }
 
 impl CursorSubscription {
+    /// Largest QoS at which it delivers.
+    pub fn qos(&self) -> Qos {
+        SubscribeOptions::from_u8(self.options).unwrap_or_default().qos
+    }
+
     /// The Topic Filter without Share Name.
     #[doc(hidden)]
     pub fn plain(&self) -> &str {

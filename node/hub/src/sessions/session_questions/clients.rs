@@ -19,8 +19,7 @@ const FILTERS_PER_LOOK: usize = 4;
 pub(crate) fn client(record: &SessionRecord, groups: &Groups, ends: &[u64]) -> Client {
     let core = &record.core;
     let connected = core.owner.is_some();
-    let backlog =
-        record.stored_lag(groups.route, &groups.log_starts, ends).iter().map(|(_, messages)| messages).sum();
+    let backlog = groups.lag_of(record, ends).iter().map(|(_, messages)| messages).sum();
     Client {
         client_id: core.client_id.clone(),
         state: if connected { SessionState::Connected } else { SessionState::Disconnected },
@@ -91,7 +90,7 @@ pub(super) fn durable(
             let own = record.subscriptions.iter().filter(|one| !one.filter.starts_with("$share/"));
             let filters: Vec<_> =
                 own.take(SessionCursor::SUBSCRIPTIONS_MAX).map(|one| one.filter.clone()).collect();
-            let lag = record.stored_lag(groups.route, &groups.log_starts, &ends);
+            let lag = groups.lag_of(&record, &ends);
             looked += filters.len() / FILTERS_PER_LOOK;
             page.items.push(DurableSession {
                 client_id: id.to_owned(),

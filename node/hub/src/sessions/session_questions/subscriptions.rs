@@ -28,7 +28,7 @@ pub(super) fn page(
         return Some(read(sessions.scan_from(Bound::Included(start(page).0)), &filter, page, looked_max));
     };
     let record = sessions.get(client_id)?;
-    let lag = record.stored_lag(groups.route, &groups.log_starts, &groups.ends()).into_iter();
+    let lag = groups.lag_of(record, &groups.ends()).into_iter();
     let lag = Some(lag.map(|(partition, messages)| Lag { partition, messages }).collect());
     Some(RecordedSubscriptions {
         lag,

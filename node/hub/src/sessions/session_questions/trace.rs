@@ -41,10 +41,12 @@ pub(super) fn session(groups: &Groups, record: &SessionRecord, topic: Option<&st
         }
     });
     let flights = topic.iter().flat_map(|_| &window.flights);
+    let misses_qos0 = record.core.misses_qos0(groups.queues_qos0);
     let cursor = SessionCursor {
         subscriptions: subscriptions.collect(),
         // A session has no position in a partition that was opened while it was away, and maybe sealed too. The starts apply there.
         next: groups.sessions(&record.core.client_id).positions(record).to_dense(groups.route.partitions()),
+        qos0_from: if misses_qos0 { vec![u64::MAX; groups.route.partitions().into()] } else { Vec::new() },
         flights: flights.filter_map(|one| Some((u16::try_from(one.partition).ok()?, one.offset))).collect(),
         shared_flights: window.flights.iter().filter(|one| one.share.is_some() && one.qos < 2).count() as u64,
         allowed: None,

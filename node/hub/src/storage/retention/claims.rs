@@ -35,7 +35,7 @@ impl LeaderQuery for ReadClaims {
             route: groups.route,
             key: groups.meta().key(),
             below: &self.below,
-            queues_qos0: hub.maintenance.limits.queues_qos0,
+            queues_qos0: groups.queues_qos0,
             lists_members: self.lists_members,
             forgotten_before: forgotten_before(hub),
         };

@@ -151,8 +151,7 @@ impl ClaimSearch<'_> {
             return None;
         }
         let is_integration = core.configured != 0;
-        let is_absent = core.owner.is_none();
-        let except_qos0 = is_absent && !self.queues_qos0 && !is_integration;
+        let except_qos0 = core.misses_qos0(self.queues_qos0);
         let subscribed = record.subscriptions.iter().filter_map(|subscription| {
             let options = SubscribeOptions::from_u8(u8::try_from(subscription.options).ok()?).ok()?;
             let is_queued = options.qos > Qos::AtMostOnce || !except_qos0;

@@ -1,5 +1,6 @@
 //! Backlog: messages between the committed cursors and the ends of the partitions.
 
+use holdfast_codec::Qos;
 use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::{Cover, Routing};
 use holdfast_node_base::topic::bridge_state::reads_statistics;
@@ -45,20 +46,29 @@ impl SessionRecord {
     /// Number of messages after the cursor for each partition that the session reads, in order. `ends` are the next
     /// offsets. Empty for a session that follows the tail or ends with its connection.
     pub fn lag(&self, route: Routing, ends: &[u64]) -> Vec<(u32, u64)> {
-        self.stored_lag(route, &[], ends)
+        self.stored_lag(route, &[], ends, true)
     }
 
-    /// As [`SessionRecord::lag`], without the messages that retention has deleted.
+    /// As [`SessionRecord::lag`], without the messages that retention has deleted. `queues_qos0` is
+    /// `mqtt.queue_qos0_subscriptions`.
     #[doc(hidden)]
-    pub fn stored_lag(&self, route: Routing, starts: &[LogStart], ends: &[u64]) -> Vec<(u32, u64)> {
+    pub fn stored_lag(
+        &self,
+        route: Routing,
+        starts: &[LogStart],
+        ends: &[u64],
+        queues_qos0: bool,
+    ) -> Vec<(u32, u64)> {
         if !self.core.durable() || self.window.follows_tail {
             return Vec::new();
         }
         let mut firsts: SmallVec<[(u32, u64); 32]> = SmallVec::new();
+        let misses_qos0 = self.core.misses_qos0(queues_qos0);
         // A shared subscription has a cursor of its own.
         for subscription in self.subscriptions.iter().filter(|one| !one.filter.starts_with("$share/")) {
             let covered = match route.covers(&subscription.filter) {
                 Cover::None => 0..0,
+                _ if misses_qos0 && subscription.qos() == Qos::AtMostOnce => 0..0,
                 _ if reads_statistics(&subscription.filter) => 0..0,
                 // Up to feature level 6 such a filter read no partition. It gets its starts when its client returns.
                 _ if subscription.starts.is_empty() && subscription.filter.starts_with('$') => 0..0,
@@ -109,6 +119,9 @@ pub struct BacklogCount {
     /// The starts of the logs. The caller keeps them current.
     #[doc(hidden)]
     pub starts: Vec<LogStart>,
+    /// `mqtt.queue_qos0_subscriptions`.
+    #[doc(hidden)]
+    pub queues_qos0: bool,
     /// The last complete count.
     complete: BacklogSummary,
     /// Client id of the last counted session; `None` at the start.
@@ -170,7 +183,7 @@ impl BacklogCount {
             looks += LOOKS_PER_COUNT;
             let record = slot.read(id);
             let behind = record
-                .stored_lag(route, &self.starts, ends)
+                .stored_lag(route, &self.starts, ends, self.queues_qos0)
                 .iter()
                 .map(|(_, messages)| messages)
                 .sum::<u64>();

@@ -5,7 +5,7 @@
 
 use std::hash::Hasher as _;
 
-use holdfast_codec::{RetainHandling, SubscribeOptions};
+use holdfast_codec::{Qos, RetainHandling, SubscribeOptions};
 use holdfast_node_base::message::Record;
 use holdfast_node_base::message::{WillMark, WillTag};
 use holdfast_node_base::routing::hash;
@@ -182,6 +182,14 @@ pub struct Subscription {
     /// Value of `holdfast-from` for which the log was replayed last; empty: none.
     #[prost(string, tag = "5")]
     pub replayed_from: String,
+}
+
+impl Subscription {
+    /// Largest QoS at which it delivers.
+    pub(super) fn qos(&self) -> Qos {
+        let options = u8::try_from(self.options).ok().and_then(|byte| SubscribeOptions::from_u8(byte).ok());
+        options.unwrap_or_default().qos
+    }
 }
 
 /// Whether a subscription gets retained messages, by its Retain Handling. MQTT 5.0, 3.8.3.1.
@@ -510,6 +518,13 @@ impl Core {
     /// Whether the session outlives its connection.
     pub fn durable(&self) -> bool {
         self.expiry > 0
+    }
+
+    /// Whether its plain subscriptions keep nothing that would be sent at QoS 0, because its client is absent. `queues_qos0` is
+    /// `mqtt.queue_qos0_subscriptions`.
+    pub fn misses_qos0(&self, queues_qos0: bool) -> bool {
+        let is_integration = self.configured != 0;
+        self.owner.is_none() && !queues_qos0 && !is_integration
     }
 
     /// Lowest token that may still be proposed. All lower ones are settled.

@@ -76,12 +76,12 @@ fn subscriptions(env: &Environment, attached: &Attached) -> Vec<Subscription> {
 /// Whether a session can go on although the next offsets of the `open` partitions are not known. It cannot if it needs them as the
 /// starts of its subscriptions.
 pub(crate) fn can_restore_without(conns: &mut Connections, key: ConnectionKey, open: &[Partition]) -> bool {
-    let Some(OpenConnection { session, env, .. }) = conns.open_at(key.slot) else { return false };
+    let route = conns.env.context.route;
+    let Some(session) = conns.session(key) else { return false };
     let Some(restoring) = &session.requests.restoring else { return false };
     let needs_open_end = |subscription: &Subscription| {
-        let covers = env.context.route.covers(subscription.plain());
-        let needs_ends = lacks_starts(subscription) || skips_backlog(env, session, subscription);
-        needs_ends && open.iter().any(|partition| covers.contains(*partition))
+        let covers = route.covers(subscription.plain());
+        lacks_starts(subscription) && open.iter().any(|partition| covers.contains(*partition))
     };
     // An integration gets QoS 0 from the log, so it loses nothing by the wait.
     session.client.integration.is_none() && !restoring.subscriptions.iter().any(needs_open_end)
@@ -118,7 +118,7 @@ pub(crate) fn finish_restore(
     for mut subscription in subscriptions {
         if subscription.is_shared() {
             let filter = Arc::clone(&subscription.filter);
-            let starts = starts_of_share(&subscription, starts, open);
+            let starts = known_starts(&subscription, starts, open);
             delivery.subscriptions.put(conns, key, subscription);
             delivery.members.rejoin(conns, key, &filter, &starts);
             continue;
@@ -130,7 +130,7 @@ pub(crate) fn finish_restore(
         }
         if conns.open_at(key.slot).is_some_and(|open| skips_backlog(open.env, open.session, &subscription)) {
             // The record keeps the old starts, because each return moves them anew.
-            subscription.skip_to(starts, covers, route);
+            subscription.skip_to(&known_starts(&subscription, starts, open), covers, route);
         }
         for start in subscription.starts.iter().flat_map(Positions::iter) {
             let is_read = |one: &Partition| route.is_sealed(one.get()) || covers.contains(*one);
@@ -151,9 +151,9 @@ pub(crate) fn finish_restore(
     conns.resume_reading(key);
 }
 
-/// The offsets at which a shared subscription begins if its first join was interrupted: those of the barrier, and in the `open`
-/// partitions those of the SUBSCRIBE.
-fn starts_of_share(subscription: &Subscription, barrier: &Positions, open: &[Partition]) -> Positions {
+/// The offsets of the barrier, and in the `open` partitions those of the SUBSCRIBE. A subscription that skips its backlog begins
+/// there, and so does a shared one whose first join was interrupted.
+fn known_starts(subscription: &Subscription, barrier: &Positions, open: &[Partition]) -> Positions {
     if open.is_empty() {
         return barrier.clone();
     }
@@ -218,10 +218,17 @@ pub(crate) fn confirm_partitions(
     conns: &mut Connections,
     delivery: &mut Delivery,
     key: ConnectionKey,
+    barrier: &[u64],
     open: &[Partition],
 ) {
-    let Some(session) = conns.session(key) else { return };
+    let Some(OpenConnection { session, env, .. }) = conns.open_at(key.slot).filter(|open| open.key == key)
+    else {
+        return;
+    };
     let passed = delivery.unconfirmed.take_passed(key.slot, open);
+    if !passed.is_empty() {
+        skip_backlogs(env, session, barrier, &passed);
+    }
     for lag in session.outbound.lags.iter_mut().filter(|lag| passed.contains(&Partition::new(lag.partition)))
     {
         lag.reading = false;
@@ -233,6 +240,30 @@ pub(crate) fn confirm_partitions(
         request_resends(&mut sender, |partition| passed.contains(partition));
     }
     conns.schedule_catch_up(key.slot);
+}
+
+/// Moves the subscriptions that skip their backlog to the barrier, in the partitions in which that has `passed` late.
+fn skip_backlogs(env: &Environment, session: &mut Session, barrier: &[u64], passed: &[Partition]) {
+    let skipped = |start: Position| {
+        let partition = passed.iter().find(|partition| u32::from(partition.get()) == start.partition);
+        let end = partition.and_then(|partition| barrier.get(partition.index()));
+        Position { next: end.map_or(start.next, |end| start.next.max(*end)), ..start }
+    };
+    for place in 0..session.subscriptions.len() {
+        let Some(old) = &session.subscriptions[place] else { continue };
+        if skips_backlog(env, session, old) {
+            let starts = old.starts.as_ref().map(|starts| starts.iter().map(skipped).collect());
+            session.subscriptions.replace(place, Subscription { starts, ..old.clone() });
+        }
+    }
+    for partition in passed.iter().map(|partition| partition.get()) {
+        let start_of = |one: &Subscription| one.starts.as_ref()?.get(partition.into());
+        let first_start = session.plain_subscriptions().filter_map(start_of).min();
+        // No subscription reads below that, and retention may have deleted those messages.
+        if let Some((lag, first_start)) = session.outbound.lag(partition).zip(first_start) {
+            lag.next = lag.next.max(first_start);
+        }
+    }
 }
 
 /// Gives starts to a subscription that has none.

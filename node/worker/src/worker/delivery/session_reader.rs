@@ -143,11 +143,8 @@ impl BacklogReader for SessionReader<'_> {
 /// Whether a record is a retained message or a will of QoS 0 that was stored before the client returned.
 fn is_missed_qos0(session: &Session, record: &Record<'_>, origin: Origin<'_>) -> bool {
     let Some(position) = origin.position() else { return false };
-    // `fed_from` is the tail at the time of the return.
-    let is_before_return = |lag: &Lag| lag.partition == position.partition && position.offset < lag.fed_from;
     record.qos == Qos::AtMostOnce
-        && session.client.integration.is_none()
-        && session.outbound.lags.iter().any(is_before_return)
+        && session.returned_at(position.partition).is_some_and(|end| position.offset < end)
 }
 
 /// Whether a record would be sent at QoS 0 before the PUBLISH of an earlier flight.
