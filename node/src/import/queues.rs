@@ -72,10 +72,17 @@ impl<'a> Queues<'a> {
                 .messages
                 .get(&queued.message)
                 .map_or(("", 0), |message| (&message.topic, message.payload.len()));
+            // Mosquitto queues a copy for each subscription. One record of the rest reaches all of them, so the copies stay together.
+            if let Some(first_copy) = rest.last_mut().filter(|last| last.message == queued.message) {
+                first_copy.qos = first_copy.qos.max(queued.qos);
+                first_copy.retain |= queued.retain;
+                continue;
+            }
+            let follows_copy = head.last().is_some_and(|last| last.message == queued.message);
             bytes += payload;
             let can_fly = queued.qos != Qos::AtMostOnce && head.len() < FLIGHTS_MAX;
             let must_fly = queued.progress != Progress::Unsent
-                || can_fly && head.len() < HEAD_MAX && bytes <= HEAD_BYTES_MAX;
+                || can_fly && (follows_copy || head.len() < HEAD_MAX && bytes <= HEAD_BYTES_MAX);
             let is_found = || session.subscriptions.keys().any(|filter| matches_filter(filter, topic));
             let part = if !must_fly && is_found() {
                 &mut rest
@@ -114,6 +121,7 @@ impl<'a> Queues<'a> {
                 offset: at.next,
                 qos: queued.qos.get().into(),
                 stage: stage.into(),
+                subscription_id: Some(queued.subscription_id),
                 is_unsent: queued.progress == Progress::Unsent,
                 ..Flight::default()
             }

@@ -123,8 +123,8 @@ ACCEPTED = {
     # Subscriptions
     "overlapping-subscriptions": Accepted(
         Reason.SPECIFICATION,
-        "Holdfast sends one copy with the highest QoS and all identifiers [MQTT-3.3.4-2], [MQTT-3.3.4-4]. Mosquitto sends a copy "
-        "for each subscription: always in 5.0, and in 3.x with `allow_duplicate_messages`, which the test sets.",
+        "Subscriptions with the same identifier, or with none, share one copy with their highest QoS [MQTT-3.3.4-2]. Mosquitto "
+        "sends a copy for each subscription: always in 5.0, and in 3.x with `allow_duplicate_messages`, which the test sets.",
         [SUBSCRIBE, Subscribe("a", [Filter("~/a")]), PUBLISH]),
     "replaced-options": Accepted(
         Reason.MOSQUITTO_FAULT,
@@ -138,14 +138,8 @@ ACCEPTED = {
     "changed-subscription": Accepted(
         Reason.GUARANTEE,
         "A session has a position in the log and no copies (guarantee 7). So a message gets the options and identifiers that the "
-        "subscriptions have when it is sent, or sent again. Mosquitto fixes them when the message is published.",
+        "subscriptions have when it is sent. Mosquitto fixes them when the message is published.",
         [*BACKLOG, replace(SUBSCRIBE, properties={"subscription_ids": (7,)}), Acknowledge("a")]),
-    "resent-retained": Accepted(
-        Reason.SPECIFICATION,
-        "A retained message that is sent again can have the identifiers of other subscriptions that match it [MQTT-3.3.4-4]. In "
-        "mosquitto it keeps that of the subscription that asked for it.",
-        [RETAIN, replace(DURABLE, acknowledges=False), SUBSCRIBE,
-         Subscribe("a", [Filter("~/a", qos=1)], properties={"subscription_ids": (7,)}), DURABLE], is_noticed=False),
     "overwritten-retained": Accepted(
         Reason.GUARANTEE,
         "If a retained message is deleted or overwritten before a new subscription has got it, the client may get only the later "

@@ -1,7 +1,7 @@
 """Accepted differences in mosquitto's messages.
 
 Mosquitto decides which messages a session gets, and with what content. A `Session` stands between it and the client. It
-merges the copies for overlapping subscriptions, and applies the two limits that mosquitto gets wrong.
+merges the copies that have the same identifier, and applies the two limits that mosquitto gets wrong.
 """
 
 import itertools
@@ -49,8 +49,12 @@ class Delivery:
 
 
 def combine(message: Packet, copies: list[Packet]) -> Packet:
-    identifiers = tuple(sorted(number for copy in copies for number in copy.property("subscription_ids", ())))
-    return message._replace(retain=any(copy.retain for copy in copies)).with_properties(subscription_ids=identifiers or None)
+    return message._replace(retain=any(copy.retain for copy in copies))
+
+
+def identifier(message: Packet) -> int:
+    """Its Subscription Identifier, or 0."""
+    return max(message.property("subscription_ids", ()), default=0)
 
 
 class Session:
@@ -114,23 +118,27 @@ class Session:
             if len(group) > 1 and not group[0].payload and step == self.options:
                 # In the backlog of a client that returns, two empty messages look like two copies of one.
                 self.allowances.skip_step("overlapping-subscriptions")
-            for message in self.merge(client, group):
+            by_identifier = [list(same) for _, same in itertools.groupby(sorted(group, key=identifier), identifier)]
+            merged = [message for same in by_identifier for message in self.merge(client, same)]
+            # The order of the copies is open. This is Holdfast's.
+            for message in sorted(merged, key=lambda copy: copy.qos):
                 may_be_shared = not is_replay and any(match.is_shared for match in self.matching(message.topic))
                 self.waiting.append(Delivery(message, is_replay, may_be_shared, self.options.version))
                 if message.qos:
                     self.known[message.packet_id] = self.waiting[-1]
+        # Copies are sent again in the order in which the client got them.
+        self.waiting.sort(key=lambda delivery: delivery.number)
 
     def accept_again(self, client: Client, message: Packet) -> None:
         """Mosquitto repeats only the copy that was kept, and does not know whether the client has seen it."""
         delivery = self.known[message.packet_id]
         matches = [match for match in self.matching(message.topic) if not match.is_shared]
-        has_own_subscription_only = [match.identifiers for match in matches] == [message.property("subscription_ids", ())]
-        if delivery.is_replay and not has_own_subscription_only and any(match.identifiers for match in matches):
-            self.allowances.skip_step("resent-retained")
-        if copies := self.merged.get(message.packet_id):
-            if delivery.version != self.options.version:
-                # The copies on a connection of MQTT 3.x do not show their identifiers.
-                self.allowances.skip_step("overlapping-subscriptions")
+        copies = self.merged.get(message.packet_id)
+        may_have_copies = len(matches) > 1 and any(match.identifiers for match in matches)
+        if delivery.version != self.options.version and (copies or may_have_copies):
+            # The copies on a connection of MQTT 3.x do not show their identifiers.
+            self.allowances.skip_step("overlapping-subscriptions")
+        if copies:
             message = combine(message, copies)
         delivery.message = message._replace(dup=message.dup and message.packet_id in client.flights)
         self.waiting.append(delivery)
@@ -200,7 +208,9 @@ class Session:
     def end_step(self) -> list[list[Packet]]:
         """The sequences of messages whose order is promised."""
         for passed, waiting in itertools.product(self.passed, self.waiting):
-            if not passed.must_precede(waiting):
+            is_copy = (passed.message.topic, passed.message.payload) == (waiting.message.topic, waiting.message.payload)
+            # A copy at QoS 0 waits for room together with the others.
+            if not passed.must_precede(waiting) or is_copy and not passed.message.qos and not passed.is_replay:
                 self.allowances.skip_step("open-order" if passed.message.qos else "qos0-behind-backlog")
         streams = defaultdict(list)
         for delivery in self.passed:

@@ -139,6 +139,8 @@ pub enum Feature {
     OwedMessages,
     /// The times and notes by which a partition tells that a will is late.
     LateWills,
+    /// A flight has its Subscription Identifier, so a session can get a copy of a message for each one.
+    CopyPerIdentifier,
 }
 
 impl Feature {
@@ -203,7 +205,7 @@ impl Feature {
             | Self::SecretUrls
             | Self::DropOldest
             | Self::ReplaceableSessions => 17,
-            Self::ClosedDefaults | Self::OwedMessages | Self::LateWills => 18,
+            Self::ClosedDefaults | Self::OwedMessages | Self::LateWills | Self::CopyPerIdentifier => 18,
         }
     }
 
@@ -249,7 +251,7 @@ mod tests {
                 Mutes Apply StopEvents;
             17: AnyNodeNumber IntentRows MixedQos0 RetainedSurveys BackupAttempts BacklogEvents DropOldest
                 ReplaceableSessions SecretUrls;
-            18: ClosedDefaults OwedMessages LateWills;
+            18: ClosedDefaults OwedMessages LateWills CopyPerIdentifier;
         };
         for (feature, level) in pinned {
             assert_eq!(feature.level(), level, "{feature:?}");

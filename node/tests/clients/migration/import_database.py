@@ -79,6 +79,25 @@ def test_sessions_resume_with_their_queues_in_order(site):
     assert "2 retained messages, 3 sessions and 28 queued messages" in site.report
 
 
+def test_a_queue_keeps_its_copy_for_each_subscription_identifier(site):
+    place = site.at("a")
+    # The copies of the last messages lie behind the 4,096 that become flights.
+    count = 2_050
+    with site.mosquitto():
+        leave(durable(place, "flows").subscribe("q/#", 1, props=b"\x0b\x01").subscribe("q/a", 1, props=b"\x0b\x02"))
+        sender = bob(place)
+        for number in range(count):
+            sender.publish("q/a", b"%d" % number)
+    succeeds(*site.command())
+    with site.node():
+        client = durable(place, "flows", True)
+        found = [(int(one.payload), one.properties) for one in fetch(client, 2 * count)]
+        for identifier in ({0x0B: 1}, {0x0B: 2}):
+            assert [number for number, properties in found if properties == identifier] == list(range(count))
+        bob(place).publish("q/end", b"end")
+        assert client.message().payload == b"end"
+
+
 def test_open_exchanges_of_qos_2_end_exactly_once(site):
     place = site.at("a")
     with site.mosquitto():

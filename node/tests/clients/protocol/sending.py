@@ -94,7 +94,7 @@ def test_a_message_has_no_identifier_of_a_subscription_that_it_is_not_for(speak,
     assert values(reader.message(), IDENTIFIER) == [1]
     reader.subscribe(f"{name}/live", 1, props=identifier(3))
     reader = speak(5, name, clean=False)
-    assert [values(reader.message(), IDENTIFIER) for _ in range(2)][1] == [1]
+    assert [values(reader.message(), IDENTIFIER) for _ in range(2)] == [[2], [1]]
 
 
 @pytest.mark.parametrize("qos", [0, 1])

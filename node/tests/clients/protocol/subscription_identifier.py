@@ -18,10 +18,7 @@ def test_overlapping_subscriptions_are_all_named(connect, name):
     subscriber.subscribe(f"{name}/a", 1, SubscriptionIdentifier=2)
     publisher = connect()
     publisher.publish(f"{name}/a", "x", 1)
-    found = list(subscriber.message().properties.SubscriptionIdentifier)
-    if len(found) == 1:  # a broker may also send one copy for each subscription
-        found += subscriber.message().properties.SubscriptionIdentifier
-    assert sorted(found) == [1, 2]
+    assert sorted(subscriber.message().properties.SubscriptionIdentifier for _ in range(2)) == [[1], [2]]
     publisher.publish(f"{name}/b", "fence", 1)
     assert subscriber.message().topic == f"{name}/b"
 

@@ -67,6 +67,8 @@ pub struct Receiver {
     pub retain_as_published: bool,
     /// Their Subscription Identifiers [MQTT-3.3.4-3].
     pub ids: SmallVec<[u32; 2]>,
+    /// Whether they differ in their identifiers, or only some have one. The session then gets [`copies_of_record`].
+    pub has_copies: bool,
     /// The shared subscription that assigned the message, for a member's session.
     pub share: Option<Arc<str>>,
     /// Proof that the client may receive the message.
@@ -84,6 +86,7 @@ impl Receiver {
             no_local: options.no_local,
             retain_as_published: options.retain_as_published,
             ids: subscription.id.map_or_else(Default::default, |id| std::iter::once(id).collect()),
+            has_copies: false,
             share: None,
             authorized,
         }
@@ -101,7 +104,10 @@ impl Receiver {
         self.qos = self.qos.max(options.qos);
         self.no_local |= options.no_local;
         self.retain_as_published |= options.retain_as_published;
-        self.ids.extend(subscription.id);
+        if self.has_copies || self.ids.first() != subscription.id.as_ref() {
+            self.has_copies = true;
+            self.ids.extend(subscription.id);
+        }
     }
 }
 
@@ -115,24 +121,44 @@ pub fn receiver_of_record(
     position: Option<LogPosition>,
     ignore_filters: bool,
 ) -> Option<Receiver> {
-    let is_own_message = session.publisher == record.publisher;
-    let gets_record = |subscription: &&Subscription| {
-        let has_started = position.is_none_or(|position| {
-            // It has no start in a sealed partition that it has drained, or that is older than it.
-            subscription.starts.as_ref().is_some_and(|starts| {
-                starts
-                    .get(position.partition.into())
-                    .map_or(starts.is_empty(), |start| position.offset >= start)
-            })
-        });
-        // [MQTT-3.8.3-3]
-        let is_excluded = is_own_message && subscription.options.no_local;
-        has_started && !is_excluded
-    };
+    let gets_record = |subscription: &&Subscription| gets_record(session, subscription, record, position);
     if ignore_filters {
         return merge_all(session, slot, record.topic, session.plain_subscriptions().filter(gets_record));
     }
     merge_all(session, slot, record.topic, session.subscriptions.matching(record.topic).filter(gets_record))
+}
+
+/// As [`receiver_of_record`], but one receiver for each Subscription Identifier, and one for the subscriptions without.
+pub fn copies_of_record(
+    session: &Session,
+    slot: u32,
+    record: &Record<'_>,
+    position: Option<LogPosition>,
+) -> Vec<Receiver> {
+    let mut matching = Vec::from_iter(session.subscriptions.matching(record.topic));
+    matching.retain(|subscription| gets_record(session, subscription, record, position));
+    matching.sort_by_key(|subscription| subscription.id);
+    let by_id = matching.chunk_by(|one, next| one.id == next.id);
+    by_id.filter_map(|same| merge_all(session, slot, record.topic, same.iter().copied())).collect()
+}
+
+/// Whether a subscription that matches a record gets it, by its start and No Local.
+#[inline(always)]
+fn gets_record(
+    session: &Session,
+    subscription: &Subscription,
+    record: &Record<'_>,
+    position: Option<LogPosition>,
+) -> bool {
+    let has_started = position.is_none_or(|position| {
+        // It has no start in a sealed partition that it has drained, or that is older than it.
+        subscription.starts.as_ref().is_some_and(|starts| {
+            starts.get(position.partition.into()).map_or(starts.is_empty(), |start| position.offset >= start)
+        })
+    });
+    // [MQTT-3.8.3-3]
+    let is_excluded = subscription.options.no_local && session.publisher == record.publisher;
+    has_started && !is_excluded
 }
 
 /// A session as the receiver of a retained message, to which neither starts nor No Local apply.

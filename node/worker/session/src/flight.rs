@@ -1,6 +1,5 @@
 //! One message of QoS 1 or 2 on its way to the client.
 
-use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use holdfast_codec::Qos;
@@ -60,17 +59,17 @@ pub struct Flight {
     pub retained: Option<Box<str>>,
     /// The shared subscription that assigned it.
     pub share: Option<Arc<str>>,
-    /// Subscription Options with which it is sent, as one byte.
+    /// Subscription Options with which it is sent, as one byte; 0: they are not known.
     pub options: u8,
     /// Whether it belongs to a replay of the log.
     pub replayed: bool,
-    /// Whether it was imported from a queue, and never sent.
+    /// Whether it was never sent: it was imported from a queue, or is a copy that has had no room.
     pub is_unsent: bool,
     /// Whether it is a dead letter that this session takes by acknowledging it.
     pub takes_letter: bool,
-    /// Subscription Identifier with which it began, if it is for one subscription alone.
+    /// The Subscription Identifier that it is for; 0: for the subscriptions without one. `None`: for all that match.
     #[doc(hidden)]
-    pub subscription_id: Option<NonZeroU32>,
+    pub subscription_id: Option<u32>,
 }
 
 /// Source of a message that waits for its commit.
@@ -124,10 +123,10 @@ impl Flight {
         }
     }
 
-    /// Whether one subscription has asked for it. Any other message is for all plain subscriptions that match.
+    /// Whether it comes from the record of its session, which does not have its options.
     #[doc(hidden)]
-    pub fn is_of_one_subscription(&self) -> bool {
-        self.share.is_some() || self.retained.is_some() || self.replayed
+    pub fn is_resumed(&self) -> bool {
+        self.options == 0
     }
 
     #[doc(hidden)]
@@ -154,6 +153,8 @@ impl Flight {
             share: self.share.as_deref().map(str::to_owned),
             replayed: self.replayed,
             is_unsent: self.is_unsent,
+            // The name of a shared subscription gives its identifier.
+            subscription_id: self.subscription_id.filter(|_| self.share.is_none()),
         })
     }
 }

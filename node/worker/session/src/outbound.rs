@@ -46,7 +46,7 @@ pub struct Outbound {
     pub reserved: u64,
     /// Partitions in which the session lags behind its worker's tail.
     pub lags: Vec<Lag>,
-    /// Numbers of unfinished flights of a resumed session whose messages are still to be sent again.
+    /// Numbers of the flights whose PUBLISH waits for the window: those of a resumed session, and further copies of a message.
     pub resend: VecDeque<u64>,
     /// Retained messages that new subscriptions have still to get.
     pub retained_replays: VecDeque<RetainedReplay>,
@@ -97,7 +97,7 @@ impl Outbound {
                 replayed: flight.replayed,
                 is_unsent: flight.is_unsent,
                 takes_letter: false,
-                subscription_id: None,
+                subscription_id: flight.subscription_id,
             });
             if flight.stage() == Stage::Published {
                 outbound.resend.push_back(number);
@@ -131,6 +131,12 @@ impl Outbound {
         self.window.has_room(self.flights.len(), self.flights.bytes())
             && self.resend.is_empty()
             && self.next_reserved()
+    }
+
+    /// Whether so many flights can begin at once, also beyond the window.
+    pub fn has_identifiers_for(&self, count: usize) -> bool {
+        let in_use = self.flights.len() + count;
+        in_use <= usize::from(u16::MAX) && self.counter + in_use as u64 <= self.reserved
     }
 
     /// Whether another flight may be sent again. The client may accept fewer at a time than it did before [MQTT-3.3.4-9].
@@ -203,6 +209,26 @@ impl Outbound {
     #[inline]
     pub fn last_flight_waits(&self) -> bool {
         matches!(self.flights.last(), Some(Flight { step: Step::Committing(_), .. }))
+    }
+
+    /// An unsent flight has got room. Returns whether its PUBLISH now waits for a commit, as that of a new flight would.
+    pub fn commit_before_first_publish(&mut self, number: u64) -> bool {
+        let previous = number.checked_sub(1).and_then(|previous| self.flights.get(previous));
+        let follows_waiting = previous.is_some_and(|flight| matches!(flight.step, Step::Committing(_)));
+        let must_wait = |flight: &&mut Flight| flight.is_unsent && (flight.exactly_once || follows_waiting);
+        let Some(flight) = self.flights.get(number).filter(must_wait) else { return false };
+        // The next owner must know that the client may hold this identifier.
+        flight.is_unsent = false;
+        flight.step = Step::Committing(self.commit.next());
+        self.commit.urgent = true;
+        true
+    }
+
+    /// Whether the message of a flight that is sent again has still to be read.
+    pub fn awaits_resend_read(&mut self) -> bool {
+        self.resend
+            .iter()
+            .any(|number| self.flights.get(*number).is_some_and(|flight| flight.source.is_none()))
     }
 
     /// Whether the PUBLISH of a flight has still to be written.
@@ -392,8 +418,8 @@ impl Outbound {
     /// Whether the PUBLISH of a retained message waits for a commit.
     #[doc(hidden)]
     pub fn is_committing_retained(&self) -> bool {
-        let mut waiting =
-            self.flights().rev().take_while(|flight| matches!(flight.step, Step::Committing(_)));
+        let begun = self.flights().rev().skip_while(|flight| flight.is_unsent);
+        let mut waiting = begun.take_while(|flight| matches!(flight.step, Step::Committing(_)));
         waiting.any(|flight| flight.retained.is_some())
     }
 

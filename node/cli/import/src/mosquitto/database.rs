@@ -91,6 +91,17 @@ pub struct Queued {
     pub retain: bool,
     /// How far the delivery is.
     pub progress: Progress,
+    /// Subscription Identifier of the delivery; 0: none.
+    pub subscription_id: u32,
+}
+
+/// The properties of a message, or of its delivery to one session.
+#[derive(Debug, Default)]
+struct Properties {
+    /// Those that subscribers get as they are.
+    forwarded: Vec<u8>,
+    /// 0: none.
+    subscription_id: u32,
 }
 
 /// How far the delivery of a message is.
@@ -151,9 +162,9 @@ fn skip_padding(rest: &mut &[u8], texts: [u16; 2]) -> Result<(), Damage> {
 }
 
 /// Checks a block of properties by the codec, as part of a PUBLISH to the topic `t`.
-fn forwarded(block: &[u8]) -> Result<Vec<u8>, Damage> {
+fn properties(block: &[u8]) -> Result<Properties, Damage> {
     if block.is_empty() {
-        return Ok(Vec::new());
+        return Ok(Properties::default());
     }
     let (mut packet, mut length) = (vec![0x30], block.len() + 3);
     while length > 0 {
@@ -163,7 +174,8 @@ fn forwarded(block: &[u8]) -> Result<Vec<u8>, Damage> {
     packet.extend(b"\0\x01t".iter().chain(block));
     match decode(&packet, Version::V5, Side::Client, &Limits::WIDEST) {
         Ok(Some((Packet::Publish(publish), _))) if publish.payload.is_empty() => {
-            Ok(publish.properties.forward.into_owned())
+            let subscription_id = publish.properties.subscription_ids.first().copied().unwrap_or(0);
+            Ok(Properties { forwarded: publish.properties.forward.into_owned(), subscription_id })
         }
         _ => Err(Damage::Invalid("a property")),
     }
@@ -235,8 +247,15 @@ impl Database {
         let (publisher, _user, topic) =
             (text(rest, id_bytes)?, take(rest, user_bytes.into())?, text(rest, topic_bytes)?);
         let payload = take(rest, payload_bytes as usize)?.to_vec();
-        let message =
-            Message { publisher, topic, qos, retain, expires_at, payload, properties: forwarded(rest)? };
+        let message = Message {
+            publisher,
+            topic,
+            qos,
+            retain,
+            expires_at,
+            payload,
+            properties: properties(rest)?.forwarded,
+        };
         self.messages
             .insert(number, message)
             .map_or(Ok(()), |_| Err(Damage::Invalid("the number of a message")))
@@ -263,9 +282,10 @@ impl Database {
             (1, _) => &mut session.outgoing,
             _ => return Err(Damage::Invalid("the direction of a message")),
         };
-        queue.push(Queued { message, packet_id, qos, retain: retain_and_dup & 0xf0 != 0, progress });
-        // The rest is a Subscription Identifier, which the subscriptions give again.
-        forwarded(rest).map(drop)
+        let retain = retain_and_dup & 0xf0 != 0;
+        let subscription_id = properties(rest)?.subscription_id;
+        queue.push(Queued { message, packet_id, qos, retain, progress, subscription_id });
+        Ok(())
     }
 
     fn read_subscription(&mut self, rest: &mut &[u8]) -> Result<(), Damage> {

@@ -33,7 +33,7 @@ const DIRECTIVES: &[(Scope, &str, Outcome, &str)] = &[
         NotNeeded, "the node handles this automatically"),
     (Global, "memory_limit", NotSupported, "set memory_max, which also counts the caches"),
     (Global, "upgrade_outgoing_qos", NeedsConsent, "the QoS of a message is never raised; publish with the QoS that subscribers need"),
-    (Global, "allow_duplicate_messages", NeedsConsent, "a client gets a message once; use Subscription Identifiers to see which filters matched"),
+    (Global, "allow_duplicate_messages", NeedsConsent, "overlapping subscriptions share one copy of a message, unless they have different Subscription Identifiers"),
     (Global, "check_retain_source", NotSupported, "a retained message stays when its publisher loses its permissions; delete it in the console"),
     (Global, "enable_control_api", NotSupported, "use the admin API"),
     (Global, "clientid_prefixes", NeedsConsent, "use `holdfast block add pattern`, or give each user its client ids"),

@@ -238,9 +238,13 @@ pub struct Flight {
     /// Whether it belongs to a replay of the log, so that it carries its position.
     #[prost(bool, tag = "8")]
     pub replayed: bool,
-    /// Whether it was imported from a queue, and never sent.
+    /// Whether it was never sent: it was imported from a queue, or is a copy that has had no room.
     #[prost(bool, tag = "9")]
     pub is_unsent: bool,
+    /// The Subscription Identifier that it is for; 0: for the subscriptions without one. `None`: for all that match, or for its
+    /// shared subscription. From feature level 18 on.
+    #[prost(uint32, optional, tag = "10")]
+    pub subscription_id: Option<u32>,
 }
 
 /// Retained messages that are still to be sent for a new subscription.

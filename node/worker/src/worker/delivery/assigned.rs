@@ -272,6 +272,7 @@ fn send_assignment(
             no_local: false,
             retain_as_published: options.retain_as_published,
             ids: (assign.id > 0).then_some(assign.id).into_iter().collect(),
+            has_copies: false,
             share: Some(Arc::clone(&assign.share)),
             authorized,
         };

@@ -23,6 +23,7 @@ mod stored;
 pub(crate) mod taken_letters;
 mod integration_queue;
 mod qos0_queues;
+mod copies;
 mod large_outputs;
 mod encoded;
 pub(crate) mod event_backlog;
@@ -385,7 +386,12 @@ impl Delivery {
             stored,
             authorized: receiver.authorized,
         };
-        match sender.send(message, options) {
+        let sent = if receiver.has_copies {
+            sender.reborrow().send_copies(message, receiver, options)
+        } else {
+            sender.send(message, options)
+        };
+        match sent {
             Ok(_) => holds::drop_older_retained(sender.open.session, receiver, record, origin),
             Err(_) if class == SendClass::Lossless => return Offer::Full,
             Err(Blocked::RateLimit) => {

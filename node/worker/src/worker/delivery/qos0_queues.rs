@@ -13,6 +13,7 @@ use holdfast_node_context::environment::Now;
 use holdfast_node_session::Session;
 use holdfast_node_tail::origin::Origin;
 
+use super::copies::copies_for;
 use super::encoded::{EncodedMessage, SharedRecord};
 use crate::worker::connection::conn::List;
 use crate::worker::connection::connections::Connections;
@@ -97,6 +98,12 @@ impl Qos0Queues {
     ) {
         let slot = receiver.slot;
         let record = message.record();
+        if receiver.has_copies
+            && let Some(open) = conns.open_at(slot)
+        {
+            let copies = copies_for(&open, receiver, record, origin.position());
+            return copies.iter().for_each(|copy| self.push(conns, copy, message, origin));
+        }
         let is_early = origin.position().is_none()
             && conns.session_at(slot).is_some_and(|session| receiver.is_unstarted(session, record.topic));
         let has_room = if is_early {

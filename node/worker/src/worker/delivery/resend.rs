@@ -1,5 +1,5 @@
 //! Messages of a resumed session that the client did not acknowledge. They are read and sent again in order, before any
-//! new one [MQTT-4.4.0-1].
+//! new one [MQTT-4.4.0-1]. Copies of a message that have had no room wait in the same queue.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -156,13 +156,21 @@ pub(super) fn send_resends(conns: &mut Connections, delivery: &mut Delivery, slo
         };
         let Some(source) = flight.source.take() else { return false };
         let (packet_id, offset, qos) = (flight.packet_id, flight.offset, flight.qos());
+        let is_unsent = flight.is_unsent;
         let has_room = has_room_for(&mut sender, &source, offset, qos);
         sender.open.session.outbound.get(number).expect("just seen").source = Some(source);
         if !has_room {
             return false;
         }
         sender.open.session.outbound.resend.pop_front();
-        sender.transmit(packet_id, SendClass::Resend);
+        let awaits_commit =
+            sender.open.session.durable() && sender.open.session.outbound.commit_before_first_publish(number);
+        if !awaits_commit {
+            sender.transmit(packet_id, SendClass::Resend);
+        }
+        if is_unsent {
+            sender.open.window_changed();
+        }
     }
     true
 }

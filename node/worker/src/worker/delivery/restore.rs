@@ -234,8 +234,8 @@ pub(crate) fn confirm_partitions(
         lag.reading = false;
         lag.fed_from = delivery.tails.next(lag.partition);
     }
-    // While resends wait no new flight begins, so all flights are those of the last connection.
-    let has_resends = !session.outbound.resend.is_empty();
+    // While resends are read no new flight begins, so all flights are those of the last connection.
+    let has_resends = session.outbound.awaits_resend_read();
     if let Some(mut sender) = delivery.sender_of(conns, key).filter(|_| has_resends) {
         request_resends(&mut sender, |partition| passed.contains(partition));
     }

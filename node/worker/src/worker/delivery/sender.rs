@@ -4,13 +4,12 @@
 //! the log starts a lag, and a replay waits. A rule of delivery belongs here. If it concerns QoS 0, `Session::is_direct` must be
 //! false for the sessions that it applies to.
 
-use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_codec::{AckKind, PacketId, Qos, ReasonCode, SubscribeOptions, encode_ack};
 use holdfast_node_access::AuthorizedDelivery;
-use holdfast_node_backlog::receiver::{Receiver, receiver_of_record, receiver_of_retained};
+use holdfast_node_backlog::receiver::{Receiver, copies_of_record, receiver_of_record, receiver_of_retained};
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::{Dropped, MessageResult};
@@ -20,6 +19,7 @@ use holdfast_node_channel::dropped_deliveries::{DropCause, DroppedDelivery};
 use holdfast_node_session::{AliasesOut, Flight, Step};
 use holdfast_node_tail::origin::LogPosition;
 
+use super::copies::copies_for;
 use super::encoded::{ClientForm, EncodedMessage, PublishForm};
 use super::integration_queue;
 use super::large_outputs::{LargeOutputs, content_bytes, is_shared};
@@ -72,6 +72,8 @@ pub(super) enum SendClass {
     Queued { is_charged: bool },
     /// A flight of an earlier connection. The limits admitted it then, and it must come first [MQTT-4.4.0-1].
     Resend,
+    /// One of the copies of a message. The limits have admitted them together.
+    Copy,
 }
 
 /// How one session gets a message.
@@ -90,7 +92,32 @@ pub(super) struct SendOptions<'a> {
     pub(super) authorized: AuthorizedDelivery,
 }
 
+impl SendOptions<'_> {
+    /// [`Flight::subscription_id`]. A plain message without an identifier needs none, which keeps the stored windows small.
+    #[inline(always)]
+    fn identifier_of_flight(&self) -> Option<u32> {
+        let is_for_all_matching =
+            self.class != SendClass::Copy && matches!(self.stored, Some(Stored::Log(_)));
+        match self.ids {
+            [] if !is_for_all_matching => Some(0),
+            [id] => Some(*id),
+            _ => None,
+        }
+    }
+}
+
 impl SessionSender<'_> {
+    /// For a cold function. If that took this sender, the hot path would have to keep it in memory.
+    #[inline(always)]
+    pub(super) fn reborrow(&mut self) -> SessionSender<'_> {
+        SessionSender {
+            open: self.open.reborrow(),
+            large: self.large,
+            queues: self.queues,
+            members: self.members,
+        }
+    }
+
     /// The only check of room. A session whose message can wait is woken when the obstacle has gone. `source` is the memory in
     /// which a stored message lies.
     #[inline(always)]
@@ -147,7 +174,7 @@ impl SessionSender<'_> {
             SendClass::Queued { is_charged: false } if !open.is_within_rate_limits() => {
                 return Err(Blocked::RateLimit);
             }
-            SendClass::Queued { .. } | SendClass::Resend => {}
+            SendClass::Queued { .. } | SendClass::Resend | SendClass::Copy => {}
         }
         if has_window { Ok(()) } else { Err(Blocked::Window) }
     }
@@ -186,7 +213,9 @@ impl SessionSender<'_> {
             _ => qos_max.min(record.qos),
         };
         let source = stored.map(Stored::bytes);
-        self.room(class, qos, message, source)?;
+        if class != SendClass::Copy {
+            self.room(class, qos, message, source)?;
+        }
         let mut form = PublishForm { qos, retain, dup: false, ids, packet_id: None, authorized };
         if let Some(stored) = stored
             && qos > Qos::AtMostOnce
@@ -204,6 +233,36 @@ impl SessionSender<'_> {
         Ok(self.emit(message, form, class, source, || stored.map_or(0, Stored::stamp)))
     }
 
+    /// As [`SessionSender::send`], with a copy for each Subscription Identifier of the receiver.
+    ///
+    /// All copies begin or none does, because a cursor cannot stand between them. Those beyond the window wait as unsent flights.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn send_copies(
+        &mut self,
+        message: &mut EncodedMessage<'_>,
+        receiver: &Receiver,
+        options: SendOptions<'_>,
+    ) -> Result<SendOutcome, Blocked> {
+        let record = message.record();
+        let copies = copies_for(&self.open, receiver, record, options.stored.map(Stored::position));
+        let qos = options.stored.map_or(Qos::AtMostOnce, |_| options.qos_max.min(record.qos));
+        if qos > Qos::AtMostOnce {
+            let outbound = &self.open.session.outbound;
+            let would_overtake = copies[0].qos == Qos::AtMostOnce && outbound.has_unwritten_flight();
+            if would_overtake || !outbound.has_identifiers_for(copies.len()) {
+                return Err(Blocked::Window);
+            }
+        }
+        self.room(options.class, qos, message, options.stored.map(Stored::bytes))?;
+        for copy in &copies {
+            let retain = copy.retain_as_published && record.retain;
+            let class = SendClass::Copy;
+            self.send(message, SendOptions { class, qos_max: copy.qos, retain, ids: &copy.ids, ..options })?;
+        }
+        Ok(SendOutcome::Sent)
+    }
+
     /// Takes a message into flight. Returns its identifier if the PUBLISH may follow at once.
     #[inline(always)]
     fn start_flight(
@@ -215,31 +274,36 @@ impl SessionSender<'_> {
     ) -> Option<PacketId> {
         let is_durable = self.open.session.durable();
         let outbound = &mut self.open.session.outbound;
+        let is_unsent = options.class == SendClass::Copy && !outbound.has_room();
         let packet_id = outbound.take_id();
         let exactly_once = qos == Qos::ExactlyOnce;
         // The next owner of the session must know the identifier of a QoS 2 message. QoS 1 stays behind it [MQTT-4.6.0-1].
-        let awaits_commit = is_durable && (exactly_once || outbound.last_flight_waits());
+        let awaits_commit = is_durable && !is_unsent && (exactly_once || outbound.last_flight_waits());
         let LogPosition { partition, offset } = stored.position();
-        outbound.push(Flight {
+        let number = outbound.push(Flight {
             packet_id: packet_id.get(),
             partition,
             exactly_once,
             offset,
             bytes: u32::try_from(record.topic.len() + content_bytes(record)).unwrap_or(u32::MAX),
             step: if awaits_commit { Step::Committing(outbound.commit.next()) } else { Step::Published },
-            source: awaits_commit.then(|| stored.to_source()),
+            source: (awaits_commit || is_unsent).then(|| stored.to_source()),
             retained: matches!(stored, Stored::Retained(_)).then(|| record.topic.into()),
             share: options.share.cloned(),
             options: SubscribeOptions { retain_as_published: options.retain, ..SubscribeOptions::new(qos) }
                 .to_u8(),
             replayed: matches!(stored, Stored::Replayed(_)),
-            is_unsent: false,
+            is_unsent,
             takes_letter: is_durable && record.dead_letter_source().is_some(),
-            subscription_id: options.ids.first().copied().and_then(NonZeroU32::new),
+            subscription_id: options.identifier_of_flight(),
         });
         outbound.commit.urgent |= awaits_commit;
+        if is_unsent {
+            outbound.resend.push_back(number);
+            self.open.schedule_catch_up();
+        }
         self.open.window_changed();
-        (!awaits_commit).then_some(packet_id)
+        (!awaits_commit && !is_unsent).then_some(packet_id)
     }
 
     /// Sends a flight of the last connection again that its dispatcher has assigned anew [MQTT-4.4.0-1]. There is room for it.
@@ -265,9 +329,8 @@ impl SessionSender<'_> {
         let is_retained = flight.retained.is_some();
         let had_retain = is_retained
             || SubscribeOptions::from_u8(flight.options).is_ok_and(|options| options.retain_as_published);
-        // The record of a session has no identifiers, so a resent flight gets those of today's subscriptions.
-        let kept_id =
-            (class != SendClass::Resend && flight.is_of_one_subscription()).then_some(flight.subscription_id);
+        let kept_id = flight.subscription_id;
+        let is_resumed = flight.is_resumed();
         let share = flight.share.clone();
         // Replayed and imported messages are older than the subscriptions that get them.
         let precedes_starts = flight.replayed || record.extension.is_queued();
@@ -283,18 +346,24 @@ impl SessionSender<'_> {
             };
         };
         let slot = self.open.key.slot;
-        // [MQTT-3.3.4-3]
-        let receiver = match share {
-            Some(share) => session.subscription(&share).map(|shared| Receiver::of(slot, shared, authorized)),
-            None if is_retained => receiver_of_retained(session, slot, record.topic),
-            None => receiver_of_record(session, slot, &record, position, false),
+        // What the flight does not know comes from today's subscriptions [MQTT-3.3.4-3].
+        let receiver = match (share, kept_id) {
+            (_, Some(_)) if !is_resumed => None,
+            (Some(share), _) => {
+                session.subscription(&share).map(|shared| Receiver::of(slot, shared, authorized))
+            }
+            (None, _) if is_retained => receiver_of_retained(session, slot, record.topic),
+            (None, Some(id)) => copies_of_record(session, slot, &record, position)
+                .into_iter()
+                .find(|copy| copy.ids.first().copied().unwrap_or(0) == id),
+            (None, None) => receiver_of_record(session, slot, &record, position, false),
         };
         let ids = match kept_id {
-            Some(id) => id.map(NonZeroU32::get).into_iter().collect(),
+            Some(id) => (id > 0).then_some(id).into_iter().collect(),
             None => receiver.as_ref().map(|receiver| receiver.ids.clone()).unwrap_or_default(),
         };
         let as_published = record.extension.is_queued()
-            || dup && receiver.is_some_and(|receiver| receiver.retain_as_published);
+            || is_resumed && receiver.is_some_and(|receiver| receiver.retain_as_published);
         let retain = had_retain || as_published && record.retain;
         let message = if dup {
             // Its delivery has begun, so it is completed even with nothing left of its interval [MQTT-4.3.3-7].
@@ -344,13 +413,7 @@ impl SessionSender<'_> {
                 .then_some(0)
         };
         let Some(shared_bytes) = shared_bytes else {
-            let mut sender = SessionSender {
-                open: open.reborrow(),
-                large: self.large,
-                queues: self.queues,
-                members: self.members,
-            };
-            sender.discard_too_large(message.record().topic, form.packet_id);
+            self.reborrow().discard_too_large(message.record().topic, form.packet_id);
             return SendOutcome::Discarded;
         };
         *open.output.delivered = open.output.delivered.wrapping_add(1);
