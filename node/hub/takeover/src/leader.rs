@@ -366,7 +366,7 @@ impl OpenRequest {
             return Stage::Committed;
         }
         if let Some(mut attached) = sessions.attached(client_id) {
-            attached.will_place = wills.place_of(cx.view.publisher(client_id));
+            attached.will_place = wills.place_of(&self.message.attach, cx);
             let fits = cx.is_own(*new) || attached.encoded_len() <= PART_BYTES;
             self.reply(if fits { MessageKind::Attached(attached) } else { self.next_part(&attached) }, cx);
         }
