@@ -164,7 +164,9 @@ def test_an_integration_from_the_earliest_message_gets_none_of_a_queue(site, own
 def test_the_node_grows_to_three_and_the_queue_outlives_it(site):
     queue(site, 4_200)
     addresses = free_addresses(3)
-    seeds, config = ("--seeds", ",".join(addresses)), f'access.password_file = "{site.folder}/users"'
+    seeds = ("--seeds", ",".join(addresses))
+    # The further nodes need the settings that the import has written for the first one.
+    config = f'access.password_file = "{site.folder}/users"\nmqtt.queue_qos0_subscriptions = true'
     nodes = [SiteBroker(site.folder, *seeds), *(Broker(site.folder / name, *seeds, config=config) for name in "23")]
     with contextlib.ExitStack() as stack:
         for node, address in zip(nodes, addresses, strict=True):
