@@ -126,7 +126,7 @@ differential *args: rocksdb
     {{env}} {{build_programs}}
     {{env}} scripts/differential.sh "$@"
 
-# Upgrade three and five nodes of earlier commits or tags to this one under load (default: each release since 0.2.0)
+# Upgrade three and five nodes of earlier commits or tags to this one under load (default: the release before)
 [group("Other programs")]
 upgrade-test *commit: rocksdb
     @scripts/tools.sh pytest

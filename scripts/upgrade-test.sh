@@ -1,12 +1,13 @@
 #!/bin/sh
 # Tries a rolling upgrade under load: three and five nodes of an earlier commit become nodes of this one, and one goes back in
-# between. Run it through scripts/env.sh.
+# between. With a commit that is too old for that, it tries the upgrade with one stop.
+# Run it through scripts/env.sh.
 #
-#   scripts/upgrade-test.sh [COMMIT...]    commits or tags (default: the releases that upgrade node by node)
+#   scripts/upgrade-test.sh [COMMIT...]    commits or tags (default: the release before this one)
 set -eu
 root=$(cd "$(dirname "$0")/.." && pwd)
 (cd "$root" && cargo build --workspace --bins --examples)
-[ $# -gt 0 ] || set -- 80d465c ca304a1e 62c16269 c3d6eb9a 7d4bb589
+[ $# -gt 0 ] || set -- 7d4bb589
 export HOLDFAST_NEW="$CARGO_TARGET_DIR/debug/holdfast"
 export PYTHONPATH="$root/.tools/python:$root/node/tests/clients/helpers" PYTHONDONTWRITEBYTECODE=1
 cd "$root/packaging/upgrade"

@@ -1,12 +1,9 @@
 """Three or five nodes of an earlier version become nodes of this one under load, and one goes back in between."""
 
 import itertools
-import json
 import os
 import threading
 import time
-import urllib.error
-import urllib.request
 
 import broker
 import pytest
@@ -16,6 +13,8 @@ from real_fleet import RealFleet
 
 OLD, NEW = os.environ["HOLDFAST_OLD"], os.environ["HOLDFAST_NEW"]
 PATIENCE = 60
+# A cluster below this feature level upgrades with one stop.
+PREVIOUS_LEVEL = 17
 
 
 class Load(threading.Thread):
@@ -63,14 +62,13 @@ class Load(threading.Thread):
             time.sleep(0.05)
 
 
-def subscribe_by_api(node):
-    """Status of a request that needs feature level 3."""
-    request = urllib.request.Request(f"http://{node.http}/api/v1/clients/diver/subscriptions",
-                                     json.dumps({"filter": "sand"}).encode(), {"Content-Type": "application/json"})
-    try:
-        return urllib.request.urlopen(request, timeout=PATIENCE).status
-    except urllib.error.HTTPError as error:
-        return error.code
+def level(node):
+    return node.get("/api/v1/cluster")[2]["feature_level"]
+
+
+def add_replaying_role(node):
+    """Status of a request that needs feature level 18."""
+    return broker.call(node, "PUT", "access/roles/historian", {"rules": [], "replay": True})[0]
 
 
 def check_all_nodes(nodes):
@@ -84,8 +82,7 @@ def check_all_nodes(nodes):
         assert [client.payload() for client in clients] == ["wave"] * len(nodes)
     for client in clients:
         client.disconnect()
-    # The first node is new. It must not write an entry that stops an old one.
-    assert subscribe_by_api(nodes[0]) in (204, 409)
+    assert broker.call(nodes[0], "POST", "clients/diver/subscriptions", {"filter": "sand"})[0] == 204
     for path in ("cluster", "health", "rates", "topics", "settings", "clients/diver", "messages", "audit"):
         assert nodes[0].get(f"/api/v1/{path}")[0] == 200, path
 
@@ -105,6 +102,12 @@ def cluster_of_both_versions(directory, count):
     return cluster
 
 
+def start_old_cluster(cluster):
+    """Returns its feature level."""
+    cluster.start()
+    return broker.until(lambda: level(cluster.nodes[0]), lambda found: found > 1)
+
+
 def restart(node, program):
     node.stop()
     os.environ["HOLDFAST_BIN"] = program
@@ -116,7 +119,7 @@ def restart(node, program):
 
 
 def wait_for_shares(node):
-    """Waits until each partition is on three nodes. Earlier versions keep it on all."""
+    """Waits until each partition is on three nodes."""
     until = time.monotonic() + PATIENCE
     while any(len(partition["replicas"]) != 3 for partition in node.get("/api/v1/cluster")[2]["partitions"]):
         assert time.monotonic() < until, "the nodes keep more than their share"
@@ -128,7 +131,8 @@ def test_a_rolling_upgrade_and_a_way_back_lose_nothing(tmp_path, count):
     os.environ["HOLDFAST_BIN"] = OLD
     cluster = cluster_of_both_versions(tmp_path, count)
     try:
-        cluster.start()
+        if start_old_cluster(cluster) < PREVIOUS_LEVEL:
+            pytest.skip("the old version upgrades with one stop")
         nodes = cluster.nodes
         diver = Client(nodes[0], "diver", session=True).connect()
         assert diver.subscribe("kelp/#", 1) == 1
@@ -143,8 +147,10 @@ def test_a_rolling_upgrade_and_a_way_back_lose_nothing(tmp_path, count):
                 fleet.wait_for_more()
                 restart(nodes[node], program)
                 check_all_nodes(nodes)
+                if node < count - 1:
+                    assert add_replaying_role(nodes[0]) == 409, "this row would stop an old node"
             load.wait_for_more()
-            assert subscribe_by_api(nodes[0]) == 204, "the feature level has risen"
+            broker.until(lambda: add_replaying_role(nodes[0]), lambda status: status == 204)
             wait_for_shares(nodes[0])
             load.wait_for_more()
             check_all_nodes(nodes)
@@ -167,22 +173,42 @@ def test_a_rolling_upgrade_and_a_way_back_lose_nothing(tmp_path, count):
         cluster.stop()
 
 
-def test_kafka_views_and_rights_wait_for_the_last_old_node(tmp_path):
-    changes = {"kafka/views/kelp": {"topics": ["kelp/#"]}, "access/roles/lag": {"kafka_groups": "read"}}
+def test_beside_nodes_that_are_too_old_a_new_one_harms_nothing_and_a_majority_shuts_them_out(tmp_path):
     os.environ["HOLDFAST_BIN"] = OLD
     cluster = cluster_of_both_versions(tmp_path, 3)
+    first, second, last = nodes = cluster.nodes
+
+    def start_new(node):
+        node.stop()
+        os.environ["HOLDFAST_BIN"] = NEW
+        node.spawn()
+
     try:
-        cluster.start()
-        *others, last = cluster.nodes
-        if max(node["feature_level"] for node in last.get("/api/v1/cluster")[2]["nodes"]) >= 12:
-            pytest.skip("the old version has views")
-        for node in others:
-            restart(node, NEW)
-            for path, body in changes.items():
-                status, answer = broker.call(node, "PUT", path, body)
-                assert status == 409 and answer["code"] == "feature_level", (path, answer)
+        old_level = start_old_cluster(cluster)
+        if old_level >= PREVIOUS_LEVEL:
+            pytest.skip("the old version upgrades node by node")
+        diver = Client(first, "diver", session=True).connect()
+        assert diver.subscribe("kelp", 1) == 1
+        diver.publish("reef", "sharp", 1, retain=True)
+        diver.disconnect()
+
+        start_new(first)
+        broker.until(first.readiness, lambda answer: "stop all nodes" in str(answer))
+        broker.until(lambda: "".join(first.lines), lambda log: "no protocol version in common" in log)
+        Client(last, "publisher").connect().publish("kelp", "beside a new node", 1)
+        restart(first, OLD)
+        assert level(first) == old_level
+        check_all_nodes(nodes)
+
+        start_new(first)
+        start_new(second)
+        broker.until(first.readiness, lambda answer: answer and answer["ready"])
+        broker.until(last.readiness, lambda answer: not answer["ready"])
+        Client(first, "publisher").connect().publish("kelp", "beside an old node", 1)
+        assert level(last) == old_level
         restart(last, NEW)
-        for path, body in changes.items():
-            broker.until(lambda: broker.call(last, "PUT", path, body), lambda found: found[0] == 204, PATIENCE)
+        check_all_nodes(nodes)
+        diver = Client(last, "diver", session=True).connect()
+        assert [diver.payload(), diver.payload()] == ["beside a new node", "beside an old node"]
     finally:
         cluster.stop()

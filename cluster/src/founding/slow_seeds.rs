@@ -28,6 +28,7 @@ impl Asker {
             node_uuid: "kelp".to_owned(),
             start_number: 1,
             address: String::new(),
+            protocol_min: crate::link::PROTOCOLS.0,
         };
         let dir = tempfile::tempdir().expect("a folder");
         let key = dir.path().join("link.key");

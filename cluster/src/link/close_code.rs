@@ -49,7 +49,7 @@ codes! {
     /// The nodes belong to different clusters.
     OtherCluster = 8, "the nodes belong to different clusters";
     /// The nodes have no protocol version in common.
-    Protocol = 9, "the nodes have no protocol version in common";
+    Protocol = 9, "the nodes have no protocol version in common; upgrade the one with the earlier release";
     /// The certificate does not name the node that uses it.
     Certificate = 10, "the certificate does not name this node";
     /// Two directories use the same node id.

@@ -84,6 +84,8 @@ pub(super) fn start(
         peer.set_connected(&connection, &identified.hello, &shared.inbox).inspect_err(|code| {
             code.close(&connection);
         })?;
+    // The oldest version may have risen since the hello was checked.
+    peer.close_below_protocol(shared.local_node().protocol_min, &shared.inbox);
     shared.clear_warnings(&peer.address());
     info!(node = %peer.node, address = %connection.remote_address(), "cluster link: connected");
     let conn = PeerConnection { shared: shared.clone(), peer: peer.clone(), connection, generation };

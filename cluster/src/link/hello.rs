@@ -6,8 +6,9 @@ use holdfast_log::NodeId;
 
 use super::close_code::CloseCode;
 
-/// Oldest and newest protocol version of this program.
-pub const PROTOCOLS: (u32, u32) = (2, 2);
+/// Oldest and newest protocol version of this program. Releases from 0.2.0 to 0.6.0 all speak version 2, so the hub allows it only
+/// in a cluster whose feature level has shut out all but 0.6.0.
+pub const PROTOCOLS: (u32, u32) = (2, 3);
 /// Maximum size of a hello in bytes. Small, because the sender is not identified yet.
 pub(super) const HELLO_BYTES_MAX: usize = 4 << 10;
 /// Addresses of other nodes in one hello. So many host names of the greatest length fit.
@@ -24,6 +25,8 @@ pub struct LocalNode {
     pub start_number: u64,
     /// Address that other nodes should dial.
     pub address: String,
+    /// Oldest protocol version that it accepts now, within [`PROTOCOLS`].
+    pub protocol_min: u32,
 }
 
 /// Purpose of a connection.
@@ -95,7 +98,7 @@ impl Hello {
     pub(super) fn new(local_node: &LocalNode, purpose: Purpose) -> Self {
         let (cluster_id, node) = local_node.identity.clone().unzip();
         Self {
-            protocol_min: PROTOCOLS.0,
+            protocol_min: local_node.protocol_min,
             protocol_max: PROTOCOLS.1,
             cluster_id: cluster_id.unwrap_or_default(),
             node_id: node.map_or(0, NodeId::get),
@@ -138,7 +141,7 @@ impl Hello {
         local_node: &LocalNode,
         allowed_nodes: &AllowedNodes,
     ) -> Result<(), CloseCode> {
-        if self.protocol_min > PROTOCOLS.1 || self.protocol_max < PROTOCOLS.0 {
+        if self.protocol_min > PROTOCOLS.1 || self.protocol_max < local_node.protocol_min {
             return Err(CloseCode::Protocol);
         }
         if let (Some(node), AllowedNodes::Only(nodes)) = (self.node(), allowed_nodes)
@@ -175,6 +178,7 @@ mod tests {
             node_uuid: format!("uuid of {node}"),
             start_number: 1,
             address: String::new(),
+            protocol_min: PROTOCOLS.0,
         }
     }
 
@@ -192,7 +196,7 @@ mod tests {
         );
         let other = Hello { cluster_id: "other".to_owned(), ..hello.clone() };
         assert_eq!(other.check(&local_node(1), &AllowedNodes::Any), Err(CloseCode::OtherCluster));
-        let newer = Hello { protocol_min: 3, protocol_max: 4, ..hello.clone() };
+        let newer = Hello { protocol_min: 4, protocol_max: 5, ..hello.clone() };
         assert_eq!(newer.check(&local_node(1), &AllowedNodes::Any), Err(CloseCode::Protocol));
         let older = Hello { protocol_min: 1, protocol_max: 1, ..hello.clone() };
         assert_eq!(older.check(&local_node(1), &AllowedNodes::Any), Err(CloseCode::Protocol));

@@ -216,6 +216,11 @@ impl Link {
         }
     }
 
+    /// See [`Net::set_protocol_min`].
+    pub fn set_protocol_min(&self, version: u32) {
+        self.shared.set_protocol_min(version);
+    }
+
     /// Queues a frame, see [`Net::send`].
     ///
     /// # Errors
@@ -311,6 +316,10 @@ impl Net for Link {
 
     fn checks_lineage(&self, node: NodeId) -> bool {
         self.shared.peer(node).is_some_and(|peer| peer.checks_lineage())
+    }
+
+    fn set_protocol_min(&mut self, version: u32) {
+        Link::set_protocol_min(self, version);
     }
 
     fn bulk_senders(&self) -> Vec<NodeId> {

@@ -162,6 +162,9 @@ pub trait Net {
     /// Replaces the list of peers. Connections to other nodes are closed.
     fn set_peers(&mut self, peers: Vec<Peer>);
 
+    /// Sets the oldest protocol version that peers may speak. Connections to older ones are closed before it returns.
+    fn set_protocol_min(&mut self, _version: u32) {}
+
     /// Whether the process that has answered last as this node compares the lineages of data directories.
     #[doc(hidden)]
     fn checks_lineage(&self, _node: NodeId) -> bool {

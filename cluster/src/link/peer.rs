@@ -70,6 +70,8 @@ struct MainConnection {
     connection: quinn::Connection,
     start_number: u64,
     uuid: String,
+    /// Newest protocol version of the peer.
+    protocol_max: u32,
 }
 
 /// Packet counters of QUIC connections.
@@ -206,6 +208,7 @@ impl PeerState {
             connection: connection.clone(),
             start_number: hello.start_number,
             uuid: hello.node_uuid.clone(),
+            protocol_max: hello.protocol_max,
         });
         self.generation.store(status.generations, Ordering::Release);
         inbox.push(Incoming::Up { node: self.node, start_number: hello.start_number }, CHANGE_BYTES);
@@ -218,6 +221,14 @@ impl PeerState {
         let mut status = self.lock();
         if self.generation() == Some(generation) {
             self.disconnect(&mut status, CloseCode::Done, inbox);
+        }
+    }
+
+    /// Closes the main connection if the peer speaks only older protocol versions.
+    pub(super) fn close_below_protocol(&self, version: u32, inbox: &Inbox) {
+        let mut status = self.lock();
+        if status.main.as_ref().is_some_and(|main| main.protocol_max < version) {
+            self.disconnect(&mut status, CloseCode::Protocol, inbox);
         }
     }
 

@@ -83,6 +83,13 @@ impl Shared {
         lock(&self.local_node).address = address;
     }
 
+    /// Refuses the nodes that speak only older versions from now on, and closes their connections.
+    pub(super) fn set_protocol_min(&self, version: u32) {
+        if std::mem::replace(&mut lock(&self.local_node).protocol_min, version) < version {
+            self.peers().values().for_each(|peer| peer.state.close_below_protocol(version, &self.inbox));
+        }
+    }
+
     pub(super) fn peers(&self) -> MutexGuard<'_, HashMap<NodeId, PeerTask>> {
         lock(&self.peers)
     }

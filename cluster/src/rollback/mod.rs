@@ -163,6 +163,10 @@ impl Net for CheckedNet {
         self.net.set_peers(peers);
     }
 
+    fn set_protocol_min(&mut self, version: u32) {
+        self.net.set_protocol_min(version);
+    }
+
     fn bulk_senders(&self) -> Vec<NodeId> {
         self.net.bulk_senders()
     }

@@ -17,6 +17,7 @@ use crate::groups::error::HubError;
 use crate::groups::state_machines::Applied;
 use crate::groups::table::group_kind;
 use crate::kafka;
+use crate::membership::feature_level;
 use crate::membership::members::last_serving_member_refusal;
 use crate::proposals::on_commit::{OnApplied, OnCommit};
 use crate::queries::subscription_changes;
@@ -251,6 +252,8 @@ impl Hub {
             }
             MetaOutcome::LevelRaised(level) => {
                 tracing::info!(level, "the cluster's feature level is raised");
+                // A forced raise comes before the request for a boot epoch.
+                self.lease.request_again();
                 // The status may now name the last renewal.
                 self.peers.send_status_soon();
                 for (op, answer) in self.access.take_waiting() {
@@ -279,6 +282,8 @@ impl Hub {
             }
             MetaOutcome::Recovered => self.recovered(),
         }
+        // A boot that this operation has granted has sent nothing yet.
+        self.shut_out_old_releases();
         if let Some(OnCommit::NodeAction(reply)) = tag {
             // The receiver may have given up.
             let _ = reply.send(answer);
@@ -319,6 +324,15 @@ impl Hub {
             }
             // Its shared subscriptions have no dispatcher until their groups have moved.
             self.groups.leaders.balance_soon();
+        }
+    }
+
+    /// Links only to the releases that the feature level lets this one run beside, and gives up a boot epoch of an older cluster.
+    pub(crate) fn shut_out_old_releases(&mut self) {
+        let meta = self.groups.meta();
+        self.peers.net().set_protocol_min(feature_level::protocol_min(meta, self.groups.node));
+        if self.nodes.forced_raise(meta).is_some() {
+            self.stop_serving(&feature_level::full_stop_advice(meta));
         }
     }
 

@@ -35,7 +35,7 @@ use crate::groups::table::Groups;
 use crate::integrations::Integrations;
 use crate::kafka::KafkaRelay;
 use crate::lockstep::Lockstep;
-use crate::membership::feature_level::KnownLevel;
+use crate::membership::feature_level::{KnownLevel, full_stop_advice};
 use crate::membership::lease::BootLease;
 use crate::membership::members::{ClusterNodes, LocalNode};
 use crate::membership::placement::{PlacementPlanner, PlacementSettings};
@@ -245,6 +245,13 @@ pub fn open(config: HubConfig) -> Result<OpenedHub, OpenError> {
     hub.workers.interval = CommitInterval::new(config.commit_interval);
     hub.nodes.local.level.check(hub.groups.meta())?;
     hub.access.load(hub.groups.meta(), &mut hub.integrations, &mut hub.workers);
+    hub.shut_out_old_releases();
+    if !single_node && hub.nodes.forced_raise(hub.groups.meta()).is_some() {
+        tracing::warn!(
+            "this node waits for a majority of its own version: {}",
+            full_stop_advice(hub.groups.meta())
+        );
+    }
     hub.update_peers();
     if single_node {
         serve_as_single_node(&mut hub)?;

@@ -113,6 +113,10 @@ impl Net for SharedLink {
         self.0.checks_lineage(node)
     }
 
+    fn set_protocol_min(&mut self, version: u32) {
+        self.0.set_protocol_min(version);
+    }
+
     fn bulk_senders(&self) -> Vec<NodeId> {
         self.0.bulk_senders()
     }
@@ -318,6 +322,8 @@ impl FormationContext<'_> {
             node_uuid,
             start_number: next_start_number(&config.data_dir, self.clock.wall())?,
             address: config.cluster.advertise.clone().unwrap_or_else(|| address.to_owned()),
+            // The hub raises it when it has read the feature level.
+            protocol_min: link::PROTOCOLS.0,
         };
         let settings =
             LinkConfig { socket, certificates, certificates_check: CERTIFICATES_CHECK, local_node, seed };

@@ -36,6 +36,7 @@ fn local_node(cluster: &str, node: u64, start_number: u64) -> LocalNode {
         node_uuid: format!("uuid of {node}"),
         start_number,
         address: String::new(),
+        protocol_min: PROTOCOLS.0,
     }
 }
 

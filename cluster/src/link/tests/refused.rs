@@ -100,6 +100,28 @@ fn invalid_frames_close_only_their_own_connection_with_the_right_code() {
 }
 
 #[test]
+fn a_peer_of_an_older_protocol_is_closed_and_refused_once_the_oldest_version_has_risen() {
+    let (mut node, _unused_port) = node_under_test(loopback_key());
+    let older = &Hello { protocol_max: PROTOCOLS.0, ..hello() };
+    let link = &node.link;
+    let ended = raw(&loopback_key(), link.address(), |connection| async move {
+        let mut recv = send_hello(&connection, older).await.expect("hello is sent");
+        recv.read_chunk(1024, true).await.expect("a hello comes back");
+        link.set_protocol_min(PROTOCOLS.1);
+    });
+    assert_eq!(code(&ended), Some(CloseCode::Protocol), "{ended}");
+    node.up(1);
+    node.down(1);
+    let ended = raw(&loopback_key(), node.link.address(), |connection| async move {
+        let _recv = send_hello(&connection, older).await;
+        connection.closed().await;
+    });
+    assert_eq!(code(&ended), Some(CloseCode::Protocol), "{ended}");
+    node.pump(Duration::ZERO);
+    assert!(node.seen.is_empty(), "{:?}", node.seen);
+}
+
+#[test]
 fn each_invalid_hello_closes_with_its_code() {
     let (mut node, _unused_port) = node_under_test(loopback_key());
     let cases = [

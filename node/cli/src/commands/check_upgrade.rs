@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use holdfast_node_access::{DatabaseUrl, TokenSettings, is_self_asserted};
 use holdfast_node_api::format::{listed, printable};
-use holdfast_node_base::feature::Feature;
+use holdfast_node_base::feature::{Feature, PREVIOUS_LEVEL};
 use serde_json::{Value, json};
 
 use super::access::encode;
@@ -24,6 +24,10 @@ const NOT_CHECKED: [&str; 6] = [
 /// Clients and subscriptions that are read. A cluster can have millions.
 const SAMPLE_ITEMS: usize = 10_000;
 
+/// What is not checked in an older cluster.
+const NEEDS_PREVIOUS_LEVEL: &str =
+    "what the new defaults will refuse: see \"Upgrade steps\" in the changelog";
+
 /// Returns the report, and whether it lists anything.
 ///
 /// # Errors
@@ -33,6 +37,18 @@ pub fn check_upgrade(api: &ApiClient) -> Result<(String, bool), CallError> {
     if cluster["feature_level"].as_u64() >= Some(Feature::ClosedDefaults.level().into()) {
         api.set_result(json!({ "items": [], "not_checked": [] }));
         return Ok(("The cluster is already upgraded.".to_owned(), false));
+    }
+    // The releases before 0.6.0 lack some of the routes below.
+    if let Some(level) = cluster["feature_level"].as_u64().filter(|level| *level < PREVIOUS_LEVEL.into()) {
+        let effect = format!(
+            "The cluster is at feature level {level}, and a rolling upgrade needs level {PREVIOUS_LEVEL}"
+        );
+        let cure =
+            "stop all nodes before you start the new version; or upgrade to 0.6.0 first, and check again";
+        api.set_result(
+            json!({ "items": [{ "effect": effect, "cure": cure }], "not_checked": [NEEDS_PREVIOUS_LEVEL] }),
+        );
+        return Ok((format!("{effect}\n  Cure: {cure}\n\nNot checked: {NEEDS_PREVIOUS_LEVEL}"), true));
     }
     let mut check = Check { api, settings: api.get("/api/v1/settings")?, found: Vec::new() };
     let providers = check.list("access/providers")?;

@@ -2,9 +2,15 @@
 //!
 //! The leader of the meta group raises it when the last node was upgraded. A node that knows a lower level does not
 //! serve.
+//!
+//! This version writes the forms of [`PREVIOUS_LEVEL`] without asking. So in a cluster below that level it requests no boot epoch,
+//! and links only to nodes of its own version. A majority of those raises the level at once, and the others stay shut out.
 
 use std::time::Duration;
 
+use holdfast_cluster::link::PROTOCOLS;
+use holdfast_log::NodeId;
+use holdfast_node_base::feature::PREVIOUS_LEVEL;
 use holdfast_node_state::meta::{FeatureLevel, Meta};
 
 use crate::groups::error::HubError;
@@ -44,7 +50,15 @@ impl KnownLevel {
             return None;
         }
         self.proposed_at = Some(now);
-        Some(FeatureLevel { level })
+        Some(FeatureLevel { level, forced_below: 0 })
+    }
+
+    /// The raise that has to come before a boot epoch of `node`, if an earlier release has left the cluster below [`PREVIOUS_LEVEL`].
+    pub(crate) fn forced_raise(&self, meta: &Meta, node: NodeId) -> Option<FeatureLevel> {
+        // A new cluster is at level 1 too, but none of its nodes has reported less than this one knows.
+        let is_old = meta.level() < PREVIOUS_LEVEL && meta.presumed_level() < self.known;
+        (is_old && has_reached_join(meta, node))
+            .then_some(FeatureLevel { level: self.known, forced_below: PREVIOUS_LEVEL })
     }
 
     /// Checks that this node knows the feature level of the cluster.
@@ -55,4 +69,24 @@ impl KnownLevel {
         let (found, known) = (meta.level(), self.known);
         if found > known || self.refused { Err(HubError::Level { found, known }) } else { Ok(()) }
     }
+}
+
+/// The oldest protocol version that the peers of `node` may speak. It is the newest one whenever [`KnownLevel::forced_raise`] is due.
+pub(crate) fn protocol_min(meta: &Meta, node: NodeId) -> u32 {
+    let may_have_previous_release = meta.level() == PREVIOUS_LEVEL || !has_reached_join(meta, node);
+    if may_have_previous_release { PROTOCOLS.0 } else { PROTOCOLS.1 }
+}
+
+/// Whether this replica has the row of its own node. Until then a node that has joined may see a level of long ago.
+fn has_reached_join(meta: &Meta, node: NodeId) -> bool {
+    meta.node(node.get()).is_some()
+}
+
+/// Why a node does not serve while it waits for [`KnownLevel::forced_raise`], and what the operator can do.
+pub(crate) fn full_stop_advice(meta: &Meta) -> String {
+    format!(
+        "the cluster is at feature level {}, and a rolling upgrade needs level {PREVIOUS_LEVEL}: stop all nodes and start this \
+         version on each, or start the earlier version on this node again",
+        meta.level()
+    )
 }

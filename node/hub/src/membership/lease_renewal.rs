@@ -46,6 +46,8 @@ impl LeaderQuery for RenewLease {
 /// Requests, renews and checks leases.
 pub(crate) fn advance_lease(hub: &mut Hub) {
     hub.check_lease();
+    // A snapshot of the meta group may have changed the level.
+    hub.shut_out_old_releases();
     hub.clock.settle(hub.groups.meta().count());
     if hub.clock.is_behind() {
         hub.stop_serving(

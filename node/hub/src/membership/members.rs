@@ -18,7 +18,8 @@ use holdfast_node_base::metrics::forget_peer;
 use holdfast_node_base::routing::{META, Routing};
 use holdfast_node_channel::query::{NodeAction, NodeRefusal};
 use holdfast_node_state::meta::{
-    Boot, ClusterKey, Drain, Founding, Join, Meta, MetaKind, NodeChange, PlacementOp, Recover, Remove,
+    Boot, ClusterKey, Drain, FeatureLevel, Founding, Join, Meta, MetaKind, NodeChange, PlacementOp, Recover,
+    Remove,
 };
 use holdfast_node_time::millis;
 
@@ -88,12 +89,12 @@ impl ClusterNodes {
     }
 
     /// The operation that leads to a boot epoch for this node: its boot, or before it the founding of the cluster,
-    /// its recovery, or the end of this node's drain.
+    /// its recovery, the raise of an old feature level, or the end of this node's drain.
     pub(crate) fn boot_request(&self, meta: &Meta, nonce: String) -> MetaKind {
         let own = &self.local.identity;
-        match meta.founding() {
-            None => self.founding(),
-            Some(founding) if self.is_recovering(meta) => {
+        match (meta.founding(), self.forced_raise(meta)) {
+            (None, _) => self.founding(),
+            (Some(founding), _) if self.is_recovering(meta) => {
                 let (former, cluster_id) = (founding.cluster_id.clone(), own.cluster_id.clone());
                 let others =
                     self.initial_members.iter().map(|member| member.node).filter(|node| *node != own.node_id);
@@ -104,11 +105,10 @@ impl ClusterNodes {
                     cluster_id,
                 })
             }
+            (_, Some(raise)) => MetaKind::RaiseLevel(raise),
             // A drained node sends a request only after `BootLease::begin_undrain`.
-            Some(_) if meta.is_draining(own.node_id) => {
-                MetaKind::Drain(Drain { node: own.node_id, on: false })
-            }
-            Some(_) => MetaKind::Boot(Boot {
+            _ if meta.is_draining(own.node_id) => MetaKind::Drain(Drain { node: own.node_id, on: false }),
+            _ => MetaKind::Boot(Boot {
                 node: own.node_id,
                 uuid: own.node_uuid.clone(),
                 version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -117,6 +117,11 @@ impl ClusterNodes {
                 level: self.local.level.get(),
             }),
         }
+    }
+
+    /// The raise that this node waits for, if the cluster is too old for a rolling upgrade.
+    pub(crate) fn forced_raise(&self, meta: &Meta) -> Option<FeatureLevel> {
+        self.local.level.forced_raise(meta, NodeId::new(self.local.identity.node_id))
     }
 
     /// Whether the meta group has not applied the recovery of this directory yet.

@@ -25,6 +25,7 @@ use serde::de::DeserializeOwned;
 
 use crate::groups::group_reports::GroupReport;
 use crate::groups::table::{Groups, ReplicaCounts};
+use crate::membership::feature_level::full_stop_advice;
 use crate::membership::lease::BootLease;
 use crate::membership::members::{ClusterNodes, NodeUsage};
 use crate::peers::link::Peers;
@@ -197,6 +198,9 @@ impl ClusterView<'_> {
     fn not_serving_reason(&self) -> Option<String> {
         if self.lease.serving() {
             return None;
+        }
+        if self.nodes.forced_raise(self.groups.meta()).is_some() {
+            return Some(full_stop_advice(self.groups.meta()));
         }
         if let Some(stage) = self.groups.meta().reshapes().stage() {
             return Some(format!("the cluster is being reshaped (step {} of 4)", stage as i32 + 1));

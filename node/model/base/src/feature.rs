@@ -7,6 +7,9 @@
 /// versions do not know.
 pub const LEVEL: u32 = 18;
 
+/// Feature level of the release before this one. Only a cluster at this level upgrades node by node.
+pub const PREVIOUS_LEVEL: u32 = 17;
+
 /// Something that nodes know from one feature level on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {

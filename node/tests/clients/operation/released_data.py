@@ -112,20 +112,28 @@ def check(node, part):
     assert (message.payload, message.retain, message.properties) == (bytes(5000), True, [(3, b"kelp")])
 
 
+def set_clocks_after(monkeypatch, disk, file):
+    """Sessions expire and delayed messages become due, so the clocks show an hour after this unpacked file was written."""
+    with disk.faults.open("r+b") as faults:
+        faults.write(struct.pack("q", int((file.stat().st_mtime + 3600 - time.time()) * 1e9)))
+    for name, value in disk.environment.items():
+        monkeypatch.setenv(name, value)
+
+
+def disk_with_clock(directory):
+    disk = Disk(directory)
+    disk.environment["LD_PRELOAD"] += " " + os.environ.get("LD_PRELOAD", "")
+    return disk
+
+
 @pytest.fixture
 def unpack(monkeypatch, tmp_path):
-    disk = Disk(tmp_path)
-    disk.environment["LD_PRELOAD"] += " " + os.environ.get("LD_PRELOAD", "")
+    disk = disk_with_clock(tmp_path)
 
     def run(commit, directory):
         subprocess.run(["tar", "-xzf", ARCHIVES / f"{commit}.tar.gz", "-C", directory], check=True)
         if commit != "ca304a1e":
-            # Sessions expire and delayed messages become due, so the clocks show an hour after the archive was written.
-            written = (directory / "single/data/IDENTITY").stat().st_mtime
-            with disk.faults.open("r+b") as file:
-                file.write(struct.pack("q", int((written + 3600 - time.time()) * 1e9)))
-            for name, value in disk.environment.items():
-                monkeypatch.setenv(name, value)
+            set_clocks_after(monkeypatch, disk, directory / "single/data/IDENTITY")
 
     return run
 
@@ -236,6 +244,14 @@ def test_a_cluster_of_layout_1_is_converted_from_a_majority_and_the_other_nodes_
         cluster.stop()
 
 
+def pack(name, directory):
+    """Archives the data directories and backups below a directory."""
+    with tarfile.open(ARCHIVES / f"{name}.tar.gz", "w:gz") as archive:
+        for path in sorted([*directory.glob("*/data/**/*"), *directory.glob("*/*.backup"), *directory.glob("backup/**/*")]):
+            if path.is_file() and not path.name.startswith(("LOG", "OPTIONS", "operator.key")):
+                archive.add(path, path.relative_to(directory))
+
+
 def write_archive(commit, directory):
     single = Cluster(directory, 0)
     single.nodes = [Broker(directory / "single")]
@@ -261,10 +277,7 @@ def write_archive(commit, directory):
                 held += LEVELS[commit].fill(node, part)
             finally:
                 end()
-    with tarfile.open(ARCHIVES / f"{commit}.tar.gz", "w:gz") as archive:
-        for path in sorted([*directory.glob("*/data/**/*"), *directory.glob("*/*.backup")]):
-            if path.is_file() and not path.name.startswith(("LOG", "OPTIONS", "operator.key")):
-                archive.add(path, path.relative_to(directory))
+    pack(commit, directory)
 
 
 if __name__ == "__main__":

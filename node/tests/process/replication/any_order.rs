@@ -106,15 +106,10 @@ fn node_2_joins_after_node_3_and_the_cluster_survives_the_loss_of_node_1() {
 }
 
 #[test]
-fn a_lower_number_joins_after_an_upgrade_and_its_replica_is_recovered_in_place() {
-    let (mut cluster, dir) = with_first_node(|cluster| cluster.home(0).set_fault("feature-level=16"));
+fn the_replica_of_a_lower_number_that_has_joined_is_recovered_in_place() {
+    let (mut cluster, dir) = with_first_node(|_| {});
     cluster.start(0);
     cluster.start(2);
-    let text = refusal(&cluster, 1);
-    assert!(text.contains("needs feature level 17") && text.contains("Upgrade all its nodes"), "{text}");
-    cluster.stop(0);
-    cluster.home(0).set_fault("feature-level=17");
-    cluster.start(0);
     cluster.start(1);
     wait_for_votes(&mut cluster, &[1, 2, 3]);
 

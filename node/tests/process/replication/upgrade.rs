@@ -100,43 +100,43 @@ fn publish(client: &mut Client, number: u32) -> bool {
 #[test]
 fn a_rolling_upgrade_under_load_loses_nothing_and_there_is_no_way_back() {
     let mut cluster = Cluster::three_with(|cluster| {
-        (0..3).for_each(|number| cluster.home(number).set_fault("feature-level=1"));
+        (0..3).for_each(|number| cluster.home(number).set_fault("feature-level=17"));
     });
     let (mut diver, _) = connect(cluster.node(0).mqtt, "diver").expect("it is let in");
     diver.subscribe("kelp/#", 1);
     drop(diver);
-    assert_eq!(levels(cluster.node(1)), (1, vec![1; 3]));
+    eventually("the level is raised", || levels(cluster.node(1)) == (17, vec![17; 3]));
     let addresses = (0..3).map(|number| cluster.node(number).mqtt).collect();
     let load = Load::begin(addresses);
     for number in 0..3 {
         // A node that stops disconnects its clients first.
         cluster.stop(number);
         load.set_addresses(&mut cluster);
-        cluster.home(number).set_fault("feature-level=2");
+        cluster.home(number).set_fault("feature-level=18");
         cluster.start(number);
         cluster.wait_well();
         load.set_addresses(&mut cluster);
         if number < 2 {
             let (level, known) = levels(cluster.node(number));
-            assert_eq!((level, known[number]), (1, 2), "not before the last");
-            let (status, answer) = add_user(cluster.node(number));
+            assert_eq!((level, known[number]), (17, 18), "not before the last");
+            let (status, answer) = add_replaying_role(cluster.node(number));
             assert_eq!((status, answer["code"].as_str()), (409, Some("feature_level")), "{answer}");
         }
     }
     eventually("the level is raised", || {
-        (0..3).all(|number| levels(cluster.node(number)) == (2, vec![2; 3]))
+        (0..3).all(|number| levels(cluster.node(number)) == (18, vec![18; 3]))
     });
     let (stored, longest) = load.end();
     // A stop hands leaders over, so nobody waits for a silence to be noticed: far below this, but for the machine.
     assert!(longest < Duration::from_secs(10), "a publish took {longest:?}");
 
     cluster.stop(1);
-    cluster.home(1).set_fault("feature-level=1");
+    cluster.home(1).set_fault("feature-level=17");
     let status = cluster.spawn(1).exit();
     assert_eq!(status.code(), Some(1));
     let text = cluster.node(1).trace.text();
     assert!(
-        text.contains("the cluster is at feature level 2, and this version knows levels up to 1"),
+        text.contains("the cluster is at feature level 18, and this version knows levels up to 17"),
         "{text}"
     );
 
@@ -150,38 +150,37 @@ fn a_rolling_upgrade_under_load_loses_nothing_and_there_is_no_way_back() {
     }
     assert_eq!(seen, (0..stored).collect());
 
-    cluster.home(1).set_fault("feature-level=2");
+    cluster.home(1).set_fault("feature-level=18");
     cluster.start(1);
-    let (status, answer) = add_user(cluster.node(1));
-    assert_eq!(status, 200, "{answer}");
-    let login = Some(("ann", answer["password"].as_str().expect("it is generated")));
+    let (status, answer) = add_replaying_role(cluster.node(1));
+    assert_eq!(status, 204, "{answer}");
     for number in 0..3 {
-        let mut client = cluster.node(number).open(5);
-        assert_eq!(client.connect(Connect { login, ..Connect::clean("ann") }).1, 0, "node {number}");
+        let (_, role) = request(cluster.node(number), "GET", "/api/v1/access/roles/historian", "");
+        assert_eq!(role["replay"], true, "node {number}");
     }
 }
 
-/// Stores a user, which needs feature level 2.
-fn add_user(node: &Node) -> (u16, serde_json::Value) {
-    request(node, "PUT", "/api/v1/access/users/ann", "{}")
+/// Stores a role that needs feature level 18.
+fn add_replaying_role(node: &Node) -> (u16, serde_json::Value) {
+    request(node, "PUT", "/api/v1/access/roles/historian", r#"{"rules": [], "replay": true}"#)
 }
 
 #[test]
 fn a_node_that_knows_less_than_the_cluster_does_not_join_it() {
     let mut cluster = Cluster::three_with(|cluster| {
-        (0..3).for_each(|number| cluster.home(number).set_fault("feature-level=3"));
+        (0..3).for_each(|number| cluster.home(number).set_fault("feature-level=18"));
     });
-    eventually("the level is raised", || levels(cluster.node(0)) == (3, vec![3; 3]));
+    eventually("the level is raised", || levels(cluster.node(0)) == (18, vec![18; 3]));
     let number = cluster.add();
-    cluster.home(number).set_fault("feature-level=2");
+    cluster.home(number).set_fault("feature-level=17");
     let status = cluster.spawn(number).exit();
     assert_eq!(status.code(), Some(1));
     let text = cluster.node(number).trace.text();
     assert!(
-        text.contains("the cluster is at feature level 3, and this version knows levels up to 2"),
+        text.contains("the cluster is at feature level 18, and this version knows levels up to 17"),
         "{text}"
     );
-    cluster.home(number).set_fault("feature-level=4");
+    cluster.home(number).set_fault("feature-level=19");
     cluster.start(number);
-    eventually("it is one of them", || levels(cluster.node(0)) == (3, vec![3, 3, 3, 4]));
+    eventually("it is one of them", || levels(cluster.node(0)) == (18, vec![18, 18, 18, 19]));
 }

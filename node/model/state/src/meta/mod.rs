@@ -211,12 +211,15 @@ impl Meta {
         self.nodes.iter().all(|(other, row)| *other == number || row.closed >= row.boot)
     }
 
-    /// Raises the feature level, unless a node does not know it: that node would stop at the first entry of the level.
+    /// Raises the feature level, unless a node does not know it: that node would stop at the first entry of the level. A forced
+    /// raise asks no member, so that a dead or drained one cannot keep an old cluster from serving.
     fn raise(&mut self, raise: &FeatureLevel, changes: &mut Changes) -> MetaOutcome {
-        if raise.level <= self.level() || raise.level > self.common_level() {
+        let is_forced = self.level() < raise.forced_below;
+        let is_known_to_all = raise.level <= self.common_level();
+        if raise.level <= self.level() || !(is_forced || is_known_to_all) {
             return MetaOutcome::Done;
         }
-        changes.put(b"l".to_vec(), raise);
+        changes.put(b"l".to_vec(), &FeatureLevel { level: raise.level, forced_below: 0 });
         self.level = raise.level;
         MetaOutcome::LevelRaised(raise.level)
     }

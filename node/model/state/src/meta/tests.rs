@@ -126,7 +126,11 @@ fn boot_at_level(meta: &mut Meta, node: u64, level: u32) {
 }
 
 fn raise(meta: &mut Meta, level: u32) {
-    let raised = meta.apply(AT, &MetaKind::RaiseLevel(FeatureLevel { level }), &mut Changes::default());
+    let raised = meta.apply(
+        AT,
+        &MetaKind::RaiseLevel(FeatureLevel { level, forced_below: 0 }),
+        &mut Changes::default(),
+    );
     assert_eq!(raised, MetaOutcome::LevelRaised(level));
 }
 
@@ -338,7 +342,11 @@ fn a_new_cluster_presumes_what_no_node_lacks_and_allows_it_after_the_raise() {
     assert_eq!(meta.presumed_level(), LEVEL, "node 2 has reported nothing");
     meta.apply(AT, &knows(2, order), &mut changes);
     assert!(meta.presumes(Feature::Order) && !meta.presumes(Feature::Kafka) && !meta.allows(Feature::Order));
-    meta.apply(AT, &MetaKind::RaiseLevel(FeatureLevel { level: Feature::Access.level() }), &mut changes);
+    meta.apply(
+        AT,
+        &MetaKind::RaiseLevel(FeatureLevel { level: Feature::Access.level(), forced_below: 0 }),
+        &mut changes,
+    );
     assert!(meta.allows(Feature::Access) && meta.presumes(Feature::Access) && !meta.presumes(Feature::Order));
 }
 
@@ -349,7 +357,7 @@ fn the_level_is_raised_when_every_member_knows_it_and_nobody_below_it_boots_agai
         let (uuid, nonce) = (format!("u{node}"), nonce.to_owned());
         MetaKind::Boot(Boot { node, uuid, nonce, level, ..Boot::default() })
     };
-    let raise = |level| MetaKind::RaiseLevel(FeatureLevel { level });
+    let raise = |level| MetaKind::RaiseLevel(FeatureLevel { level, forced_below: 0 });
     for node in 1..=3 {
         assert_eq!(granted(&meta.apply(AT, &knows(node, 0, "old"), &mut changes)), 1);
         assert_eq!(meta.common_level(), u32::from(node == 3), "not before the last has said it");
@@ -372,4 +380,15 @@ fn the_level_is_raised_when_every_member_knows_it_and_nobody_below_it_boots_agai
         assert!(again.load(&key, &value.expect("nothing was deleted")));
     }
     assert_eq!((again.level(), again.common_level()), (2, 2));
+}
+
+#[test]
+fn a_forced_raise_passes_over_absent_members_only_below_its_level() {
+    let forced = MetaKind::RaiseLevel(FeatureLevel { level: 18, forced_below: 17 });
+    for (level, outcome) in [(16, MetaOutcome::LevelRaised(18)), (17, MetaOutcome::Done)] {
+        let mut meta = founded(&[1, 2, 3]);
+        (1..=3).for_each(|node| boot_at_level(&mut meta, node, level));
+        raise(&mut meta, level);
+        assert_eq!(meta.apply(AT, &forced, &mut Changes::default()), outcome);
+    }
 }
