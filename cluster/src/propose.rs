@@ -6,6 +6,7 @@
 //!
 //! A proposal without a commit may only be slow. So the leader is asked what it lacks, by a **probe**: an empty proposal with a
 //! sequence far ahead, which follows the others on their lane, and which every leader refuses with the sequence that it expects.
+//! The leader also sends the results again that the proposer may have missed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
@@ -39,8 +40,6 @@ pub struct Proposals<T> {
     window: (fn(&T) -> usize, usize),
     /// Number of proposals that had to be sent again.
     resent: u64,
-    /// Whether a probe replaces the repetition of all proposals.
-    uses_probes: bool,
 }
 
 #[derive(Debug)]
@@ -71,15 +70,7 @@ pub struct PendingProposal<T> {
 impl<T> Proposals<T> {
     /// Starts without proposals. `boot` is the epoch that the meta group granted to this process alone.
     pub fn new(node: NodeId, boot: BootEpoch) -> Self {
-        Self {
-            node,
-            boot,
-            queues: BTreeMap::new(),
-            open: BTreeSet::new(),
-            resent: 0,
-            window: (|_| 0, 1),
-            uses_probes: false,
-        }
+        Self { node, boot, queues: BTreeMap::new(), open: BTreeSet::new(), resent: 0, window: (|_| 0, 1) }
     }
 
     /// Sends no more proposals of a group while the weights of those that are sent reach `sum_max`.
@@ -87,13 +78,6 @@ impl<T> Proposals<T> {
     #[must_use]
     pub fn with_window(self, weight: fn(&T) -> usize, sum_max: usize) -> Self {
         Self { window: (weight, sum_max), ..self }
-    }
-
-    /// Uses probes from now on. Leaders must answer a probe also with the results that its sender may have missed, and the caller
-    /// passes their refusals to [`Proposals::refused_at`].
-    #[doc(hidden)]
-    pub fn use_probes(&mut self) {
-        self.uses_probes = true;
     }
 
     /// Queues a proposal for `group`. The next [`Proposals::send`] sends it.
@@ -129,18 +113,14 @@ impl<T> Proposals<T> {
             let queue = self.queues.get_mut(group).expect("an open group has a queue");
             let (node, boot) = (self.node, self.boot);
             let proposal_of = |seq, body| Proposal { group: *group, node, boot, seq, body, stamp };
-            match queue.last_sent().filter(|_| now > queue.progress_at + RESEND_AFTER) {
-                Some(last) if self.uses_probes => {
-                    queue.progress_at = now;
-                    let probe = Sequence::new(PROBE_BASE + last.get());
-                    match send(proposal_of(probe, Body::Command(Bytes::new()))) {
-                        // The lane is full of proposals that are still on their way.
-                        Ok(()) | Err(Refusal::Full) => {}
-                        Err(refusal) => self.resent += queue.refused(probe, refusal, now),
-                    }
+            if let Some(last) = queue.last_sent().filter(|_| now > queue.progress_at + RESEND_AFTER) {
+                queue.progress_at = now;
+                let probe = Sequence::new(PROBE_BASE + last.get());
+                match send(proposal_of(probe, Body::Command(Bytes::new()))) {
+                    // The lane is full of proposals that are still on their way.
+                    Ok(()) | Err(Refusal::Full) => {}
+                    Err(refusal) => self.resent += queue.refused(probe, refusal, now),
                 }
-                Some(_) => self.resent += queue.rewind(0),
-                None => {}
             }
             let (weight, sum_max) = self.window;
             while now >= queue.paused_until
@@ -363,7 +343,7 @@ mod tests {
     #[test]
     fn a_lost_result_is_requested_again_and_completes_each_proposal_once() {
         let mut proposals = sent();
-        assert_eq!(send(&mut proposals, RESEND_AFTER * 2), [1, 2, 3]);
+        assert_eq!(send(&mut proposals, RESEND_AFTER * 2), [PROBE_BASE + 3]);
         assert_eq!(complete(&mut proposals, 2), [1, 2]);
         assert_eq!((complete(&mut proposals, 1), complete(&mut proposals, 2)), (vec![], vec![]));
         assert_eq!(complete(&mut proposals, 3), [3]);
@@ -373,7 +353,6 @@ mod tests {
     #[test]
     fn slow_proposals_are_not_repeated_and_lost_ones_are() {
         let mut proposals = sent();
-        proposals.use_probes();
         let gap = |expected| Refusal::Gap { expected: Sequence::new(expected) };
         let probe = Sequence::new(PROBE_BASE + 3);
         assert_eq!(send(&mut proposals, RESEND_AFTER * 2), [probe.get()]);

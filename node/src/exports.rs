@@ -297,9 +297,8 @@ pub mod state {
     /// The state machine of the meta group: founding, nodes and boot epochs of the cluster.
     pub mod meta {
         pub use holdfast_node_state::meta::{
-            ACCESS_LEVEL, Boot, CLIENT_ACTIONS_LEVEL, ClusterKey, Drain, ExpireBoot, FeatureLevel, Founding,
-            HIBERNATION_LEVEL, INTEGRATIONS_LEVEL, Join, LEVEL, Meta, MetaKind, MetaOp, MetaOutcome, Node,
-            NodeChange, PLACEMENT_LEVEL, PlacementOp, PlacementTable, Recover, Remove,
+            Boot, ClusterKey, Drain, ExpireBoot, FeatureLevel, Founding, Join, LEVEL, Meta, MetaKind, MetaOp,
+            MetaOutcome, Node, NodeChange, PlacementOp, PlacementTable, Recover, Remove,
         };
         // For simulations.
         #[doc(hidden)]

@@ -313,12 +313,9 @@ fn access(api: &ApiClient, command: AccessCommand) -> Result<String, AccessComma
         AccessCommand::Test { user, client_id, publish, subscribe, qos, retain, .. } => {
             let action = if publish.is_some() { "publish" } else { "subscribe" };
             let topic = publish.or(subscribe);
-            let mut question =
-                json!({ "user": user, "client_id": client_id, "action": action, "topic": topic });
-            // A node of 0.4.0 refuses these fields.
-            if qos.is_some() || retain {
-                (question["qos"], question["retain"]) = (qos.into(), retain.into());
-            }
+            let question = json!({
+                "user": user, "client_id": client_id, "action": action, "topic": topic, "qos": qos, "retain": retain,
+            });
             admin::test_access(api, &question)
         }
         AccessCommand::Import { mosquitto_passwords: Some(passwords), mosquitto_acl, dry_run, .. } => {

@@ -2,6 +2,7 @@
 
 import itertools
 import os
+import queue
 import threading
 import time
 
@@ -38,8 +39,8 @@ class Load(threading.Thread):
     def _connect(self):
         try:
             return Client(next(self.nodes), "publisher").connect()
-        except OSError:
-            # This node is away.
+        except (OSError, queue.Empty):
+            # This node is away, or has stopped before its CONNACK.
             time.sleep(0.02)
             return None
 

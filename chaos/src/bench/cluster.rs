@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use holdfast_chaos_load::{self as load, Figures, LoadArgs};
 use holdfast_node::admin::ApiArgs;
-use holdfast_node::state::meta::PLACEMENT_LEVEL;
 
 use super::metrics::metric;
 use super::table::{Setup, Workload};
@@ -109,9 +108,7 @@ pub(super) fn wait_for_balanced_leaders(cluster: &Cluster) -> io::Result<()> {
             let led = |id| view.partitions.iter().filter(|partition| partition.leader == Some(id)).count();
             let least = view.partitions.len() / nodes.len();
             let is_placed = view.partitions.iter().all(|partition| partition.replicas.len() <= 3);
-            if view.nodes.iter().all(|node| led(node.id) >= least)
-                && (is_placed || view.feature_level < PLACEMENT_LEVEL)
-            {
+            if view.nodes.iter().all(|node| led(node.id) >= least) && is_placed {
                 return Ok(());
             }
         }

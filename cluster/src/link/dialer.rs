@@ -68,7 +68,7 @@ async fn connect(shared: &Arc<Shared>, peer: &Arc<PeerState>) -> Result<(), Conn
 /// Asks the node with the lower id to dial, and sends it the current start number.
 async fn request_dial_back(shared: &Shared, peer: &PeerState) -> Result<(), ConnectionFailure> {
     let identified = dial_peer(shared, peer, Purpose::DialBack).await?;
-    peer.will_dial_back(&identified.hello);
+    peer.will_dial_back();
     CloseCode::Done.close(&identified.connection);
     Ok(())
 }

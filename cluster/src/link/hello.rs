@@ -65,7 +65,7 @@ pub(super) struct Hello {
     /// Node that the dialer wants. A new node at the address of a dead one must not take such a connection for its own.
     #[prost(uint64, optional, tag = "9")]
     pub expected_node_id: Option<u64>,
-    /// Whether the sender compares the lineages of data directories before it uses a connection.
+    /// Always set. Without it, a node of 0.6.0 would not compare the lineages of the data directories.
     #[prost(bool, tag = "10")]
     pub checks_lineage: bool,
     /// Peers that the dialer does not reach.

@@ -315,7 +315,7 @@ impl Net for Link {
     }
 
     fn checks_lineage(&self, node: NodeId) -> bool {
-        self.shared.peer(node).is_some_and(|peer| peer.checks_lineage())
+        self.shared.peer(node).is_some_and(|peer| peer.has_answered())
     }
 
     fn set_protocol_min(&mut self, version: u32) {

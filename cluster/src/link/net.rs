@@ -165,7 +165,8 @@ pub trait Net {
     /// Sets the oldest protocol version that peers may speak. Connections to older ones are closed before it returns.
     fn set_protocol_min(&mut self, _version: u32) {}
 
-    /// Whether the process that has answered last as this node compares the lineages of data directories.
+    /// Whether lineages of data directories are to be compared with this node. On the link that holds once it has answered.
+    /// A simulation turns it off, so that a planted loss of writes reaches its checker.
     #[doc(hidden)]
     fn checks_lineage(&self, _node: NodeId) -> bool {
         false

@@ -52,8 +52,8 @@ struct PeerStatus {
     ended: PathCounters,
     generations: u64,
     removed: bool,
-    /// From the last hello of the peer.
-    checks_lineage: bool,
+    /// Whether a hello of the peer has arrived.
+    has_answered: bool,
     /// Why the last attempt to connect failed, if a certificate was the cause.
     refusal: Option<String>,
 }
@@ -136,11 +136,8 @@ impl PeerState {
     }
 
     /// Notes that the peer has agreed to dial back.
-    pub(super) fn will_dial_back(&self, hello: &Hello) {
-        let mut status = self.lock();
-        if status.main.is_none() {
-            status.checks_lineage = hello.checks_lineage;
-        }
+    pub(super) fn will_dial_back(&self) {
+        self.lock().has_answered = true;
     }
 
     pub(super) fn set_refusal(&self, refusal: Option<String>) {
@@ -151,8 +148,8 @@ impl PeerState {
         self.lock().refusal.clone()
     }
 
-    pub(super) fn checks_lineage(&self) -> bool {
-        self.lock().checks_lineage
+    pub(super) fn has_answered(&self) -> bool {
+        self.lock().has_answered
     }
 
     /// Refuses a hello from `source` that would replace a main connection to another address, if that still answers.
@@ -203,7 +200,7 @@ impl PeerState {
         }
         status.generations += 1;
         status.refusal = None;
-        status.checks_lineage = hello.checks_lineage;
+        status.has_answered = true;
         status.main = Some(MainConnection {
             connection: connection.clone(),
             start_number: hello.start_number,

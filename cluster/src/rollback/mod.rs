@@ -1,7 +1,7 @@
 //! Keeps a node with an old copy of its data directory out of the cluster. Such a node has forgotten votes and entries.
 //!
 //! Invariant: the hub learns of a connection, and frames cross it, only after each node has found in its own lineage what
-//! the other has seen of it. A peer of an earlier release is admitted at once.
+//! the other has seen of it.
 
 mod check;
 mod report;

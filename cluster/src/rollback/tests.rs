@@ -17,7 +17,7 @@ const OLD_COPY: Result<(), RollbackError> = Err(RollbackError::OldCopy { witness
 struct Wire {
     sent: Arc<Mutex<Vec<Frame>>>,
     arrived: Arc<Mutex<Vec<Incoming>>>,
-    has_earlier_release: bool,
+    skips_lineages: bool,
 }
 
 impl Net for Wire {
@@ -33,7 +33,7 @@ impl Net for Wire {
     fn set_peers(&mut self, _: Vec<Peer>) {}
 
     fn checks_lineage(&self, _: NodeId) -> bool {
-        !self.has_earlier_release
+        !self.skips_lineages
     }
 }
 
@@ -226,8 +226,8 @@ fn a_witness_stops_if_a_majority_has_continued_with_the_old_copy() {
 }
 
 #[test]
-fn a_peer_of_an_earlier_release_is_admitted_without_reports() {
-    let wire = Wire { has_earlier_release: true, ..Wire::default() };
+fn a_network_that_compares_no_lineages_admits_a_peer_without_reports() {
+    let wire = Wire { skips_lineages: true, ..Wire::default() };
     let mut node = Node::start(Arc::new(MemoryStore::new()), 1, wire);
     node.arrive(Incoming::Up { node: PEER, start_number: 1 });
     node.turn();

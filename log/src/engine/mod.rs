@@ -299,7 +299,7 @@ impl Engine {
         }
     }
 
-    /// Lets idle groups hibernate from now on. Call this only when all nodes know [`NodeHeartbeat`], and send
+    /// Lets idle groups hibernate from now on. The caller has to send each [`NodeHeartbeat`] of
     /// `effects.heartbeats`. Does nothing if the shortest election timeout is below three heartbeat intervals.
     pub fn allow_hibernation(&mut self) {
         self.heartbeats.allow(&self.config);

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use holdfast_node_base::feature::Feature;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::status::StatusQuery;
 use holdfast_node_integration::row::client_id;
@@ -25,7 +24,7 @@ const COUNT_MAX: Duration = Duration::from_secs(1);
 /// [`Problem`] if this node cannot read its rows. A group without a leader is no error, because it must not hold up the change.
 pub(crate) async fn events(api: &ApiState, changes: &[AccessChange]) -> Result<Vec<AuditedAction>, Problem> {
     let losses = losses(api, changes, Instant::now() + COUNT_MAX).await?;
-    if losses.is_empty() || !api.shared().await?.allows(Feature::BacklogEvents) {
+    if losses.is_empty() {
         return Ok(Vec::new());
     }
     let question = |reply| Query::Status(StatusQuery::LogBounds { hold: Vec::new(), reply });

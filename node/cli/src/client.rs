@@ -220,7 +220,7 @@ impl ApiClient {
         Self { prints_json, ..self }
     }
 
-    /// What the node warns about in a change of access. An older node has no warnings.
+    /// What the node warns about in a change of access.
     pub(crate) fn warnings(&self, path: &str, body: Option<&Value>) -> Vec<String> {
         // There are none about users, which scripts change by the thousand.
         let Some(path) = path.strip_prefix("/api/v1/access/").filter(|path| !path.starts_with("users/"))
@@ -229,7 +229,7 @@ impl ApiClient {
         };
         let planned = serde_json::json!({ "path": path, "body": body });
         let answer = self.post("/api/v1/access/warnings", &planned);
-        // After any other error the change fails too, or the node is too old to check it.
+        // After any other error the change fails too.
         if matches!(&answer, Err(CallError::Refused { status, .. }) if status.starts_with('5')) {
             return vec!["the node could not check this change for mistakes".to_owned()];
         }
@@ -289,7 +289,7 @@ impl ApiClient {
     }
 
     /// Asks before a removal, a new password and the like. The preview leaves out the changes that have never asked, such as an import or
-    /// the new roles of a user, and nodes of an earlier release answer it too.
+    /// the new roles of a user.
     fn confirm_by_preview(&self, path: &str, body: Option<&Value>) -> Result<(), CallError> {
         let planned = serde_json::json!({ "path": path, "body": body });
         let preview = self.post_within("/api/v1/access/preview", &planned, TOTAL_MAX).unwrap_or_default();

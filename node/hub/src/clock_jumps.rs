@@ -1,7 +1,6 @@
 //! Connects the clock of the hub with the meta group, which keeps the offsets between stamps and dates.
 
 use holdfast_node_base::clock::jump_text;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::routing::META;
 use holdfast_node_state::meta::MetaKind;
 use holdfast_node_time::HubClock;
@@ -15,7 +14,6 @@ pub(crate) fn follow_clocks(clock: &mut HubClock, groups: &Groups, serving: Opti
     if let Some(offsets) = clock.begin_turn(groups.meta().count(), serving.is_some())
         && let Some(serving) = serving
         && groups.leads(META)
-        && groups.meta().allows(Feature::DateOffsets)
         && serving.proposals.pending(META) == 0
     {
         serving.proposals.push_meta(MetaKind::DateOffsets(offsets), OnCommit::Nothing);

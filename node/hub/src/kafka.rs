@@ -8,7 +8,6 @@ use crate::groups::table::Groups;
 use crate::peers::link::Peers;
 use holdfast_cluster::link::Lane;
 use holdfast_log::NodeId;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::kafka::{Endpoint, GroupPlace, KafkaEvent, KafkaRequest, Topology, WriteReply};
 use holdfast_node_channel::shared_state::SharedState;
@@ -126,7 +125,6 @@ impl KafkaRelay {
                 .map_or(0, |figures| figures.first_offset),
         };
         let topology = Topology {
-            has_feature_level: groups.meta().allows(Feature::Kafka),
             endpoints: endpoints.map(|(node, endpoints)| (node.get(), endpoints.to_vec())).collect(),
             groups: groups
                 .route

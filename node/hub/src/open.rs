@@ -286,6 +286,7 @@ fn open_groups(config: &HubConfig, leaders: Leaders, route: Routing) -> Result<G
     let mut machines = StateMachines::new(route, node, config.limits.retained_cache_bytes, config.fault);
     restore_all(&mut startup, &mut machines, route, &existing)?;
     let mut engine = startup.start(config.clock.monotonic())?;
+    engine.allow_hibernation();
     if !config.members.is_empty() {
         engine.track_lineage()?;
     }

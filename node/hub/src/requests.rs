@@ -26,7 +26,7 @@ use crate::delivery::feeds::{self, path_progress};
 use crate::groups::error::HubError;
 use crate::membership::leadership;
 use crate::membership::lease::{LEASE_ENDED, LEASE_REVOKED};
-use crate::membership::members::{node_operation, placement_operation};
+use crate::membership::members::node_operation;
 use crate::peers::peer_message::{
     self, AppFrame, ChangeConfirmed, ConfirmChange, NodeStatus, PeerMessageKind,
 };
@@ -190,7 +190,7 @@ impl Hub {
             Query::Node { node, action, reply } => self.run_node_action(node, action, reply),
             Query::PauseMoves { paused, reply } => {
                 let op = PlacementOp { paused: Some(paused), ..PlacementOp::default() };
-                self.propose_for_operator(placement_operation(op, self.groups.meta()), reply);
+                self.propose_for_operator(Ok(MetaKind::Placement(op)), reply);
             }
             Query::Reshape { plan, reply } => {
                 self.propose_for_operator(crate::reshape::first_operation(plan, self.groups.meta()), reply);
@@ -510,7 +510,6 @@ impl Hub {
             }
             ShareMessageKind::MembersReported(_)
             | ShareMessageKind::Member(_)
-            | ShareMessageKind::Reset(_)
             | ShareMessageKind::Gone(_)
             | ShareMessageKind::Done(_)
             | ShareMessageKind::DoneRun(_) => {

@@ -13,7 +13,6 @@
 use std::time::Duration;
 
 use holdfast_log::Refusal;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::metrics::{set_commit_interval, set_retained_index_bytes};
 use holdfast_node_base::routing::META;
 use holdfast_node_channel::Request;
@@ -108,9 +107,6 @@ impl Hub {
 
     /// Raft's tick and the lease come first, because the status and the placement report their results.
     fn keep_cluster(&mut self) -> Result<(), HubError> {
-        if self.groups.meta().allows(Feature::Hibernation) {
-            self.groups.engine.allow_hibernation();
-        }
         self.groups.engine.set_bulk_arriving(!self.peers.bulk_senders().is_empty());
         self.groups.engine.tick(self.clock.monotonic());
         lease_renewal::advance_lease(self);

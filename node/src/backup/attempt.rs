@@ -53,7 +53,6 @@ impl Attempt {
 
     /// Reports the end to the first node that takes it.
     pub(super) fn end(self, result: &BackupResult) -> Result<(), BackupError> {
-        // A node of 0.5.0 refuses unknown fields of the body, and ignores the query.
         let path = format!("/api/v1/backup/result?attempt={}", self.id);
         let total_max = if result.error.is_some() { FAILURE_REPORT_MAX } else { SUCCESS_REPORT_MAX };
         let body = json!(result);
@@ -71,7 +70,7 @@ struct Lease {
 
 impl Lease {
     fn renew(&self) {
-        // An earlier release has no such route, and no backup fails for want of a lease.
+        // No backup fails for want of a lease.
         let _ = at_any_node(&self.apis, |api| api.renew(&self.path).map(drop));
     }
 

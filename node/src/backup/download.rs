@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use holdfast_cluster::Identity;
 use holdfast_log::is_intact;
 use holdfast_node_api::answer::{Cluster, NodeState, Replica, ReplicaState};
-use holdfast_node_base::feature::Feature;
 use holdfast_node_cli::client::ApiClient;
 
 use super::error::BackupError;
@@ -99,14 +98,13 @@ fn plan_downloads(apis: &[ApiClient]) -> Result<Vec<Download<'_>>, BackupError> 
 
 /// The best of the `voters` of a group: the first `named` one, unless it may lack data.
 fn source_of(cluster: &Cluster, named: &[u64], voters: &[u64]) -> Option<u64> {
-    let can_relay = cluster.allows(Feature::BackupRelay);
     let candidates = cluster.nodes.iter().filter(|node| voters.contains(&node.id)).filter_map(|node| {
         let place = named.iter().position(|id| *id == node.id);
         let serves =
             node.state == NodeState::Alive && !node.placement.unreachable && !node.placement.stopping;
         // A full node gets no new messages.
         let may_lag = node.disk_full || node.catching_up.is_some();
-        (place.is_some() || can_relay && serves).then_some((may_lag, place.unwrap_or(usize::MAX), node.id))
+        (place.is_some() || serves).then_some((may_lag, place.unwrap_or(usize::MAX), node.id))
     });
     candidates.min().map(|(.., node)| node)
 }

@@ -24,8 +24,6 @@ const IDLE_MAX: Duration = Duration::from_secs(300);
 /// Requests for one renewal. A request fails while a partition elects its leader.
 const ATTEMPTS_MAX: usize = 3;
 
-const NOT_HELD: &str = "the node runs an earlier release, which does not pause retention for a backup; a restored session may lack messages \
- that it received during the backup";
 const HARD_LIMIT: &str = "retention.hard_bytes deleted the oldest messages during the backup; a restored session that had not received them \
  lacks them";
 
@@ -50,13 +48,7 @@ pub(super) fn with_logs_held<T>(
     copy: impl FnOnce() -> Result<T, BackupError>,
 ) -> Result<(T, Option<&'static str>), BackupError> {
     let renewed_at = Instant::now();
-    let first_offsets = match request_hold(apis) {
-        Ok(first_offsets) => first_offsets,
-        Err(error) if is_unsupported(&error) => {
-            return Ok((copy()?, Some(NOT_HELD)));
-        }
-        Err(error) => return Err(error.into()),
-    };
+    let first_offsets = request_hold(apis)?;
     let mut hold = LogHold { apis, renewed_at, first_offsets, warning: None };
     let copied = std::thread::scope(|scope| {
         let (copying, ended) = mpsc::channel();
@@ -135,15 +127,8 @@ fn request_hold(apis: &[ApiClient]) -> Result<Value, CallError> {
         if was_silent && attempt >= apis.len() {
             return answer;
         }
-        // An earlier version must not hide the failure of a node that could have held the logs.
-        answer
-            .or_else(|last| request(attempt).map_err(|next| if is_unsupported(&next) { last } else { next }))
+        answer.or_else(|_| request(attempt))
     };
     let answer = (1..ATTEMPTS_MAX.max(apis.len())).fold(request(0), retry)?;
     Ok(answer["first_offsets"].clone())
-}
-
-/// An earlier version takes the path for a part of the backup, which has only GET.
-fn is_unsupported(error: &CallError) -> bool {
-    matches!(error, CallError::Refused { status, .. } if status.starts_with("405"))
 }

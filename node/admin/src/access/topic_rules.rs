@@ -9,7 +9,6 @@ use holdfast_node_api::answer::Time;
 use holdfast_node_api::page::{Page, PageAnswer, PageQuery};
 use holdfast_node_api::resources::ResourceKind;
 use holdfast_node_api::rights::VIEWER;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::topic::overlaps;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::view::ViewDocument;
@@ -47,20 +46,9 @@ impl NamedResource for TopicRules {
     };
     type Document = TopicRuleDocument;
 
-    async fn stored_form(
-        api: &ApiState,
-        name: &str,
-        text: &str,
-        stored: Option<&str>,
-    ) -> Result<String, Problem> {
+    async fn stored_form(_: &ApiState, name: &str, text: &str, _: Option<&str>) -> Result<String, Problem> {
         checked_name(name.to_owned())?;
-        let rule = parse_json(text)?;
-        let document = checked_document(&rule)?;
-        let stored = stored.and_then(|text| serde_json::from_str::<TopicRuleDocument>(text).ok());
-        if rule.has_extended_condition() && stored.is_none_or(|stored| stored.require != rule.require) {
-            api.require(Feature::ExtendedExpressions, "this `require`").await?;
-        }
-        Ok(document)
+        checked_document(&parse_json(text)?)
     }
 }
 

@@ -9,9 +9,8 @@ use holdfast_node_api::page::PageAnswer;
 use holdfast_node_api::resources::ResourceKind;
 use holdfast_node_api::rights::OPERATOR;
 use holdfast_node_base::cluster_time::date;
-use holdfast_node_base::feature::Feature;
+use holdfast_node_channel::query::AccessScope;
 use holdfast_node_channel::query::access_answer::AccessAnswer;
-use holdfast_node_channel::query::{AccessScope, Query};
 use holdfast_node_state::access::{AccessChange, AccessKind, Author, CREDENTIALS_IN_USE};
 use serde::Deserialize;
 use serde_json::Value;
@@ -377,7 +376,7 @@ async fn write(
     if old.is_none() || new.sets_password() {
         grants::check_password(rights)?;
     }
-    let (credential, password) = successor(api, old.clone(), new, merge).await?;
+    let (credential, password) = successor(old.clone(), new, merge).await?;
     grants::check_topics(api, rights, &old.unwrap_or_default(), &credential).await?;
     check_roles(api, &credential.roles).await?;
     begin_credentials(api, &author).await?;
@@ -395,36 +394,22 @@ async fn write(
 }
 
 /// The credential that the body of a PUT, or with `merge` of a PATCH, would store in place of `old`.
-pub(crate) async fn planned(
-    api: &ApiState,
-    old: &Credential,
-    body: &Value,
-    merge: bool,
-) -> Result<Credential, Problem> {
+pub(crate) async fn planned(old: &Credential, body: &Value, merge: bool) -> Result<Credential, Problem> {
     let new = parse_json(&body.to_string())?;
-    Ok(successor(api, Some(old.clone()), new, merge).await?.0)
+    Ok(successor(Some(old.clone()), new, merge).await?.0)
 }
 
 /// The credential to store, and its password if the node has generated one.
 async fn successor(
-    api: &ApiState,
     old: Option<Credential>,
     new: CredentialBody,
     merge: bool,
 ) -> Result<(Credential, Option<String>), Problem> {
-    let has_new_keys = new.scram;
     let is_same_password = match (old.as_ref().and_then(|old| old.password.as_ref()), &new.password) {
         (Some(hash), Some(password)) => is_hash_of(hash, password).await,
         _ => false,
     };
     let (mut credential, password) = merged(old.as_ref(), new, merge).await?;
-    let has_prepared_keys = has_new_keys && credential.scram.len() > Mechanism::ALL.len();
-    if has_prepared_keys
-        && !api.ask(|reply| Query::Cluster { reply }).await?.allows(Feature::Interoperability)
-    {
-        // Earlier releases ignore them, so a login would depend on the node.
-        credential.scram.truncate(Mechanism::ALL.len());
-    }
     // A new hash of the same password would disconnect its clients. With other keys for SCRAM it is a change.
     if let Some(old) = old.filter(|old| is_same_password && old.scram.len() == credential.scram.len()) {
         if old.client_ids == credential.client_ids {

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use holdfast_node_api::answer::NodeState;
 use holdfast_node_api::page::PageQuery;
 use holdfast_node_base::cluster_time::{self, DAY_MS};
-use holdfast_node_base::feature::Feature;
 use holdfast_node_channel::delayed::ListDelayed;
 use holdfast_node_channel::query::delayed::DelayedQuery;
 use holdfast_node_channel::query::{AccessDocument, Query};
@@ -111,9 +110,6 @@ struct ExpiredRow {
 
 async fn has_delayed_messages(api: &ApiState) -> Result<bool, Problem> {
     let shared = api.shared().await?;
-    if !shared.allows(Feature::DelayedPublish) {
-        return Ok(false);
-    }
     // A list without room for an item reads nothing, and says whether it would go on.
     let queries = shared.route.open_partitions().map(|partition| (partition.group(), ListDelayed::default()));
     let queries = queries.collect();

@@ -28,7 +28,6 @@ pub(crate) async fn create(api: Arc<ApiState>, is_reachable: bool) {
         match attempt(&api).await {
             Ok(true) => return,
             Ok(false) => {}
-            // For example because nodes of an earlier version have to be upgraded first.
             Err(problem) if problem.detail() != last => {
                 last = problem.detail().to_owned();
                 tracing::warn!("cannot create the administrator `{NAME}` yet: {last}");

@@ -21,16 +21,14 @@ pub(crate) const CHANGE_MAX: Duration = Duration::from_secs(20);
 const DEPTH_MAX: usize = 124;
 
 impl ApiState {
-    /// Writes an audit record of actions that change no row. A cluster of a feature level without audit records writes none.
+    /// Writes an audit record of actions that change no row.
     ///
     /// # Errors
     /// [`Problem`] if the record is not committed. The caller does not carry out the actions.
     pub(crate) async fn audit(&self, author: &Author, actions: Vec<AuditedAction>) -> Result<(), Problem> {
         let op = AccessOp { changes: Vec::new(), author: Some(author.clone()), actions };
-        match self.ask(|reply| Query::ChangeAccess { op, confirm: false, reply }).await? {
-            Ok(_) | Err(AccessError::FeatureLevel) => Ok(()),
-            Err(error) => Err(error.into()),
-        }
+        self.ask(|reply| Query::ChangeAccess { op, confirm: false, reply }).await??;
+        Ok(())
     }
 
     /// Makes all of these changes or none, and returns when they are in force. `None` as author: no audit record.

@@ -287,9 +287,6 @@ async fn change_subscription(
             "quota_exceeded",
             "the session is at a limit (mqtt.subscriptions_max), or a disk is full",
         ),
-        SubscriptionOutcome::FeatureLevel => {
-            conflict("feature_level", "some nodes run an earlier release; upgrade them first")
-        }
         SubscriptionOutcome::Unavailable => {
             Err(Problem::unavailable("a node is not serving, or a partition has no leader"))
         }

@@ -8,7 +8,6 @@ use axum::{Extension, Json};
 use holdfast_node_api::answer::{Payload, Time};
 use holdfast_node_api::rights::{Least, OPERATOR};
 use holdfast_node_base::cluster_time::group_time;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_channel::capture::{CAPTURES_MAX, PacketSummary, Recording};
 use holdfast_node_channel::query::Query;
 use holdfast_node_integration::row::CLIENT_ID_PREFIX;
@@ -119,7 +118,6 @@ async fn start(
             "this session belongs to an integration, which cannot be captured",
         ));
     }
-    check_level(&api).await?;
     if !api.shared().await?.captures.has_room(&client_id, group_time()) {
         let detail = format!("{CAPTURES_MAX} captures are recording; stop one, or wait for its end");
         return Err(conflict("too_many_captures", &detail));
@@ -140,7 +138,6 @@ async fn stop(
     id: Id,
 ) -> Result<Json<Capture>, Problem> {
     let client_id = checked_id(id)?;
-    check_level(&api).await?;
     api.audit(&author, vec![AuditedAction::new("capture_stop", &client_id, None)]).await?;
     ask(&api, client_id, CaptureAction::Stop { until: group_time() }).await.map(Json)
 }
@@ -154,9 +151,6 @@ async fn read(
     let client_id = checked_id(id)?;
     let skipped = parse_position(&checked(url)?.after.unwrap_or_default())
         .ok_or_else(|| Problem::bad_request("`after` is not the position of a capture".to_owned()))?;
-    if check_level(&api).await.is_err_and(|problem| problem.status() == StatusCode::CONFLICT) {
-        return Ok(Json(Capture::default()));
-    }
     let mut capture = ask(&api, client_id, CaptureAction::Read { skipped }).await?;
     // A token with topic roles is not admitted to this route at all.
     if !Least::Payloads.is_met_by(requester.rights) {
@@ -167,13 +161,6 @@ async fn read(
 
 fn conflict(code: &'static str, detail: &str) -> Problem {
     Problem::new(StatusCode::CONFLICT, detail).with_code(code)
-}
-
-async fn check_level(api: &ApiState) -> Result<(), Problem> {
-    if !api.ask(|reply| Query::Cluster { reply }).await?.allows(Feature::ClientDiagnosis) {
-        return Err(conflict("feature_level", "some nodes run an earlier release; upgrade them first"));
-    }
-    Ok(())
 }
 
 /// The number of packets that were read from each node: `1-20.3-4`.

@@ -9,7 +9,6 @@ use std::time::Instant;
 use holdfast_node_api::answer::Client;
 use holdfast_node_api::findings::Finding;
 use holdfast_node_api::format::{listed, number};
-use holdfast_node_base::feature::Feature;
 use holdfast_node_channel::cleaning::Holder;
 use holdfast_node_channel::query::status::NodeSample;
 use holdfast_node_channel::reconnects::ConnectCount;
@@ -42,9 +41,6 @@ pub(super) async fn reconnect_findings(
     api: &ApiState,
     only: Option<String>,
 ) -> Result<Vec<Finding>, Problem> {
-    if !api.monitor.state().sample.cluster.allows(Feature::ClientDiagnosis) {
-        return Ok(Vec::new());
-    }
     let found = api.ask_nodes::<Vec<(String, ConnectCount)>>(&NodeQuestion::Reconnects(only)).await?;
     let mut counts: BTreeMap<String, ConnectCount> = BTreeMap::new();
     for (client_id, count) in found.answers.into_iter().flat_map(|(_, counts)| counts) {

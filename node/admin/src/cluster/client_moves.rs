@@ -8,7 +8,6 @@ use axum::extract::{Path, State};
 use axum::http::{Method, StatusCode};
 use holdfast_node_api::answer::{Node, NodeState};
 use holdfast_node_api::rights::OPERATOR;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_channel::client_moves::ClientSelection;
 use holdfast_node_channel::query::Query;
 use serde::Serialize;
@@ -75,7 +74,6 @@ async fn move_clients(
         let detail = format!("no other node could take the clients of node {node}");
         return Err(Problem::new(StatusCode::CONFLICT, detail));
     }
-    api.require(Feature::ClientMoves, "moving clients").await?;
     let found = api.ask_members(Some(node), &NodeQuestion::MoveClients(wanted)).await?;
     let silent = || Problem::unavailable(&format!("node {node} does not respond"));
     Ok(Json(MovedClients { disconnected: found.answers.first().ok_or_else(silent)?.1 }))

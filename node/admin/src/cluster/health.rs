@@ -12,7 +12,6 @@ use holdfast_node_api::answer::{
 use holdfast_node_api::findings::{Finding, Health, Level};
 use holdfast_node_api::format::{listed, size};
 use holdfast_node_api::rights::VIEWER;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::thread_progress::{STUCK_AFTER, ThreadKind};
 
@@ -34,7 +33,6 @@ use crate::openapi::Operation;
 /// It is also true where the setting is on, and connected subscribers fill the disk.
 const DROP_OLDEST_ADVICE: &str = "With retention.when_full = \"drop_oldest\" on all nodes, offline sessions lose their oldest messages before publishers are refused. Connected sessions, integrations and Kafka consumer groups keep theirs.";
 /// An operator may have set it on the upgraded nodes.
-const DROP_OLDEST_WAITS: &str = " That setting takes effect when all nodes run version 0.6.0 or later.";
 
 /// Adds the routes of this module.
 pub(super) fn add(routes: &mut Routes) {
@@ -276,11 +274,7 @@ fn full_disk(cluster: &Cluster, node: &Node, backlogs: &[IntegrationBacklog]) ->
         format!("{more_space}, or delete retained messages or sessions.")
     } else {
         integration_backlogs::advice(backlogs, storage.message_bytes, &more_space).unwrap_or_else(|| {
-            let waits =
-                if Feature::DropOldest.is_allowed_at(cluster.feature_level) { "" } else { DROP_OLDEST_WAITS };
-            format!(
-                "{more_space}, or remove absent sessions that hold messages back. {DROP_OLDEST_ADVICE}{waits}"
-            )
+            format!("{more_space}, or remove absent sessions that hold messages back. {DROP_OLDEST_ADVICE}")
         })
     };
     Finding { advice: format!("It holds {}. {ways_out}", storage.contents()), ..general }

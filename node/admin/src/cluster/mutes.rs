@@ -10,7 +10,6 @@ use holdfast_node_api::findings::{Finding, Level, Mute};
 use holdfast_node_api::format::listed;
 use holdfast_node_api::rights::OPERATOR;
 use holdfast_node_base::cluster_time::{DAY_MS, date, stamp_of};
-use holdfast_node_base::feature::Feature;
 use holdfast_node_state::access::{AccessKind, AccessOp, AuditedAction, Author, MUTED_FINDINGS};
 use serde::Deserialize;
 use utoipa::ToSchema;
@@ -72,7 +71,6 @@ async fn mute(
     if !(1..=DAYS_MAX * DAY_MS).contains(&length) {
         return Err(Problem::bad_request(format!("a mute lasts from one second to {DAYS_MAX} days")));
     }
-    api.require(Feature::Mutes, "a mute").await?;
     let end = date() + length;
     let mute = Mute { code: code.to_owned(), until: Time(stamp_of(end)), findings: Vec::new() };
     let action = AuditedAction::new("mute", &format!("{code} until {}", mute.until), None);

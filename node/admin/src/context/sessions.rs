@@ -41,9 +41,9 @@ impl ApiState {
         from: Option<SessionScan>,
         user: Option<String>,
     ) -> Result<(Vec<DurableSession>, Option<SessionScan>), Problem> {
-        self.ask(|reply| Query::Harm(HarmQuery::Sessions { from, user, reply })).await.map_err(|_| {
-            Problem::unavailable("the leader of a session group does not respond, or runs an earlier release")
-        })
+        self.ask(|reply| Query::Harm(HarmQuery::Sessions { from, user, reply }))
+            .await
+            .map_err(|_| Problem::unavailable("the leader of a session group does not respond"))
     }
 
     /// One session as its worker knows it, else as its session group does. Status 404 if there is none.

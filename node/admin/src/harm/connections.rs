@@ -78,9 +78,7 @@ pub(super) async fn find(
     }
     for node in missing {
         // Closed connections need no yes.
-        report.harm.unknown.push(format!(
-            "the clients of node {node} are not counted: it does not respond, or runs an earlier release"
-        ));
+        report.harm.unknown.push(format!("the clients of node {node} are not counted: it does not respond"));
     }
     Ok(())
 }

@@ -153,7 +153,7 @@ pub(super) async fn of_request(api: &ApiState, planned: &Planned) -> Result<Chan
             ("DELETE", _) | ("PATCH", None) => None,
             // What a new credential has makes no difference, so its password need not be hashed.
             (_, None) => Some(Credential::default()),
-            (_, Some(old)) => Some(users::planned(api, old, body, method == "PATCH").await?),
+            (_, Some(old)) => Some(users::planned(old, body, method == "PATCH").await?),
         };
         change.add_user(id.row_name(), old, new);
         return Ok(change);

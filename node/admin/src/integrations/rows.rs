@@ -7,7 +7,6 @@ use axum::http::StatusCode;
 use holdfast_node_api::answer::Time;
 use holdfast_node_api::page::PageQuery;
 use holdfast_node_base::cluster_time;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::logged_message::{HistoryPosition, parse_time};
 use holdfast_node_channel::history::HistoryRequest;
 use holdfast_node_channel::query::AccessScope;
@@ -200,11 +199,6 @@ impl NewSettings {
         api: &ApiState,
         old: Option<&StoredIntegration>,
     ) -> Result<IntegrationRow, Problem> {
-        let stored = old.and_then(|old| IntegrationSettings::parse(&old.row.settings).ok());
-        if self.parsed.adds_extended_expressions(stored.as_ref()) {
-            let what = if self.parsed.when_error.is_some() { "`when_error`" } else { "this expression" };
-            api.require(Feature::ExtendedExpressions, what).await?;
-        }
         let starts = match old {
             None => {
                 let starts = (0..).zip(offsets_at(api, &self.parsed.start).await?).collect();
@@ -220,7 +214,7 @@ impl NewSettings {
             Some(_) => offsets_at(api, "now").await?,
         };
         let mut row = old.map(|old| old.row.clone()).unwrap_or_default();
-        if old.is_none() && api.ask(|reply| Query::Cluster { reply }).await?.allows(Feature::Imports) {
+        if old.is_none() {
             row.created_at = offsets_at(api, "now").await?;
         }
         Ok(IntegrationRow { settings: self.document, starts, unchanged_since: None, ..row })

@@ -366,7 +366,7 @@ impl ApiState {
                     retries.push(retry);
                     if shared.route.is_sealed(letter.partition.get()) {
                         marks.push(encode_sealed_retry_mark(letter));
-                    } else if shared.allows(Feature::RetryMarks) {
+                    } else {
                         marks.push(encode_retry_mark(letter));
                     }
                 }

@@ -10,7 +10,6 @@ use holdfast_node_api::answer::{Payload, Time};
 use holdfast_node_api::format::counted;
 use holdfast_node_api::page::{Page, PageAnswer, PageQuery};
 use holdfast_node_api::rights::{Least, OPERATOR};
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::logged_message::HistoryPosition;
 use holdfast_node_base::metrics::delayed::count_finished;
 use holdfast_node_base::routing::Partition;
@@ -155,9 +154,6 @@ async fn read_part(
     let first = page.after.map_or(Ok(HistoryPosition::default()), |id| id.parse());
     let first = first.map_err(|_| Problem::bad_request("`cursor` is not from this list".to_owned()))?;
     let shared = api.shared().await?;
-    if !shared.allows(Feature::DelayedPublish) {
-        return Ok(Page::default());
-    }
     let cover = shared.route.covers(filter.unwrap_or("#"));
     let partitions: Vec<_> =
         shared.route.open_partitions().filter(|partition| cover.contains(*partition)).collect();
@@ -223,9 +219,6 @@ async fn cancel(
         wanted.entry(partition).or_default().keys.push(DelayKey { due: id.time, offset: id.offset });
     }
     let mut answer = CancelledMessages::default();
-    if !shared.allows(Feature::DelayedPublish) {
-        return Ok(Json(answer));
-    }
     let name = if let [id] = &ids[..] { id.clone() } else { counted(ids.len() as u64, "message") };
     api.audit(&author, vec![AuditedAction::new("cancel_delayed", &name, None)]).await?;
     for (partition, keys) in &wanted {

@@ -1,12 +1,9 @@
 //! Messages of the API to `$delayed/SECONDS/TOPIC`.
 
-use axum::http::StatusCode;
 use holdfast_node_api::page::PageQuery;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::topic::delayed::{self, DelayFault};
 use holdfast_node_channel::delayed::{DelayedSender, Permissions};
 use holdfast_node_channel::query::{PublishedMessage, Query};
-use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_ingress::Checked;
 use holdfast_node_state::partition::delayed::DelayHeader;
 
@@ -43,7 +40,6 @@ async fn has_retained(api: &ApiState, topic: &str) -> Result<bool, Problem> {
 
 /// The header with which a message waits.
 pub(super) fn delay_header(
-    shared: &SharedState,
     requester: &Requester,
     rights: &TopicAccess,
     message: &Checked<'_>,
@@ -51,10 +47,6 @@ pub(super) fn delay_header(
 ) -> Result<DelayHeader, Problem> {
     if message.is_silent() {
         return Err(Problem::bad_request(DelayFault::Characters.to_string()));
-    }
-    if !shared.allows(Feature::DelayedPublish) {
-        return Err(Problem::new(StatusCode::CONFLICT, DelayFault::FeatureLevel.to_string())
-            .with_code("feature_level"));
     }
     let roles = requester.topic_roles();
     let sender = DelayedSender {

@@ -163,7 +163,7 @@ async fn admit(
         Problem::bad_request(rejected.to_string()).with_code("topic_rule")
     })?;
     let Some(seconds) = delay else { return Ok(AdmittedEntry::new(shared.route, admitted)) };
-    let header = delay_header(&shared, requester, &rights, &checked, seconds)?;
+    let header = delay_header(requester, &rights, &checked, seconds)?;
     Ok(AdmittedEntry::new(
         shared.route,
         admitted.with_header(header.waiting_record(*admitted, &mut Vec::new())),

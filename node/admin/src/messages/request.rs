@@ -14,7 +14,6 @@ use base64::engine::general_purpose::STANDARD;
 use holdfast_node_access::Action;
 use holdfast_node_api::format::counted;
 use holdfast_node_api::rights::{Least, OPERATOR};
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::{count_device_request, record_device_answer};
 use holdfast_node_base::topic::is_reserved;
@@ -290,11 +289,6 @@ async fn check(
     let response_topic =
         request.response_topic(&rules, levels_max).map_err(|fault| Problem::bad_request(fault.to_owned()))?;
     check_read(&rules, &response_topic.full)?;
-    if !api.shared().await?.allows(Feature::DeviceRequests) {
-        let level = Feature::DeviceRequests.level();
-        let detail = format!("requests need feature level {level}; upgrade all nodes first");
-        return Err(Problem::new(StatusCode::CONFLICT, detail).with_code("feature_level"));
-    }
     Ok(response_topic)
 }
 

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_node_api::answer::NodeState;
 use holdfast_node_base::cluster_time::{ClockJump, DAY_MS};
-use holdfast_node_base::feature::Feature;
 use holdfast_node_channel::query::status::{LeaderChange, NodeSample};
 use serde::{Deserialize, Serialize};
 
@@ -40,16 +39,14 @@ pub(crate) enum Subject {
         term: u64,
         leader: u64,
     },
-    /// Most clients have lost their connections. Nodes know it from feature level 10.
+    /// Most clients have lost their connections.
     MassDisconnect,
-    /// The median of the clocks has jumped. Nodes know it from feature level 13.
+    /// The median of the clocks has jumped.
     ClockJumped {
         stamp: u64,
         ahead_ms: i64,
     },
-    /// Nodes know it from feature level 14.
     MessagesRemoved(RemovedMessages),
-    /// Nodes know these three from feature level 16.
     HandOver(u64),
     NodeStopped(u64),
     Backup {
@@ -118,14 +115,12 @@ impl ClusterEvents {
             self.heard.clear();
             return;
         }
-        if self.connections.sample(now, cluster.nodes.iter().filter_map(|node| node.load.clients).sum())
-            && cluster.allows(Feature::MassDisconnectEvents)
-        {
+        if self.connections.sample(now, cluster.nodes.iter().filter_map(|node| node.load.clients).sum()) {
             self.observe(Subject::MassDisconnect, now, now);
         }
         for node in cluster.nodes.iter().filter(|node| node.placement.unreachable) {
             if before.contains(&Subject::HandOver(node.id)) {
-                self.observe_stop(sample, node.id, now);
+                self.observe_stop(node.id, now);
             }
         }
         let own = cluster.nodes.iter().find(|node| node.id == cluster.node_id);
@@ -151,17 +146,13 @@ impl ClusterEvents {
     }
 
     /// Notes that a node has stopped in order. Its stop may fall between two samples of the others, so it notes that too.
-    pub(super) fn observe_stop(&mut self, sample: &NodeSample, node: u64, now: u64) {
-        if sample.cluster.allows(Feature::StopEvents) {
-            self.observe(Subject::NodeStopped(node), now, now);
-        }
+    pub(super) fn observe_stop(&mut self, node: u64, now: u64) {
+        self.observe(Subject::NodeStopped(node), now, now);
     }
 
     /// Notes that this node begins to hand over, which may be over before the next sample.
     pub(crate) fn observe_hand_over(&mut self, sample: &NodeSample, now: u64) {
-        if sample.cluster.allows(Feature::StopEvents) {
-            self.observe(Subject::HandOver(sample.cluster.node_id), now, now);
-        }
+        self.observe(Subject::HandOver(sample.cluster.node_id), now, now);
     }
 
     fn sample_majority(&mut self, NodeSample { time: now, cluster, .. }: &NodeSample) {
@@ -259,7 +250,7 @@ fn states(sample: &NodeSample) -> BTreeSet<Subject> {
     for node in &sample.cluster.nodes {
         states.extend(node.disk_full.then_some(Subject::DiskFull(node.id)));
         let is_handing_over = node.placement.stopping && !node.placement.unreachable;
-        if is_handing_over && sample.cluster.allows(Feature::StopEvents) {
+        if is_handing_over {
             states.insert(Subject::HandOver(node.id));
         }
         states.extend(match node.state {

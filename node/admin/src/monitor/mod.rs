@@ -163,7 +163,6 @@ impl Monitor {
             let state = &mut *self.state();
             if is_last {
                 state.events.observe_stop(
-                    &state.sample,
                     state.sample.cluster.node_id,
                     holdfast_node_base::cluster_time::group_time(),
                 );

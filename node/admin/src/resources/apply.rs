@@ -11,7 +11,6 @@ use holdfast_node_api::resources::{
     ApplyAction, ApplyAnswer, ApplyRequest, ApplyResult, BATCH_MAX, IMPLIED_PROVIDER, ResourceKind,
 };
 use holdfast_node_api::rights::ADMIN;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_channel::query::{AccessScope, Query};
 use holdfast_node_state::access::{AccessChange, AccessKind, AccessOp, Author};
 
@@ -50,8 +49,6 @@ async fn apply(
     if resources.len() > BATCH_MAX || resources.iter().any(|resource| Some(resource.kind) != kind) {
         return Err(Problem::bad_request(format!("a request has up to {BATCH_MAX} resources of one kind")));
     }
-    // At an earlier level the cluster might refuse one part after it has taken another.
-    api.require(Feature::Apply, "apply").await?;
     if !dry_run {
         planned_roles.clear();
     }

@@ -2,9 +2,7 @@
 
 use axum::http::StatusCode;
 use holdfast_node_access::{Block, CredentialId};
-use holdfast_node_api::resources::secrets::{
-    MASK, PUBLIC, Reference, SecretPlace, secret_places, stands_for_secret,
-};
+use holdfast_node_api::resources::secrets::{MASK, PUBLIC, Reference, secret_places, stands_for_secret};
 use holdfast_node_api::resources::{ApplyAction, ApplyResult, Document, Resource, ResourceKind};
 use holdfast_node_base::cluster_time::date;
 use holdfast_node_base::feature::Feature;
@@ -133,11 +131,8 @@ async fn new_text(
 ) -> Result<String, Problem> {
     let stored = old.map(|row| with_secrets(kind, &row.document));
     keep_secrets(kind, &mut document, stored.as_ref())?;
-    if secret_places(kind, &document).iter().any(SecretPlace::is_whole_url) {
-        // A dry run has to fail as the change would.
-        api.require(Feature::SecretUrls, "a secret URL").await?;
-    }
     if document.contains_key(PUBLIC) {
+        // A dry run has to fail as the change would.
         api.require(Feature::ClosedDefaults, "`public`").await?;
     }
     let is_as_stored = kind != ResourceKind::Integrations && stored.as_ref() == Some(&document);

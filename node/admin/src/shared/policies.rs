@@ -4,7 +4,6 @@ use axum::http::StatusCode;
 use holdfast_node_api::answer::SharedSubscription;
 use holdfast_node_api::resources::ResourceKind;
 use holdfast_node_api::rights::VIEWER;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_channel::share_policy::{
     SharePolicy, SharePolicyDocument, check_share_name, is_by_publisher,
 };
@@ -35,9 +34,6 @@ impl NamedResource for SharePolicies {
     async fn stored_form(api: &ApiState, name: &str, text: &str, _: Option<&str>) -> Result<String, Problem> {
         let mut document: SharePolicyDocument = parse_json(text)?;
         let policy = check_share_name(name).and(SharePolicy::new(&document)).map_err(Problem::bad_request)?;
-        if policy.dispatchers.is_some() {
-            api.require(Feature::ShareShards, "`dispatchers`").await?;
-        }
         refuse_if_divided(api, name, Some(policy)).await?;
         document.strategy = document.strategy.map(|name| name.to_ascii_lowercase());
         encoded(Self::KIND, &document)

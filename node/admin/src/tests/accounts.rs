@@ -8,7 +8,6 @@ use axum::http::StatusCode;
 use holdfast_node_api::rights::AdminRole;
 use holdfast_node_api::secret::{OPERATOR_KEY_FILE, SecretDigest, write_operator_key};
 use holdfast_node_base::cluster_time::{self, DAY_MS};
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::routing::Routing;
 use holdfast_node_channel::delayed::DelayedList;
 use holdfast_node_channel::query::AccessDocument;
@@ -60,7 +59,6 @@ impl Rows {
             }
             Query::Status(StatusQuery::Shared { reply }) => {
                 let shared = SharedState::new(Routing::new(1, 1), 1, true);
-                shared.set_feature_level(Feature::DelayedPublish.level());
                 drop(reply.send(Arc::new(shared)));
             }
             Query::Delayed(DelayedQuery::List(_, reply)) => {

@@ -17,8 +17,11 @@ use holdfast_node_api::page::{Page, PageQuery};
 use holdfast_node_base::limits::Limits;
 use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage};
 use holdfast_node_base::message::Record;
+use holdfast_node_channel::delayed::DelayedList;
 use holdfast_node_channel::history::{HistoryDensity, HistoryPage, HistoryRequest};
 use holdfast_node_channel::kafka::{GroupRefusal, KafkaQuery};
+use holdfast_node_channel::query::access_answer::AccessAnswer;
+use holdfast_node_channel::query::delayed::DelayedQuery;
 use holdfast_node_channel::query::harm::HarmQuery;
 use holdfast_node_channel::query::nodes::{AskedBy, NodeAnswers, NodesQuery};
 use holdfast_node_channel::query::publish_outcome::PublishOutcome;
@@ -188,12 +191,17 @@ fn answer(query: Query, ready: bool) {
         Query::SharedSubscriptions { reply, .. } => drop(reply.send(shared_subscriptions())),
         Query::ChangeSubscription(request) => request.answer(SubscriptionOutcome::NoSession),
         Query::ResetShare { reply, .. } => drop(reply.send(ResetOutcome::Unknown)),
-        Query::Delayed(_) | Query::DeadLetters(_) => {
-            unreachable!("the simulated broker lacks the feature level")
+        Query::Delayed(DelayedQuery::List(queries, reply)) => {
+            drop(reply.send(queries.iter().map(|_| DelayedList::default()).collect()));
         }
+        Query::Delayed(_) => unreachable!("the simulated broker has no delayed messages"),
+        Query::DeadLetters(_) => unreachable!("the simulated broker lacks the feature level"),
         Query::Watch(watch) => drop(watch.started.map(|reply| reply.send(()))),
         Query::Refusals { reply, .. } => drop(reply.send(Vec::new())),
         Query::Limits { reply } => drop(reply.send(limits().into())),
+        Query::ChangeAccess { op, reply, .. } if op.changes.is_empty() => {
+            drop(reply.send(Ok(AccessAnswer { version: 1, pending: Vec::new() })));
+        }
         Query::ChangeAccess { reply, .. } => drop(reply.send(Err(AccessError::FeatureLevel))),
         Query::ConfirmAccess { reply, .. } => drop(reply.send(Ok(Vec::new()))),
         Query::Kafka(query) => answer_kafka(query),

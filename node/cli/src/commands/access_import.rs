@@ -83,10 +83,6 @@ pub fn store(api: &ApiClient, mut plan: AccessPlan, dry_run: bool) -> Result<Str
         }
         other => other?,
     };
-    if !cluster.allows(Feature::Imports) {
-        let level = Feature::Imports.level();
-        return Err(refusal(format!("an import needs feature level {level}; upgrade all nodes first")));
-    }
     check_room(api, "roles", AccessKind::Role, plan.roles.keys())?;
     check_room(api, "certificates", AccessKind::CertificateRule, plan.certificate_rules.keys())?;
     let providers = missing_providers(api, &plan)?;
@@ -155,7 +151,7 @@ fn current_cluster(api: &ApiClient) -> Result<Cluster, CallError> {
     let mut looks = 0..LEVEL_LOOKS;
     loop {
         let cluster: Cluster = api.get("/api/v1/cluster")?;
-        if cluster.allows(Feature::Imports) || looks.next().is_none() {
+        if cluster.feature_level > 1 || looks.next().is_none() {
             return Ok(cluster);
         }
         std::thread::sleep(std::time::Duration::from_millis(100));

@@ -182,12 +182,9 @@ impl TokenCommand {
                 // First, so that no token is made that nobody gets.
                 let file = out.map(TokenFile::create).transpose()?;
                 let expires_in = valid_for.map(|time| time.as_secs());
-                let mut body =
-                    json!({ "name": name, "role": role, "payloads": payloads, "expires_in": expires_in });
-                // An older node refuses the field.
-                if !topic_roles.is_empty() {
-                    body["topic_roles"] = topic_roles.into();
-                }
+                let body = json!({
+                    "name": name, "role": role, "payloads": payloads, "topic_roles": topic_roles, "expires_in": expires_in,
+                });
                 let answer = api.send(Method::POST, "/api/v1/tokens", Some(&body))?;
                 let token = answer["token"].as_str().unwrap_or_default();
                 match file {

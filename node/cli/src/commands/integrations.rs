@@ -181,8 +181,7 @@ impl IntegrationCommand {
                 done(name, answer, "has skipped the message")
             }
             Self::DeadLetters { name, from } => {
-                let filter = format!("$dead_letter/{name}");
-                dead_letters::list(api, &format!("{}/dead_letters", path(name)), &filter, from, &[])?
+                dead_letters::list(api, &format!("{}/dead_letters", path(name)), from, &[])?
             }
             Self::Retry { name, from, to, again } => dead_letters::retry(
                 api,

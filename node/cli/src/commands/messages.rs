@@ -200,14 +200,7 @@ impl ClientsArgs {
             ("node", node.as_deref()),
             ("state", self.state.as_deref()),
         ];
-        let ask = |filters| api.pages(&with_query("clients", filters), self.limit.into());
-        let mut page = match ask(&filters) {
-            // An earlier version does not count.
-            Err(CallError::Refused { detail, .. }) if detail.contains("unknown field `waiting`") => {
-                ask(&filters[1..])?
-            }
-            other => other?,
-        };
+        let mut page = api.pages(&with_query("clients", &filters), self.limit.into())?;
         for item in page["items"].as_array_mut().into_iter().flatten() {
             if item["waiting_is_estimate"] == true {
                 item["waiting"] = format!("<={}", item["waiting"]).into();

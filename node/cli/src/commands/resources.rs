@@ -488,9 +488,7 @@ impl TopicRuleCommand {
     fn run(&self, api: &ApiClient) -> Result<String, CallError> {
         let letters = |name: &str| format!("/api/v1/access/topic_rules/{}/dead_letters", encode(name));
         match self {
-            Self::DeadLetters { name, from } => {
-                dead_letters::list(api, &letters(name), &format!("$dead_letter/rule:{name}"), from, &[])
-            }
+            Self::DeadLetters { name, from } => dead_letters::list(api, &letters(name), from, &[]),
             Self::Retry { name, from, to, again } => {
                 dead_letters::retry(api, &letters(name), from.as_deref(), to.as_deref(), *again)
             }

@@ -4,7 +4,6 @@ use std::num::NonZeroUsize;
 
 use clap::Subcommand;
 use holdfast_node_base::strategy::SharedStrategy;
-use holdfast_node_base::topic::SHARED_DEAD_LETTERS;
 use serde_json::json;
 use ureq::http::Method;
 
@@ -137,11 +136,9 @@ impl SharedCommand {
                 format!("{share} continues at {to}")
             }
             Self::Set { name, ack_timeout, attempts_max, strategy, warn_after, dispatchers } => {
-                let mut policy = json!({ "ack_timeout": ack_timeout, "attempts_max": attempts_max, "strategy": strategy, "warn_after": warn_after });
+                let policy = json!({ "ack_timeout": ack_timeout, "attempts_max": attempts_max, "strategy": strategy, "warn_after": warn_after, "dispatchers": dispatchers });
                 let mut done = format!("the policy of {name} is set");
-                // A node of an earlier release refuses the field.
-                if let Some(count) = dispatchers {
-                    policy["dispatchers"] = json!(count);
+                if dispatchers.is_some() {
                     done.push_str("; a subscription that exists keeps its number of dispatchers");
                 }
                 let answer = api.send(Method::PUT, &policy_path(name), Some(&policy))?;
@@ -153,14 +150,7 @@ impl SharedCommand {
                 pending(&answer, &format!("the policy of {name} is removed"))
             }
             Self::DeadLetters { name, from } => {
-                let filter = format!("{SHARED_DEAD_LETTERS}{name}/#");
-                dead_letters::list(
-                    api,
-                    &letters_path(name),
-                    &filter,
-                    from,
-                    &["reason", "member", "attempts"],
-                )?
+                dead_letters::list(api, &letters_path(name), from, &["reason", "member", "attempts"])?
             }
             Self::Discard { name, from, to } => {
                 dead_letters::discard(api, &letters_path(name), from.as_deref(), to.as_deref())?

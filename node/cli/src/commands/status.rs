@@ -46,12 +46,11 @@ pub fn status_in(node: &ApiClient, layout: StatusLayout) -> Result<String, CallE
     let health = health(node)?;
     let cluster: Cluster = node.get("/api/v1/cluster")?;
     let response = node.set_result(Value::Null);
-    // Health and nodes are worth showing without the rates.
+    // Health and nodes are worth showing without the rates and the retention.
     let rates: Value = node.get("/api/v1/rates?since=-30s").unwrap_or_default();
     let last_step = rates["steps"].as_array().and_then(|steps| steps.last());
     let mut sections =
         vec![words(&health, layout), heading(&cluster), node_table(&cluster, &response["commits"], layout)];
-    // A node of an earlier release lacks this route.
     let retention = node.get("/api/v1/retention").ok();
     let usage = usage(&cluster, last_step, retention.as_ref());
     sections.extend(match layout {

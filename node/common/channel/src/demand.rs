@@ -3,7 +3,7 @@
 //! The hub sets the demand of all integrations. Each worker keeps a reference to it, and compares one number for each
 //! read from a socket.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use holdfast_node_base::events::{EventKind, EventKinds};
@@ -93,7 +93,6 @@ impl std::fmt::Debug for DemandIndex {
 pub struct SharedDemand {
     version: AtomicU64,
     index: Mutex<Arc<DemandIndex>>,
-    events_known: AtomicBool,
     limit: Mutex<EventLimit>,
     /// Id of this cluster, which the bridges of other clusters ask for.
     #[doc(hidden)]
@@ -108,19 +107,6 @@ impl SharedDemand {
             *self.index.lock().unwrap_or_else(PoisonError::into_inner) = index;
             self.version.fetch_add(1, Ordering::AcqRel);
         }
-    }
-
-    /// Notes that the feature level of the cluster allows lifecycle events.
-    pub fn set_events_known(&self) {
-        if !self.events_known() {
-            self.events_known.store(true, Ordering::Release);
-            self.version.fetch_add(1, Ordering::AcqRel);
-        }
-    }
-
-    /// Whether the feature level of the cluster allows lifecycle events.
-    pub fn events_known(&self) -> bool {
-        self.events_known.load(Ordering::Acquire)
     }
 
     /// Number of changes.

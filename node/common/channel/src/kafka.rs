@@ -105,8 +105,6 @@ pub struct Topology {
     pub groups: BTreeMap<GroupId, GroupPlace>,
     /// The session groups that need a coordinator on this node, with their terms.
     pub coordinated: BTreeMap<GroupId, u64>,
-    /// Whether all nodes have a Kafka thread.
-    pub has_feature_level: bool,
 }
 
 /// Where a Raft group is.

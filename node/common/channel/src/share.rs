@@ -25,7 +25,7 @@ use crate::share_runs::{ShareAssignRun, ShareDoneRun};
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ShareMessage {
     /// Content. `None`: a kind of a later version, which is ignored.
-    #[prost(oneof = "ShareMessageKind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(oneof = "ShareMessageKind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 10, 11")]
     pub kind: Option<ShareMessageKind>,
 }
 
@@ -56,9 +56,6 @@ pub enum ShareMessageKind {
     /// To a member: the end of a QoS 2 message is recorded.
     #[prost(message, tag = "8")]
     DoneRecorded(ShareDoneRecorded),
-    /// To the dispatcher: an operator lets it continue elsewhere.
-    #[prost(message, tag = "9")]
-    Reset(ShareReset),
     /// To a member: several messages. From feature level 16.
     #[prost(message, tag = "10")]
     #[doc(hidden)]

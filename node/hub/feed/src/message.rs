@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_node_base::message::Excerpt;
 use holdfast_node_base::message::{Path, PathPoint, Via};
 
 use crate::sparse::SparseExcerpt;
@@ -137,10 +136,7 @@ pub struct FeedBatch {
     /// Offset from which the feed is matched with all filters of that version.
     #[prost(uint64, tag = "5")]
     pub complete_from: u64,
-    /// The records, in the order of their offsets. Below feature level 16.
-    #[prost(message, repeated, tag = "6")]
-    pub excerpts: Vec<Excerpt>,
-    /// The same from that level on.
+    /// The records. Releases before 0.5.0 used tag 6 for them.
     #[prost(message, optional, tag = "7")]
     pub sparse: Option<SparseExcerpt>,
 }

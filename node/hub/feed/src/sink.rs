@@ -165,9 +165,7 @@ impl FeedSink {
         let group = self.partition.group();
         let mut entries = match batch.sparse {
             Some(sparse) => sparse.into_entries(group)?,
-            None => {
-                batch.excerpts.into_iter().map(|excerpt| excerpt.into_entry(group)).collect::<Option<_>>()?
-            }
+            None => Vec::new(),
         };
         entries.retain(|entry| entry.end().get() > self.next);
         let mut end = batch.from.max(self.next);

@@ -65,8 +65,6 @@ struct Selection {
     /// The nodes, sorted. The builder at the same index has their records.
     fed: Vec<NodeId>,
     builders: Vec<SparseBuilder>,
-    /// Whether all nodes know a [`SparseExcerpt`].
-    is_sparse: bool,
 }
 
 #[derive(Debug)]
@@ -97,11 +95,6 @@ struct BatchQueue {
 }
 
 impl FeedSources {
-    /// The feature level allows [`SparseExcerpt`].
-    pub fn allow_sparse_excerpts(&mut self) {
-        self.selection.is_sparse = true;
-    }
-
     /// Applies a change of a node's interest. `None` stands for all partitions.
     pub fn apply(
         &mut self,
@@ -350,10 +343,6 @@ impl Selection {
     /// A batch that has only the selected records of a node. `None`: there are none.
     fn take(&mut self, node: NodeId, entry: &Entry) -> Option<FeedBatch> {
         let sparse: SparseExcerpt = self.builders[self.fed.binary_search(&node).ok()?].take(entry)?;
-        Some(if self.is_sparse {
-            FeedBatch { sparse: Some(sparse), ..FeedBatch::default() }
-        } else {
-            FeedBatch { excerpts: sparse.into_excerpts(), ..FeedBatch::default() }
-        })
+        Some(FeedBatch { sparse: Some(sparse), ..FeedBatch::default() })
     }
 }

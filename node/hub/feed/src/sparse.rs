@@ -107,14 +107,6 @@ impl SparseExcerpt {
         Some(Excerpt { base, stamp: self.stamp, payload, proposer: Vec::new() })
     }
 
-    /// The form for a node of an earlier feature level.
-    pub(crate) fn into_excerpts(mut self) -> Vec<Excerpt> {
-        let proposer = [self.node, self.boot, self.sequence];
-        std::iter::from_fn(|| self.take_run())
-            .map(|run| Excerpt { proposer: proposer.to_vec(), ..run })
-            .collect()
-    }
-
     /// Each run as an entry of `group`. They share the bytes of the frame. `None`: one is damaged.
     pub(crate) fn into_entries(mut self, group: GroupId) -> Option<Vec<Arc<Entry>>> {
         let proposer = Proposer {
@@ -139,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_forms_give_the_entries_that_single_excerpts_give() {
+    fn a_sparse_excerpt_gives_the_entries_that_single_excerpts_give() {
         let mut payload = vec![EntryFlags::default().get()];
         for number in 0..8 {
             let order = Order::new(number + 1, if number == 4 { Awaits::Routers } else { Awaits::Nothing });
@@ -161,7 +153,7 @@ mod tests {
         let sparse = builder.take(&entry).unwrap();
         let mut single = Vec::new();
         Excerpt::select(&entry, |offset, _| wanted.contains(&(offset as u32 - 100)), &mut single);
-        assert_eq!((sparse.clone().into_excerpts(), single.len()), (single.clone(), 3));
+        assert_eq!(single.len(), 3);
         let entries: Option<Vec<_>> = single.into_iter().map(|excerpt| excerpt.into_entry(group)).collect();
         assert_eq!(sparse.into_entries(group).unwrap(), entries.unwrap());
         assert!(builder.take(&entry).is_none());

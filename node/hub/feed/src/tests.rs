@@ -53,8 +53,6 @@ impl Scenario {
         let (log, replicas, now, delivered, gaps) = Default::default();
         let (local, sink) = (LocalInterest::new(1, 100), FeedSink::new(PARTITION));
         let mut scenario = Self { log, replicas, local, sink, now, delivered, gaps, next: 0 };
-        // The other replica sends the form of an earlier feature level.
-        scenario.replicas[0].1.allow_sparse_excerpts();
         scenario.publish(&["a"], 1);
         scenario.lead(0);
         scenario.change("a", true);

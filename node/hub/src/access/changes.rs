@@ -23,11 +23,11 @@ impl Hub {
     pub(crate) fn change_access(&mut self, op: AccessOp, answer: ChangeAnswer) {
         let group = queries::session_group(&op, &self.groups);
         let is_change = op.actions.is_empty() || !op.changes.is_empty();
-        let feature = queries::required_feature(&op);
+        let missing = queries::required_feature(&op).filter(|feature| !self.groups.meta().allows(*feature));
         let refusal = match &mut self.serving {
             None => AccessError::NotServing,
-            Some(_) if !self.groups.meta().allows(feature) => {
-                if feature.is_allowed_at(self.groups.meta().common_level()) {
+            Some(_) if missing.is_some() => {
+                if missing.is_some_and(|feature| feature.is_allowed_at(self.groups.meta().common_level())) {
                     // The leader of the meta group raises the level now.
                     return self.access.wait_for_level(op, answer);
                 }

@@ -11,7 +11,6 @@ use holdfast_log::GroupId;
 use holdfast_node_access::{
     ClusterSecret, CredentialId, FileAccess, FoundCredential, Policy, Stored, StoredDocument,
 };
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::limits::{LIMITS_SETTING, Limits};
 use holdfast_node_channel::kafka::KafkaEvent;
 use holdfast_node_channel::share_policy::SharePolicies;
@@ -187,9 +186,6 @@ impl AccessControl {
     /// Tells the workers what the feature level of the cluster allows.
     pub(crate) fn follow_level(&self, meta: &Meta) {
         self.shared.set_feature_level(meta.presumed_level());
-        if meta.allows(Feature::Integrations) {
-            self.shared.demand().set_events_known();
-        }
     }
 
     /// Keeps a change until the feature level of the cluster is raised.

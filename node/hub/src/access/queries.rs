@@ -5,15 +5,12 @@ use std::time::Duration;
 
 use holdfast_cluster::time::DAY_MS;
 use holdfast_log::GroupId;
-use holdfast_node_access::Credential;
-use holdfast_node_access::{Block, CredentialId, ProviderDocument, RoleDocument};
+use holdfast_node_access::{Block, CredentialId};
 use holdfast_node_api::answer::Time;
 use holdfast_node_api::page::{Page, PageQuery};
 use holdfast_node_base::feature::Feature;
 use holdfast_node_base::routing::META;
 use holdfast_node_channel::query::{AccessDocument, AuditEntry, Query};
-use holdfast_node_integration::bridge;
-use holdfast_node_integration::row::IntegrationRow;
 use holdfast_node_state::access::{AccessChange, AccessKind, AccessOp, AccessRow, AccessTable, AuditRecord};
 use serde_json::Value;
 use tokio::sync::oneshot::Sender;
@@ -36,25 +33,6 @@ pub(crate) fn session_group(op: &AccessOp, groups: &Groups) -> Option<GroupId> {
     let credential = op.changes.iter().find(|change| change.kind() == AccessKind::Credential)?;
     let id = CredentialId::from_row_name(&credential.name)?;
     Some(groups.route.session_group(id.group_name()))
-}
-
-fn has_delayed_quota(change: &AccessChange) -> bool {
-    let text = change.document.as_ref().filter(|text| text.contains("delayed_"));
-    let Some(document) = text.and_then(|text| serde_json::from_str::<Value>(text).ok()) else { return false };
-    // A user may have the rules of a role as its own.
-    let mut quotas = [&document["quotas"], &document["rules"]["quotas"]].into_iter();
-    quotas.any(|quotas| quotas["delayed_messages"].is_number() || quotas["delayed_bytes"].is_number())
-}
-
-fn has_secret_url(change: &AccessChange) -> bool {
-    let tables = match change.kind() {
-        AccessKind::Integration => ["/settings", "/settings/auth"],
-        AccessKind::Provider => ["/http", "/jwt"],
-        _ => return false,
-    };
-    let document = change.document.as_ref().and_then(|text| serde_json::from_str::<Value>(text).ok());
-    let Some(document) = document else { return false };
-    tables.iter().filter_map(|table| document.pointer(table)).any(|table| table.get("secret_url").is_some())
 }
 
 fn has_public_parts(change: &AccessChange) -> bool {
@@ -83,8 +61,8 @@ fn has_identity(change: &AccessChange) -> bool {
 /// Whether a change uses a feature.
 type Detector = fn(&AccessChange) -> bool;
 
-/// The features that a change may use, from the highest level to the lowest.
-const DETECTORS: [(Feature, Detector); 24] = [
+/// The features of this release that a change may use.
+const DETECTORS: [(Feature, Detector); 5] = [
     (Feature::ClosedDefaults, has_public_parts),
     (Feature::ClosedDefaults, has_named_permissions),
     (Feature::ClosedDefaults, has_identity),
@@ -92,134 +70,19 @@ const DETECTORS: [(Feature, Detector); 24] = [
         text_of(change, AccessKind::TopicRule).is_some_and(|rule| rule.contains(r#""dead_letter":"#))
     }),
     (Feature::OwedMessages, |change| has_role_field(change, r#""refused_3x":"#)),
-    (Feature::SecretUrls, has_secret_url),
-    (Feature::ReplaceableSessions, |change| has_role_field(change, r#""replaceable_sessions":"#)),
-    (Feature::TopicRules, |change| change.kind() == AccessKind::TopicRule),
-    (Feature::DelayedPublish, has_delayed_quota),
-    (Feature::Republish, is_republish),
-    (Feature::SharePolicies, |change| change.kind() == AccessKind::SharePolicy),
-    (Feature::Interoperability, uses_interoperability),
-    (Feature::BridgeOptions, uses_bridge_options),
-    (Feature::RawLineBreaks, |change| integration(change).is_some_and(|row| row.has_raw_line_breaks())),
-    (Feature::DecimalSizes, uses_decimal_sizes),
-    (Feature::Kafka, uses_kafka),
-    (Feature::SingleSignOn, is_sso_login),
-    (Feature::Databases, uses_databases),
-    (Feature::Imports, uses_imports),
-    (Feature::MountsAndListeners, |change| role(change).is_some_and(|role| role.mount_point.is_some())),
-    (Feature::ProviderOptions, uses_provider_options),
-    (Feature::DollarTopics, |change| integration(change).is_some_and(|row| row.has_dollar_topic())),
-    (Feature::Quotas, uses_quotas),
-    (Feature::Integrations, |change| change.kind() == AccessKind::Integration),
 ];
 
-/// The feature with the highest level among those that an operation uses.
-pub(crate) fn required_feature(op: &AccessOp) -> Feature {
-    match DETECTORS.into_iter().find(|(_, is_used_by)| op.changes.iter().any(is_used_by)) {
-        Some((feature, _)) => feature,
-        None if op.actions.is_empty() => Feature::Access,
-        None => Feature::ClientActions,
-    }
+/// The feature that an operation uses, if the release before lacks it.
+pub(crate) fn required_feature(op: &AccessOp) -> Option<Feature> {
+    DETECTORS
+        .into_iter()
+        .find(|(_, is_used_by)| op.changes.iter().any(is_used_by))
+        .map(|(feature, _)| feature)
 }
 
 /// The document that a change stores, if it is of this kind.
 fn text_of(change: &AccessChange, kind: AccessKind) -> Option<&str> {
     if change.kind() == kind { change.document.as_deref() } else { None }
-}
-
-fn role(change: &AccessChange) -> Option<RoleDocument> {
-    serde_json::from_str(text_of(change, AccessKind::Role)?).ok()
-}
-
-fn integration(change: &AccessChange) -> Option<IntegrationRow> {
-    serde_json::from_str(text_of(change, AccessKind::Integration)?).ok()
-}
-
-fn uses_quotas(change: &AccessChange) -> bool {
-    role(change).is_some_and(|role| !role.quotas.is_empty() || role.rules.iter().any(|rule| rule.escapes))
-}
-
-fn uses_provider_options(change: &AccessChange) -> bool {
-    text_of(change, AccessKind::Provider).is_some_and(ProviderDocument::uses_provider_options)
-}
-
-fn uses_imports(change: &AccessChange) -> bool {
-    let Some(document) = &change.document else { return false };
-    match change.kind() {
-        AccessKind::Role => role(change).is_some_and(|role| !role.first_match.is_empty()),
-        AccessKind::Credential => serde_json::from_str::<Credential>(document)
-            .is_ok_and(|credential| credential.has_import_fields()),
-        AccessKind::Integration => integration(change).is_some_and(|row| row.uses_import_settings()),
-        _ => false,
-    }
-}
-
-fn is_sso_login(change: &AccessChange) -> bool {
-    text_of(change, AccessKind::Login).is_some_and(|document| document.contains("\"sso\":"))
-}
-
-fn uses_databases(change: &AccessChange) -> bool {
-    let Some(document) = &change.document else { return false };
-    match change.kind() {
-        AccessKind::Provider => {
-            serde_json::from_str::<Value>(document).is_ok_and(|provider| provider.get("postgres").is_some())
-        }
-        AccessKind::Integration => integration(change).is_some_and(|row| row.uses_database_settings()),
-        _ => false,
-    }
-}
-
-fn is_republish(change: &AccessChange) -> bool {
-    let document = change.document.as_ref().filter(|_| change.kind() == AccessKind::Integration);
-    let row = document.and_then(|text| serde_json::from_str::<Value>(text).ok());
-    row.is_some_and(|row| row["settings"]["kind"] == "republish")
-}
-
-fn uses_interoperability(change: &AccessChange) -> bool {
-    let fields: &[&str] = match change.kind() {
-        AccessKind::Integration => &[
-            "/settings/each",
-            "/settings/newest_by",
-            "/settings/tls/skip_name_check",
-            "/settings/auth/tls/skip_name_check",
-        ],
-        AccessKind::Provider => &["/postgres/skip_name_check"],
-        AccessKind::View => &["/markers"],
-        _ => return false,
-    };
-    let document = change.document.as_ref().and_then(|text| serde_json::from_str::<Value>(text).ok());
-    document.is_some_and(|document| fields.iter().any(|field| document.pointer(field).is_some()))
-}
-
-fn uses_bridge_options(change: &AccessChange) -> bool {
-    let row =
-        text_of(change, AccessKind::Integration).and_then(|text| serde_json::from_str::<Value>(text).ok());
-    row.is_some_and(|row| row["settings"].as_object().is_some_and(bridge::level::uses_bridge_options))
-}
-
-fn uses_decimal_sizes(change: &AccessChange) -> bool {
-    let Some(document) = &change.document else { return false };
-    match change.kind() {
-        AccessKind::Integration => {
-            integration(change).is_some_and(|row| has_decimal_size(&row.settings.into()))
-        }
-        AccessKind::View => serde_json::from_str(document).is_ok_and(|view| has_decimal_size(&view)),
-        _ => false,
-    }
-}
-
-/// Whether the settings of an integration or a view have a size such as `10GB`. They are stored as they were written, and
-/// nodes without [`Feature::DecimalSizes`] know only units such as `GiB`.
-fn has_decimal_size(settings: &Value) -> bool {
-    let is_decimal = |size: &str| ["kB", "KB", "MB", "GB", "TB"].iter().any(|unit| size.ends_with(unit));
-    ["/backlog_max", "/batch/bytes_max", "/request_bytes_max"]
-        .iter()
-        .filter_map(|field| settings.pointer(field)?.as_str())
-        .any(is_decimal)
-}
-
-fn uses_kafka(change: &AccessChange) -> bool {
-    change.kind() == AccessKind::View || has_role_field(change, r#""kafka_groups":"#)
 }
 
 /// Whether a role, or the rules of a user, has a field. `key` has its quotes, which would be escaped in a JSON string.
@@ -501,11 +364,6 @@ mod tests {
     }
 
     #[test]
-    fn the_first_feature_that_is_detected_has_the_highest_level() {
-        assert!(DETECTORS.is_sorted_by_key(|(feature, _)| std::cmp::Reverse(feature.level())));
-    }
-
-    #[test]
     fn public_parts_wait_for_their_feature_level() {
         for (kind, document, is_new) in [
             (AccessKind::Integration, r#"{"settings":{"public":[]}}"#, true),
@@ -514,7 +372,7 @@ mod tests {
         ] {
             let changes = vec![AccessChange::new(kind, "name", Some(document.to_owned()))];
             let feature = required_feature(&AccessOp { changes, author: None, actions: Vec::new() });
-            assert_eq!(feature == Feature::ClosedDefaults, is_new, "{document}");
+            assert_eq!(feature == Some(Feature::ClosedDefaults), is_new, "{document}");
         }
     }
 
@@ -531,79 +389,20 @@ mod tests {
         ] {
             let changes = vec![AccessChange::new(kind, "name", Some(document.to_owned()))];
             let feature = required_feature(&AccessOp { changes, author: None, actions: Vec::new() });
-            assert_eq!(feature == Feature::ClosedDefaults, is_new, "{document}");
+            assert_eq!(feature == Some(Feature::ClosedDefaults), is_new, "{document}");
         }
     }
 
     #[test]
-    fn a_secret_url_waits_for_its_feature_level() {
-        for (kind, document, is_new) in [
-            (AccessKind::Integration, r#"{"settings":{"secret_url":true}}"#, true),
-            (AccessKind::Integration, r#"{"settings":{"auth":{"secret_url":false}}}"#, true),
-            (AccessKind::Integration, r#"{"settings":{"template":{"secret_url":true}}}"#, false),
-            (AccessKind::Provider, r#"{"http":{"secret_url":true}}"#, true),
-            (AccessKind::Provider, r#"{"jwt":{"secret_url":true}}"#, true),
+    fn the_ends_of_refused_messages_wait_for_their_feature_level() {
+        for (kind, document, expected) in [
+            (AccessKind::TopicRule, "{}", None),
+            (AccessKind::TopicRule, r#"{"dead_letter":"drop"}"#, Some(Feature::OwedMessages)),
+            (AccessKind::Role, r#"{"refused_3x":"acknowledge"}"#, Some(Feature::OwedMessages)),
         ] {
             let changes = vec![AccessChange::new(kind, "name", Some(document.to_owned()))];
             let feature = required_feature(&AccessOp { changes, author: None, actions: Vec::new() });
-            assert_eq!(feature == Feature::SecretUrls, is_new, "{document}");
+            assert_eq!(feature, expected, "{document}");
         }
-    }
-
-    #[test]
-    fn settings_that_earlier_nodes_cannot_read_wait_for_their_feature_level() {
-        let level = |kind, document| {
-            required_feature(&AccessOp {
-                changes: vec![AccessChange::new(kind, "name", Some(document))],
-                author: None,
-                actions: Vec::new(),
-            })
-            .level()
-        };
-        for (field, value, expected) in [
-            ("template", "${timestamp} ${payload.a:-b:=c} :=", 3),
-            ("proxy", "http://p", 9),
-            ("url", "${raw_secret:a}", 9),
-            ("kind", "postgres", 10),
-            ("kind", "influx", 10),
-            ("format", "ndjson", 10),
-            ("when", "true", 10),
-            ("template", "${payload.a:=0}", 10),
-            ("key", "${time}", 10),
-            ("template", "10GB", 3),
-            ("backlog_max", "10GiB", 3),
-            ("backlog_max", "10GB", 13),
-            ("request_bytes_max", "64 kB", 13),
-        ] {
-            let row = IntegrationRow {
-                settings: [(field.to_owned(), value.into())].into_iter().collect(),
-                ..Default::default()
-            };
-            assert_eq!(
-                level(AccessKind::Integration, serde_json::to_string(&row).unwrap()),
-                expected,
-                "{value}"
-            );
-        }
-        assert_eq!(level(AccessKind::Provider, r#"{"postgres":{}}"#.to_owned()), 10);
-        assert_eq!(level(AccessKind::SharePolicy, "{}".to_owned()), 14);
-        assert_eq!(level(AccessKind::TopicRule, "{}".to_owned()), 15);
-        assert_eq!(level(AccessKind::TopicRule, r#"{"dead_letter":"drop"}"#.to_owned()), 18);
-        assert_eq!(level(AccessKind::Role, r#"{"refused_3x":"acknowledge"}"#.to_owned()), 18);
-        assert_eq!(level(AccessKind::Role, r#"{"replaceable_sessions":["a"]}"#.to_owned()), 17);
-        assert_eq!(
-            level(AccessKind::Credential, r#"{"rules":{"replaceable_sessions":["a"]}}"#.to_owned()),
-            17
-        );
-        assert_eq!(
-            level(AccessKind::Integration, r#"{"settings":{"kind":"mqtt","qos0":"connected"}}"#.to_owned()),
-            14
-        );
-        assert_eq!(level(AccessKind::View, r#"{"backlog_max":"1GiB"}"#.to_owned()), 12);
-        assert_eq!(level(AccessKind::View, r#"{"backlog_max":"1GB"}"#.to_owned()), 13);
-        let settings =
-            [("batch".to_owned(), serde_json::json!({ "bytes_max": "1MB" }))].into_iter().collect();
-        let row = IntegrationRow { settings, ..Default::default() };
-        assert_eq!(level(AccessKind::Integration, serde_json::to_string(&row).unwrap()), 13);
     }
 }

@@ -8,7 +8,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_log::NodeId;
 use holdfast_node_base::fault::Fault;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::routing::{Cover, Partition};
 use holdfast_node_base::topic::bridge_state::{reads_states, reads_statistics};
@@ -59,13 +58,13 @@ pub(crate) struct ScanQuery {
     /// Messages of the answer, at most.
     #[prost(uint64, tag = "4")]
     hits_max: u64,
-    /// As [`RetainedScan::includes_replaced`]. A node of feature level 6 ignores it.
+    /// As [`RetainedScan::includes_replaced`].
     #[prost(bool, tag = "5")]
     includes_replaced: bool,
-    /// As [`RetainedScan::is_prefetch`]. A node of feature level 6 ignores it.
+    /// As [`RetainedScan::is_prefetch`].
     #[prost(bool, tag = "6")]
     is_prefetch: bool,
-    /// As [`RetainedScan::bytes_max`]. A node of feature level 15 neither sets nor reads it.
+    /// As [`RetainedScan::bytes_max`].
     #[prost(uint64, optional, tag = "7")]
     bytes_max: Option<u64>,
 }
@@ -312,7 +311,6 @@ fn needs_survey(groups: &Groups, scan: &RetainedScan) -> bool {
         && scan.below.len() == usize::from(route.partitions())
         && route.covers(&scan.filter) == Cover::All
         && rest.any(|partition| !is_here(groups, &scan.below, partition))
-        && groups.meta().allows(Feature::RetainedSurveys)
 }
 
 fn start_survey(hub: &mut Hub, mut scan: RetainedScan) {

@@ -6,7 +6,6 @@ use std::time::Duration;
 use holdfast_cluster::link::Lane;
 use holdfast_cluster::placement::MemberState;
 use holdfast_log::{NodeId, ReplicaStatus, Standing};
-use holdfast_node_base::feature::Feature;
 
 use crate::Hub;
 use crate::delivery::feeds::pausing;
@@ -70,7 +69,7 @@ pub(crate) fn balance_leaders(hub: &mut Hub) {
     });
     // Clients wait for the groups of such a node already. A drained node has no boot epoch either, but it routes as before.
     let is_failing = lacks_boot && state == MemberState::Full || groups.engine.is_stalled();
-    if !is_failing && groups.meta().allows(Feature::Qos0Pause) {
+    if !is_failing {
         pausing::postpone_transfers(&mut transfers, &mut hub.feeds, groups, &mut hub.peers, now);
     }
     for (group, to) in transfers {

@@ -13,7 +13,6 @@ use holdfast_cluster::placement::{
 use holdfast_cluster::{Identity, Member};
 use holdfast_log::{Change, GroupId, GroupStatus, NodeId, Standing};
 use holdfast_node_api::format::counted;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::metrics::forget_peer;
 use holdfast_node_base::routing::{META, Routing};
 use holdfast_node_channel::query::{NodeAction, NodeRefusal};
@@ -247,19 +246,17 @@ impl ClusterNodes {
         proposals: Option<&mut ProposalQueue>,
     ) -> JoinOutcome {
         let meta = groups.meta();
-        let has_other_ids = meta.allows(Feature::AnyNodeNumber);
-        let meta_members = groups.engine.members(META).filter(|_| has_other_ids);
+        let meta_members = groups.engine.members(META);
         let JoinRequest { uuid, node, address, .. } = request.clone();
         let join = Join { uuid, node, address, highest_replica: meta_members.map(|all| all.highest().get()) };
         let Some(proposals) = proposals else {
             return JoinOutcome::Wait("the node that was asked is not serving at the moment".to_owned());
         };
         // It might open its replica under a wrong id, and would then never learn of the level.
-        if has_other_ids && !request.reads_replica_ids {
-            return JoinOutcome::Refused(format!(
-                "the cluster is at feature level {}, which the version of this node does not know; upgrade it",
-                meta.level()
-            ));
+        if !request.reads_replica_ids {
+            return JoinOutcome::Refused(
+                "the version of this node is too old for the cluster; upgrade it".to_owned(),
+            );
         }
         if let Some(reason) = meta.join_delay(&join) {
             return JoinOutcome::Wait(reason);
@@ -383,7 +380,7 @@ pub(crate) fn node_operation(
     let refuse = |reason: String| Err(NodeRefusal::Refused(reason));
     let change = NodeChange { node: number, ..NodeChange::default() };
     let place =
-        |change| placement_operation(PlacementOp { nodes: vec![change], ..PlacementOp::default() }, meta);
+        |change| Ok(MetaKind::Placement(PlacementOp { nodes: vec![change], ..PlacementOp::default() }));
     match action {
         NodeAction::Maintain { length } => place(NodeChange { maintenance: Some(millis(length)), ..change }),
         NodeAction::Replace if usage.alive || state != MemberState::Full => {
@@ -425,20 +422,6 @@ pub(crate) fn node_operation(
 /// The answer to a drain or removal of the last member that serves.
 pub(crate) fn last_serving_member_refusal(number: u64) -> NodeRefusal {
     NodeRefusal::Refused(format!("no node would be left to do the work of node {number}"))
-}
-
-/// The operation of the meta group for an operator's change of the placement.
-///
-/// # Errors
-/// [`NodeRefusal::Refused`] while some nodes do not know the placement table.
-pub(crate) fn placement_operation(op: PlacementOp, meta: &Meta) -> Result<MetaKind, NodeRefusal> {
-    if !meta.allows(Feature::Placement) {
-        let level = Feature::Placement.level();
-        return Err(NodeRefusal::Refused(format!(
-            "this needs feature level {level}: upgrade all nodes first"
-        )));
-    }
-    Ok(MetaKind::Placement(op))
 }
 
 /// All nodes that belong to the cluster.

@@ -14,7 +14,6 @@ use holdfast_log::{
     BootEpoch, GroupId, GroupSpec, GroupStatus, Index, LogError, Offset, ReplicaId, ReplicaStatus, Role,
     Standing,
 };
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::metrics::forget_partition;
 use holdfast_node_base::routing::{META, Partition};
 use holdfast_node_state::meta::MetaKind;
@@ -69,7 +68,8 @@ fn plan(hub: &mut Hub) {
         now: hub.clock.now(),
     };
     hub.nodes.planner.observe(&view);
-    let is_planner = groups.leads(META) && groups.meta().allows(Feature::Placement);
+    // The first rows need the zones of all founders.
+    let is_planner = groups.leads(META) && groups.meta().have_all_founders_started();
     let Some(serving) =
         hub.serving.as_mut().filter(|serving| is_planner && serving.proposals.pending(META) == 0)
     else {
@@ -142,9 +142,9 @@ fn postpones_compaction(hub: &Hub) -> bool {
 }
 
 /// Sends no entries of a partition to a full node, as long as the other voters are a majority or the entries that it
-/// lacks would not fit its reserve. Nodes of earlier versions always serve from their replicas, so they get everything.
+/// lacks would not fit its reserve.
 fn pause_full_followers(groups: &mut Groups, peers: &Peers, group: GroupId) {
-    let may_pause = Partition::of_group(group).is_some() && groups.meta().allows(Feature::Placement);
+    let may_pause = Partition::of_group(group).is_some();
     // A new leader needs this before it accepts proposals.
     let is_leader = |status: &GroupStatus| status.role.leader == Some(status.replica);
     let Some(status) = may_pause.then(|| groups.engine.status(group)).flatten().filter(is_leader) else {

@@ -84,7 +84,7 @@ pub(crate) fn ask_all<Q: QueryKind>(
     ask_all_until(&mut hub.peers.queries.sent, queries, hub.clock.monotonic() + timeout, then);
 }
 
-/// As [`ask_all`], but each of `nodes` answers at once, whatever it leads. From feature level 16 on.
+/// As [`ask_all`], but each of `nodes` answers at once, whatever it leads.
 pub(crate) fn ask_nodes<Q: QueryKind>(
     hub: &mut Hub,
     nodes: &[NodeId],
@@ -97,7 +97,7 @@ pub(crate) fn ask_nodes<Q: QueryKind>(
     hub.peers.queries.sent.start(nodes.iter().map(part).collect(), deadline, decoding::<Q>(then));
 }
 
-/// As [`ask`], but `node` answers at once, whether it leads `group` or not. From feature level 16 on.
+/// As [`ask`], but `node` answers at once, whether it leads `group` or not.
 pub(crate) fn ask_node<Q: QueryKind>(
     hub: &mut Hub,
     node: NodeId,

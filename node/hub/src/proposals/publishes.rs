@@ -10,7 +10,6 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;
 
 use holdfast_node_base::fault::Fault;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::{Record, Token};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::is_reserved;
@@ -47,13 +46,12 @@ pub(crate) struct FoundStored {
 }
 
 impl FindStored {
-    fn of(batch: &PublishBatch, level: u32) -> Self {
+    fn of(batch: &PublishBatch) -> Self {
         if !batch.records.flags().stateful() {
             return Self::default();
         }
         let tokens = batch.records.records().filter_map(|record| record.token);
-        let replacing = replacing_records(batch).filter(|_| Feature::RefusedRetained.is_allowed_at(level));
-        let topics: BTreeSet<&str> = replacing.map(|record| record.topic).collect();
+        let topics: BTreeSet<&str> = replacing_records(batch).map(|record| record.topic).collect();
         Self {
             fields: tokens.flat_map(|token| [token.incarnation, token.token, token.lowest_open]).collect(),
             topics: topics.into_iter().map(str::to_owned).collect(),
@@ -138,7 +136,7 @@ fn replacing_records(batch: &PublishBatch) -> impl Iterator<Item = Record<'_>> {
 
 fn refuse(hub: &mut Hub, batch: PublishBatch) {
     let Some(serving) = hub.serving.as_mut().filter(|serving| serving.boot == batch.boot) else { return };
-    let mut query = FindStored::of(&batch, hub.groups.meta().level());
+    let mut query = FindStored::of(&batch);
     // The leader cannot know of a retained message that is still on its way, so any of the topics may have one.
     let has_open_batches = serving.proposals.has_open_batches(batch.partition);
     let assumed = if has_open_batches { std::mem::take(&mut query.topics) } else { Vec::new() };

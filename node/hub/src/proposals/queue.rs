@@ -426,9 +426,6 @@ impl ProposalQueue {
             }
             self.times.begin(group, &self.pending, now.monotonic);
         }
-        if groups.meta().allows(Feature::Probes) {
-            self.pending.use_probes();
-        }
         if interval.is_open() {
             for group in groups.route.all_session_groups().filter(|group| self.pending.pending(*group) > 0) {
                 self.released.insert(group, self.completed_entries(group) + self.pending(group) as u64);

@@ -3,7 +3,6 @@
 //! A connection of this node gets the change from its worker. Otherwise the session group decides: it changes the
 //! session of an absent client, or names the node of a connected one.
 
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::routing::Routing;
 use holdfast_node_channel::query::subscription::SubscriptionRequest;
 use holdfast_node_channel::{ConnectionKey, Event};
@@ -21,16 +20,6 @@ use crate::sessions::session_questions::{SessionQuestion, ask_one};
 pub(crate) fn begin(hub: &mut Hub, request: Box<SubscriptionRequest>) {
     if hub.serving.is_none() || hub.is_paused() {
         return request.answer(SubscriptionOutcome::Unavailable);
-    }
-    let meta = hub.groups.meta();
-    if !meta.allows(Feature::ClientActions) {
-        // If all nodes know the level, the leader of the meta group raises it now.
-        let is_near = Feature::ClientActions.is_allowed_at(meta.common_level());
-        return request.answer(if is_near {
-            SubscriptionOutcome::Busy
-        } else {
-            SubscriptionOutcome::FeatureLevel
-        });
     }
     ask_one(hub, request.change.client_id.clone(), SessionQuestion::Owner, |hub, owner| {
         pass_on(hub, request, owner)

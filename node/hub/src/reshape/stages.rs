@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use holdfast_cluster::placement::{MemberState, choose_voters, voter_count_in_zones};
 use holdfast_log::{GroupId, NodeId};
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::routing::{META, Partition, Routing};
 use holdfast_node_channel::query::NodeRefusal;
 use holdfast_node_state::meta::reshape::{NewGroup, ReshapeOp, ReshapePlan, ReshapeStage};
@@ -32,10 +31,6 @@ pub(super) struct Poll {
 /// [`NodeRefusal::Refused`] with the reason for the operator.
 pub(crate) fn first_operation(mut plan: ReshapePlan, meta: &Meta) -> Result<MetaKind, NodeRefusal> {
     let refuse = |reason: &str| Err(NodeRefusal::Refused(reason.to_owned()));
-    if !meta.allows(Feature::Reshape) {
-        let level = Feature::Reshape.level();
-        return refuse(&format!("this needs feature level {level}: upgrade all nodes first"));
-    }
     if meta.reshapes().stage().is_some() {
         return refuse("the cluster is being reshaped already");
     }

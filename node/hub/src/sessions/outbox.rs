@@ -289,7 +289,6 @@ fn push_forgets(group: GroupId, partition: Partition, ended: &[(u64, u64)], prop
 fn awaits_connack(client_id: &str, event: &ConnectionEvent, groups: &Groups) -> bool {
     let sessions = groups.sessions(client_id);
     event.connected.is_some_and(|connected| connected.session_present)
-        && groups.meta().presumes(Feature::ResumeReports)
         && sessions.get(client_id).is_some_and(|record| {
             record.core.epoch == event.epoch && sessions.live_owner(&record.core).is_some()
         })

@@ -4,7 +4,6 @@
 use holdfast_cluster::placement::MemberState;
 use holdfast_log::NodeId;
 use holdfast_node_access::{CredentialId, OwnerRoles, Policy, Subject, SubjectUser, Succession};
-use holdfast_node_base::feature::Feature;
 use holdfast_node_state::session::op::Attach;
 use holdfast_node_state::session::record::Core;
 
@@ -63,9 +62,7 @@ pub(super) fn check(hub: &mut Hub, mut attach: Attach, then: impl FnOnce(&mut Hu
     let is_same_user = owner.user == client.user;
     match Succession::of(&policy, owner, client) {
         Succession::Resume => then(hub, Attach { replaced_user: subject, ..attach }),
-        Succession::Replace if is_same_user || !hub.groups.meta().presumes(Feature::NodeQueries) => {
-            then(hub, replacing(attach, subject));
-        }
+        Succession::Replace if is_same_user => then(hub, replacing(attach, subject)),
         Succession::Replace => replace_if_all_nodes_agree(hub, attach, subject, then),
         Succession::Refuse => decide_by_credential(hub, attach, subject, epoch, then),
     }

@@ -5,7 +5,6 @@ use std::time::Duration;
 use holdfast_codec::ReasonCode;
 use holdfast_log::{GroupId, NodeId};
 use holdfast_node_base::fault::Fault;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::Dependencies;
 use holdfast_node_channel::{self as channel, ConnectionKey, DrainId, Released};
 use holdfast_node_state::partition::CommandKind;
@@ -73,9 +72,7 @@ pub(crate) fn connect(hub: &mut Hub, attach: Box<Attach>, only_replaces: bool) {
 
 /// A resumed session has got its CONNACK, which its `connected` event waits for.
 pub(crate) fn resumed(hub: &mut Hub, client_id: String, epoch: u64) {
-    if hub.groups.meta().presumes(Feature::ResumeReports) {
-        handle(hub, Event::Resumed(Resumed { client_id, epoch }));
-    }
+    handle(hub, Event::Resumed(Resumed { client_id, epoch }));
 }
 
 /// A connection has read its input. If it is not `open`, the leader waits for its `Detach`.

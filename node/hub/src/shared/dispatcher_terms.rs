@@ -148,7 +148,6 @@ impl DispatcherTerms {
                     workers.send(dispatcher(&run.share, workers.len()), Event::ShareDoneRun(Box::new(run)));
                 }
             }
-            ShareMessageKind::Reset(reset) => self.reset(reset, groups, workers),
             // Messages to members and requests to their nodes.
             ShareMessageKind::RequestMembers(_)
             | ShareMessageKind::Joined(_)

@@ -227,8 +227,7 @@ pub(crate) fn member_event(message: ShareMessageKind, route: Routing) -> Option<
         | ShareMessageKind::Member(_)
         | ShareMessageKind::Gone(_)
         | ShareMessageKind::Done(_)
-        | ShareMessageKind::DoneRun(_)
-        | ShareMessageKind::Reset(_) => None,
+        | ShareMessageKind::DoneRun(_) => None,
     }
 }
 

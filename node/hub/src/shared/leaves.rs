@@ -76,7 +76,7 @@ impl WaitingLeaves {
         let Some(states) = states else { return self.ask(hub) };
         self.answers += 1;
         for ((leave, then), state) in std::mem::take(&mut self.leaves).into_iter().zip(states) {
-            if state != TaskState::Running || self.answers == ANSWERS_MAX {
+            if state == TaskState::Done || self.answers == ANSWERS_MAX {
                 hub.push_op(self.group, Kind::ShareLeave(leave), then);
             } else if !hub.is_paused() {
                 self.leaves.push((leave, then));

@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use holdfast_log::Term;
+use holdfast_node_channel::ShareReset;
 use holdfast_node_channel::query::ResetOutcome;
-use holdfast_node_channel::{ShareMessageKind, ShareReset};
 use tokio::sync::oneshot::Sender;
 
 use crate::Hub;
@@ -53,14 +53,8 @@ impl OpenReset {
     fn answered(mut self, hub: &mut Hub, states: Option<Vec<TaskState>>) {
         let states = states.unwrap_or_else(|| vec![TaskState::Running; self.shards.len()]);
         for (shard, state) in std::mem::take(&mut self.shards).into_iter().zip(states) {
-            let leader = hub.groups.leaders.leader(hub.groups.route.share_group(&shard.share));
-            match (state, leader) {
-                (TaskState::Done, _) => {}
-                // An earlier release takes this message, and confirms nothing.
-                (TaskState::Unsupported, Some(leader)) => {
-                    hub.send_share_message(leader, ShareMessageKind::Reset(ShareReset { id: None, ..shard }));
-                }
-                (TaskState::Running | TaskState::Unsupported, _) => self.shards.push(shard),
+            if state == TaskState::Running {
+                self.shards.push(shard);
             }
         }
         if self.shards.is_empty() {

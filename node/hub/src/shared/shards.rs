@@ -1,6 +1,5 @@
 //! Requests that concern all shards of a shared subscription.
 
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::share_shard::split_shard;
 use holdfast_node_state::session::op::ShareJoin;
 
@@ -22,11 +21,5 @@ pub(crate) fn ask_names(
     share: String,
     then: impl FnOnce(&mut Hub, Vec<String>) + Send + 'static,
 ) {
-    // A leader of an earlier release knows no other question.
-    if !hub.shared.allows(Feature::ShareShards) {
-        return ask_one(hub, share.clone(), SessionQuestion::HasShare, |hub, exists: bool| {
-            then(hub, exists.then_some(share).into_iter().collect());
-        });
-    }
     ask_one(hub, share, SessionQuestion::ShardNames, then);
 }

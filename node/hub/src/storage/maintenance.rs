@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use holdfast_log::GroupId;
 use holdfast_node_api::answer::NodeStorage;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::routing::{META, Partition};
 use holdfast_node_channel::{FlushResult, Request};
 use holdfast_node_state::meta::MetaKind;
@@ -185,7 +184,7 @@ impl Maintenance {
             }
             self.find_refusing(groups, peers);
             self.update_headroom(now.monotonic, groups, peers);
-            self.retention.set_hurried(self.is_any_short(groups, peers));
+            self.retention.set_hurried(self.is_any_short(peers));
             groups.leaders.shared().set_storage_refusal(self.refusal_cause(groups, peers));
             let first_slow = match peers.first_slow() {
                 None => FirstSlow::None,
@@ -211,26 +210,18 @@ impl Maintenance {
             }
         };
         let checked = groups.route.all_groups().filter(|group| self.space.is_any_full() && *group != META);
-        // Below this level a full node gets all messages.
-        let all_refuse = !groups.meta().allows(Feature::Placement);
-        let refusing =
-            checked.filter(|group| all_refuse || lacks_room(&groups.members(*group), is_full)).collect();
+        let refusing = checked.filter(|group| lacks_room(&groups.members(*group), is_full)).collect();
         self.space.set_refusing(refusing);
         for partition in groups.route.all_partitions() {
             groups.leaders.shared().set_full(partition, self.space.refuses(partition.group()));
         }
     }
 
-    /// Whether `retention.when_full = "drop_oldest"` is in force on this node.
-    fn drops_oldest(&self, groups: &Groups) -> bool {
-        self.limits.drops_oldest && groups.meta().allows(Feature::DropOldest)
-    }
-
     /// Whether this node or another one has that setting, and is short of room.
-    fn is_any_short(&self, groups: &Groups, peers: &Peers) -> bool {
+    fn is_any_short(&self, peers: &Peers) -> bool {
         let usage = self.space.usage();
         let mut others = peers.connected_nodes().filter_map(|node| peers.node_figures(node));
-        (self.drops_oldest(groups) && is_short(usage.used, self.limits.available_bytes(usage)))
+        (self.limits.drops_oldest && is_short(usage.used, self.limits.available_bytes(usage)))
             || others.any(|figures| figures.shortage.is_some())
     }
 
@@ -324,7 +315,7 @@ impl Maintenance {
             has_garbage_left: groups.engine.has_garbage_left(),
         };
         // The garbage of an unfinished collection would count as messages.
-        if self.drops_oldest(groups) && !sample.has_garbage_left {
+        if self.limits.drops_oldest && !sample.has_garbage_left {
             let partitions = groups.statuses().filter(|status| Partition::of_group(status.group).is_some());
             let messages = partitions.map(|status| status.log_bytes).sum();
             self.shortage = shortage(sample, self.garbage.uncollected_bytes(sample), messages);
@@ -399,7 +390,7 @@ pub(crate) fn propose_expired(now: u64, sweep_step: u32, groups: &Groups, propos
             }
         } else if group != META {
             let sessions = groups.machines.sessions_of(group);
-            let sweeps = groups.meta().allows(Feature::Sweeps) && sessions.is_sweep_due(now, sweep_step);
+            let sweeps = sessions.is_sweep_due(now, sweep_step);
             if (sweeps || sessions.is_deadline_due(now)) && proposals.begin_expiry(group) {
                 let op = if sweeps {
                     Kind::Sweep(Sweep { sessions_max: sweep_step })

@@ -27,9 +27,8 @@ pub(crate) async fn answer_query(broker: Rc<Broker>, query: KafkaQuery) {
             let _ = reply.send(listeners.collect());
         }
         KafkaQuery::Groups { is_fresh, reply } => {
-            // Nobody lags without a view, and nodes of an earlier feature level would not answer.
-            let is_worth_asking =
-                !context.views.borrow().is_empty() || is_fresh && context.topology.borrow().has_feature_level;
+            // Nobody lags without a view.
+            let is_worth_asking = !context.views.borrow().is_empty() || is_fresh;
             let session_groups = context.config.route.all_session_groups().filter(|_| is_worth_asking);
             if let Ok(found) = groups.list(session_groups.collect(), &operator, is_fresh).await {
                 let _ = reply.send(found);

@@ -261,14 +261,6 @@ impl SecurityContext {
         if let Rights::Own { rules, .. } = &self.principal.rights { rules.ordered.as_ref() } else { None }
     }
 
-    /// Whether the session or will of the client has a form that needs `Feature::MountsAndListeners`.
-    #[doc(hidden)]
-    pub fn uses_mounts_or_listeners(&self, has_will: bool) -> bool {
-        self.policy.listener().is_some()
-            || self.mount_point.is_some()
-            || has_will && self.ordered_rules().is_some()
-    }
-
     /// Whether its rules are those of an ACL file.
     #[doc(hidden)]
     pub fn follows_acl_file(&self) -> bool {

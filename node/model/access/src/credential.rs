@@ -87,16 +87,6 @@ impl Credential {
     /// Bytes of the document of one with rules, at most.
     #[doc(hidden)]
     pub const WITH_RULES_BYTES_MAX: usize = 8 * 1024;
-
-    /// Whether nodes without `Feature::Imports` cannot use it.
-    #[doc(hidden)]
-    pub fn has_import_fields(&self) -> bool {
-        let is_foreign = |text| PasswordHash::parse(text).is_ok_and(|hash| hash.foreign().is_some());
-        self.rules.is_some()
-            || self.no_password
-            || self.replaced_hash.is_some()
-            || self.password.as_deref().is_some_and(is_foreign)
-    }
 }
 
 impl FoundCredential {

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_node_base::topic::is_reserved;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
@@ -51,61 +50,6 @@ pub enum PauseCause {
     Restore,
     /// Its file in `integrations.dir` is gone, and it has a backlog.
     MissingFile,
-}
-
-impl IntegrationRow {
-    /// Whether nodes without `Feature::RawLineBreaks` would refuse it.
-    #[doc(hidden)]
-    pub fn has_raw_line_breaks(&self) -> bool {
-        self.settings.contains_key("raw_line_breaks")
-    }
-
-    /// Whether nodes without `Feature::Databases` would refuse or misread it.
-    #[doc(hidden)]
-    pub fn uses_database_settings(&self) -> bool {
-        let is_new = |inside: &str| {
-            inside.split(":-").next().is_some_and(|name| name == "time" || name.contains(":="))
-        };
-        self.settings.iter().any(|(name, value)| match (name.as_str(), value.as_str()) {
-            ("when" | "action", _) | ("kind", Some("postgres" | "influx")) | ("format", Some("ndjson")) => {
-                true
-            }
-            _ => value
-                .to_string()
-                .split("${")
-                .skip(1)
-                .filter_map(|rest| rest.split_once('}'))
-                .any(|(inside, _)| is_new(inside)),
-        })
-    }
-
-    /// Whether nodes without `Feature::Imports` cannot read it.
-    #[doc(hidden)]
-    pub fn uses_import_settings(&self) -> bool {
-        !self.created_at.is_empty()
-            || self.settings.iter().any(|(name, value)| match name.as_str() {
-                "proxy" | "idempotent" | "tombstones" | "request_bytes_max" => true,
-                "url" | "headers" => value.to_string().contains("${raw_secret:"),
-                _ => false,
-            })
-    }
-
-    /// Whether it names a topic such as `$aws/#`, which nodes without `Feature::DollarTopics` refuse.
-    #[doc(hidden)]
-    pub fn has_dollar_topic(&self) -> bool {
-        fn has_such_topic(value: &Value) -> bool {
-            match value {
-                Value::String(text) => text.starts_with('$') && !text.starts_with("${") && !is_reserved(text),
-                Value::Array(items) => items.iter().any(has_such_topic),
-                Value::Object(fields) => fields.values().any(has_such_topic),
-                _ => false,
-            }
-        }
-        ["topics", "out", "in", "reply"]
-            .into_iter()
-            .filter_map(|field| self.settings.get(field))
-            .any(has_such_topic)
-    }
 }
 
 /// A change of the cursor by an operator.

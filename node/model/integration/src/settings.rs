@@ -252,16 +252,6 @@ impl IntegrationSettings {
         self.when.iter().map(|when| &when.0).chain(value)
     }
 
-    /// Whether nodes without `Feature::ExtendedExpressions` would refuse them, or could not evaluate an expression that `stored` lacks.
-    #[doc(hidden)]
-    pub fn adds_extended_expressions(&self, stored: Option<&Self>) -> bool {
-        let is_stored = |new: &Expression| {
-            stored.into_iter().flat_map(Self::expressions).any(|old| old.tree() == new.tree())
-        };
-        self.when_error.is_some()
-            || self.expressions().any(|expression| expression.is_extended() && !is_stored(expression))
-    }
-
     /// Sentences about what is valid, and probably not meant.
     #[doc(hidden)]
     pub fn warnings(&self) -> Vec<String> {

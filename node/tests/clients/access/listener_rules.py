@@ -8,7 +8,7 @@ import subprocess
 import pytest
 import raw as mqtt
 from access_api import EVERYTHING, add_user, attempt, enter, listener, put, refusal, store, subscribed
-from broker import Broker, binary, call, until
+from broker import binary, call, until
 from device_access import write_users
 from integration_api import running, running_cluster
 
@@ -116,24 +116,6 @@ def test_rules_see_the_mounted_topic_and_a_new_mount_point_begins_a_new_session(
     put(own, "roles/cod", {"mount_point": "new/", "rules": EVERYTHING})
     assert client.end() == 0x87
     assert [resumes(own, "cod", login) for _ in range(2)] == [False, True]
-
-
-def test_new_forms_wait_for_their_feature_level(tmp_path):
-    node = Broker(tmp_path, config='listener.own = {kind = "mqtt", address = "127.0.0.1:0", mount_point = "a/"}')
-    node.environment["HOLDFAST_FAULT"] = "feature-level=6"
-    node.start()
-    try:
-        put(node, "roles/plain", {})
-        url = "http://127.0.0.1:9/"
-        for path, body in [("access/roles/a", {"mount_point": "a/"}),
-                           ("access/providers/a", {"http": {"url": url, "dialect": "emqx"}}),
-                           ("access/providers/a", {"http": {"url": url, "body": ["${username}"]}}),
-                           ("integrations/a", {"kind": "http", "topics": ["$aws/#"], "url": "http://sink.invalid/"})]:
-            assert call(node, "PUT", path, body)[0] == 409, body
-        assert attempt(listener(node, "mqtt", 1), "")[1] == 0x88
-        refusal(node, "feature level 7")
-    finally:
-        node.stop()
 
 
 def test_a_unix_socket_serves_its_group_and_outlives_a_kill(tmp_path):

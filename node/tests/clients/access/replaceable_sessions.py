@@ -5,9 +5,9 @@ import json
 import pytest
 import raw as mqtt
 from access_api import EVERYTHING, add_user, enter, listener, put, refusal
-from broker import Broker, call, holdfast, until
+from broker import call, holdfast, until
 from http_target import Answer, HttpTarget
-from import_site import Site, login, run, started, succeeds
+from import_site import Site, login, run, succeeds
 from integration_api import running, running_cluster
 from provider_examples import token
 from reshaping import reshape
@@ -235,12 +235,3 @@ def test_an_imported_session_follows_the_stored_user_with_the_name_of_its_owner(
         put(node, "roles/provisioning", REPLACEABLE)
         put(node, "users/factory", {"roles": ["provisioning"]})
         assert connect(site.at("plain"), "pump-1", device)[1] == NEW
-
-
-def test_the_setting_waits_for_its_feature_level(tmp_path):
-    node = Broker(tmp_path)
-    node.environment["HOLDFAST_FAULT"] = "feature-level=16"
-    with started(node):
-        put(node, "roles/device", {"replaceable_sessions": []})
-        status, answer = call(node, "PUT", "access/roles/provisioning", REPLACEABLE)
-        assert (status, answer["code"]) == (409, "feature_level")

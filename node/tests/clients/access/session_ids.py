@@ -3,10 +3,10 @@
 import pytest
 import raw as mqtt
 from access_api import add_user, attempt, enter, listener, put, refusal, store
-from broker import Broker, call, holdfast, until
+from broker import call, holdfast, until
 from device_access import write_users
 from import_configuration import TLS, over_tls
-from import_site import Site, login, rights, run, started, succeeds
+from import_site import Site, login, rights, run, succeeds
 from integration_api import running_cluster
 from listener_rules import ANN, BOB, resumes
 
@@ -166,12 +166,3 @@ def test_a_wrong_setting_is_named(tmp_path, kind, value, cause):
     (tmp_path / "a.toml").write_text(f'listener.a = {{kind = "{kind}", address = "127.0.0.1:0", session_id = "{value}"}}')
     code, text = run("check-config", "--config", tmp_path / "a.toml")
     assert (code, f"listener.a.session_id: {cause}" in text) == (2, True), text
-
-
-def test_session_ids_and_requests_wait_for_their_feature_level(tmp_path):
-    node = Broker(tmp_path, config=f'listener.own = {{kind = "mqtt", address = "127.0.0.1:0", {BOTH}}}')
-    node.environment["HOLDFAST_FAULT"] = "feature-level=14"
-    with started(node):
-        assert attempt(listener(node, "mqtt", 1), "a", add_user(node, "ann"))[1] == 0x88
-        refusal(node, "feature level 15")
-        assert call(node, "POST", "request", {"topic": "a"})[1]["code"] == "feature_level"

@@ -11,7 +11,8 @@ import pytest
 # `times.txt` in the logs has their times.
 LONGEST_FILES = [
     "api_description", "console_pages", "against_mosquitto", "full_disk_readers", "work_queues", "connection_order",
-    "import_database", "history", "released_data", "retained_order", "outages", "import_bridges", "console_guidance",
+    "import_database", "history", "released_data", "released_clusters", "retained_order",
+    "outages", "import_bridges", "console_guidance",
     "client_diagnosis", "first_qos0", "integration_exactly_once", "sys_topics", "integration_delivery", "stalls", "clock_jumps",
     "database_certificates", "console_forms", "kafka_groups", "bad_night", "integration_failover", "owed_messages",
     "integration_kafka", "retained_storage", "integration_bridge", "single_sign_on", "three_machines", "link_key",

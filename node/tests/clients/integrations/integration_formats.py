@@ -85,16 +85,6 @@ def test_a_line_break_in_a_string_field_is_escaped_by_default(node, influx, name
     assert [point["s"] for point in influx.rows(f"SELECT * FROM {name}")] == [r"a\r\nb"]
 
 
-def test_raw_line_breaks_wait_for_their_feature_level(tmp_path):
-    node = TargetNode(tmp_path)
-    node.environment["HOLDFAST_FAULT"] = "feature-level=12"
-    with node, HttpTarget() as target:
-        settings = {"kind": "influx", "url": target.url, "database": "d", "measurement": "m", "fields": {"s": "${payload}"}}
-        node.save("out", **settings)
-        status, answer = node.api("PUT", "out", settings | {"topics": ["t"], "raw_line_breaks": True})
-        assert (status, answer["code"]) == (409, "feature_level")
-
-
 def test_no_string_field_writes_another_series_in_victoria_metrics(node, name):
     texts = ["".join(chars) for chars in itertools.product('a ,="\\\n\r', repeat=3)]
     texts += ["x\nm,device=other s=1\n", '",other=1,x="']
@@ -200,19 +190,3 @@ def test_a_server_that_refuses_all_publishers_is_waited_for(node, name):
         until(lambda: "several publishers" in str(call(node, "GET", "health")[1]))
         target.script = lambda _: 204
         assert out.wait_counts(delivered=150, dead_letter=1)["state"] == "running"
-
-
-def test_the_settings_of_level_14_wait_for_it(tmp_path):
-    node = TargetNode(tmp_path)
-    node.environment["HOLDFAST_FAULT"] = "feature-level=13"
-    url = "postgres://a@127.0.0.1:1/b"
-    table = {"kind": "postgres", "topics": ["t"], "url": url, "table": "t", "columns": {"k": "1", "n": "1"}, "key": ["k"]}
-    changes = [{"each": "${payload}"}, {"newest_by": "n"}, {"tls": {"ca_file": "ca.pem", "skip_name_check": False}}]
-    provider = {"url": url, "query": "SELECT ${user}", "ca": (node.secrets / "ca.pem").read_text(), "skip_name_check": True}
-    with node:
-        until(lambda: call(node, "PUT", "kafka/views/v", {"topics": ["t"]})[0] == 204)
-        for path, body in [*(("integrations/out", table | change) for change in changes),
-                           ("kafka/views/v", {"topics": ["t"], "markers": False}),
-                           ("access/providers/db", {"postgres": provider})]:
-            status, answer = call(node, "PUT", path, body)
-            assert (status, answer["code"]) == (409, "feature_level"), body

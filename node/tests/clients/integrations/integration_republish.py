@@ -241,14 +241,6 @@ def test_a_mistake_is_refused_with_its_cause(node, settings, cause):
     assert cause in problem["detail"]
 
 
-def test_the_kind_waits_for_its_feature_level(tmp_path, monkeypatch):
-    monkeypatch.setenv("HOLDFAST_FAULT", "feature-level=14")
-    with running(tmp_path) as old:
-        status, problem = call(old, "PUT", "integrations/new", {"kind": "republish", "topics": ["a"], "publish": {"topic": "b"}})
-        assert status == 409
-        assert "upgrade them first" in problem["detail"]
-
-
 def test_each_output_is_in_the_log_once_and_in_order_after_a_kill_and_a_freeze(tmp_path, monkeypatch):
     monkeypatch.setenv("HOLDFAST_IGNORE_LOCAL_REPLICAS", "1")
     part = 400

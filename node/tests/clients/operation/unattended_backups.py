@@ -13,7 +13,7 @@ import time
 import pytest
 from access_api import enter, metric
 from backup_archives import fill, keys, records, run, succeed
-from broker import Broker, binary, call, until
+from broker import binary, call, until
 from integration_api import running, running_cluster
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(300)]
@@ -83,20 +83,6 @@ def test_each_kind_of_failure_is_a_finding_on_all_nodes_until_a_backup_is_comple
     with running(tmp_path / "new") as restored:
         wait_until_attempts_count(restored)
         assert findings(restored) == {}
-
-
-def test_below_feature_level_17_a_backup_is_recorded_as_before(tmp_path):
-    node = Broker(tmp_path, config='backup.schedule = "@every 1s"')
-    node.environment["HOLDFAST_FAULT"] = "feature-level=16"
-    node.start()
-    try:
-        until(lambda: call(node, "GET", "cluster")[1]["feature_level"] == 16)
-        assert call(node, "PUT", "backup/attempts/kelp")[0] == 409
-        succeed("backup", "--out", "-", "--http", node.http)
-        assert run("backup", "--out", tmp_path, "--http", node.http)[0] == 1
-        assert (records(node)[0], findings(node)) == (["backup_failed", "backup"], {})
-    finally:
-        node.stop()
 
 
 def test_a_schedule_is_missed_although_no_job_has_ever_run(tmp_path):

@@ -113,18 +113,6 @@ def test_the_api_deletes_a_retained_message_from_before_the_setting_and_not_that
         assert len(waiting(node, "lamp")) == 1
 
 
-def test_delays_and_their_quotas_wait_for_the_feature_level(tmp_path, request):
-    node = Broker(tmp_path, config=SETTINGS)
-    node.environment = {"HOLDFAST_FAULT": "feature-level=14"}
-    node.start()
-    request.addfinalizer(node.stop)
-    assert store(enter(node, "pump"), "$delayed/1/a") == FORBIDDEN
-    refusal(node, "need feature level 15")
-    assert call(node, "POST", "publish", {"topic": "$delayed/1/a"})[0] == 409
-    put(node, "roles/pump", {"rules": [], "quotas": {"sessions": 1}})
-    assert call(node, "PUT", "access/roles/pump", {"rules": [], "quotas": {"delayed_bytes": 1}})[0] == 409
-
-
 def test_a_message_arrives_after_its_delay_as_it_was_sent(nodes, login, name):
     reader = enter(nodes[2], f"{name}-reader", login).subscribe(f"{name}/#", 1)
     writer = enter(nodes[2], name, login, durable=True)

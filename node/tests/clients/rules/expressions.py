@@ -157,17 +157,3 @@ def test_a_refusal_names_its_rule_unless_the_client_declines_or_has_no_room(node
     for kind, rule in zip((mqtt.PUBACK, mqtt.PUBREC), rules, strict=True):
         reason = mqtt.block(5, b"\x1f" + mqtt.string(f"refused by topic rule {rule}")) if is_named else b""
         assert client.expect(kind)[2:] == b"\x99" + reason
-
-
-def test_what_an_older_node_cannot_evaluate_waits_for_feature_level_16(tmp_path, monkeypatch):
-    def status(path, **document):
-        return call(old, "PUT", path, document)[0]
-
-    monkeypatch.setenv("HOLDFAST_FAULT", "feature-level=15")
-    with running(tmp_path, "partitions = 1\n") as old:
-        put(old, "topic_rules/a", {"filter": "a", "require": "payload.c * 2.0 > 1"})
-        for condition in ("round(payload.c) > 1", "payload.c * 2 > 1", r"user.matches(r'^\w{1,32}$')"):
-            assert status("access/topic_rules/a", filter="a", require=condition) == 409
-            assert status("integrations/a", when=condition, **REPUBLISH) == 409
-        assert status("integrations/a", when="payload.c > 1", when_error="dead_letter", **REPUBLISH) == 409
-        assert status("integrations/a", when="payload.c > 1", **REPUBLISH) < 300

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
 use holdfast_log::GroupId;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::Limited;
 use holdfast_node_base::offsets::messages_between;
@@ -128,7 +127,6 @@ impl Environment {
     pub fn is_own_bridge_state(&self, client_id: &str, topic: &str) -> bool {
         self.settings.bridge_states
             && self.settings.retained_available
-            && self.context.shared.allows(Feature::BridgeStates)
             && bridge_state::client_id(topic) == Some(client_id)
             && !client_id.contains('/')
     }

@@ -9,7 +9,8 @@ use holdfast_node_channel::demand::{DemandIndex, SharedDemand, TopicDemand};
 /// A worker's reference to the demand of its node.
 #[derive(Debug, Default)]
 pub struct LocalDemand {
-    version: u64,
+    /// `None` until the demand is read.
+    version: Option<u64>,
     index: Arc<DemandIndex>,
     events: EventKinds,
     /// The topic that was matched last, and its demand. A fast publisher often repeats its topic.
@@ -22,10 +23,9 @@ impl LocalDemand {
     /// Reads the demand again if it has changed. `published`: the setting `events.publish`.
     #[inline]
     pub fn update(&mut self, shared: &SharedDemand, published: EventKinds) {
-        let version = shared.version();
+        let version = Some(shared.version());
         if version != self.version {
             (self.version, self.index) = (version, shared.index());
-            let published = if shared.events_known() { published } else { EventKinds::default() };
             self.events = self.index.events().or(published);
             self.last_topic.clear();
         }

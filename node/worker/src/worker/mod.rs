@@ -472,8 +472,7 @@ impl Worker {
 
     /// The paths that the will of a connection has to follow. The hub gets their messages before the end.
     fn paths_of_will(&mut self, key: ConnectionKey) -> PathMasks {
-        if !self.publisher.numbering.is_allowed
-            || !self.conns.open_session(key).inbound.has_will
+        if !self.conns.open_session(key).inbound.has_will
             || Fault::WillWithoutDependencies.is_in(self.conns.env.settings.fault)
         {
             return PathMasks::default();

@@ -8,7 +8,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use axum::body::Bytes;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::backup::BackupRequest;
 use holdfast_node_channel::query::nodes::NodesQuery;
@@ -108,7 +107,6 @@ pub(super) async fn fetch(
     node: u64,
     request: BackupRequest,
 ) -> Result<PieceReceiver, Problem> {
-    api.require(Feature::BackupRelay, "relaying a backup").await?;
     if api.ask(|reply| Query::Cluster { reply }).await?.nodes.iter().all(|member| member.id != node) {
         return Err(Problem::bad_request(format!("there is no node {node}")));
     }

@@ -8,7 +8,6 @@ use axum::http::{Method, StatusCode};
 use holdfast_node_api::backup::BackupResult;
 use holdfast_node_api::rights::ADMIN;
 use holdfast_node_base::cluster_time::{date, group_time};
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::metrics::set_last_backup;
 use holdfast_node_state::access::{AccessKind, AccessOp, AuditedAction, Author, LAST_BACKUP};
 use serde::Deserialize;
@@ -68,15 +67,11 @@ fn checked_attempt(id: String) -> Result<String, Problem> {
 
 async fn renew(State(api): Shared, id: Id) -> Result<StatusCode, Problem> {
     let id = checked_attempt(checked_id(id)?)?;
-    api.require(Feature::BackupAttempts, "the record of a running backup").await?;
     attempts::update(&api, |attempts| attempts.renew(&id, group_time())).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 async fn end_attempt(api: &ApiState, id: Option<&str>, is_complete: bool) -> Result<(), Problem> {
-    if !api.shared().await?.allows(Feature::BackupAttempts) {
-        return Ok(());
-    }
     attempts::update(api, |attempts| attempts.end(id, is_complete, group_time())).await
 }
 
@@ -88,7 +83,6 @@ async fn record(
 ) -> Result<StatusCode, Problem> {
     let BackupResult { destination, bytes, error } = checked_body(body)?;
     let attempt = checked(url)?.attempt.map(checked_attempt).transpose()?;
-    api.require(Feature::BackupResults, "the record of a backup").await?;
     let time = group_time();
     if let Some(error) = error {
         // The event comes first: what has broken the backup may also keep the audit record from being committed.

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use holdfast_node_api::findings::Finding;
 use holdfast_node_api::format::{duration, number};
 use holdfast_node_base::cluster_time::{date_of, group_time, stamp_of};
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::metrics::set_backup_status;
 use holdfast_node_config::Schedule;
 use holdfast_node_state::access::{AccessKind, LAST_BACKUP};
@@ -107,7 +106,6 @@ pub(crate) async fn sample(api: Arc<ApiState>, cluster_id: String) -> Result<(),
 /// Stores the schedule of this node, unless the cluster knows it.
 async fn declare_schedule(api: &ApiState, cluster_id: &str) -> Result<(), Problem> {
     let Some(schedule) = own_schedule(api).map(Schedule::text) else { return Ok(()) };
-    api.require(Feature::BackupAttempts, "a schedule of backups").await?;
     if attempts::read(api, cluster_id).await?.1.declared_at(schedule).is_some() {
         return Ok(());
     }

@@ -2,7 +2,6 @@
 
 use holdfast_node_api::answer::{Cluster, Node, NodeState, Shape, SharedSubscription};
 use holdfast_node_api::format::{counted, listed, number, size};
-use holdfast_node_base::feature::Feature;
 
 /// Seconds for the elections, the leases and the new start of the processes.
 const PAUSE_SECONDS_MIN: u64 = 10;
@@ -48,14 +47,11 @@ pub(super) fn obstacles(cluster: &Cluster) -> Vec<String> {
     if cluster.reshape.is_some() {
         return vec!["The cluster is being reshaped already.".to_owned()];
     }
-    let mut found = Vec::new();
-    if !cluster.allows(Feature::Reshape) {
-        let level = Feature::Reshape.level();
-        found.push(format!("A reshape needs feature level {level}: upgrade all nodes first."));
-    }
-    found.extend(
-        cluster.nodes.iter().filter_map(|node| Some(format!("Node {} {}.", node.id, unfitness(node)?))),
-    );
+    let mut found: Vec<String> = cluster
+        .nodes
+        .iter()
+        .filter_map(|node| Some(format!("Node {} {}.", node.id, unfitness(node)?)))
+        .collect();
     let leaders = cluster.open_partitions().iter().map(|partition| partition.leader);
     if leaders.chain(cluster.session_groups.iter().map(|group| group.leader)).any(|leader| leader.is_none()) {
         found.push("Some groups have no leader.".to_owned());

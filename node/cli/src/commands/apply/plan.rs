@@ -121,10 +121,6 @@ impl Plan {
 
     fn add_mistake(&mut self, input: &Input, kind: ResourceKind, name: &str, error: &str) {
         let label = kind.label(name);
-        // The file does not have this field, and an earlier release gives its errors only as text.
-        let is_too_old = error.contains("unknown field `secret_url`");
-        let error =
-            if is_too_old { "a reference for a whole URL needs release 0.6.0 on all nodes" } else { error };
         self.mistakes.push(match input.resources.get(&(kind, name.to_owned())) {
             Some(declared) => declared.origin.describe(Some(&label), &declared.without_secrets(error)),
             None => format!("{label}: {error}"),
@@ -163,9 +159,6 @@ impl Plan {
         }
         api.harm(&HarmRequest { resources, request: None }, REQUEST_MAX).unwrap_or_else(|error| {
             let cause = match error {
-                CallError::Refused { status, .. } if status.starts_with("404") => {
-                    "the node runs an earlier release, which cannot check a plan".to_owned()
-                }
                 CallError::Refused { status, .. } if status.starts_with("413") => {
                     "the plan is too large to check; apply it in parts".to_owned()
                 }

@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 use super::publish_outcome::PublishReply;
 use crate::delayed::{DelayKeys, DelayedList, ListDelayed};
 
-/// A query about delayed messages. It needs feature level 15.
+/// A query about delayed messages.
 #[derive(Debug)]
 pub enum DelayedQuery {
     /// Discards those of the messages that still wait. It also works on a full disk, because it frees space.

@@ -370,7 +370,7 @@ impl PublishedMessage {
 /// Result of a reset of a shared subscription.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ResetOutcome {
-    /// Its dispatchers have committed the new position. One of an earlier release has only been told.
+    /// Its dispatchers have committed the new position.
     Sent,
     /// There is no such shared subscription.
     Unknown,

@@ -22,7 +22,6 @@ use std::time::Duration;
 use holdfast_cluster::link::Lane;
 use holdfast_log::{Entry, GroupId, NodeId, Offset};
 use holdfast_node_base::fault::Fault;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::records;
 use holdfast_node_base::message::{Path, Via};
 use holdfast_node_base::metrics::{Direction, Dropped};
@@ -384,9 +383,6 @@ pub(crate) fn route_qos0(hub: &mut Hub) {
 pub(crate) fn exchange_interest(hub: &mut Hub) {
     let Hub { feeds, groups, peers, workers, clock, .. } = hub;
     let now = clock.monotonic();
-    if groups.meta().allows(Feature::SparseExcerpts) {
-        feeds.sources.allow_sparse_excerpts();
-    }
     feeds.apply_updates(groups);
     feeds.turn_changes = 0;
     if feeds.remote.remove_cleared() || !feeds.updates.is_empty() {

@@ -61,15 +61,15 @@ pub(crate) enum SessionQuestion {
     ShareDelivery(String, HistoryPosition),
     /// `MemberSession`: the session of a member of a shared subscription.
     Member { share: String, client_id: String },
-    /// `Vec<String>`: the shards of a shared subscription; none if it does not exist. From feature level 16 on, like the next two.
+    /// `Vec<String>`: the shards of a shared subscription; none if it does not exist.
     ShardNames(String),
     /// `Option<SharedSubscription>`: the progress of one shard.
     ShardProgress(String),
     /// `MemberSession`: the membership in the first shard, for a member of a further one.
     ShardMember { shard: String, client_id: String },
-    /// `TaskState`. It needs no feature level, because [`ask_dispatchers`] understands the empty answer of an earlier release.
+    /// `TaskState`.
     Dispatcher(DispatcherTask),
-    /// `Page<DurableSession>`. The empty answer of an earlier release counts as none, so it needs no feature level either.
+    /// `Page<DurableSession>`.
     Durable { after: Option<String>, user: Option<String> },
 }
 
@@ -190,8 +190,7 @@ pub(crate) fn ask_dispatchers(
     let question =
         |task: DispatcherTask| (route.share_group(task.share()), SessionQuestion::Dispatcher(task));
     ask_leaders(hub, tasks.into_iter().map(question).collect(), |hub, states| {
-        let or_unsupported = |state: Option<TaskState>| state.unwrap_or(TaskState::Unsupported);
-        then(hub, states.map(|states| states.into_iter().map(or_unsupported).collect()));
+        then(hub, states.and_then(|states| states.into_iter().collect()));
     });
 }
 

@@ -36,7 +36,7 @@ pub(crate) enum DispatcherTask {
         id: u64,
         next: Vec<(u32, u64)>,
         at_log_start: Vec<u32>,
-        /// The term of the group that the asking node knows. `None` from an earlier release.
+        /// The term of the group that the asking node knows.
         #[serde(default)]
         known_term: Option<u64>,
     },
@@ -57,8 +57,6 @@ pub(crate) enum TaskState {
     Running,
     /// Its result is committed, or there is nothing to do.
     Done,
-    /// The leader runs an earlier release, and has not begun it.
-    Unsupported,
 }
 
 /// Describes the session of a member of `share`.

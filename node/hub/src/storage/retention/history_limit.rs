@@ -17,9 +17,9 @@ pub(super) struct History {
 /// The sizes to which a node wants its partitions cut.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct HistoryLimit {
-    /// The size that fits if all generations are treated alike. It is all that releases up to 0.5.0 know.
+    /// The size that fits if all generations are treated alike.
     pub(crate) partition_bytes_max: u64,
-    /// `None`: there is one generation, or the node does not tell them apart.
+    /// `None`: there is one generation.
     pub(crate) generation: Option<GenerationLimit>,
 }
 
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn the_one_size_that_an_earlier_release_reports_applies_to_all_generations() {
+    fn a_reported_size_without_a_generation_applies_to_all_of_them() {
         let figures = NodeFigures { partition_bytes_max: Some(7), ..NodeFigures::default() };
         let limit = HistoryLimit::reported(&figures).expect("it has a limit");
         let route = Routing::new(1, 1).seal(&[5], 1);

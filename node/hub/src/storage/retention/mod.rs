@@ -228,9 +228,7 @@ pub(crate) fn advance(hub: &mut Hub, now: Duration) {
         let in_use = hub.maintenance.retention.cleaning.current();
         propose_log_starts(hub, |partition| Some(partition) != in_use);
         kept_history::report_kept_history(hub);
-        if hub.groups.meta().allows(Feature::Cleaning) {
-            cleaning::begin_if_due(hub);
-        }
+        cleaning::begin_if_due(hub);
     }
     if let Some(cleaned) = cleaning::advance(hub) {
         propose_log_starts(hub, |partition| partition == cleaned);
@@ -292,7 +290,7 @@ fn update_rooms(hub: &mut Hub) {
     let own = maintenance.shortage.map(|shortage| (groups.node, shortage));
     let shortages: BTreeMap<_, _> = others.chain(own).collect();
     let mut rooms = Vec::new();
-    if !shortages.is_empty() && groups.meta().allows(Feature::DropOldest) {
+    if !shortages.is_empty() {
         let load = |partition: Partition| PartitionLoad {
             members: groups.members(partition.group()),
             log_bytes: groups.retention[partition.index()].log_bytes,
@@ -335,21 +333,14 @@ fn propose_log_starts(hub: &mut Hub, is_chosen: impl Fn(Partition) -> bool) {
     let now = clock.now();
     let view = StorageView::new(groups, peers, &maintenance.space, &maintenance.limits, now.group);
     let Retention { partitions, losses, .. } = &mut maintenance.retention;
-    let may_clean = groups.meta().allows(Feature::Cleaning);
     let notes_removals = workers.kafka.is_some() && groups.meta().allows(Feature::OwedMessages);
     for (&partition, led) in partitions.iter_mut().filter(|(partition, _)| is_chosen(**partition)) {
         let group = partition.group();
         let targets = view.targets(partition, led.room);
         let floors = with_dead_letters(led.floor.floors(groups.route.session_groups()), partition, groups);
         let lossless = lossless_start(targets, floors, groups.bundles(partition));
-        // This node's replica of the meta group may not know the level yet.
-        let mut start = if !may_clean && groups.bundles(partition).end() == 0 {
-            targets.soft.min(floors.sessions).min(floors.ranges).max(targets.hard)
-        } else if led.has_given_up_cleaning(now.monotonic) {
-            lossless.max(targets.hard)
-        } else {
-            lossless
-        };
+        let mut start =
+            if led.has_given_up_cleaning(now.monotonic) { lossless.max(targets.hard) } else { lossless };
         // The log refuses a start below that of an earlier entry.
         if start <= targets.first
             || start < led.proposed_start
@@ -374,7 +365,7 @@ fn propose_log_starts(hub: &mut Hub, is_chosen: impl Fn(Partition) -> bool) {
             None => {}
         }
         let uncleaned = lossless.max(first)..start;
-        if may_clean && !uncleaned.is_empty() {
+        if !uncleaned.is_empty() {
             let bundles = groups
                 .bundles(partition)
                 .ranges_from(0)

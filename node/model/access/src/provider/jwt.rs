@@ -161,10 +161,6 @@ impl TokenSettings {
         }
     }
 
-    pub(super) fn has_placeholder_alias(&self) -> bool {
-        self.claims.values().any(|value| placeholder(value).is_some_and(|spelling| value != spelling))
-    }
-
     /// The values that `aud` is compared with.
     fn audiences(&self) -> impl Iterator<Item = &Value> {
         let required = self.require.iter().filter(|required| required.claim == "aud");

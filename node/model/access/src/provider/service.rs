@@ -120,10 +120,6 @@ impl ServiceSettings {
         Ok(())
     }
 
-    pub(super) fn has_extended_placeholder(&self) -> bool {
-        texts(&self.body).iter().any(|text| text.contains("${") && !PLACEHOLDERS.contains(text))
-    }
-
     fn connection(&self) -> Result<Connection, ProviderFault> {
         Connection::new(self.ca.as_deref(), self.proxy.as_deref())
     }

@@ -172,26 +172,6 @@ impl ProviderDocument {
         self.http.iter().try_for_each(ServiceSettings::check_new)
     }
 
-    /// Whether nodes without `Feature::ProviderOptions` would refuse or misread this text.
-    #[doc(hidden)]
-    pub fn uses_provider_options(text: &str) -> bool {
-        let (Ok(document), Ok(written)) = (Self::parse(text), serde_json::from_str::<Value>(text)) else {
-            return false;
-        };
-        let fields = [
-            "/jwt/require",
-            "/jwt/user_claim",
-            "/jwt/roles_claim",
-            "/jwt/ca",
-            "/jwt/proxy",
-            "/http/proxy",
-            "/http/dialect",
-        ];
-        fields.iter().any(|field| written.pointer(field).is_some())
-            || document.jwt.is_some_and(|jwt| jwt.has_placeholder_alias())
-            || document.http.is_some_and(|http| http.has_extended_placeholder())
-    }
-
     fn check(&self) -> Result<(), ProviderFault> {
         let Self { basic, certificate, jwt, scram, http, .. } = self;
         let methods = [

@@ -1,7 +1,6 @@
 //! The topic `$delayed/SECONDS/TOPIC`, whose message is published to `TOPIC` after so many seconds.
 
 use super::reserved::is_reserved;
-use crate::feature::Feature;
 
 /// Start of the topic of a delayed message.
 pub const PREFIX: &str = "$delayed/";
@@ -26,9 +25,6 @@ pub enum DelayFault {
     /// Only an immediate deletion of a retained message may name such a topic.
     #[error("TOPIC of $delayed/SECONDS/TOPIC has a control character")]
     Characters,
-    /// A node of an earlier version would never publish the message.
-    #[error("delayed messages need feature level {}: upgrade all nodes first", Feature::DelayedPublish.level())]
-    FeatureLevel,
 }
 
 /// The delay in seconds, and the target, of a topic that begins with [`PREFIX`].

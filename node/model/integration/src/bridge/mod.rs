@@ -1,6 +1,5 @@
 //! The MQTT bridge: its settings, and the mapping of messages.
 
-pub mod level;
 pub mod mapping;
 pub mod settings;
 pub mod options;

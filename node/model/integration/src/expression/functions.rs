@@ -10,7 +10,7 @@ use super::error::{Evaluated, EvaluationError};
 use super::number::{Number, OUT_OF_RANGE};
 use super::value::{Owned, Shared, Value, wrong_types};
 
-/// The functions of `Feature::ExtendedExpressions`, with the numbers of their arguments. The first argument may stand
+/// The functions that the standard library of CEL lacks, with the numbers of their arguments. The first argument may stand
 /// before a dot.
 pub(super) const EXTENDED: [(&str, RangeInclusive<usize>); 4] =
     [("abs", 1..=1), ("round", 1..=2), ("split", 2..=2), ("trim", 1..=1)];

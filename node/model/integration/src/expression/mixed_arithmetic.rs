@@ -1,4 +1,4 @@
-//! Finds the arithmetic that nodes accept below feature level 16, and then fail on: integers with doubles, and `%` of doubles.
+//! For the comparison with the library, finds the arithmetic that only its interpreter fails on: integers with doubles, and `%` of doubles.
 
 use cel::IdedExpr;
 use cel::common::ast::{CallExpr, Expr, LiteralValue, operators};

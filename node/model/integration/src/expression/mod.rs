@@ -5,7 +5,6 @@
 
 mod evaluator;
 mod parsed;
-mod mixed_arithmetic;
 mod references;
 mod patterns;
 mod output;
@@ -19,6 +18,8 @@ mod number;
 mod budget;
 mod error;
 
+#[cfg(test)]
+mod mixed_arithmetic;
 #[cfg(test)]
 mod tests;
 

@@ -2,7 +2,6 @@
 
 use cel::{IdedExpr, ParseError};
 
-use super::mixed_arithmetic::has_mixed_arithmetic;
 use super::references::{References, STANDARD};
 use crate::failure::InvalidSetting;
 
@@ -52,13 +51,6 @@ impl Expression {
     /// Whether it reads a part of the message that can be large.
     pub(crate) fn reads_content(&self) -> bool {
         ["payload", "payload_text", "property"].iter().any(|name| self.references.variables.contains(name))
-    }
-
-    /// Whether nodes without `Feature::ExtendedExpressions` would refuse it, or fail on its arithmetic.
-    pub(crate) fn is_extended(&self) -> bool {
-        self.references.has_extended_function
-            || self.references.patterns.has_large()
-            || has_mixed_arithmetic(&self.tree)
     }
 
     /// Sentences about what is valid, and probably not meant.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use regex::{Error, Regex, RegexBuilder};
 
-/// Size of a compiled pattern that nodes accept below feature level 16.
+/// Size of a compiled pattern, of which an expression may have any number.
 const SMALL_BYTES_MAX: usize = 1 << 20;
 /// Size of a larger one. Each repetition of `\w` takes 50 kB, so this is enough for `\w{1,255}`.
 const LARGE_BYTES_MAX: usize = 16 << 20;
@@ -43,10 +43,6 @@ impl Patterns {
 
     pub(super) fn is_match(&self, source: &str, text: &str) -> bool {
         self.by_source.get(source).is_some_and(|regex| regex.is_match(text))
-    }
-
-    pub(super) fn has_large(&self) -> bool {
-        self.large > 0
     }
 
     /// A sentence for each class that matches more here than in RE2, whose syntax the language definition names.

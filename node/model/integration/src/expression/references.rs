@@ -20,7 +20,6 @@ pub(super) static STANDARD: LazyLock<Env> = LazyLock::new(Env::stdlib);
 pub(super) struct References {
     pub(super) variables: BTreeSet<&'static str>,
     pub(super) patterns: Patterns,
-    pub(super) has_extended_function: bool,
 }
 
 impl References {
@@ -49,7 +48,6 @@ impl References {
     fn add_call(&mut self, call: &CallExpr) -> Result<(), String> {
         let name = call.func_name.as_str();
         if let Some((_, counts)) = functions::EXTENDED.iter().find(|(known, _)| *known == name) {
-            self.has_extended_function = true;
             let count = call.args.len() + usize::from(call.target.is_some());
             return counts
                 .contains(&count)

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use cel::{Context, Env, ExecutionError, Value as LibraryValue};
 use serde_json::Value as Json;
 
+use super::mixed_arithmetic::has_mixed_arithmetic;
 use super::{EvaluationError, Evaluator, Expression};
 use crate::batch::{Message, MessageId};
 
@@ -156,25 +157,6 @@ fn memory_and_steps_end_an_expression_that_grows_without_bounds() {
     }
     // What a step has used is free again for the next one.
     assert_results(&[(&format!("{:?}.all(n, size(payload + payload) > n)", [1; 400]), &large, "true")]);
-}
-
-#[test]
-fn what_an_older_node_cannot_evaluate_is_extended() {
-    for (source, is_new) in [
-        ("payload.c * 2.0 > 30 && payload.list[0] == 1", false),
-        ("int(payload.n) % 2 + size(payload.list) * qos", false),
-        ("payload.list.filter(n, n > 1) + [1]", false),
-        ("payload.list.exists_one(n, n / 2.0 > 1)", false),
-        ("topic.matches('^[A-Za-z0-9_-]{1,32}$')", false),
-        ("payload.c * 9 / 5", true),
-        ("payload.n % 2.0", true),
-        ("payload.list.map(n, n.c + 1)", true),
-        ("qos * 1.5", true),
-        ("topic.trim()", true),
-        (r"topic.matches(r'^[\w-]{1,32}$')", true),
-    ] {
-        assert_eq!(parse(source).is_extended(), is_new, "{source}");
-    }
 }
 
 #[test]
@@ -359,7 +341,7 @@ fn generated_expressions_have_the_results_of_the_library() {
         // An error is told only as whether a field is missing, because that alone makes `when` false.
         let found =
             evaluate(&expression, PAYLOAD.as_bytes()).map_err(|error| error == EvaluationError::Missing);
-        let has_new_result = expected == Err(false) && expression.is_extended();
+        let has_new_result = expected == Err(false) && has_mixed_arithmetic(expression.tree());
         assert!(found == expected || has_new_result, "{source}: {found:?}, and in the library {expected:?}");
         results += usize::from(found.is_ok());
     }

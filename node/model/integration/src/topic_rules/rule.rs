@@ -95,11 +95,6 @@ impl TopicRuleDocument {
         Requirement::parse(self.require.as_ref()?).ok()
     }
 
-    /// Whether nodes without `Feature::ExtendedExpressions` could not evaluate its condition.
-    pub fn has_extended_condition(&self) -> bool {
-        self.requirement().is_some_and(|requirement| requirement.condition.is_extended())
-    }
-
     /// Whether its condition reads the names of the publisher.
     pub fn needs_names(&self) -> bool {
         self.requirement().is_some_and(|requirement| requirement.condition.needs_names())

@@ -49,7 +49,7 @@ pub const BACKUP_ATTEMPTS: &str = "backup_attempts";
 #[doc(hidden)]
 pub const MUTED_FINDINGS: &str = "muted_findings";
 
-/// Kind of the action with which a change says that an integration gives up its backlog. From `Feature::BacklogEvents` on.
+/// Kind of the action with which a change says that an integration gives up its backlog.
 #[doc(hidden)]
 pub const BACKLOG_GIVEN_UP: &str = "backlog_given_up";
 

@@ -20,7 +20,6 @@ mod op;
 pub mod reshape;
 mod placement;
 mod key;
-mod levels;
 
 pub use key::ClusterKey;
 pub use op::{
@@ -31,9 +30,6 @@ pub use placement::{NodeChange, PlacementOp, PlacementTable};
 use reshape::{ReshapeOp, ReshapeStage, Reshapes};
 
 pub use holdfast_node_base::feature::LEVEL;
-pub use levels::{
-    ACCESS_LEVEL, CLIENT_ACTIONS_LEVEL, HIBERNATION_LEVEL, INTEGRATIONS_LEVEL, PLACEMENT_LEVEL,
-};
 
 /// Boots of one node that the lost entries of a recovered meta group are assumed to have granted, at most.
 const LOST_BOOTS_MAX: u64 = 1_000_000;
@@ -440,6 +436,11 @@ impl Meta {
         reported.min().unwrap_or(LEVEL)
     }
 
+    /// Whether each founder has had a boot epoch, or was removed. The first raise of the feature level follows that.
+    pub fn have_all_founders_started(&self) -> bool {
+        self.level != 0
+    }
+
     /// Highest feature level that all members know; 0 if one of them has not reported its level yet.
     pub fn common_level(&self) -> u32 {
         let members = self.nodes.values().filter(|node| node.member_state() != MemberState::Removed);
@@ -546,14 +547,9 @@ impl Meta {
                 other.uuid,
                 self.highest()
             )),
-            None if self.needs_any_number(join) => Err(format!(
-                "node id {} is below {}, the highest id used so far, and that needs feature level {}; the cluster is at \
-                 level {}. Upgrade all its nodes first, or use a higher id",
-                join.node,
-                self.highest(),
-                Feature::AnyNodeNumber.level(),
-                self.level()
-            )),
+            None if self.needs_any_number(join) => {
+                Err(format!("node id {} is below {}, the highest id used so far", join.node, self.highest()))
+            }
             None => Ok(()),
         }
     }
@@ -564,15 +560,14 @@ impl Meta {
         is_new && (1..self.highest()).contains(&join.node) && !self.allows(Feature::AnyNodeNumber)
     }
 
-    /// Why a node has to wait, if [`Meta::may_join`] refuses it only for a feature level that no member is known to lack.
+    /// Why a node has to wait, if [`Meta::may_join`] refuses it only because a new cluster has not raised its feature level yet.
     #[doc(hidden)]
     pub fn join_delay(&self, join: &Join) -> Option<String> {
-        let level = Feature::AnyNodeNumber.level();
-        let members = || self.nodes().filter(|(_, row)| row.member_state() != MemberState::Removed);
-        let has_earlier_version = members().any(|(_, row)| (1..level).contains(&row.level));
-        if !self.needs_any_number(join) || has_earlier_version {
+        if !self.needs_any_number(join) {
             return None;
         }
+        let level = Feature::AnyNodeNumber.level();
+        let members = || self.nodes().filter(|(_, row)| row.member_state() != MemberState::Removed);
         let when = match members().find(|(_, row)| row.level == 0) {
             Some((number, _)) => format!("when node {number} has started, or is removed"),
             None => "in a moment".to_owned(),

@@ -116,7 +116,7 @@ impl PlacementTable {
         Some(())
     }
 
-    /// The row of a group. The meta group has none, and no group has one below [`super::PLACEMENT_LEVEL`].
+    /// The row of a group. The meta group has none, and no group has one before all founders have started.
     pub fn row(&self, group: GroupId) -> Option<&PlacementRow> {
         self.rows.get(&group)
     }

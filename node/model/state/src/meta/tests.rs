@@ -161,15 +161,14 @@ fn from_level_17_any_unused_number_joins_and_the_ids_of_replicas_only_rise() {
 }
 
 #[test]
-fn below_level_17_a_lower_number_waits_for_the_level_unless_a_member_lacks_it() {
+fn below_level_17_a_lower_number_does_not_join_and_waits_for_the_level() {
     let (mut meta, mut changes) = (founded(&[1]), Changes::default());
     boot_at_level(&mut meta, 1, 16);
     raise(&mut meta, 16);
     meta.apply(AT, &MetaKind::Join(Join { highest_replica: Some(8), ..request("u3", 3) }), &mut changes);
     assert_eq!(meta.node(3).expect("it has joined").meta_replica, None);
     let second = request("u2", 2);
-    assert!(meta.may_join(&second).expect_err("too low").contains("Upgrade all its nodes"));
-    assert_eq!(meta.join_delay(&second), None);
+    assert!(meta.may_join(&second).expect_err("too low").contains("the highest id"));
 
     boot_at_level(&mut meta, 1, 17);
     assert!(meta.join_delay(&second).expect("it may rise").contains("when node 3 has started"));
@@ -336,18 +335,20 @@ fn a_new_cluster_presumes_what_no_node_lacks_and_allows_it_after_the_raise() {
     let knows = |node: u64, level: u32| {
         MetaKind::Boot(Boot { node, uuid: format!("u{node}"), level, ..Boot::default() })
     };
-    let order = Feature::Order.level();
-    assert!(meta.presumes(Feature::Reshape) && !meta.allows(Feature::Access));
+    let newest = Feature::OwedMessages;
+    assert!(meta.presumes(newest) && !meta.allows(Feature::AnyNodeNumber));
     meta.apply(AT, &knows(1, LEVEL), &mut changes);
     assert_eq!(meta.presumed_level(), LEVEL, "node 2 has reported nothing");
-    meta.apply(AT, &knows(2, order), &mut changes);
-    assert!(meta.presumes(Feature::Order) && !meta.presumes(Feature::Kafka) && !meta.allows(Feature::Order));
-    meta.apply(
-        AT,
-        &MetaKind::RaiseLevel(FeatureLevel { level: Feature::Access.level(), forced_below: 0 }),
-        &mut changes,
+    meta.apply(AT, &knows(2, 17), &mut changes);
+    assert!(
+        meta.presumes(Feature::AnyNodeNumber)
+            && !meta.presumes(newest)
+            && !meta.allows(Feature::AnyNodeNumber)
     );
-    assert!(meta.allows(Feature::Access) && meta.presumes(Feature::Access) && !meta.presumes(Feature::Order));
+    assert!(!meta.have_all_founders_started());
+    raise(&mut meta, 16);
+    assert!(meta.allows(Feature::OffsetGaps) && !meta.presumes(Feature::AnyNodeNumber));
+    assert!(meta.have_all_founders_started());
 }
 
 #[test]

@@ -6,7 +6,6 @@ use holdfast_codec::{Qos, ReasonCode};
 use holdfast_node_access::logins::ProviderReason;
 use holdfast_node_access::{AccessRefusal, Policy, Principal, Proof, Quotas, Rights, SecurityContext};
 use holdfast_node_base::characters;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::{Dropped, Limited};
 use holdfast_node_base::topic::is_reserved;
@@ -53,20 +52,10 @@ pub(crate) fn admit(
             format!("its `mount_point` {}", characters::REFUSAL),
         ));
     }
-    let allows_mounts = conns.env.context.shared.allows(Feature::MountsAndListeners);
-    if !allows_mounts && context.uses_mounts_or_listeners(attach.will.is_some()) {
-        let level = Feature::MountsAndListeners.level();
-        let reason = format!(
-            "rules of listeners, and a will under the rules of EMQX, need feature level {level}: upgrade all nodes first"
-        );
-        return Err(by_roles(ReasonCode::ServerUnavailable, reason));
-    }
-    attach.username = if allows_mounts { context.subject() } else { context.principal().subject() };
+    attach.username = context.subject();
     // The leader of its session group may have no such listener.
     attach.checks_user = policy.has_listener_rules();
-    if conns.env.context.shared.allows(Feature::ReplaceableSessions) {
-        attach.roles = roles_of(&context, attach.expiry > 0);
-    }
+    attach.roles = roles_of(&context, attach.expiry > 0);
     // The state of a bridge belongs to the session with that id, which `session_id` may have changed.
     let is_foreign_state = |will: &mut Will| {
         is_reserved(&will.topic) && !conns.env.is_own_bridge_state(&attach.client_id, &will.topic)

@@ -6,7 +6,6 @@ use holdfast_codec::ReasonCode;
 use holdfast_node_access::logins::ProviderReason;
 use holdfast_node_access::{ClientIds, ClientNames, Names, Policy, Principal, Proof};
 use holdfast_node_base::characters;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_context::environment::Environment;
 use holdfast_node_integration::row::CLIENT_ID_PREFIX;
@@ -28,11 +27,6 @@ pub(super) fn apply(
     let refused = |code, reason: &str| {
         (code, ProviderReason::failure("session", format!("{reason} (listener.*.session_id)")))
     };
-    if !conns.env.context.shared.allows(Feature::SessionIds) {
-        let level = Feature::SessionIds.level();
-        let reason = format!("its listener needs feature level {level}: upgrade all nodes first");
-        return Err(refused(ReasonCode::ServerUnavailable, &reason));
-    }
     // All anonymous clients are one owner, so one without the certificate could take the session on another listener.
     let is_anonymous = matches!(principal.proof, Proof::Nothing);
     let certificate = conns

@@ -7,7 +7,6 @@ use std::rc::Rc;
 
 use holdfast_codec::{Limits, Publish, ReasonCode, Subscribe, TopicFilter, Version, topic_name_valid};
 use holdfast_node_base::characters::has_disallowed;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::topic::delayed::{self, DelayFault};
 use holdfast_node_base::topic::{expand_queue, is_reserved};
 use holdfast_node_channel::ConnectionKey;
@@ -53,9 +52,6 @@ fn split_delay(conns: &Connections, publish: &Publish<'_>, target: &mut Target) 
         return;
     }
     match delayed::parse(target.topic.as_deref().unwrap_or(publish.topic)) {
-        _ if !conns.env.context.shared.allows(Feature::DelayedPublish) => {
-            target.delay = Some(Err(DelayFault::FeatureLevel))
-        }
         Ok((seconds, topic)) => *target = Target { topic: Some(topic.into()), delay: Some(Ok(seconds)) },
         Err(fault) => target.delay = Some(Err(fault)),
     }

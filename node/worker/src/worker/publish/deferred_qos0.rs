@@ -4,7 +4,6 @@
 //! the two would cost a commit. Therefore it leaves as soon as a stored message follows. It then depends on the proposal of the
 //! retained one, as it does behind QoS 1, and waits at its subscribers.
 
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::Record;
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_session::{Ack, DeferredPublish, Inbound};
@@ -14,7 +13,7 @@ use super::recent_retained::RecentRetained;
 /// Number of the deferred publishes of a connection that may continue. None of its retained messages is being refused.
 pub(super) fn ready_count(inbound: &Inbound, recent: &RecentRetained, shared: &SharedState) -> usize {
     let without_wait = inbound.ready_deferred();
-    if without_wait == inbound.deferred.len() || !shared.allows(Feature::MixedQos0) {
+    if without_wait == inbound.deferred.len() {
         return without_wait;
     }
     let mut ready = without_wait;

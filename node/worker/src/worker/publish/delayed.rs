@@ -1,6 +1,6 @@
 //! Publishes to `$delayed/SECONDS/TOPIC`. Such a message takes the way of any other to the log, as a record that no subscriber gets.
 
-use holdfast_codec::{Publish, ReasonCode, Version};
+use holdfast_codec::{Publish, ReasonCode};
 use holdfast_node_access::logins::ProviderReason;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::{Dropped, Limited};
@@ -59,9 +59,7 @@ impl Publisher {
     ) -> Result<(), Close> {
         conns.env.counters.dropped(Dropped::ReservedTopic);
         let reason = ProviderReason::failure("mqtt", fault.to_string());
-        // During an upgrade the message is valid, so a 3.x client must not take it for stored.
-        let must_repeat = fault == DelayFault::FeatureLevel && conns.open_session(key).version < Version::V5;
-        if must_repeat || disconnects(conns, key, publish) {
+        if disconnects(conns, key, publish) {
             return self.disconnect_3x(conns, key, publish.topic, reason, ReasonCode::NotAuthorized);
         }
         refusals::report(conns, key, None, vec![reason]);

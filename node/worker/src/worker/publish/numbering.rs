@@ -1,6 +1,5 @@
 //! Numbers for the records of connections that publish on several paths.
 
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::{Awaits, Order, PathMasks};
 use holdfast_node_context::environment::Environment;
 use holdfast_node_session::{Inbound, UsedPath};
@@ -9,17 +8,15 @@ use holdfast_node_session::{Inbound, UsedPath};
 #[derive(Debug, Default)]
 pub(crate) struct Numbering {
     last: u64,
-    /// Whether the feature level allows numbers.
-    pub(crate) is_allowed: bool,
     /// Monotonic time of the input, seconds.
     second: u32,
 }
 
 impl Numbering {
-    /// Takes over the feature level and the time.
+    /// Takes over the time.
     #[inline]
     pub(crate) fn update(&mut self, env: &Environment) {
-        (self.is_allowed, self.second) = (env.context.shared.allows(Feature::Order), env.second());
+        self.second = env.second();
     }
 
     /// The order of the next message of a connection, and the paths that it depends on.
@@ -28,11 +25,11 @@ impl Numbering {
         let awaits = inbound.paths.note(path, inbound.has_unacknowledged(), self.second);
         // The will of its last connection may wait in a backlog, however old it is. Only a numbered record waits behind it.
         match awaits.or(inbound.has_will.then_some(Awaits::Nothing)) {
-            Some(awaits) if self.is_allowed => {
+            Some(awaits) => {
                 self.last += 1;
                 (Order::new(self.last, awaits), inbound.paths.masks(matches!(path, UsedPath::Log(_))))
             }
-            _ => Default::default(),
+            None => Default::default(),
         }
     }
 }

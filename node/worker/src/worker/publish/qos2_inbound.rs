@@ -9,7 +9,6 @@ use std::hash::Hasher;
 use std::sync::Arc;
 
 use holdfast_codec::{Ack as AckPacket, AckKind, PacketId, Publish, Qos, ReasonCode, Version, encode_ack};
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::{EntryFlags, Extension, Record};
 use holdfast_node_channel::{ConnectionKey, Request};
 use holdfast_node_context::awaited::Awaited;
@@ -86,12 +85,10 @@ impl Publisher {
                     partition: Some(u32::from(partition.get())),
                     is_stored: false,
                 };
-                let has_rows = conns.env.context.shared.allows(Feature::IntentRows);
-                let further_flags = if has_rows { EntryFlags::TOKEN_ROWS } else { EntryFlags::default() };
                 let deferred = DeferredPublish {
                     partition: Some(partition),
                     record: bytes,
-                    flags: record.entry_flags().or(further_flags),
+                    flags: record.entry_flags().or(EntryFlags::TOKEN_ROWS),
                     ack: form.ack,
                     packet_id: form.packet_id,
                     intent: Some(intent),
@@ -249,8 +246,7 @@ fn commit_intents(conns: &mut Connections, key: ConnectionKey, ready: usize, int
     session.inbound.committing = Some(ready);
     let refused = std::mem::take(&mut session.inbound.refusals);
     let (client_id, epoch, group) = (session.client_id.to_string(), session.epoch, session.group);
-    let has_rows = conns.env.context.shared.allows(Feature::IntentRows);
-    let core_intents_max = if has_rows { conns.env.step.div_ceil(STEP_PER_CORE_INTENT) as u32 } else { 0 };
+    let core_intents_max = conns.env.step.div_ceil(STEP_PER_CORE_INTENT) as u32;
     let op = Kind::Intents(Intents { client_id, epoch, intents, refused, core_intents_max });
     conns.env.send_session_op(key, Awaited::Intents, group, op);
 }

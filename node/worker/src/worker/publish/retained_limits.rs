@@ -5,7 +5,6 @@
 use std::sync::{MutexGuard, PoisonError};
 
 use holdfast_codec::{Publish, ReasonCode};
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::Limited;
 use holdfast_node_base::topic::{delayed, sparkplug};
@@ -32,12 +31,7 @@ pub(crate) fn concern(publish: &Publish<'_>) -> bool {
 /// The topic of the retained copy, if this is the topic of a birth that gets one.
 #[inline]
 pub(crate) fn certificate_topic(env: &Environment, topic: &str) -> Option<String> {
-    // Nodes without the feature would not check the right to the topic of the birth.
-    let is_on = || {
-        env.settings.sparkplug_aware
-            && env.settings.retained_available
-            && env.context.shared.allows(Feature::BirthCertificates)
-    };
+    let is_on = || env.settings.sparkplug_aware && env.settings.retained_available;
     (sparkplug::is_birth(topic) && is_on()).then(|| [sparkplug::CERTIFICATES, topic].concat())
 }
 

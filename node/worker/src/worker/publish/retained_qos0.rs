@@ -85,7 +85,6 @@ mod tests {
     use std::sync::Arc;
 
     use holdfast_codec::{Qos, Version};
-    use holdfast_node_base::feature::Feature;
     use holdfast_node_base::metrics::Counters;
     use holdfast_node_channel::shared_state::{LeaderView, SharedState};
     use holdfast_node_channel::{Event, Refused, Request};
@@ -109,7 +108,6 @@ mod tests {
             let route = WorkerContext::sample().route;
             let shared = Arc::new(SharedState::new(route, 1, false));
             route.all_partitions().for_each(|partition| shared.set_lead(partition, LeaderView::remote(5)));
-            shared.set_feature_level(Feature::Order.level());
             let context = WorkerContext { shared: Arc::clone(&shared), ..WorkerContext::sample() };
             let mut worker = Worker::new(context, Arc::default(), WorkerCounters::new(Counters::new()));
             let key = worker.conns.add_client("lamp", Version::V5, 0);

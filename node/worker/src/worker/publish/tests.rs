@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::{Awaits, Extension, Order, Record, Records};
 use holdfast_node_base::metrics::Counters;
 use holdfast_node_channel::shared_state::{LeaderView, SharedState};
@@ -71,7 +70,6 @@ impl Model {
         let sample = WorkerContext::sample();
         let shared = Arc::new(SharedState::new(sample.route, 1, is_single));
         sample.route.all_partitions().for_each(|partition| shared.set_lead(partition, LeaderView::remote(1)));
-        shared.set_feature_level(Feature::MixedQos0.level());
         let context = WorkerContext { shared: Arc::clone(&shared), ..sample };
         let settings = Arc::new(Settings::default());
         let mut worker = Worker::new(context, settings, WorkerCounters::new(Counters::new()));
@@ -199,14 +197,6 @@ fn qos_0_leaves_before_the_commit_of_a_retained_message_only_if_a_stored_one_fol
     let (last, others) = model.sent.split_last().unwrap();
     assert!(others.iter().all(|sent| sent.commits == 0 && sent.is_behind_retained == sent.is_routed));
     assert_eq!((last.commits, last.is_behind_retained), (1, false));
-}
-
-#[test]
-fn qos_0_waits_for_each_commit_while_a_node_of_an_earlier_release_may_dispatch_it() {
-    let mut model = Model::new(false, false);
-    model.shared.set_feature_level(Feature::MixedQos0.level() - 1);
-    model.exchange(&burst(&[Form::Retained, Form::Plain], &["a"]));
-    assert_eq!(model.commits, 30);
 }
 
 #[test]

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use holdfast_codec::Qos;
 use holdfast_node_backlog::WAIT_MAX;
 use holdfast_node_base::fault::Fault;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::{Excerpt, Record};
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::routing::Partition;
@@ -140,9 +139,8 @@ impl SharedSubscription {
     fn may_set_aside(&self, env: &Environment) -> bool {
         self.buckets.is_some()
             && self.members.can_take(None)
-            && (self.free.has_failures || self.members.iter().any(|member| member.is_stalled(env.now.monotonic)))
-            // An earlier release would not know their order.
-            && env.context.shared.allows(Feature::SharePolicies)
+            && (self.free.has_failures
+                || self.members.iter().any(|member| member.is_stalled(env.now.monotonic)))
     }
 
     /// The member for a logged message, if it has room.

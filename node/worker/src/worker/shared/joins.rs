@@ -1,6 +1,5 @@
 //! The commit by which a session becomes a member of a shared subscription.
 
-use holdfast_node_base::feature::Feature;
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_channel::share_policy::is_by_publisher;
 use holdfast_node_context::awaited::Awaited;
@@ -58,7 +57,7 @@ impl MemberSide {
 /// The dispatchers that `$share/name/filter` gets if it is created now.
 fn dispatchers_of(env: &Environment, share: &str, mount_bytes: u32) -> u32 {
     let shared = &env.context.shared;
-    if is_by_publisher(env.strategy_of(share, mount_bytes)) || !shared.allows(Feature::ShareShards) {
+    if is_by_publisher(env.strategy_of(share, mount_bytes)) {
         return 1;
     }
     shared.share_policies.get().dispatchers_of(share, mount_bytes).unwrap_or(env.settings.share_dispatchers)

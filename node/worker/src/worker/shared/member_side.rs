@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use holdfast_codec::{Qos, SubscribeOptions};
 use holdfast_log::GroupId;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::records;
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::routing::dispatcher;
@@ -406,11 +405,7 @@ impl MemberSide {
         let is_direct = node == env.context.node && !exactly_once && self.registering.is_empty();
         if outcome == MessageOutcome::Acknowledged && !exactly_once {
             let done = runs::Done { share: &share, client_id, term, position };
-            if is_direct {
-                return done.send_to_worker(env);
-            } else if env.context.shared.allows(Feature::ShareRuns) {
-                return done.send_to_node(env, node);
-            }
+            return if is_direct { done.send_to_worker(env) } else { done.send_to_node(env, node) };
         }
         if is_direct {
             let client_id = Arc::clone(client_id);

@@ -5,7 +5,6 @@
 use std::sync::Arc;
 
 use holdfast_log::GroupId;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::routing::dispatcher;
 use holdfast_node_channel::share_runs::{
     AssignRun, EncodedRun, RunPositions, RunTerms, ShareAssignRun, ShareDoneRun,
@@ -35,7 +34,7 @@ pub(super) enum OpenRun<'a> {
 
 impl RunHeader<'_> {
     /// Continues the member's last run if that has not left and is of the same kind, or begins one. `last` is its index in the
-    /// batch of this turn. `None`: the node of the member may not know runs.
+    /// batch of this turn. `None`: the message has to leave alone.
     #[inline]
     pub(super) fn open<'e>(self, env: &'e mut Environment, last: &mut usize) -> Option<OpenRun<'e>> {
         if self.to.node == env.context.node {
@@ -45,9 +44,6 @@ impl RunHeader<'_> {
             } else {
                 OpenRun::Stored(&mut run.stored)
             });
-        }
-        if !env.context.shared.allows(Feature::ShareRuns) {
-            return None;
         }
         Some(OpenRun::Encoded(&mut self.open_for_node(&mut env.out.requests, last)?.encoded))
     }

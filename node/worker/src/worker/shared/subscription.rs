@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use holdfast_log::GroupId;
 use holdfast_node_backlog::Merge;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_base::share_shard::{Shard, subscription_of};
 use holdfast_node_base::strategy::SharedStrategy;
@@ -295,11 +294,10 @@ impl SharedSubscription {
             .into_iter()
             .map(|(position, by)| (position, by.bound.then_some(&by.session), &by.message));
         let free = self.free.iter().map(|free| (free.position, free.to.as_ref(), &free.message));
-        let has_details = env.context.shared.allows(Feature::SharePolicies);
         let mut assignments = Vec::with_capacity(self.held.len() + self.free.len());
         let mut oldest_stamp = u64::MAX;
         for (position, to, message) in held.chain(free) {
-            let failure = message.failure.as_ref().filter(|_| has_details);
+            let failure = message.failure.as_ref();
             oldest_stamp = oldest_stamp.min(message.stamp);
             assignments.push(Assignment {
                 partition: u32::from(position.partition),
@@ -307,7 +305,7 @@ impl SharedSubscription {
                 client_id: to.map_or_else(String::new, |to| to.client_id.to_string()),
                 incarnation: to.map_or(0, |to| to.incarnation),
                 // With any other strategy the offsets say enough about the order.
-                number: if has_details && self.merge() == Merge::Connections { message.number } else { 0 },
+                number: if self.merge() == Merge::Connections { message.number } else { 0 },
                 failure: failure.map(|failure| Box::new(failure.committed.clone())),
             });
         }
@@ -318,8 +316,6 @@ impl SharedSubscription {
         }
         self.dirty = false;
         self.committed_at = env.now.monotonic;
-        let has_mount_point = env.context.shared.allows(Feature::ShareMountPoints);
-        let mount_bytes = if has_mount_point { self.report.mount_bytes } else { 0 };
         ShareWindow {
             share: self.name.to_string(),
             next,
@@ -328,9 +324,9 @@ impl SharedSubscription {
             changes_only,
             ahead,
             has_dead_letters: self.policy.is_some(),
-            has_member_rows: env.context.shared.allows(Feature::ShareMemberRows),
+            has_member_rows: true,
             shards: None,
-            report: has_details.then(|| Box::new(ShareReport { mount_bytes, ..self.report.clone() })),
+            report: Some(Box::new(self.report.clone())),
         }
     }
 

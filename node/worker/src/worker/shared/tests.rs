@@ -2,7 +2,6 @@
 
 use holdfast_codec::{Qos, SubscribeOptions, TopicFilter, Version};
 use holdfast_log::{Entry, Offset, Stamp};
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::{Awaits, Dependency, EntryFlags, Order, Path, PathPoint, Record, Via};
 use holdfast_node_base::metrics::Counters;
 use holdfast_node_base::routing::Partition;
@@ -298,39 +297,31 @@ fn silent_shared_subscriptions_come_to_rest_and_follow_the_log_at_its_pace() {
 }
 
 #[test]
-fn the_messages_of_a_turn_leave_in_one_run_for_each_member_once_all_nodes_know_runs() {
-    for (allows_runs, expected) in [(false, 20), (true, 2)] {
-        let mut node = Node::new();
-        if allows_runs {
-            node.shared.set_feature_level(Feature::ShareRuns.level());
-        }
-        node.worker.event(Event::ShareStarted(Box::new(ShareWindow {
-            share: SHARE.into(),
-            ..ShareWindow::default()
+fn the_messages_of_a_turn_leave_in_one_run_for_each_member() {
+    let mut node = Node::new();
+    node.worker
+        .event(Event::ShareStarted(Box::new(ShareWindow { share: SHARE.into(), ..ShareWindow::default() })));
+    node.worker.event(Event::ShareFed(1));
+    for (number, client_id) in (2..).zip(["diver", "pilot"]) {
+        let owner = Owner { node: number, ..OWNER };
+        node.worker.event(Event::ShareMember(Box::new(ShareMember {
+            client_id: client_id.into(),
+            owner,
+            ..member()
         })));
-        node.worker.event(Event::ShareFed(1));
-        for (number, client_id) in (2..).zip(["diver", "pilot"]) {
-            let owner = Owner { node: number, ..OWNER };
-            node.worker.event(Event::ShareMember(Box::new(ShareMember {
-                client_id: client_id.into(),
-                owner,
-                ..member()
-            })));
-        }
-        node.end_turn();
-        let mut payload = vec![EntryFlags::default().get()];
-        (0..20)
-            .for_each(|_| Record { qos: Qos::AtLeastOnce, ..Record::sample("a", b"x") }.encode(&mut payload));
-        let partition = node.shared.route.partition("a");
-        let entry = Entry::excerpt(partition.group(), Offset::new(9), 20, Stamp::new(50_000), payload.into());
-        node.worker.event(Event::Entry(partition, Arc::new(entry)));
-        let sizes = node.end_turn().requests.into_iter().filter_map(|request| match request {
-            Request::ShareMessage { message, .. } => match *message {
-                ShareMessageKind::AssignRun(run) => Some(run.encoded.positions.iter().len()),
-                other => matches!(other, ShareMessageKind::Assign(_)).then_some(1),
-            },
-            _ => None,
-        });
-        assert_eq!(sizes.collect::<Vec<_>>(), vec![20 / expected; expected]);
     }
+    node.end_turn();
+    let mut payload = vec![EntryFlags::default().get()];
+    (0..20).for_each(|_| Record { qos: Qos::AtLeastOnce, ..Record::sample("a", b"x") }.encode(&mut payload));
+    let partition = node.shared.route.partition("a");
+    let entry = Entry::excerpt(partition.group(), Offset::new(9), 20, Stamp::new(50_000), payload.into());
+    node.worker.event(Event::Entry(partition, Arc::new(entry)));
+    let sizes = node.end_turn().requests.into_iter().filter_map(|request| match request {
+        Request::ShareMessage { message, .. } => match *message {
+            ShareMessageKind::AssignRun(run) => Some(run.encoded.positions.iter().len()),
+            other => matches!(other, ShareMessageKind::Assign(_)).then_some(1),
+        },
+        _ => None,
+    });
+    assert_eq!(sizes.collect::<Vec<_>>(), [10, 10]);
 }

@@ -69,6 +69,4 @@ pub enum SubscriptionOutcome {
     Busy,
     /// The node does not serve, or a partition has no leader.
     Unavailable,
-    /// Some nodes have an earlier version.
-    FeatureLevel,
 }
