@@ -33,12 +33,12 @@ TEXT
 # Runs a program of node/tests/bench.
 program() {
     file=node/tests/bench/$1.py && shift
-    scripts/test-tools.sh --optional test
-    scripts/clients.sh program "$file" "$@"
+    scripts/setup/test-tools.sh --optional test
+    scripts/test/clients.sh program "$file" "$@"
 }
 
 workloads() {
-    scripts/test-tools.sh bench
+    scripts/setup/test-tools.sh bench
     cargo bench -p holdfast-codec --bench publish
     cargo bench -p holdfast-node --bench matching
     mosquitto=$(command -v mosquitto || echo /usr/sbin/mosquitto)
@@ -48,9 +48,9 @@ workloads() {
 
 # The large cases of some tests. The turns of the hub are timed with the build for tests.
 at_size() {
-    scripts/test-tools.sh --optional test
+    scripts/setup/test-tools.sh --optional test
     export HOLDFAST_HOUSEKEEPING_SPEED=1 TEST_WORKERS=0
-    HISTORY_SESSIONS=100000 HISTORY_MESSAGES=10000000 INTEGRATIONS_FULL_SIZE=1 scripts/clients.sh -s -n0 \
+    HISTORY_SESSIONS=100000 HISTORY_MESSAGES=10000000 INTEGRATIONS_FULL_SIZE=1 scripts/test/clients.sh -s -n0 \
         -k 'history_at_size or a_target_that_is_down_costs_disk or when_the_runner_is_killed_or_stopped'
     RETURNING_CLIENTS=10000 IMPORTED_CREDENTIALS=1000000 cargo test -p holdfast-chaos --test process -- --nocapture --test-threads 1 \
         come_back_without_another_slow_hash credentials_are_imported

@@ -3,8 +3,8 @@
 #
 #   scripts/env.sh cargo test -p holdfast-codec
 #
-# RocksDB is the one that scripts/rocksdb-prebuilt.sh has installed, if any. With HOLDFAST_ROCKSDB=source it is always the
-# archive of scripts/rocksdb.sh.
+# RocksDB is the one that scripts/setup/rocksdb-prebuilt.sh has installed, if any. With HOLDFAST_ROCKSDB=source it is always the
+# archive of scripts/setup/rocksdb.sh.
 #
 # Cargo recompiles if one of these values changes, so they are set only here.
 set -eu
@@ -27,7 +27,7 @@ else
     [ -z "$(printenv "$flags")" ] || export "$flags=$other_flags"
 fi
 export RUSTC_WRAPPER="${RUSTC_WRAPPER-$root/scripts/rustc-wrapper.sh}"
-# scripts/tools.sh installs the subcommands of cargo there.
+# scripts/setup/tools.sh installs the subcommands of cargo there.
 export PATH="$root/.tools/bin:$PATH"
 if command -v clang++ >/dev/null 2>&1; then
     export CC="${CC:-clang}" CXX="${CXX:-clang++}"

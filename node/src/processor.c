@@ -1,4 +1,5 @@
-// Ends the program with a message if the processor lacks instructions that .cargo/config.toml and scripts/rocksdb.sh compile in.
+// Ends the program with a message if the processor lacks instructions that .cargo/config.toml and scripts/setup/rocksdb.sh
+// compile in.
 // RocksDB uses them before `main`, so this is an earlier constructor, and compiled without them.
 
 #include <stdio.h>

@@ -2,7 +2,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: holdfast
-  # scripts/release.sh writes the version and the commit of the release.
+  # scripts/release/release.sh writes the version and the commit of the release.
   annotations:
     org.opencontainers.image.version: "0.0.0"
     org.opencontainers.image.revision: "unknown"

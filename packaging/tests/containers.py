@@ -1,7 +1,7 @@
 """Runs the pods of the tests of Kubernetes from an image archive: each in its own network and mount namespace.
 
 It does what a kubelet does with the settings that this project uses: environment, user, read-only root file system, volumes,
-names of the other pods, SIGTERM. Needs root. Everything ends with the process of the test, which scripts/release-test.sh
+names of the other pods, SIGTERM. Needs root. Everything ends with the process of the test, which scripts/release/release-test.sh
 starts in namespaces of its own. runtime.py runs the image itself, and the compose file, under podman.
 """
 

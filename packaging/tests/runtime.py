@@ -1,7 +1,7 @@
 """Runs an image archive under podman with runc, and a compose file under Compose 2.
 
-Settings, images and volumes are in a folder of the test, and nothing is pulled. scripts/release-test.sh gives the tests their
-own network, processes and /run, so the published ports and the firewall rules are not those of the machine.
+Settings, images and volumes are in a folder of the test, and nothing is pulled. scripts/release/release-test.sh gives the tests
+their own network, processes and /run, so the published ports and the firewall rules are not those of the machine.
 """
 
 import json

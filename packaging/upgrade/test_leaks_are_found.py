@@ -32,7 +32,7 @@ def test_each_leak_of_0_6_0_is_found(tmp_path):
     if "0.6.0" not in subprocess.run([OLD, "--version"], capture_output=True, text=True, check=True).stdout:
         pytest.skip("the list is that of 0.6.0")
     report = tmp_path / "report.xml"
-    subprocess.run([ROOT / "scripts/clients.sh", "leaks.py", "--junit-xml", report], env=os.environ | {"HOLDFAST_BIN": OLD},
+    subprocess.run([ROOT / "scripts/test/clients.sh", "leaks.py", "--junit-xml", report], env=os.environ | {"HOLDFAST_BIN": OLD},
                    capture_output=True, check=False)
     cases = list(ElementTree.parse(report).iter("testcase"))
     skipped = {case.get("name") for case in cases if case.find("skipped") is not None}

@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """Lints the Python, JavaScript and shell files below the working directory, except those of exempt.txt.
 
-ruff, oxlint and shellcheck read all of them; mypy and tsc read those that are no tests. `scripts/tools.sh linters` installs them.
+ruff, oxlint and shellcheck read all of them; mypy and tsc read those that are no tests.
+`scripts/setup/tools.sh linters` installs them.
 """
 
 import json

@@ -1,4 +1,4 @@
-"""`./just test` and `./just test-rest`. scripts/test.sh starts this file, and describes its arguments.
+"""`./just test` and `./just test-rest`. scripts/test/test.sh starts this file, and describes its arguments.
 
 The phases overlap, so that no core is idle while a test waits for its nodes:
 
@@ -44,14 +44,14 @@ def phases_of(is_essential: bool, selection: Selection, missing: list[Missing]) 
         tests = f"({part}) & ({kind})" + "".join(f" - test({one.module})" for one in missing)
         return ["cargo", "nextest", "run", "--workspace", "-E", tests]
 
-    pytest = ["scripts/clients.sh", "-n", str(TESTS_AT_A_TIME), "--result-lines", *selection.pytest_arguments(is_essential)]
+    pytest = ["scripts/test/clients.sh", "-n", str(TESTS_AT_A_TIME), "--result-lines", *selection.pytest_arguments(is_essential)]
     python = Phase("python", pytest, PytestReader)
     # The essential Python tests end early. The others last as long as the run.
     rust = nextest("rust", selected("not (binary(sim) | group(alone))"), TESTS_AT_A_TIME if is_essential else CORES, [])
     simulations = nextest("simulations", ["nice", "-n", "19", *selected("binary(sim)"), "--profile", "sim"], CORES, [])
     phases = [python, rust]
     if not is_essential:
-        without_replicas = nextest("without-replicas", ["scripts/without-replicas.sh"], CORES, [rust])
+        without_replicas = nextest("without-replicas", ["scripts/test/without-replicas.sh"], CORES, [rust])
         examples = Phase("examples", ["cargo", "test", "--workspace", "--doc"], DoctestReader, after=[without_replicas])
         phases += [without_replicas, examples]
     return [*phases, nextest("alone", selected("group(alone) - binary(sim)"), 1, phases), simulations]
@@ -131,4 +131,4 @@ if __name__ == "__main__":
         case ["rust", *others]:
             run_rust(others)
         case _:
-            sys.exit("usage: scripts/test.sh essential | rest | rust [ARGUMENT...]")
+            sys.exit("usage: scripts/test/test.sh essential | rest | rust [ARGUMENT...]")

@@ -24,7 +24,7 @@ numbers = itertools.count(1)
 
 
 def pytest_addoption(parser):
-    parser.addoption("--result-lines", action="store_true", help="print each result at once, for scripts/test.sh")
+    parser.addoption("--result-lines", action="store_true", help="print each result at once, for scripts/test/test.sh")
     parser.addoption("--forbid-tools", action="store_true", help="fail a test that needs more than ./just test installs")
 
 

@@ -1,7 +1,7 @@
 apiVersion: v2
 name: holdfast
 description: An MQTT broker that keeps what it acknowledges
-# scripts/release.sh writes the version and the commit of the release.
+# scripts/release/release.sh writes the version and the commit of the release.
 version: 0.0.0
 appVersion: "0.0.0"
 annotations:

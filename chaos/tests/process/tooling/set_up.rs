@@ -4,13 +4,13 @@ use std::fs::File;
 use std::path::Path;
 use std::process::Command;
 
-/// Whether `scripts/tools.sh` finds libclang in a directory with these files.
+/// Whether `scripts/setup/tools.sh` finds libclang in a directory with these files.
 fn finds_libclang(files: &[&str]) -> bool {
     let folder = tempfile::tempdir().expect("a temporary folder");
     for file in files {
         File::create(folder.path().join(file)).expect("an empty file");
     }
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/tools.sh");
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/setup/tools.sh");
     let status = Command::new("sh").arg(script).arg("libclang").arg(folder.path()).status();
     status.expect("there is a shell").success()
 }

@@ -38,7 +38,7 @@ def difference(brokers, script, without=None, **waits):
 def differential(*arguments):
     program("mosquitto")
     installed("hypothesis")
-    return subprocess.run([ROOT / "scripts/differential.sh", *map(str, arguments)], text=True,
+    return subprocess.run([ROOT / "scripts/test/differential.sh", *map(str, arguments)], text=True,
                           stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
 
 

@@ -109,7 +109,7 @@ class Broker:
     def _variables(self):
         # The nodes of a cluster generate their link key there.
         inherited = os.environ | {"XDG_DATA_HOME": str(TARGET / "tmp")}
-        # The number that scripts/test-env.sh sets would override the one of the file.
+        # The number that scripts/test/test-env.sh sets would override the one of the file.
         if re.search(r"^\s*workers\b", self.config or "", re.MULTILINE):
             inherited.pop("HOLDFAST_WORKERS", None)
         return inherited | self.environment

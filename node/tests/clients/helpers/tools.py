@@ -1,4 +1,4 @@
-"""The servers, clients and packages that scripts/test-tools.sh installs.
+"""The servers, clients and packages that scripts/setup/test-tools.sh installs.
 
 A test that meets a missing one is skipped, and in CI it fails.
 Programs and imports need no declaration, because `watch` sees them.

@@ -4,7 +4,7 @@ import pathlib
 import subprocess
 import sys
 
-SCRIPT = pathlib.Path(__file__).parents[4] / "scripts/conformance.py"
+SCRIPT = pathlib.Path(__file__).parents[4] / "scripts/test/conformance.py"
 
 
 def test_every_statement_of_mqtt_has_its_row_and_its_tests():

@@ -1,6 +1,6 @@
 """A jump of the clock is not the passing of time. The archive of a release whose clock was ahead was written by this file:
 
-    HOLDFAST_BIN=$(scripts/env.sh scripts/build-commit.sh ca304a1e) ./just clients program FILE
+    HOLDFAST_BIN=$(scripts/env.sh scripts/test/build-commit.sh ca304a1e) ./just clients program FILE
 """
 
 import concurrent.futures

@@ -1,6 +1,6 @@
 """A stopped cluster of each release opens with this version, and so does its backup. This file has written their archives:
 
-    HOLDFAST_BIN=$(scripts/env.sh scripts/build-commit.sh COMMIT) ./just clients program FILE COMMIT NODES
+    HOLDFAST_BIN=$(scripts/env.sh scripts/test/build-commit.sh COMMIT) ./just clients program FILE COMMIT NODES
 
 RocksDB stores the host name, so run that under `unshare --uts`, after `hostname localhost`.
 """

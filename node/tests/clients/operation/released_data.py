@@ -1,6 +1,6 @@
 """What a release has stored opens whole. The archives in node/tests/released_data were written by this file:
 
-    HOLDFAST_BIN=$(scripts/env.sh scripts/build-commit.sh COMMIT) ./just clients program FILE COMMIT
+    HOLDFAST_BIN=$(scripts/env.sh scripts/test/build-commit.sh COMMIT) ./just clients program FILE COMMIT
 
 RocksDB stores the host name, so run that under `unshare --uts`, after `hostname localhost`.
 """

@@ -37,7 +37,7 @@ def test_tests_need_no_types_and_exempt_files_no_lint_also_if_a_new_file_imports
     result = lint(tmp_path, {
         "tests/new.py": UNTYPED_PYTHON,
         "tests/new.js": UNTYPED_JS,
-        "scripts/sbom.py": "import os\n",
+        "scripts/release/sbom.py": "import os\n",
         "node/tests/interop/mqttjs_client.js": "debugger\n" + UNTYPED_JS,
         "new.js": 'import { twice } from "./node/tests/interop/mqttjs_client.js"\nexport const four = twice(2)\n',
     })

@@ -30,7 +30,7 @@ def test_a_failed_installation_leaves_the_build_from_source(tmp_path, micromamba
     program = tmp_path / "micromamba"
     program.write_text(f"#!/bin/sh\n{micromamba}\n")
     program.chmod(0o755)
-    result = in_environment(tmp_path, ROOT / "scripts/rocksdb-prebuilt.sh", PATH=f"{tmp_path}:{os.environ['PATH']}")
+    result = in_environment(tmp_path, ROOT / "scripts/setup/rocksdb-prebuilt.sh", PATH=f"{tmp_path}:{os.environ['PATH']}")
     assert result.returncode == 1 and "is not usable here" in result.stderr, result.stderr
     assert cause in (tmp_path / "rocksdb-prebuilt.log").read_text()
     assert linking(tmp_path) == ("rocksdb", True, 0)

@@ -32,7 +32,7 @@ SMALL = Figures(cpu_seconds={"worker": 0.1}, written_bytes=MIB, memory_bytes=10 
 
 
 def program(name: str, *arguments: str) -> subprocess.CompletedProcess[str]:
-    command = [BENCH.parents[2] / "scripts/clients.sh", "program", BENCH / name, *arguments]
+    command = [BENCH.parents[2] / "scripts/test/clients.sh", "program", BENCH / name, *arguments]
     return subprocess.run(command, capture_output=True, text=True)
 
 

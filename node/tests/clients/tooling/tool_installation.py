@@ -1,10 +1,10 @@
-"""scripts/test-tools.sh says first what it will install, and leaves the services of the machine alone."""
+"""scripts/setup/test-tools.sh says first what it will install, and leaves the services of the machine alone."""
 
 import os
 import subprocess
 from pathlib import Path
 
-SCRIPT = Path(__file__).parents[4] / "scripts/test-tools.sh"
+SCRIPT = Path(__file__).parents[4] / "scripts/setup/test-tools.sh"
 # They note their calls. The machine has the service `owned`, without its program in the PATH.
 PROGRAMS = {
     "apt-get": 'echo "apt-get $*" >&3',
@@ -15,12 +15,12 @@ PROGRAMS = {
 
 def set_up(folder, group, user_id):
     """Runs the script with another list of tools. Returns its exit code, and its messages and calls in their order."""
-    (folder / "scripts").mkdir()
-    for name, body in (PROGRAMS | {"id": f"echo {user_id}", "scripts/tools.sh": ""}).items():
+    (folder / "scripts/setup").mkdir(parents=True)
+    for name, body in (PROGRAMS | {"id": f"echo {user_id}", "scripts/setup/tools.sh": ""}).items():
         (folder / name).write_text(f"#!/bin/sh\n{body}\n")
         (folder / name).chmod(0o755)
-    (folder / "scripts/install.sh").symlink_to(SCRIPT.with_name("install.sh"))
-    copy = folder / "scripts/test-tools.sh"
+    (folder / "scripts/setup/install.sh").symlink_to(SCRIPT.with_name("install.sh"))
+    copy = folder / "scripts/setup/test-tools.sh"
     copy.write_text(SCRIPT.read_text().removesuffix('main "$@"\n') + f"group_test() {{ {group}; }}\nmain test 3>&2\n")
     done = subprocess.run(["sh", copy], env=os.environ | {"PATH": f"{folder}:{os.environ['PATH']}"}, stdin=subprocess.DEVNULL,
                           capture_output=True, text=True)

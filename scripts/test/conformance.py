@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Writes the tables of mqtt.md from docs/reference/mqtt.tsv, which has a row for each normative statement of MQTT 3.1.1 and 5.0.
 
-    scripts/conformance.py            checks the rows, writes the page, and prints the totals
-    scripts/conformance.py --check    writes nothing; exit code 1 if a row is missing or wrong, or the page is old
+    scripts/test/conformance.py            checks the rows, writes the page, and prints the totals
+    scripts/test/conformance.py --check    writes nothing; exit code 1 if a row is missing or wrong, or the page is old
 
 A row says in its last column which tests prove the statement (names without `test_`, separated by spaces), or `open`, or
 after a dash why no test can show it. Lines with `3.1` list what 3.1 has otherwise, and lines with `option` what a broker may
@@ -15,7 +15,7 @@ import pathlib
 import re
 import sys
 
-ROOT = pathlib.Path(__file__).resolve().parents[1]
+ROOT = pathlib.Path(__file__).resolve().parents[2]
 TABLE, PAGE = ROOT / "docs/reference/mqtt.tsv", ROOT / "docs/reference/mqtt.md"
 # The sections of each specification that have numbered statements, and the highest number in each.
 NUMBERS = {

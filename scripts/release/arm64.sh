@@ -1,9 +1,9 @@
 #!/bin/sh
-# Runs a command with the compilers for arm64 on an x86-64 machine. `scripts/release-tools.sh arm64` installs them.
+# Runs a command with the compilers for arm64 on an x86-64 machine. `scripts/setup/release-tools.sh arm64` installs them.
 #
-#   scripts/env.sh scripts/arm64.sh scripts/release-build.sh aarch64-unknown-linux-gnu FILE
+#   scripts/env.sh scripts/release/arm64.sh scripts/release/release-build.sh aarch64-unknown-linux-gnu FILE
 set -eu
-root=$(cd "$(dirname "$0")/.." && pwd)
+root=$(cd "$(dirname "$0")/../.." && pwd)
 [ -d "$(rustc --print target-libdir --target aarch64-unknown-linux-gnu)" ] || export PATH="$root/.tools/rust-arm64/bin:$PATH"
 # clang compiles for every processor, with the headers and libraries of Debian's cross compiler.
 export CC=clang CXX=clang++ CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc

@@ -133,7 +133,7 @@ def make_config(layer, architecture, version, commit, epoch):
                        "org.opencontainers.image.revision": commit, "org.opencontainers.image.licenses": "Apache-2.0"},
         },
         "rootfs": {"type": "layers", "diff_ids": [f"sha256:{hashlib.sha256(layer).hexdigest()}"]},
-        "history": [{"created": created, "created_by": "scripts/image.py"}],
+        "history": [{"created": created, "created_by": "scripts/release/image.py"}],
     }
 
 

@@ -1,11 +1,11 @@
 #!/bin/sh
 # Installs what only releases and their tests need. If nothing is missing, it prints nothing.
 #
-#   scripts/release-tools.sh arm64   the cross compilers, Rust's library for arm64, and qemu-user
-#   scripts/release-tools.sh test    podman with runc, skopeo, qemu-user and the cross compiler; Compose 2, into .tools/compose;
+#   scripts/setup/release-tools.sh arm64   the cross compilers, Rust's library for arm64, and qemu-user
+#   scripts/setup/release-tools.sh test    podman with runc, skopeo, qemu-user and the cross compiler; Compose 2, into .tools/compose;
 #                                    helm and a control plane of Kubernetes, into .tools/helm
 set -eu
-root=$(cd "$(dirname "$0")/.." && pwd)
+root=$(cd "$(dirname "$0")/../.." && pwd)
 tools=$root/.tools
 rust_target=aarch64-unknown-linux-gnu
 

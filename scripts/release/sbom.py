@@ -13,7 +13,7 @@ import tomllib
 import urllib.parse
 import uuid
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent
+ROOT = pathlib.Path(__file__).resolve().parents[2]
 # Libraries whose source is inside a crate: crate, name, licence.
 BUNDLED = [
     ("aws-lc-sys", "AWS-LC", "ISC AND (Apache-2.0 OR ISC) AND OpenSSL"),

@@ -1,30 +1,30 @@
 #!/bin/sh
-# Installs the missing tools of builds and checks. If there are none, it prints nothing. scripts/test-tools.sh has the servers
-# and clients of the tests.
+# Installs the missing tools of builds and checks. If there are none, it prints nothing. scripts/setup/test-tools.sh has the
+# servers and clients of the tests.
 #
 # These need no root, and install into .tools:
 #
-#   scripts/tools.sh just     the recipe runner
-#   scripts/tools.sh build    libclang, for the bindings of RocksDB; it also looks for Rust and the compilers
-#   scripts/tools.sh nextest  cargo-nextest
-#   scripts/tools.sh pytest   pytest with paho-mqtt
-#   scripts/tools.sh linters  ruff, mypy, shellcheck, oxlint and tsc
-#   scripts/tools.sh deny     cargo-deny
-#   scripts/tools.sh fuzz     cargo-fuzz
-#   scripts/tools.sh libclang [FOLDER...]   installs nothing; exit code 0 if libclang is there
+#   scripts/setup/tools.sh just     the recipe runner
+#   scripts/setup/tools.sh build    libclang, for the bindings of RocksDB; it also looks for Rust and the compilers
+#   scripts/setup/tools.sh nextest  cargo-nextest
+#   scripts/setup/tools.sh pytest   pytest with paho-mqtt
+#   scripts/setup/tools.sh linters  ruff, mypy, shellcheck, oxlint and tsc
+#   scripts/setup/tools.sh deny     cargo-deny
+#   scripts/setup/tools.sh fuzz     cargo-fuzz
+#   scripts/setup/tools.sh libclang [FOLDER...]   installs nothing; exit code 0 if libclang is there
 #
 # This one uses rustup:
 #
-#   scripts/tools.sh lint     rustfmt and clippy
+#   scripts/setup/tools.sh lint     rustfmt and clippy
 #
 # These use apt-get, as root or with sudo:
 #
-#   scripts/tools.sh rsync    rsync, for .ci/run
-#   scripts/tools.sh release  clang, and dpkg-dev, which knows the packages of libraries
-#   scripts/tools.sh containers   what scripts/release-test.sh needs: iproute2, and the types of Kubernetes into .tools/kubernetes
+#   scripts/setup/tools.sh rsync    rsync, for .ci/run
+#   scripts/setup/tools.sh release  clang, and dpkg-dev, which knows the packages of libraries
+#   scripts/setup/tools.sh containers   what `./just release-test` needs: iproute2, and the types of Kubernetes into .tools/kubernetes
 set -eu
-root=$(cd "$(dirname "$0")/.." && pwd)
-. "$root/scripts/install.sh"
+root=$(cd "$(dirname "$0")/../.." && pwd)
+. "$root/scripts/setup/install.sh"
 
 main() {
     case ${1:-} in

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Joins archives of scripts/image.py, one for each architecture, into an OCI archive with one image index."""
+"""Joins archives of scripts/release/image.py, one for each architecture, into an OCI archive with one image index."""
 
 import argparse
 import hashlib

@@ -3,23 +3,23 @@
 # compose file under podman, the Kubernetes manifests and the Helm chart. Needs root. It pulls no image, nothing of it reaches
 # the network of this machine, and all processes end with this script. Run it through scripts/env.sh.
 #
-#   scripts/release-test.sh              all
-#   scripts/release-test.sh containers   without the package and arm64; arguments after it go to pytest
-#   scripts/release-test.sh arm64        under qemu-user: the image, a kill test, and the client tests of MQTT, or those named
+#   scripts/release/release-test.sh              all
+#   scripts/release/release-test.sh containers   without the package and arm64; arguments after it go to pytest
+#   scripts/release/release-test.sh arm64        under qemu-user: the image, a kill test, and the client tests of MQTT, or those named
 #
 # IMAGE is the archive of the image (default: the one in dist/ for this machine). CHAOS_BIN is a holdfast-chaos that is
 # already compiled.
 set -eu
-root=$(cd "$(dirname "$0")/.." && pwd)
+root=$(cd "$(dirname "$0")/../.." && pwd)
 
 main() {
     [ "$(id -u)" = 0 ] || { echo "release-test: only root can make containers" >&2; exit 1; }
-    "$root/scripts/release-tools.sh" test
+    "$root/scripts/setup/release-tools.sh" test
     what=${1:-all}
     [ $# = 0 ] || shift
     case $what in
     all)
-        "$root/scripts/package-test.sh" "$root"/dist/holdfast_*_"$(dpkg --print-architecture)".deb
+        "$root/scripts/release/package-test.sh" "$root"/dist/holdfast_*_"$(dpkg --print-architecture)".deb
         test_containers "${IMAGE:-$(image_for "$(uname -m)")}" "$@"
         if [ "$(uname -m)" = x86_64 ] && [ "${ARCHITECTURES:-}" != amd64 ]; then test_arm64; fi
         ;;
@@ -70,7 +70,7 @@ exec $(command -v qemu-aarch64-static) -cpu cortex-a53 -L /usr/aarch64-linux-gnu
 TEXT
     chmod +x "$HOLDFAST_BIN"
     if [ -z "${CHAOS_BIN:-}" ]; then
-        (cd "$root" && scripts/rocksdb.sh && cargo build --workspace --bins --examples)
+        (cd "$root" && scripts/setup/rocksdb.sh && cargo build --workspace --bins --examples)
     fi
     isolated "${CHAOS_BIN:-$CARGO_TARGET_DIR/debug/holdfast-chaos}" kill --holdfast "$HOLDFAST_BIN" --rounds 20 --patience 120
     [ $# != 0 ] || set -- bad_input.py clean_session.py client_text.py connect.py delivery.py device_certificates.py disconnect.py \
@@ -80,7 +80,7 @@ TEXT
     # The tests of released data set the clock back with a preloaded library, and a release ignores that clock.
     export PRELOAD_CC=aarch64-linux-gnu-gcc RELEASE_PROGRAM=1
     # The test that is left out starts so many nodes that it takes minutes under the emulator.
-    isolated "$root/scripts/clients.sh" -n 2 --timeout 300 -k "not a_kill_at_any_step_of_the_conversion" "$@"
+    isolated "$root/scripts/test/clients.sh" -n 2 --timeout 300 -k "not a_kill_at_any_step_of_the_conversion" "$@"
 }
 
 main "$@"

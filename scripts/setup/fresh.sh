@@ -3,7 +3,7 @@
 # folder. That machine has only what the README lists, with a copy of this machine's Rust toolchain.
 # Making it needs root, 15 GB and Debian's packages.
 #
-#   scripts/fresh.sh [STEP...]    without a step: machine run test later
+#   scripts/setup/fresh.sh [STEP...]    without a step: machine run test later
 #
 #   machine   makes the machine anew
 #   run       ./just run, until the node is ready
@@ -14,7 +14,7 @@
 # Each step uses the commit of now, and prints its time. FRESH_DIR is the folder (default /var/tmp/holdfast-fresh). It stays,
 # for a look at what failed.
 set -eu
-root=$(cd "$(dirname "$0")/.." && pwd)
+root=$(cd "$(dirname "$0")/../.." && pwd)
 machine=${FRESH_DIR:-/var/tmp/holdfast-fresh}
 # What README.md lists beside Rust. The certificates are those of the package registries.
 packages=git,g++,python3-pip,ca-certificates
@@ -106,7 +106,7 @@ run_tests_later() {
     chroot "$machine" apt-get install -qq -y --no-install-recommends faketime >/dev/null
     # Python and rustdoc do not run under faketime: the Rust tests do.
     timed "the Rust tests 45 days from now" inside env FAKETIME_DONT_FAKE_MONOTONIC=1 faketime -f +45d \
-        scripts/env.sh sh -c '. scripts/test-env.sh && exec cargo nextest run --workspace -E "not test(/::needs_|^tooling::/)"'
+        scripts/env.sh sh -c '. scripts/test/test-env.sh && exec cargo nextest run --workspace -E "not test(/::needs_|^tooling::/)"'
 }
 
 # Ends the node as soon as it serves.

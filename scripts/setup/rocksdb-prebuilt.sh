@@ -2,12 +2,12 @@
 # Installs the RocksDB of conda-forge into $CARGO_TARGET_DIR/rocksdb-prebuilt, which saves compiling it. Run it through
 # scripts/env.sh, which links with that library once the file `stamp` is there.
 #
-# Any failure leaves no stamp and exits with 1; the caller then compiles RocksDB with scripts/rocksdb.sh.
+# Any failure leaves no stamp and exits with 1; the caller then compiles RocksDB with scripts/setup/rocksdb.sh.
 # The library lacks hardware CRC32C, so releases and benchmarks never use it.
 set -eu
-root=$(cd "$(dirname "$0")/.." && pwd)
-# shellcheck source=scripts/install.sh
-. "$root/scripts/install.sh"
+root=$(cd "$(dirname "$0")/../.." && pwd)
+# shellcheck source=scripts/setup/install.sh
+. "$root/scripts/setup/install.sh"
 prefix=$CARGO_TARGET_DIR/rocksdb-prebuilt
 log=$prefix.log
 # The version of the crate is "0.19.0+11.8.1": RocksDB's own follows the plus sign.

@@ -3,9 +3,9 @@
 # between. With a commit that is too old for that, it tries the upgrade with one stop.
 # Run it through scripts/env.sh.
 #
-#   scripts/upgrade-test.sh [COMMIT...]    commits or tags (default: the release before this one)
+#   scripts/test/upgrade-test.sh [COMMIT...]    commits or tags (default: the release before this one)
 set -eu
-root=$(cd "$(dirname "$0")/.." && pwd)
+root=$(cd "$(dirname "$0")/../.." && pwd)
 (cd "$root" && cargo build --workspace --bins --examples)
 [ $# -gt 0 ] || set -- 7d4bb589
 export HOLDFAST_NEW="$CARGO_TARGET_DIR/debug/holdfast"
@@ -13,6 +13,6 @@ export PYTHONPATH="$root/.tools/python:$root/node/tests/clients/helpers" PYTHOND
 cd "$root/packaging/upgrade"
 for commit in "$@"; do
     echo "upgrade from $commit"
-    old=$("$root/scripts/build-commit.sh" "$commit")
+    old=$("$root/scripts/test/build-commit.sh" "$commit")
     HOLDFAST_OLD=$old python3 -m pytest -p no:cacheprovider -q -s .
 done

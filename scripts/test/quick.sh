@@ -1,9 +1,9 @@
 #!/bin/sh
 # Runs the tests that start no node: of all crates, or of one. Run it through scripts/env.sh.
 #
-#   scripts/quick.sh [CRATE [FILTER...]]    CRATE is the last name of a crate's folder, such as hub or log
+#   scripts/test/quick.sh [CRATE [FILTER...]]    CRATE is the last name of a crate's folder, such as hub or log
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 if [ $# = 0 ]; then
     cargo nextest run --workspace --lib
     exec cargo nextest run -p holdfast-tidy

@@ -1,11 +1,11 @@
 #!/bin/sh
 # Runs the tests with other seeds and larger cases, an upgrade, and fuzzing. Run it through scripts/env.sh.
 #
-#   scripts/test-long.sh [seed=N] [STEP...]    without a step: all of them
+#   scripts/test/test-long.sh [seed=N] [STEP...]    without a step: all of them
 #
 # A step that fails does not stop the others. The times of all steps follow at the end.
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 # Housekeeping has its true periods here.
 export HOLDFAST_HOUSEKEEPING_SPEED=1
 beside_sim="tooling rust clients without-replicas interop differential"
@@ -14,14 +14,14 @@ all="sim $beside_sim soak upgrade fuzz"
 run_step() {
     case $1 in
     sim) SIM_SEED=$seed SIM_SCALE=${SIM_SCALE:-6} cargo nextest run --workspace --profile sim further_seeds replicas_move ;;
-    tooling) scripts/test.sh rust -E 'test(/^tooling::/)' && scripts/clients.sh tooling ;;
+    tooling) scripts/test/test.sh rust -E 'test(/^tooling::/)' && scripts/test/clients.sh tooling ;;
     rust)
         export PROPTEST_RNG_SEED="$seed" PROPTEST_CASES="${PROPTEST_CASES:-1024}"
         export KILL_SEED="$seed" STORM_SEED="$seed" STORM_SECONDS="${STORM_SECONDS:-120}"
         export IDLE_CLIENTS="${IDLE_CLIENTS:-10000}" RETURNING_CLIENTS="${RETURNING_CLIENTS:-2000}"
         export IMPORTED_CREDENTIALS="${IMPORTED_CREDENTIALS:-1000000}"
         # The other tests of real nodes have neither a seed nor a size, and most get the true periods in `without-replicas`.
-        scripts/test.sh rust --profile long -E 'not (binary(sim) | binary(process))
+        scripts/test/test.sh rust --profile long -E 'not (binary(sim) | binary(process))
             | binary(process) & (test(/^(authentication|kill|storm|storm_of_three)::/) | test(an_idle_client_costs)
                 | test(/::(certificates|forgotten|transports)::/))'
         ;;
@@ -31,20 +31,20 @@ run_step() {
         export CONSOLE_SESSIONS="${CONSOLE_SESSIONS:-20000}" INTEGRATIONS_FULL_SIZE=1 RETAINED_FULL_SIZE=1 ORDER_FULL_SIZE=1 KAFKA_FULL_SIZE=1
         export BACKUP_FULL_SIZE=1 API_SEED="$seed" API_EXAMPLES="${API_EXAMPLES:-15}"
         # Several tests of one file wait for minutes, so they run side by side.
-        scripts/clients.sh --durations 10 --dist load --maxschedchunk 1 -n 6 -k integration_ &&
-            DISK_FULL_SIZE=1 scripts/clients.sh --durations 10 --dist load --maxschedchunk 1 -n 3 drop_oldest.py &&
-            scripts/clients.sh --durations 10 events.py console_pages.py api_description.py retained_storage.py backup_stores.py &&
-            scripts/clients.sh --durations 10 late_wills.py connection_order.py connection_order_of_five.py unattended_backups.py
+        scripts/test/clients.sh --durations 10 --dist load --maxschedchunk 1 -n 6 -k integration_ &&
+            DISK_FULL_SIZE=1 scripts/test/clients.sh --durations 10 --dist load --maxschedchunk 1 -n 3 drop_oldest.py &&
+            scripts/test/clients.sh --durations 10 events.py console_pages.py api_description.py retained_storage.py backup_stores.py &&
+            scripts/test/clients.sh --durations 10 late_wills.py connection_order.py connection_order_of_five.py unattended_backups.py
         ;;
-    without-replicas) scripts/without-replicas.sh all ;;
-    interop) scripts/clients.sh interop ;;
+    without-replicas) scripts/test/without-replicas.sh all ;;
+    interop) scripts/test/clients.sh interop ;;
     differential)
-        scripts/differential.sh "seed=$seed" --scripts 8000 &&
-            scripts/differential.sh "seed=$((seed + 100))" --scripts 2000 --nodes 3
+        scripts/test/differential.sh "seed=$seed" --scripts 8000 &&
+            scripts/test/differential.sh "seed=$((seed + 100))" --scripts 2000 --nodes 3
         ;;
-    soak) scripts/clients.sh program node/tests/bench/soak.py --seconds "${SOAK_SECONDS:-360}" ;;
-    upgrade) scripts/upgrade-test.sh ;;
-    fuzz) scripts/tools.sh fuzz && scripts/fuzz.sh "${FUZZ_SECONDS:-20}" ;;
+    soak) scripts/test/clients.sh program node/tests/bench/soak.py --seconds "${SOAK_SECONDS:-360}" ;;
+    upgrade) scripts/test/upgrade-test.sh ;;
+    fuzz) scripts/setup/tools.sh fuzz && scripts/test/fuzz.sh "${FUZZ_SECONDS:-20}" ;;
     esac
 }
 
@@ -82,7 +82,7 @@ results=$(mktemp)
 trap 'rm -f "$results"' EXIT
 cargo nextest run --workspace --no-run
 if [ -z "$steps" ]; then
-    TEST_LONG_RESULTS=$results scripts/with-background.sh "scripts/test-long.sh $seed sim" "scripts/test-long.sh $seed $beside_sim"
+    TEST_LONG_RESULTS=$results scripts/test/with-background.sh "scripts/test/test-long.sh $seed sim" "scripts/test/test-long.sh $seed $beside_sim"
     steps="soak upgrade fuzz"
 fi
 # shellcheck disable=SC2086 # the steps are words

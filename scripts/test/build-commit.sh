@@ -1,9 +1,9 @@
 #!/bin/sh
 # Builds the program of an earlier commit once, without optimisation, and prints its path. Run it through scripts/env.sh.
 #
-#   scripts/build-commit.sh COMMIT
+#   scripts/test/build-commit.sh COMMIT
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 commit=$(git rev-parse --verify --quiet "$1^{commit}") || { echo "build-commit: this clone has no commit $1" >&2 && exit 2; }
 target=$CARGO_TARGET_DIR/commits
 program=$target/holdfast-$commit

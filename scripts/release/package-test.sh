@@ -3,7 +3,7 @@
 # installed, serves, survives kill -9 and a restart of the machine, keeps its settings at an upgrade, and is removed without
 # a trace. Needs root and Debian's packages; nothing reaches the network or the services of this machine.
 #
-#   scripts/package-test.sh FILE.deb
+#   scripts/release/package-test.sh FILE.deb
 #
 # PACKAGE_TEST_DIR is the folder (default /var/tmp/holdfast-package-test). It is removed after a success; with
 # PACKAGE_TEST_KEEP=1 it stays, and is used again.

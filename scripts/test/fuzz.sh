@@ -2,12 +2,12 @@
 # Runs one fuzz target of codec/fuzz or node/fuzz, or each of them, for a number of seconds. Run it through
 # scripts/env.sh.
 #
-#   scripts/fuzz.sh SECONDS [TARGET]
+#   scripts/test/fuzz.sh SECONDS [TARGET]
 #
 # The first inputs are in the folder `seeds` next to the targets; new ones are saved in `corpus`. The fuzzer needs
 # compiler flags that stable Rust accepts only with RUSTC_BOOTSTRAP.
 set -eu
-root=$(cd "$(dirname "$0")/.." && pwd)
+root=$(cd "$(dirname "$0")/../.." && pwd)
 export PATH="$root/.tools/bin:$PATH" RUSTC_BOOTSTRAP=1
 seconds=$1
 # shellcheck disable=SC2231 # without a target the name is a pattern

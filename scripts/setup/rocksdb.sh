@@ -5,7 +5,7 @@
 # The archive depends on the version of librocksdb-sys, its features and the compiler flags, which are in the file
 # `stamp`.
 set -eu
-root=$(cd "$(dirname "$0")/.." && pwd)
+root=$(cd "$(dirname "$0")/../.." && pwd)
 home=$CARGO_TARGET_DIR/rocksdb
 build=$home/build
 log=$home/build.log

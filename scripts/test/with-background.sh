@@ -1,7 +1,7 @@
 #!/bin/sh
 # Runs two shell commands at the same time, and fails if one of them fails.
 #
-#   scripts/with-background.sh BACKGROUND FOREGROUND
+#   scripts/test/with-background.sh BACKGROUND FOREGROUND
 #
 # BACKGROUND has the lowest priority, so it uses the processor while FOREGROUND waits. Its output follows at the end.
 set -eu

@@ -4,14 +4,14 @@
 # The same commit gives the same files, wherever it is compiled, if compiler and libraries are the same.
 # Run it through scripts/env.sh.
 #
-#   scripts/release.sh            of the tagged version; refuses anything else
-#   scripts/release.sh untagged   of the commit of now, as a version before the next one
+#   scripts/release/release.sh            of the tagged version; refuses anything else
+#   scripts/release/release.sh untagged   of the commit of now, as a version before the next one
 #
 # ARCHITECTURES is amd64, arm64 or both (default: that of this machine, and arm64).
 set -eu
 # The modes of the files belong to the release.
 umask 022
-root=$(cd "$(dirname "$0")/.." && pwd)
+root=$(cd "$(dirname "$0")/../.." && pwd)
 dist=$root/dist
 work=$CARGO_TARGET_DIR/dist
 native=$(dpkg --print-architecture)
@@ -39,7 +39,7 @@ main() {
     for architecture in ${ARCHITECTURES:-$(printf '%s\n' "$native" arm64 | uniq)}; do
         make_for_architecture
     done
-    python3 scripts/image-index.py --out "$dist/holdfast-$version-oci.tar" "$dist"/*-image.tar
+    python3 scripts/release/image-index.py --out "$dist/holdfast-$version-oci.tar" "$dist"/*-image.tar
     pack "$work/tree/packaging/helm/holdfast" holdfast >"$dist/holdfast-$chart_version.tgz"
     (cd "$dist" && sha256sum -- * >"$work/SHA256SUMS" && mv "$work/SHA256SUMS" .)
     ls -l "$dist" >&2
@@ -62,24 +62,24 @@ make_for_architecture() {
     case $native/$architecture in
     amd64/amd64) processor=x86_64 cross="" emulator="" ;;
     arm64/arm64) processor=aarch64 cross="" emulator="" ;;
-    amd64/arm64) processor=aarch64 cross=scripts/arm64.sh emulator="qemu-aarch64-static -L /usr/aarch64-linux-gnu" ;;
+    amd64/arm64) processor=aarch64 cross=scripts/release/arm64.sh emulator="qemu-aarch64-static -L /usr/aarch64-linux-gnu" ;;
     *) fail "a machine of $native cannot compile for $architecture" ;;
     esac
-    [ -z "$cross" ] || scripts/release-tools.sh arm64
+    [ -z "$cross" ] || scripts/setup/release-tools.sh arm64
     rust_target=$processor-unknown-linux-gnu
     name=holdfast-$version-linux-$processor
     program=$work/tree/holdfast
     rm -rf "$work/tree"
     mkdir "$work/tree"
-    $cross scripts/release-build.sh "$rust_target" "$program"
+    $cross scripts/release/release-build.sh "$rust_target" "$program"
     size=$(stat -c %s "$program")
     [ "$size" -lt "$program_bytes_max" ] || fail "the program has $size bytes, and may have $program_bytes_max"
-    python3 scripts/sbom.py --target "$rust_target" --version "$version" --epoch "$SOURCE_DATE_EPOCH" \
+    python3 scripts/release/sbom.py --target "$rust_target" --version "$version" --epoch "$SOURCE_DATE_EPOCH" \
         --sbom "$dist/$name.cdx.json" --licenses "$work/tree/third-party-licenses.txt"
     make_tree
     pack "$work/tree" "$name" >"$dist/$name.tar.gz"
     make_package
-    python3 scripts/image.py --program "$program" --architecture "$architecture" --version "$version" \
+    python3 scripts/release/image.py --program "$program" --architecture "$architecture" --version "$version" \
         --commit "$commit" --epoch "$SOURCE_DATE_EPOCH" --out "$dist/$name-image.tar"
 }
 
@@ -89,7 +89,7 @@ make_tree() {
     # A node does not start beside a holdfast.toml that it is not told to read.
     cp packaging/holdfast.toml "$work/tree/holdfast.example.toml"
     git archive HEAD README.md CHANGELOG.md docs packaging/compose packaging/helm packaging/kubernetes grafana | tar -C "$work/tree" -x
-    sed -i -e '/^ *# scripts.release.sh /d' -e "/[vV]ersion: /s/0\.0\.0/$chart_version/" -e "/revision: /s/unknown/$commit/" \
+    sed -i -e '/^ *# scripts.release.release.sh /d' -e "/[vV]ersion: /s/0\.0\.0/$chart_version/" -e "/revision: /s/unknown/$commit/" \
         "$work/tree/packaging/helm/holdfast/Chart.yaml" "$work/tree/packaging/kubernetes/statefulset.yaml"
     $emulator "$program" man --out "$work/tree/man"
     mkdir "$work/tree/completions"

@@ -2,7 +2,7 @@
 """Tests all features of third-party clients over each transport, with one node and with three, and writes the table of
 docs/reference/mqtt.md. Run it through scripts/env.sh.
 
-    scripts/interop.py [CLIENT...]    with names, only prints
+    scripts/test/interop.py [CLIENT...]    with names, only prints
 """
 
 import concurrent.futures
@@ -10,7 +10,7 @@ import pathlib
 import sys
 import tempfile
 
-ROOT = pathlib.Path(__file__).resolve().parents[1]
+ROOT = pathlib.Path(__file__).resolve().parents[2]
 sys.path[:0] = [str(ROOT / "node/tests/clients/helpers"), str(ROOT / "node/tests/interop")]
 
 from cluster import Cluster  # noqa: E402

@@ -2,18 +2,18 @@
 # Installs the servers and clients that `./just test-rest` and the benchmarks use. It first lists what it will install, and what
 # it cannot. If nothing is missing, it prints nothing.
 #
-#   scripts/test-tools.sh test           all that the tests use
-#   scripts/test-tools.sh interop        the same, and Home Assistant and Zigbee2MQTT
-#   scripts/test-tools.sh bench          mosquitto, to measure beside, and the servers and clients of Kafka
-#   scripts/test-tools.sh differential   mosquitto and Hypothesis
-#   scripts/test-tools.sh fonts          the fonts of the pictures of the console
+#   scripts/setup/test-tools.sh test           all that the tests use
+#   scripts/setup/test-tools.sh interop        the same, and Home Assistant and Zigbee2MQTT
+#   scripts/setup/test-tools.sh bench          mosquitto, to measure beside, and the servers and clients of Kafka
+#   scripts/setup/test-tools.sh differential   mosquitto and Hypothesis
+#   scripts/setup/test-tools.sh fonts          the fonts of the pictures of the console
 #
 # Debian packages are installed with apt-get, as root or with sudo. All else goes into .tools.
 # The exit code is 1 if something is still missing. With --optional before the group it is 0, because tests skip what they lack.
 set -eu
-root=$(cd "$(dirname "$0")/.." && pwd)
-# shellcheck source=scripts/install.sh
-. "$root/scripts/install.sh"
+root=$(cd "$(dirname "$0")/../.." && pwd)
+# shellcheck source=scripts/setup/install.sh
+. "$root/scripts/setup/install.sh"
 tests=$root/node/tests
 PATH=$PATH:/usr/sbin:/usr/local/sbin
 
@@ -24,7 +24,7 @@ main() {
     test | interop | bench | differential | fonts) ;;
     *) sed -n '2,/^set /s/^# \{0,1\}//p' "$0" && exit 2 ;;
     esac
-    "$root/scripts/tools.sh" pytest
+    "$root/scripts/setup/tools.sh" pytest
     missing=
     for pass in plan install; do
         "group_$1"
@@ -54,7 +54,7 @@ group_test() {
     application node-red 5.0.7
     python sparkplug "$tests/clients/requirements/sparkplug.txt" --only-binary :all:
     python schemathesis "$tests/clients/requirements/schemathesis.txt" --only-binary :all:
-    has_linters || step linters "from PyPI and npm into .tools" "$root/scripts/tools.sh" linters
+    has_linters || step linters "from PyPI and npm into .tools" "$root/scripts/setup/tools.sh" linters
 }
 
 group_interop() {
