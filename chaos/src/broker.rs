@@ -10,13 +10,13 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use holdfast_node::admin::{ApiArgs, OPERATOR_KEY_FILE};
-use holdfast_node::cluster::link::cert;
+use holdfast_chaos_net::client;
+use holdfast_chaos_net::transport::Transport;
+use holdfast_cluster::link::cert;
+use holdfast_node_api::secret::OPERATOR_KEY_FILE;
+use holdfast_node_cli::client::ApiArgs;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-
-use crate::client;
-use crate::transport::Transport;
 
 /// Range of the ports that are used. It is below the kernel's range for outgoing connections: a client that connects to
 /// a port of that range while the broker is down can be connected to itself.

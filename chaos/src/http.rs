@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use holdfast_node::admin::{ApiArgs, ApiClient};
+use holdfast_node_cli::client::{ApiArgs, ApiClient};
 
 /// Sends a GET request. Returns status and body. `timeout` applies to the whole request.
 pub(crate) fn get(api: &ApiArgs, path: &str, timeout: Duration) -> io::Result<(u16, String)> {

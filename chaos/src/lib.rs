@@ -4,7 +4,6 @@
 //! in `wire` and share no code with the broker, so that they do not share its faults.
 
 pub mod sim;
-#[doc(hidden)]
 pub mod fleet;
 pub mod storm;
 pub mod failover;
@@ -19,12 +18,5 @@ mod rows;
 pub mod broker;
 mod http;
 mod http_sink;
-#[doc(hidden)]
 pub mod children;
 mod wait;
-
-pub use holdfast_chaos_checkers::{check, history};
-pub use holdfast_chaos_load as load;
-#[doc(inline)]
-pub use holdfast_chaos_load::process;
-pub use holdfast_chaos_net::{client, endpoint, proxy, seed, transport, wire};

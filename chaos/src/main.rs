@@ -6,16 +6,15 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
-use holdfast_chaos::fleet::{self, FleetArgs};
-use holdfast_chaos::sim::CostsArgs;
-
 use holdfast_chaos::bench::{BenchArgs, HabitsArgs, LinksArgs, MovesArgs, ScaleArgs};
 use holdfast_chaos::broker::{Launcher, find_holdfast};
 use holdfast_chaos::failover::FailoverArgs;
+use holdfast_chaos::fleet::{self, FleetArgs};
 use holdfast_chaos::kill::KillTest;
-use holdfast_chaos::load::LoadArgs;
+use holdfast_chaos::sim::CostsArgs;
 use holdfast_chaos::sim::SimArgs;
 use holdfast_chaos::storm::StormArgs;
+use holdfast_chaos_load::LoadArgs;
 
 /// The allocator of a node, because `fleet` runs nodes.
 #[global_allocator]

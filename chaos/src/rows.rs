@@ -3,8 +3,8 @@
 //! The keys are those of docs/internals/storage.md: entries `1 group index`;
 //! term, vote and commit `3 group`; origin `4 group`; applied index `5 group`; derived state `6 group ...`; marker of a snapshot `9 group`.
 
-use holdfast_node::log::store::{Range, Space, Store};
-use holdfast_node::log::{Reader, StoreError};
+use holdfast_log::store::{Range, Space, Store};
+use holdfast_log::{Reader, StoreError};
 
 const ENTRY: u8 = 1;
 const VOTE: u8 = 3;
@@ -141,8 +141,8 @@ pub(crate) fn u64_at(row: &[u8], at: usize) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_node::log::MemoryStore;
-    use holdfast_node::log::store::Batch;
+    use holdfast_log::MemoryStore;
+    use holdfast_log::store::Batch;
 
     use super::*;
 

@@ -49,7 +49,6 @@ pub struct Identity {
     pub lost_nodes: Vec<u64>,
     /// The partitions that reshapes have sealed, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[doc(hidden)]
     pub sealed: Vec<SealedPartitions>,
 }
 
@@ -69,13 +68,11 @@ pub struct Member {
     /// Id of its replica of the meta group. `None`: its number. From feature level 17 on.
     #[prost(uint64, optional, tag = "4")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub meta_replica: Option<u64>,
 }
 
 impl Member {
     /// Id of its replica of the meta group.
-    #[doc(hidden)]
     pub fn meta_replica_id(&self) -> ReplicaId {
         ReplicaId::new(self.meta_replica.unwrap_or(self.node))
     }
@@ -180,7 +177,6 @@ pub enum IdentityError {
     #[error(
         "only a part of the data in {path} is set aside; run `holdfast set-aside --data-dir {path}` again"
     )]
-    #[doc(hidden)]
     SettingAside {
         /// The directory.
         path: PathBuf,
@@ -293,7 +289,6 @@ impl ClusterRecord {
     ///
     /// # Errors
     /// [`IdentityError`] if the file cannot be read or written. The next start of the node tries again.
-    #[doc(hidden)]
     pub fn write_shape(dir: &Path, shape: &ClusterShape) -> Result<(), IdentityError> {
         let missing = || IdentityError::IdentityMissing { path: dir.to_owned() };
         let mut record = Self::read(dir)?.ok_or_else(missing)?;
@@ -438,7 +433,6 @@ impl Identity {
     }
 
     /// The shape of the cluster, as far as this directory knows it.
-    #[doc(hidden)]
     pub fn shape(&self) -> ClusterShape {
         ClusterShape {
             partitions: self.partitions.into(),
@@ -449,7 +443,6 @@ impl Identity {
     }
 
     /// Takes the shape that the meta group has committed.
-    #[doc(hidden)]
     pub fn set_shape(&mut self, shape: &ClusterShape) {
         let narrow = |number: u32| u16::try_from(number).expect("the meta group limits its groups");
         self.partitions = narrow(shape.partitions);

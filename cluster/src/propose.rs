@@ -23,7 +23,6 @@ const RESEND_AFTER: Duration = Duration::from_secs(2);
 const PROBE_BASE: u64 = 1 << 62;
 
 /// Whether a proposal with this sequence is a probe.
-#[doc(hidden)]
 pub fn is_probe(sequence: Sequence) -> bool {
     sequence.get() >= PROBE_BASE
 }
@@ -74,7 +73,6 @@ impl<T> Proposals<T> {
     }
 
     /// Sends no more proposals of a group while the weights of those that are sent reach `sum_max`.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_window(self, weight: fn(&T) -> usize, sum_max: usize) -> Self {
         Self { window: (weight, sum_max), ..self }
@@ -165,7 +163,6 @@ impl<T> Proposals<T> {
     }
 
     /// As [`Proposals::refused`], for the proposal or probe with this sequence. Only what the leader lacks is sent again, once.
-    #[doc(hidden)]
     pub fn refused_at(
         &mut self,
         group: GroupId,

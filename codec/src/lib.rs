@@ -30,7 +30,6 @@
 //!
 //! Modules are listed from the public interface down; each uses only those below it.
 
-mod deprecated;
 mod decode;
 mod packet;
 
@@ -67,7 +66,6 @@ pub use auth::Auth;
 pub use connack::{ConnAck, ConnAckProperties};
 pub use connect::{Connect, ConnectProperties, Will, connect_version};
 pub use decode::decode;
-pub use deprecated::*;
 pub use disconnect::Disconnect;
 pub use fixed_header::{FixedHeader, decode_fixed_header};
 pub use id::PacketId;

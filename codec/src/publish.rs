@@ -236,7 +236,6 @@ pub fn encode_publish(
 
 impl PublishHead<'_> {
     /// Appends the beginning of what [`encode_publish`] would. [`PublishHead::forward`] has to follow in MQTT 5.0, and then the payload.
-    #[doc(hidden)]
     pub fn encode_start(&self, out: &mut Vec<u8>, version: Version, payload_len: usize) {
         encode_head(out, version, self, body_len(version, self, payload_len));
     }

@@ -60,7 +60,6 @@ pub struct Config {
     pub catch_up_bytes_per_tick: u64,
     /// Whether one `collect` gives the driver little to do, so that it can end its turn in time. Default false. A replica
     /// without history that does not lead then applies one entry, and a snapshot comes in `Effects::snapshot_rows`.
-    #[doc(hidden)]
     pub in_steps: bool,
     /// Rule of Raft to break on purpose, so that a test can see its checker fail. Default none. Ignored in
     /// builds without debug assertions.

@@ -35,7 +35,6 @@ pub struct Effects {
     /// `committed`, which continues after this index.
     pub installed: Vec<(GroupId, Index)>,
     /// Filled by `collect` with `Config::in_steps`: the state of a snapshot, in parts before `installed` names its group.
-    #[doc(hidden)]
     pub snapshot_rows: Vec<SnapshotRows>,
     /// Filled by `collect` and `commit`: new members of groups, in order. If this replica is no longer a
     /// member, delete its data with [`Engine::retire`](crate::Engine::retire).
@@ -49,7 +48,6 @@ pub struct Effects {
 }
 
 /// A part of the derived state of a snapshot.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct SnapshotRows {
     /// The group.

@@ -6,7 +6,6 @@
 //!
 //! Start with [`Startup`], which ends in an [`Engine`]. [`Reader`] reads while the engine runs.
 
-mod deprecated;
 mod startup;
 mod recover;
 mod lost_tail;
@@ -52,10 +51,8 @@ pub use bulk::{Bulk, BulkError};
 pub use commit_notices::CommitNotices;
 pub use committed_entry::CommittedEntry;
 pub use config::{Config, Sabotage};
-#[doc(hidden)]
 pub use copy::is_intact;
 pub use copy::{CopyError, GroupWriter, VisitRecord, read_groups};
-pub use deprecated::*;
 pub use effects::{Effects, LostEntry, ReadReady, Role, SnapshotRows};
 pub use engine::{Engine, EngineFigures, FinishedFlush, Flush};
 pub use entry::Entry;
@@ -65,11 +62,8 @@ pub use fault::{Fault, LedgerViolation};
 pub use group::{GroupSpec, GroupStatus, ReplicaStatus, StateBatch};
 pub use heartbeat::NodeHeartbeat;
 pub use id::{BootEpoch, GroupId, Index, NodeId, Offset, Proposer, ReplicaId, Sequence, Stamp, Term};
-#[doc(hidden)]
 pub use import::GroupImport;
-#[doc(hidden)]
 pub use key::lineage::WritePosition;
-#[doc(hidden)]
 pub use lineage::Lineage;
 pub use members::{Change, Members, Standing};
 pub use message::{Message, MessageError};

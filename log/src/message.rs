@@ -131,7 +131,6 @@ impl Message {
     }
 
     /// Whether it is an append, with or without entries.
-    #[doc(hidden)]
     pub fn is_append(&self) -> bool {
         self.raft.get_msg_type() == eraftpb::MessageType::MsgAppend
     }
@@ -143,7 +142,6 @@ impl Message {
 
     /// Joins small appends that continue each other, so that the follower handles and answers one. The messages for each replica
     /// keep their order.
-    #[doc(hidden)]
     pub fn merge_appends(messages: &mut Vec<Self>) {
         if messages.iter().filter(|message| message.has_entries()).count() > 1 {
             messages.sort_by_key(|message| (message.group, message.raft.to));

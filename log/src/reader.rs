@@ -144,7 +144,6 @@ impl Reader {
 
     /// The offsets around this one that a recovery has skipped, without a read. A gap is known once [`Reader::read`] has
     /// answered [`ReadError::Lost`] for an offset in it.
-    #[doc(hidden)]
     pub fn skipped_around(&self, group: GroupId, offset: Offset) -> Option<std::ops::Range<Offset>> {
         self.journal.find(group)?.gaps.skipped.around(offset)
     }
@@ -169,21 +168,18 @@ impl Reader {
     }
 
     /// Offsets and bytes of the log from each mark to the next, without a read. The first bytes may include records that are cut.
-    #[doc(hidden)]
     pub fn spans(&self, group: GroupId) -> Vec<(std::ops::Range<u64>, u64)> {
         self.journal.find(group).map(|tail| tail.spans()).unwrap_or_default()
     }
 
     /// The first offset that the group has. Unlike the first of [`Reader::bounds`], it does not count a history that is still being copied
     /// here as cut. `None` for an unknown group.
-    #[doc(hidden)]
     pub fn log_start(&self, group: GroupId) -> Option<Offset> {
         let tail = self.journal.find(group)?;
         Some(if tail.missing_below.is_some() { tail.start } else { tail.first_offset() })
     }
 
     /// The log start of the applied entries. A replica that gets no entries may have been cut beyond it.
-    #[doc(hidden)]
     pub fn applied_start(&self, group: GroupId) -> Option<Offset> {
         Some(self.journal.find(group)?.applied_start)
     }
@@ -207,7 +203,6 @@ impl Reader {
     }
 
     /// Rows of a group's derived state. `keys` are in ascending order; those that lie close together share one scan.
-    #[doc(hidden)]
     pub fn state_get(&self, group: GroupId, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, StoreError> {
         let (store, mut rows) = (self.journal.store(), Vec::with_capacity(keys.len()));
         if let [first, _, .., last] = keys {

@@ -158,7 +158,6 @@ impl Recovery {
 
     /// As [`Recovery::plan`], for a store that has lost its last writes. The state may be ahead of the logs, which are changed
     /// to fit it.
-    #[doc(hidden)]
     pub fn plan_after_cut(store: Arc<dyn Store>, node: NodeId) -> Result<Self, LogError> {
         load::check_format(&*store)?;
         crate::lost_tail::replace_lost_entries(&*store)?;
@@ -172,7 +171,6 @@ impl Recovery {
 
     /// Whether the log of a group ends with the entry by which [`Recovery::keep`] made this replica its only voter. So no gap
     /// was asked for, and the group has had no leader since.
-    #[doc(hidden)]
     pub fn ends_with_new_voter(&self, group: GroupId) -> bool {
         self.ends.get(&group).is_some_and(|end| end.ends_with_new_voter)
     }
@@ -183,7 +181,6 @@ impl Recovery {
     /// # Errors
     ///
     /// [`LogError`] if the store fails.
-    #[doc(hidden)]
     pub fn replay(
         &self,
         group: GroupId,
@@ -271,7 +268,6 @@ impl Recovery {
 
     /// Plans to forget how far the directories of the peers had come, so that old copies of them are admitted. No group may
     /// keep its voters then.
-    #[doc(hidden)]
     pub fn forget_peers(&mut self) {
         let [from, to] = key::lineage::PEERS;
         self.batch.delete_range(Space::Meta, &from, &to);

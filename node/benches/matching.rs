@@ -7,7 +7,7 @@
 use std::hint::black_box;
 
 use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};
-use holdfast_node::topic::Trie;
+use holdfast_node_base::topic::Trie;
 
 const METRICS: [&str; 4] = ["temperature", "humidity", "power", "state"];
 

@@ -3,10 +3,9 @@
 use std::io::IsTerminal;
 
 use holdfast_node::backup::{self, BackupError, Location, Summary};
-use holdfast_node::bootstrap::chain;
+use holdfast_node_base::error_chain::chain;
+use holdfast_node_cli::output::{FAILED, SUCCESS, print, print_aside, print_error, print_misuse};
 use holdfast_node_cli::{BackupArgs, BackupCommand, RestoreArgs};
-
-use crate::output::{FAILED, SUCCESS, print, print_aside, print_error, print_misuse};
 
 /// Makes or verifies a backup. Returns the exit code.
 pub(crate) fn backup(args: &BackupArgs) -> u8 {

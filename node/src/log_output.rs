@@ -2,20 +2,15 @@
 
 use std::{fmt, io};
 
-use holdfast_node::config::LogFormat;
 use holdfast_node_api::format::{printable, printable_lines};
+use holdfast_node_config::LogFormat;
 use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 
-use crate::log_filter;
-
 pub(crate) fn install(format: LogFormat) {
     use tracing_subscriber::EnvFilter;
-    let filter = std::env::var("HOLDFAST_LOG")
-        .ok()
-        .and_then(|text| EnvFilter::try_new(log_filter::translate(&text)).ok());
-    let filter = filter.unwrap_or_else(|| EnvFilter::new("info"));
+    let filter = EnvFilter::try_from_env("HOLDFAST_LOG").unwrap_or_else(|_| EnvFilter::new("info"));
     let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     // A node outlives its terminal, and the report of a failed write would panic.
     let subscriber = subscriber.log_internal_errors(false);

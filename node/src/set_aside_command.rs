@@ -2,12 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use holdfast_node::bootstrap::chain;
 use holdfast_node::set_aside::{SetAside, SetAsideError, find_directory, set_aside};
+use holdfast_node_base::error_chain::chain;
+use holdfast_node_cli::output::{FAILED, MISUSED, SUCCESS, print, print_error};
 use holdfast_node_cli::{DATA_DIR_VARIABLE, DATA_DIRS, SetAsideArgs, StartArgs};
 use serde_json::json;
 
-use crate::output::{FAILED, MISUSED, SUCCESS, print, print_error};
 use crate::settings_check;
 
 /// Returns the exit code.

@@ -3,10 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use holdfast_node::bootstrap::all_mistakes;
-use holdfast_node::config::{Config, Sources};
+use holdfast_node_cli::output::{MISUSED, SUCCESS, print, print_misuse};
+use holdfast_node_config::{Config, Sources};
 use serde_json::json;
-
-use crate::output::{MISUSED, SUCCESS, print, print_misuse};
 
 /// The name that the packages and the manual give the settings file.
 const USUAL_FILE: &str = "holdfast.toml";

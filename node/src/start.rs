@@ -6,13 +6,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use holdfast_node::bootstrap::{Node, NodeError, chain};
-use holdfast_node::config::{Config, ListenerKind};
+use holdfast_node::bootstrap::{Node, NodeError};
 use holdfast_node::service_manager::{ServiceState, notify};
+use holdfast_node_base::error_chain::chain;
+use holdfast_node_cli::output::{FAILED, MISUSED, SUCCESS, print_error, print_misuse};
+use holdfast_node_config::{Config, ListenerKind};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use crate::{FAILED, MISUSED, SUCCESS, log_output, print_error, print_misuse};
+use crate::log_output;
 
 /// The target of these log lines. Scripts wait for `holdfast: ready`.
 const PROGRAM: &str = "holdfast";

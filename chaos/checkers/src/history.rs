@@ -473,7 +473,6 @@ impl History {
     }
 
     /// Has to follow new events if the history was checked before: the times of messages are cached.
-    #[doc(hidden)]
     pub fn forget_times(&mut self) {
         self.times.take();
     }

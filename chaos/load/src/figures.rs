@@ -7,13 +7,12 @@ use serde_json::{Map, Value};
 pub struct Figures(Vec<(String, Value)>);
 
 impl Figures {
-    #[doc(hidden)]
+    /// Sets the figure with this name.
     pub fn set(&mut self, name: &str, value: impl Into<Value>) {
         self.0.push((name.to_owned(), value.into()));
     }
 
     /// Adds a number, rounded to about three significant digits.
-    #[doc(hidden)]
     pub fn set_round(&mut self, name: &str, value: f64) {
         let places = if value.abs() < 10.0 { 1000.0 } else { 10.0 };
         self.set(name, (value * places).round() / places);

@@ -12,7 +12,6 @@ const PUBLISHERS: usize = 50;
 /// Publishes `args.messages` at QoS 1, and calls `deliver` with their number. It returns when the target has them.
 ///
 /// Publishing is a part of the measurement, unless the messages are a backlog.
-#[doc(hidden)]
 pub fn forward(
     args: &LoadArgs,
     is_backlog: bool,

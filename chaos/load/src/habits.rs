@@ -6,7 +6,6 @@ use std::str::FromStr;
 const NAMES: [&str; 4] = ["quick", "reconnects", "late-acks", "wildcards"];
 
 /// The habits of a fleet. Its text is `plain`, `real`, or names with `+` between them.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Habits {
     /// One client on each node sends 200 of the messages of a second.

@@ -16,13 +16,9 @@ use holdfast_chaos_net::wire::Level;
 use connections::Connections;
 
 pub use figures::Figures;
-#[doc(hidden)]
 pub use forward::forward;
-#[doc(hidden)]
 pub use habits::Habits;
-#[doc(hidden)]
 pub use sessions::{DurableClients, store_backlog};
-#[doc(hidden)]
 pub use stage::Stage;
 
 mod devices;
@@ -37,7 +33,6 @@ mod retained;
 mod forward;
 mod sessions;
 mod bulk;
-#[doc(hidden)]
 pub mod device_fleet;
 mod flow;
 mod delayed_acks;
@@ -49,7 +44,6 @@ mod habits;
 mod stage;
 mod ack_wait;
 mod shuffle;
-#[doc(hidden)]
 pub mod process;
 
 /// Kind of a load.
@@ -149,31 +143,24 @@ pub struct LoadArgs {
     pub topics: u32,
     /// With --topics: the subscriber of a pair has a wildcard filter for each of them, as a gateway has for its devices
     #[arg(long, conflicts_with = "fleet")]
-    #[doc(hidden)]
     pub filter_per_topic: bool,
     /// Second level of all topics, so that loads on several machines share them [default: a new one for each run]
     #[arg(long, value_name = "NAME", value_parser = topic_level)]
-    #[doc(hidden)]
     pub run_name: Option<String>,
     /// Draw the subscriber of each pair at random, so that the partners of a node are on all nodes (p2p)
     #[arg(long)]
-    #[doc(hidden)]
     pub scatter: bool,
     /// What the devices do: plain, real, or some of quick+reconnects+late-acks+wildcards (devices)
     #[arg(long, default_value_t)]
-    #[doc(hidden)]
     pub habits: Habits,
     /// Seed of the random partners and habits
     #[arg(long, default_value_t = 1)]
-    #[doc(hidden)]
     pub seed: u64,
     /// After --duration, continue until the standard input is closed (fan-in, fan-out, p2p, devices)
     #[arg(long)]
-    #[doc(hidden)]
     pub until_eof: bool,
     /// Leave the durable sessions in the broker, which saves time if it is about to be removed
     #[arg(skip)]
-    #[doc(hidden)]
     pub keeps_sessions: bool,
     /// Protocol level: 4 for MQTT 3.1.1, 5 for MQTT 5.0
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u8).range(4..=5))]
@@ -251,7 +238,6 @@ impl LoadArgs {
     }
 
     /// Like [`LoadArgs::measure`]. Fan-in, fan-out, pairs, devices and resumes tell `observer` their stages.
-    #[doc(hidden)]
     pub fn measure_observed(&self, observer: &mut dyn FnMut(Stage) -> io::Result<()>) -> io::Result<Figures> {
         process::raise_open_files();
         let is_input_closed = self.until_eof.then(watch_input);
@@ -270,7 +256,6 @@ impl LoadArgs {
     }
 
     /// Runs fan-in, fan-out or pairs for `duration`, and then until `is_done`. Errors as for [`LoadArgs::measure`].
-    #[doc(hidden)]
     pub fn measure_until(&self, is_done: &dyn Fn() -> bool) -> io::Result<Figures> {
         steady::run(self, is_done, &mut |_| Ok(()))
     }

@@ -11,7 +11,6 @@ use crate::connections::Connections;
 const RETURNING_MAX: usize = 500;
 
 /// Connected clients with durable sessions and one subscription each. A drop closes their sockets.
-#[doc(hidden)]
 pub struct DurableClients {
     clients: Vec<LoadClient>,
     connections: Connections,
@@ -19,7 +18,6 @@ pub struct DurableClients {
 
 impl DurableClients {
     /// Connects and subscribes `count` clients.
-    #[doc(hidden)]
     pub fn connect(args: &LoadArgs, count: usize) -> io::Result<Self> {
         let run = args.run_id();
         let clients: Vec<LoadClient> = (0..count).map(|index| client(&run, &index.to_string())).collect();
@@ -29,7 +27,6 @@ impl DurableClients {
     }
 
     /// Closes all connections. Their ports are free at once, which keeps many further connections fast.
-    #[doc(hidden)]
     pub fn close(mut self) {
         self.cut();
     }
@@ -45,7 +42,6 @@ impl DurableClients {
     }
 
     /// Connects all clients to the nodes of `args`. Fails if a session is missing.
-    #[doc(hidden)]
     pub fn resume(&mut self, args: &LoadArgs) -> io::Result<()> {
         self.clients.iter_mut().for_each(|client| client.filters.clear());
         self.connections = args.connections(0)?;
@@ -63,7 +59,6 @@ impl DurableClients {
 }
 
 /// Publishes `count` messages for a durable session whose client is away.
-#[doc(hidden)]
 pub fn store_backlog(args: &LoadArgs, count: u64) -> io::Result<()> {
     let (run, publishers) = (args.run_id(), 50);
     bulk::subscribe_and_disconnect(args, &client(&run, "+"))?;

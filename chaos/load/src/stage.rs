@@ -3,7 +3,6 @@
 use std::io;
 
 /// A stage that begins.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
     /// All clients have connected and subscribed.

@@ -113,20 +113,17 @@ impl Client {
     }
 
     /// The broker's Receive Maximum.
-    #[doc(hidden)]
     pub fn receive_maximum(&self) -> u16 {
         self.receive_maximum
     }
 
     /// From now on [`Client::send`] does not wait: it keeps what the socket does not take, for its next call. So the client
     /// can read while the broker does not.
-    #[doc(hidden)]
     pub fn buffer_output(&mut self) {
         self.unwritten.get_or_insert_default();
     }
 
     /// Size of the buffer of [`Client::buffer_output`].
-    #[doc(hidden)]
     pub fn unwritten_bytes(&self) -> usize {
         self.unwritten.as_ref().map_or(0, VecDeque::len)
     }

@@ -52,7 +52,6 @@ impl ClientArgs {
     }
 
     /// The arguments as words of a command line, each with a space in front.
-    #[doc(hidden)]
     pub fn words(&self) -> String {
         let transport = match self.transport {
             Transport::Tcp => String::new(),
@@ -127,13 +126,11 @@ impl Endpoint {
     ///
     /// # Errors
     /// [`io::Error`] if TLS cannot begin. The caller reports it.
-    #[doc(hidden)]
     pub fn layer(&self) -> io::Result<Option<Layer>> {
         self.access.transport.layer(&self.name)
     }
 
     /// User name and password of each client.
-    #[doc(hidden)]
     pub fn login(&self) -> Option<&Login> {
         self.access.login.as_ref()
     }

@@ -33,11 +33,13 @@ pub enum Transport {
 
 /// What new connections begin with.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub enum TransportConfig {
+    /// Plain TCP.
     #[default]
     Tcp,
+    /// TLS with these settings.
     Tls(Arc<ClientConfig>),
+    /// WebSocket without TLS.
     WebSocket,
 }
 
@@ -46,7 +48,6 @@ impl TransportConfig {
     ///
     /// # Errors
     /// [`io::Error`] if TLS is wanted and `ca` is missing or not usable. The caller reports it.
-    #[doc(hidden)]
     pub fn new(transport: Transport, ca: Option<&Path>) -> io::Result<Self> {
         Ok(match transport {
             Transport::Tcp => Self::Tcp,
@@ -62,7 +63,6 @@ impl TransportConfig {
     ///
     /// # Errors
     /// [`io::Error`] if TLS cannot begin. The caller reports it.
-    #[doc(hidden)]
     pub fn layer(&self, broker: &ServerName<'static>) -> io::Result<Option<Layer>> {
         Ok(match self {
             Self::Tcp => None,
@@ -93,9 +93,10 @@ fn tls(ca: &Path) -> Result<ClientConfig, Box<dyn std::error::Error + Send + Syn
 }
 
 /// Encodes and decodes the bytes of one connection.
-#[doc(hidden)]
 pub enum Layer {
+    /// Encrypts them.
     Tls(Box<ClientConnection>),
+    /// Puts them into frames.
     WebSocket(WebSocket),
 }
 
@@ -104,7 +105,6 @@ impl Layer {
     ///
     /// # Errors
     /// [`io::Error`] if the connection cannot send any more. The caller must close it.
-    #[doc(hidden)]
     pub fn encode(&mut self, plain: &mut Vec<u8>, out: &mut Vec<u8>) -> io::Result<()> {
         match self {
             Self::Tls(connection) => {
@@ -123,7 +123,6 @@ impl Layer {
     ///
     /// # Errors
     /// [`io::Error`] if the broker breaks the protocol, or refuses the client. The caller must close the connection.
-    #[doc(hidden)]
     pub fn decode(&mut self, mut received: &[u8], plain: &mut Vec<u8>) -> io::Result<()> {
         match self {
             Self::Tls(connection) => {
@@ -143,7 +142,6 @@ impl Layer {
 
 /// The client's side of a WebSocket.
 #[derive(Default)]
-#[doc(hidden)]
 pub struct WebSocket {
     stage: Stage,
     /// The answer to the request, or the header of a frame, as far as it has arrived.

@@ -8,9 +8,10 @@ use std::time::Duration;
 use holdfast_chaos_checkers::books::Answer;
 use holdfast_chaos_checkers::history::Message;
 use holdfast_chaos_checkers::readers::Record;
+use holdfast_chaos_net::wire;
+use holdfast_chaos_net::wire::{Level, Publish};
 
 use super::site::{Reply, Site};
-use crate::wire::{self, Level, Publish};
 use crate::workload::payload;
 
 /// Client id of the session that stays away.

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use holdfast_chaos_checkers::history::Message;
 use holdfast_chaos_checkers::readers::{Listing, Trace};
+use holdfast_chaos_net::wire;
 
 use super::auditor::{ABSENT, ANSWER_MAX, Auditor, OWED, OWED_ONCE};
 use super::site::{Reply, Site};
-use crate::wire;
 
 /// Filters of the searches: a whole branch, a wildcard in the middle, and a topic.
 const FILTERS: [&str; 3] = [OWED, "$audit/+/1", "$audit/owed/0"];

@@ -5,8 +5,9 @@ use std::time::Duration;
 use holdfast_chaos_checkers::books::Answer;
 use holdfast_chaos_checkers::history::Message;
 use holdfast_chaos_checkers::readers::{Backlog, Listing, Trace};
+use holdfast_chaos_net::wire;
+use holdfast_chaos_net::wire::{Ack, Packet};
 
-use crate::wire::{self, Ack, Packet};
 use crate::workload::payload;
 
 /// A packet for a client of the audit.

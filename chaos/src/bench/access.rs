@@ -5,12 +5,15 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
+use holdfast_chaos_load::process;
 use holdfast_chaos_load::{Figures, LoadArgs};
-use holdfast_node::admin::{self, ApiArgs, ApiClient};
-use holdfast_node::passwd::{self, Change};
+use holdfast_node_cli::client::{ApiArgs, ApiClient};
+use holdfast_node_cli::commands::access;
+use holdfast_node_cli::commands::access_import::{plan_mosquitto, store};
+use holdfast_node_cli::passwd;
+use holdfast_node_cli::passwd::Change;
 
 use super::metrics;
-use crate::process;
 use crate::wait::wait_until;
 
 /// Changes of the role.
@@ -32,7 +35,7 @@ pub(super) fn import(api: &ApiArgs, pid: u32, count: usize) -> io::Result<Figure
     let folder = tempfile::tempdir()?;
     let users = write_users(folder.path(), count)?;
     let (before, start) = (memory(api, pid)?, Instant::now());
-    admin::import_mosquitto(&client(api)?, &users, None).map_err(io::Error::other)?;
+    store(&client(api)?, plan_mosquitto(&users, None), false).map_err(io::Error::other)?;
     let (time, after) = (start.elapsed(), memory(api, pid)?);
     let mut figures = Figures::default();
     figures.set("credentials", count);
@@ -73,7 +76,7 @@ pub(super) fn change_roles(api: &ApiArgs, load: &LoadArgs) -> io::Result<Figures
     }
     let client = client(api)?;
     let set =
-        |number: usize| admin::set_role(&client, "anonymous", &files[number % 2]).map_err(io::Error::other);
+        |number: usize| access::set_role(&client, "anonymous", &files[number % 2]).map_err(io::Error::other);
     set(1)?;
     let clients = load.subscribers.unwrap_or_default() as f64;
     thread::scope(|scope| {

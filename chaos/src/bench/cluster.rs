@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use holdfast_chaos_load::{self as load, Figures, LoadArgs};
-use holdfast_node::admin::ApiArgs;
+use holdfast_chaos_net::seed::Seed;
+use holdfast_node_cli::client::ApiArgs;
 
 use super::metrics::metric;
 use super::table::{Setup, Workload};
 use super::{BenchArgs, TIMEOUT};
 use crate::cluster::{Cluster, ClusterConfig, Moves, Node, wait_for_preferred_leaders};
 use crate::http;
-use crate::seed::Seed;
 use crate::wait::wait_for;
 
 /// Time for which a load runs before it is measured.

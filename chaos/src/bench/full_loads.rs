@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use holdfast_chaos_load::{Figures, LoadArgs, Workload};
-use holdfast_node::admin::ApiClient;
+use holdfast_node_cli::client::ApiClient;
 use serde_json::json;
 
 use crate::cluster::Node;

@@ -57,7 +57,7 @@ pub struct HabitsArgs {
 }
 
 fn commit_interval(text: &str) -> Result<String, &'static str> {
-    let is_valid = text == UNSET || holdfast_node::config::duration(text).is_some();
+    let is_valid = text == UNSET || holdfast_node_base::units::duration(text).is_some();
     is_valid.then(|| text.to_owned()).ok_or("expected \"default\", or a time such as 16ms")
 }
 

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
 use holdfast_chaos_load::{self as load, Figures, LoadArgs};
-use holdfast_node::admin::{ApiClient, IntegrationCommand};
+use holdfast_node_cli::client::ApiClient;
+use holdfast_node_cli::commands::integrations::IntegrationCommand;
 use serde_json::{Value, json};
 
 use super::table::{IntegrationSetup, Workload};

@@ -7,11 +7,12 @@ use holdfast_chaos_load::LoadArgs;
 use std::io;
 use std::time::{Duration, Instant};
 
+use holdfast_chaos_load::process;
+
 use super::cluster::{WARMUP, during_load, pairs_load};
 use super::median_of;
 use super::metrics::total;
 use crate::cluster::{Cluster, Node};
-use crate::process;
 
 /// Messages per second of the load. The machine is never its limit.
 pub(super) const RATE: u64 = 200;

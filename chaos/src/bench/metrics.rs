@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use holdfast_node::admin::ApiArgs;
+use holdfast_node_cli::client::ApiArgs;
 
 use super::TIMEOUT;
 use crate::cluster::Node;

@@ -11,12 +11,11 @@ use std::time::Duration;
 
 use clap::Args;
 use holdfast_chaos_load::{Figures, LoadArgs};
+use holdfast_chaos_net::endpoint::ClientArgs;
 use serde_json::{Map, Value};
 
 use crate::broker::{self, Instance, find_holdfast};
-use crate::endpoint::ClientArgs;
 pub use access::memory;
-#[doc(hidden)]
 pub use habits::HabitsArgs;
 pub use links::LinksArgs;
 pub use moves::MovesArgs;
@@ -76,7 +75,6 @@ pub struct BenchArgs {
     pub quick: bool,
     /// Fill payloads with random bytes, which the log cannot compress
     #[arg(long)]
-    #[doc(hidden)]
     pub random_payload: bool,
     /// Only workloads whose name contains this
     #[arg(long, value_name = "TEXT")]

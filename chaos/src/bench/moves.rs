@@ -8,15 +8,15 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use holdfast_chaos_load::process;
 use holdfast_chaos_load::{Figures, LoadArgs, store_backlog};
+use holdfast_chaos_net::seed::Seed;
 
 use super::cluster::{during_load, pairs_load, start_balanced, wait_for_balanced_leaders};
 use super::metrics::updated_total;
 use super::{TIMEOUT, number};
 use crate::broker::find_holdfast;
 use crate::cluster::{Cluster, ClusterConfig, Member, Moves, Node};
-use crate::process;
-use crate::seed::Seed;
 use crate::wait::wait_for;
 
 /// Longest time for the moves of one change.

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
+use holdfast_chaos_load::process;
 use holdfast_chaos_load::{DurableClients, LoadArgs, store_backlog};
 
 use super::capacity::Capacity;
@@ -20,7 +21,6 @@ use super::rounds::builds;
 use super::{TIMEOUT, number};
 use crate::broker::find_holdfast;
 use crate::cluster::{Cluster, Node};
-use crate::process;
 use crate::wait::wait_for;
 
 /// Replicas of each group with default settings.
@@ -60,35 +60,27 @@ pub struct ScaleArgs {
     pub dir: Option<PathBuf>,
     /// Run only a part
     #[arg(long, value_enum)]
-    #[doc(hidden)]
     pub only: Option<Part>,
     /// Capacity: numbers of workers on one node; there may be more than cores
     #[arg(long, value_delimiter = ',', default_value = "2,8,32", value_parser = clap::value_parser!(u16).range(1..=64))]
-    #[doc(hidden)]
     pub workers: Vec<u16>,
     /// Capacity: the loads
     #[arg(long, value_enum, value_delimiter = ',', default_value = "pairs,share,broadcast,resumes")]
-    #[doc(hidden)]
     pub loads: Vec<Load>,
     /// Capacity: dispatchers of the shared subscription [default: one for each node]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=16))]
-    #[doc(hidden)]
     pub dispatchers: Option<u16>,
     /// Capacity: write capacity-cores.svg and capacity-nodes.svg into this directory
     #[arg(long, value_name = "DIR")]
-    #[doc(hidden)]
     pub plots: Option<PathBuf>,
     /// Capacity by nodes: CPU quota of each node, in cores
     #[arg(long, default_value_t = 0.15, value_name = "CORES", value_parser = cores)]
-    #[doc(hidden)]
     pub quota: f64,
     /// Capacity by nodes: messages in flight for each node, of pairs and of the shared subscription
     #[arg(long, default_value_t = 8_000, value_parser = clap::value_parser!(u32).range(100..=100_000))]
-    #[doc(hidden)]
     pub window: u32,
     /// Capacity by nodes: another holdfast binary to compare with, such as the build before a change
     #[arg(long)]
-    #[doc(hidden)]
     pub baseline: Option<PathBuf>,
 }
 

@@ -1,8 +1,7 @@
 //! Table of the compared workloads and of the figures shown for each.
 
 use holdfast_chaos_load::{LoadArgs, Workload as LoadKind};
-
-use crate::transport::Transport;
+use holdfast_chaos_net::transport::Transport;
 
 /// A workload; one row of the report for each of its figures.
 pub(super) struct Workload {

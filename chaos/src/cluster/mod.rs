@@ -15,7 +15,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use holdfast_node::admin::ApiArgs;
+use holdfast_node_cli::client::ApiArgs;
 use tempfile::TempDir;
 
 pub use hook::Hooks;
@@ -27,13 +27,14 @@ pub use view::{Member, Moves, Partition, Replica, View};
 use self::hook::HookedNode;
 use self::node::REQUEST_TIMEOUT;
 pub(crate) use self::process::{INDEXED, STOPS_SERVING, send_signal};
+use holdfast_chaos_net::endpoint::Endpoint;
+use holdfast_chaos_net::proxy::Proxy;
+use holdfast_chaos_net::seed::Seed;
+
 use self::process::{Ports, Process};
 use self::security::Security;
 use self::shim::Shim;
 use crate::broker::free_port;
-use crate::endpoint::Endpoint;
-use crate::proxy::Proxy;
-use crate::seed::Seed;
 
 /// Nodes of a cluster, and the proxy between them.
 pub struct Cluster {

@@ -6,14 +6,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use holdfast_node::admin::ApiArgs;
+use holdfast_chaos_net::client;
+use holdfast_chaos_net::endpoint::Endpoint;
+use holdfast_node_cli::client::ApiArgs;
 
 use super::hook::HookedNode;
 use super::process::{Process, STOPS_SERVING};
 use super::shim::NodeFaults;
 use super::view::View;
-use crate::endpoint::Endpoint;
-use crate::{client, http};
+use crate::http;
 
 /// Timeout of one HTTP request to a node, which may be frozen.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);

@@ -6,14 +6,15 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use holdfast_node::admin::ApiArgs;
-use holdfast_node::cluster::link::cert;
-use holdfast_node::passwd::{self, Change};
+use holdfast_chaos_net::endpoint::{ClientAccess, ClientArgs, Endpoint};
+use holdfast_chaos_net::transport::Transport;
+use holdfast_cluster::link::cert;
+use holdfast_node_cli::client::ApiArgs;
+use holdfast_node_cli::passwd;
+use holdfast_node_cli::passwd::Change;
 
 use super::local_api;
 use super::process::Process;
-use crate::endpoint::{ClientAccess, ClientArgs, Endpoint};
-use crate::transport::Transport;
 
 /// User of all clients.
 const USER: &str = "chaos";

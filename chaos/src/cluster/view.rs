@@ -4,7 +4,7 @@
 use std::io;
 use std::time::Duration;
 
-use holdfast_node::admin::ApiArgs;
+use holdfast_node_cli::client::ApiArgs;
 use serde::Deserialize;
 
 use crate::http;
@@ -23,7 +23,6 @@ pub struct View {
     pub partitions: Vec<Partition>,
     /// All session groups, of which only the number is used.
     #[serde(default)]
-    #[doc(hidden)]
     pub session_groups: Vec<serde_json::Value>,
     /// Moves of replicas. A version without moves reports none.
     #[serde(default)]

@@ -12,12 +12,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use holdfast_chaos_net::seed::Seed;
 use serde::Serialize;
 
 use self::traffic::{TOPIC, Traffic};
 use crate::broker::find_holdfast;
 use crate::cluster::{Cluster, ClusterConfig};
-use crate::seed::Seed;
 use crate::wait::wait_until;
 
 /// Messages that are published to find the partition of the topic.

@@ -6,9 +6,10 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::client::Client;
-use crate::endpoint::Endpoint;
-use crate::wire::{self, Ack, Connect, Level, Packet, Publish};
+use holdfast_chaos_net::client::Client;
+use holdfast_chaos_net::endpoint::Endpoint;
+use holdfast_chaos_net::wire;
+use holdfast_chaos_net::wire::{Ack, Connect, Level, Packet, Publish};
 
 /// Topic of all messages.
 pub(super) const TOPIC: &str = "failover/topic";

@@ -4,12 +4,13 @@ use std::collections::VecDeque;
 use std::iter::StepBy;
 use std::ops::Range;
 
-use holdfast_node::channel::ConnectionKey;
-use holdfast_node::worker::{List, Worker};
+use holdfast_chaos_net::wire;
+use holdfast_chaos_net::wire::{Ack, Connect, Level, Login, Packet, Publish};
+use holdfast_node_channel::ConnectionKey;
+use holdfast_node_worker::worker::{List, Worker};
 
 use super::command::{Command, Kind, Pattern};
 use super::counters::counters;
-use crate::wire::{self, Ack, Connect, Level, Login, Packet, Publish};
 
 /// Clients of a node that are connecting at a time, as many as a listener's backlog holds.
 const CONNECTING_MAX: usize = 4_096;
@@ -131,7 +132,7 @@ impl Devices {
         }
         (0..TURN_MAX).try_for_each(|_| self.connect_next(worker));
         (0..TURN_MAX).try_for_each(|_| self.publish_next(worker));
-        let expiry = (self.leaving.1.saturating_sub(now.wall) / 1_000).max(1) as u32;
+        let expiry = (self.leaving.1.saturating_sub(now.group) / 1_000).max(1) as u32;
         for slot in Vec::from_iter(self.leaving.0.by_ref().take(TURN_MAX)) {
             let Client { generation, kind, .. } = std::mem::take(&mut self.clients[slot as usize]);
             let expiry = if self.is_device(kind) { expiry } else { 0 };

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::{Duration, Instant, SystemTime};
 
 use clap::ValueEnum;
-use holdfast_node::admin::ApiClient;
+use holdfast_node_cli::client::ApiClient;
 use serde_json::{Value, json};
 
 use super::command::{Command, Kind, Pattern, Status};

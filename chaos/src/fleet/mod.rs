@@ -47,7 +47,7 @@ pub struct FleetArgs {
 }
 
 fn duration(text: &str) -> Result<Duration, &'static str> {
-    let time = holdfast_node::config::duration(text).filter(|time| (1..=600).contains(&time.as_secs()));
+    let time = holdfast_node_base::units::duration(text).filter(|time| (1..=600).contains(&time.as_secs()));
     time.ok_or("expected a time from 1s to 10m")
 }
 

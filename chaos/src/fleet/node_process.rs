@@ -3,8 +3,9 @@
 use std::io::{self, Write};
 use std::sync::Arc;
 
-use holdfast_node::bootstrap::{Node, NodeError, ThreadHooks, chain};
-use holdfast_node::config::{Config, Sources};
+use holdfast_node::bootstrap::{Node, NodeError, ThreadHooks};
+use holdfast_node_base::error_chain::chain;
+use holdfast_node_config::{Config, Sources};
 
 use super::command::{Command, Status};
 use super::counters::{Counters, counters, turn_ended};

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{self, Child, ChildStdin, ChildStdout, Stdio};
 use std::time::Duration;
 
-use holdfast_node::admin::ApiArgs;
+use holdfast_node_cli::client::ApiArgs;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -115,13 +115,16 @@ impl Nodes {
     /// The CPU time of each process so far, by its id.
     pub(super) fn cpu_seconds(&self) -> BTreeMap<u32, f64> {
         let pids = self.running.values().map(|process| process.child.id());
-        pids.filter_map(|pid| Some((pid, crate::process::usage(&[pid]).ok()?.cpu_seconds))).collect()
+        pids.filter_map(|pid| Some((pid, holdfast_chaos_load::process::usage(&[pid]).ok()?.cpu_seconds)))
+            .collect()
     }
 
     /// Resident bytes of the largest process.
     pub(super) fn memory(&self) -> u64 {
-        let usages =
-            self.running.values().filter_map(|process| crate::process::usage(&[process.child.id()]).ok());
+        let usages = self
+            .running
+            .values()
+            .filter_map(|process| holdfast_chaos_load::process::usage(&[process.child.id()]).ok());
         usages.map(|usage| usage.rss_bytes).max().unwrap_or(0)
     }
 

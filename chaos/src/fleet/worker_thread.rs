@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use holdfast_node::bootstrap::WorkerChannels;
-use holdfast_node::worker::{Outgoing, Worker};
+use holdfast_node_context::environment::Outgoing;
+use holdfast_node_worker::worker::Worker;
 
 use super::command::Command;
 use super::counters::turn_ended;

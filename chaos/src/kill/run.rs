@@ -6,14 +6,15 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use holdfast_chaos_checkers::history::{Event, EventKind, History};
+use holdfast_chaos_net::seed::Seed;
+
 use super::KillTest;
 use crate::broker::{Broker, Instance};
-use crate::seed::Seed;
 use crate::wait::wait_until;
 use crate::workload::drain::{drain, read_retained};
 use crate::workload::recorder::{Recorder, Signals};
 use crate::workload::{NodeAddresses, clients};
-use holdfast_chaos_checkers::history::{Event, EventKind, History};
 
 /// Time that all clients have to connect and subscribe before the first kill.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(120);

@@ -1,7 +1,7 @@
 //! What a device publishes: bursts over several topics and QoS levels, numbered by one sequence.
 
-use crate::seed::Seed;
 use holdfast_chaos_checkers::history::Message;
+use holdfast_chaos_net::seed::Seed;
 
 /// Messages of one burst, at most.
 const BURST_MAX: u64 = 6;

@@ -3,14 +3,16 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use holdfast_chaos_checkers::history::{EventKind, Message};
+use holdfast_chaos_net::wire;
+use holdfast_chaos_net::wire::{Connect, Level, Packet, Will};
+
 use super::consumer::Consumer;
 use super::publisher::Publisher;
 use super::recorder::Recorder;
 use super::subscriber::Subscriber;
 use crate::audit::Reply;
-use crate::wire::{self, Connect, Level, Packet, Will};
 use crate::workload::payload;
-use holdfast_chaos_checkers::history::{EventKind, Message};
 
 /// Session expiry in seconds; longer than any simulation, also when a wall clock jumps.
 const EXPIRY: u32 = 600_000;

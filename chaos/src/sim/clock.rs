@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use holdfast_node::clock::Clock;
+use holdfast_node_base::clock::Clock;
 
 /// Wall time at the start of every simulation, in milliseconds since 1970.
 pub(super) const EPOCH_MS: u64 = 1_700_000_000_000;

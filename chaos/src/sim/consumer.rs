@@ -1,11 +1,13 @@
 //! A subscriber of the scenario `crossings`. It may have a mount point, collect dead letters, or fail as a member.
 
+use holdfast_chaos_checkers::history::Message;
+use holdfast_chaos_net::wire;
+use holdfast_chaos_net::wire::{Ack, Level, Packet};
+
 use super::ledger::Retry;
 use super::recorder::Recorder;
 use super::subscriber::Subscriber;
-use crate::wire::{self, Ack, Level, Packet};
 use crate::workload::payload;
-use holdfast_chaos_checkers::history::Message;
 
 /// Start of the topics of dead letters.
 const DEAD_LETTERS: &str = "$dead_letter_shared/";

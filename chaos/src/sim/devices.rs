@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use holdfast_node::strategy::SharedStrategy;
+use holdfast_chaos_checkers::history::{History, PublisherFacts, ShareKey};
+use holdfast_chaos_net::seed::Seed;
+use holdfast_chaos_net::wire::Level;
+use holdfast_node_base::strategy::SharedStrategy;
 
 use super::bursts::{Bursts, Stream};
 use super::client::{Client, Role, WillMessage};
@@ -10,9 +13,6 @@ use super::node_config::NodeConfig;
 use super::publisher::Publisher;
 use super::scenario::{self, PUBLISHERS_COUNT, Scenario, SubscriberSpec};
 use super::subscriber::Subscriber;
-use crate::seed::Seed;
-use crate::wire::Level;
-use holdfast_chaos_checkers::history::{History, PublisherFacts, ShareKey};
 
 /// The topics of a stream.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use holdfast_node::log::store::{Batch, Range, Space, Visit};
-use holdfast_node::log::{MemoryStore, Store, StoreError, Usage};
+use holdfast_log::store::{Batch, Range, Space, Visit};
+use holdfast_log::{MemoryStore, Store, StoreError, Usage};
 
 use super::clock::Time;
 

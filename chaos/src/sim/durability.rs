@@ -1,7 +1,7 @@
 //! Checks each Raft message against the disk of its sender, at the moment when it leaves.
 
 use bytes::Bytes;
-use holdfast_node::log::StoreError;
+use holdfast_log::StoreError;
 
 use super::disk::SimDisk;
 use crate::rows::{self, u64_at};

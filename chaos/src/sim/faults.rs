@@ -1,11 +1,11 @@
 //! Faults of a simulated cluster: nodes are killed, frozen and isolated, links are slow and break, disks and clocks
 //! fail.
 
-use holdfast_node::config::Fault;
+use holdfast_chaos_checkers::history::EventKind;
+use holdfast_node_base::fault::Fault;
 
 use super::isolation::Isolation;
 use super::world::World;
-use holdfast_chaos_checkers::history::EventKind;
 
 /// Largest error of a wall clock, in milliseconds: some hours.
 const JUMP_MS: u64 = 5 * 3_600_000;

@@ -4,6 +4,10 @@
 
 use std::time::Duration;
 
+use holdfast_chaos_checkers::history::{History, PublisherFacts, SubscriberFacts};
+use holdfast_chaos_net::seed::Seed;
+use holdfast_chaos_net::wire::Level;
+
 use super::Sim;
 use super::client::{Client, Role, WillMessage};
 use super::consumer::{Consumer, RULE_LETTERS, RULED_TOPICS};
@@ -11,9 +15,6 @@ use super::node_config::NodeConfig;
 use super::publisher::Publisher;
 use super::scenario;
 use super::subscriber::Subscriber;
-use crate::seed::Seed;
-use crate::wire::Level;
-use holdfast_chaos_checkers::history::{History, PublisherFacts, SubscriberFacts};
 
 /// Added to the seed, to get another random stream.
 const STREAM: u64 = 0x6665_6174;

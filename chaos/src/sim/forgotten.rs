@@ -1,8 +1,8 @@
 //! Course of a simulation in which logs are cleaned. Some subscribers are forgotten with open flights. Storms alternate with calm
 //! periods that end when a round of cleaning has written, so faults and returning subscribers meet it half done.
 
-use holdfast_node::log::Offset;
-use holdfast_node::message::{Extension, records};
+use holdfast_log::Offset;
+use holdfast_node_base::message::{Extension, records};
 
 use super::scenario::PUBLISHERS_COUNT;
 use super::world::World;

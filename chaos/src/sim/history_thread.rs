@@ -4,11 +4,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Waker};
 
-use holdfast_node::channel::{Event, Mailbox, ReplayPage, ReplayRequest};
-use holdfast_node::clock::Clock;
-use holdfast_node::history::{HistoryError, HistoryPage, HistoryRequest};
-use holdfast_node::log_reader::{HistoryReader, LogAccess};
-use holdfast_node::routing::Routing;
+use holdfast_node_base::clock::Clock;
+use holdfast_node_base::routing::Routing;
+use holdfast_node_channel::history::{HistoryError, HistoryPage, HistoryRequest};
+use holdfast_node_channel::{Event, LogAccess, Mailbox, ReplayPage, ReplayRequest};
+use holdfast_node_reader::HistoryReader;
 
 pub(super) struct HistoryThread {
     pub(super) inbox: Arc<Mailbox<HistoryRequest>>,

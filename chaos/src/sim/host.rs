@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use holdfast_node::cluster::shape::ClusterShape;
-use holdfast_node::config::Fault;
-use holdfast_node::log::{Offset, ReadError};
-use holdfast_node::shared_state::SharedState;
+use holdfast_cluster::shape::ClusterShape;
+use holdfast_log::{Offset, ReadError};
+use holdfast_node_base::fault::Fault;
+use holdfast_node_channel::shared_state::SharedState;
 
 use super::clock::{SimClock, Time};
 use super::disk::SimDisk;
@@ -161,7 +161,7 @@ impl Host {
                 };
                 let Some(last) = entries.last() else { break };
                 *up_to = last.end().get();
-                let sum = |entry: &Arc<holdfast_node::log::Entry>| crc32fast::hash(&entry.payload);
+                let sum = |entry: &Arc<holdfast_log::Entry>| crc32fast::hash(&entry.payload);
                 sums.extend(entries.iter().map(|entry| (partition.get(), entry.base.get(), sum(entry))));
             }
         }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_node::channel::Mailbox;
+use holdfast_node_channel::Mailbox;
 
 pub(super) struct Inbox<T> {
     pub(super) mailbox: Arc<Mailbox<T>>,

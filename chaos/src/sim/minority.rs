@@ -3,7 +3,8 @@
 //! Leases depend on the voters of the meta group. With nodes that have not joined yet or are drained, two of five nodes
 //! may be two of three voters, and then they go on serving.
 
-use holdfast_node::admin::{Cluster, Query, Replica, ReplicaState};
+use holdfast_node_api::answer::{Cluster, Replica, ReplicaState};
+use holdfast_node_channel::query::Query;
 use tokio::sync::oneshot;
 
 use super::host::Host;

@@ -11,10 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use clap::{Args, ValueEnum};
-use holdfast_node::config::Fault;
-
 use holdfast_chaos_checkers::check;
 use holdfast_chaos_checkers::history::{EventKind, History};
+use holdfast_node_base::fault::Fault;
 
 mod costs;
 mod audit;
@@ -60,7 +59,6 @@ mod durability;
 mod disk;
 mod clock;
 
-#[doc(hidden)]
 pub use costs::{CostsArgs, LoadCounts, OpenLoad};
 pub use scenario::Scenario;
 

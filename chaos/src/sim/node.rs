@@ -7,21 +7,23 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use holdfast_node::channel::{Event, Mailbox, ReadRequest, Request};
-use holdfast_node::clock::Clock;
-use holdfast_node::cluster::Identity;
-use holdfast_node::cluster::link::{Net, SingleNodeNet};
-use holdfast_node::cluster::shape::ClusterShape;
-use holdfast_node::history::HistoryRequest;
-use holdfast_node::hub::{self, Hub, HubConfig, HubError, OpenError};
-use holdfast_node::kafka::{Service, ServiceConfig};
-use holdfast_node::log::{Reader, Store};
-use holdfast_node::log_reader::LogReader;
-use holdfast_node::routing::Routing;
-use holdfast_node::shared_state::SharedState;
-use holdfast_node::state::meta::LEVEL;
-use holdfast_node::state::session::op::Kind;
-use holdfast_node::worker::{Now, Outgoing, WorkerContext};
+use holdfast_cluster::Identity;
+use holdfast_cluster::link::{Net, SingleNodeNet};
+use holdfast_cluster::shape::ClusterShape;
+use holdfast_log::{Reader, Store};
+use holdfast_node_base::clock::Clock;
+use holdfast_node_base::error_chain::chain;
+use holdfast_node_base::feature::LEVEL;
+use holdfast_node_base::routing::Routing;
+use holdfast_node_channel::history::HistoryRequest;
+use holdfast_node_channel::shared_state::SharedState;
+use holdfast_node_channel::{Event, Mailbox, ReadRequest, Request};
+use holdfast_node_context::environment::{Now, Outgoing, WorkerContext};
+use holdfast_node_hub as hub;
+use holdfast_node_hub::{Hub, HubConfig, HubError, OpenError};
+use holdfast_node_kafka::{Service, ServiceConfig};
+use holdfast_node_reader::LogReader;
+use holdfast_node_state::session::op::Kind;
 
 use super::clock::{SimClock, Time};
 use super::disk::SimDisk;
@@ -89,7 +91,7 @@ impl NodeEnvironment {
 
     /// Does what the process does when its hub ends, and describes the error.
     fn hub_failed(&self, error: HubError) -> String {
-        let HubError::Reshaped(shape) = error else { return holdfast_node::bootstrap::chain(&error) };
+        let HubError::Reshaped(shape) = error else { return chain(&error) };
         self.set_shape(*shape);
         RESHAPED.to_owned()
     }
@@ -208,7 +210,7 @@ impl Node {
         })
         .map_err(|error| match error {
             OpenError::Hub(error) => environment.hub_failed(error),
-            other => holdfast_node::bootstrap::chain(&other),
+            other => chain(&other),
         })?;
         Ok(Self::of_hub(opened, config, environment, hub_inbox, inboxes, seed))
     }
@@ -294,7 +296,7 @@ impl Node {
     }
 
     /// Passes a query of an operator to the hub.
-    pub(super) fn ask(&self, query: holdfast_node::admin::Query) {
+    pub(super) fn ask(&self, query: holdfast_node_channel::query::Query) {
         self.requests.mailbox.send_one(Request::Query(query));
     }
 
@@ -381,7 +383,7 @@ impl Node {
     pub(super) fn catchup_turn(&mut self) -> Result<bool, String> {
         let any = self.catchup_due();
         let turned = self.catchup.turn(&mut self.reads.taken);
-        turned.map(|()| any).map_err(|error| holdfast_node::bootstrap::chain(&error))
+        turned.map(|()| any).map_err(|error| chain(&error))
     }
 
     /// Whether a worker has work.
@@ -438,8 +440,8 @@ impl Node {
     fn set_now(&mut self, number: usize) {
         let clock = &self.environment.clock;
         let monotonic = u64::try_from(clock.monotonic().as_millis()).unwrap_or(u64::MAX);
-        let wall = monotonic + self.ahead.load(Ordering::Relaxed);
-        self.threads[number].worker.now = Now { monotonic, wall };
+        let group = monotonic + self.ahead.load(Ordering::Relaxed);
+        self.threads[number].worker.now = Now { monotonic, group };
     }
 
     fn end_turn(&mut self, number: usize) {

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_chaos_net::seed::Seed;
+use holdfast_cluster::{FORMAT, Identity, Member};
+use holdfast_codec::Limits as PacketLimits;
 use holdfast_node::bootstrap::{storage_limits, worker_settings};
-use holdfast_node::cluster::{FORMAT, Identity, Member};
-use holdfast_node::codec::Limits as PacketLimits;
-use holdfast_node::config::{Config, Fault, Sources};
-use holdfast_node::hub::{PlacementSettings, StorageLimits};
-use holdfast_node::read_thresholds::ReadThresholds;
-use holdfast_node::state::meta::ClusterKey;
-use holdfast_node::worker::Settings;
-
-use crate::seed::Seed;
+use holdfast_node_base::fault::Fault;
+use holdfast_node_channel::read_thresholds::ReadThresholds;
+use holdfast_node_config::{Config, Sources};
+use holdfast_node_context::settings::Settings;
+use holdfast_node_hub::{PlacementSettings, StorageLimits};
+use holdfast_node_state::meta::ClusterKey;
 
 /// Time for which entries stay in memory. It is short, so that they expire within a run.
 const TAIL_CACHE_AGE: Duration = Duration::from_secs(5);
@@ -39,7 +39,7 @@ pub(super) struct FixedTiming {
 pub(super) struct NodeConfig {
     pub(super) identity: Identity,
     pub(super) key: ClusterKey,
-    pub(super) log: holdfast_node::log::Config,
+    pub(super) log: holdfast_log::Config,
     pub(super) limits: StorageLimits,
     pub(super) settings: Arc<Settings>,
     pub(super) workers: u32,
@@ -128,7 +128,7 @@ impl NodeConfig {
             lost_nodes: Vec::new(),
             sealed: Vec::new(),
         };
-        let log = holdfast_node::log::Config {
+        let log = holdfast_log::Config {
             tail_cache_bytes: [0, 4_096, 1 << 20][seed.below(3) as usize],
             tail_cache_age: TAIL_CACHE_AGE,
             mark_bytes: [512, 4_096][seed.below(2) as usize],

@@ -3,12 +3,14 @@
 
 use std::sync::{Arc, OnceLock};
 
-use holdfast_node::admin::{NodeAction, NodeRefusal, Query};
-use holdfast_node::cluster::Member;
-use holdfast_node::cluster::founding::{JoinAnswer, JoinGrant, JoinOutcome, JoinRequest};
-use holdfast_node::cluster::link::{Frame, Reply};
-use holdfast_node::cluster::shape::ClusterShape;
-use holdfast_node::routing::{META, Routing};
+use holdfast_chaos_checkers::history::EventKind;
+use holdfast_chaos_net::seed::Seed;
+use holdfast_cluster::Member;
+use holdfast_cluster::founding::{JoinAnswer, JoinGrant, JoinOutcome, JoinRequest};
+use holdfast_cluster::link::{Frame, Reply};
+use holdfast_cluster::shape::ClusterShape;
+use holdfast_node_base::routing::{META, Routing};
+use holdfast_node_channel::query::{NodeAction, NodeRefusal, Query};
 use tokio::sync::oneshot;
 
 use super::Sim;
@@ -18,8 +20,6 @@ use super::reshapes::newest_shape;
 use super::rot::Rot;
 use super::world::World;
 use crate::rows;
-use crate::seed::Seed;
-use holdfast_chaos_checkers::history::EventKind;
 
 /// Added to the seed, to get another random stream.
 const STREAM: u64 = 0x6d6f_7665;

@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_node::log::Offset;
-use holdfast_node::message::records;
+use holdfast_chaos_checkers::history::OrderEvent;
+use holdfast_log::Offset;
+use holdfast_node_base::message::records;
 
 use super::client::{Client, Role};
 use super::host::Host;
@@ -13,7 +14,6 @@ use super::recorder::{ConnectionRef, Recorder};
 use super::socket::Socket;
 use super::worker_thread::Sockets;
 use crate::workload::payload;
-use holdfast_chaos_checkers::history::OrderEvent;
 
 /// Size of one read from the log, in bytes.
 const READ_BYTES: u64 = 1 << 20;

@@ -11,12 +11,14 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use holdfast_chaos_checkers::history::{EventKind, Message};
+use holdfast_chaos_net::wire;
+use holdfast_chaos_net::wire::{Ack, Level, Packet, Publish};
+
 use super::bursts::{Bursts, Publication};
 use super::recorder::Recorder;
-use crate::wire::{self, Ack, Level, Packet, Publish};
 use crate::workload::payload;
 use crate::workload::publisher::SendTimes;
-use holdfast_chaos_checkers::history::{EventKind, Message};
 
 /// Messages that an impatient publisher sends when it reconnects, so that each topic gets some.
 const BACKLOG: usize = 5;

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use holdfast_node::cluster::link::Frame;
-use holdfast_node::log::{Message, Store, StoreError};
+use holdfast_chaos_checkers::history::EventKind;
+use holdfast_cluster::link::Frame;
+use holdfast_log::{Message, Store, StoreError};
 
 use super::disk::SimDisk;
 use super::recorder::Recorder;
 use crate::rows;
-use holdfast_chaos_checkers::history::EventKind;
 
 /// Leaders that were seen: node, group, term. Only a leader sends appends, heartbeats and snapshots.
 #[derive(Default)]

@@ -1,17 +1,17 @@
 //! An operator who reshapes the cluster at random moments of a storm, whatever state its nodes are in.
 
-use holdfast_node::admin::Query;
-use holdfast_node::cluster::shape::ClusterShape;
-use holdfast_node::config::Fault;
-use holdfast_node::state::meta::ReshapePlan;
+use holdfast_chaos_checkers::history::{EventKind, OrderEvent};
+use holdfast_chaos_net::seed::Seed;
+use holdfast_cluster::shape::ClusterShape;
+use holdfast_node_base::fault::Fault;
+use holdfast_node_channel::query::Query;
+use holdfast_node_state::meta::reshape::ReshapePlan;
 use tokio::sync::oneshot;
 
 use super::Sim;
 use super::host::Host;
 use super::node_config::ROUTING_RULES;
 use super::recorder::Recorder;
-use crate::seed::Seed;
-use holdfast_chaos_checkers::history::{EventKind, OrderEvent};
 
 /// Added to the seed, to get another random stream.
 const STREAM: u64 = 0x7368_6170;

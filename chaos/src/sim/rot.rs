@@ -5,14 +5,14 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_node::log::Store;
-use holdfast_node::log::store::{Range, Space};
+use holdfast_chaos_checkers::history::EventKind;
+use holdfast_chaos_net::seed::Seed;
+use holdfast_log::Store;
+use holdfast_log::store::{Range, Space};
 
 use super::Sim;
 use super::disk::SimDisk;
 use super::world::World;
-use crate::seed::Seed;
-use holdfast_chaos_checkers::history::EventKind;
 
 /// Flipped bits in a storm, at most.
 const FLIPS_MAX: u64 = 6;

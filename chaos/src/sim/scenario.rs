@@ -1,13 +1,13 @@
 //! The clients and topics of a simulation.
 
 use clap::ValueEnum;
+use holdfast_chaos_checkers::history::{History, PublisherFacts, SubscriberFacts};
+use holdfast_chaos_net::seed::Seed;
+use holdfast_chaos_net::wire::Level;
 
 use super::client::{Client, Role, WillMessage};
 use super::publisher::Publisher;
 use super::subscriber::Subscriber;
-use crate::seed::Seed;
-use crate::wire::Level;
-use holdfast_chaos_checkers::history::{History, PublisherFacts, SubscriberFacts};
 
 /// The clients of a simulation, and what may fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -1,6 +1,6 @@
 //! A simulated socket between a client and a worker, with the bytes on their way in both directions.
 
-use holdfast_node::channel::ConnectionKey;
+use holdfast_node_channel::ConnectionKey;
 
 /// Size of the buffer to the client, in bytes.
 const TO_CLIENT_BYTES_MAX: usize = 4_096;

@@ -3,11 +3,12 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use holdfast_chaos_checkers::history::{EventKind, Message, OrderEvent, SubscriberFacts};
+use holdfast_chaos_net::wire::{Level, Packet};
+
 use super::recorder::Recorder;
-use crate::wire::{Level, Packet};
 use crate::workload::payload;
 use crate::workload::receiver::Receiver;
-use holdfast_chaos_checkers::history::{EventKind, Message, OrderEvent, SubscriberFacts};
 
 pub(super) struct Subscriber {
     receiver: Receiver,

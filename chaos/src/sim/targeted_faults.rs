@@ -11,10 +11,11 @@
 
 use std::time::Duration;
 
+use holdfast_chaos_net::seed::Seed;
+
 use super::Sim;
 use super::client::Client;
 use super::world::World;
-use crate::seed::Seed;
 
 /// Added to the seed, to get another random stream.
 const STREAM: u64 = 0x7768_696d;

@@ -2,14 +2,15 @@
 //!
 //! A step of the simulation is a millisecond of the flood. The checker of progress judges that time.
 
+use holdfast_chaos_checkers::history::{EventKind, ProgressEvent, PublisherFacts};
+use holdfast_chaos_net::wire::Level;
+
 use super::Sim;
 use super::client::{Client, Role};
 use super::publisher::{FLOOD_PADDING_BYTES, Publisher};
 use super::scenario::PUBLISHERS_COUNT;
 use super::several_nodes::step;
 use super::world::World;
-use crate::wire::Level;
-use holdfast_chaos_checkers::history::{EventKind, ProgressEvent, PublisherFacts};
 
 /// Client identifier of the publisher that floods.
 const FLOOD: &str = "flood";

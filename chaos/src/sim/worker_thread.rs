@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use holdfast_node::channel::{ConnectionKey, Event, Mailbox, ReadRequest, Request};
-use holdfast_node::metrics::Counters;
-use holdfast_node::worker::{List, Worker, WorkerContext, WorkerCounters};
+use holdfast_node_base::metrics::Counters;
+use holdfast_node_channel::{ConnectionKey, Event, Mailbox, ReadRequest, Request};
+use holdfast_node_context::counters::WorkerCounters;
+use holdfast_node_context::environment::WorkerContext;
+use holdfast_node_worker::worker::{List, Worker};
 
 use super::inbox::Inbox;
 use super::node_config::NodeConfig;

@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
+use holdfast_chaos_checkers::history::{EventKind, OrderEvent};
+use holdfast_chaos_net::seed::Seed;
+
 use super::client::{Client, Role};
 use super::clock::Time;
 use super::features::Features;
@@ -22,8 +25,6 @@ use super::scenario::Scenario;
 use super::socket::Socket;
 use super::worker_thread::Sockets;
 use super::{Sim, devices, scenario, trace};
-use crate::seed::Seed;
-use holdfast_chaos_checkers::history::{EventKind, OrderEvent};
 
 /// Totals that are not in the history.
 #[derive(Clone, Debug, Default)]

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
-use holdfast_node::channel::{Mailbox, Request};
-use holdfast_node::log::LogWrite;
+use holdfast_chaos_net::seed::Seed;
+use holdfast_log::LogWrite;
+use holdfast_node_channel::{Mailbox, Request};
 
 use super::disk::SimDisk;
-use crate::seed::Seed;
 
 /// Limits for the time of a write on a good disk, in microseconds. The longer ones span several turns of the hub.
 const WRITE_MICROS: [u64; 4] = [1, 1, 2_000, 30_000];

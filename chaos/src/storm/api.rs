@@ -5,7 +5,7 @@ use std::fs;
 use std::io;
 use std::time::{Duration, Instant};
 
-use holdfast_node::admin::OPERATOR_KEY_FILE;
+use holdfast_node_api::secret::OPERATOR_KEY_FILE;
 use serde_json::Value;
 use ureq::Agent;
 use ureq::http::Request;

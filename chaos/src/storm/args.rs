@@ -6,14 +6,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use holdfast_node::admin::ApiArgs;
+use holdfast_chaos_net::endpoint::{ClientArgs, Endpoint};
+use holdfast_chaos_net::seed::Seed;
+use holdfast_node_cli::client::ApiArgs;
 
 use super::nemesis::FILL_DISK;
 use super::{Outcome, Storm, crossings, nemesis};
 use crate::broker::find_holdfast;
 use crate::cluster::{Cluster, ClusterConfig, Hooks};
-use crate::endpoint::{ClientArgs, Endpoint};
-use crate::seed::Seed;
 
 /// Settings of the nodes: logs are compacted early, so that a node that was away for long needs a snapshot.
 const SETTINGS: [(&str, &str); 2] = [("HOLDFAST_RETENTION_AGE", "1m"), ("HOLDFAST_RETENTION_BYTES", "1MiB")];

@@ -7,14 +7,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use holdfast_chaos_checkers::history::{Event, EventKind};
+use holdfast_chaos_net::proxy::Proxy;
+use holdfast_chaos_net::seed::Seed;
 use serde::Serialize;
 
 use crate::cluster::{Cluster, Node, View};
-use crate::proxy::Proxy;
-use crate::seed::Seed;
 use crate::workload::NodeAddresses;
 use crate::workload::recorder::Signals;
-use holdfast_chaos_checkers::history::{Event, EventKind};
 
 /// Cluster, signals to the clients, and log of the faults.
 pub(super) struct StormContext<'a> {

@@ -5,10 +5,10 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use holdfast_node::log::store::{RocksConfig, RocksStore};
+use holdfast_chaos_checkers::history::{Event, EventKind};
+use holdfast_log::store::{RocksConfig, RocksStore};
 
 use crate::rows::{self, Entry};
-use holdfast_chaos_checkers::history::{Event, EventKind};
 
 /// Reads all entries of a data directory that no process uses.
 ///

@@ -10,15 +10,16 @@ use std::thread::{self, Scope};
 use std::time::{Duration, Instant};
 
 use holdfast_chaos_checkers::republished::{OUTPUTS, OutputLedger};
-use holdfast_node::admin::ApiClient;
+use holdfast_chaos_net::client::Client;
+use holdfast_chaos_net::seed::Seed;
+use holdfast_chaos_net::wire;
+use holdfast_chaos_net::wire::{Ack, Level, Packet};
+use holdfast_node_cli::client::ApiClient;
 use serde_json::json;
 
 use super::context::StormContext;
 use super::side_client::{SILENCE_MAX, is_running, publish_once, stay_connected};
-use crate::client::Client;
-use crate::seed::Seed;
 use crate::wait::wait_until;
-use crate::wire::{self, Ack, Level, Packet};
 
 /// Each waits for its acknowledgement, so a single one would be silent during most faults.
 const PRODUCERS: u64 = 4;

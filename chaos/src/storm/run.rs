@@ -6,6 +6,10 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use holdfast_chaos_checkers::check;
+use holdfast_chaos_checkers::history::{Event, History};
+use holdfast_chaos_net::seed::Seed;
+
 use super::audit::{self, Past};
 use super::context::{FaultLog, StormContext};
 use super::crossings::Crossings;
@@ -19,13 +23,10 @@ use super::{Storm, disk_logs};
 use crate::audit::Auditor;
 use crate::cluster::Cluster;
 use crate::report::{Report, RoundResult, StormRecord};
-use crate::seed::Seed;
 use crate::wait::wait_until;
 use crate::workload::drain::{drain, read_retained};
 use crate::workload::recorder::{ProgressCheck, Recorder, Signals};
 use crate::workload::{ClientThread, clients};
-use holdfast_chaos_checkers::check;
-use holdfast_chaos_checkers::history::{Event, History};
 
 /// Time that all clients have to connect and subscribe before the first fault.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);

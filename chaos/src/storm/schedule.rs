@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use holdfast_chaos_net::seed::Seed;
+
 use super::context::random_duration;
 use super::nemesis::{Nemesis, UNPAIRED};
-use crate::seed::Seed;
 
 /// Faults that are injected together.
 pub(super) struct Round {

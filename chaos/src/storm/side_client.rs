@@ -5,11 +5,13 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use holdfast_chaos_net::client::Client;
+use holdfast_chaos_net::endpoint::Endpoint;
+use holdfast_chaos_net::seed::Seed;
+use holdfast_chaos_net::wire;
+use holdfast_chaos_net::wire::{Connect, Level, Packet, Publish};
+
 use super::context::StormContext;
-use crate::client::Client;
-use crate::endpoint::Endpoint;
-use crate::seed::Seed;
-use crate::wire::{self, Connect, Level, Packet, Publish};
 
 /// A client tries another node when its own has been silent for this long.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(5);

@@ -3,11 +3,12 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use holdfast_chaos_checkers::history::{Event, EventKind, View};
+use holdfast_chaos_load::process;
+
 use super::context::StormContext;
 use crate::cluster;
-use crate::process;
 use crate::workload::recorder::Signals;
-use holdfast_chaos_checkers::history::{Event, EventKind, View};
 
 /// Time between two requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

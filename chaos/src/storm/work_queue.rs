@@ -9,16 +9,17 @@ use std::thread::{self, Scope};
 use std::time::{Duration, Instant};
 
 use holdfast_chaos_checkers::jobs::JobLedger;
-use holdfast_node::admin::ApiClient;
-use holdfast_node::strategy::SharedStrategy;
+use holdfast_chaos_net::client::Client;
+use holdfast_chaos_net::seed::Seed;
+use holdfast_chaos_net::wire;
+use holdfast_chaos_net::wire::{Ack, Level, Packet};
+use holdfast_node_base::strategy::SharedStrategy;
+use holdfast_node_cli::client::ApiClient;
 use serde_json::json;
 
 use super::context::StormContext;
 use super::side_client::{SILENCE_MAX, is_running, publish_once, stay_connected};
-use crate::client::Client;
-use crate::seed::Seed;
 use crate::wait::wait_until;
-use crate::wire::{self, Ack, Level, Packet};
 
 const MEMBERS: u64 = 3;
 const DISPATCHERS: u16 = 3;
@@ -200,7 +201,7 @@ fn topic_of(job: u64, is_checked: bool) -> String {
 mod tests {
     use std::collections::BTreeSet;
 
-    use holdfast_node::routing::Routing;
+    use holdfast_node_base::routing::Routing;
 
     use super::*;
 

@@ -5,16 +5,18 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use holdfast_chaos_checkers::history::{Event, EventKind};
+use holdfast_chaos_net::client::Client;
+use holdfast_chaos_net::seed::Seed;
+use holdfast_chaos_net::wire;
+use holdfast_chaos_net::wire::{Connect, Level};
+
 use super::node_addresses::NodeAddresses;
 use super::publisher::Publisher;
 use super::reader::Reader;
 use super::recorder::{ConnectionRef, Recorder, Signals};
 use super::subscriber::Subscriber;
 use super::will_message::WillMessage;
-use crate::client::Client;
-use crate::seed::Seed;
-use crate::wire::{self, Connect, Level};
-use holdfast_chaos_checkers::history::{Event, EventKind};
 
 /// Pause before the next connection.
 const RETRY_DELAY: Duration = Duration::from_millis(10);

@@ -3,14 +3,15 @@
 
 use std::ops::Range;
 
+use holdfast_chaos_checkers::history::{History, PublisherFacts, SubscriberFacts};
+use holdfast_chaos_net::seed::Seed;
+use holdfast_chaos_net::wire::Level;
+
 use super::client_thread::{Behavior, ClientThread, Role};
 use super::publisher::Publisher;
 use super::reader::Reader;
 use super::subscriber::Subscriber;
 use super::will_message::WillMessage;
-use crate::seed::Seed;
-use crate::wire::Level;
-use holdfast_chaos_checkers::history::{History, PublisherFacts, SubscriberFacts};
 
 /// A publisher: name, QoS, RETAIN, topics, behavior.
 type PublisherSpec = (&'static str, u8, bool, Range<u16>, Behavior);

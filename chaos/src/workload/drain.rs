@@ -3,13 +3,14 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use holdfast_chaos_checkers::history::EventKind;
+use holdfast_chaos_net::client;
+use holdfast_chaos_net::endpoint::Endpoint;
+
 use super::payload;
 use super::reader::FILTER;
 use super::recorder::{Recorder, Signals};
-use crate::client;
-use crate::endpoint::Endpoint;
 use crate::wait::wait_until;
-use holdfast_chaos_checkers::history::EventKind;
 
 /// Time that publishers have to finish the messages in flight.
 const FINISH_WAIT: Duration = Duration::from_secs(30);

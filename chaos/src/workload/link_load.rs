@@ -9,10 +9,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::client::Client;
-use crate::endpoint::Endpoint;
-use crate::seed::Seed;
-use crate::wire::{self, Ack, Connect, Level, Packet, Publish};
+use holdfast_chaos_net::client::Client;
+use holdfast_chaos_net::endpoint::Endpoint;
+use holdfast_chaos_net::seed::Seed;
+use holdfast_chaos_net::wire;
+use holdfast_chaos_net::wire::{Ack, Connect, Level, Packet, Publish};
 
 /// Time that the broker has to answer CONNECT.
 const CONNACK_TIMEOUT: Duration = Duration::from_secs(5);

@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::endpoint::Endpoint;
-use crate::seed::Seed;
+use holdfast_chaos_net::endpoint::Endpoint;
+use holdfast_chaos_net::seed::Seed;
 
 /// Index and MQTT address of a node.
 type NodeAddress = (u16, Endpoint);

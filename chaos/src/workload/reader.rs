@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use holdfast_chaos_checkers::history::EventKind;
+use holdfast_chaos_net::wire;
+use holdfast_chaos_net::wire::{Ack, Level, Packet};
+
 use super::payload;
 use super::recorder::Recorder;
-use crate::wire::{self, Ack, Level, Packet};
-use holdfast_chaos_checkers::history::EventKind;
 
 /// Filter of the retained messages.
 pub(crate) const FILTER: &str = "kept/#";

@@ -3,9 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use super::payload;
-use crate::wire::{self, Ack, Level, Packet};
 use holdfast_chaos_checkers::history::{EventKind, Message, SubscriberFacts};
+use holdfast_chaos_net::wire;
+use holdfast_chaos_net::wire::{Ack, Level, Packet};
+
+use super::payload;
 
 pub(crate) struct Receiver {
     pub(crate) index: u16,

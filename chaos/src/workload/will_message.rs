@@ -1,9 +1,10 @@
 //! The will of a client, with a new payload for each connection.
 
+use holdfast_chaos_checkers::history::{EventKind, Message};
+use holdfast_chaos_net::wire::Will;
+
 use super::payload;
 use super::recorder::Recorder;
-use crate::wire::Will;
-use holdfast_chaos_checkers::history::{EventKind, Message};
 
 /// The will of a client.
 pub(crate) struct WillMessage {

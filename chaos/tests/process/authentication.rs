@@ -10,16 +10,22 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use holdfast_chaos::client::{Client, clean_connect};
+use holdfast_chaos::bench;
 use holdfast_chaos::cluster::{Cluster, ClusterConfig, Node};
-use holdfast_chaos::endpoint::{ClientAccess, Endpoint};
-use holdfast_chaos::proxy::Rule;
-use holdfast_chaos::seed::Seed;
-use holdfast_chaos::wire::{self, Connect, Level, Packet, Publish};
-use holdfast_chaos::{bench, process};
-use holdfast_node::admin::{self, ApiClient, UserChange};
-use holdfast_node::passwd::{self, Change};
-use holdfast_node::routing::Routing;
+use holdfast_chaos_load::process;
+use holdfast_chaos_net::client::{Client, clean_connect};
+use holdfast_chaos_net::endpoint::{ClientAccess, Endpoint};
+use holdfast_chaos_net::proxy::Rule;
+use holdfast_chaos_net::seed::Seed;
+use holdfast_chaos_net::wire;
+use holdfast_chaos_net::wire::{Connect, Level, Packet, Publish};
+use holdfast_node_base::routing::Routing;
+use holdfast_node_cli::client::ApiClient;
+use holdfast_node_cli::commands::access;
+use holdfast_node_cli::commands::access::UserChange;
+use holdfast_node_cli::commands::access_import::{plan_mosquitto, store};
+use holdfast_node_cli::passwd;
+use holdfast_node_cli::passwd::Change;
 
 use crate::binary;
 
@@ -229,7 +235,7 @@ fn credentials_are_imported_while_clients_are_served() {
     let (times, took) = thread::scope(|scope| {
         let connects = scope.spawn(|| measure_connects(nodes[1], &stop));
         let start = Instant::now();
-        let answer = admin::import_mosquitto(&api(nodes[0]), &users, None);
+        let answer = store(&api(nodes[0]), plan_mosquitto(&users, None), false);
         stop.store(true, Ordering::Relaxed);
         let answer = answer.expect("it is imported");
         assert!(answer.starts_with(&format!("{count} credentials")), "{answer}");
@@ -267,18 +273,18 @@ fn a_node_that_is_cut_off_does_not_use_a_withdrawn_right() {
     let folder = tempfile::tempdir().expect("a folder");
     let role = folder.path().join("role.json");
     std::fs::write(&role, r##"{"rules":[{"allow":"both","topic":"#"}]}"##).expect("written");
-    admin::set_role(&api(&nodes[0]), "all", &role).expect("it is saved");
+    access::set_role(&api(&nodes[0]), "all", &role).expect("it is saved");
     let user = UserChange {
         roles: Some(vec!["all".to_owned()]),
         password: Some(PASSWORD.to_owned()),
         ..UserChange::default()
     };
-    admin::change_user(&api(&nodes[0]), "ann", true, user).expect("it is stored");
+    access::change_user(&api(&nodes[0]), "ann", true, user).expect("it is stored");
     let mut ann = enter(&nodes[2], "ann", &clean_connect("ann"));
     let proxy = cluster.proxy().expect("the cluster has a proxy");
     let links = [(0, 2), (2, 0), (1, 2), (2, 1)];
     let cut = links.map(|(from, to)| proxy.add_rule(from, to, Rule::CUT));
-    let answer = admin::remove_access(&api(&nodes[0]), "users/ann").expect("a majority has removed it");
+    let answer = access::remove_access(&api(&nodes[0]), "users/ann").expect("a majority has removed it");
     let (mut packet, removed) = (Vec::new(), Instant::now());
     let message = Publish { topic: "t", payload: b"x", qos: 1, dup: false, retain: false, packet_id: 1 };
     wire::publish(&mut packet, Level::V4, &message);
@@ -336,13 +342,13 @@ fn a_node_that_is_cut_off_from_the_leader_of_a_credential_ends_its_clients() {
         cluster.index_of(node).zip(name).expect("the node leads a group")
     });
     let change = UserChange { password: Some(PASSWORD.to_owned()), ..UserChange::default() };
-    admin::change_user(&api(&nodes[other]), &user, true, change).expect("it is stored");
+    access::change_user(&api(&nodes[other]), &user, true, change).expect("it is stored");
     let mut client = enter(&nodes[own], &user, &clean_connect(&client_id));
     let proxy = cluster.proxy().expect("the cluster has a proxy");
     let _cut = [(own, other), (other, own)].map(|(from, to)| proxy.add_rule(from, to, Rule::CUT));
     let cut_at = Instant::now();
-    let answer =
-        admin::remove_access(&api(&nodes[3 - own - other]), &format!("users/{user}")).expect("it is removed");
+    let answer = access::remove_access(&api(&nodes[3 - own - other]), &format!("users/{user}"))
+        .expect("it is removed");
     let mut pongs = 0;
     let mut count = |_: Packet<'_>| {
         pongs += 1;

@@ -3,11 +3,11 @@
 
 use std::time::{Duration, Instant};
 
-use holdfast_chaos::client::{Client, clean_connect};
 use holdfast_chaos::cluster::{Cluster, ClusterConfig};
-use holdfast_chaos::endpoint::Endpoint;
-use holdfast_chaos::proxy::Rule;
-use holdfast_chaos::seed::Seed;
+use holdfast_chaos_net::client::{Client, clean_connect};
+use holdfast_chaos_net::endpoint::Endpoint;
+use holdfast_chaos_net::proxy::Rule;
+use holdfast_chaos_net::seed::Seed;
 
 use crate::binary;
 

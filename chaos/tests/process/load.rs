@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use holdfast_chaos::bench::MovesArgs;
 use holdfast_chaos::broker::{Broker, Instance, Launcher};
-use holdfast_chaos::endpoint::ClientArgs;
-use holdfast_chaos::load::{Figures, Habits, LoadArgs, Stage, Workload};
-use holdfast_chaos::transport::Transport;
+use holdfast_chaos_load::{Figures, Habits, LoadArgs, Stage, Workload};
+use holdfast_chaos_net::endpoint::ClientArgs;
+use holdfast_chaos_net::transport::Transport;
 
 use crate::binary;
 

@@ -2,10 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use holdfast_chaos::client::{Client, clean_connect};
 use holdfast_chaos::cluster::{Cluster, ClusterConfig};
-use holdfast_chaos::seed::Seed;
-use holdfast_chaos::wire::{self, Connect, Level, Packet, Publish};
+use holdfast_chaos_net::client::{Client, clean_connect};
+use holdfast_chaos_net::seed::Seed;
+use holdfast_chaos_net::wire;
+use holdfast_chaos_net::wire::{Connect, Level, Packet, Publish};
 
 use crate::binary;
 

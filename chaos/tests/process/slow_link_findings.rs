@@ -2,11 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use holdfast_chaos::client::{Client, clean_connect};
 use holdfast_chaos::cluster::{Cluster, ClusterConfig, Node};
-use holdfast_chaos::proxy::Rule;
-use holdfast_chaos::seed::Seed;
-use holdfast_chaos::wire::{self, Level, Packet, Publish};
+use holdfast_chaos_net::client::{Client, clean_connect};
+use holdfast_chaos_net::proxy::Rule;
+use holdfast_chaos_net::seed::Seed;
+use holdfast_chaos_net::wire;
+use holdfast_chaos_net::wire::{Level, Packet, Publish};
 use serde_json::Value;
 
 use crate::binary;

@@ -5,8 +5,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use holdfast_chaos::cluster::{Cluster, ClusterConfig, Hooks};
-use holdfast_chaos::seed::Seed;
 use holdfast_chaos::storm::{Outcome, Storm};
+use holdfast_chaos_net::seed::Seed;
 
 use crate::binary;
 

@@ -5,11 +5,11 @@
 
 use std::time::Duration;
 
-use holdfast_chaos::client::accepts_connections;
 use holdfast_chaos::cluster::{Cluster, ClusterConfig};
-use holdfast_chaos::endpoint::Endpoint;
-use holdfast_chaos::seed::Seed;
 use holdfast_chaos::storm::Storm;
+use holdfast_chaos_net::client::accepts_connections;
+use holdfast_chaos_net::endpoint::Endpoint;
+use holdfast_chaos_net::seed::Seed;
 
 use crate::binary;
 

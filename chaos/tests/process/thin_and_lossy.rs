@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use holdfast_chaos::cluster::{Cluster, ClusterConfig};
-use holdfast_chaos::seed::Seed;
 use holdfast_chaos::storm::Storm;
+use holdfast_chaos_net::seed::Seed;
 
 use crate::binary;
 

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use clap::{Command, CommandFactory};
 use holdfast_chaos::cluster::{Cluster, ClusterConfig};
-use holdfast_chaos::seed::Seed;
-use holdfast_node::cli::Cli;
-use holdfast_node::config::KEYS;
-use holdfast_node::metrics::METRICS;
+use holdfast_chaos_net::seed::Seed;
+use holdfast_node_base::metrics::METRICS;
+use holdfast_node_cli::Cli;
+use holdfast_node_config::KEYS;
 use serde_json::{Value, json};
 
 use crate::binary;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use holdfast_chaos::load::Habits;
 use holdfast_chaos::sim::{LoadCounts, OpenLoad};
+use holdfast_chaos_load::Habits;
 
 /// Messages a second on each node: 4,000 on three.
 const RATE: u32 = 1_333;

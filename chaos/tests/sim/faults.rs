@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_chaos::check::PROMISES;
 use holdfast_chaos::sim::{Scenario, Sim};
-use holdfast_node::config::Fault;
+use holdfast_chaos_checkers::check::PROMISES;
+use holdfast_node_base::fault::Fault;
 
 use crate::parts::in_parts;
 

@@ -1,7 +1,7 @@
 //! Simulations of devices that publish bursts over several topics and QoS levels keep every promise.
 
-use holdfast_chaos::history::EventKind;
 use holdfast_chaos::sim::{Outcome, Scenario, Sim};
+use holdfast_chaos_checkers::history::EventKind;
 
 use crate::promises::further_seeds;
 

@@ -40,7 +40,6 @@ pub struct JoinRequest {
     pub address: String,
     /// Whether the node reads the ids of replicas in a [`JoinGrant`]. Versions below feature level 17 do not.
     #[prost(bool, tag = "24")]
-    #[doc(hidden)]
     pub reads_replica_ids: bool,
 }
 
@@ -97,7 +96,6 @@ pub struct JoinGrant {
     pub former_cluster_ids: Vec<String>,
     /// The partitions that reshapes have sealed. `partitions` counts them too.
     #[prost(message, repeated, tag = "9")]
-    #[doc(hidden)]
     pub sealed: Vec<SealedPartitions>,
 }
 

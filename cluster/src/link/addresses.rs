@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 
 /// Whether `address` (`HOST:PORT`) names a socket that is bound to one interface, although it resolves to the loopback address `found`.
 /// Debian resolves the name of the machine itself to 127.0.1.1, where such a socket does not listen.
-#[doc(hidden)]
 pub fn is_own_host_name(address: &str, found: SocketAddr, bound: SocketAddr) -> bool {
     let is_on_interface = !bound.ip().is_loopback() && !bound.ip().is_unspecified();
     is_on_interface
@@ -14,7 +13,6 @@ pub fn is_own_host_name(address: &str, found: SocketAddr, bound: SocketAddr) -> 
 }
 
 /// Whether `address` (`HOST:PORT`) means on every machine that machine itself.
-#[doc(hidden)]
 pub fn is_loopback_address(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     host.eq_ignore_ascii_case("localhost")

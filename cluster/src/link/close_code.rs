@@ -73,7 +73,6 @@ codes! {
     /// The node is connected from another address, and still answers there.
     Duplicate = 20, "the node already runs at another address";
     /// The link key that has admitted the node is no longer in the file.
-    #[doc(hidden)]
     KeyRemoved = 21, "the link key that admitted the connection was removed";
 }
 

@@ -60,13 +60,11 @@ impl Lane {
     }
 
     /// Priority of the lane's stream. The highest is sent first, and equal ones in turns.
-    #[doc(hidden)]
     pub fn priority(self) -> i32 {
         SPECS[self.queue_index()].priority
     }
 
     /// Size of the lane's queue in bytes.
-    #[doc(hidden)]
     pub fn queue_bytes_max(self) -> usize {
         SPECS[self.queue_index()].queue_bytes_max
     }

@@ -21,7 +21,6 @@ mod queue;
 mod inbox;
 mod tls;
 mod verifiers;
-#[doc(hidden)]
 pub mod key;
 pub mod cert;
 mod hello;
@@ -48,14 +47,12 @@ use self::peer::PeerState;
 use self::shared::{PeerTask, Shared};
 use self::trust::Trust;
 
-#[doc(hidden)]
 pub use addresses::{is_loopback_address, is_own_host_name};
 pub use close_code::CloseCode;
 pub use frame::{EntryPosition, FRAME_BYTES_MAX, Frame, FrameError, Proposed};
 pub use hello::{LocalNode, PROTOCOLS};
 pub use inbox::Wake;
 pub use lane::{Lane, QUEUE_NAMES, QUEUES};
-#[doc(hidden)]
 pub use net::TrustReport;
 pub use net::{Incoming, Net, Peer, PeerFigures, Reply, SendError, SingleNodeNet};
 pub use tls::{CertFiles, Certificates, TlsError};
@@ -155,25 +152,21 @@ impl Link {
     }
 
     /// Sets the address that this node tells others in its hello.
-    #[doc(hidden)]
     pub fn advertise(&self, address: String) {
         self.shared.set_address(address);
     }
 
     /// From now on, peers that are not connected are looked for at these addresses, and by asking the other peers.
-    #[doc(hidden)]
     pub fn search_at(&self, seeds: Vec<String>) {
         self.runtime.spawn(discovery::search_peers(self.shared.clone(), seeds));
     }
 
     /// Runs a task on the thread of the link, until the link is dropped.
-    #[doc(hidden)]
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.runtime.spawn(task);
     }
 
     /// The first of `addresses` at which this link itself answers. Waits for some seconds at most.
-    #[doc(hidden)]
     pub fn find_self(&self, addresses: Vec<String>) -> Option<String> {
         self.runtime.block_on(discovery::find_self(self.shared.clone(), addresses))
     }
@@ -269,7 +262,6 @@ impl Link {
     ///
     /// A caller that repeats a question waits for that. Each question costs both nodes a TLS handshake. If they came faster
     /// than a slow node answers, they would use up its handshakes and its CPU, and none would end in time.
-    #[doc(hidden)]
     pub fn is_asking(&self, address: &str) -> bool {
         self.shared.open_questions().values().any(|asked| asked == address)
     }

@@ -129,7 +129,6 @@ pub struct PeerFigures {
 
 /// Whom a node trusts on the link, and what stands in the way.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct TrustReport {
     /// Ids of its link keys, first the one that signs.
     pub key_ids: Vec<String>,
@@ -167,19 +166,16 @@ pub trait Net {
 
     /// Whether lineages of data directories are to be compared with this node. On the link that holds once it has answered.
     /// A simulation turns it off, so that a planted loss of writes reaches its checker.
-    #[doc(hidden)]
     fn checks_lineage(&self, _node: NodeId) -> bool {
         false
     }
 
     /// The nodes of which a frame of the bulk lane has arrived in part. Their answers are slow, not lost.
-    #[doc(hidden)]
     fn bulk_senders(&self) -> Vec<NodeId> {
         Vec::new()
     }
 
     /// Whom this node trusts. Empty if the network authenticates nobody.
-    #[doc(hidden)]
     fn trust(&self) -> TrustReport {
         TrustReport::default()
     }

@@ -36,7 +36,6 @@ pub enum Certificates {
     /// allowed, because the operator has not asked for a link to other machines.
     LoopbackKey(PathBuf),
     /// A certificate that the node issues itself with the first link key in this file. A changed file is loaded again.
-    #[doc(hidden)]
     Key(PathBuf),
 }
 
@@ -89,7 +88,6 @@ pub enum TlsError {
         "{cert} is not signed by a CA in {ca}; install the ca.pem that was created together with the node certificates, \
          and not the one for clients"
     )]
-    #[doc(hidden)]
     OtherAuthority {
         /// File of the certificate.
         cert: PathBuf,
@@ -139,7 +137,6 @@ impl Certificates {
     ///
     /// # Errors
     /// [`TlsError`] with the first fault.
-    #[doc(hidden)]
     pub fn check(&self) -> Result<(), TlsError> {
         self.load()?.flaw.map_or(Ok(()), Err)
     }

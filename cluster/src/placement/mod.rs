@@ -156,7 +156,6 @@ pub fn plan_changes(
 }
 
 /// As [`plan_changes`], for a group in which a node that has no replica yet gets the id `new_id(node)`.
-#[doc(hidden)]
 pub fn plan_changes_with_ids(
     replicas: &[(ReplicaId, NodeId, Standing)],
     view: &MemberView,

@@ -22,7 +22,6 @@ impl Engine {
     /// # Errors
     ///
     /// [`LogError`] if a specification is invalid or the store fails. The caller ends the process.
-    #[doc(hidden)]
     pub fn found(&mut self, groups: Vec<(GroupSpec, u64, Stamp)>) -> Result<(), LogError> {
         let store = &**self.journal.store();
         let mut batch = Batch::default();

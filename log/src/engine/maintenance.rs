@@ -226,14 +226,12 @@ impl Engine {
     }
 
     /// Lets the next flush run [`Store::collect_garbage`]. It frees only the cuts that are written by then.
-    #[doc(hidden)]
     pub fn request_garbage_collection(&mut self, request: GarbageCollection) {
         self.cuts.collection = Some(request);
         self.cuts.has_garbage_left = false;
     }
 
     /// Whether the last garbage collection has left a part of its work to the next one.
-    #[doc(hidden)]
     pub fn has_garbage_left(&self) -> bool {
         self.cuts.has_garbage_left
     }

@@ -332,7 +332,6 @@ impl Engine {
 
     /// Reports whether a [`Bulk`] frame has arrived in part. Meanwhile requests are seldom repeated: on a thin link their answers
     /// are only waiting for their turn.
-    #[doc(hidden)]
     pub fn set_bulk_arriving(&mut self, is_arriving: bool) {
         self.transfers.is_frame_arriving = is_arriving;
     }
@@ -389,7 +388,6 @@ impl Engine {
     }
 
     /// The same, apart from a write that is due.
-    #[doc(hidden)]
     pub fn has_output(&self) -> bool {
         self.groups.is_any_busy()
             || self.released < self.writes.synced()

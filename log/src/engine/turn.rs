@@ -135,14 +135,12 @@ impl Engine {
     /// # Errors
     ///
     /// [`LogError`] if the store fails or a record is damaged. The caller ends the process.
-    #[doc(hidden)]
     pub fn track_lineage(&mut self) -> Result<(), LogError> {
         self.writes.lineage = Some(Lineage::load(&**self.journal.store(), self.seed)?);
         Ok(())
     }
 
     /// The lineage, after [`Engine::track_lineage`].
-    #[doc(hidden)]
     pub fn lineage_mut(&mut self) -> Option<&mut Lineage> {
         self.writes.lineage.as_mut()
     }

@@ -57,7 +57,6 @@ pub trait Store: Send + Sync {
 
     /// Frees the space of deleted entries, of old versions of the state and of the write-ahead log, where that is worth the
     /// writes and the disk has room for them. It is slow. Returns `false` if it has left a part to the next call.
-    #[doc(hidden)]
     fn collect_garbage(
         &self,
         _deleted: &[Range<'_>],
@@ -90,7 +89,6 @@ pub struct Range<'a> {
 }
 
 /// Request for [`Store::collect_garbage`].
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GarbageCollection {
     /// Bytes of the entries that are not deleted, before compression.

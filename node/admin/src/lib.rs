@@ -104,13 +104,11 @@ impl HttpServer {
     }
 
     /// The steps of its thread.
-    #[doc(hidden)]
     pub fn progress(&self) -> &Progress {
         &self.progress
     }
 
     /// Whether a load balancer that checks `/readyz` may still send clients.
-    #[doc(hidden)]
     pub fn has_balancers(&self) -> bool {
         self.balancers.sending(std::time::Instant::now()) > 0
     }
@@ -124,7 +122,6 @@ impl HttpServer {
     }
 
     /// As [`HttpServer::close`], but the caller waits for the thread.
-    #[doc(hidden)]
     pub fn begin_close(self) -> JoinHandle<io::Result<()>> {
         // An error means that the thread has ended. The join returns its error.
         let _ = self.stop.send(());

@@ -3,8 +3,7 @@
 use std::path::Path;
 
 /// Output of `holdfast cert key`: how the nodes use the file. `id` is the public name of the key.
-#[doc(hidden)]
-pub fn link_key_text(out: &Path, id: &str) -> String {
+pub(crate) fn link_key_text(out: &Path, id: &str) -> String {
     let file = out.display();
     format!(
         "Created the link key {id} in {file}. Copy the file to each machine, and run the same command on all of them:\n\n  \
@@ -14,7 +13,7 @@ pub fn link_key_text(out: &Path, id: &str) -> String {
 }
 
 /// Output of `holdfast cert new`: which files each node needs, and the settings that name them.
-pub fn cert_text(out: &Path, nodes: u16) -> String {
+pub(crate) fn cert_text(out: &Path, nodes: u16) -> String {
     let dir = out.display();
     let mut text = format!(
         "Created certificates for {nodes} nodes. Copy to each node its files, e.g. to /etc/holdfast/link:\n\n"
@@ -34,7 +33,7 @@ pub fn cert_text(out: &Path, nodes: u16) -> String {
 }
 
 /// Output of `holdfast cert server`: how a node and its clients use the files.
-pub fn server_cert_text(out: &Path) -> String {
+pub(crate) fn server_cert_text(out: &Path) -> String {
     let dir = out.display();
     format!(
         "The node uses {dir}/server.pem and {dir}/server.key:\n\n  \
@@ -46,7 +45,7 @@ pub fn server_cert_text(out: &Path) -> String {
 }
 
 /// Output of `holdfast cert client`: how the client uses the files.
-pub fn client_cert_text(out: &Path, name: &str) -> String {
+pub(crate) fn client_cert_text(out: &Path, name: &str) -> String {
     let dir = out.display();
     format!(
         "The client uses {dir}/{name}.pem and {dir}/{name}.key:\n\n  \

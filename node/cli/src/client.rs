@@ -112,7 +112,6 @@ impl ApiClient {
     }
 
     /// Replaces the result for `--json`, and returns the previous one.
-    #[doc(hidden)]
     pub fn set_result(&self, result: Value) -> Value {
         std::mem::replace(&mut self.result.lock().unwrap_or_else(PoisonError::into_inner), result)
     }
@@ -209,13 +208,11 @@ impl ApiClient {
     }
 
     /// Lets the person at the terminal, if there is one, confirm a change that does harm.
-    #[doc(hidden)]
     pub fn asking_on_a_terminal(self) -> Self {
         Self { asks: std::io::stdin().is_terminal() && std::io::stderr().is_terminal(), ..self }
     }
 
     /// The same for a process with or without `--json`.
-    #[doc(hidden)]
     pub fn printing_json(self, prints_json: bool) -> Self {
         Self { prints_json, ..self }
     }
@@ -358,7 +355,6 @@ impl ApiClient {
     ///
     /// # Errors
     /// [`CallError`] if there is no response, or if its status is not 2xx.
-    #[doc(hidden)]
     pub fn download(&self, path: &str) -> Result<impl Read + use<>, CallError> {
         self.stream(path, STREAM_SILENCE_MAX)
     }
@@ -386,7 +382,6 @@ impl ApiClient {
     }
 
     /// Sends a GET request, and decodes the body of the response.
-    #[doc(hidden)]
     pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, CallError> {
         self.decode(&self.call(Method::GET, path)?)
     }
@@ -428,7 +423,6 @@ impl ApiClient {
     }
 
     /// Creates or replaces something.
-    #[doc(hidden)]
     pub fn put(&self, path: &str, body: &Value) -> Result<Value, CallError> {
         self.send(Method::PUT, path, Some(body))
     }
@@ -443,7 +437,6 @@ impl ApiClient {
     }
 
     /// Tells the node that something goes on. That does no harm, so it is not checked.
-    #[doc(hidden)]
     pub fn renew(&self, path: &str) -> Result<Value, CallError> {
         self.decode_if_any(&self.exchange(self.request(Method::PUT, path), "{}".to_owned(), TOTAL_MAX)?)
     }
@@ -454,7 +447,6 @@ impl ApiClient {
     }
 
     /// The same with a time limit of its own.
-    #[doc(hidden)]
     pub fn post_within(&self, path: &str, body: &Value, total_max: Duration) -> Result<Value, CallError> {
         self.decode_if_any(&self.exchange(self.request(Method::POST, path), body.to_string(), total_max)?)
     }
@@ -548,7 +540,6 @@ impl ApiClient {
 ///
 /// # Errors
 /// [`CallError::File`] if the file cannot be used.
-#[doc(hidden)]
 pub fn tls_config(is_secure: bool, ca: Option<&Path>) -> Result<TlsConfig, CallError> {
     let roots = if is_secure { roots(ca)? } else { Vec::new() };
     Ok(TlsConfig::builder()

@@ -5,10 +5,10 @@ use std::path::Path;
 
 use clap::Command;
 
-pub use clap_complete::Shell;
+pub(crate) use clap_complete::Shell;
 
 /// The completion script of `command` for a shell.
-pub fn completions(mut command: Command, shell: Shell) -> Vec<u8> {
+pub(crate) fn completions(mut command: Command, shell: Shell) -> Vec<u8> {
     let name = command.get_name().to_owned();
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut command, name, &mut script);
@@ -19,7 +19,7 @@ pub fn completions(mut command: Command, shell: Shell) -> Vec<u8> {
 ///
 /// # Errors
 /// [`io::Error`] if the directory or a file cannot be written. The command prints it and ends.
-pub fn write_manual(command: Command, dir: &Path) -> io::Result<()> {
+pub(crate) fn write_manual(command: Command, dir: &Path) -> io::Result<()> {
     std::fs::create_dir_all(dir)?;
     clap_mangen::generate_to(command, dir)
 }

@@ -13,20 +13,19 @@ use commands::accounts::{AdminCommand, TokenCommand};
 use commands::integrations::IntegrationCommand;
 use commands::messages::{ClientsArgs, MessagesArgs, PublishArgs, TopicsArgs, TraceArgs};
 use commands::request::RequestArgs;
+use documents::Shell;
 
 pub use access::{AccessCommand, BlockCommand, RoleCommand, UserCommand};
-#[doc(hidden)]
 pub use api_args::{DATA_DIR_VARIABLE, DATA_DIRS};
-pub use cert_texts::{cert_text, client_cert_text, link_key_text, server_cert_text};
-pub use documents::{Shell, completions, write_manual};
 pub use import::{ImportCommand, MosquittoArgs};
 pub use placement::{MovesAction, PlacementCommand};
 pub use recovery::{BackupArgs, RecoverArgs};
-#[doc(hidden)]
 pub use recovery::{BackupCommand, RestoreArgs, SetAsideArgs};
 pub use start_args::StartArgs;
 pub use suggestions::with_suggestion;
 
+pub mod dispatch;
+pub mod output;
 mod access;
 mod cert_texts;
 mod documents;
@@ -35,18 +34,15 @@ mod placement;
 mod recovery;
 mod start_args;
 mod suggestions;
-#[doc(hidden)]
 pub mod help;
 pub mod passwd;
 pub mod commands;
 pub mod client;
 mod api_args;
-#[doc(hidden)]
 pub mod context;
 mod address;
 mod local_key;
 mod local_tls;
-#[doc(hidden)]
 pub mod tls_transport;
 mod silence;
 mod harm;
@@ -389,7 +385,6 @@ pub enum Command {
 #[derive(Debug, Subcommand)]
 pub enum CertCommand {
     /// Creates the link key, which admits nodes to a cluster; overwrites nothing
-    #[doc(hidden)]
     Key {
         /// File for the key
         #[arg(long, value_name = "FILE")]
@@ -465,13 +460,7 @@ fn client_name(text: &str) -> Result<String, &'static str> {
 
 /// Output of `holdfast version`. `storage_format` is the version of the layout on disk, `feature_level` the highest
 /// level that this version knows.
-pub fn version_text(storage_format: u32, feature_level: u32) -> String {
-    build_text(env!("CARGO_PKG_VERSION"), storage_format, feature_level)
-}
-
-/// As [`version_text`], with a version that may name the commit. Only the top crate knows the commit.
-#[doc(hidden)]
-pub fn build_text(version: &str, storage_format: u32, feature_level: u32) -> String {
+pub fn version_text(version: &str, storage_format: u32, feature_level: u32) -> String {
     let compiler =
         option_env!("HOLDFAST_RUSTC").unwrap_or(concat!(env!("CARGO_PKG_RUST_VERSION"), " or newer"));
     format!(
@@ -544,7 +533,7 @@ mod tests {
 
     #[test]
     fn version_names_the_storage_format() {
-        let text = version_text(3, 7);
+        let text = version_text(env!("CARGO_PKG_VERSION"), 3, 7);
         assert!(
             text.starts_with("holdfast 0.") && text.ends_with("storage format 3\nfeature level 7"),
             "{text}"

@@ -17,7 +17,6 @@ pub struct BackupArgs {
     pub out: PathBuf,
     /// The command, if it is not the backup itself.
     #[command(subcommand)]
-    #[doc(hidden)]
     pub command: Option<BackupCommand>,
     /// HTTP addresses of more nodes, which send their groups directly and not through the node of --http
     #[arg(long, value_name = "ADDR,...", value_delimiter = ',')]
@@ -25,7 +24,6 @@ pub struct BackupArgs {
     /// Size of the parts of an upload to S3, from 5MiB to 5GiB. One part is held in memory [default: 5MiB to 256MiB, by the size of the
     /// cluster's data]
     #[arg(long, value_name = "SIZE", value_parser = part_bytes)]
-    #[doc(hidden)]
     pub part_size: Option<usize>,
     /// The node whose data is copied
     #[command(flatten)]

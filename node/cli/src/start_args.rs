@@ -22,7 +22,6 @@ pub struct StartArgs {
     pub seeds: Option<String>,
     /// File with the key that admits nodes to the cluster; `holdfast cert key` creates it [default: none]
     #[arg(long, value_name = "FILE")]
-    #[doc(hidden)]
     pub link_key_file: Option<String>,
     /// MQTT over TCP. In every ADDR, a port alone means 127.0.0.1:PORT [default: 127.0.0.1:1883]
     #[arg(long, value_name = "ADDR,...")]

@@ -9,9 +9,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use holdfast_node::bootstrap::Node;
-use holdfast_node::config::{Config, ListenerKind, Sources};
 use libfuzzer_sys::fuzz_target;
 use sequence::{Bystanders, play};
+use holdfast_node_config::{Config, ListenerKind, Sources};
 
 #[allow(dead_code, reason = "the tests of the node use the rest")]
 #[path = "../../tests/common/client.rs"]

@@ -6,7 +6,6 @@ use holdfast_node_base::message::{Generation, PackedRecords, Record, Token};
 use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_channel::query::append::{Append, Writer};
 use holdfast_node_channel::query::publish_outcome::{PublishOutcome, PublishReply};
-use holdfast_node_ingress::{Admitted, AdmittedEntry};
 
 use crate::Hub;
 use crate::proposals::publishes::find_stored_tokens;
@@ -79,12 +78,6 @@ impl Hub {
             }
             serving.proposals.push_own_records(partition, records, reply);
         });
-    }
-
-    /// Answers a released query. Its sender is a program that embeds the broker, and has checked the record itself.
-    pub(crate) fn append_unchecked(&mut self, record: Record<'_>, writer: Writer, reply: PublishReply) {
-        let entry = AdmittedEntry::new(self.groups.route, Admitted::of_broker(record));
-        self.append(Append { entry, writer, reply });
     }
 }
 

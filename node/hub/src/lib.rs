@@ -143,13 +143,11 @@ impl Hub {
     }
 
     /// Number of the stages of reshapes that this node has seen begin. Each closes all boots.
-    #[doc(hidden)]
     pub fn reshape_stages(&self) -> u64 {
         self.groups.meta().reshapes().last.changes
     }
 
     /// Monotonic time at which the next renewal of the lease is due.
-    #[doc(hidden)]
     pub fn renewal_due_at(&self) -> Duration {
         self.lease.renew_at
     }
@@ -217,7 +215,6 @@ impl Hub {
     }
 
     /// As [`Hub::run`], and calls `turned` after each turn.
-    #[doc(hidden)]
     pub fn run_observed(mut self, turned: fn()) -> Result<(), HubError> {
         let mut requests = Vec::new();
         if self.maintenance.flush_on_thread {
@@ -237,7 +234,6 @@ impl Hub {
     }
 
     /// From now on the caller runs the writes of the log, and answers each with [`Request::Written`].
-    #[doc(hidden)]
     pub fn detach_writes(&mut self) -> mpsc::Receiver<LogWrite> {
         let (writer, writes) = mpsc::channel();
         self.groups.writer = Some(writer);
@@ -245,26 +241,22 @@ impl Hub {
     }
 
     /// Lets the commit interval follow the load, up to [`HubConfig::commit_interval`].
-    #[doc(hidden)]
     pub fn adapt_commit_interval(&mut self) {
         self.workers.interval.make_adaptive(&mut self.lockstep);
         set_commit_interval(self.workers.interval.wait_max());
     }
 
     /// Paces the rounds as if a fleet put so many records into each, for a simulation.
-    #[doc(hidden)]
     pub fn assume_fleet(&mut self, round_records: u64) {
         self.workers.interval.round_records_min = round_records;
     }
 
     /// Lets a sweep change so few sessions that a simulation needs several.
-    #[doc(hidden)]
     pub fn set_sweep_step(&mut self, sessions: u32) {
         self.maintenance.sweep_step = sessions;
     }
 
     /// Entries that the replicas of this node have applied, and queries that it has begun since its start.
-    #[doc(hidden)]
     pub fn entries_and_queries(&self) -> (u64, u64) {
         (self.groups.statuses().map(|status| status.applied.get()).sum(), self.peers.queries.sent.started)
     }

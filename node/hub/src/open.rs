@@ -159,7 +159,6 @@ impl OpenedHub {
     }
 
     /// The address that the cluster has stored for this node. `None` if it is the only member.
-    #[doc(hidden)]
     pub fn registered_address(&self) -> Option<String> {
         let groups = &self.hub.groups;
         // After a recovery the rows still name the lost nodes, and the members of the meta group do not.
@@ -169,7 +168,6 @@ impl OpenedHub {
     }
 
     /// Connects the Kafka thread, which gets its events in this mailbox. Returns its number among the workers.
-    #[doc(hidden)]
     pub fn connect_kafka(&mut self, inbox: Arc<Mailbox<Event>>) -> u32 {
         let Hub { workers, access, groups, kafka, integrations, .. } = &mut self.hub;
         // A single node has had turns already, whose topology nobody got.

@@ -7,10 +7,8 @@ use holdfast_cluster::link::{Frame, Incoming, Proposed};
 use holdfast_log::{GroupId, Message, NodeId};
 use holdfast_node_base::metrics::Direction;
 use holdfast_node_channel::kafka::{KafkaEvent, KafkaRequest};
-use holdfast_node_channel::query::append::Writer;
 use holdfast_node_channel::query::backup::BackupQuery;
-use holdfast_node_channel::query::publish_outcome::PublishOutcome;
-use holdfast_node_channel::query::{NodeAction, NodeRefusal, NodeReply, PublishedMessage, Query};
+use holdfast_node_channel::query::{NodeAction, NodeRefusal, NodeReply, Query};
 use holdfast_node_channel::{
     Event, MembersRequest, Refused, ReplyTo, Request, RetainedScan, ShareMessageKind,
 };
@@ -18,7 +16,6 @@ use holdfast_node_state::meta::{MetaKind, PlacementOp};
 use holdfast_node_state::session::op::Kind;
 use holdfast_node_time::ClockReport;
 use holdfast_node_time::millis;
-use tokio::sync::oneshot;
 
 use crate::access::quotas::QuotaView;
 use crate::delivery::barriers::{self, Waiter};
@@ -166,16 +163,6 @@ impl Hub {
         }
     }
 
-    fn publish_for_operator(&mut self, message: &PublishedMessage, reply: oneshot::Sender<PublishOutcome>) {
-        // The record needs the key of the cluster, which such a node may not have yet.
-        if self.serving.is_none() {
-            let _ = reply.send(PublishOutcome::NotServing);
-            return;
-        }
-        // No client has an empty client id, so No Local concerns nobody.
-        self.append_unchecked(message.record(self.groups.meta().publisher("")), Writer::Api, reply);
-    }
-
     fn scan_retained(&mut self, scan: RetainedScan) {
         if !crate::delivery::retained::is_at_statistics(&scan) {
             return crate::delivery::retained::send_page(self, scan);
@@ -221,7 +208,6 @@ impl Hub {
                 takeover::disconnect(self, client_id, forget, reply)
             }
             Query::ChangeSubscription(request) => subscription_changes::begin(self, request),
-            Query::Publish { message, reply } => self.publish_for_operator(&message, reply),
             Query::Append(append) => self.append(append),
             Query::Kafka(query) => self.workers.send_to_kafka(KafkaEvent::Query(query)),
             Query::DeadLetters(query) => crate::dead_letters::answer(self, query),

@@ -40,7 +40,6 @@ const ROUNDS_TIME_MAX: Duration = Duration::from_millis(5);
 
 impl Hub {
     /// Time until the next turn, if nothing arrives.
-    #[doc(hidden)]
     pub fn timeout(&self) -> Duration {
         self.agenda.next_at().map_or(TICK, |due| due.saturating_sub(self.clock.monotonic()).min(TICK))
     }

@@ -123,7 +123,6 @@ impl HistoryReader {
 
     /// Takes the place of [`HistoryReader::run`] in a simulation: each poll is one turn, and it never ends. It answers only
     /// the requests that read the log.
-    #[doc(hidden)]
     pub async fn run_in_turns(self) {
         let mut requests = Vec::new();
         let mut open = FuturesUnordered::new();

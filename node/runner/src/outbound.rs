@@ -15,8 +15,8 @@ use holdfast_node_integration::failure::{Failure, Steps};
 use holdfast_node_integration::sealing::{SEALED_PREFIX, SealingKey};
 use rustls::ClientConfig;
 
-pub use holdfast_node_integration::connection::addresses::AddressRules;
-pub use holdfast_node_integration::connection::connector::{Stream, StreamIo};
+use holdfast_node_integration::connection::addresses::AddressRules;
+use holdfast_node_integration::connection::connector::Stream;
 
 /// The address rules and secrets of a node. Clones share them.
 #[derive(Clone, Debug)]
@@ -50,19 +50,16 @@ impl Outbound {
     }
 
     /// The same for a node with or without `access.secrets_dir`.
-    #[doc(hidden)]
     pub fn with_secrets_dir(self, has_secrets_dir: bool) -> Self {
         Self { has_secrets_dir, ..self }
     }
 
     /// The same with the limits of this node for republished messages and replies.
-    #[doc(hidden)]
     pub fn with_message_limits(self, message_limits: MessageLimits) -> Self {
         Self { message_limits, ..self }
     }
 
     /// Whether `access.secrets_dir` is set.
-    #[doc(hidden)]
     pub fn has_secrets_dir(&self) -> bool {
         self.has_secrets_dir
     }

@@ -12,7 +12,6 @@ use crate::outbound::Outbound;
 
 pub use crate::http::HttpTarget;
 pub use crate::kafka::KafkaTarget;
-#[doc(hidden)]
 pub use crate::postgres::PostgresTarget;
 
 /// A target with its connections. The runner makes a new one for each epoch.
@@ -22,7 +21,6 @@ pub enum Target {
     /// A Kafka cluster.
     Kafka(Box<KafkaTarget>),
     /// A table of PostgreSQL.
-    #[doc(hidden)]
     Postgres(Box<PostgresTarget>),
 }
 

@@ -25,7 +25,6 @@ pub enum BackupError {
     TwoNodes,
     /// An archive or a directory cannot be written or read. The text says which, and what was tried.
     #[error("{what}")]
-    #[doc(hidden)]
     Location {
         /// The action that has failed.
         what: String,
@@ -40,7 +39,6 @@ pub enum BackupError {
     TwoClusters,
     /// The parts of the copy do not fit together.
     #[error("the cluster was reshaped during the backup; delete the copy, and try again")]
-    #[doc(hidden)]
     Reshaped,
     /// A group is on other nodes.
     #[error("no named node has {group}, which is on the nodes {nodes:?}; name one of them in --other-http")]

@@ -9,22 +9,18 @@ use holdfast_node_api::backup::BackupResult;
 use holdfast_node_cli::client::{ApiArgs, ApiClient};
 use serde_json::json;
 
-use crate::error_chain::chain;
 use archive::ArchiveWriter;
 use attempt::Attempt;
 use directory::NewDirectory;
 use download::{Copied, copy_all};
+use holdfast_node_base::error_chain::chain;
 use interrupt::COPY_GRACE;
 
 pub use error::BackupError;
-#[doc(hidden)]
 pub use interrupt::{catch_interrupts, is_interrupted};
-#[doc(hidden)]
 pub use location::Location;
-#[doc(hidden)]
 pub use restore::{restore, verify};
 pub use source::BackupSource;
-#[doc(hidden)]
 pub use summary::Summary;
 
 mod restore;
@@ -45,7 +41,6 @@ mod error;
 ///
 /// # Errors
 /// [`BackupError`] if one cannot be made. The first node is told that, if it is not the cause.
-#[doc(hidden)]
 pub fn connect(args: &ApiArgs, other_addresses: &[String]) -> Result<Vec<ApiClient>, BackupError> {
     // A list of addresses is probed, which takes seconds for each silent one.
     let client = |args: ApiArgs| interrupt::abandonable(COPY_GRACE, move || Ok(ApiClient::new(&args)?));
@@ -58,7 +53,6 @@ pub fn connect(args: &ApiArgs, other_addresses: &[String]) -> Result<Vec<ApiClie
 }
 
 /// Tells the cluster of a backup that has failed before it had a destination.
-#[doc(hidden)]
 pub fn report_failed_start(apis: &[ApiClient], cause: &str) {
     let result = BackupResult { destination: "nowhere".to_owned(), bytes: 0, error: Some(cause.to_owned()) };
     // The command prints the cause, which matters more than a failure of this report.
@@ -80,7 +74,6 @@ pub fn save(apis: &[ApiClient], dir: &Path) -> Result<String, BackupError> {
 ///
 /// # Errors
 /// As [`save`]. What was written of an archive lacks its end, and an upload is cancelled.
-#[doc(hidden)]
 pub fn save_to(apis: &[ApiClient], out: &Location) -> Result<Summary, BackupError> {
     // The copy has all secrets of the cluster.
     crate::umask::restrict_to_owner();

@@ -14,8 +14,9 @@ use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::integration::IntegrationQuery;
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_config::Config;
+use holdfast_node_integration::connection::addresses::AddressRules;
 use holdfast_node_integration::sealing::{KEY_BYTES_MIN, SealingKey};
-use holdfast_node_runner::outbound::{AddressRules, Outbound};
+use holdfast_node_runner::outbound::Outbound;
 use holdfast_node_runner::{RunnerContext, run_thread};
 use tokio::sync::{mpsc, watch};
 

@@ -15,8 +15,8 @@ use holdfast_node_config::{
     ClientCertificates, Config, HTTP_LISTENER, Listener, ListenerDescription, ListenerKind, ListenerTls,
     NodeDescription,
 };
-use holdfast_node_driver::transport::{PATH, TlsConfig, TransportConfig, WebSocketRules};
 use holdfast_node_kafka::ListenerConfig;
+use holdfast_node_transport::{PATH, TlsConfig, TransportConfig, WebSocketRules};
 use socket2::{Domain, Socket, TcpKeepalive, Type};
 
 use super::NodeError;

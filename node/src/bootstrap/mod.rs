@@ -61,13 +61,10 @@ use watchdog::Watchdog;
 
 pub use access::AccessFileError;
 pub use listeners::certificate_faults;
-pub use threads::Failed;
-// For simulations.
-#[doc(hidden)]
 pub use settings::{limits as storage_limits, settings as worker_settings};
+pub use threads::Failed;
 
-pub use crate::error_chain::chain;
-#[doc(hidden)]
+use holdfast_node_base::error_chain::chain;
 pub use {
     file_check::all_mistakes, file_check::file_faults, holdfast_node_driver::Channels as WorkerChannels,
     threads::ThreadHooks,
@@ -248,7 +245,6 @@ pub enum NodeError {
          seeds with the certificate {certificate}, run `holdfast set-aside --data-dir {path}` and start the node again. To let \
          the others join this node and its data instead, give it the certificate of node {node}"
     )]
-    #[doc(hidden)]
     RanAlone {
         /// The data directory.
         path: PathBuf,
@@ -265,7 +261,6 @@ pub enum NodeError {
     Stopped,
     /// The cluster has a new shape, which the data directory has now. This is no failure: the process has to start anew.
     #[error("the cluster has been reshaped; start this node again")]
-    #[doc(hidden)]
     Reshaped,
     /// The metrics recorder cannot be installed.
     #[error("cannot install the metrics: {0}")]
@@ -284,7 +279,6 @@ pub enum NodeError {
     Stalled(Duration),
     /// The node has stopped and synced its data, but these threads still run. The caller ends the process without its exit handlers.
     #[error("the node has stopped without waiting for threads that do not end: {0}")]
-    #[doc(hidden)]
     ThreadsLeft(String),
     /// A thread ended by a panic.
     #[error("the thread {0} panicked")]
@@ -335,7 +329,6 @@ impl Node {
     }
 
     /// As [`Node::start`], for a benchmark whose connections are in memory.
-    #[doc(hidden)]
     pub fn start_with(config: &Config, failed: Failed, hooks: ThreadHooks) -> Result<Self, NodeError> {
         Self::start_threads(
             config,

@@ -3,8 +3,8 @@
 use holdfast_log::RocksConfig;
 use holdfast_node_channel::read_thresholds::ReadThresholds;
 use holdfast_node_config::{Config, Fsync, HTTP_LISTENER};
+use holdfast_node_context::settings::Settings;
 use holdfast_node_hub::{PlacementSettings, StorageLimits};
-use holdfast_node_worker::worker::Settings;
 
 use super::tiny_sizes::TinySizes;
 

@@ -14,11 +14,12 @@ use std::path::Path;
 
 use holdfast_cluster::Identity;
 use holdfast_node_base::clock::{Clock, SystemClock};
+use holdfast_node_base::error_chain::chain;
 use holdfast_node_cli::MosquittoArgs;
 use holdfast_node_config::Config;
 use holdfast_node_import::mosquitto::{self, Settings};
 
-use crate::bootstrap::{certificate_faults, chain};
+use crate::bootstrap::certificate_faults;
 use groups::Groups;
 
 const SETTINGS: &str = "holdfast.toml";

@@ -9,7 +9,7 @@ use std::time::Duration;
 use holdfast_node_base::cluster_time::TlsDate;
 use holdfast_node_base::pem;
 use holdfast_node_config::{ClientCertificates, ClusterTls, ListenerTls};
-use holdfast_node_driver::transport::{ClientVerifier, TlsConfig, TlsFiles, limit_records};
+use holdfast_node_transport::{ClientVerifier, TlsConfig, TlsFiles, limit_records};
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::CertificateDer;
 use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};

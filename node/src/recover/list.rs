@@ -30,7 +30,6 @@ pub enum ListError {
         "the lists of nodes {0} and {1} have different groups, because one node has missed a reshape; \
          name that node in --lost, or merge the directories with --other-dir"
     )]
-    #[doc(hidden)]
     OtherShape(u64, u64),
     /// A node has two lists.
     #[error("node {0} has two lists")]

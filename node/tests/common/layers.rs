@@ -4,8 +4,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use holdfast_node::cluster::link::cert;
-use holdfast_node::driver::transport::{
+use holdfast_cluster::link::cert;
+use holdfast_node_transport::{
     Buffers, TlsConfig, TlsFiles, TransportConfig, TransportLayers, WebSocketRules,
 };
 use local_tls::tls_configs;

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use holdfast_node::clock::Clock;
+use holdfast_node_base::clock::Clock;
 
 /// Milliseconds since the start of the test.
 #[derive(Default)]

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use holdfast_node::channel::{Event, Request};
-use holdfast_node::log::MemoryStore;
-use holdfast_node::routing::Partition;
-use holdfast_node::worker::Outgoing;
+use holdfast_log::MemoryStore;
+use holdfast_node_base::routing::Partition;
+use holdfast_node_channel::{Event, Request};
+use holdfast_node_context::environment::Outgoing;
 
 use crate::subscribing::Fixture;
 use crate::wire::{Connect, Message};

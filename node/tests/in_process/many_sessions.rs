@@ -8,19 +8,26 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use holdfast_node::admin::{self, BrokerHandle, Hosts, HttpAccess, LiveReaders, PublishedMessage, Setup};
-use holdfast_node::channel::{
+use holdfast_cluster::link::SingleNodeNet;
+use holdfast_cluster::{FORMAT, Identity};
+use holdfast_log::{Config, RocksConfig, RocksStore};
+use holdfast_node_access::hosts::Hosts;
+use holdfast_node_admin::{ApiState as Setup, BrokerHandle, HttpAccess, LiveReaders};
+use holdfast_node_base::clock::Clock;
+use holdfast_node_base::feature::LEVEL;
+use holdfast_node_base::routing::Routing;
+use holdfast_node_channel::query::PublishedMessage;
+use holdfast_node_channel::query::Query;
+use holdfast_node_channel::query::append::{Append, Writer};
+use holdfast_node_channel::{
     ConnectionKey, Event, Mailbox, ReplyTo, Request, RetainedPosition, RetainedScan,
 };
-use holdfast_node::clock::Clock;
-use holdfast_node::cluster::link::SingleNodeNet;
-use holdfast_node::cluster::{FORMAT, Identity};
-use holdfast_node::hub::{self, Hub, HubConfig, StorageLimits};
-use holdfast_node::log::{Config, RocksConfig, RocksStore};
-use holdfast_node::routing::Routing;
-use holdfast_node::state::meta::{ClusterKey, LEVEL};
-use holdfast_node::state::session::op::{Attach, Detach, Kind, Subscribe};
-use holdfast_node::state::session::record::{NEVER, Owner, Position, Subscription, Will};
+use holdfast_node_hub as hub;
+use holdfast_node_hub::{Hub, HubConfig, StorageLimits};
+use holdfast_node_ingress::{Admitted, AdmittedEntry};
+use holdfast_node_state::meta::ClusterKey;
+use holdfast_node_state::session::op::{Attach, Detach, Kind, Subscribe};
+use holdfast_node_state::session::record::{NEVER, Owner, Position, Subscription, Will};
 use nix::time::{ClockId, clock_gettime};
 
 use crate::clock::TestClock;
@@ -80,7 +87,7 @@ impl Bench {
                 retained_cache_bytes: u64::MAX,
             },
             replicas: 1,
-            placement: holdfast_node::hub::PlacementSettings {
+            placement: holdfast_node_hub::PlacementSettings {
                 zone: None,
                 replace_after: Duration::MAX,
                 bytes_per_second: 1,
@@ -194,12 +201,12 @@ impl Bench {
             access: HttpAccess::default(),
             tls: None,
             backup: Arc::default(),
-            monitor: admin::Monitor::default(),
+            monitor: holdfast_node_admin::Monitor::default(),
             live: LiveReaders::default(),
             integrations: Arc::default(),
             removals: Default::default(),
         };
-        let server = admin::open(listener, setup).expect("a server");
+        let server = holdfast_node_admin::open(listener, setup).expect("a server");
         let address = server.address();
         let asking = std::thread::spawn(move || ask(address));
         let mut longest = Duration::ZERO;
@@ -351,7 +358,8 @@ fn searches_of_the_retained_topics_take_turns_and_find_everything() {
             is_silent: false,
         };
         let reply = tokio::sync::oneshot::channel().0;
-        bench.requests.push(Request::Query(admin::Query::Publish { message: Box::new(message), reply }));
+        let entry = AdmittedEntry::new(bench.route, Admitted::of_broker(message.record(0)));
+        bench.requests.push(Request::Query(Query::Append(Append { entry, writer: Writer::Api, reply })));
     }
     (0..20).for_each(|_| _ = bench.turn());
     let search = |slot, after| {

@@ -5,17 +5,20 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
-use holdfast_node::channel::{
+use holdfast_node_base::message::PackedRecords;
+use holdfast_node_base::metrics::Counters;
+use holdfast_node_base::routing::{Partition, Routing};
+use holdfast_node_channel::shared_state::{LeaderView, SharedState};
+use holdfast_node_channel::{
     ConnectionKey, Event, PublishBatch, Qos0Batch, Refused, ReplyTo, Request, RetainedPage,
 };
-use holdfast_node::message::PackedRecords;
-use holdfast_node::metrics::Counters;
-use holdfast_node::routing::{Partition, Routing};
-use holdfast_node::shared_state::{LeaderView, SharedState};
-use holdfast_node::state::changes::Changes;
-use holdfast_node::state::session::op::Kind;
-use holdfast_node::state::session::{Outcome, Sessions};
-use holdfast_node::worker::{Now, Outgoing, Settings, Worker, WorkerContext, WorkerCounters};
+use holdfast_node_context::counters::WorkerCounters;
+use holdfast_node_context::environment::{Now, Outgoing, WorkerContext};
+use holdfast_node_context::settings::Settings;
+use holdfast_node_state::changes::Changes;
+use holdfast_node_state::session::op::Kind;
+use holdfast_node_state::session::{Outcome, Sessions};
+use holdfast_node_worker::worker::Worker;
 
 use crate::wire::{self, Connect, Message};
 
@@ -46,7 +49,7 @@ impl Fixture {
         };
         let mut worker =
             Worker::new(context, Arc::new(Settings::default()), WorkerCounters::new(Counters::new()));
-        worker.now = Now { monotonic: 1_000, wall: 50_000 };
+        worker.now = Now { monotonic: 1_000, group: 50_000 };
         let key = worker.accept("127.0.0.1:9".parse().expect("an address"));
         let mut fixture =
             Self { worker, sessions: Sessions::new(1), route, shared, key, reported: Vec::new() };
@@ -255,13 +258,13 @@ fn qos_0_that_was_routed_before_a_connect_is_not_for_the_session_that_it_began()
     assert_eq!(fixture.received()[0], wire::SUBACK);
     let connected = fixture.worker.now;
     assert!(
-        !fixture.receives_qos0(&batches[0].records, connected.wall - 1),
+        !fixture.receives_qos0(&batches[0].records, connected.group - 1),
         "it was for whoever was there then"
     );
-    assert!(fixture.receives_qos0(&batches[0].records, connected.wall));
+    assert!(fixture.receives_qos0(&batches[0].records, connected.group));
     // No message is in transit for so long: the clock of its router must be wrong.
-    fixture.worker.now = Now { monotonic: connected.monotonic + 10_000, wall: connected.wall + 10_000 };
-    assert!(fixture.receives_qos0(&batches[0].records, connected.wall - 1));
+    fixture.worker.now = Now { monotonic: connected.monotonic + 10_000, group: connected.group + 10_000 };
+    assert!(fixture.receives_qos0(&batches[0].records, connected.group - 1));
 }
 
 impl Fixture {

@@ -9,17 +9,20 @@ use std::sync::atomic::AtomicUsize;
 use aws_lc_rs::{digest, hmac, pbkdf2};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use holdfast_node::access::{
+use holdfast_node_access::{
     Credential, CredentialId, FoundCredential, Mechanism, Policy, ScramKeys, Secrets, Stored, StoredDocument,
 };
-use holdfast_node::channel::{ConnectionKey, Event, Request};
-use holdfast_node::metrics::Counters;
-use holdfast_node::routing::Routing;
-use holdfast_node::shared_state::SharedState;
-use holdfast_node::state::changes::Changes;
-use holdfast_node::state::session::op::Kind;
-use holdfast_node::state::session::{Outcome, Sessions};
-use holdfast_node::worker::{Now, Outgoing, Settings, Worker, WorkerContext, WorkerCounters};
+use holdfast_node_base::metrics::Counters;
+use holdfast_node_base::routing::Routing;
+use holdfast_node_channel::shared_state::SharedState;
+use holdfast_node_channel::{ConnectionKey, Event, Request};
+use holdfast_node_context::counters::WorkerCounters;
+use holdfast_node_context::environment::{Now, Outgoing, WorkerContext};
+use holdfast_node_context::settings::Settings;
+use holdfast_node_state::changes::Changes;
+use holdfast_node_state::session::op::Kind;
+use holdfast_node_state::session::{Outcome, Sessions};
+use holdfast_node_worker::worker::Worker;
 
 use crate::wire::{self, Connect};
 
@@ -57,7 +60,7 @@ impl Fixture {
         };
         let mut worker =
             Worker::new(context, Arc::new(Settings::default()), WorkerCounters::new(Counters::new()));
-        worker.now = Now { monotonic: 1_000, wall: 50_000 };
+        worker.now = Now { monotonic: 1_000, group: 50_000 };
         let key = worker.accept("127.0.0.1:9".parse().expect("an address"));
         let keys = |mechanism| ScramKeys::of_password(mechanism, b"kelp").expect("random numbers");
         let credential = Credential { scram: Mechanism::ALL.map(keys).to_vec(), ..Credential::default() };

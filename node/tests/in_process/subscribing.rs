@@ -5,17 +5,22 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use holdfast_node::channel::{ConnectionKey, Event, Mailbox, ReadRequest, Request};
-use holdfast_node::cluster::link::SingleNodeNet;
-use holdfast_node::cluster::{FORMAT, Identity};
-use holdfast_node::hub::{self, HubConfig, OpenedHub, StorageLimits};
-use holdfast_node::log::{Config, MemoryStore};
-use holdfast_node::log_reader::LogReader;
-use holdfast_node::metrics::Counters;
-use holdfast_node::routing::Partition;
-use holdfast_node::state::meta::{ClusterKey, LEVEL};
-use holdfast_node::state::session::op::Kind;
-use holdfast_node::worker::{Now, Outgoing, Settings, Worker, WorkerContext, WorkerCounters};
+use holdfast_cluster::link::SingleNodeNet;
+use holdfast_cluster::{FORMAT, Identity};
+use holdfast_log::{Config, MemoryStore};
+use holdfast_node_base::feature::LEVEL;
+use holdfast_node_base::metrics::Counters;
+use holdfast_node_base::routing::Partition;
+use holdfast_node_channel::{ConnectionKey, Event, Mailbox, ReadRequest, Request};
+use holdfast_node_context::counters::WorkerCounters;
+use holdfast_node_context::environment::{Now, Outgoing, WorkerContext};
+use holdfast_node_context::settings::Settings;
+use holdfast_node_hub as hub;
+use holdfast_node_hub::{HubConfig, OpenedHub, StorageLimits};
+use holdfast_node_reader::LogReader;
+use holdfast_node_state::meta::ClusterKey;
+use holdfast_node_state::session::op::Kind;
+use holdfast_node_worker::worker::Worker;
 
 use crate::clock::TestClock;
 use crate::wire::{self, Connect, Message, Packet};
@@ -111,7 +116,7 @@ impl Fixture {
     pub(crate) fn wait_until(&mut self, until: u64) {
         loop {
             let now = self.clock.0.fetch_add(50, Ordering::Relaxed) + 50;
-            self.worker.now = Now { monotonic: now, wall: 1_700_000_000_000 + now };
+            self.worker.now = Now { monotonic: now, group: 1_700_000_000_000 + now };
             self.worker.tick(|_| false);
             self.pass();
             if now >= until {
@@ -201,7 +206,7 @@ pub(crate) fn plan(
             retained_cache_bytes: u64::MAX,
         },
         replicas: 1,
-        placement: holdfast_node::hub::PlacementSettings {
+        placement: holdfast_node_hub::PlacementSettings {
             zone: None,
             replace_after: Duration::MAX,
             bytes_per_second: 1,

@@ -31,9 +31,7 @@ mod state_machine_safety;
 mod will_once;
 
 pub use excerpt::{excerpt, lines};
-#[doc(hidden)]
 pub use excuses::Excuses;
-#[doc(hidden)]
 pub use progress::progress;
 
 /// A violation of a promise.
@@ -63,7 +61,6 @@ pub struct Promise {
 /// Liveness promises: something happens eventually. A history that ended early cannot show a violation of them.
 const LIVENESS: [&str; 4] = ["acked_is_delivered", "retained_converges", "shared_loses_none", "will_once"];
 /// Promises whose checkers need events that only simulations record.
-#[doc(hidden)]
 pub const SIMULATED_ONLY: [&str; 2] = ["order_per_connection", "shared_key_order"];
 
 impl Promise {
@@ -193,7 +190,6 @@ pub fn all(history: &History) -> Vec<Violation> {
 }
 
 /// Counts the messages that came out of order, by what excuses that.
-#[doc(hidden)]
 pub fn order_excuses(history: &History) -> Excuses {
     let mut excuses = Excuses::default();
     order_per_publisher::judge(history, &mut excuses);

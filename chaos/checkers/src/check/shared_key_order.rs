@@ -4,8 +4,8 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use holdfast_node::log::GroupId;
-use holdfast_node::routing::{META, Partition};
+use holdfast_log::GroupId;
+use holdfast_node_base::routing::{META, Partition};
 
 use super::excuses::{Excuse, Excuses};
 use super::order_facts::{Inversion, OrderFacts};

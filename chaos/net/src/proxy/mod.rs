@@ -67,7 +67,6 @@ impl Proxy {
     }
 
     /// Closes the fronts of these nodes, and opens others. Returns the addresses of all nodes.
-    #[doc(hidden)]
     pub fn change_fronts(&self, nodes: &[usize]) -> Vec<SocketAddr> {
         for front in nodes.iter().flat_map(|node| &self.alternatives[*node]) {
             front.is_open.fetch_not(Ordering::Relaxed);

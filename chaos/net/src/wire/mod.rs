@@ -3,10 +3,8 @@
 //! It validates everything that it reads, but can encode only what the workloads send. It shares no code with the
 //! broker's codec.
 
-#[doc(hidden)]
 pub use decode::packet_len;
 pub use decode::{Packet, ProtocolError, take};
-#[doc(hidden)]
 pub use encode::subscribe_from;
 pub use encode::{
     Connect, Login, Publish, Will, ack, connect, connect_limited, connect_with, disconnect, ping, publish,

@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use holdfast_chaos_net::proxy::Bandwidth;
 
 use self::loads::Load;
 use self::network::{Network, ProxiedCluster};
@@ -19,7 +20,6 @@ use self::returning::Absence;
 use self::row::Row;
 use crate::broker::find_holdfast;
 use crate::cluster::ClusterConfig;
-use crate::proxy::Bandwidth;
 
 /// Bytes of a megabyte.
 const MB: f64 = 1e6;

@@ -5,9 +5,10 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use holdfast_chaos_net::proxy::{Bandwidth, Proxy, Rule, Traffic};
+use holdfast_chaos_net::seed::Seed;
+
 use crate::cluster::{Cluster, ClusterConfig, Node, wait_for_preferred_leaders};
-use crate::proxy::{Bandwidth, Proxy, Rule, Traffic};
-use crate::seed::Seed;
 
 /// Time that the nodes have to serve, and to place their leaders.
 pub(super) const SETUP_TIMEOUT: Duration = Duration::from_secs(120);

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use holdfast_node::admin::Query;
-use holdfast_node::log::{Continuation, NodeId, Recovery, Store};
-use holdfast_node::routing::META;
-use holdfast_node::state::meta::ReshapePlan;
+use holdfast_log::{Continuation, NodeId, Recovery, Store};
+use holdfast_node_base::routing::META;
+use holdfast_node_channel::query::Query;
+use holdfast_node_state::meta::reshape::ReshapePlan;
 use tokio::sync::oneshot;
 
 use super::super::host::Presence;

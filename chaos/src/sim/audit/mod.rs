@@ -9,8 +9,9 @@ mod changes;
 mod site;
 
 use holdfast_chaos_checkers::check::Violation;
-use holdfast_node::config::Fault;
-use holdfast_node::log::Offset;
+use holdfast_chaos_net::seed::Seed;
+use holdfast_log::Offset;
+use holdfast_node_base::fault::Fault;
 
 use self::site::SimSite;
 use super::Sim;
@@ -19,7 +20,6 @@ use super::scenario::Scenario;
 use super::world::World;
 use crate::audit::{Auditor, Questions, Site};
 use crate::rows;
-use crate::seed::Seed;
 
 /// Added to the seed, to get another random stream.
 const STREAM: u64 = 0x6175_6469;

@@ -6,10 +6,15 @@ use std::time::Duration;
 
 use holdfast_chaos_checkers::history::Message;
 use holdfast_chaos_checkers::readers::{Backlog, Listing, Trace};
-use holdfast_node::admin::{CursorQuestion, Query, SessionStatus, StatusQuery};
-use holdfast_node::history::{
-    HistoryCursor, HistoryFilter, HistoryQuery, HistoryReply, HistoryRequest, LoggedMessage, MatchRange,
+use holdfast_chaos_net::seed::Seed;
+use holdfast_chaos_net::wire;
+use holdfast_chaos_net::wire::Level;
+use holdfast_node_base::logged_message::LoggedMessage;
+use holdfast_node_channel::history::{
+    HistoryCursor, HistoryFilter, HistoryQuery, HistoryReply, HistoryRequest, MatchRange,
 };
+use holdfast_node_channel::query::Query;
+use holdfast_node_channel::query::status::{CursorQuestion, SessionStatus, StatusQuery};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::super::client::{Client, Role};
@@ -17,8 +22,6 @@ use super::super::node::Node;
 use super::super::several_nodes;
 use super::super::world::World;
 use crate::audit::{Reply, Site};
-use crate::seed::Seed;
-use crate::wire::{self, Level};
 use crate::workload::payload;
 
 /// Longest wait for one event, in microseconds.
@@ -134,7 +137,7 @@ impl<'a> SimSite<'a> {
 /// Partition and next offset of each replica.
 fn replica_ends(world: &World) -> impl Iterator<Item = (usize, u64)> {
     world.hosts.iter().filter_map(|host| host.node.as_ref()).flat_map(|node| {
-        let end = |partition: holdfast_node::routing::Partition| {
+        let end = |partition: holdfast_node_base::routing::Partition| {
             Some((partition.index(), node.reader.bounds(partition.group())?.1.get()))
         };
         node.route.all_partitions().filter_map(end)

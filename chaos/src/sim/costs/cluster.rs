@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_node::admin::Query;
-use holdfast_node::worker::Settings;
+use holdfast_chaos_net::seed::Seed;
+use holdfast_node_channel::query::Query;
+use holdfast_node_context::settings::Settings;
 
-use crate::seed::Seed;
 use crate::sim::clock::Time;
 use crate::sim::host::Host;
 use crate::sim::net::{NetworkSettings, SimNetwork};

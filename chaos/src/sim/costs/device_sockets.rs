@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use holdfast_chaos_load::device_fleet::{DeviceFleet, DeviceSockets};
+use holdfast_chaos_net::wire;
+use holdfast_chaos_net::wire::{Connect, Level};
 
 use super::cluster::Cluster;
 use crate::sim::socket::Socket;
-use crate::wire::{self, Connect, Level};
 
 pub(super) struct SimSockets {
     pub(super) cluster: Cluster,

@@ -67,7 +67,8 @@ pub struct CostsArgs {
 }
 
 fn time_up_to<const MS_MAX: u64>(text: &str) -> Result<Duration, String> {
-    let time = holdfast_node::config::duration(text).filter(|time| *time <= Duration::from_millis(MS_MAX));
+    let time =
+        holdfast_node_base::units::duration(text).filter(|time| *time <= Duration::from_millis(MS_MAX));
     time.ok_or_else(|| format!("expected a time from 0s to {MS_MAX}ms"))
 }
 

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use holdfast_chaos_load::Habits;
 use holdfast_chaos_load::device_fleet::{DeviceFleet, FleetPlan, Pace};
+use holdfast_chaos_net::wire::Level;
 
 use super::cluster::{Cluster, ClusterPlan, PHASE_MICROS_MAX, STEP_MICROS};
 use super::device_sockets::SimSockets;
 use crate::sim::node::Node;
 use crate::sim::node_config::{FixedTiming, REPLICAS};
-use crate::wire::Level;
 
 /// A step under load. It is as long as the delay of the network.
 const LOAD_STEP_MICROS: u64 = 200;
@@ -23,7 +23,6 @@ const IN_FLIGHT_MAX: usize = 100;
 const OPENING_PER_NODE_MAX: usize = 1_000;
 
 /// Durable devices that send QoS 1 messages to random partners on a simulated cluster.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct OpenLoad {
     /// Number of nodes, at least three.
@@ -51,7 +50,6 @@ pub struct OpenLoad {
 }
 
 /// The work of all nodes together for 1,000 messages.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct LoadCounts {
     /// Proposals that went to a leader on another node.

@@ -1,9 +1,11 @@
 //! Devices that all do the same at the same time, and the full load of a few pairs.
 
+use holdfast_chaos_net::wire;
+use holdfast_chaos_net::wire::{Ack, Connect, Level, Packet, Publish};
+
 use super::cluster::{Cluster, PHASE_MICROS, PHASE_MICROS_MAX, STEP_MICROS};
 use crate::sim::node::Node;
 use crate::sim::socket::Socket;
-use crate::wire::{self, Ack, Connect, Level, Packet, Publish};
 
 /// Steps over which the devices of a phase begin.
 const ARRIVAL_STEPS: usize = 10;

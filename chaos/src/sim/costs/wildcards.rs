@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use holdfast_chaos_net::wire;
+use holdfast_chaos_net::wire::{Ack, Connect, Level, Packet, Publish};
+
 use super::cluster::{Cluster, ClusterPlan};
 use crate::sim::node_config::FixedTiming;
 use crate::sim::socket::Socket;
-use crate::wire::{self, Ack, Connect, Level, Packet, Publish};
 
 const NODES: usize = 6;
 const PARTITIONS: u16 = 12;

@@ -2,21 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_node::access::{BlockKind, CredentialId};
-use holdfast_node::state::access::{AccessChange, AccessKind, CREDENTIALS_IN_USE, PASSWORDLESS_IN_USE};
+use holdfast_chaos_checkers::history::EventKind;
+use holdfast_chaos_net::seed::Seed;
+use holdfast_node_access::{BlockKind, CredentialId};
+use holdfast_node_state::access::{AccessChange, AccessKind, CREDENTIALS_IN_USE, PASSWORDLESS_IN_USE};
 use serde_json::{Value, json};
 
 use super::changes::{Change, Changes};
 use super::giving_up::GivingUp;
 use super::retries::Retries;
 use super::stops::Stops;
-use crate::seed::Seed;
 use crate::sim::Sim;
 use crate::sim::client::Role;
 use crate::sim::features::{COLLECTOR, DELAYER, Feature, Features, OLD_DEVICE, RULED, mount_point_of};
 use crate::sim::ledger::Condition;
 use crate::sim::world::World;
-use holdfast_chaos_checkers::history::EventKind;
 
 /// Added to the seed, to get another random stream.
 const STREAM: u64 = 0x6163_7473;

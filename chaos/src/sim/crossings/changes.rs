@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use holdfast_node::admin::{AccessError, ChangeResult, Query};
-use holdfast_node::state::access::{AccessChange, AccessKind, AccessOp, AccessOutcome};
+use holdfast_node_channel::query::{AccessError, ChangeResult, Query};
+use holdfast_node_state::access::{AccessChange, AccessKind, AccessOp, AccessOutcome};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use crate::sim::ledger::Condition;

@@ -4,16 +4,16 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_node::admin::{Query, ResetOutcome};
+use holdfast_chaos_checkers::history::EventKind;
+use holdfast_chaos_net::seed::Seed;
+use holdfast_node_channel::query::{Query, ResetOutcome};
 use tokio::sync::oneshot;
 
 use super::changes::{ANSWER_MICROS_MAX, ask};
-use crate::seed::Seed;
 use crate::sim::client::{Client, Role};
 use crate::sim::features::COLLECTOR;
 use crate::sim::ledger::Condition;
 use crate::sim::world::World;
-use holdfast_chaos_checkers::history::EventKind;
 
 #[derive(Default)]
 pub(super) struct GivingUp {

@@ -17,7 +17,8 @@ mod changes;
 #[cfg(test)]
 mod tests;
 
-use holdfast_node::admin::{PageQuery, Query};
+use holdfast_node_api::page::PageQuery;
+use holdfast_node_channel::query::Query;
 
 use super::client::{Client, Role};
 use super::faults::FaultRates;

@@ -2,18 +2,21 @@
 
 use std::time::Duration;
 
-use holdfast_node::admin::{IntegrationQuery, PublishOutcome, Query};
-use holdfast_node::integration::dead_letter::encode_shared_retry;
-use holdfast_node::log::Offset;
-use holdfast_node::message::records;
+use holdfast_chaos_checkers::history::Message;
+use holdfast_log::Offset;
+use holdfast_node_base::message::records;
+use holdfast_node_channel::query::Query;
+use holdfast_node_channel::query::append::{Append, Writer};
+use holdfast_node_channel::query::publish_outcome::PublishOutcome;
+use holdfast_node_ingress::AdmittedEntry;
+use holdfast_node_integration::dead_letter::encode_shared_retry;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
-use super::changes::ask;
+use super::changes::any_serving_node;
 use crate::sim::consumer::parse_dead_letter;
 use crate::sim::ledger::Retry;
 use crate::sim::node::Node;
 use crate::sim::world::World;
-use holdfast_chaos_checkers::history::Message;
 
 /// Size of one read from the log, in bytes.
 const READ_BYTES: u64 = 1 << 20;
@@ -48,7 +51,10 @@ impl Retries {
             }
             job.retry = Retry::Requested;
             let (reply, outcome) = oneshot::channel();
-            ask(world, Query::Integration(IntegrationQuery::Publish { record: retry, reply }));
+            if let Some(node) = any_serving_node(world) {
+                let entry = AdmittedEntry::of_broker(node.route, &retry);
+                node.ask(Query::Append(Append { entry, writer: Writer::Reader, reply }));
+            }
             self.0.push(OpenRetry { share, message, asked: world.recorder.at(), outcome });
         }
     }

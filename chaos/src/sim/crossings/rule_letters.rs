@@ -4,10 +4,12 @@
 
 use std::time::Duration;
 
-use holdfast_node::admin::{LetterOffsets, LetterQuery, Query};
-use holdfast_node::history::{
-    HistoryCursor, HistoryError, HistoryFilter, HistoryPage, HistoryQuery, HistoryRequest, LoggedMessage,
+use holdfast_node_base::logged_message::LoggedMessage;
+use holdfast_node_channel::history::{
+    HistoryCursor, HistoryError, HistoryFilter, HistoryPage, HistoryQuery, HistoryRequest,
 };
+use holdfast_node_channel::query::Query;
+use holdfast_node_channel::query::dead_letters::{LetterOffsets, LetterQuery};
 
 use super::questions::answer;
 use crate::sim::consumer::{RULE_LETTERS, parse_rule_letter};

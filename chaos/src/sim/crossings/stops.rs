@@ -4,11 +4,11 @@
 //! hand over the leaders -> accept no more clients, and close the connections -> exit, with all writes kept
 //! ```
 
-use holdfast_node::admin::Query;
+use holdfast_chaos_checkers::history::EventKind;
+use holdfast_node_channel::query::Query;
 use tokio::sync::oneshot;
 
 use crate::sim::world::World;
-use holdfast_chaos_checkers::history::EventKind;
 
 /// Longest time of each phase, and of the pause before the next start, in microseconds.
 const PHASE_MICROS_MAX: u64 = 1_000_000;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use holdfast_node::log::Offset;
-use holdfast_node::message::records;
+use holdfast_log::Offset;
+use holdfast_node_base::message::records;
 
 use crate::sim::node::Node;
 

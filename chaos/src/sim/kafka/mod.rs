@@ -7,8 +7,8 @@ mod checker;
 use std::pin::Pin;
 use std::task::{Context, Waker};
 
-use holdfast_node::admin::Query;
-use holdfast_node::state::access::{AccessChange, AccessKind, AccessOp};
+use holdfast_node_channel::query::Query;
+use holdfast_node_state::access::{AccessChange, AccessKind, AccessOp};
 
 use super::faults::FaultRates;
 use super::world::World;

@@ -84,7 +84,7 @@ impl Bandwidth {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_node::cluster::link::Lane;
+    use holdfast_cluster::link::Lane;
 
     use super::*;
 

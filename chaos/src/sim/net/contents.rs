@@ -1,6 +1,6 @@
 //! Counts what the frames between nodes contain.
 
-use holdfast_node::cluster::link::Frame;
+use holdfast_cluster::link::Frame;
 use prost::Message;
 
 /// First byte of an application frame that is a message to the hub.

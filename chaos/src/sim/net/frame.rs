@@ -1,7 +1,7 @@
 //! A frame between the hub of its sender and the network.
 
 use bytes::Bytes;
-use holdfast_node::cluster::link::Lane;
+use holdfast_cluster::link::Lane;
 
 /// An encoded frame with its lane.
 pub(super) struct OutgoingFrame {

@@ -3,11 +3,11 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use holdfast_node::cluster::link::{QUEUES, SendError};
+use holdfast_chaos_net::seed::Seed;
+use holdfast_cluster::link::{QUEUES, SendError};
 
 use super::frame::OutgoingFrame;
 use super::send_queues::SendQueues;
-use crate::seed::Seed;
 
 /// Longest time until a lost frame is sent again, in microseconds. Its lane waits for it.
 const RESENT_MICROS: u64 = 300_000;

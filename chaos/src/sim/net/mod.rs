@@ -20,18 +20,19 @@ mod contents;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use holdfast_node::cluster::link::{Frame, Incoming, Lane, Net, Peer, Reply, SendError};
-use holdfast_node::log::NodeId;
+use holdfast_cluster::link::{Frame, Incoming, Lane, Net, Peer, Reply, SendError};
+use holdfast_log::NodeId;
+
+use bandwidth::{Bandwidth, Departure};
+use contents::FrameContents;
+use frame::OutgoingFrame;
+use holdfast_chaos_net::seed::Seed;
+use link::{Degradation, Link};
 
 use super::clock::Time;
 use super::disk::SimDisk;
 use super::durability;
 use super::raft::LeaderSightings;
-use crate::seed::Seed;
-use bandwidth::{Bandwidth, Departure};
-use contents::FrameContents;
-use frame::OutgoingFrame;
-use link::{Degradation, Link};
 
 pub(super) use link::FrameCounts;
 
@@ -364,7 +365,7 @@ impl State {
         }
         self.leaders.on_frame(from, frame);
         let of_raft = match frame {
-            Frame::App(bytes) => holdfast_node::hub::is_node_heartbeat(bytes),
+            Frame::App(bytes) => holdfast_node_hub::is_node_heartbeat(bytes),
             other => matches!(other, Frame::Raft(_)),
         };
         let bytes = frame.encode().map_err(|_| SendError::TooLarge)?.slice(LENGTH_BYTES..);

@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 
-use holdfast_node::cluster::link::{Lane, QUEUES, SendError};
+use holdfast_cluster::link::{Lane, QUEUES, SendError};
 
 use super::frame::OutgoingFrame;
 

@@ -9,12 +9,13 @@ use std::time::Duration;
 
 pub(super) use self::thresholds::{Past, variables};
 
+use holdfast_chaos_net::seed::Seed;
+
 use self::site::StormSite;
 use super::context::StormContext;
 use super::health::HealthWatch;
 use super::side_client::is_running;
 use crate::audit::{Auditor, Questions, Site};
-use crate::seed::Seed;
 use crate::workload::recorder::Signals;
 
 /// Time between two messages of a patient client.

@@ -7,15 +7,16 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use holdfast_chaos_checkers::history::Message;
 use holdfast_chaos_checkers::readers::{Backlog, Listing, Trace};
-use holdfast_node::clock::parse_rfc_3339;
+use holdfast_chaos_net::client::Client;
+use holdfast_chaos_net::seed::Seed;
+use holdfast_chaos_net::wire;
+use holdfast_chaos_net::wire::{Connect, Level};
+use holdfast_node_base::clock::parse_rfc_3339;
 use serde_json::Value;
 
 use super::super::api::escaped;
 use super::super::context::StormContext;
 use crate::audit::{Reply, Site};
-use crate::client::Client;
-use crate::seed::Seed;
-use crate::wire::{self, Connect, Level};
 use crate::workload::payload;
 
 /// Time for which a client waits for a packet. It is far longer than a wait that the health has to report.

@@ -5,10 +5,11 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use holdfast_chaos_net::seed::Seed;
+
 use super::site::StormSite;
 use crate::audit::{Auditor, Site};
 use crate::cluster::{INDEXED, Node};
-use crate::seed::Seed;
 use crate::wait::wait_until;
 
 /// Added to the seed, to get another random stream.
@@ -49,7 +50,7 @@ pub(in crate::storm) fn variables(seed: u64) -> [(String, String); 2] {
     let log_filter = std::env::var("HOLDFAST_LOG").unwrap_or_else(|_| "info".to_owned());
     let variables = [
         ("HOLDFAST_TINY_SIZES", Seed::new(seed ^ STREAM).bits().to_string()),
-        ("HOLDFAST_LOG", log_filter + ",holdfast_node::log_reader::index=debug"),
+        ("HOLDFAST_LOG", log_filter + ",holdfast_node_reader::index=debug"),
     ];
     variables.map(|(name, value)| (name.to_owned(), value))
 }

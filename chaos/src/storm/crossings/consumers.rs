@@ -5,14 +5,16 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use holdfast_chaos_net::client::Client;
+use holdfast_chaos_net::seed::Seed;
+use holdfast_chaos_net::wire;
+use holdfast_chaos_net::wire::{Ack, Level, Packet};
+
 use super::super::context::{StormContext, random_duration};
 use super::super::side_client::{SILENCE_MAX, connect_durable, is_running};
 use super::parts::{Behavior, Consumer, Part};
 use super::world::World;
-use crate::client::Client;
-use crate::seed::Seed;
 use crate::wait::wait_until;
-use crate::wire::{self, Ack, Level, Packet};
 use crate::workload::recorder::Signals;
 
 /// A refusing member refuses one of this many messages.

@@ -17,6 +17,7 @@ use std::sync::{Mutex, PoisonError};
 use std::thread::{self, Scope};
 use std::time::{Duration, Instant};
 
+use holdfast_chaos_net::seed::Seed;
 use serde_json::Value;
 
 use self::backup::Backup;
@@ -30,7 +31,6 @@ use super::context::{StormContext, random_duration};
 use super::side_client::{HEAL_MAX, is_running, wait_until_all_accept};
 use crate::audit::Auditor;
 use crate::cluster::{Cluster, ClusterConfig};
-use crate::seed::Seed;
 use crate::wait::wait_until;
 use crate::workload::recorder::Signals;
 

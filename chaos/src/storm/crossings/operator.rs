@@ -3,14 +3,14 @@
 use std::io;
 use std::time::Duration;
 
-use holdfast_node::strategy::SharedStrategy;
+use holdfast_chaos_net::seed::Seed;
+use holdfast_node_base::strategy::SharedStrategy;
 use serde_json::{Value, json};
 
 use super::super::api;
 use super::super::context::{StormContext, random_duration};
 use super::parts::{self, GUARDED, HOOK, Part, QUEUE, RULED, SHARE};
 use super::world::World;
-use crate::seed::Seed;
 use crate::wait::wait_until;
 
 /// An action that ends an entitlement is left out if the earlier messages have not settled within this time.

@@ -8,15 +8,16 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use holdfast_chaos_checkers::books::Answer;
+use holdfast_chaos_net::client::Client;
+use holdfast_chaos_net::seed::Seed;
+use holdfast_chaos_net::wire;
+use holdfast_chaos_net::wire::{Ack, Connect, Level, Packet, Publish, Will};
 
 use super::super::context::{StormContext, random_duration};
 use super::super::side_client::{SILENCE_MAX, connect, is_running};
 use super::parts::{Part, SourceKind};
 use super::world::World;
-use crate::client::Client;
-use crate::seed::Seed;
 use crate::wait::wait_until;
-use crate::wire::{self, Ack, Connect, Level, Packet, Publish, Will};
 use crate::workload::recorder::Signals;
 
 /// Messages that are under way together, at most.

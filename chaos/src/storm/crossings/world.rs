@@ -6,14 +6,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use holdfast_chaos_checkers::books::{Account, Answer, Receipt};
+use holdfast_chaos_net::endpoint::{ClientAccess, Endpoint};
+use holdfast_chaos_net::seed::Seed;
 use serde_json::json;
 
 use super::super::api;
 use super::super::context::StormContext;
 use super::parts::{self, HOOK, Part, QUEUE};
-use crate::endpoint::{ClientAccess, Endpoint};
 use crate::http_sink::HttpSink;
-use crate::seed::Seed;
 
 /// The target refuses one of this many messages at its first attempt.
 const REFUSED_BY_TARGET: u64 = 37;

@@ -7,8 +7,9 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use holdfast_chaos_net::seed::Seed;
+
 use super::super::context::StormContext;
-use crate::seed::Seed;
 
 /// Largest errors in milliseconds.
 const DAYS: u64 = 3 * 86_400_000;

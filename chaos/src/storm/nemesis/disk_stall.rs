@@ -3,8 +3,9 @@
 use std::io;
 use std::time::Duration;
 
+use holdfast_chaos_net::seed::Seed;
+
 use super::super::context::StormContext;
-use crate::seed::Seed;
 
 /// Longer than the default lease.
 const STALL_MIN: Duration = Duration::from_secs(8);

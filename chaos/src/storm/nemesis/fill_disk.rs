@@ -4,6 +4,8 @@
 use std::io;
 use std::time::{Duration, Instant};
 
+use holdfast_chaos_checkers::history::EventKind;
+use holdfast_chaos_net::seed::Seed;
 use serde_json::json;
 
 use super::super::api;
@@ -11,8 +13,6 @@ use super::super::context::StormContext;
 use super::super::side_client::{
     BALLAST_TOPICS, ballast_topic, connect_clean, publish_once, wait_until_all_accept,
 };
-use crate::seed::Seed;
-use holdfast_chaos_checkers::history::EventKind;
 
 const BALLAST_BYTES: usize = 200_000;
 /// Longest time of the flood.

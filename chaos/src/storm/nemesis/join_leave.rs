@@ -7,9 +7,10 @@ use std::io;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use holdfast_chaos_net::seed::Seed;
+
 use super::super::context::StormContext;
 use crate::cluster::{Cluster, View};
-use crate::seed::Seed;
 
 /// Timeout of one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);

@@ -4,8 +4,9 @@
 use std::io;
 use std::time::{Duration, Instant};
 
+use holdfast_chaos_net::seed::Seed;
+
 use super::super::context::{StormContext, random_duration};
-use crate::seed::Seed;
 
 /// Longest time that a node stays down to be replaced. Other faults may prevent that.
 const REPLACEMENT_WAIT: Duration = Duration::from_secs(25);

@@ -3,9 +3,10 @@
 use std::io;
 use std::time::Duration;
 
+use holdfast_chaos_net::proxy::{Rule, RuleId};
+use holdfast_chaos_net::seed::Seed;
+
 use super::super::context::StormContext;
-use crate::proxy::{Rule, RuleId};
-use crate::seed::Seed;
 
 pub(super) fn inject(context: &StormContext<'_>, seed: &mut Seed, duration: Duration) -> io::Result<()> {
     let mut of = |most: u64| seed.below(most + 1) as u32;

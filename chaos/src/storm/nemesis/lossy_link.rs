@@ -3,10 +3,11 @@
 use std::io;
 use std::time::Duration;
 
+use holdfast_chaos_net::proxy::{Rule, RuleId};
+use holdfast_chaos_net::seed::Seed;
+
 use super::super::context::{StormContext, random_duration};
 use super::loaded_links::{self, LinkFault};
-use crate::proxy::{Rule, RuleId};
-use crate::seed::Seed;
 use crate::workload::link_load::Messages;
 
 /// Messages a second of the load.

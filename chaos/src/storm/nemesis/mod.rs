@@ -26,9 +26,10 @@ mod two_down;
 use std::io;
 use std::time::Duration;
 
+use holdfast_chaos_net::seed::Seed;
+
 use super::context::StormContext;
 use crate::cluster::Cluster;
-use crate::seed::Seed;
 
 /// Injects the fault for about this long.
 type Inject = fn(&StormContext<'_>, &mut Seed, Duration) -> io::Result<()>;

@@ -3,8 +3,9 @@
 use std::io;
 use std::time::Duration;
 
+use holdfast_chaos_net::seed::Seed;
+
 use super::super::context::StormContext;
-use crate::seed::Seed;
 
 /// Exit code of a node whose directory is refused.
 const REFUSED: i32 = 2;

@@ -3,10 +3,11 @@
 use std::io;
 use std::time::Duration;
 
-use super::super::context::StormContext;
-use crate::proxy::{Rule, RuleId};
-use crate::seed::Seed;
 use holdfast_chaos_checkers::history::EventKind;
+use holdfast_chaos_net::proxy::{Rule, RuleId};
+use holdfast_chaos_net::seed::Seed;
+
+use super::super::context::StormContext;
 
 pub(super) fn inject(context: &StormContext<'_>, seed: &mut Seed, duration: Duration) -> io::Result<()> {
     let proxy = context.proxy()?;

@@ -3,10 +3,11 @@
 use std::io;
 use std::time::Duration;
 
-use super::super::context::StormContext;
-use crate::proxy::{Rule, RuleId};
-use crate::seed::Seed;
 use holdfast_chaos_checkers::history::EventKind;
+use holdfast_chaos_net::proxy::{Rule, RuleId};
+use holdfast_chaos_net::seed::Seed;
+
+use super::super::context::StormContext;
 
 /// Isolated nodes, if any, and the pairs of nodes that do not reach each other.
 struct Shape {

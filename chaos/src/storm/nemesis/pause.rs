@@ -3,8 +3,9 @@
 use std::io;
 use std::time::Duration;
 
+use holdfast_chaos_net::seed::Seed;
+
 use super::super::context::StormContext;
-use crate::seed::Seed;
 
 pub(super) fn inject(context: &StormContext<'_>, seed: &mut Seed, duration: Duration) -> io::Result<()> {
     let target = context.random_node(seed);

@@ -3,8 +3,9 @@
 use std::io;
 use std::time::{Duration, Instant};
 
+use holdfast_chaos_net::seed::Seed;
+
 use super::super::context::{StormContext, random_duration};
-use crate::seed::Seed;
 
 /// Time that a node has to stop gracefully.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);

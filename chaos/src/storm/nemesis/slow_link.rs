@@ -3,10 +3,11 @@
 use std::io;
 use std::time::Duration;
 
+use holdfast_chaos_net::proxy::Rule;
+use holdfast_chaos_net::seed::Seed;
+
 use super::super::context::{StormContext, random_duration};
 use super::loss;
-use crate::proxy::Rule;
-use crate::seed::Seed;
 
 pub(super) fn inject(context: &StormContext<'_>, seed: &mut Seed, duration: Duration) -> io::Result<()> {
     let (rule, words) = if seed.below(3) == 0 {

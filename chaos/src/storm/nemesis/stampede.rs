@@ -4,8 +4,9 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use holdfast_chaos_net::seed::Seed;
+
 use super::super::context::{StormContext, random_duration};
-use crate::seed::Seed;
 
 pub(super) fn inject(context: &StormContext<'_>, seed: &mut Seed, duration: Duration) -> io::Result<()> {
     let until = Instant::now() + duration;

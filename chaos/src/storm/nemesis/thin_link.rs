@@ -3,10 +3,11 @@
 use std::io;
 use std::time::Duration;
 
+use holdfast_chaos_net::proxy::Bandwidth;
+use holdfast_chaos_net::seed::Seed;
+
 use super::super::context::StormContext;
 use super::loaded_links::{self, LinkFault};
-use crate::proxy::Bandwidth;
-use crate::seed::Seed;
 use crate::workload::link_load::Messages;
 
 /// Payload of each message of the load.

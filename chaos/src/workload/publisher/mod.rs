@@ -10,10 +10,12 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use holdfast_chaos_checkers::history::{EventKind, Message, PublisherFacts, Repeat};
+use holdfast_chaos_net::wire;
+use holdfast_chaos_net::wire::{Ack, Level, Packet, Publish};
+
 use super::payload;
 use super::recorder::{Recorder, Signals};
-use crate::wire::{self, Ack, Level, Packet, Publish};
-use holdfast_chaos_checkers::history::{EventKind, Message, PublisherFacts, Repeat};
 
 /// Messages in flight, at most; below the default Receive Maximum of any broker.
 const IN_FLIGHT_MAX: usize = 16;

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use holdfast_chaos_checkers::history::{EventKind, SubscriberFacts};
+use holdfast_chaos_net::wire::{Level, Packet};
+
 use super::receiver::Receiver;
 use super::recorder::Recorder;
-use crate::wire::{Level, Packet};
-use holdfast_chaos_checkers::history::{EventKind, SubscriberFacts};
 
 /// Pause before a refused SUBSCRIBE is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(100);

@@ -1,10 +1,11 @@
 //! Messages that a subscriber delivers to its application, and those that it recognizes as repeated.
 
+use holdfast_chaos_checkers::history::Message;
+use holdfast_chaos_net::wire::Ack;
+
 use super::*;
-use crate::wire::Ack;
 use crate::workload::payload;
 use crate::workload::recorder::Signals;
-use holdfast_chaos_checkers::history::Message;
 
 struct Bench {
     subscriber: Subscriber,

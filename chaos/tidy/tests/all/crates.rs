@@ -7,10 +7,10 @@ use crate::source::{manifest, members, none, rust};
 /// Each crate, by the last name of its folder, and the crates right below it. It may also use what these may use.
 const BELOW: &[(&str, &[&str])] = &[
     ("tidy", &[]),
-    ("chaos", &["checkers", "load"]),
+    ("chaos", &["checkers", "load", "node"]),
     ("load", &["net"]),
     ("net", &[]),
-    ("checkers", &["node"]),
+    ("checkers", &["base"]),
     ("node", &["admin", "cli", "hub", "driver", "kafka"]),
     ("admin", &["runner", "config"]),
     ("cli", &["import", "config"]),
@@ -58,15 +58,9 @@ fn may_use(user: &str, dependency: &str) -> bool {
     match (user, dependency) {
         (_, "rocksdb" | "raft") => user == "log",
         ("codec" | "log", "tokio") => false,
-        // The checkers see the broker as other programs do.
-        ("chaos", "holdfast-chaos-checkers" | "holdfast-chaos-load")
-        | ("chaos" | "load", "holdfast-chaos-net") => true,
-        ("chaos" | "checkers", ours) if ours.starts_with("holdfast-") => {
-            matches!(ours, "holdfast-node" | "holdfast-codec")
-        }
         _ => dependency
             .strip_prefix("holdfast-")
-            .is_none_or(|name| is_below(name.trim_start_matches("node-"), user)),
+            .is_none_or(|name| is_below(name.trim_start_matches("node-").trim_start_matches("chaos-"), user)),
     }
 }
 
@@ -127,8 +121,9 @@ fn a_crate_inside_another_one_serves_only_that_one() {
         if outer == "node" || !members().any(|folder| folder == outer) {
             continue;
         }
-        // The program itself may use every crate.
-        let strangers = members().filter(|folder| *folder != "node" && !folder.starts_with(outer));
+        // The program itself and its simulation may use every crate.
+        let strangers =
+            members().filter(|folder| !["node", "chaos"].contains(folder) && !folder.starts_with(outer));
         let users = strangers.filter(|folder| dependencies(folder, "dependencies").contains(&package(inner)));
         faults.extend(users.map(|user| format!("{user} uses {inner}, which belongs to {outer}")));
     }

@@ -40,13 +40,11 @@ impl RocksStore {
 
     /// Opens the directory after [`StoreError::WalDamaged`], without the writes from the damage on. [`RocksStore::open`] refuses
     /// it until [`RocksStore::end_recovery`].
-    #[doc(hidden)]
     pub fn open_cut(path: &Path) -> Result<Self, StoreError> {
         Self::open_checked(path, &RocksConfig::offline(), OnDamage::Cut)
     }
 
     /// Lets the directory open again after [`RocksStore::open_cut`].
-    #[doc(hidden)]
     pub fn end_recovery(&self) -> Result<(), StoreError> {
         let marker = self.path.join("log").join(CUT_MARKER);
         std::fs::remove_file(&marker)
@@ -55,7 +53,6 @@ impl RocksStore {
     }
 
     /// The files that had an unfinished write at their end when the store was opened.
-    #[doc(hidden)]
     pub fn torn_files(&self) -> &[PathBuf] {
         &self.torn_files
     }
@@ -145,7 +142,6 @@ impl Drop for FolderLock {
 }
 
 /// Creates a folder and its missing parents, so that they outlive a power cut.
-#[doc(hidden)]
 pub fn create_dir_synced(path: &Path) -> io::Result<()> {
     let path = std::path::absolute(path)?;
     let missing = path.ancestors().take_while(|folder| !folder.is_dir()).count();

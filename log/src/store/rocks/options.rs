@@ -43,15 +43,12 @@ pub struct RocksConfig {
     pub flush_step_bytes: u64,
     /// Size of the first level below level 0, and the input at which a compaction of lower levels is divided. Input and output
     /// are on the disk together, so a small disk needs this. Default none: a compaction may take up to 2 GiB.
-    #[doc(hidden)]
     pub compaction_bytes: Option<u64>,
     /// Size of a block of a table before compression. Default 16 KiB.
-    #[doc(hidden)]
     pub block_bytes: usize,
     /// Small changes of the state that are collected for one write. Default 4,096. Sorted keys that lie close together share most
     /// of their search in the memtable. The hub writes them in one turn: four times as many save no CPU time, and more than double
     /// its longest turn.
-    #[doc(hidden)]
     pub buffered_changes_max: usize,
 }
 
@@ -78,7 +75,6 @@ impl Default for RocksConfig {
 impl RocksConfig {
     /// The settings for a directory whose node does not run, as in a restore or a recovery. These commands read and write in
     /// order, so large buffers would gain little, and small ones fit every machine on which a node runs.
-    #[doc(hidden)]
     pub fn offline() -> Self {
         Self {
             log_memtable_bytes: 8 * MIB,

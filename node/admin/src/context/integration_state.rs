@@ -29,10 +29,8 @@ pub struct IntegrationSetup {
     /// Whether the first check has ended.
     pub checked: AtomicBool,
     /// Held during a retry of dead letters, so that the next one sees its marks.
-    #[doc(hidden)]
     pub retry_turn: tokio::sync::Mutex<()>,
     /// Set until all integrations of a restored backup are paused.
-    #[doc(hidden)]
     pub paused_start: Mutex<Option<PausedStart>>,
 }
 
@@ -45,7 +43,6 @@ impl IntegrationSetup {
 
 /// A start at which no integration may run before all are paused.
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 pub struct PausedStart {
     /// The file that asks for this.
     pub marker: PathBuf,

@@ -80,7 +80,6 @@ pub struct HttpAccess {
     /// Hashes the passwords of administrators.
     pub passwords: PasswordHasher,
     /// Asks a provider about a client at a time. It blocks.
-    #[doc(hidden)]
     pub try_provider: Option<fn(Provider, Shown<'_>, u64) -> ProviderAnswer>,
 }
 

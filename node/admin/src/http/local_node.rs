@@ -24,7 +24,6 @@ pub struct LocalNode {
     /// Opens a connection for a client of the HTTP port.
     pub connect: ConnectToWorker,
     /// Reads settings and their files, and describes each mistake with which a node would not start.
-    #[doc(hidden)]
     pub find_mistakes: fn(&Sources) -> Vec<String>,
 }
 

@@ -66,7 +66,6 @@ pub struct Monitor {
     /// `retention.age`.
     pub(crate) retention_age: Duration,
     /// The stall of the hub.
-    #[doc(hidden)]
     pub stall: stall::Stall,
     /// Kafka consumer groups that need attention.
     pub(crate) consumer_groups: tokio::sync::watch::Sender<Vec<Finding>>,
@@ -112,7 +111,6 @@ impl Monitor {
     }
 
     /// Sets the commit from which this node was built.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_commit(mut self, commit: Option<&'static str>) -> Self {
         self.commits.local = commit;

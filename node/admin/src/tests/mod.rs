@@ -33,6 +33,7 @@ use holdfast_node_channel::query::{AccessError, NodeRefusal, Query, ResetOutcome
 use holdfast_node_channel::topic_rates::{TopicLevel, TopicsAnswer};
 use holdfast_node_cli::client::{ApiArgs, ApiClient, CallError};
 use holdfast_node_cli::commands::nodes::{NodeActionError, drain, remove};
+use holdfast_node_cli::commands::status::StatusLayout;
 use holdfast_node_cli::commands::status::status;
 use holdfast_node_config::{Config, NodeDescription, Sources};
 use holdfast_node_state::session::op::SubscriptionOutcome;
@@ -187,7 +188,6 @@ fn answer(query: Query, ready: bool) {
         Query::Subscribers { reply, .. } => drop(reply.send(vec![1])),
         Query::Nodes(query) => relay(query),
         Query::Append(append) => drop(append.reply.send(PublishOutcome::Stored)),
-        Query::Publish { .. } => unreachable!("the API appends only what is admitted"),
         Query::SharedSubscriptions { reply, .. } => drop(reply.send(shared_subscriptions())),
         Query::ChangeSubscription(request) => request.answer(SubscriptionOutcome::NoSession),
         Query::ResetShare { reply, .. } => drop(reply.send(ResetOutcome::Unknown)),
@@ -602,7 +602,7 @@ fn closing_does_not_wait_for_idle_connections() {
 #[test]
 fn status_says_what_is_wrong_and_shows_a_table() {
     let server = ready_server();
-    let table = status(&api(&server.address().to_string())).expect("a table");
+    let table = status(&api(&server.address().to_string()), StatusLayout::Piped).expect("a table");
     server.close().expect("closes");
     let expected = "\
 Partition 1 has no leader: its messages wait.
@@ -633,11 +633,11 @@ codes of the findings: no_leader, unsafe_fsync
 #[test]
 fn status_reports_errors() {
     let silent = open_server(Box::new(drop));
-    let error = status(&api(&silent.address().to_string())).expect_err("503");
+    let error = status(&api(&silent.address().to_string()), StatusLayout::Piped).expect_err("503");
     assert!(error.to_string().contains("503"), "{error}");
     let address = silent.address().to_string();
     silent.close().expect("closes");
-    assert!(matches!(status(&api(&address)), Err(CallError::Unreachable { .. })));
+    assert!(matches!(status(&api(&address), StatusLayout::Piped), Err(CallError::Unreachable { .. })));
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("bound").to_string();
     let other_server = thread::spawn(move || {
@@ -653,7 +653,7 @@ fn status_reports_errors() {
         assert!(request.starts_with(b"GET /api/v1/health"));
         stream.write_all(b"HTTP/1.0 200 OK\r\n\r\n<html>").expect("answers");
     });
-    assert!(matches!(status(&api(&address)), Err(CallError::Strange { .. })));
+    assert!(matches!(status(&api(&address), StatusLayout::Piped), Err(CallError::Strange { .. })));
     other_server.join().expect("no panic");
 }
 

@@ -219,7 +219,6 @@ pub(super) fn with_waiting(page: Value) -> Value {
 }
 
 /// Some fields of the items of a page.
-#[doc(hidden)]
 pub fn table(page: &Value, fields: &[&str]) -> String {
     let items = page["items"].as_array().into_iter().flatten();
     let more = if page["next_cursor"].is_null() { "" } else { "there may be more: raise --limit\n" };

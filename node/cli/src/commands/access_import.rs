@@ -22,26 +22,6 @@ const CHECKED_USERS_MAX: usize = 2_000;
 /// A new cluster raises its feature level within these looks, one each 100 ms.
 const LEVEL_LOOKS: usize = 30;
 
-/// Imports a password file and an ACL file of mosquitto.
-///
-/// # Errors
-/// [`AccessCommandError`] if a file cannot be used, or the node refuses it.
-pub fn import_mosquitto(
-    api: &ApiClient,
-    passwords: &Path,
-    acl: Option<&Path>,
-) -> Result<String, AccessCommandError> {
-    store(api, plan_mosquitto(passwords, acl), false)
-}
-
-/// Imports the CSV file of TBMQ's bulk provisioning, or an export of its credentials.
-///
-/// # Errors
-/// [`AccessCommandError`] if the file cannot be used, or the node refuses it.
-pub fn import_tbmq(api: &ApiClient, file: &Path) -> Result<String, AccessCommandError> {
-    store(api, plan_tbmq(file, false), false)
-}
-
 /// Reads a password file and an ACL file.
 pub fn plan_mosquitto(passwords: &Path, acl: Option<&Path>) -> AccessPlan {
     let mut plan = AccessPlan::default();

@@ -130,7 +130,6 @@ pub fn hand_over(
 ///
 /// # Errors
 /// [`NodeActionError`] if the node does not answer, or it takes too long.
-#[doc(hidden)]
 pub fn force_hand_over(
     api: &ApiClient,
     wait: Duration,

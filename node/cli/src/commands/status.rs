@@ -17,7 +17,6 @@ use crate::client::{ApiClient, CallError};
 const READY_MAX: Duration = Duration::from_secs(5);
 
 /// The reader of `holdfast status`.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StatusLayout {
     /// A person.
@@ -33,16 +32,7 @@ pub enum StatusLayout {
 ///
 /// # Errors
 /// [`CallError`] if the node does not answer. The command prints it and ends.
-pub fn status(node: &ApiClient) -> Result<String, CallError> {
-    status_in(node, StatusLayout::Piped)
-}
-
-/// As [`status`], in this layout.
-///
-/// # Errors
-/// As [`status`].
-#[doc(hidden)]
-pub fn status_in(node: &ApiClient, layout: StatusLayout) -> Result<String, CallError> {
+pub fn status(node: &ApiClient, layout: StatusLayout) -> Result<String, CallError> {
     let health = health(node)?;
     let cluster: Cluster = node.get("/api/v1/cluster")?;
     let response = node.set_result(Value::Null);
@@ -69,7 +59,6 @@ pub fn status_in(node: &ApiClient, layout: StatusLayout) -> Result<String, CallE
 ///
 /// # Errors
 /// As [`status`].
-#[doc(hidden)]
 pub fn check(node: &ApiClient) -> Result<(String, u8), CallError> {
     let health = match health(node) {
         Err(CallError::NotReady(state)) => founding(&state),

@@ -74,7 +74,6 @@ pub struct Attempt {
     /// Digest of the secret by which the client was accepted.
     digest: Option<Digest>,
     /// The weak hash by which it was accepted, for the pool.
-    #[doc(hidden)]
     pub rehash: Option<Secret>,
 }
 
@@ -176,14 +175,12 @@ impl Attempt {
     }
 
     /// Whether a provider that might have admitted the client has made no check.
-    #[doc(hidden)]
     pub fn is_undecided(&self) -> bool {
         let has = |result| self.answers.iter().any(|said| said.answer.result() == result);
         (self.is_held_up() || has("unavailable")) && !has("failure")
     }
 
     /// Whether the provider that has accepted the client has verified a password or token.
-    #[doc(hidden)]
     pub fn has_verified_secret(&self, principal: &Principal) -> bool {
         match self.providers.get(self.current).map(|provider| provider.method()) {
             Some(Method::Token(_) | Method::Database(_)) => true,

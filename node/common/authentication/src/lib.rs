@@ -16,7 +16,6 @@ pub use guessing::{GUESSER_INTERVAL, GuessLimit, REFUSAL_INTERVAL};
 pub use pool::PasswordPool;
 pub use service::{ServiceClient, ServiceThread};
 pub use step::{AttemptStep, Login, Recalled};
-#[doc(hidden)]
 pub use trial::try_provider;
 
 use std::sync::Arc;

@@ -40,7 +40,6 @@ pub struct SelectedRecords {
     /// The records, in the order of their offsets.
     pub entries: Vec<Arc<Entry>>,
     /// What each worker needs of all these entries.
-    #[doc(hidden)]
     pub summary: EntrySummary,
 }
 

@@ -25,10 +25,8 @@ pub struct Assign {
     /// The message.
     pub body: AssignedMessage,
     /// Whether the member has to keep the order of the assignments across partitions and QoS.
-    #[doc(hidden)]
     pub is_keyed: bool,
     /// Time for which the member is to hold no message of another shard beside this one, ms.
-    #[doc(hidden)]
     pub alone_ms: u32,
 }
 

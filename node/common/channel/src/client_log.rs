@@ -74,12 +74,10 @@ pub struct ClientLogEvent {
     /// With it the event is the encoding of a [`DroppedMessage`].
     #[prost(string, optional, tag = "8")]
     #[serde(default)]
-    #[doc(hidden)]
     pub dropped: Option<String>,
     /// The number by which records of the log name the client.
     #[prost(fixed64, optional, tag = "9")]
     #[serde(default)]
-    #[doc(hidden)]
     pub publisher: Option<u64>,
 }
 
@@ -88,7 +86,6 @@ pub struct ClientLogEvent {
 /// Disk and link have it as a refusal, which every version reads and keeps apart from the events of accepted clients. Only this
 /// type knows that encoding.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct DroppedMessage<'a> {
     /// The label of the metric.
     pub cause: &'a str,
@@ -151,13 +148,11 @@ struct Ring {
 
 impl ClientLog {
     /// Limits the memory of the rings. Called once, before the first event.
-    #[doc(hidden)]
     pub fn set_bytes_max(&self, bytes_max: usize) {
         self.scale.get_or_init(|| bytes_max.min(TOTAL_BYTES) / (TOTAL_BYTES / 1_024));
     }
 
     /// Memory of the rings.
-    #[doc(hidden)]
     pub fn bytes(&self) -> usize {
         let rings = [&self.accepted, &self.refused, &self.restored, &self.publishers];
         rings.into_iter().map(|ring| lock(ring).touched_bytes()).sum()
@@ -193,19 +188,16 @@ impl ClientLog {
     }
 
     /// Adds an event of an earlier process.
-    #[doc(hidden)]
     pub fn restore(&self, client_id: &str, event: ClientLogEvent) {
         self.push(&self.restored, ACCEPTED_BYTES, client_id, event);
     }
 
     /// The events since the last call: those of accepted clients, and refusals.
-    #[doc(hidden)]
     pub fn take_unsaved(&self) -> [Vec<(String, ClientLogEvent)>; 2] {
         self.unsaved.each_ref().map(|events| std::mem::take(&mut *lock(events)))
     }
 
     /// The client ids of those of these publishers that were connected here lately.
-    #[doc(hidden)]
     pub fn publisher_names(&self, mut wanted: BTreeSet<u64>) -> Vec<(u64, String)> {
         lock(&self.publishers)
             .newest(|hash| wanted.remove(&hash))

@@ -95,7 +95,6 @@ pub struct SharedDemand {
     index: Mutex<Arc<DemandIndex>>,
     limit: Mutex<EventLimit>,
     /// Id of this cluster, which the bridges of other clusters ask for.
-    #[doc(hidden)]
     pub cluster_id: std::sync::OnceLock<String>,
 }
 

@@ -19,7 +19,6 @@ pub fn noted_topic(topic: &str) -> &str {
 
 impl SharedState {
     /// Notes a dropped message. If a `rule` has forbidden it, it is also a refusal. `time` is group time.
-    #[doc(hidden)]
     pub fn note_drop(
         &self,
         listener: &str,
@@ -48,7 +47,6 @@ impl SharedState {
     }
 
     /// Counts and notes a message without a connection that is not admitted. `time` is group time.
-    #[doc(hidden)]
     pub fn report_rejection(
         &self,
         rejected: &Rejected,

@@ -57,7 +57,6 @@ pub enum Event {
     /// The next records of a partition that match the interest of this node.
     Selected(Arc<SelectedRecords>),
     /// Several of those two kinds. The hub sends only this one.
-    #[doc(hidden)]
     Arrivals(Arc<Arrivals>),
     /// The worker receives the feeds of the partitions from now on. Contains the next offset of each.
     FeedStarted(Arc<[u64]>),
@@ -116,7 +115,6 @@ pub enum Event {
         starts: Arc<[u64]>,
     },
     /// A barrier takes long, and has passed in all but some partitions. One of its two answers follows.
-    #[doc(hidden)]
     BarrierDelayed {
         /// The connection.
         connection: ConnectionKey,
@@ -167,13 +165,10 @@ pub enum Event {
     /// QoS 0 messages from another worker or another node.
     Qos0(Qos0Batch),
     /// The workers have got so many bytes of this one's [`crate::Request::RouteQos0`].
-    #[doc(hidden)]
     Qos0Routed(usize),
     /// A notice of the paused partitions. Answered by `Qos0Paused`.
-    #[doc(hidden)]
     Qos0Pause(Arc<Qos0Pause>),
     /// The worker has got all that it will get on these paths up to these points.
-    #[doc(hidden)]
     PathsReached(Arc<[(Path, PathPoint)]>),
     /// QoS 0 messages of former leaders are no longer waited for, so they have to be dropped.
     RoutersReplaced,
@@ -190,10 +185,8 @@ pub enum Event {
     /// From here on the feeds have all records for the shared subscription with this number.
     ShareFed(u64),
     /// The same for all but these partitions, which take long.
-    #[doc(hidden)]
     ShareFedExcept(u64, Arc<[Partition]>),
     /// The routers of QoS 0 have the filter of the shared subscription with this number, or are no longer waited for.
-    #[doc(hidden)]
     ShareRouted(u64),
     /// A member of a shared subscription that this worker dispatches.
     ShareMember(Box<ShareMember>),
@@ -222,10 +215,8 @@ pub enum Event {
     /// A message of a shared subscription for a connection of this worker.
     Assign(Box<Assign>),
     /// Several such messages.
-    #[doc(hidden)]
     AssignRun(Box<AssignRun>),
     /// A member has acknowledged several messages.
-    #[doc(hidden)]
     ShareDoneRun(Box<ShareDoneRun>),
     /// A member has finished a message of a shared subscription.
     ShareMessageDone {
@@ -261,7 +252,6 @@ pub enum Event {
     /// Counts the connections that a change of access would close.
     CountClosed(Arc<crate::CountClosed>),
     /// Sends clients to other nodes.
-    #[doc(hidden)]
     MoveClients(Arc<crate::client_moves::MoveClients>),
     /// Answer to a request for the retained messages of an owner.
     OwnedRetained {
@@ -273,7 +263,6 @@ pub enum Event {
         found: Option<Arc<holdfast_node_state::partition::OwnedRetained>>,
     },
     /// The topics of a [`crate::Request::FindRetained`] that are not known to have a retained message.
-    #[doc(hidden)]
     RetainedMissing(ConnectionKey, Box<[String]>),
     /// The admin API asks for the status of connections.
     Connections(Box<ReadConnections>),
@@ -286,7 +275,6 @@ pub enum Event {
     /// A new connection for this worker.
     Accepted(Accepted),
     /// For the Kafka thread only.
-    #[doc(hidden)]
     Kafka(Box<crate::kafka::KafkaEvent>),
     /// Request of the admin API for subscriptions that only the worker knows, because their sessions are not in the
     /// log.
@@ -309,7 +297,6 @@ pub struct RetainedPage {
     /// Position of the next page; `None`: this is the last one.
     pub next: Option<RetainedPosition>,
     /// Counts a large message until the worker has sent it or set it aside.
-    #[doc(hidden)]
     pub charge: Option<Arc<Charge>>,
 }
 
@@ -368,7 +355,6 @@ pub struct ReadAnswer {
     /// Of a read by filters: the messages from its first offset up to this one no longer exist.
     pub truncated: u64,
     /// Of a read by filters: below this offset it has only the messages that durable sessions and shared subscriptions are owed.
-    #[doc(hidden)]
     pub cleaned_below: u64,
     /// Of a read by offsets: those that no longer exist, because they are truncated or no replica can read them.
     pub missing: Vec<u64>,

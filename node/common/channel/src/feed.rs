@@ -30,7 +30,6 @@ pub enum FeedRequest {
     /// Commit the state at the target. [`FeedEvent::TargetRecorded`] follows.
     RecordTarget(ConnectionKey, Box<TargetSession>),
     /// Add the stored outputs of a republish integration to the rates of their topics.
-    #[doc(hidden)]
     CountOutputs(Vec<PackedRecords>),
 }
 
@@ -50,7 +49,6 @@ pub enum FeedEvent {
     /// For a bridge with `resend_retained`: it has got all messages from before its connection. The retained ones follow.
     CaughtUp,
     /// For a bridge: the statistics of `$SYS`.
-    #[doc(hidden)]
     Statistics(Arc<[Value]>),
 }
 
@@ -66,24 +64,19 @@ pub struct OpenedFeed {
     /// Whether it accepts retained messages.
     pub retain_available: bool,
     /// Whether it accepts control characters and noncharacters.
-    #[doc(hidden)]
     pub allow_control_characters: bool,
     /// `mqtt.payload_bytes_max`.
-    #[doc(hidden)]
     pub payload_bytes_max: usize,
     /// Whether it delays messages to `$delayed/SECONDS/TOPIC`.
-    #[doc(hidden)]
     pub delayed_publish: bool,
     /// The state at the target, as far as it is known.
     pub target: TargetSession,
     /// Packet Identifiers of the QoS 2 flights that earlier owners have left.
-    #[doc(hidden)]
     pub resumed_qos2: Vec<u16>,
 }
 
 impl OpenedFeed {
     /// The limits of the messages that it accepts.
-    #[doc(hidden)]
     pub fn message_limits(&self) -> MessageLimits {
         let Self { limits: packet, payload_bytes_max, retain_available, allow_control_characters, .. } =
             *self;
@@ -115,9 +108,7 @@ pub struct FeedMessage {
     /// The message. Its record is a copy: one message must not keep a whole entry in memory.
     pub message: LoggedMessage,
     /// Whether it comes from the retained messages, and so not in the order of its partition.
-    #[doc(hidden)]
     pub is_retained: bool,
     /// Whether it was due before this connection of the session began.
-    #[doc(hidden)]
     pub is_missed: bool,
 }

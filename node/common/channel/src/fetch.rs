@@ -59,10 +59,8 @@ pub enum FetchRequest {
     /// An answer of the thread. `None`: this replica cannot answer.
     Answer(FetchId, Option<Bytes>),
     /// Answer to [`FetchEvent::ReadRetained`]. `None`: the replica has changed, so the scan has to be repeated.
-    #[doc(hidden)]
     RetainedRead(u64, Option<Vec<RetainedHit>>),
     /// Answer to [`FetchEvent::Clean`].
-    #[doc(hidden)]
     Cleaned(CleaningStep),
 }
 
@@ -74,9 +72,7 @@ pub enum FetchEvent {
     /// The answer to the fetch with this tag. `None`: no replica answered in time.
     Answered(u64, Option<Bytes>),
     /// The hub asks for the records of retained messages, under this number.
-    #[doc(hidden)]
     ReadRetained(u64, Vec<IndexHit>),
     /// The hub asks for a step of log cleaning.
-    #[doc(hidden)]
     Clean(Box<CleaningRequest>),
 }

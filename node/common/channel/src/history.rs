@@ -116,7 +116,6 @@ pub struct HistoryFilter {
     pub selects_all: bool,
     /// Leaves out the dead letters that were retried, if `topics` selects those of one integration or Share Name.
     #[serde(default)]
-    #[doc(hidden)]
     pub skips_retried: bool,
     /// Also selects the dead letters of that source which log cleaning has kept. From feature level 18 on.
     #[serde(default)]
@@ -208,7 +207,6 @@ pub struct MatchCount {
     /// Whether the count has ended at its bound, so that there may be more.
     pub is_partial: bool,
     /// Group time of the oldest counted message, ms since 1970.
-    #[doc(hidden)]
     pub oldest: Option<u64>,
     /// Partition and offset of each counted message, in order.
     pub positions: Vec<(u16, u64)>,
@@ -232,7 +230,6 @@ pub struct HistoryPage {
     /// The partitions of the filter have all messages since this time; `None`: they have all that were ever stored.
     pub complete_since: Option<u64>,
     /// Times of the last retries of dead letters among the messages, by partition and offset.
-    #[doc(hidden)]
     pub retried: BTreeMap<(Partition, u64), u64>,
 }
 
@@ -248,7 +245,6 @@ pub struct Watch {
     /// Is told when the first message can come. It is dropped if this node does not serve.
     pub started: Option<oneshot::Sender<()>>,
     /// With it the reader gets only the messages of one request, with their whole payloads. The others count as left out.
-    #[doc(hidden)]
     pub correlation: Option<Correlation>,
 }
 

@@ -17,7 +17,6 @@ mod mailbox;
 pub mod event_message;
 pub mod query;
 pub mod client_moves;
-#[doc(hidden)]
 pub mod planned_access;
 mod tally;
 pub mod delayed;

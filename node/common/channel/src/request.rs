@@ -64,13 +64,10 @@ pub enum Request {
         op: Box<Kind>,
     },
     /// The end of a connection whose will has to follow its messages on these paths. It is not answered.
-    #[doc(hidden)]
     OrderedDetach(Box<Detach>, PathMasks),
     /// Records of the worker with this number wait for these points. Answered by `PathsReached`.
-    #[doc(hidden)]
     AwaitPaths(u32, Vec<(Path, PathPoint)>),
     /// A worker follows a `Qos0Pause`. It has sent all its earlier messages and changes of filters.
-    #[doc(hidden)]
     Qos0Paused {
         /// Number of the worker.
         worker: u32,
@@ -79,7 +76,6 @@ pub enum Request {
     },
     /// QoS 0 messages of the worker with this number, which this node routes. The hub adds their dependencies, and gives them to
     /// all workers and nodes. Answered by `Qos0Routed`.
-    #[doc(hidden)]
     RouteQos0(u32, Qos0Batch),
     /// A CONNECT at a node or listener that has no room for another client. It is accepted if the client is connected to this node
     /// already, because that connection ends then.
@@ -103,7 +99,6 @@ pub enum Request {
     /// The previous owner of a session has released it, or a CONNECT was not answered in time.
     Released(Box<Released>),
     /// A resumed session has got its CONNACK, or never will. Its `connected` event has waited for that.
-    #[doc(hidden)]
     SessionResumed {
         /// Client Identifier.
         client_id: String,
@@ -164,15 +159,12 @@ pub enum Request {
         owner: String,
     },
     /// Asks which topics have a retained message.
-    #[doc(hidden)]
     FindRetained(ReplyTo, Vec<String>),
     /// A worker has closed its clients, because the lease of this boot epoch had ended by its clock.
     LeaseEnded(u64),
     /// A request of the Kafka thread.
-    #[doc(hidden)]
     Kafka(Box<crate::kafka::KafkaRequest>),
     /// The process is about to stop, and its workers still run. Answered when other nodes lead all groups that they can.
-    #[doc(hidden)]
     HandOverBeforeStop(std::sync::mpsc::Sender<()>),
     /// Syncs the log, then ends the hub.
     Stop,
@@ -241,7 +233,6 @@ pub enum FeedReader {
     /// The shared subscription with this number at its dispatcher. Answered by `ShareFed`.
     Share(u64),
     /// The same, which waits for the routers of QoS 0 instead. Answered by `ShareRouted`.
-    #[doc(hidden)]
     ShareQos0(u64),
     /// A reader of live messages in the admin API.
     Watcher(tokio::sync::oneshot::Sender<()>),
@@ -255,7 +246,6 @@ pub struct FilterChange {
     /// Whether the worker uses it.
     pub wanted: bool,
     /// The only partition in which it is used. `None`: all that it covers.
-    #[doc(hidden)]
     pub partition: Option<Partition>,
 }
 
@@ -283,12 +273,10 @@ pub struct PublishBatch {
     /// Whether a client may be waiting for it before it sends more. Then it waits for the commit interval only on a paced node.
     pub is_urgent: bool,
     /// Number of its records whose client has published just before.
-    #[doc(hidden)]
     pub quick_records: u32,
     /// Records that fit one entry. They are acknowledged cumulatively, in order.
     pub records: PackedRecords,
     /// The paths that its records depend on.
-    #[doc(hidden)]
     pub paths: PathMasks,
 }
 
@@ -310,7 +298,6 @@ pub struct RetainedScan {
     /// Whether the page is for a replay that waits behind others. Then it is small, and ends before a large message.
     pub is_prefetch: bool,
     /// Bytes of messages after which the page ends.
-    #[doc(hidden)]
     pub bytes_max: usize,
 }
 
@@ -318,7 +305,6 @@ impl RetainedScan {
     /// The highest [`RetainedScan::hits_max`].
     pub const HITS_MAX: usize = 1_024;
     /// The highest [`RetainedScan::bytes_max`].
-    #[doc(hidden)]
     pub const BYTES_MAX: usize = 256 << 10;
 }
 
@@ -367,7 +353,6 @@ pub struct ShareFlush {
     /// The window.
     pub window: ShareWindow,
     /// The ids of the resets that this window is the first to have whole.
-    #[doc(hidden)]
     pub resets: Vec<u64>,
 }
 
@@ -396,10 +381,8 @@ pub struct Qos0Batch {
     /// node.
     pub terms: Arc<[u64]>,
     /// What orders them behind the earlier messages of their connections.
-    #[doc(hidden)]
     pub order: BatchOrder,
     /// The hashes of their topics, which the workers share.
-    #[doc(hidden)]
     pub hashes: Arc<TopicHashes>,
 }
 

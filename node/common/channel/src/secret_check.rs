@@ -35,7 +35,6 @@ pub enum Secret {
     /// A signed token.
     Token(Box<TokenCheck>),
     /// A verified password whose hash is weak. No client waits for the result.
-    #[doc(hidden)]
     Rehash(Box<FoundCredential>, Arc<[u8]>),
 }
 
@@ -69,7 +68,6 @@ pub enum SecretResult {
     /// Others from the same address have sent too many wrong secrets meanwhile, so it was not verified.
     AddressMustWait,
     /// The change that replaces a weak hash; `None`: the system gives no random numbers.
-    #[doc(hidden)]
     Rehashed(Option<Box<AccessChange>>),
 }
 

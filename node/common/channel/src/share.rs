@@ -58,11 +58,9 @@ pub enum ShareMessageKind {
     DoneRecorded(ShareDoneRecorded),
     /// To a member: several messages. From feature level 16.
     #[prost(message, tag = "10")]
-    #[doc(hidden)]
     AssignRun(ShareAssignRun),
     /// To the dispatcher: a member has acknowledged several messages. From feature level 16.
     #[prost(message, tag = "11")]
-    #[doc(hidden)]
     DoneRun(ShareDoneRun),
 }
 
@@ -77,11 +75,9 @@ pub struct ShareReset {
     pub next: Vec<Position>,
     /// The partitions in which the next offset is the start of the log. What is owed below it stays owed.
     #[prost(uint32, repeated, tag = "3")]
-    #[doc(hidden)]
     pub at_log_start: Vec<u32>,
     /// Returned in [`crate::ShareFlush::resets`]. It is set only between a hub and its worker.
     #[prost(uint64, optional, tag = "4")]
-    #[doc(hidden)]
     pub id: Option<u64>,
 }
 
@@ -134,15 +130,12 @@ pub struct ShareMember {
     pub needs_records: bool,
     /// Whether its session ends with its connection.
     #[prost(bool, tag = "12")]
-    #[doc(hidden)]
     pub is_clean: bool,
     /// Length of its mount point.
     #[prost(uint32, tag = "13")]
-    #[doc(hidden)]
     pub mount_bytes: u32,
     /// The number up to which `capacity` grows while it acknowledges quickly. At or below `capacity` that is fixed.
     #[prost(uint32, tag = "14")]
-    #[doc(hidden)]
     pub capacity_max: u32,
 }
 
@@ -163,11 +156,9 @@ pub struct ShareHeld {
     pub recording: bool,
     /// With `recording`: its [`MessageOutcome`].
     #[prost(uint32, tag = "5")]
-    #[doc(hidden)]
     pub outcome: u32,
     /// Whether it was to be sent at QoS 0, so that its dispatcher has forgotten it.
     #[prost(bool, tag = "6")]
-    #[doc(hidden)]
     pub is_at_most_once: bool,
 }
 
@@ -191,23 +182,18 @@ pub struct ShareMemberGone {
     pub term: u64,
     /// Messages that it has got and not acknowledged.
     #[prost(message, repeated, tag = "6")]
-    #[doc(hidden)]
     pub sent: Vec<ShareHeld>,
     /// Why it goes.
     #[prost(enumeration = "Departure", tag = "7")]
-    #[doc(hidden)]
     pub departure: i32,
     /// Whether its client has lost the permission. Then only messages that it may have got stay bound to its session.
     #[prost(bool, tag = "8")]
-    #[doc(hidden)]
     pub is_denied: bool,
     /// With `is_denied`, at the end of the connection: all messages that its session keeps.
     #[prost(message, repeated, tag = "9")]
-    #[doc(hidden)]
     pub kept: Vec<ShareHeld>,
     /// Whether it has also got messages of another shard, and not acknowledged them.
     #[prost(bool, tag = "10")]
-    #[doc(hidden)]
     pub holds_other_shard: bool,
 }
 
@@ -285,7 +271,6 @@ pub struct ShareMessageDone {
     pub term: u64,
     /// Its [`MessageOutcome`].
     #[prost(uint32, tag = "7")]
-    #[doc(hidden)]
     pub outcome: u32,
 }
 
@@ -335,11 +320,9 @@ pub struct ShareAssign {
     pub excerpt: Option<Excerpt>,
     /// As [`Assign::is_keyed`].
     #[prost(bool, tag = "11")]
-    #[doc(hidden)]
     pub is_keyed: bool,
     /// As [`Assign::alone_ms`].
     #[prost(uint32, tag = "12")]
-    #[doc(hidden)]
     pub alone_ms: u32,
 }
 
@@ -356,7 +339,6 @@ pub struct ShareDoneRecorded {
     #[prost(uint64, tag = "3")]
     pub offset: u64,
     /// Hash of `$share/name/filter`. `None`: the sender is of an earlier version.
-    #[doc(hidden)]
     #[prost(fixed64, optional, tag = "4")]
     pub share_hash: Option<u64>,
 }

@@ -121,21 +121,16 @@ pub struct SharedState {
     /// Recent events of the clients of this node.
     pub client_log: Arc<ClientLog>,
     /// The packet captures.
-    #[doc(hidden)]
     pub captures: Captures,
     /// Connects and takeovers of the last minute.
-    #[doc(hidden)]
     pub reconnects: Reconnects,
     limits: SharedLimits,
     demand: SharedDemand,
     /// The lease, and the progress of the hub.
-    #[doc(hidden)]
     pub liveness: Liveness,
     /// Group time and the date.
-    #[doc(hidden)]
     pub time: Arc<ClusterTime>,
     /// Whether new state is refused.
-    #[doc(hidden)]
     pub memory: MemoryPressure,
     /// See [`SharedState::table_bytes_max`].
     table_bytes_max: OnceLock<usize>,
@@ -144,80 +139,57 @@ pub struct SharedState {
     /// By partition: whether full disks leave it no majority with room.
     full: Box<[AtomicBool]>,
     /// Retained messages of the users with a quota.
-    #[doc(hidden)]
     pub retained_usages: RetainedUsages,
     /// Windows of slow clients between their connections.
-    #[doc(hidden)]
     pub slow_readers: SlowReaders,
     /// Filters of sessions that have just disconnected.
-    #[doc(hidden)]
     pub absent_filters: AbsentFilters,
     /// The policies of shared subscriptions.
-    #[doc(hidden)]
     pub share_policies: SharePolicyCell,
     /// The limit of the number of shared subscriptions.
-    #[doc(hidden)]
     pub share_limit: ShareLimit,
     /// The topic rules in force.
-    #[doc(hidden)]
     pub topic_rules: TopicRuleCell,
     /// The last messages that sessions have passed without a successful delivery.
-    #[doc(hidden)]
     pub dropped_deliveries: DroppedDeliveries,
     /// See [`SharedState::allows`]. 0 until the hub sets it, which allows nothing.
     feature_level: AtomicU32,
     /// Whether the cluster has an integration or a policy of shared subscriptions, and so may get dead letters.
-    #[doc(hidden)]
     pub expects_dead_letters: AtomicBool,
     /// The dead letters that are owed.
     pub dead_letters: LetterUsageCell,
     /// Group time at which the cluster has continued after a restore or a recovery, ms; 0: this process has seen none.
-    #[doc(hidden)]
     pub recovered_at: AtomicU64,
     /// Monotonic time until which new clients are refused, because a drain moves the others, ms.
-    #[doc(hidden)]
     pub refuses_clients_until: AtomicU64,
     /// Whether a Kafka consumer waits for records. The hub clears it when it says that there are some.
-    #[doc(hidden)]
     pub kafka_waits: AtomicBool,
     /// QoS 0 messages that wait behind full output buffers.
-    #[doc(hidden)]
     pub queued_qos0: ByteCount,
     /// The payloads that connections write from.
-    #[doc(hidden)]
     pub payloads: SharedPayloads,
     /// Those of them that are large.
-    #[doc(hidden)]
     pub large_outputs: ByteCount,
     /// Large messages that wait for room among them.
-    #[doc(hidden)]
     pub large_waiting: ByteCount,
     /// The other payloads, and the output buffers that have grown.
-    #[doc(hidden)]
     pub outputs: ByteCount,
     /// Messages that wait for room among them.
-    #[doc(hidden)]
     pub outputs_waiting: ByteCount,
     /// The waits for room in either budget.
-    #[doc(hidden)]
     pub output_delays: Delays,
     /// The waits of messages that the workers have got and not delivered.
-    #[doc(hidden)]
     pub delivery_delays: Delays,
     /// By [`WaitKind`].
     client_waits: [Delays; WaitKind::ALL.len()],
     /// The progress of the threads.
-    #[doc(hidden)]
     pub threads: WatchedThreads,
     bottlenecks: RwLock<Vec<Bottleneck>>,
     /// Unsettled publishes of the workers.
-    #[doc(hidden)]
     pub publish_load: PublishLoad,
     /// The cleaned part of each partition.
-    #[doc(hidden)]
     pub cleaned: Arc<[CleanedLog]>,
     /// The routing of the cluster.
-    #[doc(hidden)]
     pub route: Routing,
 }
 
@@ -294,7 +266,6 @@ impl SharedState {
 
     /// Whether a feature may be used. This follows `Meta::presumes`, so the first clients of a new cluster need not wait
     /// for the raise of its level.
-    #[doc(hidden)]
     #[inline]
     pub fn allows(&self, feature: Feature) -> bool {
         feature.is_allowed_at(self.feature_level())
@@ -307,13 +278,11 @@ impl SharedState {
     }
 
     /// Sets the level of [`SharedState::allows`], which may fall in a new cluster. Called by the hub.
-    #[doc(hidden)]
     pub fn set_feature_level(&self, level: u32) {
         self.feature_level.store(level, Ordering::Release);
     }
 
     /// Gives client events, topic rates and verified secrets their shares of `memory_max`. Called before the threads start.
-    #[doc(hidden)]
     pub fn set_memory_max(&self, memory_max: u64) {
         let share = || usize::try_from(memory_max / TABLE_MEMORY_DIVISOR).unwrap_or(usize::MAX);
         let bytes_max = *self.table_bytes_max.get_or_init(share);
@@ -322,68 +291,57 @@ impl SharedState {
     }
 
     /// Bytes of the messages that wait for sockets, as far as the budgets of the node count them.
-    #[doc(hidden)]
     pub fn output_bytes(&self) -> usize {
         self.outputs.get() + self.large_outputs.get() + self.queued_qos0.get()
     }
 
     /// The part of `memory_max` that [`SharedState::set_memory_max`] gives each table.
-    #[doc(hidden)]
     pub fn table_bytes_max(&self) -> usize {
         self.table_bytes_max.get().copied().unwrap_or(usize::MAX)
     }
 
     /// Sets other sizes than the default ones for the readers of the log, in a test. Called before a reader is created.
-    #[doc(hidden)]
     pub fn set_read_thresholds(&self, thresholds: ReadThresholds) {
         assert_eq!(*self.read_thresholds.get_or_init(|| thresholds), thresholds, "no reader has begun");
     }
 
     /// The sizes for the readers of the log.
-    #[doc(hidden)]
     pub fn read_thresholds(&self) -> ReadThresholds {
         *self.read_thresholds.get_or_init(ReadThresholds::default)
     }
 
     /// The limit of the storage because of which messages are refused, in words. `None`: they are not, or it is unknown.
-    #[doc(hidden)]
     pub fn storage_refusal(&self) -> Option<String> {
         self.storage_refusal.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Sets [`SharedState::storage_refusal`].
-    #[doc(hidden)]
     pub fn set_storage_refusal(&self, cause: Option<String>) {
         *self.storage_refusal.write().unwrap_or_else(PoisonError::into_inner) = cause;
     }
 
     /// The longest recent waits of clients for one kind of answer.
-    #[doc(hidden)]
     pub fn client_waits(&self, kind: WaitKind) -> &Delays {
         &self.client_waits[kind as usize]
     }
 
     /// The resources that this node is short of.
-    #[doc(hidden)]
     pub fn bottlenecks(&self) -> Vec<Bottleneck> {
         self.bottlenecks.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Sets [`SharedState::bottlenecks`]. Called by the watchdog.
-    #[doc(hidden)]
     pub fn set_bottlenecks(&self, bottlenecks: Vec<Bottleneck>) {
         *self.bottlenecks.write().unwrap_or_else(PoisonError::into_inner) = bottlenecks;
     }
 
     /// Whether a partition has no room for the messages of clients.
-    #[doc(hidden)]
     #[inline]
     pub fn is_full(&self, partition: Partition) -> bool {
         self.full[partition.index()].load(Ordering::Acquire)
     }
 
     /// Sets [`SharedState::is_full`]. Called by the hub.
-    #[doc(hidden)]
     pub fn set_full(&self, partition: Partition, is_full: bool) {
         self.full[partition.index()].store(is_full, Ordering::Release);
     }
@@ -451,13 +409,11 @@ impl SharedState {
     }
 
     /// Whether the cluster has a shared subscription.
-    #[doc(hidden)]
     pub fn has_shares(&self) -> bool {
         self.has_shares.load(Ordering::Relaxed)
     }
 
     /// Sets [`SharedState::has_shares`].
-    #[doc(hidden)]
     pub fn set_has_shares(&self, has_shares: bool) {
         self.has_shares.store(has_shares, Ordering::Relaxed);
     }

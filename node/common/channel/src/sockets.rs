@@ -123,7 +123,6 @@ impl Permit {
     }
 
     /// Makes the socket the newest evictable one, even if its owner was just asked to close it.
-    #[doc(hidden)]
     pub fn renew(&mut self) {
         let (evict, evicted) = oneshot::channel();
         let mut state = self.sockets.lock();

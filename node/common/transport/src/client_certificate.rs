@@ -22,10 +22,8 @@ pub struct ClientAuthorities {
     /// The revocation lists of version 2.
     pub revoked: Vec<CertRevocationList<'static>>,
     /// All revocation lists, also those of version 1.
-    #[doc(hidden)]
     pub lists: Vec<RevocationList>,
     /// The certificates of `roots`.
-    #[doc(hidden)]
     pub certificates: Vec<CertificateDer<'static>>,
 }
 

@@ -69,7 +69,6 @@ pub struct TransportConfig {
     /// Whether each connection begins with a PROXY header.
     pub proxy: bool,
     /// Whether the load balancer terminates TLS, and is trusted to name the client's certificate in that header.
-    #[doc(hidden)]
     pub trusts_proxy_certificate: bool,
     /// TLS configuration; `None`: no TLS.
     pub tls: Option<Arc<TlsConfig>>,
@@ -139,7 +138,6 @@ pub struct WebSocketRules {
     /// Whether a request with another origin is upgraded. If a browser has sent it, its CONNECT needs a password or token.
     pub upgrades_any_origin: bool,
     /// Longest request head. `None`: [`HEAD_BYTES_MAX`].
-    #[doc(hidden)]
     pub head_bytes_max: Option<usize>,
 }
 
@@ -212,13 +210,11 @@ impl TransportLayers {
     }
 
     /// Whether the client's certificate has been revoked since the connection was opened.
-    #[doc(hidden)]
     pub fn is_revoked(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.is_revoked())
     }
 
     /// Whether a browser has opened the connection for a page of another site.
-    #[doc(hidden)]
     pub fn is_foreign_page(&self) -> bool {
         self.websocket.as_ref().is_some_and(|websocket| websocket.is_foreign_page)
     }

@@ -24,7 +24,6 @@ pub enum HubError {
     },
     /// The cluster has another shape now. This is no failure: the caller writes it to the identity file, and opens the hub again.
     #[error("the cluster has been reshaped; start this node again")]
-    #[doc(hidden)]
     Reshaped(Box<ClusterShape>),
     /// The log engine failed. After a failed write or sync the content of the disk is unknown.
     #[error("the log engine failed")]

@@ -12,13 +12,10 @@ use std::time::Duration;
 
 use holdfast_log::GroupId;
 use holdfast_node_base::feature::Feature;
-use holdfast_node_base::message::Record;
 use holdfast_node_base::routing::META;
 use holdfast_node_base::topic::DEAD_LETTERS;
 use holdfast_node_channel::demand::IntegrationDemand;
-use holdfast_node_channel::query::append::Writer;
 use holdfast_node_channel::query::integration::{IntegrationFacts, IntegrationQuery};
-use holdfast_node_channel::query::publish_outcome::PublishOutcome;
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::view::{ViewQos0, Views};
 use holdfast_node_integration::assignment::StartRun;
@@ -253,10 +250,6 @@ pub(crate) fn answer(hub: &mut Hub, query: IntegrationQuery) {
     let (own, groups) = (&mut hub.integrations, &hub.groups);
     match query {
         IntegrationQuery::ThreadStarted(thread) => own.thread = Some(thread),
-        IntegrationQuery::Publish { record, reply } => match Record::decode(&record) {
-            Some((record, _)) => hub.append_unchecked(record, Writer::Reader, reply),
-            None => drop(reply.send(PublishOutcome::NotServing)),
-        },
         IntegrationQuery::Status { name, reply } => measure_backlogs(hub, move |hub| {
             drop(reply.send(hub.integrations.statuses(name.as_deref(), hub.clock.now(), &hub.groups)));
         }),

@@ -29,7 +29,6 @@ pub struct StorageLimits {
     /// Bytes of a partition beyond which the oldest messages are removed even if a session needs them. `u64::MAX`: no limit.
     pub hard_bytes: u64,
     /// Whether offline sessions lose their oldest messages before this node is full.
-    #[doc(hidden)]
     pub drops_oldest: bool,
     /// Bytes of log and state beyond which new messages are refused; 0: no limit.
     pub store_bytes_max: u64,

@@ -175,7 +175,6 @@ impl Blocks {
     }
 
     /// Kind and value of a block in force for a client, as far as its names are known.
-    #[doc(hidden)]
     pub fn name_for(
         &self,
         client_id: &str,

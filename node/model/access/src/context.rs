@@ -115,14 +115,12 @@ impl SecurityContext {
     }
 
     /// Keeps the client id of the CONNECT, where the listener has replaced it.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_sent_client_id(self, sent_client_id: Option<Arc<str>>) -> Self {
         Self { sent_client_id, ..self }
     }
 
     /// The client id with which the client has authenticated.
-    #[doc(hidden)]
     pub fn sent_client_id(&self) -> &Arc<str> {
         self.sent_client_id.as_ref().unwrap_or(&self.principal.client_id)
     }
@@ -190,14 +188,12 @@ impl SecurityContext {
     }
 
     /// The prefix of all topics of the client. Decisions take topics with it, and allow no others.
-    #[doc(hidden)]
     #[inline]
     pub fn mount_point(&self) -> Option<&str> {
         self.mount_point.as_deref()
     }
 
     /// The name of the client's listener, if that has rules of its own.
-    #[doc(hidden)]
     pub fn listener_name(&self) -> Option<&str> {
         self.policy.listener().map(|listener| listener.name.as_str())
     }
@@ -209,7 +205,6 @@ impl SecurityContext {
     }
 
     /// The owner of the client's session: see [`crate::Subject`].
-    #[doc(hidden)]
     pub fn subject(&self) -> String {
         let user = match (&self.principal.proof, self.policy.listener()) {
             (Proof::Nothing, _) if self.policy.has_listener_rules() => subject::ANONYMOUS.to_owned(),
@@ -225,7 +220,6 @@ impl SecurityContext {
     }
 
     /// Whether a topic or filter that is allowed stays so with these flags. Only ordered rules look at them.
-    #[doc(hidden)]
     #[inline]
     pub fn allows_flags(&self, action: Action, topic: &str, flags: PacketFlags) -> bool {
         self.ordered_rules().is_none_or(|rules| rules.allow_with(action, topic, flags))
@@ -238,20 +232,17 @@ impl SecurityContext {
     }
 
     /// Decides about a new message.
-    #[doc(hidden)]
     pub fn allows_message(&self, topic: &str, flags: PacketFlags) -> bool {
         self.decide(Action::Publish, topic) && self.allows_flags(Action::Publish, topic, flags)
     }
 
     /// The same for a client, which often repeats its topic.
-    #[doc(hidden)]
     #[inline]
     pub fn allows_message_cached(&mut self, topic: &str, flags: PacketFlags) -> bool {
         self.may_publish(topic) && self.allows_flags(Action::Publish, topic, flags)
     }
 
     /// Whether it has rules of which the first match decides.
-    #[doc(hidden)]
     pub fn has_first_match(&self) -> bool {
         matches!(&self.rules, ClientRules::Roles(roles) if !roles.first_match.is_empty())
     }
@@ -262,7 +253,6 @@ impl SecurityContext {
     }
 
     /// Whether its rules are those of an ACL file.
-    #[doc(hidden)]
     pub fn follows_acl_file(&self) -> bool {
         matches!(self.rules, ClientRules::File { .. })
     }
@@ -317,7 +307,6 @@ impl SecurityContext {
     }
 
     /// The quotas of its roles.
-    #[doc(hidden)]
     pub fn quotas(&self) -> crate::quotas::Quotas {
         match &self.rules {
             ClientRules::Roles(roles) => roles.quotas(),
@@ -350,7 +339,6 @@ impl SecurityContext {
     }
 
     /// Whether the client may describe the consumer groups of others.
-    #[doc(hidden)]
     pub fn reads_kafka_groups(&self) -> bool {
         matches!(&self.rules, ClientRules::Roles(roles) if roles.reads_kafka_groups())
     }
@@ -361,7 +349,6 @@ impl SecurityContext {
     }
 
     /// Whether the client has a role that exists.
-    #[doc(hidden)]
     pub fn has_role(&self, name: &str) -> bool {
         self.policy.has_role(name)
             && match &self.principal.rights {
@@ -371,7 +358,6 @@ impl SecurityContext {
     }
 
     /// The roles of an authenticated client, as far as they exist. A client that has shown no secret has none.
-    #[doc(hidden)]
     pub fn authenticated_roles(&self) -> Vec<String> {
         let is_authenticated = match self.principal.proof {
             Proof::Nothing | Proof::Session => false,
@@ -403,7 +389,6 @@ impl SecurityContext {
     }
 
     /// The topic of the last publish under the present rules, if that was allowed.
-    #[doc(hidden)]
     pub fn last_allowed_topic(&self) -> Option<&str> {
         self.last_publish.allowed.then_some(self.last_publish.topic.as_str())
     }
@@ -418,7 +403,6 @@ impl SecurityContext {
     }
 
     /// The rule that keeps it from publishing to a topic, for operators.
-    #[doc(hidden)]
     pub fn publish_refusal(&self, topic: &str) -> String {
         let source = match (&self.rules, &self.principal.rights) {
             _ if is_reserved(topic) || self.is_outside_mount_point(topic) => {
@@ -488,7 +472,6 @@ impl SecurityContext {
     }
 
     /// Decides about a filter of a SUBSCRIBE. `share` is the filter with `$share/NAME/`, if it is shared.
-    #[doc(hidden)]
     pub fn allows_subscription(&self, filter: &str, share: Option<&str>, qos: u8) -> bool {
         let flags = PacketFlags { qos, retain: false };
         self.decide_filter(Asked { topic: filter, share, flags: Some(flags) }) != Grant::Refused

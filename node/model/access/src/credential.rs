@@ -85,7 +85,6 @@ pub struct FoundCredential {
 
 impl Credential {
     /// Bytes of the document of one with rules, at most.
-    #[doc(hidden)]
     pub const WITH_RULES_BYTES_MAX: usize = 8 * 1024;
 }
 

@@ -20,7 +20,6 @@ mod provider;
 mod credential;
 mod stored_role;
 mod role_document;
-#[doc(hidden)]
 pub mod first_match;
 mod ordered;
 mod mount_point;
@@ -66,7 +65,6 @@ pub use provider::{
     ServiceSettings, Shown, TokenPlace, TokenSettings, Tokens, check_secret_name, is_jwt, is_private_key,
     mark_named_claims, name_implied_claims,
 };
-#[doc(hidden)]
 pub use provider::{DEFAULT_PROVIDER, Database, DatabaseUrl, is_claim_verified, is_self_asserted, parse_jwk};
 pub use quotas::{Quotas, subscription_bytes};
 pub use role::{Role, Rule, Verdict};

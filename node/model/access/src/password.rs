@@ -130,13 +130,11 @@ impl PasswordHash {
     }
 
     /// Whether it is replaced at the first good login.
-    #[doc(hidden)]
     pub fn is_weak(&self) -> bool {
         self.foreign().is_some_and(ForeignHash::is_weak)
     }
 
     /// A text by which a repeated import knows a replaced hash. `None`: that text would help to guess the password.
-    #[doc(hidden)]
     pub fn fingerprint(&self) -> Option<String> {
         let hash = self.foreign().filter(|hash| hash.has_long_salt())?;
         Some(BASE64_STANDARD.encode(&sha512(hash.text.as_bytes(), b"").as_ref()[..18]))
@@ -150,7 +148,6 @@ impl PasswordHash {
     }
 
     /// The same with a salt that follows from a text, which no other user of any cluster has.
-    #[doc(hidden)]
     pub fn of_imported(password: &[u8], unique: &str) -> Self {
         Self::with_salt(
             password,

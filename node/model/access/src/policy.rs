@@ -58,7 +58,6 @@ pub struct FileAccess {
     /// Limits, which apply where the cluster stores no others.
     pub limits: Limits,
     /// All MQTT listeners, by their numbers.
-    #[doc(hidden)]
     pub listeners: Vec<ListenerAccess>,
 }
 
@@ -108,31 +107,26 @@ impl Policy {
     }
 
     /// The policy for the clients of a listener.
-    #[doc(hidden)]
     pub fn of_listener(self: &Arc<Self>, number: usize) -> &Arc<Self> {
         self.of_listeners.get(number).and_then(Option::as_ref).unwrap_or(self)
     }
 
     /// All MQTT listeners, by their numbers.
-    #[doc(hidden)]
     pub fn listeners(&self) -> &[ListenerAccess] {
         &self.files.listeners
     }
 
     /// Whether any listener of the node has rules of its own.
-    #[doc(hidden)]
     pub fn has_listener_rules(&self) -> bool {
         self.listener.is_some() || self.of_listeners.iter().any(Option::is_some)
     }
 
     /// The listener whose own rules these are.
-    #[doc(hidden)]
     pub fn listener(&self) -> Option<&ListenerAccess> {
         self.files.listeners.get(self.listener?)
     }
 
     /// The value of `${client_id}` in the rules for a stored session. The policy of the node tries each listener.
-    #[doc(hidden)]
     pub fn client_id_in_rules<'a>(&self, session_id: &'a str, user: Option<&str>) -> &'a str {
         let listeners = self.listener().map_or(self.listeners(), std::slice::from_ref);
         let templates = listeners.iter().filter_map(|listener| listener.rules.session_id.as_ref());
@@ -210,7 +204,6 @@ impl Policy {
     }
 
     /// Whether there are users, or rules for anonymous clients.
-    #[doc(hidden)]
     pub fn controls_access(&self) -> bool {
         self.has_users() || !self.files.is_open() || self.has_role(ANONYMOUS_ROLE)
     }
@@ -248,14 +241,12 @@ impl Policy {
     }
 
     /// Whether clients without a credential may connect or use all topics, and `other` does not let them.
-    #[doc(hidden)]
     pub fn is_more_open_than(&self, other: &Self) -> bool {
         self.allows_anonymous_anywhere() && !other.allows_anonymous_anywhere()
             || self.allows_anonymous() && !self.restricts_clients() && other.restricts_clients()
     }
 
     /// Whether a password file or a provider admits users that are not stored.
-    #[doc(hidden)]
     pub fn has_external_users(&self) -> bool {
         let is_stored = |method: &Method| matches!(method, Method::Basic(_) | Method::Scram(_));
         self.files.users.is_some()
@@ -269,13 +260,11 @@ impl Policy {
     }
 
     /// Whether some stored credentials may need no password.
-    #[doc(hidden)]
     pub fn has_passwordless(&self) -> bool {
         self.stored.has_passwordless
     }
 
     /// Whether the Common Name of a client's certificate is its user name.
-    #[doc(hidden)]
     pub fn has_certificate_users(&self) -> bool {
         self.listener().is_some_and(|listener| listener.rules.user_from_certificate)
     }
@@ -297,7 +286,6 @@ impl Policy {
     }
 
     /// A provider that the listener names, and that does not exist or is switched off.
-    #[doc(hidden)]
     pub fn missing_provider(&self) -> Option<&String> {
         let mut names = self.listener()?.rules.providers.iter().flatten();
         names.find(|name| {
@@ -340,7 +328,6 @@ impl Policy {
     }
 
     /// The stored roles with text that looks like a placeholder, in no order.
-    #[doc(hidden)]
     pub fn ambiguous_roles(&self) -> impl Iterator<Item = &str> {
         self.stored.ambiguous_roles()
     }

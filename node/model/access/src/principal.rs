@@ -94,7 +94,6 @@ pub enum Rights {
 
 impl Rights {
     /// The rights of a stored credential.
-    #[doc(hidden)]
     pub fn of(credential: &Credential) -> Self {
         let roles = credential.roles.clone().into();
         let Some(rules) = &credential.rules else { return Self::Roles(roles) };

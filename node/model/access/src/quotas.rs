@@ -48,7 +48,6 @@ impl Quotas {
     }
 
     /// Whether delayed messages are limited.
-    #[doc(hidden)]
     pub fn limits_delayed(&self) -> bool {
         self.delayed_messages.or(self.delayed_bytes).is_some()
     }

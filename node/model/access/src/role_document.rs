@@ -54,7 +54,6 @@ pub struct RoleDocument {
     /// Names of roles. An authenticated user with one of them may end an offline session of a user with this role, by connecting with
     /// its client id. The new client gets nothing of that session.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[doc(hidden)]
     pub replaceable_sessions: Vec<Box<str>>,
 }
 
@@ -151,7 +150,6 @@ pub enum RoleFault {
 
 impl RoleDocument {
     /// The role as it is saved: with the placeholders of other brokers translated.
-    #[doc(hidden)]
     pub fn translated(mut self) -> Result<Self, RoleFault> {
         for (number, rule) in (1..).zip(&mut self.rules) {
             rule.topic = translate(&rule.topic)

@@ -28,7 +28,6 @@ pub struct Stored {
     /// Credentials are or were stored, so clients may authenticate by them.
     pub(crate) has_credentials: bool,
     /// Credentials without a password are or were stored.
-    #[doc(hidden)]
     pub has_passwordless: bool,
 }
 

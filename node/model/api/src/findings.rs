@@ -22,13 +22,11 @@ pub struct Health {
     /// The kinds of findings that an operator has accepted. They are left out of `findings`.
     #[serde(default)]
     #[schema(required)]
-    #[doc(hidden)]
     pub muted: Vec<Mute>,
 }
 
 /// A kind of finding that an operator has accepted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[doc(hidden)]
 pub struct Mute {
     /// Its code.
     pub code: String,

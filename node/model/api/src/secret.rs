@@ -47,7 +47,6 @@ impl SecretDigest {
     }
 
     /// The digest as 64 hexadecimal digits.
-    #[doc(hidden)]
     pub fn to_hex(self) -> String {
         self.0.iter().fold(String::new(), |mut text, byte| {
             write!(text, "{byte:02x}").expect("a string takes everything");
@@ -56,7 +55,6 @@ impl SecretDigest {
     }
 
     /// Whether `hex` is this digest.
-    #[doc(hidden)]
     pub fn is(self, hex: &str) -> bool {
         verify_slices_are_equal(self.to_hex().as_bytes(), hex.as_bytes()).is_ok()
     }

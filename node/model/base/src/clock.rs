@@ -16,12 +16,10 @@ pub trait Clock: Send + Sync {
     /// Milliseconds since 1970. Can jump in both directions.
     fn wall(&self) -> u64;
     /// The earliest wall time of a clock that is set.
-    #[doc(hidden)]
     fn set_from(&self) -> u64 {
         0
     }
     /// Takes the time of the cluster from the hub. The machine's clock shares it with the whole process.
-    #[doc(hidden)]
     fn share(&self, _time: &Arc<ClusterTime>) {}
 }
 
@@ -45,7 +43,6 @@ pub fn parse_rfc_3339(text: &str) -> Option<u64> {
 }
 
 /// A time in ms since 1970 as in RFC 3339, in UTC. The format ends with the year 9999.
-#[doc(hidden)]
 pub fn format_rfc_3339(ms: u64) -> String {
     let time = UtcDateTime::from_unix_timestamp_nanos(i128::from(ms) * 1_000_000).unwrap_or(UtcDateTime::MAX);
     let ((year, month, day), (hour, minute, second, millis)) = (time.to_calendar_date(), time.as_hms_milli());
@@ -53,7 +50,6 @@ pub fn format_rfc_3339(ms: u64) -> String {
 }
 
 /// The month and the day of the month of a time in ms since 1970, in UTC. Both count from 1.
-#[doc(hidden)]
 pub fn month_and_day(ms: u64) -> (u8, u8) {
     let time = UtcDateTime::from_unix_timestamp_nanos(i128::from(ms) * 1_000_000).unwrap_or(UtcDateTime::MAX);
     (time.month().into(), time.day())

@@ -254,7 +254,6 @@ pub struct Pretence {
 
 impl Pretence {
     /// Parses `clock-ms=NUMBER` or `feature-level=NUMBER`.
-    #[doc(hidden)]
     pub fn named(text: &str) -> Option<Self> {
         let (what, number) = text.split_once('=')?;
         match what {

@@ -5,6 +5,7 @@ pub mod routing;
 pub mod share_shard;
 pub mod clock;
 pub mod fault;
+pub mod error_chain;
 pub mod housekeeping;
 pub mod networks;
 pub mod offsets;

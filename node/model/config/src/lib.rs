@@ -22,11 +22,9 @@ mod check;
 mod description;
 mod layers;
 mod memory;
-#[doc(hidden)]
 pub mod control_group;
 mod disk;
 mod file;
-#[doc(hidden)]
 pub mod toml_text;
 mod variables;
 mod suggestion;
@@ -34,16 +32,13 @@ mod key;
 mod mistake;
 mod value;
 mod schedule;
-#[doc(hidden)]
 pub mod oidc;
 
 pub use description::{ListenerDescription, NodeDescription, Setting, Source};
-#[doc(hidden)]
 pub use disk::DiskSizing;
 pub use key::{KEYS, Key};
 pub use memory::StorageMemory;
 pub use mistake::{Mistake, Mistakes, Origin};
-#[doc(hidden)]
 pub use schedule::Schedule;
 pub use value::Kind;
 
@@ -95,7 +90,6 @@ pub struct Config {
     /// `routing_rules`: used when the cluster is founded.
     pub routing_rules: RoutingRules,
     /// `mqtt.shared_strategy` and `mqtt.shared_strategies`.
-    #[doc(hidden)]
     pub shared_strategies: SharedStrategies,
     /// `replicas`: limited by the number of nodes.
     pub replicas: u32,
@@ -127,7 +121,6 @@ pub struct Config {
     /// `metrics.enabled`: whether `/metrics` is served.
     pub metrics: bool,
     /// `backup.schedule`: when a job makes backups. `None`: none are expected.
-    #[doc(hidden)]
     pub backup_schedule: Option<Schedule>,
     /// Injected fault; only in builds with debug assertions.
     pub fault: Option<Fault>,
@@ -138,14 +131,12 @@ pub struct Config {
     /// Test mode: divisor of the periods of housekeeping. It is 1 in builds without debug assertions.
     pub housekeeping_speed: std::num::NonZeroU32,
     /// Test mode: the seed of tiny sizes for the index and the store. It is `None` in builds without debug assertions.
-    #[doc(hidden)]
     pub tiny_sizes: Option<u64>,
     /// Value and source of each setting, for the admin API.
     pub settings: Vec<Setting>,
     /// Warnings for the log at start.
     pub warnings: Vec<String>,
     /// The sources from which these settings were read.
-    #[doc(hidden)]
     pub sources: Sources,
 }
 
@@ -161,7 +152,6 @@ pub struct Http {
     /// `tls.ca`: the authorities of the listeners' certificates, which it offers for download.
     pub ca: Option<PathBuf>,
     /// `oidc.*`: single sign-on.
-    #[doc(hidden)]
     pub oidc: Option<oidc::Oidc>,
 }
 
@@ -193,7 +183,6 @@ pub struct Listener {
     /// The only path of its WebSocket; `None`: any.
     pub path: Option<String>,
     /// Its own rules of access.
-    #[doc(hidden)]
     pub access: ListenerRules,
     /// Certificates, for the kinds that need some.
     pub tls: Option<ListenerTls>,
@@ -206,7 +195,6 @@ pub struct Listener {
     /// Whether `origins` is set. Then it binds programs too, and no password replaces it.
     pub has_origins: bool,
     /// Longest head of the request for a WebSocket. `None`: the default.
-    #[doc(hidden)]
     pub header_bytes_max: Option<usize>,
     /// Maximum number of connected clients; `None`: no limit for this listener.
     pub connections_max: Option<usize>,
@@ -276,7 +264,6 @@ pub struct Cluster {
     /// Certificates of the cluster link; `None`: it has a link key, or all addresses are loopback addresses.
     pub tls: Option<ClusterTls>,
     /// File with the link keys, which replace `tls`.
-    #[doc(hidden)]
     pub link_key_file: Option<PathBuf>,
     /// Duration of one Raft tick.
     pub tick: Duration,
@@ -404,7 +391,6 @@ pub struct Mqtt {
     /// Maximum number of unfinished messages of one shared subscription at one member.
     pub shared_inflight_max: u16,
     /// Whether that is given. If not, the window of a quick member grows beyond it.
-    #[doc(hidden)]
     pub is_shared_inflight_max_set: bool,
     /// Whether the subscriptions at QoS 0 of a durable session get the messages that were published while it was offline.
     pub queue_qos0_subscriptions: bool,
@@ -460,7 +446,6 @@ pub struct Retention {
     /// them count a gap. `u64::MAX`: no limit.
     pub hard_bytes: u64,
     /// Whether offline sessions lose their oldest messages before the disk is full (`retention.when_full`).
-    #[doc(hidden)]
     pub drops_oldest: bool,
 }
 
@@ -483,7 +468,6 @@ pub struct Storage {
     /// Time for which publishes wait for others to share their sync; zero: they do not.
     pub commit_interval: Duration,
     /// Whether `storage.commit_interval` is given. If not, the interval follows the load, up to that time.
-    #[doc(hidden)]
     pub is_commit_interval_set: bool,
     /// Bytes that a flush of the log gives the disk at once.
     pub flush_step_bytes: u64,
@@ -492,13 +476,11 @@ pub struct Storage {
     /// Whether writes are synced before they are acknowledged.
     pub fsync: Fsync,
     /// What the settings leave to the disk.
-    #[doc(hidden)]
     pub disk: DiskSizing,
 }
 
 impl Storage {
     /// Lowers the sizes that are unset to what a disk allows. `disk_bytes`: the stored and the free bytes together.
-    #[doc(hidden)]
     pub fn fit_to_disk(&mut self, disk_bytes: u64) {
         self.disk.file_bytes = disk::file_bytes(disk_bytes, self.bytes_max);
         let Some(file_bytes) = self.disk.file_bytes else { return };
@@ -515,7 +497,6 @@ impl Storage {
 
     /// Bytes that the store may still need when it has to stop growing: for a memtable that is flushed, and for the next
     /// write-ahead log, which is preallocated a tenth larger than a memtable.
-    #[doc(hidden)]
     pub fn reserve_bytes_needed(&self) -> u64 {
         self.memory.memtable as u64 / 2 * 5
     }
@@ -539,7 +520,6 @@ impl Config {
 
     /// Also returns the settings if there are mistakes, so that the caller can check the files that they name. An invalid
     /// value is left out. No node may start with such settings.
-    #[doc(hidden)]
     pub fn load_with_mistakes(sources: &Sources) -> (Option<Self>, Mistakes) {
         let mut mistakes = Mistakes::default();
         let layers = layers::read(sources, &mut mistakes);
@@ -547,7 +527,6 @@ impl Config {
     }
 
     /// Whether the settings admit no client by themselves, so that the cluster must store a user or a provider.
-    #[doc(hidden)]
     pub fn needs_stored_users(&self) -> bool {
         let has_listener_access =
             self.listeners.mqtt.iter().any(|listener| listener.access.anonymous.is_some());

@@ -34,21 +34,16 @@ pub struct Assignment {
     /// End of the lease of this node by the monotonic clock. Unit: ms.
     pub lease_end: Arc<AtomicU64>,
     /// As in its row.
-    #[doc(hidden)]
     pub created_at: Vec<u64>,
     /// Number of partitions of the log.
-    #[doc(hidden)]
     pub partitions: u16,
     /// That number before each reshape, oldest first.
-    #[doc(hidden)]
     pub former_partitions: Vec<u16>,
     /// Version of its row or of its role, whichever has changed last.
-    #[doc(hidden)]
     pub version: u64,
     /// From this version on, its settings and its role have been the same.
     pub unchanged_since: u64,
     /// Whether this process has found its session at an earlier version of its row.
-    #[doc(hidden)]
     pub was_reconfigured: bool,
 }
 

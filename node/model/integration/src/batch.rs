@@ -68,10 +68,8 @@ pub struct TargetContext {
     /// `batch.messages_max`. Above 1 a JSON body is always an array.
     pub messages_max: usize,
     /// Number of partitions of the log.
-    #[doc(hidden)]
     pub partitions: u16,
     /// That number before each reshape, oldest first.
-    #[doc(hidden)]
     pub former_partitions: Vec<u16>,
 }
 

@@ -69,7 +69,6 @@ impl DeadLetter {
     }
 
     /// The same for a shared subscription. It keeps its publisher, which may be the ordering key of its retry.
-    #[doc(hidden)]
     pub fn encode_shared(&self, failure: ShareFailure<'_>, cluster: &str, time: String) -> Vec<u8> {
         let record = self.message.record();
         let mut properties = without_forged_names(&record);
@@ -179,7 +178,6 @@ pub fn encode_retry_mark(dead_letter: &LoggedMessage) -> Vec<u8> {
 }
 
 /// The same for a letter in a sealed partition. The mark is stored in an open one, so it names the partition too.
-#[doc(hidden)]
 pub fn encode_sealed_retry_mark(dead_letter: &LoggedMessage) -> Vec<u8> {
     encode_mark(dead_letter, &sealed_letter_id(dead_letter.partition.get(), dead_letter.offset), &[])
 }
@@ -203,13 +201,11 @@ pub fn marked_time(mark: &Record<'_>, stamp: u64) -> u64 {
 }
 
 /// The payload of the mark for a letter in a sealed partition.
-#[doc(hidden)]
 pub fn sealed_letter_id(partition: u16, offset: u64) -> Vec<u8> {
     [&partition.to_be_bytes()[..], &offset.to_be_bytes()].concat()
 }
 
 /// The [`sealed_letter_id`] of the dead letter that a record on its topic marks as retried.
-#[doc(hidden)]
 pub fn marked_sealed_letter<'a>(record: &Record<'a>) -> Option<&'a [u8]> {
     let is_mark =
         record.extension == Extension::SILENT && record.payload.len() == size_of::<u16>() + size_of::<u64>();

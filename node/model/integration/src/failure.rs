@@ -35,7 +35,6 @@ pub struct Failure {
     /// The first 200 bytes of the answer. They may repeat the payload: show them only with the right `payloads`.
     pub body: Option<String>,
     /// What makes it the same error as another one, if `reason` has values that differ from message to message.
-    #[doc(hidden)]
     pub code: Option<String>,
 }
 
@@ -69,13 +68,11 @@ impl Failure {
     }
 
     /// Failures with the same identity are the same error.
-    #[doc(hidden)]
     pub fn identity(&self) -> &str {
         self.code.as_deref().unwrap_or(&self.reason)
     }
 
     /// The same with the answer in its reason. Only a dead letter, which has the payload anyway, may show that.
-    #[doc(hidden)]
     pub fn with_answer(mut self) -> Self {
         if let Some(body) = &self.body {
             self.reason = format!("{}: {body}", self.reason);

@@ -36,7 +36,6 @@ pub struct IntegrationRow {
     /// End of each partition at its creation. Dead letters before it are of an earlier integration with its name.
     /// Empty if it was created below feature level 9.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[doc(hidden)]
     pub created_at: Vec<u64>,
     /// Commands that its session may not have carried out yet, by the version of the row before each.
     pub commands: BTreeMap<u64, CursorCommand>,

@@ -54,19 +54,18 @@ pub struct IntegrationSettings {
     /// Age up to which it keeps messages from retention. `None`: no limit.
     pub backlog_age: Option<Duration>,
     /// The condition that its messages must meet.
-    #[doc(hidden)]
     pub when: Option<Arc<Condition>>,
     /// `None`: it is not set, so such messages become dead letters.
-    #[doc(hidden)]
     pub when_error: Option<WhenError>,
 }
 
 /// Treatment of a message for which `when` has no result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[doc(hidden)]
 pub enum WhenError {
+    /// It is left out.
     Skip,
+    /// It becomes a dead letter.
     DeadLetter,
 }
 
@@ -78,7 +77,6 @@ pub enum KindSettings {
     /// A bridge to another MQTT broker.
     Mqtt(Box<BridgeSettings>),
     /// It publishes derived messages in this cluster.
-    #[doc(hidden)]
     Republish(Arc<RepublishSettings>),
 }
 
@@ -253,7 +251,6 @@ impl IntegrationSettings {
     }
 
     /// Sentences about what is valid, and probably not meant.
-    #[doc(hidden)]
     pub fn warnings(&self) -> Vec<String> {
         self.expressions().flat_map(Expression::warnings).collect()
     }

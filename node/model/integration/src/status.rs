@@ -40,11 +40,9 @@ pub struct Status {
     pub progress: Option<Progress>,
     /// Time at which the log last had no room for an output, a reply or a dead letter.
     #[serde(default)]
-    #[doc(hidden)]
     pub no_room_at: Option<u64>,
     /// The messages for which `when` has no result.
     #[serde(default)]
-    #[doc(hidden)]
     pub condition_errors: ConditionErrors,
     /// Dead letters since the last delivery.
     #[serde(default)]
@@ -60,7 +58,6 @@ impl Status {
     }
 
     /// The last error, if ten messages or more in a row have become dead letters, the last within an hour.
-    #[doc(hidden)]
     pub fn refusal_of_all(&self, now: u64) -> Option<String> {
         let count = Some(self.dead_letters_in_a_row).filter(|count| *count >= 10)?;
         let last = self.errors.last().filter(|error| now.saturating_sub(error.last) < 3_600_000)?;
@@ -94,7 +91,6 @@ pub struct Progress {
     pub oldest: Option<MessagePosition>,
     /// The same over the last ten seconds.
     #[serde(default)]
-    #[doc(hidden)]
     pub mean_rate: f64,
 }
 
@@ -126,7 +122,6 @@ pub struct RecentError {
     pub last: u64,
     /// See [`Failure::identity`].
     #[serde(skip)]
-    #[doc(hidden)]
     pub identity: String,
 }
 
@@ -196,7 +191,6 @@ impl StatusRecorder {
     }
 
     /// Notes that `when` was evaluated for a message, with or without an error. `now` is in ms since 1970.
-    #[doc(hidden)]
     pub fn condition(&self, error: Option<&Failure>, now: u64) {
         self.lock().condition_errors.record(error, now);
         self.metrics.when_errors(error.is_some().into());

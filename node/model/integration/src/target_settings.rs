@@ -16,7 +16,6 @@ pub enum TargetSettings {
     /// A Kafka cluster.
     Kafka(Box<KafkaSettings>),
     /// A table of PostgreSQL.
-    #[doc(hidden)]
     Postgres(Box<PostgresSettings>),
 }
 
@@ -55,7 +54,6 @@ impl TargetSettings {
     }
 
     /// Whether the target is a database, whose answer says what is wrong with a message.
-    #[doc(hidden)]
     pub fn is_database(&self) -> bool {
         match self {
             Self::Http(settings) => settings.takes_lines(),

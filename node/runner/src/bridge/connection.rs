@@ -9,6 +9,7 @@ use holdfast_node_base::characters::has_disallowed;
 use holdfast_node_integration::bridge::mapping::{CLUSTER_PROPERTY, cluster_property};
 use holdfast_node_integration::bridge::options::Notifications;
 use holdfast_node_integration::bridge::settings::{BridgeAuth, BridgeSettings};
+use holdfast_node_integration::connection::connector::StreamIo;
 use holdfast_node_integration::connection::secret::SecretValue;
 use holdfast_node_integration::connection::tls::connection_failure;
 use holdfast_node_integration::failure::{Failure, FailureKind, Steps};
@@ -16,7 +17,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::local_state::DISCONNECTED;
 use super::offer::Offer;
-use crate::outbound::{Connector, Outbound, StreamIo};
+use crate::outbound::{Connector, Outbound};
 
 /// Receive Maximum of a bridge. The session group stores each unfinished QoS 2 message.
 const RECEIVE_MAXIMUM: u16 = 1_024;

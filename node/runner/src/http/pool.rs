@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_node_integration::batch::MaySend;
+use holdfast_node_integration::connection::connector::Stream;
 use holdfast_node_integration::connection::server::Server;
 use holdfast_node_integration::connection::tls::{TlsSettings, connection_failure};
 use holdfast_node_integration::failure::{Failure, FailureKind, Steps};
@@ -15,7 +16,7 @@ use hyper::Request;
 use rustls::ClientConfig;
 use tokio::io::AsyncReadExt;
 
-use crate::outbound::{Connector, Outbound, Stream};
+use crate::outbound::{Connector, Outbound};
 
 /// A test waits this long for a server to refuse the client certificate.
 const ALERT_WAIT: Duration = Duration::from_millis(250);

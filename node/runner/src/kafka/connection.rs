@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use holdfast_node_integration::connection::connector::{Stream, StreamIo};
 use holdfast_node_integration::connection::server::Server;
 use holdfast_node_integration::connection::tls::connection_failure;
 use holdfast_node_integration::failure::Failure;
@@ -13,7 +14,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::errors::check_code;
 use super::layout::{VersionedRequest, skip};
-use crate::outbound::{Stream, StreamIo};
 
 /// Size of an answer, at most.
 const ANSWER_BYTES_MAX: usize = 8 << 20;

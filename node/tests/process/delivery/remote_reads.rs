@@ -15,7 +15,7 @@ fn three_without_replicas() -> Cluster {
 #[test]
 fn a_backlog_is_read_on_from_another_replica_when_the_leader_dies() {
     let mut cluster = three_without_replicas();
-    let partition = holdfast_node::routing::Routing::new(4, 2).partition("kelp");
+    let partition = holdfast_node_base::routing::Routing::new(4, 2).partition("kelp");
     let leader = leaders(cluster.node(0))[partition.index()];
     let own = |cluster: &mut Cluster, at| {
         request(cluster.node(at), "GET", "/api/v1/cluster", "").1["node_id"].clone()

@@ -178,10 +178,10 @@ fn a_second_signal_or_a_client_that_never_reads_does_not_keep_it_from_stopping()
 fn a_log_filter_reaches_the_hub_by_its_public_path() {
     for (filter, is_logged) in [
         ("info,holdfast_node=debug", true),
-        ("info,holdfast_node::hub=debug", true),
         ("info,holdfast_node_hub=debug", true),
-        ("info,holdfast_node::hub::replicas=debug", false),
-        ("debug,holdfast_node::hub=info", false),
+        ("info,holdfast_node_hub=debug", true),
+        ("info,holdfast_node_hub::replicas=debug", false),
+        ("debug,holdfast_node_hub=info", false),
     ] {
         let home = Home::new();
         home.log(filter);

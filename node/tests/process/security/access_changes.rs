@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use holdfast_node::access::{PasswordHash, generate_password};
+use holdfast_node_access::{PasswordHash, generate_password};
 use serde_json::Value;
 use wire::{Connect, Message};
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_node::log::store::{Range, Space};
-use holdfast_node::log::{RocksConfig, RocksStore, Store};
+use holdfast_log::store::{Range, Space};
+use holdfast_log::{RocksConfig, RocksStore, Store};
 
 use crate::common::{self, Home, Node};
 

@@ -379,7 +379,7 @@ impl Backlog {
         let NextEntry { partition, ref entry, .. } = next;
         let (end, env) = (reader.held_from(partition).min(entry.end().get()), reader.worker().0);
         let keeps_topics = !Fault::ReorderRetained.is_in(env.settings.fault);
-        self.is_overtaken &= entry.stamp.get() + NEAR < env.now.group_time();
+        self.is_overtaken &= entry.stamp.get() + NEAR < env.now.group;
         let (mut runs, mut loaded, mut refused) = ([None, None, None, None], 0, None);
         let mut records = scan.records(reader, &next);
         while let Some((offset, record, bytes)) = scan.next(reader, &mut records) {

@@ -322,12 +322,12 @@ impl LiveOrder {
 
     /// An entry with this stamp reaches the worker.
     pub fn entry_arriving(&mut self, env: &Environment, stamp: u64) {
-        self.arrival_delay_ms = env.now.group_time().saturating_sub(stamp);
+        self.arrival_delay_ms = env.now.group.saturating_sub(stamp);
     }
 
     /// Whether the dependencies of an entry with this stamp may still be on their way. The worker itself may be far behind.
     pub(crate) fn is_recent(&self, env: &Environment, stamp: u64) -> bool {
-        stamp + self.arrival_delay_ms + 1_000 * u64::from(PathMasks::IDLE_SECONDS) > env.now.group_time()
+        stamp + self.arrival_delay_ms + 1_000 * u64::from(PathMasks::IDLE_SECONDS) > env.now.group
     }
 
     /// All records of an entry have come.
@@ -448,7 +448,7 @@ mod tests {
     #[test]
     fn an_old_entry_is_recent_for_a_worker_that_gets_its_entries_as_late() {
         let (mut order, mut env) = (LiveOrder::default(), Environment::sample());
-        env.now.wall = 60_000;
+        env.now.group = 60_000;
         let recent = [59_990, 45_200].map(|arriving| {
             order.entry_arriving(&env, arriving);
             [55_000, 45_000, 30_000].map(|stamp| order.is_recent(&env, stamp))

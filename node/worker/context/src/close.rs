@@ -26,7 +26,6 @@ pub enum Close {
 
 impl Close {
     /// What it means for a member of a shared subscription. A client that restarts may take over its own session.
-    #[doc(hidden)]
     pub fn departure(self) -> Departure {
         match self {
             Self::ByClient { .. }
@@ -39,7 +38,6 @@ impl Close {
     }
 
     /// Whether the client has lost the permission to be connected, so that it may never return.
-    #[doc(hidden)]
     pub fn is_denial(self) -> bool {
         matches!(
             self,
@@ -48,7 +46,6 @@ impl Close {
     }
 
     /// The Reason Code of the DISCONNECT that the broker sends; `None`: it sends none.
-    #[doc(hidden)]
     pub fn reason(self) -> Option<ReasonCode> {
         match self {
             Self::ByClient { .. } | Self::Lost => None,

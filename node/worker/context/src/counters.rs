@@ -16,8 +16,8 @@ impl WorkerCounters {
         Self { counters }
     }
 
+    /// A packet has come.
     #[inline]
-    #[doc(hidden)]
     pub fn packet_in(&mut self, kind: PacketKind, bytes: usize) {
         let at = kind as usize;
         self.counters.packets_in[at] += 1;
@@ -26,47 +26,46 @@ impl WorkerCounters {
 
     /// A packet was put into an output; `first` is its first byte.
     #[inline]
-    #[doc(hidden)]
     pub fn packet_out(&mut self, first: u8, bytes: usize) {
         let at = usize::from(first >> 4);
         self.counters.packets_out[at] += 1;
         self.counters.bytes_out[at] += bytes as u64;
     }
 
+    /// A client has published a message.
     #[inline]
-    #[doc(hidden)]
     pub fn message_in(&mut self, qos: Qos) {
         self.counters.messages_in[usize::from(qos.get())] += 1;
     }
 
+    /// A message of so many bytes was put into an output.
     #[inline]
-    #[doc(hidden)]
     pub fn message_out(&mut self, qos: Qos, bytes: usize) {
         self.counters.messages_out[usize::from(qos.get())] += 1;
         self.packet_out(PacketKind::Publish as u8 * 16, bytes);
     }
 
-    #[doc(hidden)]
+    /// A message was dropped.
     pub fn dropped(&mut self, why: Dropped) {
         self.counters.drop_message(why);
     }
 
-    #[doc(hidden)]
+    /// So many messages were dropped.
     pub fn dropped_some(&mut self, why: Dropped, messages: u32) {
         self.counters.drop_messages(why, u64::from(messages));
     }
 
-    #[doc(hidden)]
+    /// A limit has applied.
     pub fn limited(&mut self, limit: Limited) {
         self.counters.limit(limit);
     }
 
-    #[doc(hidden)]
+    /// Retention has deleted so many messages before a receiver got them.
     pub fn lost_to_retention(&mut self, messages: u64) {
         self.counters.drop_messages(Dropped::RetentionGap, messages);
     }
 
-    #[doc(hidden)]
+    /// A CONNECT has got its result.
     pub fn connect(&mut self, result: Connect) {
         self.counters.connect(result);
         if result == Connect::Accepted {
@@ -74,7 +73,7 @@ impl WorkerCounters {
         }
     }
 
-    #[doc(hidden)]
+    /// A CONNECT was refused with this code.
     pub fn refused(&mut self, reason: ReasonCode) {
         self.connect(match reason {
             ReasonCode::UnsupportedProtocolVersion => Connect::Version,
@@ -89,7 +88,7 @@ impl WorkerCounters {
         });
     }
 
-    #[doc(hidden)]
+    /// A connection with a session has ended.
     pub fn closed(&mut self, close: Close) {
         self.counters.close(match close {
             Close::ByClient { .. } => Closed::Client,
@@ -106,7 +105,7 @@ impl WorkerCounters {
         });
     }
 
-    #[doc(hidden)]
+    /// Adds the counts to the totals of the node and to the metrics.
     pub fn publish(&mut self, totals: &NodeTotals) {
         self.counters.add_to(totals);
         self.counters.publish();

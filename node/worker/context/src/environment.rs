@@ -35,17 +35,8 @@ use super::topic_counts::TopicCounts;
 pub struct Now {
     /// Monotonic clock, milliseconds.
     pub monotonic: u64,
-    /// Group time, milliseconds since 1970. It is no wall clock; the field keeps its name because it is released.
-    pub wall: u64,
-}
-
-impl Now {
     /// Group time, milliseconds since 1970.
-    #[inline]
-    #[doc(hidden)]
-    pub fn group_time(self) -> u64 {
-        self.wall
-    }
+    pub group: u64,
 }
 
 /// Identity of a worker, and what it shares with other threads of its node.
@@ -209,7 +200,7 @@ impl Environment {
 
     /// The date by which tokens, certificates and blocks are judged, ms since 1970.
     pub fn date(&self) -> u64 {
-        self.context.shared.time.date_at(self.now.monotonic).unwrap_or(self.now.group_time())
+        self.context.shared.time.date_at(self.now.monotonic).unwrap_or(self.now.group)
     }
 
     /// Counts offsets that a durable session or a shared subscription has missed, unless they were counted at their cut.
@@ -226,7 +217,7 @@ impl Environment {
     #[inline]
     pub fn expiry_left(&self, record: &Record<'_>, stamp: u64) -> Option<Option<u32>> {
         let Some(seconds) = record.expiry else { return Some(None) };
-        let passed = self.now.group_time().saturating_sub(stamp) / 1_000;
+        let passed = self.now.group.saturating_sub(stamp) / 1_000;
         // Only 0.6.0 stores an interval of 0. It lasts for a second, or no connected subscriber would get the message.
         let is_alive = passed < u64::from(seconds.max(1));
         is_alive.then(|| Some(seconds - passed as u32))

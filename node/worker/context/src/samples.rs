@@ -13,7 +13,6 @@ use super::settings::Settings;
 
 impl WorkerContext {
     /// Worker 0 of 1 on node 1, which is the whole cluster. It has 4 partitions and 1 session group.
-    #[doc(hidden)]
     pub fn sample() -> Self {
         let route = Routing::new(4, 1);
         Self {
@@ -29,11 +28,11 @@ impl WorkerContext {
 }
 
 impl Environment {
-    #[doc(hidden)]
+    /// The surroundings of a worker in a test.
     pub fn sample() -> Self {
         let counters = WorkerCounters::new(Counters::new());
         let mut env = Self::new(WorkerContext::sample(), Arc::new(Settings::default()), counters);
-        env.now = Now { monotonic: 1_000, wall: 50_000 };
+        env.now = Now { monotonic: 1_000, group: 50_000 };
         env
     }
 }

@@ -31,7 +31,6 @@ pub struct Settings {
     /// Largest Session Expiry Interval, seconds.
     pub session_expiry_max: u32,
     /// How shared subscriptions choose their members.
-    #[doc(hidden)]
     pub shared_strategies: SharedStrategies,
     /// Messages of QoS 1 and 2 in flight to a client at most.
     pub inflight_max: u16,
@@ -46,10 +45,8 @@ pub struct Settings {
     /// Bytes of the large payloads that the node is writing, from which on further ones wait.
     pub large_outputs_bytes_max: usize,
     /// Bytes of the node's other shared payloads and of its grown output buffers, at most.
-    #[doc(hidden)]
     pub outputs_bytes_max: usize,
     /// Bytes of a message from which on it is not copied into `Conn::output`. The driver then has to use `Conn::next_output`.
-    #[doc(hidden)]
     pub shared_payload_bytes_min: usize,
     /// Bytes of the unfinished large packets of a worker, about.
     pub unfinished_bytes_max: usize,
@@ -78,10 +75,8 @@ pub struct Settings {
     /// Messages of a shared subscription that one member may have at a time.
     pub share_window: u32,
     /// The number up to which that grows for a quick member; 0: it is fixed.
-    #[doc(hidden)]
     pub share_window_max: u32,
     /// Dispatchers of a shared subscription whose policy names none. Only simulations have more than one.
-    #[doc(hidden)]
     pub share_dispatchers: u32,
     /// Names of the listeners, by their numbers.
     pub listeners: Vec<String>,
@@ -94,8 +89,8 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// The limits that each message has to meet.
     #[inline]
-    #[doc(hidden)]
     pub fn message_limits(&self) -> MessageLimits {
         let Self { limits: packet, payload_bytes_max, retained_available, allow_control_characters, .. } =
             *self;

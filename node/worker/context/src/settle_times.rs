@@ -34,7 +34,6 @@ impl SettleTimes {
     }
 
     /// The time of the oldest batch.
-    #[doc(hidden)]
     pub fn oldest(&self) -> Option<u64> {
         self.0.iter().filter_map(VecDeque::front).map(|(sent, _)| *sent).min()
     }

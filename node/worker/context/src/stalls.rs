@@ -30,7 +30,7 @@ impl Stalls {
     /// The earliest group time at which a client may have sent the bytes that are read at `now`, ms.
     #[inline]
     pub fn sent_at(&self, now: Now) -> u64 {
-        if now.monotonic < self.read_until { self.began_at } else { now.group_time() }
+        if now.monotonic < self.read_until { self.began_at } else { now.group }
     }
 }
 
@@ -40,7 +40,7 @@ mod tests {
 
     #[test]
     fn input_after_a_stall_dates_from_its_start_for_a_second() {
-        let at = |monotonic| Now { monotonic, wall: 100_000 + monotonic };
+        let at = |monotonic| Now { monotonic, group: 100_000 + monotonic };
         let mut stalls = Stalls::default();
         let mut before = Now::default();
         let calls = [5_000, 5_500, 9_000, 9_900, 12_000, 12_999, 13_000].map(|now| {

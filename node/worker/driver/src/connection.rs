@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_channel::sockets::Permit;
+use holdfast_node_context::close::Close;
 use holdfast_node_transport::TransportError;
-use holdfast_node_worker::worker::Close;
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::net::tcp::OwnedReadHalf;
 

@@ -15,8 +15,6 @@ mod tcp_probes;
 mod ticks;
 mod task;
 
-pub use holdfast_node_transport as transport;
-
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -34,7 +32,10 @@ use holdfast_node_channel::thread_progress::{Progress, ThreadKind};
 use holdfast_node_channel::{
     Accepted, ConnectionKey, Event, Mailbox, ReadRequest, ReplayPage, ReplayRequest, Request, Wake,
 };
-use holdfast_node_worker::worker::{Close, Now, Outgoing, UnreadInput, Worker};
+use holdfast_node_context::close::Close;
+use holdfast_node_context::environment::{Now, Outgoing};
+use holdfast_node_transport::{TransportConfig, TransportLayers};
+use holdfast_node_worker::worker::{UnreadInput, Worker};
 use slab::Slab;
 use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedWriteHalf;
@@ -46,7 +47,6 @@ use layered::{Encoder, Handshakes, Layered};
 use revocation::RevocationCheck;
 use task::Name;
 use ticks::{IDLE_CONNECTIONS_MAX, IdleTicks, TICK};
-use transport::{TransportConfig, TransportLayers};
 
 /// Bytes read from a socket at a time.
 pub(crate) const READ_BYTES: usize = 64 * 1024;
@@ -79,7 +79,7 @@ impl Channels {
     /// The time for the next call of the worker.
     pub fn now(&self) -> Now {
         let monotonic = u64::try_from(self.clock.monotonic().as_millis()).unwrap_or(u64::MAX);
-        Now { monotonic, wall: monotonic + self.clock_offset.load(Ordering::Relaxed) }
+        Now { monotonic, group: monotonic + self.clock_offset.load(Ordering::Relaxed) }
     }
 
     /// Sends the batches of a turn.

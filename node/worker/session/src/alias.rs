@@ -75,7 +75,6 @@ impl AliasesOut {
     }
 
     /// As [`AliasesOut::get`], but a new alias stays free.
-    #[doc(hidden)]
     pub fn peek(&self, topic: &str) -> Option<(NonZeroU16, bool)> {
         if let Some(alias) = self.aliases.get(topic) {
             return Some((*alias, true));
@@ -85,7 +84,6 @@ impl AliasesOut {
     }
 
     /// A packet with the topic and its new alias is written.
-    #[doc(hidden)]
     pub fn insert(&mut self, topic: &str, alias: NonZeroU16) {
         self.aliases.insert(topic.into(), alias);
     }

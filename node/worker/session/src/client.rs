@@ -26,7 +26,6 @@ pub struct SessionClient {
     /// Whether it collects messages, and so needs no repeat behind a late will. That is every integration but a bridge.
     pub(super) skips_repeats: bool,
     /// Whether it has set Request Problem Information to 0, so that acknowledgements get no Reason String.
-    #[doc(hidden)]
     pub declines_reasons: bool,
     /// Its rules. `None`: no access is configured, so it may do everything.
     access: Option<Box<SecurityContext>>,
@@ -39,10 +38,8 @@ pub struct SessionClient {
     /// Whether messages to it wait for the total of the cluster.
     pub awaits_total: bool,
     /// What the hub says about its next PUBLISH.
-    #[doc(hidden)]
     pub retained_check: RetainedCheck,
     /// The retained and delayed messages of its user. `None` until it publishes one under a quota.
-    #[doc(hidden)]
     pub retained_usage: Option<SharedUsage>,
     /// Its Receive Maximum. MQTT 5.0, 3.1.2.11.3.
     pub receive_maximum: u16,
@@ -52,15 +49,19 @@ pub struct SessionClient {
 
 /// A question to the hub, whether a PUBLISH may be retained.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum RetainedCheck {
+    /// There is none.
     #[default]
     None,
+    /// The answer has not come yet.
     Asked,
     /// Only its copy, a birth certificate, would be retained.
     AskedForCopy,
+    /// The hub has answered.
     Refuses {
+        /// Whether the message may not be retained.
         message: bool,
+        /// Whether its copy may not be retained.
         copy: bool,
     },
 }
@@ -91,7 +92,6 @@ impl SessionClient {
     }
 
     /// The rule that keeps it from publishing to a topic.
-    #[doc(hidden)]
     pub fn publish_refusal(&self, topic: &str) -> String {
         self.access
             .as_ref()
@@ -115,21 +115,18 @@ impl SessionClient {
     }
 
     /// Whether it is the same user of the same source.
-    #[doc(hidden)]
     pub fn is(&self, other: &Principal) -> bool {
         self.access.as_ref().is_some_and(|access| access.principal().subject() == other.subject())
     }
 
     /// The prefix of all its topics. An integration names whole topics.
     #[inline]
-    #[doc(hidden)]
     pub fn mount_point(&self) -> Option<&str> {
         self.access.as_ref()?.mount_point().filter(|_| self.integration.is_none())
     }
 
     /// Whether what it may do with a topic or filter is also allowed with these flags.
     #[inline]
-    #[doc(hidden)]
     pub fn allows_flags(&self, action: Action, topic: &str, qos: Qos, retain: bool) -> bool {
         self.access
             .as_ref()
@@ -137,7 +134,6 @@ impl SessionClient {
     }
 
     /// What a delayed message keeps of its permissions. `None`: it is an integration without a role.
-    #[doc(hidden)]
     pub fn permissions(&self, client_id: &str) -> Option<Permissions> {
         match &self.access {
             Some(access) => Some(Permissions::of(access)),
@@ -151,13 +147,11 @@ impl SessionClient {
     }
 
     /// The client id of its CONNECT; `None`: no access is configured.
-    #[doc(hidden)]
     pub fn sent_client_id(&self) -> Option<&Arc<str>> {
         self.access.as_ref().map(|access| access.sent_client_id())
     }
 
     /// The value of `${client_id}` in its rules; `None`: no access is configured.
-    #[doc(hidden)]
     pub fn client_id_in_rules(&self) -> Option<&Arc<str>> {
         self.access.as_ref().map(|access| &access.principal().client_id)
     }
@@ -176,13 +170,11 @@ impl SessionClient {
 
     /// Its rules for a new message.
     #[inline]
-    #[doc(hidden)]
     pub fn permission(&mut self) -> Permission<'_> {
         self.access.as_deref_mut().map_or(Permission::Any, Permission::Cached)
     }
 
     /// Length of its mount point.
-    #[doc(hidden)]
     pub fn mount_bytes(&self) -> u32 {
         self.mount_point().map_or(0, |prefix| prefix.len() as u32)
     }
@@ -289,13 +281,11 @@ impl SessionClient {
     }
 
     /// Its identity and rules; `None`: no access control is configured.
-    #[doc(hidden)]
     pub fn security_context(&self) -> Option<&SecurityContext> {
         self.access.as_deref()
     }
 
     /// Whether its retained messages count for a quota.
-    #[doc(hidden)]
     #[inline]
     pub fn counts_retained(&self) -> bool {
         self.retained_usage.is_some() && self.quotas().limits_retained()
@@ -307,7 +297,6 @@ impl SessionClient {
     }
 
     /// The quotas of its roles.
-    #[doc(hidden)]
     pub fn quotas(&self) -> Quotas {
         self.access
             .as_ref()

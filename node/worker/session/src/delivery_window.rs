@@ -79,14 +79,12 @@ impl DeliveryWindow {
     }
 
     /// Gives the window its whole size, for good.
-    #[doc(hidden)]
     pub fn fix_at_max(&mut self) {
         self.sizing = Sizing::Stated;
         self.size = self.max;
     }
 
     /// A window that has grown to its limit.
-    #[doc(hidden)]
     pub fn grown(max: u16) -> Self {
         Self { size: max, ..Self::new(max) }
     }
@@ -128,12 +126,11 @@ impl DeliveryWindow {
     }
 
     /// The size, or that of the start while it is smaller for a slow client.
-    #[doc(hidden)]
     pub fn unshrunk_size(&self) -> u16 {
         self.size.max(START.min(self.max))
     }
 
-    #[doc(hidden)]
+    /// Whether a slow reader has made it smaller.
     pub fn is_shrunk(&self) -> bool {
         self.size < self.unshrunk_size()
     }

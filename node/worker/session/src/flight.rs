@@ -28,13 +28,10 @@ pub enum Step {
     /// PUBCOMP came; the dispatcher of the shared subscription must record it first.
     RecordingDone,
     /// The same after a PUBREC that refuses the message with this Reason Code.
-    #[doc(hidden)]
     RecordingRefusal(u8),
     /// The same for a PUBLISH that the client may have got, and may not get again. PUBREL follows the record.
-    #[doc(hidden)]
     RecordingDenial,
     /// PUBLISH is never sent. The message returns to its shared subscription after this commit, which lacks the flight.
-    #[doc(hidden)]
     Returning(u64),
 }
 
@@ -68,7 +65,6 @@ pub struct Flight {
     /// Whether it is a dead letter that this session takes by acknowledging it.
     pub takes_letter: bool,
     /// The Subscription Identifier that it is for; 0: for the subscriptions without one. `None`: for all that match.
-    #[doc(hidden)]
     pub subscription_id: Option<u32>,
 }
 
@@ -83,7 +79,6 @@ pub enum Source {
 
 impl Source {
     /// The message of the flight with this offset.
-    #[doc(hidden)]
     pub fn record(&self, offset: u64) -> Option<Record<'_>> {
         match self {
             Self::Entry(entry) => {
@@ -96,7 +91,6 @@ impl Source {
     }
 
     /// Group time at which the message was stored, ms.
-    #[doc(hidden)]
     pub fn stamp(&self) -> u64 {
         match self {
             Self::Entry(entry) => entry.stamp.get(),
@@ -107,13 +101,11 @@ impl Source {
 
 impl Flight {
     /// Whether the next step is the client's.
-    #[doc(hidden)]
     pub fn awaits_client(&self) -> bool {
         matches!(self.step, Step::Published | Step::Released)
     }
 
     /// How the client has ended it, while its dispatcher has still to record that.
-    #[doc(hidden)]
     pub fn unrecorded_outcome(&self) -> Option<MessageOutcome> {
         match self.step {
             Step::RecordingDone => Some(MessageOutcome::Acknowledged),
@@ -124,12 +116,11 @@ impl Flight {
     }
 
     /// Whether it comes from the record of its session, which does not have its options.
-    #[doc(hidden)]
     pub fn is_resumed(&self) -> bool {
         self.options == 0
     }
 
-    #[doc(hidden)]
+    /// The QoS at which it is delivered.
     pub fn qos(&self) -> Qos {
         if self.exactly_once { Qos::ExactlyOnce } else { Qos::AtLeastOnce }
     }

@@ -45,10 +45,9 @@ pub struct Inbound {
     /// Whether a retained message has come since all publishes were settled.
     has_retained: bool,
     next_token: u64,
-    #[doc(hidden)]
+    /// The paths on which the connection has published.
     pub paths: ConnectionPaths,
     /// Whether a will may follow the publishes.
-    #[doc(hidden)]
     pub has_will: bool,
 }
 
@@ -93,7 +92,6 @@ impl Qos2Messages {
 
 /// The PUBLISH and PUBREL packets of a connection so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct RequestCounts {
     /// Those that have waited for the log or for a session group, or still do.
     pub received: u64,
@@ -145,7 +143,6 @@ pub enum Ack {
     /// PUBREC.
     PubRec,
     /// PUBCOMP.
-    #[doc(hidden)]
     PubComp,
 }
 
@@ -204,7 +201,6 @@ pub struct ReadyAck {
 
 impl Inbound {
     /// Frees the memory of publishes that are all acknowledged.
-    #[doc(hidden)]
     pub fn free_memory(&mut self) {
         if self.queue.is_empty() {
             self.queue = VecDeque::new();
@@ -215,26 +211,22 @@ impl Inbound {
     }
 
     /// Notes a PUBLISH with RETAIN.
-    #[doc(hidden)]
     pub fn note_retained(&mut self) {
         self.has_retained = true;
     }
 
     /// Whether a retained message may be on its way to the log.
-    #[doc(hidden)]
     pub fn is_retaining(&self) -> bool {
         self.has_retained && !(self.queue.is_empty() && self.deferred.is_empty())
     }
 
     /// Notes a publish to the log at `now`, monotonic ms. Returns whether it follows the last one so soon that the client may be
     /// waiting for each acknowledgement.
-    #[doc(hidden)]
     pub fn note_publish(&mut self, now: u64) -> bool {
         self.take_gap_ms(now) < URGENT_GAP_MS
     }
 
     /// The same for a deferred publish. A client that waits for each one of QoS 2 needs three commits for it.
-    #[doc(hidden)]
     pub fn note_deferred_publish(&mut self, now: u64) -> bool {
         self.take_gap_ms(now) < 3 * URGENT_GAP_MS
     }
@@ -287,7 +279,6 @@ impl Inbound {
     }
 
     /// Drops the deferred publishes of QoS 1 and 2, at the end of the connection. Returns them.
-    #[doc(hidden)]
     pub fn keep_only_qos0(&mut self) -> Vec<DeferredPublish> {
         let mut dropped = Vec::new();
         for deferred in std::mem::take(&mut self.deferred) {
@@ -328,21 +319,18 @@ impl Inbound {
     }
 
     /// Number of publishes in the order of acknowledgements.
-    #[doc(hidden)]
     pub fn unacknowledged(&self) -> usize {
         self.queue.len()
     }
 
     /// Whether a publish may be unsettled. This is cheaper than counting.
     #[inline]
-    #[doc(hidden)]
     pub fn has_unacknowledged(&self) -> bool {
         !self.queue.is_empty()
     }
 
     /// While fewer are answered than were received at some moment, one of that time still waits.
     #[inline]
-    #[doc(hidden)]
     pub fn request_counts(&self) -> RequestCounts {
         let releases = self.qos2.as_ref().map_or_else(RequestCounts::default, |qos2| qos2.releases);
         RequestCounts {
@@ -362,7 +350,6 @@ impl Inbound {
     }
 
     /// The hash of the open or refused QoS 2 message with this identifier.
-    #[doc(hidden)]
     pub fn known_hash(&self, packet_id: u16) -> Option<u64> {
         let refused =
             || self.qos2.as_ref()?.refused.iter().find(|(of, _)| *of == packet_id).map(|(_, hash)| *hash);
@@ -413,7 +400,6 @@ impl Inbound {
 
     /// Adds the PUBREC of a repeat to the order of acknowledgements [MQTT-4.3.3-10]. The message itself is earlier in that order,
     /// so its result is known when the PUBREC leaves.
-    #[doc(hidden)]
     pub fn push_repeat(&mut self, packet_id: u16) {
         let follows = self.base + self.queue.len() as u64;
         let ready = ReadyAck { ack: Ack::PubRec, packet_id, reason: ReasonCode::Success };
@@ -423,7 +409,6 @@ impl Inbound {
     /// Keeps a PUBCOMP behind the PUBRECs of repeats, if any wait. Returns whether it has.
     ///
     /// After a PUBCOMP the client may use the identifier again, and would take a late PUBREC for that of its new message.
-    #[doc(hidden)]
     pub fn hold_pubcomp(&mut self, packet_id: u16, reason: ReasonCode) -> bool {
         let extra_acks = &mut self.qos2().extra_acks;
         let Some(follows) = extra_acks.back().map(|last| last.follows) else { return false };
@@ -433,7 +418,6 @@ impl Inbound {
 
     /// Whether so many repeats wait for their acknowledgements that no further one may be read.
     #[inline]
-    #[doc(hidden)]
     pub fn has_too_many_repeats(&self) -> bool {
         let waiting = |qos2: &Qos2Messages| qos2.extra_acks.len() + qos2.repeated_releases.len();
         self.qos2.as_deref().is_some_and(|qos2| waiting(qos2) >= REPEATS_MAX)
@@ -524,13 +508,11 @@ impl Inbound {
     }
 
     /// Keeps the name of the topic rule that refuses the next publish, for its acknowledgement.
-    #[doc(hidden)]
     pub fn keep_rule_name(&mut self, packet_id: u16, rule: String) {
         self.qos2().rule_names.push_back((packet_id, rule));
     }
 
     /// The name that was kept for an acknowledgement.
-    #[doc(hidden)]
     pub fn take_rule_name(&mut self, packet_id: u16) -> Option<String> {
         self.qos2.as_mut()?.rule_names.pop_front_if(|(of, _)| *of == packet_id).map(|(_, rule)| rule)
     }
@@ -555,13 +537,11 @@ impl Inbound {
     }
 
     /// Notes a PUBREL that is sent to be committed.
-    #[doc(hidden)]
     pub fn push_committing_release(&mut self, packet_id: u16) {
         self.qos2().committing_releases.push_back(packet_id);
     }
 
     /// The Packet Identifier of the oldest such PUBREL, whose commit has come.
-    #[doc(hidden)]
     pub fn pop_committing_release(&mut self) -> Option<u16> {
         self.qos2.as_mut()?.committing_releases.pop_front()
     }
@@ -572,13 +552,11 @@ impl Inbound {
     }
 
     /// Notes a PUBREL that has come while an earlier one with its identifier is being committed.
-    #[doc(hidden)]
     pub fn repeat_release(&mut self, packet_id: u16) {
         self.qos2().repeated_releases.push(packet_id);
     }
 
     /// Forgets the repeats of a PUBREL, and returns their number.
-    #[doc(hidden)]
     pub fn take_repeated_releases(&mut self, packet_id: u16) -> usize {
         self.qos2().repeated_releases.extract_if(.., |repeated| *repeated == packet_id).count()
     }

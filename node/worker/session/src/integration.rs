@@ -27,16 +27,13 @@ pub struct Feed {
     /// Of a bridge: its session at the target, until the integration thread gets it.
     pub target: TargetSession,
     /// Next offset of each partition when the session was restored.
-    #[doc(hidden)]
     pub connected_at: Positions,
     /// Whether the retained messages are still to be sent again, behind the backlog.
-    #[doc(hidden)]
     pub owes_retained: bool,
 }
 
 impl Feed {
     /// Whether the message at an offset was stored before this connection began.
-    #[doc(hidden)]
     pub fn has_missed(&self, partition: u16, offset: u64) -> bool {
         self.connected_at.get(partition.into()).is_some_and(|start| offset < start)
     }

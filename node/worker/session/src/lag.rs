@@ -15,26 +15,21 @@ pub struct Lag {
     /// Below this offset the feed of the partition may have been matched without the filters of this reader.
     pub fed_from: u64,
     /// Messages below this offset have waited for the retained ones of a new subscription.
-    #[doc(hidden)]
     pub held_to: u64,
     /// What comes next for the reader.
-    #[doc(hidden)]
     pub head: Head,
     /// Records below `next` that wait in memory for their turn.
-    #[doc(hidden)]
     pub loaded: u32,
     /// Whether the other partitions no longer wait for its read.
-    #[doc(hidden)]
     pub is_overdue: bool,
     /// Whether it began at a position of the session's record.
-    #[doc(hidden)]
     pub is_resumed: bool,
 }
 
 /// What comes next in a partition, from early to late.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[doc(hidden)]
 pub enum Head {
+    /// It is not read yet.
     Unknown,
     /// An entry with this stamp.
     Stamp(u64),
@@ -71,13 +66,11 @@ impl Lag {
     }
 
     /// A lag in a partition that cannot be read yet. The other partitions treat it like one whose read gets no answer.
-    #[doc(hidden)]
     pub fn stalled(partition: u16, next: u64) -> Self {
         Self { reading: true, ..Self::new(partition, next) }
     }
 
     /// Whether its next entry is known, and may be read.
-    #[doc(hidden)]
     pub fn is_readable(&self) -> bool {
         !self.reading && matches!(self.head, Head::Stamp(_))
     }

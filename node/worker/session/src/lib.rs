@@ -38,7 +38,6 @@ pub use client::RetainedCheck;
 pub use client::SessionClient;
 pub use delivery_window::DeliveryWindow;
 pub use flight::{Flight, Source, Step};
-#[doc(hidden)]
 pub use inbound::RequestCounts;
 pub use inbound::{Ack, DeferredPublish, Inbound, Qos2Arrival, ReadyAck};
 pub use integration::{Feed, IntegrationClient};
@@ -143,7 +142,6 @@ impl Subscription {
     }
 
     /// The subscription as its session group keeps it.
-    #[doc(hidden)]
     pub fn to_record(&self, starts: Positions) -> record::Subscription {
         record::Subscription {
             filter: self.filter.to_string(),
@@ -155,14 +153,12 @@ impl Subscription {
     }
 
     /// The sealed partitions in which it has starts. It has drained the others, or is newer than they are.
-    #[doc(hidden)]
     pub fn sealed_partitions(&self, route: Routing) -> impl Iterator<Item = u16> {
         let numbers = self.starts.iter().flat_map(Positions::iter).map(|start| start.partition);
         numbers.take_while(move |number| route.is_sealed(*number)).map(|number| number as u16)
     }
 
     /// Moves its starts to the offsets of a barrier, and to the ends of its sealed partitions.
-    #[doc(hidden)]
     pub fn skip_to(&mut self, barrier: &Positions, cover: Cover, route: Routing) {
         let mut starts = barrier.covered(cover);
         if self.sealed_partitions(route).next().is_some() {
@@ -183,7 +179,6 @@ impl Subscription {
 
     /// Whether its filter matches a topic. Backlogs ask for each record, and most filters are a prefix with `#`.
     #[inline]
-    #[doc(hidden)]
     pub fn matches(&self, topic: &str) -> bool {
         let filter = self.plain();
         filter.strip_suffix('#').is_some_and(|prefix| prefix.ends_with('/') && topic.starts_with(prefix))
@@ -204,7 +199,6 @@ impl Subscription {
 impl Session {
     /// Whether its subscriptions may bring this record of the log.
     #[inline]
-    #[doc(hidden)]
     pub fn reads(&self, record: &Record<'_>) -> bool {
         match record.extension {
             _ if !record.is_copy() => !self.client.skips_repeats || !record.is_repeat(),
@@ -215,7 +209,6 @@ impl Session {
 
     /// Whether log cleaning has kept what the session lacks in a partition. One that was resumed with an expiry of 0 still gets what
     /// was kept until then.
-    #[doc(hidden)]
     pub fn has_claim(&self, partition: u16) -> bool {
         let is_resumed = || {
             self.outbound
@@ -239,7 +232,6 @@ impl Session {
     }
 
     /// Whether it has the shared subscription of this shard, and the permission for all its messages.
-    #[doc(hidden)]
     pub fn may_read_share(&self, share: &str) -> bool {
         self.subscription(subscription_of(share))
             .is_some_and(|subscription| self.client.may_subscribe(subscription))
@@ -293,7 +285,6 @@ impl Session {
 
     /// The replay of retained messages for which live messages wait. An integration waits only by [`Session::ordered_replays`].
     #[inline]
-    #[doc(hidden)]
     pub fn holding_replay(&self) -> Option<&RetainedReplay> {
         self.outbound
             .first_retained()
@@ -302,7 +293,6 @@ impl Session {
 
     /// Whether live messages wait for a replay.
     #[inline]
-    #[doc(hidden)]
     pub fn is_held(&self) -> bool {
         self.holding_replay().is_some()
     }

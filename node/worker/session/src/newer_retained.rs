@@ -27,7 +27,6 @@ impl NewerRetained {
     }
 
     /// The same. The topics stay for later pages, unless they are too many.
-    #[doc(hidden)]
     pub fn filter_page(&mut self, mut hits: Vec<RetainedHit>) -> Option<Vec<RetainedHit>> {
         let newest = |hit: &RetainedHit| self.0.get(Record::decode(&hit.record)?.0.topic).copied();
         hits.retain(|hit| self.0.is_empty() || newest(hit) <= Some(hit.offset));

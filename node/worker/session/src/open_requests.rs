@@ -12,7 +12,6 @@ pub struct OpenRequests {
     /// SUBSCRIBEs among them whose subscriptions have no known start.
     pub unstarted: u16,
     /// Joins of shared subscriptions that hold up publishes until their dispatchers know the member.
-    #[doc(hidden)]
     pub joining: u32,
     /// Subscriptions and positions of a resumed session until the subscriptions are in place.
     pub restoring: Option<Box<RestoringSession>>,
@@ -26,7 +25,6 @@ pub struct RestoringSession {
     /// Next offset in each partition where the record has one.
     pub positions: Positions,
     /// Offsets above them that it has got.
-    #[doc(hidden)]
     pub ahead: Vec<holdfast_node_state::session::order::Ahead>,
 }
 

@@ -53,13 +53,10 @@ pub struct Outbound {
     /// The same for SUBSCRIBEs that are not answered, with their numbers. SUBACK comes first.
     pub replays_after_suback: Vec<(u64, RetainedReplay)>,
     /// Number of the last replay.
-    #[doc(hidden)]
     pub last_replay: u64,
     /// Whether live messages no longer wait for the retained ones, because those took too long.
-    #[doc(hidden)]
     pub is_overtaken: bool,
     /// Whether QoS 0 messages wait for earlier stored ones.
-    #[doc(hidden)]
     pub holds_qos0: bool,
     /// Messages of shared subscriptions that wait for room.
     pub assigned: VecDeque<Box<Assign>>,
@@ -140,7 +137,6 @@ impl Outbound {
     }
 
     /// Whether another flight may be sent again. The client may accept fewer at a time than it did before [MQTT-3.3.4-9].
-    #[doc(hidden)]
     pub fn has_room_for_resend(&self) -> bool {
         self.in_flight() - self.resend.len() < usize::from(self.window.size())
     }
@@ -232,7 +228,6 @@ impl Outbound {
     }
 
     /// Whether the PUBLISH of a flight has still to be written.
-    #[doc(hidden)]
     pub fn has_unwritten_flight(&self) -> bool {
         !self.resend.is_empty() || self.last_flight_waits()
     }
@@ -254,7 +249,6 @@ impl Outbound {
     }
 
     /// A PUBACK or PUBREC has come, which shows how fast the client reads. Its `keep_alive` is in seconds.
-    #[doc(hidden)]
     pub fn acknowledged(&mut self, packet_id: u16, keep_alive: u32, now: u64) {
         let Some(number) = self.flights.number(packet_id) else { return };
         let is_sent = |flight: &&mut Flight| flight.step == Step::Published && flight.source.is_none();
@@ -267,14 +261,12 @@ impl Outbound {
     }
 
     /// Whether [`Outbound::acknowledged`] need not see the acknowledgements that came together with the last one.
-    #[doc(hidden)]
     pub fn ignores_rest_of_batch(&self) -> bool {
         // A shrunk window grows by each of them.
         !self.window.is_shrunk() && self.pace.as_ref().is_none_or(|pace| pace.is_in_batch())
     }
 
     /// Starts with the window that the last connection of a slow client ended with.
-    #[doc(hidden)]
     pub fn start_shrunk(&mut self, size: u16, now: u64) {
         self.window.shrink_to(size);
         self.pace = Some(Box::new(AckPace::since(now)));
@@ -282,7 +274,6 @@ impl Outbound {
 
     /// Undoes the shrinking of the window if the client has acknowledged nothing for its Keep Alive: it may wait for a batch by
     /// now. Returns whether the window has grown.
-    #[doc(hidden)]
     pub fn unshrink_if_silent(&mut self, keep_alive: u32, now: u64) -> bool {
         let is_silent = self.pace.as_ref().is_some_and(|pace| pace.silence(now) > keep_alive * 1_000);
         // An idle client keeps its small window for the next burst.
@@ -304,7 +295,6 @@ impl Outbound {
     }
 
     /// Removes a flight that the client has not finished.
-    #[doc(hidden)]
     pub fn withdraw(&mut self, packet_id: u16) -> Option<Flight> {
         let number = self.flights.number(packet_id)?;
         self.forget_resend(number);
@@ -313,7 +303,6 @@ impl Outbound {
 
     /// As [`Outbound::finish`], but only a flight of QoS 1 whose end concerns nobody else. Returns whether it was one.
     #[inline(always)]
-    #[doc(hidden)]
     pub fn finish_plain(&mut self, packet_id: u16, now: u64) -> bool {
         let Some(number) = self.flights.number(packet_id) else { return false };
         let is_plain = |flight: &mut Flight| {
@@ -396,7 +385,6 @@ impl Outbound {
 
     /// The oldest replay of retained messages that is not finished.
     #[inline]
-    #[doc(hidden)]
     pub fn first_retained(&self) -> Option<&RetainedReplay> {
         let is_retained = |replay: &&RetainedReplay| replay.log.is_none();
         let unanswered = self.replays_after_suback.iter().map(|(_, replay)| replay).find(is_retained);
@@ -409,14 +397,12 @@ impl Outbound {
     }
 
     /// Whether the first replay waits for the SUBACK of an earlier one. They run in the order of their barriers.
-    #[doc(hidden)]
     pub fn awaits_suback(&self) -> bool {
         let firsts = self.replays_after_suback.first().zip(self.retained_replays.front());
         firsts.is_some_and(|((_, unanswered), answered)| unanswered.number < answered.number)
     }
 
     /// Whether the PUBLISH of a retained message waits for a commit.
-    #[doc(hidden)]
     pub fn is_committing_retained(&self) -> bool {
         let begun = self.flights().rev().skip_while(|flight| flight.is_unsent);
         let mut waiting = begun.take_while(|flight| matches!(flight.step, Step::Committing(_)));
@@ -437,7 +423,6 @@ impl Outbound {
     }
 
     /// New rounds of retained messages replace the unsent rest of those that earlier connections have begun for their filters.
-    #[doc(hidden)]
     pub fn drop_resumed_rounds(&mut self, new: &[RetainedReplay]) {
         let is_resumed = |replay: &RetainedReplay| replay.log.is_none() && replay.barrier.is_none();
         if self.retained_replays.iter().any(is_resumed) {
@@ -467,7 +452,6 @@ impl Outbound {
     }
 
     /// A live QoS 0 message is sent before the replays up to the number `last`, which then leave out its topic.
-    #[doc(hidden)]
     pub fn pass_replays(&mut self, topic: &str, last: u64) {
         let unanswered = self.replays_after_suback.iter_mut().map(|(_, replay)| replay);
         for replay in self.retained_replays.iter_mut().chain(unanswered) {
@@ -498,7 +482,6 @@ impl Outbound {
     }
 
     /// Whether all that is unfinished are live messages of QoS 1, which the log gives again from any earlier position.
-    #[doc(hidden)]
     pub fn only_awaits_pubacks(&self) -> bool {
         let is_live =
             |flight: &Flight| flight.share.is_none() && flight.retained.is_none() && !flight.replayed;

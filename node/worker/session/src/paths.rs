@@ -4,9 +4,10 @@ use holdfast_node_base::message::{Awaits, PathMasks};
 
 /// The path of a message, by its partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum UsedPath {
+    /// The log of this partition.
     Log(u16),
+    /// The router of this partition.
     Route(u16),
     /// A route, with a copy in the log.
     CopiedRoute(u16),
@@ -14,7 +15,6 @@ pub enum UsedPath {
 
 /// Times are monotonic seconds.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct ConnectionPaths {
     last: Option<UsedPath>,
     /// Time of the last message or acknowledgement.
@@ -50,7 +50,6 @@ impl RecentPaths {
 impl ConnectionPaths {
     /// Notes a message. Returns what it waits for; `None`: it needs no number.
     #[inline]
-    #[doc(hidden)]
     pub fn note(&mut self, path: UsedPath, follows_unsettled: bool, now: u32) -> Option<Awaits> {
         let (last, active_at) =
             (self.last.replace(path).unwrap_or(path), std::mem::replace(&mut self.active_at, now));
@@ -77,21 +76,18 @@ impl ConnectionPaths {
     }
 
     /// A stored message is settled.
-    #[doc(hidden)]
     pub fn settled(&mut self, now: u32) {
         self.active_at = now;
     }
 
     /// The paths that the last message depends on.
     #[inline]
-    #[doc(hidden)]
     pub fn masks(&self, is_stored: bool) -> PathMasks {
         let Some(recent) = &self.several else { return PathMasks::default() };
         PathMasks { logs: recent.masks.logs | if is_stored { recent.copies } else { 0 }, ..recent.masks }
     }
 
     /// The paths that a will depends on.
-    #[doc(hidden)]
     pub fn of_will(&self, follows_unsettled: bool, now: u32) -> PathMasks {
         let Some(last) =
             self.last.filter(|_| follows_unsettled || now <= self.active_at + PathMasks::IDLE_SECONDS)
@@ -104,7 +100,6 @@ impl ConnectionPaths {
     }
 
     /// See [`RecentPaths::routed_through`].
-    #[doc(hidden)]
     pub fn routed_through(&mut self) -> &mut u64 {
         &mut self.several.get_or_insert_default().routed_through
     }

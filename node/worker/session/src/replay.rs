@@ -31,13 +31,10 @@ pub struct RetainedReplay {
     /// Messages that have overtaken it.
     pub newer: super::NewerRetained,
     /// Offsets of all partitions when the subscription started. `None`: on an earlier connection, which may have got newer messages.
-    #[doc(hidden)]
     pub barrier: Option<Positions>,
     /// Whether a live message to one of its topics has passed it.
-    #[doc(hidden)]
     pub is_passed: bool,
     /// `Some`: the next page is not read until the client has room for a message of this QoS.
-    #[doc(hidden)]
     pub paused_for: Option<Qos>,
 }
 
@@ -100,14 +97,12 @@ impl RetainedReplay {
     }
 
     /// The offset from which on the messages of a partition come behind this replay.
-    #[doc(hidden)]
     pub fn held_from(&self, partition: u16) -> u64 {
         let partition = partition.into();
         self.below.get(partition).or_else(|| self.barrier.as_ref()?.get(partition)).unwrap_or(0)
     }
 
     /// The same, but a partition that was sealed before the subscription is not held: all its messages are older.
-    #[doc(hidden)]
     pub fn held_from_in(&self, route: Routing, partition: u16) -> u64 {
         let is_older = || {
             let first = self.below.iter().chain(self.barrier.iter().flat_map(Positions::iter)).next();
@@ -118,7 +113,6 @@ impl RetainedReplay {
     }
 
     /// Whether a message that a reshape has moved was published after the subscription, so that it comes from the log.
-    #[doc(hidden)]
     pub fn is_newer(&self, route: Routing, hit: &RetainedHit) -> bool {
         let (partition, offset) = route.origin(hit.partition, hit.offset);
         partition != hit.partition
@@ -127,7 +121,6 @@ impl RetainedReplay {
 
     /// Whether its first page is missing and may be read before its turn: the result is that of the barrier at any time.
     /// `$SYS` has no log, and so no barrier.
-    #[doc(hidden)]
     pub fn may_prefetch(&self) -> bool {
         self.log.is_none()
             && self.barrier.is_some()
@@ -136,7 +129,6 @@ impl RetainedReplay {
     }
 
     /// Drops the last message of the page, which is read again with the next one.
-    #[doc(hidden)]
     pub fn unload_last(&mut self) {
         if let Some(hit) = self.hits.pop_back() {
             self.next =

@@ -32,7 +32,6 @@ struct Table {
 
 /// The plain subscriptions that match a topic, in the order of their indices.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Matching<'a, 't> {
     topic: &'t str,
     /// Those that have still to be compared.
@@ -64,7 +63,6 @@ impl Subscriptions {
 
     /// The plain subscriptions that match a topic.
     #[inline(always)]
-    #[doc(hidden)]
     pub fn matching<'t>(&self, topic: &'t str) -> Matching<'_, 't> {
         match &self.table {
             Some(table) => Matching { topic, unchecked: [].iter(), found: table.find(&self.places, topic) },
@@ -73,7 +71,6 @@ impl Subscriptions {
     }
 
     /// Number of the subscriptions.
-    #[doc(hidden)]
     pub fn count(&self) -> usize {
         self.table
             .as_ref()

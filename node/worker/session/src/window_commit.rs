@@ -12,7 +12,6 @@ pub struct WindowCommit {
     /// Whether something has changed since.
     pub changed: bool,
     /// Whether that can only be its place in partitions that have nothing for it, because it has no room. Such a commit may wait.
-    #[doc(hidden)]
     pub is_stalled: bool,
     /// Whether a commit must leave at the end of this turn, because a packet waits for it.
     pub urgent: bool,

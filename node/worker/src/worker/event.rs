@@ -319,11 +319,11 @@ impl Worker {
         if attached.session_present && !window.follows_tail && session.version == Version::V5 {
             let env = &self.conns.env;
             let drops = &env.context.shared.dropped_deliveries;
-            drops.add_resumed(&session.client_id, env.now.group_time(), &window.next);
+            drops.add_resumed(&session.client_id, env.now.group, &window.next);
         }
         let will = attached.record.core.will.as_deref();
-        let will = will
-            .and_then(|will| RetainedWill::new(will, self.conns.env.context.route, self.now.group_time()));
+        let will =
+            will.and_then(|will| RetainedWill::new(will, self.conns.env.context.route, self.now.group));
         let conn = self.conns.open(key, session);
         conn.retained_will = will;
         // A client that has taken the place of its former connection is counted now.
@@ -542,7 +542,6 @@ impl Worker {
     }
 
     /// As [`Worker::tick`], for a driver that also knows how much input waits outside the worker.
-    #[doc(hidden)]
     pub fn tick_with(&mut self, unread: impl Fn(ConnectionKey) -> bool, input: &UnreadInput<'_>) {
         self.follow_clock();
         if self.walks.boot_change.is_some() {
@@ -587,15 +586,13 @@ impl Worker {
         self.cursors.commit_due(&mut self.conns, &mut self.delivery);
         self.delivery.remove_watchers(&self.conns.env, false);
         let env = &mut self.conns.env;
-        env.out.topic_counts =
-            env.topic_counts.take_complete(env.now.group_time()).or(env.out.topic_counts.take());
+        env.out.topic_counts = env.topic_counts.take_complete(env.now.group).or(env.out.topic_counts.take());
         env.update_demand();
         client_events::write_counts(env);
         env.counters.publish(env.context.shared.totals());
     }
 
     /// Whether a timer runs that has to be exact, however long the worker has had no input.
-    #[doc(hidden)]
     pub fn needs_each_tick(&self) -> bool {
         self.conns.has_rate_timers()
             || !self.delayed_connects.is_empty()

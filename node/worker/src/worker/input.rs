@@ -64,13 +64,11 @@ impl Worker {
     }
 
     /// The paused connections of which [`Worker::end_turn`] has handled packets.
-    #[doc(hidden)]
     pub fn resumed(&self) -> &[ConnectionKey] {
         &self.publisher.back_pressure.resumed
     }
 
     /// Bytes that the next read of a socket should take at most, so that many paused connections need little memory.
-    #[doc(hidden)]
     pub fn read_bytes_max(&mut self, key: ConnectionKey) -> usize {
         if self.publisher.back_pressure.buffered_bytes() <= self.conns.env.settings.outstanding_bytes_max {
             return usize::MAX;

@@ -128,7 +128,7 @@ impl IntegrationSessions {
                 let records = entries.iter().flat_map(|entry| entry.records());
                 // Dead letters share the entries.
                 for output in records.filter(|record| !is_reserved(record.topic)) {
-                    conns.env.topic_counts.count(&output, conns.env.now.group_time());
+                    conns.env.topic_counts.count(&output, conns.env.now.group);
                 }
             }
             FeedRequest::Close(key) => {

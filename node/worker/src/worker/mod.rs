@@ -62,11 +62,10 @@ use shared::{AckDeadlines, Dispatcher};
 use self::delivery::broadcasts;
 
 pub use connection::conn::{Conn, List, Phase};
-pub use holdfast_node_context::close::Close;
-pub use holdfast_node_context::counters::WorkerCounters;
-pub use holdfast_node_context::environment::{Now, Outgoing, WorkerContext};
-pub use holdfast_node_context::settings::Settings;
-#[doc(hidden)]
+use holdfast_node_context::close::Close;
+use holdfast_node_context::counters::WorkerCounters;
+use holdfast_node_context::environment::{Now, Outgoing, WorkerContext};
+use holdfast_node_context::settings::Settings;
 pub use waits::UnreadInput;
 
 /// A worker.
@@ -150,7 +149,7 @@ impl Worker {
     /// A part of a connection's output is written: the rest moves to the front of the buffer.
     pub fn compact(&mut self, slot: u32) {
         let Some(conn) = self.conns.at(slot) else { return };
-        conn.consume_output(conn.written, self.now.group_time());
+        conn.consume_output(conn.written, self.now.group);
     }
 
     /// A socket has accepted output, so its session may have room for more messages.
@@ -198,18 +197,16 @@ impl Worker {
     }
 
     /// Makes steps so small that a simulation needs several.
-    #[doc(hidden)]
     pub fn set_step(&mut self, sessions: usize) {
         (self.conns.env.step, self.conns.env.receivers_max) = (sessions, sessions - 1);
     }
 
-    #[doc(hidden)]
+    /// Its limits and timings.
     pub fn settings(&self) -> &Settings {
         &self.conns.env.settings
     }
 
     /// Identity of the worker, and what it shares with other threads.
-    #[doc(hidden)]
     pub fn context(&self) -> &WorkerContext {
         &self.conns.env.context
     }
@@ -281,13 +278,11 @@ impl Worker {
     }
 
     /// Whether a shared subscription will try a message again later, so that a simulation has to wait for it.
-    #[doc(hidden)]
     pub fn has_delayed_message(&self) -> bool {
         self.dispatcher.has_delayed_message(self.now.monotonic)
     }
 
     /// Number of the waits for an earlier message that were given up.
-    #[doc(hidden)]
     pub fn order_timeouts(&self) -> u64 {
         self.delivery.order.timeouts()
     }
@@ -392,7 +387,6 @@ impl Worker {
     }
 
     /// The same, with a reason for operators.
-    #[doc(hidden)]
     pub fn close_because(&mut self, key: ConnectionKey, close: Close, reason: ProviderReason) {
         refusals::report(&mut self.conns, key, None, vec![reason]);
         self.close_reported(key, close);

@@ -169,7 +169,7 @@ pub(crate) fn step(worker: &mut Worker) {
 }
 
 fn visit(worker: &mut Worker, walk: &mut Walk, key: ConnectionKey) {
-    let (date, now) = (worker.conns.env.date(), worker.conns.env.now.group_time());
+    let (date, now) = (worker.conns.env.date(), worker.conns.env.now.group);
     let Some(conn) = worker.conns.get(key) else { return };
     // A session that has opened since a change has its state, or a later one.
     let opened_in = conn.followed.access;

@@ -16,6 +16,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use holdfast_chaos_net::seed::Seed;
 use serde_json::json;
 
 use self::changes::Change;
@@ -25,7 +26,6 @@ use super::super::api;
 use super::super::context::{StormContext, random_duration};
 use super::super::side_client::is_running;
 use super::world::lock;
-use crate::seed::Seed;
 use crate::wait::wait_until;
 use crate::workload::recorder::Signals;
 

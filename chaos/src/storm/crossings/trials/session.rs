@@ -4,13 +4,14 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use holdfast_chaos_checkers::books::Receipt;
+use holdfast_chaos_net::client::Client;
+use holdfast_chaos_net::endpoint::Endpoint;
+use holdfast_chaos_net::wire;
+use holdfast_chaos_net::wire::{Ack, Connect, Level, Packet};
 
 use super::super::super::side_client::{SESSION_EXPIRY, SILENCE_MAX};
 use super::super::world::lock;
 use super::target::SharedBooks;
-use crate::client::Client;
-use crate::endpoint::Endpoint;
-use crate::wire::{self, Ack, Connect, Level, Packet};
 
 /// The Maximum Packet Size of the client.
 pub(super) const PACKET_BYTES_MAX: u32 = 512;

@@ -12,6 +12,9 @@ use std::sync::{Arc, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
 use holdfast_chaos_checkers::books::Answer;
+use holdfast_chaos_net::client::Client;
+use holdfast_chaos_net::endpoint::{ClientAccess, Endpoint};
+use holdfast_chaos_net::seed::Seed;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -23,9 +26,6 @@ use super::super::world::lock;
 use super::changes::{Change, Receiver, Request, share_filter};
 use super::session::{Connection, PACKET_BYTES_MAX};
 use super::target::{MESSAGES_MAX, Response, SharedBooks, Target, TrialBooks};
-use crate::client::Client;
-use crate::endpoint::{ClientAccess, Endpoint};
-use crate::seed::Seed;
 
 /// The last level of the topic of a message that a topic rule lets expire after a second.
 pub(super) const EXPIRING: &str = "expiring";

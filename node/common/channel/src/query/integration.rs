@@ -12,20 +12,11 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 
-use super::publish_outcome::PublishReply;
-
 /// A query to the hub about integrations.
 #[derive(Debug)]
 pub enum IntegrationQuery {
     /// The integration thread has started, and takes runs through this channel.
     ThreadStarted(UnboundedSender<StartRun>),
-    /// Store a dead letter or a reply.
-    Publish {
-        /// The encoded record.
-        record: Vec<u8>,
-        /// Channel for the reply.
-        reply: PublishReply,
-    },
     /// The status of integrations on this node.
     Status {
         /// Only this integration.
@@ -65,11 +56,9 @@ pub struct IntegrationSession {
     pub unfinished: Vec<MessagePosition>,
     /// The lowest offset that it needs of each partition that it reads.
     #[serde(default)]
-    #[doc(hidden)]
     pub needed: BTreeMap<u32, u64>,
     /// Whether it ran without a backlog at its last commit.
     #[serde(default)]
-    #[doc(hidden)]
     pub keeps_up: bool,
 }
 

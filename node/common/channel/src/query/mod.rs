@@ -1,13 +1,10 @@
 //! Interface between the HTTP server and the broker: queries, and plain values as answers.
 
 pub mod access_answer;
-#[doc(hidden)]
 pub mod append;
 pub mod backup;
 pub mod dead_letters;
-#[doc(hidden)]
 pub mod delayed;
-#[doc(hidden)]
 pub mod harm;
 pub mod integration;
 pub mod publish_outcome;
@@ -36,7 +33,6 @@ use access_answer::AccessAnswer;
 use backup::BackupQuery;
 use integration::IntegrationQuery;
 use nodes::NodesQuery;
-use publish_outcome::PublishReply;
 use status::StatusQuery;
 use subscription::{RecordedSubscriptions, SubscriptionRequest, SubscriptionSearch};
 
@@ -108,7 +104,6 @@ pub enum Query {
         reply: NodeReply,
     },
     /// Disconnect clients of this node, so that they connect to others.
-    #[doc(hidden)]
     MoveClients {
         /// Which ones.
         selection: crate::client_moves::ClientSelection,
@@ -118,7 +113,6 @@ pub enum Query {
         reply: oneshot::Sender<u64>,
     },
     /// Begin a reshape.
-    #[doc(hidden)]
     Reshape {
         /// The present shape, and the new one.
         plan: holdfast_node_state::meta::reshape::ReshapePlan,
@@ -133,17 +127,14 @@ pub enum Query {
     /// A query of a backup.
     Backup(BackupQuery),
     /// A query about delayed messages.
-    #[doc(hidden)]
     Delayed(delayed::DelayedQuery),
     /// A query for the harm of a planned change.
-    #[doc(hidden)]
     Harm(harm::HarmQuery),
     /// A query about dead letters.
     DeadLetters(dead_letters::LetterQuery),
     /// A query about integrations.
     Integration(IntegrationQuery),
     /// A query about Kafka consumers.
-    #[doc(hidden)]
     Kafka(crate::kafka::KafkaQuery),
     /// Sessions in the order of their client ids.
     Clients {
@@ -161,15 +152,7 @@ pub enum Query {
         /// Channel for the reply.
         reply: oneshot::Sender<Page<Client>>,
     },
-    /// Publish a message of an operator, without any check.
-    Publish {
-        /// The message.
-        message: Box<PublishedMessage>,
-        /// Channel for the reply.
-        reply: PublishReply,
-    },
     /// Store messages that are admitted.
-    #[doc(hidden)]
     Append(append::Append),
     /// Remove a session, unless another user has taken its client id meanwhile. From `Feature::OwedMessages` on.
     EndSession {
@@ -299,7 +282,6 @@ pub enum Query {
         reply: ChangeReply,
     },
     /// Wait until rows of access control are in force on all nodes as they are now, also if they do not exist. Nothing is changed.
-    #[doc(hidden)]
     ConfirmAccess {
         /// The rows.
         scope: AccessScope,
@@ -316,7 +298,6 @@ pub enum Query {
 }
 
 /// The rows of access control that a request is about.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AccessScope {
     /// All rows except credentials.
@@ -343,7 +324,6 @@ pub struct PublishedMessage {
     /// Properties to forward, as on the wire.
     pub properties: Vec<u8>,
     /// Whether it only deletes a retained message, and reaches no subscriber.
-    #[doc(hidden)]
     pub is_silent: bool,
 }
 

@@ -76,7 +76,6 @@ pub enum StatusQuery {
         reply: oneshot::Sender<Option<(DeliveryState, u64)>>,
     },
     /// The values that the threads of this node share.
-    #[doc(hidden)]
     Shared {
         /// Channel for the reply.
         reply: oneshot::Sender<Arc<crate::shared_state::SharedState>>,
@@ -106,13 +105,10 @@ pub struct NodeSample {
     /// Changes of the last minute.
     pub leader_changes: Vec<LeaderChange>,
     /// The last jumps of the clock.
-    #[doc(hidden)]
     pub clock_jumps: Vec<ClockJump>,
     /// The retention of each partition.
-    #[doc(hidden)]
     pub retention: Vec<RetentionReport>,
     /// The last losses to retention in partitions that this node led.
-    #[doc(hidden)]
     pub losses: Vec<LossPeriod>,
     /// Slow consumers of all nodes. The hub knows those with durable sessions.
     pub slow: Vec<Client>,
@@ -277,13 +273,11 @@ impl CursorSubscription {
     }
 
     /// The Topic Filter without Share Name.
-    #[doc(hidden)]
     pub fn plain(&self) -> &str {
         without_share(&self.filter)
     }
 
     /// Whether it is a shared subscription.
-    #[doc(hidden)]
     pub fn is_shared(&self) -> bool {
         self.plain().len() < self.filter.len()
     }

@@ -125,7 +125,6 @@ pub struct TopicsQuestion {
     pub prefix: String,
     /// Unless it is empty: whole topics with this text, in place of levels.
     #[serde(default)]
-    #[doc(hidden)]
     pub contains: String,
 }
 
@@ -350,13 +349,11 @@ impl<'a> FirstLevels<'a> {
 
 impl TopicRates {
     /// No topics yet, and this much memory for them.
-    #[doc(hidden)]
     pub fn with_bytes_max(bytes_max: usize) -> Self {
         Self { bytes_max: Some(bytes_max), ..Self::default() }
     }
 
     /// An estimate of the memory of the topics.
-    #[doc(hidden)]
     pub fn bytes(&self) -> usize {
         self.topics.len() * TOPIC_BYTES + self.names
     }

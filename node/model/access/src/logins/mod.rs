@@ -62,7 +62,6 @@ impl Logins {
     }
 
     /// The same, with a line in the log as far as its rate limit allows. The user name is not logged: it may be a password.
-    #[doc(hidden)]
     pub fn report(&self, listener: &str, client: RefusedClient, reasons: Vec<ProviderReason>, now: u64) {
         let reason = reasons
             .iter()
@@ -85,19 +84,16 @@ impl Logins {
     }
 
     /// The last `count` refusals that have changed after a time, the last one first.
-    #[doc(hidden)]
     pub fn refusals_since(&self, time: u64, count: usize) -> Vec<Refusal> {
         lock(&self.refusals).since(time).take(count).cloned().collect()
     }
 
     /// Adds the refusals of an earlier process, the oldest first.
-    #[doc(hidden)]
     pub fn restore_refusals(&self, earlier: Vec<Refusal>) {
         lock(&self.refusals).restore(earlier);
     }
 
     /// Notes a dropped message of or for a client. `cause` is the label of the metric.
-    #[doc(hidden)]
     pub fn dropped(&self, client: RefusedClient, cause: &str, topic: &str, now: u64) {
         lock(&self.drops).add(
             client,
@@ -107,7 +103,6 @@ impl Logins {
     }
 
     /// The last `count` clients with drops for this cause, the last one first.
-    #[doc(hidden)]
     pub fn drops(&self, cause: &str, count: usize) -> Vec<Refusal> {
         lock(&self.drops)
             .since(0)
@@ -138,13 +133,11 @@ impl Logins {
     }
 
     /// Limits the memory of the verified secrets.
-    #[doc(hidden)]
     pub fn set_verified_bytes_max(&self, bytes_max: usize) {
         lock(&self.verified).set_bytes_max(bytes_max);
     }
 
     /// Memory of the verified secrets.
-    #[doc(hidden)]
     pub fn verified_bytes(&self) -> usize {
         lock(&self.verified).bytes()
     }
@@ -165,19 +158,16 @@ impl Logins {
     }
 
     /// Whether a wrong secret has not come from this address lately. A device that repeats an old one does not guess.
-    #[doc(hidden)]
     pub fn is_new_guess(&self, client: Stranger, secret: impl Hash) -> bool {
         lock(&self.counted).insert((client_address(client.address), secret))
     }
 
     /// Whether these names have failed so often from this address that their SCRAM proof is not checked.
-    #[doc(hidden)]
     pub fn scram_must_wait(&self, client: Stranger, names: ScramNames<'_>) -> bool {
         lock(&self.scram_failures).must_wait(client, names)
     }
 
     /// Notes a wrong SCRAM proof.
-    #[doc(hidden)]
     pub fn scram_failed(&self, client: Stranger, names: ScramNames<'_>) {
         let is_first = lock(&self.scram_failures).add(client, names);
         if is_first {

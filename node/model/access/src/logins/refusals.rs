@@ -11,7 +11,6 @@ const CLIENTS_MAX: usize = 10_000;
 const NAME_BYTES_MAX: usize = 256;
 
 /// The result for a message that was dropped. Its client is connected, and has one row for each cause.
-#[doc(hidden)]
 pub const DROPPED: &str = "dropped";
 
 /// A client that was refused.
@@ -38,7 +37,6 @@ pub struct ProviderReason {
 
 impl ProviderReason {
     /// A refusal by a part of the node that is no provider, such as `tls` or `limits`.
-    #[doc(hidden)]
     pub fn failure(part: &str, reason: impl Into<String>) -> Self {
         Self { provider: part.to_owned(), result: "failure", reason: reason.into() }
     }

@@ -51,7 +51,6 @@ pub struct TokenSettings {
     pub jwks_url: Option<String>,
     /// Whether all of `jwks_url` is a secret, which exports and plans leave out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[doc(hidden)]
     pub secret_url: bool,
     /// Where the client sends its token.
     #[serde(default)]
@@ -331,7 +330,6 @@ impl Tokens {
     }
 
     /// The way to its key set.
-    #[doc(hidden)]
     pub fn connection(&self) -> &Connection {
         &self.connection
     }

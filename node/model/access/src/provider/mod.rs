@@ -90,7 +90,6 @@ pub enum ProviderAnswer {
     /// The provider cannot decide now.
     Unavailable(Reason),
     /// The client is this one if its password fits the hash. `None`: it is unknown, which must take as long to find out.
-    #[doc(hidden)]
     Unverified(Option<(Box<Identity>, Arc<crate::PasswordHash>)>),
 }
 
@@ -108,7 +107,6 @@ pub enum Method {
     /// By an HTTP service.
     Service(Service),
     /// By the hashes in a database.
-    #[doc(hidden)]
     Database(Database),
     /// Not at all: its settings cannot be used on this node.
     Unusable(Reason),
@@ -147,7 +145,6 @@ impl Provider {
 
     /// A provider from its stored row. If its settings cannot be used on this node, it is never available, so that no client
     /// is admitted by a provider behind it.
-    #[doc(hidden)]
     pub fn from_row(name: &str, version: u64, document: &str, secrets: &Secrets) -> Self {
         let parsed = ProviderDocument::parse(document);
         let (document, method) = match parsed {
@@ -241,7 +238,6 @@ impl ProviderAnswer {
     }
 
     /// Whether a token with a good signature has expired, or has a claim that the provider does not name. That is no guess.
-    #[doc(hidden)]
     pub fn is_genuine_token(&self) -> bool {
         jwt::NO_GUESSES.iter().any(|reason| self.reason().starts_with(reason))
     }

@@ -56,7 +56,6 @@ impl Mechanism {
     }
 
     /// `H` of RFC 5802, 2.2.
-    #[doc(hidden)]
     pub fn hash(self, data: &[u8]) -> digest::Digest {
         match self {
             Self::Sha256 => digest::digest(&digest::SHA256, data),
@@ -65,7 +64,6 @@ impl Mechanism {
     }
 
     /// `HMAC` of RFC 5802, 2.2.
-    #[doc(hidden)]
     pub fn hmac(self, key: &[u8], data: &[u8]) -> hmac::Tag {
         let algorithm = match self {
             Self::Sha256 => hmac::HMAC_SHA256,
@@ -75,7 +73,6 @@ impl Mechanism {
     }
 
     /// `SaltedPassword` of RFC 5802, 3.
-    #[doc(hidden)]
     pub fn salted(self, password: &[u8], salt: &[u8], iterations: NonZeroU32) -> Vec<u8> {
         let (algorithm, length) = match self {
             Self::Sha256 => (pbkdf2::PBKDF2_HMAC_SHA256, 32),
@@ -89,7 +86,6 @@ impl Mechanism {
 
 impl ScramKeys {
     /// Whether they are whole, and of a known mechanism.
-    #[doc(hidden)]
     pub fn is_usable(&self) -> bool {
         Mechanism::named(&self.mechanism).and_then(|mechanism| Keys::of_credential(mechanism, self)).is_some()
     }
@@ -107,7 +103,6 @@ impl ScramKeys {
     /// Keys with the same salt for the password after SASLprep; `None` if that gives no other password.
     ///
     /// RFC 5802, 2.2, tells clients to prepare it, but many do not. So a user has keys for both forms.
-    #[doc(hidden)]
     pub fn after_saslprep(&self, password: &str) -> Option<Self> {
         let prepared = stringprep::saslprep(password).ok()?;
         if prepared == password || prepared.is_empty() {
@@ -211,7 +206,6 @@ impl ScramExchange {
     }
 
     /// Also accepts the last message of librdkafka before 2.6.1, which repeats its own nonce before the combined one.
-    #[doc(hidden)]
     pub fn allowing_repeated_nonce(self) -> Self {
         Self { nonce_prefix: self.nonce.clone(), ..self }
     }
@@ -232,7 +226,6 @@ impl ScramExchange {
     }
 
     /// Also accepts a proof for the keys of [`ScramKeys::after_saslprep`], if a credential has them among these.
-    #[doc(hidden)]
     pub fn accept_prepared(&mut self, all: &[ScramKeys]) {
         let mut usable = all.iter().filter_map(|keys| Keys::of_credential(self.mechanism, keys));
         self.prepared = usable.next().and_then(|first| usable.find(|keys| keys.salt == first.salt));

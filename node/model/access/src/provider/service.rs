@@ -28,7 +28,6 @@ pub struct ServiceSettings {
     pub url: String,
     /// Whether all of `url` is a secret, which exports and plans leave out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[doc(hidden)]
     pub secret_url: bool,
     /// Headers of the request. `${secret:NAME}` stands for a file in `access.secrets_dir`.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
@@ -195,7 +194,6 @@ impl Service {
     }
 
     /// The way to the service.
-    #[doc(hidden)]
     pub fn connection(&self) -> &Connection {
         &self.connection
     }
@@ -206,7 +204,6 @@ impl Service {
     }
 
     /// Whether the service gets the password.
-    #[doc(hidden)]
     pub fn sees_password(&self) -> bool {
         texts(&self.body).iter().any(|text| text.contains("${password}"))
     }

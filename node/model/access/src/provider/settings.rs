@@ -166,7 +166,6 @@ impl ProviderDocument {
 
     /// Checks settings that are about to be saved. A stored provider is not checked like this: as an unusable one it would refuse
     /// the clients of later providers too.
-    #[doc(hidden)]
     pub fn check_new(&self) -> Result<(), ProviderFault> {
         self.jwt.iter().try_for_each(TokenSettings::check_new)?;
         self.http.iter().try_for_each(ServiceSettings::check_new)

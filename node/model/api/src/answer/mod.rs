@@ -17,13 +17,10 @@ mod storage;
 mod time;
 
 pub use drain::Drain;
-#[doc(hidden)]
 pub use link_trust::{LinkRefusal, LinkTrust};
 pub use placement::{Moves, NodePlacement};
-#[doc(hidden)]
 pub use progress::{Bottleneck, ScarceResource, StuckThread};
 pub use replication::{CatchUp, LinkProblem};
-#[doc(hidden)]
 pub use reshape::{ReshapeAnswer, ReshapeProgress, Shape};
 pub use storage::{NodeStorage, StorageLimit};
 pub use time::{Date, Time};
@@ -87,17 +84,14 @@ pub struct Cluster {
     /// The connected nodes that have a link key, or a problem with their certificates.
     #[serde(default)]
     #[schema(required)]
-    #[doc(hidden)]
     pub link_trust: Vec<LinkTrust>,
     /// Threads that have work and make no progress.
     #[serde(default)]
     #[schema(required)]
-    #[doc(hidden)]
     pub stuck_threads: Vec<StuckThread>,
     /// The CPU time and the disks that nodes are short of.
     #[serde(default)]
     #[schema(required)]
-    #[doc(hidden)]
     pub bottlenecks: Vec<Bottleneck>,
     /// Number of retained messages.
     #[serde(default)]
@@ -115,19 +109,16 @@ pub struct Cluster {
 
 impl Cluster {
     /// Whether the feature level of the cluster has a feature.
-    #[doc(hidden)]
     pub fn allows(&self, feature: Feature) -> bool {
         feature.is_allowed_at(self.feature_level)
     }
 
     /// The partitions that take new messages.
-    #[doc(hidden)]
     pub fn open_partitions(&self) -> &[Partition] {
         self.partitions.get(self.sealed_partitions as usize..).unwrap_or_default()
     }
 
     /// The partitions without those that are sealed and empty.
-    #[doc(hidden)]
     pub fn used_partitions(&self) -> impl Iterator<Item = &Partition> {
         self.partitions.iter().filter(|one| one.id >= self.sealed_partitions || one.messages != Some(0))
     }
@@ -191,19 +182,15 @@ pub struct NodeLoad {
     pub output_delay_ms: Option<u64>,
     /// Longest wait for a CONNACK in the last ten seconds, in milliseconds.
     #[serde(default)]
-    #[doc(hidden)]
     pub connect_wait_ms: Option<u64>,
     /// Longest wait for a SUBACK or UNSUBACK in the last ten seconds, in milliseconds.
     #[serde(default)]
-    #[doc(hidden)]
     pub subscribe_wait_ms: Option<u64>,
     /// Longest wait of a publish for its acknowledgement in the last ten seconds, in milliseconds.
     #[serde(default)]
-    #[doc(hidden)]
     pub publish_wait_ms: Option<u64>,
     /// Longest wait of a session for a read of its stored messages in the last ten seconds, in milliseconds.
     #[serde(default)]
-    #[doc(hidden)]
     pub read_wait_ms: Option<u64>,
 }
 
@@ -448,7 +435,6 @@ pub struct SharedSubscription {
     pub share: String,
     /// The Share Name as members below a mount point write it. Its policy applies unless `share` has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub plain_share: Option<String>,
     /// Topic Filter.
     pub filter: String,
@@ -489,22 +475,18 @@ pub struct SharedSubscription {
     /// The unread offsets of each partition. They only travel between nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(ignore, value_type = Vec<u64>)]
-    #[doc(hidden)]
     pub unread: Vec<(u16, std::ops::Range<u64>)>,
     /// Partition and offset of each message that was assigned and is not finished, if some of them have come back. They only
     /// travel between nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(ignore, value_type = Vec<u64>)]
-    #[doc(hidden)]
     pub unfinished: Vec<(u16, u64)>,
     /// Threads that assign its messages. `node` is that of the first.
     #[serde(default = "one_dispatcher")]
-    #[doc(hidden)]
     pub dispatchers: u32,
     /// The names of its shards behind the first. They only travel between nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(ignore)]
-    #[doc(hidden)]
     pub further_shards: Vec<String>,
 }
 
@@ -514,7 +496,6 @@ fn one_dispatcher() -> u32 {
 
 impl SharedSubscription {
     /// Adds the progress of a further shard.
-    #[doc(hidden)]
     pub fn add_shard(&mut self, shard: Self) {
         self.unacknowledged += shard.unacknowledged;
         self.behind += shard.behind;

@@ -71,7 +71,6 @@ pub struct ReshapeAnswer {
     /// Likely mistakes in the new shape, and what cannot be undone, as sentences. Only a dry run has any.
     #[serde(default)]
     #[schema(required)]
-    #[doc(hidden)]
     pub warnings: Vec<String>,
     /// Reasons why it cannot begin now, as sentences. Only a dry run has any.
     pub obstacles: Vec<String>,

@@ -79,7 +79,6 @@ impl Buckets {
     }
 
     /// The tokens that all buckets have.
-    #[doc(hidden)]
     pub fn available(&self) -> u64 {
         self.buckets
             .iter()

@@ -69,13 +69,11 @@ impl SharedLimits {
     }
 
     /// As [`SharedLimits::take_total`], for one of so many parts of them, rounded up.
-    #[doc(hidden)]
     pub fn take_total_part(&self, kind: TotalKind, parts: u64, now: u64) -> u64 {
         self.totals()[kind as usize].take(parts, now)
     }
 
     /// Takes `count` tokens of a total if this node has so many. Returns how many it had.
-    #[doc(hidden)]
     pub fn take_total_exactly(&self, kind: TotalKind, count: u64, now: u64) -> u64 {
         self.totals()[kind as usize].take_exactly(count, now)
     }
@@ -108,7 +106,6 @@ impl SharedLimits {
     }
 
     /// The time until a client may connect with this client id, ms. `None`: it is longer than `wait_max`, and nothing is counted.
-    #[doc(hidden)]
     pub fn reserve_client_id(&self, client_id: &str, now: u64, wait_max: u64) -> Option<u64> {
         match &self.get().connects.client_id {
             Some(rates) if !rates.is_empty() => {
@@ -119,13 +116,11 @@ impl SharedLimits {
     }
 
     /// Notes that a client has ended its connection with a DISCONNECT.
-    #[doc(hidden)]
     pub fn note_disconnect(&self, subject: Option<&str>, client_id: &str) {
         self.connects().orderly.disconnected((subject, client_id));
     }
 
     /// Counts a connect of a client, and returns whether it closely follows such an end.
-    #[doc(hidden)]
     pub fn take_orderly_connect(&self, subject: Option<&str>, client_id: &str) -> bool {
         self.connects().orderly.take_connect((subject, client_id))
     }

@@ -20,11 +20,9 @@ impl EntryFlags {
     /// A record is retained, is delayed, is a dead letter or has a token, so the records have to be read.
     pub const STATEFUL: Self = Self(1);
     /// The entry may move older tokens to rows of their own. From feature level 17 on.
-    #[doc(hidden)]
     pub const TOKEN_ROWS: Self = Self(4);
     // Entries of 0.6.0 may have the flag 8, which means nothing any more.
     /// A record has a [`super::WillMark`]. Only proposals have this flag.
-    #[doc(hidden)]
     pub const MARKED_WILLS: Self = Self(16);
     /// Its dead letters are owed, and get rows. From feature level 18 on.
     pub const OWED_LETTERS: Self = Self(32);
@@ -45,20 +43,17 @@ impl EntryFlags {
     }
 
     /// The flags of a payload.
-    #[doc(hidden)]
     pub fn of(payload: &[u8]) -> Self {
         Self(payload.first().copied().unwrap_or_default())
     }
 
     /// The flags that both have.
-    #[doc(hidden)]
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         Self(self.0 & other.0)
     }
 
     /// Whether it has all flags of `other`.
-    #[doc(hidden)]
     pub fn contains(self, other: Self) -> bool {
         self.and(other) == other
     }
@@ -69,7 +64,6 @@ impl EntryFlags {
     }
 
     /// Whether it has [`EntryFlags::TOKEN_ROWS`].
-    #[doc(hidden)]
     pub fn allows_token_rows(self) -> bool {
         self.0 & Self::TOKEN_ROWS.0 != 0
     }
@@ -126,7 +120,6 @@ impl<'a> Records<'a> {
     }
 
     /// The bytes of the records that are left.
-    #[doc(hidden)]
     pub fn rest(&self) -> &'a [u8] {
         self.rest
     }

@@ -25,7 +25,6 @@ pub struct Excerpt {
     pub payload: Bytes,
     /// Node, boot epoch and sequence of the proposer of the entry, if its sender knows them.
     #[prost(uint64, repeated, tag = "4")]
-    #[doc(hidden)]
     pub proposer: Vec<u64>,
 }
 
@@ -50,7 +49,6 @@ impl Excerpt {
     }
 
     /// Records of `entry` from the offset `base` on, given as a payload. It gets the dependencies if a record needs them.
-    #[doc(hidden)]
     pub fn of_entry(entry: &Entry, base: u64, mut payload: Vec<u8>) -> Self {
         let (Proposer { node, boot, sequence }, list) = (entry.proposer, dependencies(&entry.payload));
         if !list.0.is_empty() && records(&payload).any(|record| record.order.awaits() != Awaits::Nothing) {

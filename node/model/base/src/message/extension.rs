@@ -61,19 +61,15 @@ impl ExtensionFields<'_> {
 
 impl<'a> Extension<'a> {
     /// The block of a record that only deletes a retained message. It is queued for no recipient, so every reader passes it.
-    #[doc(hidden)]
     pub const SILENT: Self = Self(&[COPY | QUEUED]);
 
     /// The block of a routed QoS 0 message that has left before an earlier, stored one of QoS 0 was settled. From feature level 17 on.
-    #[doc(hidden)]
     pub const BEHIND_RETAINED: Self = Self(&[0, 1]);
 
     /// The block of a bundle. It is queued for no recipient too.
-    #[doc(hidden)]
     pub const BUNDLE: Self = Self(&[COPY | QUEUED | BUNDLE]);
 
     /// The block of an imported message that was queued. Only the `recipient` finds it in the log, and those whose flights name it.
-    #[doc(hidden)]
     pub fn queued(recipient: Option<&str>, buffer: &'a mut Vec<u8>) -> Self {
         ExtensionFields { client_id: recipient, copy: true, ..ExtensionFields::default() }.encode(buffer);
         buffer[0] |= QUEUED;
@@ -81,13 +77,11 @@ impl<'a> Extension<'a> {
     }
 
     /// Whether it is such a block. Then [`Extension::client_id`] is the recipient.
-    #[doc(hidden)]
     pub fn is_queued(self) -> bool {
         self.0.first().is_some_and(|flags| flags & QUEUED != 0)
     }
 
     /// The block of a dead letter that is sent again to `$share/name/filter`. It is queued for no session, so all others pass it.
-    #[doc(hidden)]
     pub fn retry(share: &str, buffer: &'a mut Vec<u8>) -> Self {
         ExtensionFields { user: Some(share), copy: true, ..ExtensionFields::default() }.encode(buffer);
         buffer[0] |= QUEUED | RETRY;
@@ -95,13 +89,11 @@ impl<'a> Extension<'a> {
     }
 
     /// The shared subscription of [`Extension::retry`].
-    #[doc(hidden)]
     pub fn retried_share(self) -> Option<&'a str> {
         self.0.first().filter(|flags| *flags & RETRY != 0).and_then(|_| self.user())
     }
 
     /// The block of a delayed message that waits. It is queued for no recipient, and `header` follows the flags. From feature level 15 on.
-    #[doc(hidden)]
     pub fn waiting(header: &[u8], buffer: &'a mut Vec<u8>) -> Self {
         buffer.clear();
         buffer.push(COPY | QUEUED);
@@ -110,7 +102,6 @@ impl<'a> Extension<'a> {
     }
 
     /// The header of [`Extension::waiting`].
-    #[doc(hidden)]
     #[inline]
     pub fn delay_header(self) -> Option<&'a [u8]> {
         self.0.strip_prefix(&[COPY | QUEUED]).filter(|header| !header.is_empty())
@@ -132,7 +123,6 @@ impl<'a> Extension<'a> {
     }
 
     /// Subject for whose quota a retained message counts.
-    #[doc(hidden)]
     pub fn owner(self) -> Option<&'a str> {
         self.name(OWNER_BIT)
     }

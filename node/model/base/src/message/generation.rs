@@ -38,7 +38,6 @@ impl Generation {
     }
 
     /// The partition of the message whose output has this token. `None`: the token belongs to something else.
-    #[doc(hidden)]
     pub fn source_partition(token: Token) -> Option<u16> {
         Self::of(token.incarnation).map(|_| (token.incarnation & PARTITION_MASK) as u16)
     }

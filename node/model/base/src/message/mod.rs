@@ -88,7 +88,6 @@ pub struct Record<'a> {
     /// Present if the message must be stored only once.
     pub token: Option<Token>,
     /// Its place among the messages of its connection. From feature level 11 on.
-    #[doc(hidden)]
     pub order: Order,
     /// Data for integrations. Only the topics that they read have it.
     pub extension: Extension<'a>,
@@ -114,7 +113,6 @@ impl<'a> Record<'a> {
     }
 
     /// Whether `$share/name/filter` gets it, if its topic matches.
-    #[doc(hidden)]
     #[inline]
     pub fn is_for_share(&self, share: &str) -> bool {
         !self.is_copy() || self.extension.retried_share() == Some(share)
@@ -122,14 +120,12 @@ impl<'a> Record<'a> {
 
     /// Whether it is a QoS 0 message with RETAIN. If it cannot be stored, it is still delivered, and the older retained
     /// message is deleted [MQTT-3.3.1-7 of 3.1.1].
-    #[doc(hidden)]
     #[inline]
     pub fn is_retained_qos0(&self) -> bool {
         self.retain && self.qos == Qos::AtMostOnce
     }
 
     /// The record that deletes the retained message of its topic, and that no subscriber gets.
-    #[doc(hidden)]
     pub fn silent_deletion(&self) -> Self {
         Self {
             retain: true,

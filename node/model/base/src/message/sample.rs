@@ -6,7 +6,6 @@ use super::Record;
 
 impl<'a> Record<'a> {
     /// A message of QoS 1 with nothing to it, for tests to change.
-    #[doc(hidden)]
     pub fn sample(topic: &'a str, payload: &'a [u8]) -> Self {
         Self {
             order: Default::default(),

@@ -15,13 +15,11 @@ pub fn set_stall(time: Duration) {
 }
 
 /// Sets the time for which the threads with a name have been stuck; zero if none is.
-#[doc(hidden)]
 pub fn set_thread_stuck(thread: &'static str, time: Duration) {
     gauge!("holdfast_thread_stuck_seconds", "thread" => thread).set(time);
 }
 
 /// Sets the longest recent wait of a client for one kind of answer.
-#[doc(hidden)]
 pub fn set_client_wait(kind: &'static str, time: Duration) {
     gauge!("holdfast_client_wait_seconds", "kind" => kind).set(time);
 }
@@ -43,20 +41,17 @@ pub fn set_findings(code: String, count: usize) {
 }
 
 /// Sets whether an operator has muted the findings with a code.
-#[doc(hidden)]
 pub fn set_findings_muted(code: &'static str, is_muted: bool) {
     gauge!("holdfast_findings_muted", "code" => code).set(u8::from(is_muted));
 }
 
 /// Sets the time at which the last complete backup ended. Unit: seconds since 1970.
-#[doc(hidden)]
 pub fn set_last_backup(seconds: u64) {
     gauge!("holdfast_last_backup_timestamp_seconds").set(seconds as f64);
 }
 
 /// Sets the number of backups that have failed since the last complete one, and the time by which the next has to be complete.
 /// Unit: seconds since 1970; zero if none is expected.
-#[doc(hidden)]
 pub fn set_backup_status(failures: u64, due_seconds: u64) {
     gauge!("holdfast_backup_failures").set(failures as f64);
     gauge!("holdfast_backup_due_timestamp_seconds").set(due_seconds as f64);

@@ -108,13 +108,11 @@ impl IntegrationMetrics {
     }
 
     /// Counts messages that a republish integration has published.
-    #[doc(hidden)]
     pub fn outputs(&self, count: u64) {
         self.outputs.increment(count);
     }
 
     /// Counts messages for which `when` has no result.
-    #[doc(hidden)]
     pub fn when_errors(&self, count: u64) {
         self.when_errors.increment(count);
     }

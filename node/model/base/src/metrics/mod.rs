@@ -21,7 +21,6 @@ mod counter;
 mod health;
 mod integration;
 pub mod kafka;
-#[doc(hidden)]
 pub mod delayed;
 mod process;
 pub mod topic_rules;
@@ -44,12 +43,10 @@ pub use health::{
     set_commit_interval, set_findings, set_findings_muted, set_last_backup, set_lease_ended, set_memory_low,
     set_retained_index_bytes, set_retention, set_stall,
 };
-#[doc(hidden)]
 pub use health::{set_backup_status, set_client_wait, set_thread_stuck};
 pub use integration::{IntegrationMetrics, IntegrationState, MessageResult, RequestOutcome};
 pub use links::{LinkMeter, LinkReport};
 pub use named::{SeriesOwner, retain_series};
-#[doc(hidden)]
 pub use process::{cpu_seconds, resident_bytes};
 pub use table::{METRICS, Metric, Sort};
 pub use totals::{COUNTS, Count, Counts, NodeTotals};

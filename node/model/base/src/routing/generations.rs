@@ -23,7 +23,6 @@ pub(super) struct Sealed {
     next_start: u64,
 }
 
-#[doc(hidden)]
 impl Routing {
     /// The routing of a cluster with this shape.
     ///

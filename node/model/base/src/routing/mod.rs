@@ -14,7 +14,6 @@ use crate::topic::{RoutingRules, SHARED_DEAD_LETTERS, bridge_state, is_reserved,
 
 use generations::Sealed;
 
-#[doc(hidden)]
 pub use generations::StoredCover;
 
 /// Number of hash slots. Slots, not partitions, are what a topic hashes to, so that a partition can later
@@ -158,7 +157,6 @@ impl Routing {
     }
 
     /// The session group of a shared subscription, or of one of its shards. The shards lie in consecutive groups.
-    #[doc(hidden)]
     pub fn share_group(self, name: &str) -> GroupId {
         let (number, subscription) = split_shard(name);
         let slot = u32::from(Self::slot(subscription)).wrapping_add(number);
@@ -171,7 +169,6 @@ impl Routing {
     }
 
     /// The session group of a Kafka consumer group.
-    #[doc(hidden)]
     pub fn consumer_group(self, id: &str) -> GroupId {
         self.session_group(&format!("$kafka/{id}"))
     }

@@ -4,7 +4,6 @@
 //! remove `$share/name/` from a filter first.
 
 pub mod bridge_state;
-#[doc(hidden)]
 pub mod delayed;
 mod trie;
 

@@ -105,7 +105,6 @@ impl<T: Copy + Eq + Hash> Trie<T> {
 
     /// The first levels of a topic with their separators, if no filter looks at the further ones. Each topic for which
     /// [`Trie::is_decided_by`] this prefix holds has the same matches.
-    #[doc(hidden)]
     pub fn deciding_prefix<'a>(&self, topic: &'a str) -> Option<&'a str> {
         let (mut here, mut start) = (vec![ROOT], 0);
         let looks_further =
@@ -125,7 +124,6 @@ impl<T: Copy + Eq + Hash> Trie<T> {
     }
 
     /// Whether a [`Trie::deciding_prefix`] holds for a topic. Never for a `$` topic, or one that an exact filter may match.
-    #[doc(hidden)]
     #[inline]
     pub fn is_decided_by(&self, prefix: &str, topic: &str) -> bool {
         topic.starts_with(prefix)

@@ -46,7 +46,6 @@ pub struct Mapper<'a> {
     leaves: String,
     enters: String,
     /// Id of the target, if it is a cluster of Holdfast.
-    #[doc(hidden)]
     pub target_cluster: Option<String>,
     topic: String,
     properties: Vec<u8>,

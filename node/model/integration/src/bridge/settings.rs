@@ -31,7 +31,6 @@ pub struct BridgeSettings {
     /// The target.
     pub server: Server,
     /// The way to it.
-    #[doc(hidden)]
     pub proxy: Option<Proxy>,
     /// `None`: plain TCP.
     pub tls: Option<TlsSettings>,
@@ -56,7 +55,6 @@ pub struct BridgeSettings {
     /// Time limit of each step of a connection.
     pub timeout: Duration,
     /// All further settings.
-    #[doc(hidden)]
     pub options: BridgeOptions,
 }
 
@@ -301,7 +299,6 @@ impl BridgeSettings {
     }
 
     /// Whether some topics cross in both directions.
-    #[doc(hidden)]
     pub fn is_two_way(&self) -> bool {
         self.incoming.iter().any(|incoming| self.sends_to(incoming))
     }

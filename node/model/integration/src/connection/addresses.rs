@@ -15,7 +15,6 @@ pub struct AddressRules {
 
 impl AddressRules {
     /// The reason why an address must not be called. `own` are the HTTP and cluster addresses of the cluster.
-    #[doc(hidden)]
     pub fn refusal(&self, address: SocketAddr, own: &[SocketAddr]) -> Option<&'static str> {
         let ip = destination(address.ip());
         let is_own = |own: &SocketAddr| {

@@ -76,7 +76,6 @@ impl TlsFiles {
     }
 
     /// The same with another handshake.
-    #[doc(hidden)]
     pub fn config_for(&self, protocol: &TlsProtocol) -> Result<ClientConfig, Failure> {
         let mut config = if protocol.requires_1_3 {
             self.with_versions(&[&rustls::version::TLS13])

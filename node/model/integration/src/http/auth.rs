@@ -34,7 +34,6 @@ pub struct OauthSettings {
     token_url: String,
     /// Whether all of `token_url` is a secret, which exports and plans leave out.
     #[serde(default)]
-    #[doc(hidden)]
     pub secret_url: bool,
     /// Name of the integration at the authorization server.
     pub client_id: String,

@@ -43,7 +43,6 @@ pub struct HttpSettings {
     url: String,
     /// Whether all of `url` is a secret, which exports and plans leave out.
     #[serde(default)]
-    #[doc(hidden)]
     pub secret_url: bool,
     #[serde(default)]
     pub(super) public: Vec<PublicPart>,
@@ -63,17 +62,13 @@ pub struct HttpSettings {
     points: Option<PointSettings>,
     reply: Option<ReplySettings>,
     /// The way to the server, and to `auth.token_url`.
-    #[doc(hidden)]
     pub proxy: Option<Proxy>,
     /// The table `auth`.
-    #[doc(hidden)]
     pub auth: Option<AuthSettings>,
     /// The table `tls`.
-    #[doc(hidden)]
     pub tls: Option<TlsSettings>,
     /// Limit of each request.
     #[serde(default)]
-    #[doc(hidden)]
     pub timeout: Timeout,
 }
 
@@ -101,7 +96,6 @@ impl HttpSettings {
     }
 
     /// The scheme of the header `Authorization` for a fixed token.
-    #[doc(hidden)]
     pub fn token_scheme(&self) -> &'static str {
         if self.points.is_some() && !self.url.contains("/api/v3/") { "Token" } else { "Bearer" }
     }
@@ -166,7 +160,6 @@ impl HttpSettings {
     }
 
     /// The checked format of requests.
-    #[doc(hidden)]
     pub fn request_format(&self) -> Result<RequestFormat, InvalidSetting> {
         let name = self.method.as_deref().unwrap_or("POST");
         let methods = [Method::POST, Method::PUT, Method::PATCH, Method::DELETE, Method::GET];
@@ -238,7 +231,6 @@ impl HttpSettings {
     }
 
     /// The checked format of replies. `None`: answers are not published.
-    #[doc(hidden)]
     pub fn reply_format(&self) -> Result<Option<ReplyFormat>, InvalidSetting> {
         let Some(reply) = &self.reply else { return Ok(None) };
         let qos = Qos::from_u8(reply.qos.unwrap_or(1)).filter(|qos| qos.get() < 2);

@@ -42,18 +42,14 @@ pub struct KafkaSettings {
     tombstones: bool,
     request_bytes_max: Option<serde_json::Value>,
     /// The way to the brokers.
-    #[doc(hidden)]
     pub proxy: Option<Proxy>,
     /// The table `tls`.
-    #[doc(hidden)]
     pub tls: Option<TlsSettings>,
     /// Compression of record batches.
     #[serde(default)]
-    #[doc(hidden)]
     pub compression: Compression,
     /// Limit of each request.
     #[serde(default)]
-    #[doc(hidden)]
     pub timeout: Timeout,
 }
 
@@ -70,13 +66,11 @@ impl KafkaSettings {
     }
 
     /// Whether batches have a producer id and sequence numbers.
-    #[doc(hidden)]
     pub fn is_idempotent(&self) -> bool {
         self.idempotent.unwrap_or(true)
     }
 
     /// The checked `request_bytes_max`, if it is set.
-    #[doc(hidden)]
     pub fn request_bytes_max(&self) -> Result<Option<usize>, InvalidSetting> {
         let Some(value) = &self.request_bytes_max else { return Ok(None) };
         match value.as_u64().or_else(|| size(value.as_str()?)) {
@@ -86,7 +80,6 @@ impl KafkaSettings {
     }
 
     /// The checked bootstrap servers.
-    #[doc(hidden)]
     pub fn servers(&self) -> Result<Vec<Server>, InvalidSetting> {
         let servers: Option<Vec<_>> = self.servers.iter().map(|text| Server::parse(text, 9092)).collect();
         let invalid =
@@ -95,13 +88,11 @@ impl KafkaSettings {
     }
 
     /// The checked table `sasl`. `None`: there is no login.
-    #[doc(hidden)]
     pub fn login(&self) -> Result<Option<SaslLogin>, InvalidSetting> {
         self.sasl.as_ref().map(|sasl| SaslLogin::new(sasl, self.tls.is_some())).transpose()
     }
 
     /// The checked format of records.
-    #[doc(hidden)]
     pub fn record_format(&self) -> Result<RecordFormat, InvalidSetting> {
         let topic = TextTemplate::parse("topic", &self.topic)?;
         if topic_name(&topic.sample()).is_none() {

@@ -23,7 +23,6 @@ pub struct PostgresSettings {
     url: String,
     /// Whether all of `url` is a secret, which exports and plans leave out.
     #[serde(default)]
-    #[doc(hidden)]
     pub secret_url: bool,
     table: String,
     columns: BTreeMap<String, String>,

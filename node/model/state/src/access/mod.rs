@@ -38,19 +38,15 @@ pub const CREDENTIALS_IN_USE: &str = "credentials_in_use";
 pub const PASSWORDLESS_IN_USE: &str = "passwordless_in_use";
 
 /// Name of the setting that describes the last complete backup.
-#[doc(hidden)]
 pub const LAST_BACKUP: &str = "last_backup";
 
 /// Name of the setting that lists the backups that run, and counts those that have failed. From feature level 17 on.
-#[doc(hidden)]
 pub const BACKUP_ATTEMPTS: &str = "backup_attempts";
 
 /// Name of the setting that lists the findings that operators have accepted.
-#[doc(hidden)]
 pub const MUTED_FINDINGS: &str = "muted_findings";
 
 /// Kind of the action with which a change says that an integration gives up its backlog.
-#[doc(hidden)]
 pub const BACKLOG_GIVEN_UP: &str = "backlog_given_up";
 
 /// One row.

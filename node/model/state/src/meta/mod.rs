@@ -16,7 +16,6 @@ use crate::access::{self, AccessOutcome, AccessTable, OperationTime};
 use crate::changes::Changes;
 
 mod op;
-#[doc(hidden)]
 pub mod reshape;
 mod placement;
 mod key;
@@ -29,7 +28,7 @@ pub use placement::{NodeChange, PlacementOp, PlacementTable};
 
 use reshape::{ReshapeOp, ReshapeStage, Reshapes};
 
-pub use holdfast_node_base::feature::LEVEL;
+use holdfast_node_base::feature::LEVEL;
 
 /// Boots of one node that the lost entries of a recovered meta group are assumed to have granted, at most.
 const LOST_BOOTS_MAX: u64 = 1_000_000;
@@ -93,10 +92,8 @@ pub enum MetaOutcome {
         ahead_ms: Option<i64>,
     },
     /// A reshape has begun, changed its stage or ended. All boots are closed.
-    #[doc(hidden)]
     StageChanged,
     /// Another operation has changed the stage first.
-    #[doc(hidden)]
     StageKept,
 }
 
@@ -196,7 +193,6 @@ impl Meta {
     }
 
     /// The last reshape, and the groups that reshapes have added.
-    #[doc(hidden)]
     pub fn reshapes(&self) -> &Reshapes {
         &self.reshapes
     }
@@ -414,20 +410,17 @@ impl Meta {
     }
 
     /// Whether the feature level of the cluster has a feature. Once true, it stays so.
-    #[doc(hidden)]
     pub fn allows(&self, feature: Feature) -> bool {
         feature.is_allowed_at(self.level())
     }
 
     /// Whether [`Meta::presumed_level`] has a feature. Unlike [`Meta::allows`], it may be true before the first raise.
-    #[doc(hidden)]
     pub fn presumes(&self, feature: Feature) -> bool {
         feature.is_allowed_at(self.presumed_level())
     }
 
     /// The feature level of the cluster, if it was ever raised. Otherwise the lowest level that a node has reported, or
     /// [`LEVEL`] if none has. So it falls when a node of an earlier release boots in a new cluster.
-    #[doc(hidden)]
     pub fn presumed_level(&self) -> u32 {
         if self.level != 0 {
             return self.level;
@@ -463,7 +456,6 @@ impl Meta {
     }
 
     /// Id of a node's replica of the meta group.
-    #[doc(hidden)]
     pub fn replica_id(&self, node: NodeId) -> ReplicaId {
         ReplicaId::new(self.node(node.get()).and_then(|row| row.meta_replica).unwrap_or(node.get()))
     }
@@ -484,7 +476,6 @@ impl Meta {
     }
 
     /// The offsets between stamps and dates.
-    #[doc(hidden)]
     pub fn date_offsets(&self) -> &DateOffsets {
         &self.date_offsets
     }
@@ -561,7 +552,6 @@ impl Meta {
     }
 
     /// Why a node has to wait, if [`Meta::may_join`] refuses it only because a new cluster has not raised its feature level yet.
-    #[doc(hidden)]
     pub fn join_delay(&self, join: &Join) -> Option<String> {
         if !self.needs_any_number(join) {
             return None;

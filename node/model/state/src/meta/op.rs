@@ -53,11 +53,9 @@ pub enum MetaKind {
     #[prost(message, tag = "11")]
     Placement(PlacementOp),
     /// Replaces the offsets between stamps and dates.
-    #[doc(hidden)]
     #[prost(message, tag = "12")]
     DateOffsets(DateOffsets),
     /// Begins a reshape, or its next stage.
-    #[doc(hidden)]
     #[prost(message, tag = "13")]
     Reshape(ReshapeOp),
 }
@@ -91,13 +89,11 @@ pub struct Founding {
     pub slot_table: SlotTable,
     /// The partitions that reshapes have sealed. `partitions` counts them too.
     #[prost(message, repeated, tag = "9")]
-    #[doc(hidden)]
     pub sealed: Vec<SealedPartitions>,
 }
 
 impl Founding {
     /// The present shape of the cluster.
-    #[doc(hidden)]
     pub fn shape(&self) -> ClusterShape {
         ClusterShape {
             partitions: self.partitions,
@@ -108,7 +104,6 @@ impl Founding {
     }
 
     /// As [`ClusterShape::groups`].
-    #[doc(hidden)]
     pub fn groups(&self) -> u32 {
         self.partitions + self.session_groups
     }
@@ -178,7 +173,6 @@ pub struct Join {
     /// Highest id that a replica of the meta group ever had, as the proposer knows it. A recovery may have lost the join
     /// that gave it out. From feature level 17 on.
     #[prost(uint64, optional, tag = "4")]
-    #[doc(hidden)]
     pub highest_replica: Option<u64>,
 }
 
@@ -247,6 +241,5 @@ pub struct Node {
     pub level: u32,
     /// Id of its replica of the meta group. `None`: its number. From feature level 17 on.
     #[prost(uint64, optional, tag = "9")]
-    #[doc(hidden)]
     pub meta_replica: Option<u64>,
 }

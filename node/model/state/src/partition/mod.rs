@@ -7,9 +7,7 @@ mod admission;
 mod late_wills;
 pub mod dead_letters;
 pub mod bundles;
-#[doc(hidden)]
 pub mod delayed;
-#[doc(hidden)]
 pub mod moves;
 pub mod view_removals;
 mod owners;
@@ -63,10 +61,8 @@ pub struct PartitionState {
     owners: owners::Owners,
     fenced: HighestEpochs,
     /// The owed records of the cleaned part of the log.
-    #[doc(hidden)]
     pub bundles: BundleIndex,
     /// The delayed messages that wait.
-    #[doc(hidden)]
     pub delayed: DelayedIndex,
     /// The dead letters that are owed.
     pub dead_letters: OwedLetters,
@@ -106,15 +102,12 @@ pub enum CommandKind {
     Fence(ProducerEpoch),
     /// Update the bundle index without a new bundle. From feature level 14 on.
     #[prost(message, tag = "5")]
-    #[doc(hidden)]
     Clean(BundleUpdate),
     /// Add retained and delayed messages of a sealed partition. From feature level 16 on.
     #[prost(message, tag = "6")]
-    #[doc(hidden)]
     Import(MovedMessages),
     /// Remove this many retained and delayed messages, which have moved. From feature level 16 on.
     #[prost(uint32, tag = "7")]
-    #[doc(hidden)]
     Clear(u32),
     /// These dead letters are no longer owed. From feature level 18 on.
     #[prost(message, tag = "8")]
@@ -142,7 +135,6 @@ pub struct Forget {
 
 impl PartitionState {
     /// An empty state of one of `partitions`, which keeps only as many messages in memory as the node has room for.
-    #[doc(hidden)]
     pub fn within(memory: Arc<RetainedMemory>, partitions: usize) -> Self {
         Self {
             memory: MemoryShare::of(memory),
@@ -152,7 +144,6 @@ impl PartitionState {
     }
 
     /// The last message below an offset that a retained message has replaced, or that one itself. `None`: none is known.
-    #[doc(hidden)]
     pub fn version_below(&self, retained: &Retained, below: u64) -> Option<RetainedVersion> {
         self.replacements.follow(retained.version(), below)
     }
@@ -201,13 +192,11 @@ impl PartitionState {
     }
 
     /// The offsets that recoveries have skipped, if the partition keeps a list of them.
-    #[doc(hidden)]
     pub fn gaps(&self) -> Option<&OffsetGaps> {
         self.gaps.as_ref()
     }
 
     /// Begins the list of gaps at the offset `next`, unless there is one. From feature level 16 on.
-    #[doc(hidden)]
     pub fn begin_gaps(&mut self, next: u64, changes: &mut Changes) {
         if self.gaps.is_none() {
             changes.put(vec![GAPS], self.gaps.insert(OffsetGaps::new(next)));
@@ -215,7 +204,6 @@ impl PartitionState {
     }
 
     /// Adds the offsets that a recovery has skipped to the list, if there is one.
-    #[doc(hidden)]
     pub fn add_gap(&mut self, start: u64, end: u64, changes: &mut Changes) {
         if let Some(gaps) = &mut self.gaps {
             gaps.push(start, end);
@@ -302,7 +290,6 @@ impl PartitionState {
     }
 
     /// The retained and delayed messages that count for the quotas of this subject.
-    #[doc(hidden)]
     pub fn retained_of(&self, owner: &str) -> OwnedRetained {
         let mut owned = self.owners.get(owner);
         self.delayed.add_usage(owner, &mut owned);

@@ -96,13 +96,11 @@ impl Retained {
     }
 
     /// The encoded record. `None`: it is only on disk.
-    #[doc(hidden)]
     pub fn cached(&self) -> Option<&[u8]> {
         (self.record.len() == self.bytes as usize).then_some(&self.record)
     }
 
     /// Its offset and length.
-    #[doc(hidden)]
     pub fn version(&self) -> RetainedVersion {
         RetainedVersion { offset: self.offset, bytes: self.bytes }
     }

@@ -23,7 +23,6 @@ pub struct Page<'a> {
     /// Position at which the scan continues; `None` at the end.
     pub next: Option<String>,
     /// Number of the topics that were compared.
-    #[doc(hidden)]
     pub looked: usize,
 }
 

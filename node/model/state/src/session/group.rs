@@ -42,6 +42,5 @@ pub struct Sessions {
     /// Whether a reshape moves its rows. Meanwhile they must not change, or a repeated import would undo that.
     pub(super) is_frozen: bool,
     /// Kafka consumer groups.
-    #[doc(hidden)]
     pub consumer_groups: ConsumerGroups,
 }

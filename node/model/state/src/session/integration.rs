@@ -28,7 +28,6 @@ pub fn cursor(record: &SessionRecord, next: &Positions) -> BTreeMap<u32, u64> {
 
 impl Sessions {
     /// The lowest offset that a session needs of each partition: that of its cursor, or of an unfinished message.
-    #[doc(hidden)]
     pub fn needed_offsets(&self, record: &SessionRecord) -> BTreeMap<u32, u64> {
         let mut floors = cursor(record, &self.positions(record));
         for flight in record.window.flights.iter().filter(|flight| flight.retained.is_none()) {

@@ -51,7 +51,6 @@ impl SessionRecord {
 
     /// As [`SessionRecord::lag`], without the messages that retention has deleted. `queues_qos0` is
     /// `mqtt.queue_qos0_subscriptions`.
-    #[doc(hidden)]
     pub fn stored_lag(
         &self,
         route: Routing,
@@ -106,7 +105,6 @@ impl Share {
     }
 
     /// As [`Share::lag`], without the messages that retention has deleted.
-    #[doc(hidden)]
     pub fn stored_lag(&self, starts: &[LogStart], ends: &[u64]) -> u64 {
         let behind = |at: &Position| stored_from(at.partition, at.next, starts, ends);
         self.window.next.iter().filter_map(behind).sum()
@@ -117,10 +115,8 @@ impl Share {
 #[derive(Debug, Default)]
 pub struct BacklogCount {
     /// The starts of the logs. The caller keeps them current.
-    #[doc(hidden)]
     pub starts: Vec<LogStart>,
     /// `mqtt.queue_qos0_subscriptions`.
-    #[doc(hidden)]
     pub queues_qos0: bool,
     /// The last complete count.
     complete: BacklogSummary,

@@ -145,7 +145,6 @@ impl Sessions {
     }
 
     /// Encodes the records again that reads have decoded.
-    #[doc(hidden)]
     pub fn free_memory(&mut self) {
         self.sessions.encode_oldest();
     }
@@ -187,7 +186,6 @@ impl Sessions {
     }
 
     /// The same for a list: the records take no more memory afterwards.
-    #[doc(hidden)]
     pub fn scan_from<'a>(
         &'a self,
         from: Bound<&str>,
@@ -196,13 +194,11 @@ impl Sessions {
     }
 
     /// The owner of a session, unless its boot is closed.
-    #[doc(hidden)]
     pub fn live_owner(&self, core: &Core) -> Option<Owner> {
         core.owner.filter(|owner| self.boots.closed((owner.node, owner.boot)).is_none())
     }
 
     /// Whether a sweep of `step` sessions has work at `now`. The first one is due when the group has more sessions than that.
-    #[doc(hidden)]
     pub fn is_sweep_due(&self, now: u64, step: u32) -> bool {
         if self.is_frozen {
             return false;
@@ -221,7 +217,6 @@ impl Sessions {
     }
 
     /// Number of the sessions of a user, by its subject.
-    #[doc(hidden)]
     pub fn count_of(&self, user: &str) -> u64 {
         self.users.get(user)
     }
@@ -252,7 +247,6 @@ impl Sessions {
     }
 
     /// Number of shared subscriptions.
-    #[doc(hidden)]
     pub fn share_count(&self) -> u64 {
         self.shares.count() as u64
     }
@@ -268,13 +262,11 @@ impl Sessions {
     }
 
     /// Whether a reshape has frozen the group.
-    #[doc(hidden)]
     pub fn is_frozen(&self) -> bool {
         self.is_frozen
     }
 
     /// The last epoch, outbox number or version of a credential.
-    #[doc(hidden)]
     pub fn counter(&self) -> u64 {
         self.counter
     }

@@ -1,7 +1,6 @@
 //! Session groups: the replicated state of sessions, which outlives their connections.
 
 pub mod claims;
-#[doc(hidden)]
 pub mod moves;
 mod floors;
 mod lag;

@@ -101,7 +101,6 @@ impl Outbox {
     }
 
     /// The entry with this number, if it is pending.
-    #[doc(hidden)]
     pub fn get(&self, number: u64) -> Option<&Entry> {
         self.entries.get(&number)
     }

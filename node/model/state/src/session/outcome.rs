@@ -25,7 +25,6 @@ pub enum Outcome {
     /// Credentials were changed, or not.
     Access(AccessOutcome),
     /// A member has joined one shard of a divided subscription: the operation without its starts, with the shards that there are.
-    #[doc(hidden)]
     ShardJoined(Box<ShareJoin>),
 }
 

@@ -62,7 +62,6 @@ impl Positions {
     }
 
     /// As [`Positions::to_dense`], but a sealed partition without a position has its end: nothing of it is left to read.
-    #[doc(hidden)]
     pub fn to_dense_in(&self, route: Routing) -> Vec<u64> {
         let mut offsets = self.to_dense(route.partitions());
         for (partition, end) in route.all_partitions().map_while(|one| Some((one, route.sealed_end(one)?))) {

@@ -88,7 +88,6 @@ pub struct Will {
     pub order: Option<Box<WillOrder>>,
     /// Set in a retained will when the boot of its connection is closed. From feature level 17 on.
     #[prost(message, optional, boxed, tag = "14")]
-    #[doc(hidden)]
     pub lost_boot: Option<Box<LostBoot>>,
     /// Group time of its CONNECT, ms. From feature level 18 on.
     #[prost(uint64, optional, tag = "15")]
@@ -99,7 +98,6 @@ pub struct Will {
 }
 
 /// A boot that was closed while it had connections.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct LostBoot {
     /// The node.
@@ -141,7 +139,6 @@ impl Will {
     }
 
     /// The bytes with which it counts for quotas.
-    #[doc(hidden)]
     pub fn bytes(&self) -> u64 {
         (self.topic.len() + self.properties.len() + self.payload.len()) as u64
     }
@@ -326,13 +323,11 @@ pub struct Intent {
     pub partition: Option<u32>,
     /// Whether a partition that is sealed has stored the message. Its successor would not know a repeat.
     #[prost(bool, tag = "5")]
-    #[doc(hidden)]
     pub is_stored: bool,
 }
 
 impl Intent {
     /// The hash of an exchange that was open when its directory was imported, or converted from layout 1.
-    #[doc(hidden)]
     pub fn unkeyed_hash(record: &Record<'_>) -> u64 {
         hash(record.topic.as_bytes()) ^ hash(record.payload).rotate_left(17)
     }
@@ -411,7 +406,6 @@ pub struct Core {
     pub target: Option<Box<TargetSession>>,
     /// Roles that a provider gave the client at the last CONNECT of a durable session. From feature level 17 on.
     #[prost(string, repeated, tag = "24")]
-    #[doc(hidden)]
     pub roles: Vec<String>,
 }
 
@@ -430,11 +424,9 @@ pub struct TargetSession {
     pub epoch: u64,
     /// What the database has confirmed. A partition is missing after a seek.
     #[prost(message, repeated, tag = "4")]
-    #[doc(hidden)]
     pub written: Vec<WrittenRange>,
     /// Offsets to which the cursor has to return, because the database has lost commits.
     #[prost(message, repeated, tag = "5")]
-    #[doc(hidden)]
     pub rewind: Vec<Position>,
 }
 

@@ -329,7 +329,7 @@ fn take_pending(conns: &mut Connections, key: ConnectionKey) -> Option<Box<Pendi
 fn guess_limit(conns: &mut Connections, key: ConnectionKey) -> Option<GuessLimit<'_>> {
     let since = conns.env.now.monotonic;
     let client = Stranger { address: conns.get(key)?.peer.address().ip(), since };
-    Some(GuessLimit { logins: &conns.env.context.shared.logins, client, now: conns.env.now.group_time() })
+    Some(GuessLimit { logins: &conns.env.context.shared.logins, client, now: conns.env.now.group })
 }
 
 /// Whether a client with these names is blocked.
@@ -355,7 +355,7 @@ fn accept(
     let Some(policy) = conns.policy(key) else { return ConnectStep::Wait };
     let now = conns.env.now;
     if let Some(digest) = pending.attempt.accepted_digest() {
-        conns.env.context.shared.logins.verified(digest, now.group_time());
+        conns.env.context.shared.logins.verified(digest, now.group);
     }
     record_authentication(Duration::from_millis(now.monotonic - pending.since));
     if is_blocked(conns, key, &policy, &principal.client_id, principal.user.as_deref()) {

@@ -43,7 +43,7 @@ impl Connections {
         let Some(session) = conn.session() else { return };
         let version = session.version;
         if let Some(writer) = env.context.shared.captures.writer(&session.client_id) {
-            conn.set_tap(writer, version, env.now.group_time());
+            conn.set_tap(writer, version, env.now.group);
         }
     }
 
@@ -53,7 +53,7 @@ impl Connections {
     #[cold]
     pub(crate) fn capture_input(&mut self, key: ConnectionKey, input: &[u8], version: Version) {
         let Some((conn, env)) = self.get_with_env(key) else { return };
-        let time = env.now.group_time();
+        let time = env.now.group;
         let decoded = decode(input, version, Side::Server, &env.settings.limits);
         if conn.awaits_connect()
             && let Ok(Some((Packet::Connect(connect), _))) = &decoded
@@ -79,7 +79,7 @@ impl Connections {
         if !self.env.context.shared.captures.is_recording() {
             return;
         }
-        let time = self.env.now.group_time();
+        let time = self.env.now.group;
         for slot in slots {
             if let Some(conn) = self.at(*slot) {
                 conn.capture_output(time);

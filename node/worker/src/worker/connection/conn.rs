@@ -36,10 +36,8 @@ pub struct Peer {
     /// Number of its listener.
     listener: u16,
     /// Whether it is a web page of another site, which must show a password or token.
-    #[doc(hidden)]
     pub is_foreign_page: bool,
     /// Whether it has asked for a Keep Alive that the TCP probes of its socket do not respect yet.
-    #[doc(hidden)]
     pub must_postpone_probes: bool,
     /// Client id of a CONNECT that is not answered yet.
     pub(crate) claimed_id: Option<Arc<str>>,
@@ -160,7 +158,6 @@ pub struct PendingConnack {
     /// Whether a bridge asks for the id of this cluster.
     pub wants_cluster_id: bool,
     /// Whether the CONNECT has a will.
-    #[doc(hidden)]
     pub has_will: bool,
     /// Whether Request Problem Information is 0.
     pub(crate) declines_reasons: bool,
@@ -270,7 +267,6 @@ pub enum List {
     /// Connections that were paused, and whose next PUBLISH has had its turn. It keeps that while it waits for something else.
     HasTurn = 128,
     /// Connections whose publishes may be waiting for their answers.
-    #[doc(hidden)]
     Publishing = 256,
 }
 
@@ -410,21 +406,18 @@ impl Conn {
 
     /// Whether bytes of a shared payload are among them.
     #[inline]
-    #[doc(hidden)]
     pub fn has_shared_output(&self) -> bool {
         self.memory.shared_bytes() > 0
     }
 
     /// The first of them that lie in one piece.
     #[inline]
-    #[doc(hidden)]
     pub fn next_output(&self) -> &[u8] {
         self.memory.next(&self.output, self.written)
     }
 
     /// The socket has accepted so many bytes of [`Conn::next_output`].
     #[inline]
-    #[doc(hidden)]
     pub fn advance_output(&mut self, bytes: usize) {
         self.memory.advance(&mut self.written, bytes);
     }
@@ -437,7 +430,6 @@ impl Conn {
 
     /// Counts bytes that were read from the socket.
     #[inline]
-    #[doc(hidden)]
     pub fn count_received(&mut self, bytes: usize) {
         self.received = self.received.wrapping_add(bytes as u32);
     }
@@ -473,7 +465,6 @@ impl Conn {
     }
 
     /// The size of that packet.
-    #[doc(hidden)]
     pub fn awaited_packet_bytes(&self) -> Option<usize> {
         if self.input.len() < LARGE_BYTES {
             return None;

@@ -265,7 +265,7 @@ impl Connections {
     /// The output of a connection is written. Its buffer is kept until the next second, in case more comes.
     pub(crate) fn written(&mut self, slot: u32) {
         let Some(conn) = self.slots.get_mut(slot as usize) else { return };
-        conn.consume_output(conn.output.len(), self.env.now.group_time());
+        conn.consume_output(conn.output.len(), self.env.now.group);
         if conn.listed.enter(List::Buffered) {
             self.buffered.slots.push_back(slot);
         }

@@ -18,7 +18,7 @@ pub struct DeliveryCutoff {
 
 impl DeliveryCutoff {
     pub(crate) fn now(now: Now) -> Self {
-        Self { stamp: now.group_time(), expires_at: now.monotonic.saturating_add(ROUTING_MS_MAX) }
+        Self { stamp: now.group, expires_at: now.monotonic.saturating_add(ROUTING_MS_MAX) }
     }
 
     /// Group time of the start, ms.
@@ -28,7 +28,7 @@ impl DeliveryCutoff {
 
     /// Admits all that is routed from now on. The group time of a router may be a millisecond behind, and a CONNECT may take less.
     pub(crate) fn admit_from(&mut self, now: Now) {
-        self.stamp = self.stamp.min(now.group_time().saturating_sub(1));
+        self.stamp = self.stamp.min(now.group.saturating_sub(1));
     }
 
     /// Whether a message that arrives now, and was routed at `stamp`, is for the previous owner.
@@ -43,7 +43,7 @@ mod tests {
 
     #[test]
     fn older_messages_are_excluded_while_they_may_be_under_way() {
-        let start = Now { monotonic: 1_000, wall: 50_000 };
+        let start = Now { monotonic: 1_000, group: 50_000 };
         let cutoff = DeliveryCutoff::now(start);
         assert!(cutoff.excludes(49_999, start) && !cutoff.excludes(50_000, start));
         let late = Now { monotonic: start.monotonic + ROUTING_MS_MAX, ..start };
@@ -52,9 +52,9 @@ mod tests {
 
     #[test]
     fn a_connack_within_the_same_millisecond_admits_the_messages_of_a_router_that_is_one_behind() {
-        let start = Now { monotonic: 1_000, wall: 50_000 };
+        let start = Now { monotonic: 1_000, group: 50_000 };
         let mut cutoff = DeliveryCutoff::now(start);
-        cutoff.admit_from(Now { wall: 50_001, ..start });
+        cutoff.admit_from(Now { group: 50_001, ..start });
         assert!(cutoff.excludes(49_999, start));
         cutoff.admit_from(start);
         assert!(cutoff.excludes(49_998, start) && !cutoff.excludes(49_999, start));

@@ -5,10 +5,10 @@ use holdfast_log::{Entry, Offset, Stamp};
 use holdfast_node_base::message::{EntryFlags, Record, assemble};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::arrivals::Piece;
+use holdfast_node_context::settings::Settings;
 use holdfast_node_session::Subscription;
 
 use super::*;
-use crate::worker::Settings;
 
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;

@@ -8,10 +8,13 @@ use holdfast_node_base::metrics::Counters;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::shared_state::LeaderView;
 use holdfast_node_channel::{ConnectionKey, Event, Qos0Batch};
+use holdfast_node_context::counters::WorkerCounters;
+use holdfast_node_context::environment::{Outgoing, WorkerContext};
+use holdfast_node_context::settings::Settings;
 use holdfast_node_session::Subscription;
 use holdfast_node_state::session::record::Positions;
 
-use crate::worker::{Outgoing, Settings, Worker, WorkerContext, WorkerCounters};
+use crate::worker::Worker;
 
 const SUBSCRIBERS: usize = 2_000;
 const MESSAGES: u8 = 100;
@@ -55,7 +58,7 @@ impl Node {
             lead: LeaderView::SINGLE_NODE,
             count: MESSAGES.into(),
             bytes: bytes.into(),
-            stamp: self.worker.now.group_time(),
+            stamp: self.worker.now.group,
             terms: Arc::default(),
             order: Default::default(),
             hashes: Arc::default(),

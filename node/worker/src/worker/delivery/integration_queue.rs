@@ -70,7 +70,7 @@ pub(super) fn count_lost(conns: &mut Connections, slot: u32, partition: u16, off
     } else {
         conns.env.counters.lost_to_retention(messages_between(partition, offsets.start, offsets.end));
     }
-    let gap = Gap { partition, from: offsets.start, to: offsets.end, time: conns.env.now.group_time() };
+    let gap = Gap { partition, from: offsets.start, to: offsets.end, time: conns.env.now.group };
     if let Some(own) = conns.session_at(slot).and_then(|session| session.client.integration.as_ref()) {
         own.assignment.status.gap(gap);
     }

@@ -456,5 +456,5 @@ impl Delivery {
 #[inline(always)]
 fn waits_in_log(sender: &SessionSender<'_>, receiver: &Receiver, origin: Origin<'_>) -> bool {
     let has_cursor = origin.position().is_some() && receiver.share.is_none() && sender.open.session.durable();
-    has_cursor && origin.stamp().abs_diff(sender.open.env.now.group_time()) < WAIT_MAX
+    has_cursor && origin.stamp().abs_diff(sender.open.env.now.group) < WAIT_MAX
 }

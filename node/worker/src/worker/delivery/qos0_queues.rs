@@ -180,7 +180,7 @@ impl Qos0Queues {
         if queue.passing == 0 && now.monotonic >= queue.passing_from {
             // The stamp includes a wait for the backlog. The local clock bounds the wait if a stamp is in the future.
             let is_overdue = |message: &&QueuedMessage| {
-                now.group_time() >= message.stamp.saturating_add(PASS_AFTER)
+                now.group >= message.stamp.saturating_add(PASS_AFTER)
                     || now.monotonic >= message.queued_at + PASS_AFTER
             };
             queue.passing = queue.messages.iter().take_while(is_overdue).count();

@@ -440,8 +440,7 @@ impl SessionSender<'_> {
     pub(super) fn note_dropped(&self, position: LogPosition, cause: DropCause) {
         let client = hash(self.open.session.client_id.as_bytes());
         let LogPosition { partition, offset } = position;
-        let dropped =
-            DroppedDelivery { client, partition, offset, time: self.open.env.now.group_time(), cause };
+        let dropped = DroppedDelivery { client, partition, offset, time: self.open.env.now.group, cause };
         self.open.env.context.shared.dropped_deliveries.add(dropped);
     }
 

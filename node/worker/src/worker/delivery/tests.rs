@@ -8,6 +8,7 @@ use holdfast_node_base::message::{EntryFlags, Record, assemble};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::arrivals::Piece;
 use holdfast_node_channel::{Assign, AssignedMessage, Request, RetainedHit, RetainedPage};
+use holdfast_node_context::settings::Settings;
 use holdfast_node_session::{
     DeliveryWindow, Outbound, RetainedReplay, Session, SessionClient, Source, Subscription,
 };
@@ -15,7 +16,6 @@ use holdfast_node_state::session::record::{Flight, Window};
 
 use super::large_outputs::LARGE_BYTES;
 use super::*;
-use crate::worker::Settings;
 
 const PARTITION: Partition = Partition::new(0);
 const SHARE: &str = "$share/crew/t";
@@ -171,7 +171,7 @@ impl Fixture {
                 self.session().client.message_sent();
             }
             Obstacle::LargeBudget => self.settings().large_outputs_bytes_max = 0,
-            Obstacle::Expired => self.conns.env.now.wall += 9_000,
+            Obstacle::Expired => self.conns.env.now.group += 9_000,
             Obstacle::TooLarge => self.session().packet_max = 10,
             Obstacle::Forbidden => {
                 let files = FileAccess {

@@ -62,9 +62,12 @@ mod tests {
     use holdfast_node_channel::{Event, Request};
     use holdfast_node_session::Ack;
 
+    use holdfast_node_context::counters::WorkerCounters;
+    use holdfast_node_context::environment::{Outgoing, WorkerContext};
+
     use super::*;
+    use crate::worker::Worker;
     use crate::worker::publish::publisher::AckForm;
-    use crate::worker::{Outgoing, Worker, WorkerContext, WorkerCounters};
 
     /// A worker of a cluster, whose client has sent a retained QoS 0 message to each topic on full disks. Returns their partitions too.
     fn publish<const N: usize>(topics: [&str; N], is_closed: bool) -> (Worker, [Partition; N]) {

@@ -253,7 +253,7 @@ impl Publisher {
                 return self.store(conns, key, record, publish);
             }
         }
-        conns.env.topic_counts.count(&record, conns.env.now.group_time());
+        conns.env.topic_counts.count(&record, conns.env.now.group);
         if let Some(topic) = retained_limits::certificate_topic(&conns.env, topic) {
             self.add_certificate(conns, key, Record { topic: &topic, ..record }, publish);
         }

@@ -181,13 +181,13 @@ impl Qos0Path<'_> {
             let source = Source::Qos0 {
                 records: bytes.into(),
                 dependencies: Bytes::new(),
-                stamp: conns.env.now.group_time(),
+                stamp: conns.env.now.group,
                 terms,
             };
             arrivals::receive_qos0(conns, self.delivery, self.dispatcher, &source, None);
             return;
         }
-        let origin = Origin::Qos0 { stamp: conns.env.now.group_time() };
+        let origin = Origin::Qos0 { stamp: conns.env.now.group };
         let times = if Fault::LiveTwice.is_in(conns.env.settings.fault) { 2 } else { 1 };
         for _ in 0..times {
             self.delivery.deliver(conns, self.dispatcher, Message { record, expiry: record.expiry, origin });
@@ -237,7 +237,7 @@ impl Qos0Path<'_> {
     pub(crate) fn deliver_sys_topics(&mut self, conns: &mut Connections, values: &[Value]) {
         // These messages have no router whose terms could differ from those of the dispatcher.
         let own_terms = self.dispatcher.set_router_terms(Arc::default());
-        let origin = Origin::Qos0 { stamp: conns.env.now.group_time() };
+        let origin = Origin::Qos0 { stamp: conns.env.now.group };
         for value in values.iter().filter(|value| !value.fixed) {
             let message = Message { record: &value.record(), expiry: None, origin };
             self.delivery.deliver(conns, self.dispatcher, message);
@@ -395,7 +395,7 @@ impl Qos0Router {
                     lead,
                     count,
                     bytes: bytes.into(),
-                    stamp: env.now.group_time(),
+                    stamp: env.now.group,
                     terms,
                     order,
                     hashes: Arc::default(),

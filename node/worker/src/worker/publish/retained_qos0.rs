@@ -90,9 +90,12 @@ mod tests {
     use holdfast_node_channel::{Event, Refused, Request};
     use holdfast_node_session::Ack;
 
+    use holdfast_node_context::counters::WorkerCounters;
+    use holdfast_node_context::environment::{Outgoing, WorkerContext};
+
     use super::*;
+    use crate::worker::Worker;
     use crate::worker::publish::publisher::AckForm;
-    use crate::worker::{Outgoing, Worker, WorkerContext, WorkerCounters};
 
     /// A worker of a cluster with one client.
     struct Fixture {

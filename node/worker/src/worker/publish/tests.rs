@@ -6,11 +6,14 @@ use holdfast_node_base::message::{Awaits, Extension, Order, Record, Records};
 use holdfast_node_base::metrics::Counters;
 use holdfast_node_channel::shared_state::{LeaderView, SharedState};
 use holdfast_node_channel::{ConnectionKey, Event, Refused, ReplyTo, Request};
+use holdfast_node_context::counters::WorkerCounters;
+use holdfast_node_context::environment::{Outgoing, WorkerContext};
+use holdfast_node_context::settings::Settings;
 use holdfast_node_state::changes::Changes;
 use holdfast_node_state::session::op::Kind;
 use holdfast_node_state::session::{Outcome, Sessions};
 
-use crate::worker::{Outgoing, Settings, Worker, WorkerContext, WorkerCounters};
+use crate::worker::Worker;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Form {

@@ -130,7 +130,7 @@ pub(super) fn sender(session: &Session) -> Sender<'_> {
 /// Counts and notes a refused message.
 fn report(conns: &mut Connections, key: ConnectionKey, topic: &str, refusal: &RuleRefusal) {
     conns.env.counters.dropped(Dropped::TopicRule);
-    conns.env.context.shared.topic_rules.count_refusal(refusal, conns.env.now.group_time());
+    conns.env.context.shared.topic_rules.count_refusal(refusal, conns.env.now.group);
     if let Some(mut open) = conns.open_at(key.slot) {
         drop_samples::note_with_rule(&mut open, Dropped::TopicRule, topic, |_| Some(refusal.to_string()));
         client_events::add_drops(&mut open, Dropped::TopicRule, 1);

@@ -319,7 +319,7 @@ fn write(env: &mut Environment, event: EventKind, client: Option<&EventClient>, 
         user: client.and_then(|client| client.user.as_deref()),
         address: address.as_deref(),
         node: env.context.node,
-        time: Time(env.now.group_time()),
+        time: Time(env.now.group),
         epoch: client.and_then(|client| client.epoch),
         details,
     };

@@ -26,11 +26,11 @@ fn add(conns: &mut Connections, key: ConnectionKey, kind: ClientLogKind, event: 
     let address = conn.peer.address();
     let reconnects = &conns.env.context.shared.reconnects;
     match kind {
-        ClientLogKind::Connected => reconnects.count_connect(&client_id, address, conns.env.now.group_time()),
-        ClientLogKind::TakenOver => reconnects.count_takeover(&client_id, conns.env.now.group_time()),
+        ClientLogKind::Connected => reconnects.count_connect(&client_id, address, conns.env.now.group),
+        ClientLogKind::TakenOver => reconnects.count_takeover(&client_id, conns.env.now.group),
         _ => {}
     }
-    let event = ClientLogEvent { time: conns.env.now.group_time(), publisher, kind: kind.into(), ..event };
+    let event = ClientLogEvent { time: conns.env.now.group, publisher, kind: kind.into(), ..event };
     conns.env.context.shared.client_log.add(&client_id, event);
 }
 

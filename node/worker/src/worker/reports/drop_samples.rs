@@ -34,14 +34,7 @@ pub(crate) fn note_with_rule(
     let session = &open.session;
     let env = &open.env;
     let listener = env.settings.listeners.get(listener).map_or("", String::as_str);
-    env.context.shared.note_drop(
-        listener,
-        client,
-        why,
-        topic,
-        rule(session).as_deref(),
-        env.now.group_time(),
-    );
+    env.context.shared.note_drop(listener, client, why, topic, rule(session).as_deref(), env.now.group);
 }
 
 /// Notes the first forbidden filter of a SUBSCRIBE. It explains why a request to that client gets no answer.
@@ -58,7 +51,7 @@ pub(crate) fn note_refused_filter(
     let Some(client) = sampled_client(&mut open, u8::MAX) else { return };
     let filter = filter.filter();
     let filter = &filter[..filter.floor_char_boundary(FILTER_BYTES_MAX)];
-    open.env.context.shared.logins.dropped(client, REFUSED_SUBSCRIPTION, filter, open.env.now.group_time());
+    open.env.context.shared.logins.dropped(client, REFUSED_SUBSCRIPTION, filter, open.env.now.group);
 }
 
 /// Lists a client that may not replay among the refusals, with what it lacks.
@@ -72,13 +65,13 @@ pub(crate) fn note_refused_replay(open: &mut OpenConnection<'_>) {
     let env = &open.env;
     let listener = env.settings.listeners.get(open.peer.listener()).map_or("", String::as_str);
     let reasons = vec![ProviderReason::failure("access", reason)];
-    env.context.shared.logins.report(listener, client, reasons, env.now.group_time());
+    env.context.shared.logins.report(listener, client, reasons, env.now.group);
 }
 
 /// Notes a client that is disconnected for a refused PUBLISH. That happens once to a connection, so it needs no sample.
 pub(crate) fn note_refused_publish(conns: &mut Connections, key: ConnectionKey, topic: &str) {
     let Some(open) = conns.open_at(key.slot) else { return };
-    let now = open.env.now.group_time();
+    let now = open.env.now.group;
     open.env.context.shared.logins.dropped(client_of(&open), REFUSED_PUBLISH, noted_topic(topic), now);
 }
 

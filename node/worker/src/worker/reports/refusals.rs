@@ -31,7 +31,7 @@ pub(crate) fn report(
         listener,
         RefusedClient { client_id, user, address },
         reasons,
-        env.now.group_time(),
+        env.now.group,
     );
 }
 

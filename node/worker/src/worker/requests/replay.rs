@@ -25,7 +25,7 @@ pub(super) fn allowed_start(
     key: ConnectionKey,
     packet: &Subscribe<'_>,
 ) -> Result<Option<Box<str>>, ReasonCode> {
-    let Some(start) = requested_start(packet, conns.env.now.group_time())? else { return Ok(None) };
+    let Some(start) = requested_start(packet, conns.env.now.group)? else { return Ok(None) };
     if !conns.env.settings.replay {
         return Err(ReasonCode::ImplementationSpecificError);
     }

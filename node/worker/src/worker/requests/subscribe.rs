@@ -306,7 +306,7 @@ fn put_in_place(
         let cover = route.covers(requested.subscription.plain());
         let starts = barrier.covered(cover);
         let mut subscription = Subscription { starts: Some(starts.clone()), ..requested.subscription };
-        let now = conns.env.now.group_time();
+        let now = conns.env.now.group;
         let session = conns.open_session(key.connection);
         let old = session.subscription(&subscription.filter);
         let replay_start = replay_start(&mut subscription, old, session.durable(), now);

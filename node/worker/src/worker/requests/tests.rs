@@ -4,11 +4,11 @@ use holdfast_codec::{Limits, Qos, Subscribe, SubscribeOptions, TopicFilter, Unsu
 use holdfast_node_base::message::Record;
 use holdfast_node_channel as channel;
 use holdfast_node_channel::shared_state::SharedState;
+use holdfast_node_context::settings::Settings;
 use holdfast_node_state::session::op::Kind;
 use holdfast_node_tail::origin::{Message, Origin};
 
 use super::*;
-use crate::worker::Settings;
 use crate::worker::shared::Dispatcher;
 
 /// A client, and the parts that handle its requests.

@@ -97,7 +97,7 @@ impl DeadLetters {
         let record = DeadLetter { message, failure, attempts: failed.attempts }.encode_shared(
             origin,
             cluster,
-            Time(env.now.group_time()).to_string(),
+            Time(env.now.group).to_string(),
         );
         let (reply, outcome) = oneshot::channel();
         self.open_bytes += record.len();

@@ -86,7 +86,7 @@ impl SharedSubscription {
         let mut member = Member::new(joined);
         let client_id = &*joined.client_id;
         for held in &joined.held {
-            self.claim(&member.session, held, env.now.group_time(), tails);
+            self.claim(&member.session, held, env.now.group, tails);
             if held.recording {
                 let finished = MemberFinished {
                     client_id,
@@ -187,7 +187,7 @@ impl SharedSubscription {
             if self.free.is_full() {
                 env.counters.dropped(Dropped::NotAuthorized);
             } else if self.held.get(position).is_none() && !self.free.contains(position) {
-                let message = self.next_message(env.now.group_time());
+                let message = self.next_message(env.now.group);
                 self.free.insert(position, None, message);
                 self.dirty = true;
             }

@@ -159,10 +159,8 @@ impl SharedSubscription {
         let failure =
             assignment.failure.clone().map(|failed| Box::new(Failure::restore(*failed, env.now.monotonic)));
         self.outcomes.is_failing |= failure.is_some();
-        let message = Unfinished {
-            failure,
-            ..self.next_message(self.report.oldest_stamp.unwrap_or(env.now.group_time()))
-        };
+        let message =
+            Unfinished { failure, ..self.next_message(self.report.oldest_stamp.unwrap_or(env.now.group)) };
         if assignment.client_id.is_empty() {
             self.free.insert(position, None, message);
         } else {

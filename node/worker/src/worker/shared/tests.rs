@@ -9,12 +9,15 @@ use holdfast_node_base::strategy::SharedStrategy;
 use holdfast_node_channel::share_policy::{SharePolicies, SharePolicy};
 use holdfast_node_channel::shared_state::{LeaderView, SharedState};
 use holdfast_node_channel::{BatchOrder, Qos0Batch, ReadAnswer, ShareFlush, ShareMember};
+use holdfast_node_context::counters::WorkerCounters;
+use holdfast_node_context::environment::{Now, Outgoing, WorkerContext};
+use holdfast_node_context::settings::Settings;
 use holdfast_node_session::Subscription;
 use holdfast_node_state::session::op::{Assignment, ShareWindow};
 use holdfast_node_state::session::record::Position;
 
 use super::*;
-use crate::worker::{Now, Outgoing, Settings, Worker, WorkerContext, WorkerCounters};
+use crate::worker::Worker;
 
 pub(super) const SHARE: &str = "$share/crew/a";
 const OWNER: Owner = Owner { node: 1, boot: 1, worker: 0, connection: 7 };
@@ -32,7 +35,7 @@ impl Node {
         let (route, shared) = (context.route, Arc::clone(&context.shared));
         let mut worker =
             Worker::new(context, Arc::new(Settings::default()), WorkerCounters::new(Counters::new()));
-        worker.now = Now { monotonic: 1_000, wall: 50_000 };
+        worker.now = Now { monotonic: 1_000, group: 50_000 };
         let group = route.session_group(SHARE);
         worker.event(Event::FeedStarted(Arc::from([9; 4])));
         worker.event(Event::DispatcherTerm(group, TERM));
@@ -169,7 +172,7 @@ fn a_qos_0_message_is_assigned_by_the_dispatcher_that_its_router_names_unless_it
         .event(Event::ShareStarted(Box::new(ShareWindow { share: SHARE.into(), ..ShareWindow::default() })));
     node.worker.event(Event::ShareMember(Box::new(member())));
     node.end_turn();
-    let start = node.worker.now.group_time();
+    let start = node.worker.now.group;
     let mut assigns = |stamp, terms: &[u64]| {
         let mut bytes = Vec::new();
         Record { qos: Qos::AtMostOnce, ..Record::sample("a", b"x") }.encode(&mut bytes);
@@ -226,7 +229,7 @@ fn a_waiting_qos_0_message_is_assigned_once_although_the_strategy_changes() {
             lead: LeaderView::SINGLE_NODE,
             count: 1,
             bytes: bytes.into(),
-            stamp: node.worker.now.group_time(),
+            stamp: node.worker.now.group,
             terms: [TERM].into(),
             hashes: Arc::default(),
         }));

@@ -20,7 +20,7 @@ impl SharedSubscription {
         for position in self.dead_letters.take_stored(now) {
             self.free.remove(position);
             self.report.dead_letters += 1;
-            self.report.last_dead_letter = Some(context.env.now.group_time());
+            self.report.last_dead_letter = Some(context.env.now.group);
             self.dirty = true;
             count_shared_dead_letters(1);
         }

@@ -65,7 +65,7 @@ impl Dispatch {
             lead: LeaderView::SINGLE_NODE,
             count: 1,
             bytes: bytes.into(),
-            stamp: self.node.worker.now.group_time(),
+            stamp: self.node.worker.now.group,
             terms: [TERM].into(),
             hashes: Arc::default(),
         }));

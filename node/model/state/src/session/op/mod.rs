@@ -5,7 +5,6 @@ mod share_window;
 mod reshape;
 
 pub use super::watermarks::Watermark;
-#[doc(hidden)]
 pub use reshape::{
     MovedCredential, MovedMember, MovedNames, MovedRow, MovedRows, OfSession, ReshapeOp, ReshapeStep, RowKind,
 };
@@ -121,15 +120,12 @@ pub enum Kind {
     #[prost(message, tag = "52")]
     Sweep(Sweep),
     /// Changes Kafka consumer groups.
-    #[doc(hidden)]
     #[prost(message, tag = "53")]
     ConsumerGroups(ConsumerGroupsOp),
     /// A step of a reshape. From feature level 16 on.
-    #[doc(hidden)]
     #[prost(message, tag = "54")]
     Reshape(ReshapeOp),
     /// The last lease renewal of a boot that the next entry of the proposer closes. From feature level 17 on.
-    #[doc(hidden)]
     #[prost(message, tag = "55")]
     LastRenewal(LastRenewal),
 }
@@ -193,13 +189,11 @@ pub struct Attach {
     pub quotas: Option<Box<AttachQuotas>>,
     /// `None`: the client has no role, or has not authenticated. From feature level 17 on.
     #[prost(message, optional, boxed, tag = "22")]
-    #[doc(hidden)]
     pub roles: Option<Box<AttachRoles>>,
 }
 
 /// The roles of an authenticated client, for `replaceable_sessions`.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-#[doc(hidden)]
 pub struct AttachRoles {
     /// Their names.
     #[prost(string, repeated, tag = "1")]
@@ -235,7 +229,6 @@ impl Attach {
     /// Whether the client ends this session of another user. `live_owner` is the connection that has it now.
     ///
     /// Each CONNECT raises the epoch, so a session that was resumed or got another user after the leader's decision stays.
-    #[doc(hidden)]
     pub fn replaces(&self, core: &Core, live_owner: Option<Owner>) -> bool {
         let replaceable_epoch = self.roles.as_ref().and_then(|roles| roles.replaceable_epoch);
         live_owner.is_none() && replaceable_epoch == Some(core.epoch)
@@ -370,7 +363,6 @@ pub struct ConfiguredFilter {
     pub partition: Option<u32>,
     /// The sealed partitions that it reads beside that one.
     #[prost(uint32, repeated, tag = "4")]
-    #[doc(hidden)]
     pub sealed: Vec<u32>,
 }
 
@@ -419,7 +411,6 @@ pub struct Intents {
     pub refused: Vec<u32>,
     /// Intents above which all move from the core to rows of their own; 0: they stay. From feature level 17 on.
     #[prost(uint32, tag = "5")]
-    #[doc(hidden)]
     pub core_intents_max: u32,
 }
 
@@ -450,7 +441,6 @@ pub struct Sweep {
 }
 
 /// The last lease renewal of a boot that has ended.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct LastRenewal {
     /// The node.
@@ -513,13 +503,11 @@ pub struct ShareJoin {
     pub at: RequestNumber,
     /// How the shared subscription is divided if this is its first member. From feature level 16 on.
     #[prost(message, optional, tag = "6")]
-    #[doc(hidden)]
     pub shards: Option<Shards>,
 }
 
 impl ShareJoin {
     /// Asks for this number of shards, as far as the filter has partitions for them.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_shards(self, count: u32) -> Self {
         let count = count.min(u32::try_from(self.starts.len()).unwrap_or(u32::MAX));

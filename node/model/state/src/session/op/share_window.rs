@@ -28,19 +28,15 @@ pub struct ShareWindow {
     pub ahead: Vec<Ahead>,
     /// Whether QoS 2 messages outlast the sessions to which they are bound, to become dead letters. From feature level 14 on.
     #[prost(bool, tag = "7")]
-    #[doc(hidden)]
     pub has_dead_letters: bool,
     /// From feature level 14 on.
     #[prost(message, optional, boxed, tag = "8")]
-    #[doc(hidden)]
     pub report: Option<Box<ShareReport>>,
     /// Whether each member is stored in a row of its own. From feature level 16 on; once set, it stays.
     #[prost(bool, tag = "9")]
-    #[doc(hidden)]
     pub has_member_rows: bool,
     /// How the shared subscription is divided. Its first member sets it. From feature level 16 on.
     #[prost(message, optional, tag = "10")]
-    #[doc(hidden)]
     pub shards: Option<Shards>,
 }
 
@@ -61,11 +57,9 @@ pub struct Assignment {
     pub incarnation: u64,
     /// Its place in the order across partitions; 0: only offsets order the messages. From feature level 14 on.
     #[prost(uint64, tag = "5")]
-    #[doc(hidden)]
     pub number: u64,
     /// From feature level 14 on.
     #[prost(message, optional, boxed, tag = "6")]
-    #[doc(hidden)]
     pub failure: Option<Box<FailedDelivery>>,
 }
 
@@ -129,6 +123,5 @@ pub struct ShareReport {
     pub last_dead_letter: Option<u64>,
     /// Length of the mount point of its members, with which its Share Name begins. 0 below feature level 16.
     #[prost(uint32, tag = "6")]
-    #[doc(hidden)]
     pub mount_bytes: u32,
 }

@@ -7,6 +7,9 @@ use std::sync::Arc;
 use holdfast_node_base::metrics::Counters;
 use holdfast_node_channel::shared_state::{LeaderView, SharedState};
 use holdfast_node_channel::{Event, FeedEvent, FeedRequest, Request};
+use holdfast_node_context::counters::WorkerCounters;
+use holdfast_node_context::environment::{Now, Outgoing, WorkerContext};
+use holdfast_node_context::settings::Settings;
 use holdfast_node_integration::assignment::Assignment;
 use holdfast_node_integration::settings::IntegrationSettings;
 use holdfast_node_integration::status::StatusRecorder;
@@ -15,7 +18,7 @@ use holdfast_node_state::session::op::Kind;
 use holdfast_node_state::session::{Outcome, Sessions};
 
 use super::*;
-use crate::worker::{Conn, Now, Outgoing, Settings, Worker, WorkerContext, WorkerCounters};
+use crate::worker::{Conn, Worker};
 
 const BOUND: usize = 16 << 20;
 /// Bytes in a ms.
@@ -184,7 +187,7 @@ impl Node {
         for _ in 0..ms {
             self.now += 1;
             for (number, worker) in (0..).zip(&mut self.workers) {
-                worker.now = Now { monotonic: self.now, wall: 50_000 + self.now };
+                worker.now = Now { monotonic: self.now, group: 50_000 + self.now };
                 if self.now % 50 == number {
                     worker.tick(|_| false);
                 }

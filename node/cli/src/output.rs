@@ -3,31 +3,33 @@
 use std::io::{IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use holdfast_node::admin::{ApiArgs, ApiClient, CallError};
-use holdfast_node::bootstrap::chain;
 use holdfast_node_api::format::printable_lines;
+use holdfast_node_base::error_chain::chain;
 use serde_json::{Value, json};
 
+use crate::client::{ApiArgs, ApiClient, CallError};
+
 /// Exit code after success, or after a requested stop.
-pub(crate) const SUCCESS: u8 = 0;
+pub const SUCCESS: u8 = 0;
 
 /// Exit code after a failure.
-pub(crate) const FAILED: u8 = 1;
+pub const FAILED: u8 = 1;
 
 /// Exit code for invalid settings or arguments.
-pub(crate) const MISUSED: u8 = 2;
+pub const MISUSED: u8 = 2;
 
 /// Exit code of a check whose answer is no: there is a difference, or something is refused.
-pub(crate) const NEGATIVE: u8 = 3;
+pub const NEGATIVE: u8 = 3;
 
 static IS_JSON: AtomicBool = AtomicBool::new(false);
 
-pub(crate) fn set_json(is_json: bool) {
+/// Chooses between text and JSON for all that the process prints.
+pub fn set_json(is_json: bool) {
     IS_JSON.store(is_json, Ordering::Relaxed);
 }
 
 /// Runs a command that uses the API of a running node, and prints its result.
-pub(crate) fn with_api<E: std::error::Error + From<CallError>>(
+pub fn with_api<E: std::error::Error + From<CallError>>(
     args: &ApiArgs,
     run: impl FnOnce(&ApiClient) -> Result<String, E>,
 ) -> u8 {
@@ -51,7 +53,7 @@ pub(crate) fn with_api<E: std::error::Error + From<CallError>>(
 }
 
 /// The same for a command of many requests. Its result is its text.
-pub(crate) fn with_report<E: std::error::Error + From<CallError>>(
+pub fn with_report<E: std::error::Error + From<CallError>>(
     args: &ApiArgs,
     run: impl FnOnce(&ApiClient) -> Result<String, E>,
 ) -> u8 {
@@ -59,7 +61,7 @@ pub(crate) fn with_report<E: std::error::Error + From<CallError>>(
 }
 
 /// The same for a test. `passes` judges the answer of the node.
-pub(crate) fn with_verdict<E: std::error::Error + From<CallError>>(
+pub fn with_verdict<E: std::error::Error + From<CallError>>(
     args: &ApiArgs,
     run: impl FnOnce(&ApiClient) -> Result<String, E>,
     passes: fn(&Value) -> bool,
@@ -76,7 +78,7 @@ pub(crate) fn with_verdict<E: std::error::Error + From<CallError>>(
 }
 
 /// The same for a command that prints a file. A file that is cut short must not look like a success.
-pub(crate) fn with_file(args: &ApiArgs, run: impl FnOnce(&ApiClient) -> Result<String, CallError>) -> u8 {
+pub fn with_file(args: &ApiArgs, run: impl FnOnce(&ApiClient) -> Result<String, CallError>) -> u8 {
     let text =
         match ApiClient::new(args).and_then(|api| run(&api.printing_json(IS_JSON.load(Ordering::Relaxed)))) {
             Ok(text) => text,
@@ -91,14 +93,14 @@ pub(crate) fn with_file(args: &ApiArgs, run: impl FnOnce(&ApiClient) -> Result<S
 }
 
 /// Prints a result of a command whose standard output carries data.
-pub(crate) fn print_aside(text: &str, json: &Value) {
+pub fn print_aside(text: &str, json: &Value) {
     let line = if IS_JSON.load(Ordering::Relaxed) { json.to_string() } else { text.to_owned() };
     // Nothing can be reported if standard error is closed.
     let _ = writeln!(std::io::stderr(), "{}", printable_lines(&line));
 }
 
 /// Prints a result. Without `json` the text is its field `message`. Returns whether anybody reads.
-pub(crate) fn print(text: &str, json: &Value) -> bool {
+pub fn print(text: &str, json: &Value) -> bool {
     let line = match (IS_JSON.load(Ordering::Relaxed), json) {
         (false, _) if text.is_empty() => return true,
         (false, _) => text.trim_end().to_owned(),
@@ -108,21 +110,25 @@ pub(crate) fn print(text: &str, json: &Value) -> bool {
     writeln!(std::io::stdout(), "{}", printable_lines(&line)).is_ok()
 }
 
-pub(crate) fn print_line(text: &str) {
+/// Prints a text as a result.
+pub fn print_line(text: &str) {
     print(&format!("{text}\n"), &Value::Null);
 }
 
-pub(crate) fn print_misuse(what: &dyn std::fmt::Display) -> u8 {
+/// Prints what is wrong with the settings or arguments, and returns [`MISUSED`].
+pub fn print_misuse(what: &dyn std::fmt::Display) -> u8 {
     print_error(what, MISUSED)
 }
 
-pub(crate) fn print_error(what: &dyn std::fmt::Display, code: u8) -> u8 {
+/// Prints an error, and returns `code`.
+pub fn print_error(what: &dyn std::fmt::Display, code: u8) -> u8 {
     // Nothing can be reported if standard error is closed.
     let _ = writeln!(std::io::stderr(), "holdfast: {}", printable_lines(&what.to_string()));
     code
 }
 
-pub(crate) fn print_bytes(what: &[u8]) -> u8 {
+/// Prints bytes as they are, and returns [`SUCCESS`].
+pub fn print_bytes(what: &[u8]) -> u8 {
     // The reader may have closed standard output.
     let _ = std::io::stdout().write_all(what);
     SUCCESS
