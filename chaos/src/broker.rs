@@ -105,7 +105,7 @@ impl Instance {
     ///
     /// # Errors
     /// [`io::Error`] if the file cannot be written. The caller reports it.
-    pub fn set_acl(&mut self, acl: &str) -> io::Result<()> {
+    pub(crate) fn set_acl(&mut self, acl: &str) -> io::Result<()> {
         let path = self.directory.path().join("acl");
         fs::write(&path, acl)?;
         self.acl = Some(path);
@@ -265,7 +265,7 @@ impl Broker {
     }
 
     /// Exit status, if the process has ended.
-    pub fn exited(&mut self) -> io::Result<Option<ExitStatus>> {
+    pub(crate) fn exited(&mut self) -> io::Result<Option<ExitStatus>> {
         self.child.try_wait()
     }
 

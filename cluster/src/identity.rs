@@ -367,7 +367,7 @@ impl Identity {
     ///
     /// # Errors
     /// [`IdentityError`], as [`ClusterRecord::read`]. The caller must not start the node.
-    pub fn read(dir: &Path) -> Result<Option<Self>, IdentityError> {
+    pub(crate) fn read(dir: &Path) -> Result<Option<Self>, IdentityError> {
         Ok(ClusterRecord::read(dir)?.map(|cluster| cluster.identity))
     }
 

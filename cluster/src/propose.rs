@@ -156,20 +156,9 @@ impl<T> Proposals<T> {
         }
     }
 
-    /// Handles the refusal of a remote leader. Returns `true` if it is permanent because the boot is closed.
-    pub fn refused(&mut self, group: GroupId, refusal: Refusal, now: Duration) -> bool {
-        // Without a sequence, the refusal may concern every proposal.
-        self.refused_at(group, Sequence::new(0), refusal, now)
-    }
-
-    /// As [`Proposals::refused`], for the proposal or probe with this sequence. Only what the leader lacks is sent again, once.
-    pub fn refused_at(
-        &mut self,
-        group: GroupId,
-        sequence: Sequence,
-        refusal: Refusal,
-        now: Duration,
-    ) -> bool {
+    /// Handles a remote leader's refusal of the proposal or probe with this sequence. Only what the leader lacks is sent again, once.
+    /// Returns `true` if it is permanent because the boot is closed.
+    pub fn refused(&mut self, group: GroupId, sequence: Sequence, refusal: Refusal, now: Duration) -> bool {
         let Some(queue) = self.queues.get_mut(&group) else { return false };
         if refusal == Refusal::Closed {
             return true;
@@ -333,7 +322,12 @@ mod tests {
         assert!(send(&mut proposals, Duration::ZERO).is_empty());
         proposals.resend(GROUP);
         assert_eq!(send(&mut proposals, Duration::ZERO), [2, 3]);
-        assert!(!proposals.refused(GROUP, Refusal::Gap { expected: Sequence::new(3) }, Duration::ZERO));
+        assert!(!proposals.refused(
+            GROUP,
+            Sequence::new(0),
+            Refusal::Gap { expected: Sequence::new(3) },
+            Duration::ZERO
+        ));
         assert_eq!(send(&mut proposals, Duration::ZERO), [3]);
     }
 
@@ -355,9 +349,9 @@ mod tests {
         assert_eq!(send(&mut proposals, RESEND_AFTER * 2), [probe.get()]);
         proposals.push(GROUP, Body::Command(Bytes::new()), 4);
         assert_eq!(send(&mut proposals, RESEND_AFTER * 2), [4]);
-        proposals.refused_at(GROUP, probe, gap(4), RESEND_AFTER * 2);
+        proposals.refused(GROUP, probe, gap(4), RESEND_AFTER * 2);
         assert_eq!(send(&mut proposals, RESEND_AFTER * 2), [0; 0], "4 has left after the probe");
-        proposals.refused_at(GROUP, probe, gap(3), RESEND_AFTER * 2);
+        proposals.refused(GROUP, probe, gap(3), RESEND_AFTER * 2);
         assert_eq!(send(&mut proposals, RESEND_AFTER * 2), [3, 4]);
     }
 
@@ -368,7 +362,7 @@ mod tests {
         assert_eq!(send(&mut proposals, Duration::ZERO), [4]);
         let mut now = Duration::ZERO;
         let mut refuse = |sequence, refusal| {
-            proposals.refused_at(GROUP, Sequence::new(sequence), refusal, now);
+            proposals.refused(GROUP, Sequence::new(sequence), refusal, now);
             now += RETRY_PAUSE;
             send(&mut proposals, now)
         };

@@ -453,7 +453,7 @@ impl History {
     ///
     /// A reshape marks the stored QoS 2 messages in their sessions. The repeat of such a message needs no commit but that of its
     /// CONNECT.
-    pub fn majority_needed_after(&self, began: Duration, repeat: Option<Repeat>) -> Duration {
+    pub(crate) fn majority_needed_after(&self, began: Duration, repeat: Option<Repeat>) -> Duration {
         let Some(Repeat { first_sent, connect_sent }) = repeat else { return began };
         let seals = &self.times.get_or_init(|| self.times()).seals;
         let has_crossed_seal = seals.iter().any(|seal| first_sent < seal.end && seal.start < began);
@@ -462,13 +462,13 @@ impl History {
 
     /// Whether a disk was full at this time or shortly before or after. Order is not promised then: a message that is
     /// refused, and sent again because the refusal was lost, arrives after later ones.
-    pub fn disk_was_full(&self, at: Duration) -> bool {
+    pub(crate) fn disk_was_full(&self, at: Duration) -> bool {
         let times = self.times.get_or_init(|| self.times());
         times.disk_full.iter().any(|(from, to)| (*from..*to).contains(&at))
     }
 
     /// Whether a disk was full when one of these messages was sent.
-    pub fn disk_was_full_for(&self, messages: &[Message]) -> bool {
+    pub(crate) fn disk_was_full_for(&self, messages: &[Message]) -> bool {
         messages.iter().any(|message| self.sent(*message).is_some_and(|at| self.disk_was_full(at)))
     }
 

@@ -64,15 +64,6 @@ pub fn raise_open_files() -> u64 {
     hard
 }
 
-/// CPU time of the running threads of some processes by the first word of their names, such as `worker` or `rocksdb`. Unit: seconds.
-pub fn seconds_by_thread(pids: &[u32]) -> BTreeMap<String, f64> {
-    let mut total = BTreeMap::new();
-    for (thread, seconds) in seconds_of_threads(pids) {
-        *total.entry(thread.kind).or_default() += seconds;
-    }
-    total
-}
-
 /// One thread of the machine.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Thread {

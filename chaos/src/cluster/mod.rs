@@ -136,7 +136,7 @@ impl Cluster {
     }
 
     /// Number of nodes that founded the cluster.
-    pub fn founders(&self) -> usize {
+    pub(crate) fn founders(&self) -> usize {
         self.founders
     }
 
@@ -175,7 +175,7 @@ impl Cluster {
     }
 
     /// Reason why clock and disk faults cannot be injected; `None` if they can.
-    pub fn why_no_injection(&self) -> Option<&str> {
+    pub(crate) fn why_no_injection(&self) -> Option<&str> {
         self.no_injection.as_deref()
     }
 

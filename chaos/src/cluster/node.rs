@@ -78,7 +78,7 @@ impl Node {
     }
 
     /// Whether the node is a member of the cluster.
-    pub fn is_member(&self) -> bool {
+    pub(crate) fn is_member(&self) -> bool {
         self.member.load(Ordering::SeqCst)
     }
 
@@ -86,7 +86,7 @@ impl Node {
     ///
     /// # Errors
     /// [`io::Error`] if the node is no local process, or its directory cannot be moved. The caller ends the fault.
-    pub fn prepare_join(&self) -> io::Result<()> {
+    pub(crate) fn prepare_join(&self) -> io::Result<()> {
         self.process()?.reset()?;
         *self.lock_id() = None;
         self.joining.store(true, Ordering::SeqCst);
@@ -130,17 +130,17 @@ impl Node {
     }
 
     /// The node serves: from now on its replicas are complete.
-    pub fn finish_join(&self) {
+    pub(crate) fn finish_join(&self) {
         self.joining.store(false, Ordering::SeqCst);
     }
 
     /// Whether the replicas of the node may be incomplete.
-    pub fn is_joining(&self) -> bool {
+    pub(crate) fn is_joining(&self) -> bool {
         self.joining.load(Ordering::SeqCst)
     }
 
     /// The node leaves the cluster permanently: its exit is expected, and it is not started again.
-    pub fn begin_leave(&self) {
+    pub(crate) fn begin_leave(&self) {
         self.member.store(false, Ordering::SeqCst);
         if let Control::Process(process) = &self.control {
             process.begin_leave();
@@ -186,7 +186,7 @@ impl Node {
     }
 
     /// Freezes the node.
-    pub fn pause(&self) -> io::Result<()> {
+    pub(crate) fn pause(&self) -> io::Result<()> {
         match &self.control {
             Control::Process(process) => process.pause(),
             Control::Hooks(hooked) => hooked.pause(),
@@ -194,7 +194,7 @@ impl Node {
     }
 
     /// Resumes the node if it is frozen.
-    pub fn resume(&self) -> io::Result<()> {
+    pub(crate) fn resume(&self) -> io::Result<()> {
         match &self.control {
             Control::Process(process) => process.resume(),
             Control::Hooks(hooked) => hooked.resume(),
@@ -202,7 +202,7 @@ impl Node {
     }
 
     /// Whether the node was started and not stopped.
-    pub fn is_up(&self) -> bool {
+    pub(crate) fn is_up(&self) -> bool {
         match &self.control {
             Control::Process(process) => process.is_up(),
             Control::Hooks(hooked) => hooked.is_up(),
@@ -210,7 +210,7 @@ impl Node {
     }
 
     /// Exit status, if the node has ended although it was neither stopped nor expected to end. It counts as down then.
-    pub fn unexpected_exit(&self) -> Option<String> {
+    pub(crate) fn unexpected_exit(&self) -> Option<String> {
         match &self.control {
             Control::Process(process) => process.unexpected_exit(),
             Control::Hooks(_) => None,
@@ -218,7 +218,7 @@ impl Node {
     }
 
     /// Sets whether the node may end by itself.
-    pub fn expect_exit(&self, expected: bool) {
+    pub(crate) fn expect_exit(&self, expected: bool) {
         if let Control::Process(process) = &self.control {
             process.expect_exit(expected);
         }
@@ -241,7 +241,7 @@ impl Node {
     }
 
     /// Number of starts.
-    pub fn starts(&self) -> u32 {
+    pub(crate) fn starts(&self) -> u32 {
         match &self.control {
             Control::Process(process) => process.starts(),
             Control::Hooks(hooked) => hooked.starts(),
@@ -249,7 +249,7 @@ impl Node {
     }
 
     /// Path of the binary of a local process.
-    pub fn binary(&self) -> Option<&Path> {
+    pub(crate) fn binary(&self) -> Option<&Path> {
         match &self.control {
             Control::Process(process) => Some(process.binary()),
             Control::Hooks(_) => None,
@@ -257,7 +257,7 @@ impl Node {
     }
 
     /// Data directories of this slot, including those of nodes that have left; empty unless it is a local process.
-    pub fn data_directories(&self) -> Vec<PathBuf> {
+    pub(crate) fn data_directories(&self) -> Vec<PathBuf> {
         match &self.control {
             Control::Process(process) => process.data_directories(),
             Control::Hooks(_) => Vec::new(),
@@ -265,7 +265,7 @@ impl Node {
     }
 
     /// Whether the node can be killed, stopped and started.
-    pub fn can_restart(&self) -> bool {
+    pub(crate) fn can_restart(&self) -> bool {
         match &self.control {
             Control::Process(_) => true,
             Control::Hooks(hooked) => hooked.can_restart(),
@@ -273,7 +273,7 @@ impl Node {
     }
 
     /// Whether the node can be frozen and resumed.
-    pub fn can_pause(&self) -> bool {
+    pub(crate) fn can_pause(&self) -> bool {
         match &self.control {
             Control::Process(_) => true,
             Control::Hooks(hooked) => hooked.can_pause(),
@@ -281,7 +281,7 @@ impl Node {
     }
 
     /// Whether the node is ready by its own account, knows a leader of each group, and accepts a client.
-    pub fn is_serving(&self) -> bool {
+    pub(crate) fn is_serving(&self) -> bool {
         let ready = |api| http::get(api, "/readyz", REQUEST_TIMEOUT).is_ok_and(|(status, _)| status == 200);
         self.api().is_none_or(ready)
             && !self.lacks_a_leader()

@@ -67,7 +67,7 @@ impl NodeFaults {
     }
 
     /// Sets the offset of the wall clock; it may be negative. Unit: milliseconds.
-    pub fn set_clock(&self, ms: i64) -> io::Result<()> {
+    pub(crate) fn set_clock(&self, ms: i64) -> io::Result<()> {
         self.set(CLOCK, ms.saturating_mul(1_000_000))
     }
 
@@ -77,12 +77,12 @@ impl NodeFaults {
     }
 
     /// Sets whether the file system reports no free space.
-    pub fn report_disk_full(&self, full: bool) -> io::Result<()> {
+    pub(crate) fn report_disk_full(&self, full: bool) -> io::Result<()> {
         self.set(FREE, i64::from(full))
     }
 
     /// Sets whether writes fail with ENOSPC.
-    pub fn fail_writes(&self, full: bool) -> io::Result<()> {
+    pub(crate) fn fail_writes(&self, full: bool) -> io::Result<()> {
         self.set(FULL, i64::from(full))
     }
 

@@ -95,7 +95,7 @@ impl View {
     /// # Errors
     /// [`io::Error`] if the node does not answer within `timeout`, or its response cannot be parsed. The caller may ask
     /// again.
-    pub fn fetch(api: &ApiArgs, timeout: Duration) -> io::Result<View> {
+    pub(crate) fn fetch(api: &ApiArgs, timeout: Duration) -> io::Result<View> {
         let (status, body) = http::get(api, "/api/v1/cluster", timeout)?;
         if status != 200 {
             return Err(io::Error::other(format!("/api/v1/cluster returns {status}")));

@@ -4,8 +4,9 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use holdfast_node::bootstrap::WorkerChannels;
 use holdfast_node_context::environment::Outgoing;
+use holdfast_node_driver::Channels;
+use holdfast_node_worker::worker::UnreadInput;
 use holdfast_node_worker::worker::Worker;
 
 use super::command::Command;
@@ -25,7 +26,7 @@ pub(super) fn send(command: Command) {
 }
 
 /// Runs until the process ends.
-pub(super) fn run(mut worker: Worker, channels: WorkerChannels) -> io::Result<()> {
+pub(super) fn run(mut worker: Worker, channels: Channels) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
     let workers = channels.peers.len();
     let at = channels.peers.iter().take_while(|peer| !Arc::ptr_eq(peer, &channels.inbox)).count() as u32;
@@ -41,7 +42,7 @@ pub(super) fn run(mut worker: Worker, channels: WorkerChannels) -> io::Result<()
         events.drain(..).for_each(|event| worker.event(event));
         if worker.now.monotonic >= tick_at {
             tick_at = worker.now.monotonic + TICK;
-            worker.tick(|_| false);
+            worker.tick(|_| false, &UnreadInput::NONE);
         }
         devices.send(&mut worker);
         worker.end_turn(&mut outgoing);

@@ -24,6 +24,7 @@ use holdfast_node_hub::{Hub, HubConfig, HubError, OpenError};
 use holdfast_node_kafka::{Service, ServiceConfig};
 use holdfast_node_reader::LogReader;
 use holdfast_node_state::session::op::Kind;
+use holdfast_node_worker::worker::UnreadInput;
 
 use super::clock::{SimClock, Time};
 use super::disk::SimDisk;
@@ -408,12 +409,15 @@ impl Node {
         }
         if now >= thread.ticked_at + TICK_MICROS && choice.is_multiple_of(3) {
             thread.ticked_at = now;
-            thread.worker.tick(|key| {
-                let number = thread.slots.get(key.slot as usize).copied().flatten();
-                number
-                    .and_then(|number| sockets.get(&number))
-                    .is_some_and(|socket| !socket.to_worker.is_empty() || socket.ended)
-            });
+            thread.worker.tick(
+                |key| {
+                    let number = thread.slots.get(key.slot as usize).copied().flatten();
+                    number
+                        .and_then(|number| sockets.get(&number))
+                        .is_some_and(|socket| !socket.to_worker.is_empty() || socket.ended)
+                },
+                &UnreadInput::NONE,
+            );
             thread.turn_open = true;
         } else if thread.turn_open && choice.is_multiple_of(2) {
             self.end_turn(number);
@@ -586,7 +590,7 @@ impl Node {
 
     /// Runs the timers of all workers.
     pub(super) fn tick_workers(&mut self) {
-        self.threads.iter_mut().for_each(|thread| thread.worker.tick(|_| true));
+        self.threads.iter_mut().for_each(|thread| thread.worker.tick(|_| true, &UnreadInput::NONE));
     }
 
     /// Tells the workers to close their connections, because the node stops.
@@ -607,7 +611,7 @@ impl Node {
             self.flush(number, sockets);
         }
         self.requests.mailbox.send_one(Request::Stop);
-        self.hub.run().map_err(|error| self.environment.hub_failed(error))
+        self.hub.run(|| ()).map_err(|error| self.environment.hub_failed(error))
     }
 
     fn flush(&mut self, number: usize, sockets: &mut Sockets) {

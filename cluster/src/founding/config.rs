@@ -103,7 +103,7 @@ impl FoundingConfig {
 
 /// Order of seed addresses, which must be the same on every node. IP addresses come before host names and are
 /// compared as numbers, so 10.0.0.9 precedes 10.0.0.10. Host names are compared as text, then by port.
-pub fn compare_addresses(a: &str, b: &str) -> Ordering {
+pub(crate) fn compare_addresses(a: &str, b: &str) -> Ordering {
     let key = |address: &str| {
         let number = address.parse::<SocketAddr>().ok();
         let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));

@@ -9,9 +9,9 @@ use super::{
 use super::{DirectoryState, Setup};
 
 /// Shortest interval between two repetitions of a question to a seed, in milliseconds.
-pub const ASK_INTERVAL_MS: u64 = 500;
+pub(crate) const ASK_INTERVAL_MS: u64 = 500;
 /// Interval between two messages for the operator, in milliseconds.
-pub const REPORT_INTERVAL_MS: u64 = 5_000;
+pub(crate) const REPORT_INTERVAL_MS: u64 = 5_000;
 
 /// Progress of this node; see the diagram in the module documentation.
 #[derive(Clone, Debug)]

@@ -128,12 +128,4 @@ impl Answer {
     pub fn decode(bytes: &[u8]) -> Result<Self, MessageError> {
         Ok(Self { status: Status::decode_checked(bytes)? })
     }
-
-    /// UUID of the cluster that the sender belongs to. `None` if it belongs to none.
-    pub fn cluster_id(&self) -> Option<&str> {
-        match &self.status.phase {
-            Some(Phase::Founded(cluster_id)) => Some(cluster_id),
-            _ => None,
-        }
-    }
 }

@@ -38,12 +38,12 @@ mod slow_seeds;
 #[cfg(test)]
 mod tests;
 
-pub use config::{Difference, FoundingConfig, SEEDS_MAX, compare_addresses};
+pub use config::{Difference, FoundingConfig, SEEDS_MAX};
 pub use driver::{Driver, DriverError, FoundingOutcome, Notice};
 pub use error::{FoundingError, WaitReason};
 pub use interface::{Effect, Input, Now, Setup};
 pub use join::{JoinAnswer, JoinClient, JoinError, JoinGrant, JoinOutcome, JoinRequest};
-pub use machine::{ASK_INTERVAL_MS, Founding, REPORT_INTERVAL_MS};
+pub use machine::Founding;
 pub use message::{Answer, MessageError, Question};
 pub use proposal::Proposal;
 pub use record::{DirectoryState, FoundingRecord, Promise};

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tempfile::TempDir;
 
+use super::machine::ASK_INTERVAL_MS;
 use super::*;
 use crate::link::{CERTIFICATES_CHECK, Certificates, Frame, Link, LinkConfig, LocalNode};
 

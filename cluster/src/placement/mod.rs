@@ -88,7 +88,7 @@ impl Placement {
 }
 
 /// The replica id of a founder, and of a node in a session group or partition without a row: its node number.
-fn replica_of(node: NodeId) -> ReplicaId {
+pub fn replica_of(node: NodeId) -> ReplicaId {
     ReplicaId::new(node.get())
 }
 
@@ -146,17 +146,8 @@ pub fn choose_voters(
 ///
 /// The leader starts the first one that is possible now and calls this again when it is done. Empty if the group
 /// needs no change. Replicas of unknown nodes are not touched: the node may be newer than the known members.
+/// A node that has no replica yet gets the id `new_id(node)`.
 pub fn plan_changes(
-    replicas: &[(ReplicaId, NodeId, Standing)],
-    view: &MemberView,
-    group_ordinal: usize,
-    wanted: usize,
-) -> Vec<Vec<Change>> {
-    plan_changes_with_ids(replicas, view, group_ordinal, wanted, replica_of)
-}
-
-/// As [`plan_changes`], for a group in which a node that has no replica yet gets the id `new_id(node)`.
-pub fn plan_changes_with_ids(
     replicas: &[(ReplicaId, NodeId, Standing)],
     view: &MemberView,
     group_ordinal: usize,

@@ -36,7 +36,7 @@ fn apply_plans(
     let mut fewest_voters = usize::MAX;
     for _ in 0..50 {
         fewest_voters = fewest_voters.min(replicas.iter().filter(|one| one.2 == Standing::Voter).count());
-        let plans = plan_changes(replicas, members, group_ordinal, wanted(members, 3));
+        let plans = plan_changes(replicas, members, group_ordinal, wanted(members, 3), replica_of);
         let Some(plan) = plans.into_iter().find(|plan| possible(plan)) else { return fewest_voters };
         for change in plan {
             let at = replicas.iter().position(|one| one.0 == change.replica());
@@ -65,7 +65,7 @@ fn voters_of(replicas: &Replicas) -> Vec<u64> {
 fn founders_that_match_the_replica_count_need_no_change() {
     let members = members(&[1, 2, 3], &[], &[]);
     for group_ordinal in 0..10 {
-        assert!(plan_changes(&group(&[1, 2, 3], &[]), &members, group_ordinal, 3).is_empty());
+        assert!(plan_changes(&group(&[1, 2, 3], &[]), &members, group_ordinal, 3, replica_of).is_empty());
     }
 }
 
@@ -98,7 +98,7 @@ fn a_voter_stays_until_its_successor_can_be_promoted() {
 fn a_draining_node_keeps_its_vote_if_the_others_are_too_few() {
     let members = members(&[1, 2], &[3], &[]);
     for group_ordinal in 0..6 {
-        assert!(plan_changes(&group(&[1, 2, 3], &[]), &members, group_ordinal, 3).is_empty());
+        assert!(plan_changes(&group(&[1, 2, 3], &[]), &members, group_ordinal, 3, replica_of).is_empty());
         assert_ne!(
             choose_voters(&members, &[node(1), node(2), node(3)], group_ordinal, 3)[0],
             node(3),
@@ -134,7 +134,7 @@ fn five_founders_and_three_replicas_leave_two_learners() {
 #[test]
 fn a_replica_of_an_unknown_node_is_not_changed() {
     let members = members(&[1, 2, 3], &[], &[]);
-    assert!(plan_changes(&group(&[1, 2, 3], &[9]), &members, 0, 3).is_empty());
+    assert!(plan_changes(&group(&[1, 2, 3], &[9]), &members, 0, 3, replica_of).is_empty());
 }
 
 #[test]
@@ -163,7 +163,7 @@ fn replicas_are_added_in_the_order_of_their_ids_and_changed_by_those_ids() {
     // The nodes have joined in the order 1, 3, 2.
     let id = |node: NodeId| ReplicaId::new(if node.get() == 2 { 4 } else { node.get() });
     let first_plan = |replicas: &Replicas, view: MemberView| {
-        plan_changes_with_ids(replicas, &view, 0, wanted(&view, 3), id).remove(0)
+        plan_changes(replicas, &view, 0, wanted(&view, 3), id).remove(0)
     };
     let all = || members(&[1, 2, 3], &[], &[]);
     let second = ReplicaId::new(4);

@@ -60,7 +60,7 @@ impl DateOffsets {
     }
 
     /// The first stamp whose date is not before `date`.
-    pub fn stamp_of(&self, date: u64) -> u64 {
+    pub(crate) fn stamp_of(&self, date: u64) -> u64 {
         let mut next_period = None;
         for period in self.newest_first() {
             let stamp = date.saturating_add_signed(period.offset_ms.saturating_neg());

@@ -128,7 +128,7 @@ impl Members {
     }
 
     /// Whether a joint change is in progress, so that decisions need two majorities.
-    pub fn is_joint(&self) -> bool {
+    pub(crate) fn is_joint(&self) -> bool {
         self.by_id.values().any(|member| member.was_voter)
     }
 

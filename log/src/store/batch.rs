@@ -21,7 +21,7 @@ pub enum Space {
 
 impl Space {
     /// Whether this space belongs to the log half.
-    pub const fn in_log(self) -> bool {
+    pub(crate) const fn in_log(self) -> bool {
         matches!(self, Self::Entry | Self::Meta)
     }
 }

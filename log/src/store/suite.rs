@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::{Batch, Range, Space, Store};
 
 /// Opens the same store again, after the one before was dropped. Durable data must still be there.
-pub type Reopen<'a> = &'a dyn Fn() -> Arc<dyn Store>;
+pub(crate) type Reopen<'a> = &'a dyn Fn() -> Arc<dyn Store>;
 
 /// Runs all checks. `fresh` returns a function that opens a new empty store, and opens it again when it is
 /// called again.

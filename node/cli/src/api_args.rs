@@ -78,7 +78,7 @@ impl ApiArgs {
     ///
     /// # Errors
     /// [`CallError`] if they may mean several.
-    pub fn of_one_node(&self) -> Result<Self, CallError> {
+    pub(crate) fn of_one_node(&self) -> Result<Self, CallError> {
         if self.http.contains(',') || self.http.is_empty() && self.context.is_some() {
             return Err(CallError::Unknown("this command is about one node: name it with --http".to_owned()));
         }

@@ -208,12 +208,12 @@ impl ApiClient {
     }
 
     /// Lets the person at the terminal, if there is one, confirm a change that does harm.
-    pub fn asking_on_a_terminal(self) -> Self {
+    pub(crate) fn asking_on_a_terminal(self) -> Self {
         Self { asks: std::io::stdin().is_terminal() && std::io::stderr().is_terminal(), ..self }
     }
 
     /// The same for a process with or without `--json`.
-    pub fn printing_json(self, prints_json: bool) -> Self {
+    pub(crate) fn printing_json(self, prints_json: bool) -> Self {
         Self { prints_json, ..self }
     }
 

@@ -19,7 +19,7 @@ pub const FAILED: u8 = 1;
 pub const MISUSED: u8 = 2;
 
 /// Exit code of a check whose answer is no: there is a difference, or something is refused.
-pub const NEGATIVE: u8 = 3;
+pub(crate) const NEGATIVE: u8 = 3;
 
 static IS_JSON: AtomicBool = AtomicBool::new(false);
 
@@ -29,7 +29,7 @@ pub fn set_json(is_json: bool) {
 }
 
 /// Runs a command that uses the API of a running node, and prints its result.
-pub fn with_api<E: std::error::Error + From<CallError>>(
+pub(crate) fn with_api<E: std::error::Error + From<CallError>>(
     args: &ApiArgs,
     run: impl FnOnce(&ApiClient) -> Result<String, E>,
 ) -> u8 {
@@ -53,7 +53,7 @@ pub fn with_api<E: std::error::Error + From<CallError>>(
 }
 
 /// The same for a command of many requests. Its result is its text.
-pub fn with_report<E: std::error::Error + From<CallError>>(
+pub(crate) fn with_report<E: std::error::Error + From<CallError>>(
     args: &ApiArgs,
     run: impl FnOnce(&ApiClient) -> Result<String, E>,
 ) -> u8 {
@@ -61,7 +61,7 @@ pub fn with_report<E: std::error::Error + From<CallError>>(
 }
 
 /// The same for a test. `passes` judges the answer of the node.
-pub fn with_verdict<E: std::error::Error + From<CallError>>(
+pub(crate) fn with_verdict<E: std::error::Error + From<CallError>>(
     args: &ApiArgs,
     run: impl FnOnce(&ApiClient) -> Result<String, E>,
     passes: fn(&Value) -> bool,
@@ -78,7 +78,7 @@ pub fn with_verdict<E: std::error::Error + From<CallError>>(
 }
 
 /// The same for a command that prints a file. A file that is cut short must not look like a success.
-pub fn with_file(args: &ApiArgs, run: impl FnOnce(&ApiClient) -> Result<String, CallError>) -> u8 {
+pub(crate) fn with_file(args: &ApiArgs, run: impl FnOnce(&ApiClient) -> Result<String, CallError>) -> u8 {
     let text =
         match ApiClient::new(args).and_then(|api| run(&api.printing_json(IS_JSON.load(Ordering::Relaxed)))) {
             Ok(text) => text,
@@ -128,7 +128,7 @@ pub fn print_error(what: &dyn std::fmt::Display, code: u8) -> u8 {
 }
 
 /// Prints bytes as they are, and returns [`SUCCESS`].
-pub fn print_bytes(what: &[u8]) -> u8 {
+pub(crate) fn print_bytes(what: &[u8]) -> u8 {
     // The reader may have closed standard output.
     let _ = std::io::stdout().write_all(what);
     SUCCESS

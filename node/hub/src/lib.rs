@@ -210,12 +210,8 @@ impl Hub {
     /// # Errors
     /// [`HubError`] if the disk failed, an entry cannot be applied, or this node was removed. The caller ends the
     /// process.
-    pub fn run(self) -> Result<(), HubError> {
-        self.run_observed(|| ())
-    }
-
-    /// As [`Hub::run`], and calls `turned` after each turn.
-    pub fn run_observed(mut self, turned: fn()) -> Result<(), HubError> {
+    /// It calls `turned` after each turn.
+    pub fn run(mut self, turned: fn()) -> Result<(), HubError> {
         let mut requests = Vec::new();
         if self.maintenance.flush_on_thread {
             let progress = self.shared.threads.watch(ThreadKind::LogWriter);

@@ -241,6 +241,20 @@ pub fn open(config: HubConfig) -> Result<OpenedHub, OpenError> {
         shared: Arc::clone(&shared),
     };
     hub.workers.interval = CommitInterval::new(config.commit_interval);
+    begin(&mut hub, single_node)?;
+    Ok(OpenedHub {
+        reader: hub.groups.reader.clone(),
+        boot: hub.boot().filter(|_| hub.serving()).unwrap_or(0),
+        clock_offset: hub.clock.offset(),
+        shared,
+        serving: hub.lease.flag(),
+        route,
+        hub,
+    })
+}
+
+/// Makes a new hub follow its meta group. A single node then serves at once.
+fn begin(hub: &mut Hub, single_node: bool) -> Result<(), OpenError> {
     hub.nodes.local.level.check(hub.groups.meta())?;
     hub.access.load(hub.groups.meta(), &mut hub.integrations, &mut hub.workers);
     hub.shut_out_old_releases();
@@ -252,17 +266,9 @@ pub fn open(config: HubConfig) -> Result<OpenedHub, OpenError> {
     }
     hub.update_peers();
     if single_node {
-        serve_as_single_node(&mut hub)?;
+        serve_as_single_node(hub)?;
     }
-    Ok(OpenedHub {
-        reader: hub.groups.reader.clone(),
-        boot: hub.boot().filter(|_| hub.serving()).unwrap_or(0),
-        clock_offset: hub.clock.offset(),
-        shared,
-        serving: hub.lease.flag(),
-        route,
-        hub,
-    })
+    Ok(())
 }
 
 fn shared_state(config: &HubConfig, route: Routing) -> Arc<SharedState> {

@@ -108,7 +108,7 @@ impl Outbound {
     }
 
     /// A connector with TLS, or without it if `tls` is `None`. `timeout` limits each step of a connection.
-    pub fn connector(&self, tls: Option<TlsSettings>, timeout: Duration) -> Connector {
+    pub(crate) fn connector(&self, tls: Option<TlsSettings>, timeout: Duration) -> Connector {
         Connector {
             outbound: self.clone(),
             tls,

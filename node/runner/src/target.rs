@@ -59,7 +59,7 @@ impl Target {
     }
 
     /// Whether two messages are known to have the same topic and URL. Kafka needs no answer: its error codes name a bad message.
-    pub fn same_destination(&self, one: &Message<'_>, other: &Message<'_>) -> bool {
+    pub(crate) fn same_destination(&self, one: &Message<'_>, other: &Message<'_>) -> bool {
         matches!(self, Self::Http(target) if target.same_destination(one, other))
     }
 

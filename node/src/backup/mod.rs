@@ -20,7 +20,7 @@ pub use error::BackupError;
 pub use interrupt::{catch_interrupts, is_interrupted};
 pub use location::Location;
 pub use restore::{restore, verify};
-pub use source::BackupSource;
+pub(crate) use source::BackupSource;
 pub use summary::Summary;
 
 mod restore;

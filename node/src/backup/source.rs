@@ -19,7 +19,7 @@ const PIECE_BYTES: usize = 256 * 1024;
 const ATTEMPTS_MAX: usize = 20;
 
 /// Reads backups from the store of a node.
-pub struct BackupSource {
+pub(crate) struct BackupSource {
     /// The HTTP server lives longer than the store, which has to be closed before the process ends.
     store: Weak<RocksStore>,
     hub: Arc<Mailbox<Request>>,
@@ -28,7 +28,7 @@ pub struct BackupSource {
 
 impl BackupSource {
     /// The source of the node with this store, hub and identity.
-    pub fn new(store: &Arc<RocksStore>, hub: Arc<Mailbox<Request>>, identity: Identity) -> Self {
+    pub(crate) fn new(store: &Arc<RocksStore>, hub: Arc<Mailbox<Request>>, identity: Identity) -> Self {
         Self { store: Arc::downgrade(store), hub, identity }
     }
 
@@ -37,7 +37,11 @@ impl BackupSource {
     ///
     /// # Errors
     /// The reason for the operator if the groups cannot be read, or are not complete on this node.
-    pub fn read(&self, request: &BackupRequest, send: &mut dyn FnMut(Vec<u8>) -> bool) -> Result<(), String> {
+    pub(crate) fn read(
+        &self,
+        request: &BackupRequest,
+        send: &mut dyn FnMut(Vec<u8>) -> bool,
+    ) -> Result<(), String> {
         let route = Routing::new(self.identity.partitions, self.identity.session_groups);
         let mut groups: Vec<GroupId> = match request.part {
             BackupPart::Sessions => route.all_session_groups().collect(),

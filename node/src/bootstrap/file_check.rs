@@ -14,7 +14,7 @@ pub fn all_mistakes(sources: &Sources) -> Vec<String> {
 }
 
 /// Describes each file with which a node would not start. `Config::load` checks the files of users and rules.
-pub fn file_faults(config: &Config) -> Vec<String> {
+pub(crate) fn file_faults(config: &Config) -> Vec<String> {
     let mut faults = Vec::new();
     let of_listeners =
         config.listeners.mqtt.iter().map(|listener| (listener.name.as_str(), listener.tls.as_ref()));

@@ -215,7 +215,7 @@ fn describe(listener: &Listener, socket: &Socket) -> ListenerDescription {
 }
 
 /// What is wrong with the certificates of the listeners: the node does not start with them.
-pub fn certificate_faults(config: &Config) -> Vec<NodeError> {
+pub(crate) fn certificate_faults(config: &Config) -> Vec<NodeError> {
     let of_listeners = config.listeners.mqtt.iter().map(|one| (one.name.as_str(), one.tls.as_ref()));
     let all = of_listeners.chain([("http", config.http.tls.as_ref())]);
     all.filter_map(|(name, files)| load(name, files, &mut Vec::new()).err()).collect()

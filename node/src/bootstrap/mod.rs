@@ -38,6 +38,7 @@ use holdfast_node_admin::{
 };
 use holdfast_node_api::secret::{OPERATOR_KEY_FILE, SecretDigest, write_operator_key};
 use holdfast_node_base::clock::{Clock, SystemClock};
+use holdfast_node_base::error_chain::chain;
 use holdfast_node_base::housekeeping;
 use holdfast_node_base::metrics::Metrics;
 use holdfast_node_channel::history::HistoryRequest;
@@ -60,15 +61,12 @@ use threads::{NodeChannels, Resources, Threads};
 use watchdog::Watchdog;
 
 pub use access::AccessFileError;
-pub use listeners::certificate_faults;
+pub(crate) use listeners::certificate_faults;
 pub use settings::{limits as storage_limits, settings as worker_settings};
 pub use threads::Failed;
 
-use holdfast_node_base::error_chain::chain;
-pub use {
-    file_check::all_mistakes, file_check::file_faults, holdfast_node_driver::Channels as WorkerChannels,
-    threads::ThreadHooks,
-};
+pub use file_check::all_mistakes;
+pub use threads::ThreadHooks;
 
 /// Time that the hub has to answer a query of the admin API.
 const ANSWER_MAX: Duration = Duration::from_secs(5);

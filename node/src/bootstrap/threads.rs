@@ -257,7 +257,7 @@ impl NodeChannels {
         let report = Arc::clone(failed);
         let dir = config.data_dir.clone();
         let hub = named("hub", move || {
-            hub.run_observed(hooks.hub_turned).map_err(|error| hub_failed(error, &dir, &report))
+            hub.run(hooks.hub_turned).map_err(|error| hub_failed(error, &dir, &report))
         })?;
         let history =
             HistoryReader::new(log.clone(), route, Arc::clone(&self.history), Arc::clone(&self.clock));

@@ -18,6 +18,7 @@ use holdfast_node_context::settings::Settings;
 use holdfast_node_state::changes::Changes;
 use holdfast_node_state::session::op::Kind;
 use holdfast_node_state::session::{Outcome, Sessions};
+use holdfast_node_worker::worker::UnreadInput;
 use holdfast_node_worker::worker::Worker;
 
 use crate::wire::{self, Connect, Message};
@@ -271,7 +272,7 @@ impl Fixture {
     /// Advances the clock to this second. `unread`: the socket has unread input.
     fn tick(&mut self, second: u64, unread: bool) {
         self.worker.now.monotonic = second * 1_000;
-        self.worker.tick(|_| unread);
+        self.worker.tick(|_| unread, &UnreadInput::NONE);
     }
 
     fn is_open(&mut self) -> bool {
@@ -343,7 +344,7 @@ fn a_connack_is_held_for_less_than_a_second() {
     }
     let mut is_written_at = |monotonic: u64| {
         fixture.worker.now.monotonic = monotonic;
-        fixture.worker.tick(|_| false);
+        fixture.worker.tick(|_| false, &UnreadInput::NONE);
         fixture.worker.end_turn(&mut Outgoing::default());
         let mut slots = Vec::new();
         fixture.worker.take_dirty(&mut slots);

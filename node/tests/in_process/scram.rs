@@ -22,6 +22,7 @@ use holdfast_node_context::settings::Settings;
 use holdfast_node_state::changes::Changes;
 use holdfast_node_state::session::op::Kind;
 use holdfast_node_state::session::{Outcome, Sessions};
+use holdfast_node_worker::worker::UnreadInput;
 use holdfast_node_worker::worker::Worker;
 
 use crate::wire::{self, Connect};
@@ -101,7 +102,7 @@ impl Fixture {
         }
         // A refusal is sent after a fixed time.
         self.worker.now.monotonic += 250;
-        self.worker.tick(|_| false);
+        self.worker.tick(|_| false, &UnreadInput::NONE);
         let output =
             self.worker.conn(self.key).map(|conn| std::mem::take(&mut conn.output)).unwrap_or_default();
         wire::take(&output).map(|(packet, _)| packet)

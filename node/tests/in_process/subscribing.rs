@@ -20,6 +20,7 @@ use holdfast_node_hub::{HubConfig, OpenedHub, StorageLimits};
 use holdfast_node_reader::LogReader;
 use holdfast_node_state::meta::ClusterKey;
 use holdfast_node_state::session::op::Kind;
+use holdfast_node_worker::worker::UnreadInput;
 use holdfast_node_worker::worker::Worker;
 
 use crate::clock::TestClock;
@@ -117,7 +118,7 @@ impl Fixture {
         loop {
             let now = self.clock.0.fetch_add(50, Ordering::Relaxed) + 50;
             self.worker.now = Now { monotonic: now, group: 1_700_000_000_000 + now };
-            self.worker.tick(|_| false);
+            self.worker.tick(|_| false, &UnreadInput::NONE);
             self.pass();
             if now >= until {
                 return;

@@ -378,7 +378,7 @@ impl DeviceFleet {
     }
 
     /// The connection of a device has ended.
-    pub fn on_closed(&mut self, device: usize, now: u64) {
+    pub(crate) fn on_closed(&mut self, device: usize, now: u64) {
         self.give_up_connection(device, now, "could not connect, or has lost its connection");
     }
 

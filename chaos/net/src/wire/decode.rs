@@ -69,7 +69,7 @@ impl fmt::Display for ProtocolError {
 impl std::error::Error for ProtocolError {}
 
 /// Length of the first packet of `bytes`, as its fixed header says. `None`: the header is incomplete or malformed.
-pub fn packet_len(bytes: &[u8]) -> Option<usize> {
+pub(crate) fn packet_len(bytes: &[u8]) -> Option<usize> {
     let (remaining, at) = varint(bytes, 1).ok()??;
     Some(at + remaining)
 }

@@ -3,7 +3,7 @@
 //! It validates everything that it reads, but can encode only what the workloads send. It shares no code with the
 //! broker's codec.
 
-pub use decode::packet_len;
+pub(crate) use decode::packet_len;
 pub use decode::{Packet, ProtocolError, take};
 pub use encode::subscribe_from;
 pub use encode::{

@@ -6,7 +6,6 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::{Method, StatusCode};
 use holdfast_codec::Qos;
-use holdfast_node_access::explain_at;
 use holdfast_node_access::first_match::FirstMatchRule;
 use holdfast_node_access::{
     Action, Admission, Credential, CredentialId, Grant, Names, PacketFlags, Policy, Principal, Proof, Rights,
@@ -147,7 +146,7 @@ fn decide_by_roles(
     let Question { user, client_id, common_name, address, .. } = question;
     let client = Names { user: user.as_deref(), client_id, common_name: common_name.as_deref() };
     let explain = |action, topic: &str, flags| {
-        let found = explain_at(roles, client, *address, action, topic, flags)
+        let found = holdfast_node_access::explain(roles, client, *address, action, topic, flags)
             .map_err(|fault| Problem::bad_request(fault.to_string()))?;
         let (role, rule) = found.by.map_or((None, None), |(role, rule)| (Some(role), rule));
         Ok::<_, Problem>(Decision {

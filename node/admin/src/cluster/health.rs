@@ -32,7 +32,6 @@ use crate::openapi::Operation;
 
 /// It is also true where the setting is on, and connected subscribers fill the disk.
 const DROP_OLDEST_ADVICE: &str = "With retention.when_full = \"drop_oldest\" on all nodes, offline sessions lose their oldest messages before publishers are refused. Connected sessions, integrations and Kafka consumer groups keep theirs.";
-/// An operator may have set it on the upgraded nodes.
 
 /// Adds the routes of this module.
 pub(super) fn add(routes: &mut Routes) {

@@ -186,7 +186,7 @@ pub fn remove_access(api: &ApiClient, path: &str) -> Result<String, AccessComman
 ///
 /// # Errors
 /// [`AccessCommandError`] if there is no such row, or the node does not answer.
-pub fn show_access(api: &ApiClient, path: &str) -> Result<String, AccessCommandError> {
+pub(crate) fn show_access(api: &ApiClient, path: &str) -> Result<String, AccessCommandError> {
     let answer = api.send(Method::GET, &format!("/api/v1/access/{path}"), None)?;
     Ok(serde_json::to_string_pretty(&answer).unwrap_or_default())
 }
@@ -195,7 +195,11 @@ pub fn show_access(api: &ApiClient, path: &str) -> Result<String, AccessCommandE
 ///
 /// # Errors
 /// [`AccessCommandError`] if the node refuses it or does not answer.
-pub fn list_access(api: &ApiClient, path: &str, fields: &[&str]) -> Result<String, AccessCommandError> {
+pub(crate) fn list_access(
+    api: &ApiClient,
+    path: &str,
+    fields: &[&str],
+) -> Result<String, AccessCommandError> {
     Ok(table(&api.pages(&format!("/api/v1/access/{path}"), usize::MAX)?, fields))
 }
 
@@ -273,7 +277,7 @@ pub fn set_role(api: &ApiClient, name: &str, file: &Path) -> Result<String, Acce
 ///
 /// # Errors
 /// [`AccessCommandError`] if the node refuses the role, or does not answer.
-pub fn allow_topics(
+pub(crate) fn allow_topics(
     api: &ApiClient,
     name: &str,
     filters: &[String],
@@ -316,7 +320,7 @@ fn save_role(api: &ApiClient, name: &str, role: &Value) -> Result<String, Access
 ///
 /// # Errors
 /// [`AccessCommandError`] if the node refuses it or does not answer.
-pub fn add_block(
+pub(crate) fn add_block(
     api: &ApiClient,
     (kind, value): (&str, &str),
     block: &Value,
@@ -335,7 +339,7 @@ pub fn add_block(
 ///
 /// # Errors
 /// [`AccessCommandError`] if the node refuses the question or does not answer.
-pub fn test_access(api: &ApiClient, question: &Value) -> Result<String, AccessCommandError> {
+pub(crate) fn test_access(api: &ApiClient, question: &Value) -> Result<String, AccessCommandError> {
     let answer = api.send(Method::POST, "/api/v1/access/test", Some(question))?;
     let mut text = if answer["allowed"] == true { "allowed" } else { "refused" }.to_owned();
     match (&answer["role"], answer.get("first_match").unwrap_or(&answer["rule"])) {

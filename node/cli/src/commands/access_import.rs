@@ -35,7 +35,7 @@ pub fn plan_mosquitto(passwords: &Path, acl: Option<&Path>) -> AccessPlan {
 }
 
 /// Reads a file of TBMQ.
-pub fn plan_tbmq(file: &Path, allow_no_password: bool) -> AccessPlan {
+pub(crate) fn plan_tbmq(file: &Path, allow_no_password: bool) -> AccessPlan {
     let mut plan = AccessPlan::default();
     if let Some(source) = Source::read(file, None, &mut plan.report) {
         tbmq::read(&source, allow_no_password, &mut plan);

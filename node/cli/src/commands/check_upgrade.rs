@@ -32,7 +32,7 @@ const NEEDS_PREVIOUS_LEVEL: &str =
 ///
 /// # Errors
 /// [`CallError`] if the node refuses a request or does not answer. The check needs the role `admin`.
-pub fn check_upgrade(api: &ApiClient) -> Result<(String, bool), CallError> {
+pub(crate) fn check_upgrade(api: &ApiClient) -> Result<(String, bool), CallError> {
     let cluster: Value = api.get("/api/v1/cluster")?;
     if cluster["feature_level"].as_u64() >= Some(Feature::ClosedDefaults.level().into()) {
         api.set_result(json!({ "items": [], "not_checked": [] }));

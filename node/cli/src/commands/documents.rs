@@ -80,7 +80,7 @@ fn method(provider: &Value) -> String {
 ///
 /// # Errors
 /// [`AccessCommandError`] if the file cannot be read, or the node refuses the block.
-pub fn set_block(
+pub(crate) fn set_block(
     api: &ApiClient,
     kind: &str,
     value: &str,

@@ -130,7 +130,7 @@ pub fn hand_over(
 ///
 /// # Errors
 /// [`NodeActionError`] if the node does not answer, or it takes too long.
-pub fn force_hand_over(
+pub(crate) fn force_hand_over(
     api: &ApiClient,
     wait: Duration,
     report: &mut dyn FnMut(&str),
@@ -201,7 +201,11 @@ pub fn replace(api: &ApiClient, node: u64) -> Result<String, NodeActionError> {
 }
 
 /// Begins the maintenance of `node`, or ends it without `length`. Returns the result for the operator.
-pub fn maintain(api: &ApiClient, node: u64, length: Option<Duration>) -> Result<String, NodeActionError> {
+pub(crate) fn maintain(
+    api: &ApiClient,
+    node: u64,
+    length: Option<Duration>,
+) -> Result<String, NodeActionError> {
     let path = format!("/api/v1/cluster/nodes/{node}/maintenance");
     let Some(seconds) = length.map(|length| length.as_secs()) else {
         api.call(Method::DELETE, &path)?;

@@ -14,7 +14,7 @@ use crate::client::CallError;
 const BYTES_MAX: u64 = 1 << 20;
 
 /// The error for a command whose payload [is ambiguous](PayloadArgs::is_ambiguous).
-pub const AMBIGUOUS_PAYLOAD: &str = "standard input is redirected, and there is no payload; \
+pub(crate) const AMBIGUOUS_PAYLOAD: &str = "standard input is redirected, and there is no payload; \
     add --file - to send the input, or '' to send an empty payload";
 
 /// Where a payload comes from.
@@ -32,7 +32,7 @@ impl PayloadArgs {
     /// Whether either standard input or an empty payload may be meant.
     ///
     /// Neither is a safe guess: the input may be that of a loop around the command, and an empty payload deletes a retained message.
-    pub fn is_ambiguous(&self) -> bool {
+    pub(crate) fn is_ambiguous(&self) -> bool {
         self.payload.is_none() && self.file.is_none() && is_input_redirected()
     }
 

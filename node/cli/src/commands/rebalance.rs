@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::client::{ApiClient, CallError};
 
 /// Clients per second, at most. It is the limit of one request.
-pub const RATE_MAX: u64 = 10_000;
+pub(crate) const RATE_MAX: u64 = 10_000;
 const ROUND: Duration = Duration::from_secs(1);
 /// Rounds over which the effect is judged. A node reports its clients once a second, and clients wait before they connect again.
 const JUDGED_ROUNDS: usize = 8;
@@ -171,7 +171,7 @@ pub fn rebalance(api: &ApiClient, rate: u64, report: &mut dyn FnMut(&str)) -> Re
 ///
 /// # Errors
 /// [`CallError`] if a request fails.
-pub fn empty_node(
+pub(crate) fn empty_node(
     api: &ApiClient,
     node: u64,
     rate: u64,

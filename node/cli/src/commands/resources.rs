@@ -334,7 +334,7 @@ impl ResourceCommand {
     }
 
     /// The arguments of a capture, for a caller that prints its packets as they come.
-    pub fn capture(&self) -> Option<&CaptureArgs> {
+    pub(crate) fn capture(&self) -> Option<&CaptureArgs> {
         match self {
             Self::Client { command: ClientCommand::Capture(args), .. } => Some(args),
             _ => None,
@@ -342,12 +342,12 @@ impl ResourceCommand {
     }
 
     /// Whether it takes a payload, and standard input may be meant as that.
-    pub fn has_ambiguous_payload(&self) -> bool {
+    pub(crate) fn has_ambiguous_payload(&self) -> bool {
         matches!(self, Self::TopicRule { command: TopicRuleCommand::Test(args), .. } if args.message.payload.is_ambiguous())
     }
 
     /// Whether it is a test whose refusal is an exit code.
-    pub fn is_check(&self) -> bool {
+    pub(crate) fn is_check(&self) -> bool {
         matches!(self, Self::TopicRule { command: TopicRuleCommand::Test(args), .. } if args.check)
     }
 

@@ -152,7 +152,7 @@ impl Attempt {
     }
 
     /// Whether the client has shown a wrong secret. Unknown names count like known ones, so that they do not show.
-    pub fn has_guessed(&self) -> bool {
+    pub(crate) fn has_guessed(&self) -> bool {
         let has_secret = self.login.password.is_some() || self.login.scram.is_some();
         let is_unavailable = |one: &Answered| matches!(one.answer, ProviderAnswer::Unavailable(_));
         // Beside a token in the user name, the password may still be a guess.
@@ -366,13 +366,13 @@ impl Attempt {
 
     /// The current provider does not look at the secret, because others from the address of the client guess. A later one may
     /// know the client.
-    pub fn hold_up(&mut self, policy: &Policy) -> AttemptStep {
+    pub(crate) fn hold_up(&mut self, policy: &Policy) -> AttemptStep {
         self.candidates.clear();
         self.provider_answered(policy, ProviderAnswer::Skipped(HELD_UP.into()))
     }
 
     /// Whether a provider has not looked at the secret.
-    pub fn is_held_up(&self) -> bool {
+    pub(crate) fn is_held_up(&self) -> bool {
         self.answers
             .iter()
             .any(|one| matches!(&one.answer, ProviderAnswer::Skipped(reason) if &**reason == HELD_UP))

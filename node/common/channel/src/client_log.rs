@@ -106,7 +106,7 @@ impl<'a> DroppedMessage<'a> {
     }
 
     /// Its event at a time, in ms since 1970.
-    pub fn to_event(self, time: u64) -> ClientLogEvent {
+    pub(crate) fn to_event(self, time: u64) -> ClientLogEvent {
         ClientLogEvent {
             time,
             kind: ClientLogKind::Refused.into(),

@@ -7,8 +7,7 @@ use std::time::Duration;
 use holdfast_cluster::founding::{JoinGrant, JoinOutcome, JoinRequest};
 use holdfast_cluster::link::Peer;
 use holdfast_cluster::placement::{
-    MemberState, MemberView, choose_voters, plan_changes, plan_changes_with_ids, plan_moves,
-    voter_count_in_zones,
+    MemberState, MemberView, choose_voters, plan_changes, plan_moves, replica_of, voter_count_in_zones,
 };
 use holdfast_cluster::{Identity, Member};
 use holdfast_log::{Change, GroupId, GroupStatus, NodeId, Standing};
@@ -327,11 +326,9 @@ impl ClusterNodes {
                 let mut plans = match meta.placement().row(group) {
                     Some(row) => plan_moves(&current, row, &members.states, replicas, status.replica),
                     None if group == META => {
-                        plan_changes_with_ids(&current, &members, ordinal, wanted, |node| {
-                            meta.replica_id(node)
-                        })
+                        plan_changes(&current, &members, ordinal, wanted, |node| meta.replica_id(node))
                     }
-                    None => plan_changes(&current, &members, ordinal, wanted),
+                    None => plan_changes(&current, &members, ordinal, wanted, replica_of),
                 };
                 plans.retain(|plan| !self.is_removal_early(&status, plan, now));
                 groups.change_members(group, &plans);

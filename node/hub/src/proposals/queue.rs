@@ -413,9 +413,8 @@ impl ProposalQueue {
         peers: &mut Peers,
     ) -> Result<bool, Refusal> {
         let new = !self.touched.is_empty() || !self.ops.is_empty();
-        let flag_if =
-            |feature, flag| if groups.meta().allows(feature) { flag } else { EntryFlags::default() };
-        self.level_flags = flag_if(Feature::OwedMessages, EntryFlags::OWED_LETTERS);
+        let owes_letters = groups.meta().allows(Feature::OwedMessages);
+        self.level_flags = if owes_letters { EntryFlags::OWED_LETTERS } else { EntryFlags::default() };
         self.number_entries(now);
         for (group, (ops, tags)) in std::mem::take(&mut self.ops) {
             let (mut tags, received) = (tags.into_iter(), self.pending.completed(group).get());
@@ -477,7 +476,7 @@ impl ProposalQueue {
 
     /// Handles the refusal of a leader on another node. Returns whether this boot is closed.
     pub(crate) fn refused(&mut self, group: GroupId, sequence: Sequence, refusal: Refusal, now: Now) -> bool {
-        self.pending.refused_at(group, sequence, refusal, now.monotonic)
+        self.pending.refused(group, sequence, refusal, now.monotonic)
     }
 
     /// Sends all pending proposals of `group` again, because its leader has changed or is connected again.

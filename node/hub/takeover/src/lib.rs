@@ -74,7 +74,7 @@ impl Takeovers {
     }
 
     /// Whether the leader of a session group has not answered for nine tenths of a lease.
-    pub fn is_stale(&self, group: GroupId) -> bool {
+    pub(crate) fn is_stale(&self, group: GroupId) -> bool {
         self.freshness.is_stale(group)
     }
 

@@ -127,7 +127,7 @@ impl CredentialId {
     }
 
     /// Whether it is one of the [`CredentialId::candidates`] of a client.
-    pub fn is_candidate_of(&self, user: Option<&str>, client_id: &str) -> bool {
+    pub(crate) fn is_candidate_of(&self, user: Option<&str>, client_id: &str) -> bool {
         self.user.as_deref().is_none_or(|own| Some(own) == user)
             && self.client_id.as_deref().is_none_or(|own| own == client_id)
     }

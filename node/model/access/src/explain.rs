@@ -30,16 +30,6 @@ pub struct Explanation {
 pub fn explain(
     roles: &[(Box<str>, RoleDocument)],
     client: Names<'_>,
-    action: Action,
-    topic: &str,
-) -> Result<Explanation, ExplainFault> {
-    explain_at(roles, client, None, action, topic, None)
-}
-
-/// The same for a client with an address, and for a message with these flags.
-pub fn explain_at(
-    roles: &[(Box<str>, RoleDocument)],
-    client: Names<'_>,
     address: Option<IpAddr>,
     action: Action,
     topic: &str,

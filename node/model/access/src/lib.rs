@@ -44,7 +44,7 @@ pub use blocks::{Block, BlockFault, BlockKind, Blocks, ClientNames};
 pub use context::{AccessRefusal, AuthorizedDelivery, Grant, SecurityContext, authorize};
 pub use credential::{Credential, CredentialId, FoundCredential, ScramKeys};
 pub use document::StoredDocument;
-pub use explain::{ExplainFault, Explanation, explain, explain_at};
+pub use explain::{ExplainFault, Explanation, explain};
 pub use files::{
     AclLine, AclScope, FileFault, acl_lines, parse_acl_file, parse_password_file, password_lines,
 };
@@ -76,7 +76,7 @@ pub use stored::{ANONYMOUS_ROLE, Stored};
 pub use stored_role::StoredRole;
 pub use subject::{Subject, SubjectUser};
 pub use succession::{OwnerRoles, Succession};
-pub use template::{Marks, Names, Template, UnusableName};
+pub use template::{Names, Template, UnusableName};
 
 #[cfg(test)]
 mod tests;

@@ -111,7 +111,7 @@ impl StoredRole {
     ///
     /// # Errors
     /// [`RoleFault`]: the client must be refused.
-    pub fn of_client(document: &RoleDocument) -> Result<Self, RoleFault> {
+    pub(crate) fn of_client(document: &RoleDocument) -> Result<Self, RoleFault> {
         let text = serde_json::to_string(document).expect("it has no maps").into();
         Ok(Self { text, ..Self::new(document, 0)? })
     }

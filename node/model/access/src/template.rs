@@ -16,7 +16,7 @@ pub struct Names<'a> {
 
 /// The texts that stand for names of a client.
 #[derive(Clone, Copy, Debug)]
-pub struct Marks<'a> {
+pub(crate) struct Marks<'a> {
     /// For the Client Identifier.
     pub client_id: &'a str,
     /// For the user name.
@@ -53,7 +53,7 @@ pub struct Template {
 
 impl Template {
     /// The rule as a template with these placeholders. `None`: it has none.
-    pub fn parse(rule: &Rule, marks: Marks<'_>) -> Option<Self> {
+    pub(crate) fn parse(rule: &Rule, marks: Marks<'_>) -> Option<Self> {
         let mut pieces = Vec::new();
         let mut rest = &*rule.filter;
         loop {

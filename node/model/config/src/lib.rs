@@ -334,12 +334,7 @@ pub struct Access {
     pub refused_3x: Refused3x,
 }
 
-impl Access {
-    /// Whether users or rules are configured.
-    pub fn is_configured(&self) -> bool {
-        self.password_file.is_some() || self.acl_file.is_some()
-    }
-}
+impl Access {}
 
 /// `integrations`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

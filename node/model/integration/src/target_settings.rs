@@ -21,7 +21,7 @@ pub enum TargetSettings {
 
 /// Defaults of the scheduler that depend on the kind of target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TargetDefaults {
+pub(crate) struct TargetDefaults {
     /// `batch.messages_max`.
     pub messages_max: usize,
     /// `concurrency`.
@@ -42,7 +42,7 @@ impl TargetSettings {
     }
 
     /// Defaults of the scheduler for this kind.
-    pub fn defaults(&self) -> TargetDefaults {
+    pub(crate) fn defaults(&self) -> TargetDefaults {
         match self {
             Self::Postgres(_) => TargetDefaults { messages_max: 16_384, concurrency: 1 },
             Self::Http(settings) if settings.takes_lines() => {

@@ -21,7 +21,7 @@ impl Changes {
     }
 
     /// Puts bytes.
-    pub fn put_bytes(&mut self, key: Vec<u8>, value: Vec<u8>) {
+    pub(crate) fn put_bytes(&mut self, key: Vec<u8>, value: Vec<u8>) {
         self.rows.push((key, Some(value)));
     }
 

@@ -71,7 +71,7 @@ impl HighestEpochs {
     }
 
     /// Raises the epoch of a node, and writes it to a row whose key begins with `tag`.
-    pub fn raise_stored(&mut self, tag: u8, producer: ProducerEpoch, changes: &mut Changes) {
+    pub(crate) fn raise_stored(&mut self, tag: u8, producer: ProducerEpoch, changes: &mut Changes) {
         if self.raise(producer) {
             changes.put(producer.key(tag), &producer);
         }

@@ -24,7 +24,7 @@ const RECEIVE_MAXIMUM: u16 = 1_024;
 
 /// Values of the CONNACK of a target.
 #[derive(Clone, Copy, Debug)]
-pub struct TargetLimits {
+pub(crate) struct TargetLimits {
     /// Session Present.
     pub session_present: bool,
     /// The lower of Receive Maximum and `inflight_max`.
@@ -41,7 +41,7 @@ pub struct TargetLimits {
 
 impl TargetLimits {
     /// The highest QoS up to `wanted` that the target accepts [MQTT-3.2.2-11].
-    pub fn limit_qos(&self, wanted: Qos) -> Qos {
+    pub(crate) fn limit_qos(&self, wanted: Qos) -> Qos {
         wanted.min(self.qos_max)
     }
 }
@@ -55,7 +55,7 @@ pub(super) fn connector(settings: &BridgeSettings, outbound: &Outbound) -> Conne
 }
 
 /// An open connection to a target.
-pub struct TargetConnection<'a> {
+pub(crate) struct TargetConnection<'a> {
     settings: &'a BridgeSettings,
     /// The socket.
     pub stream: Box<dyn StreamIo>,
@@ -71,7 +71,7 @@ impl<'a> TargetConnection<'a> {
     ///
     /// # Errors
     /// The [`Failure`] of the step that failed.
-    pub async fn open(
+    pub(crate) async fn open(
         settings: &'a BridgeSettings,
         connector: &Connector,
         steps: &mut Steps,
@@ -85,7 +85,11 @@ impl<'a> TargetConnection<'a> {
     ///
     /// # Errors
     /// A [`Failure`] if the password is missing, the connection fails, or the target refuses it.
-    pub async fn login(&mut self, outbound: &Outbound, is_test: bool) -> Result<TargetLimits, Failure> {
+    pub(crate) async fn login(
+        &mut self,
+        outbound: &Outbound,
+        is_test: bool,
+    ) -> Result<TargetLimits, Failure> {
         let settings = self.settings;
         let (user, password) = match &settings.auth {
             Some(BridgeAuth::Basic { user, password_file }) => {
@@ -147,7 +151,7 @@ impl<'a> TargetConnection<'a> {
     ///
     /// # Errors
     /// A [`Failure`] if the connection fails.
-    pub async fn send(&mut self, packets: &[u8]) -> Result<(), Failure> {
+    pub(crate) async fn send(&mut self, packets: &[u8]) -> Result<(), Failure> {
         let failed = |error| connection_failure(&self.settings.server, &error);
         self.stream.write_all(packets).await.map_err(failed)?;
         self.stream.flush().await.map_err(failed)
@@ -157,7 +161,7 @@ impl<'a> TargetConnection<'a> {
     ///
     /// # Errors
     /// The [`Failure`] of `handle`, or one of the connection.
-    pub async fn receive<T>(
+    pub(crate) async fn receive<T>(
         &mut self,
         handle: impl FnOnce(&Packet<'_>) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
@@ -215,7 +219,7 @@ pub fn check_read(settings: &BridgeSettings, read: std::io::Result<usize>) -> Re
 }
 
 /// The failure for a DISCONNECT, or for a packet that the target must not send now.
-pub fn unexpected(packet: &Packet<'_>) -> Failure {
+pub(crate) fn unexpected(packet: &Packet<'_>) -> Failure {
     match packet {
         Packet::Disconnect(disconnect) => connection_ended("the target has disconnected", disconnect.reason),
         other => Failure::unavailable(format!("the target has sent an unexpected {:?}", other.kind())),
@@ -237,7 +241,7 @@ fn connection_ended(text: &str, reason: ReasonCode) -> Failure {
 }
 
 /// The failure for the Reason Code of a PUBACK or PUBREC. MQTT 5.0, 3.4.2.1.
-pub fn message_refused(reason: ReasonCode) -> Failure {
+pub(crate) fn message_refused(reason: ReasonCode) -> Failure {
     let kind = match reason {
         ReasonCode::NotAuthorized
         | ReasonCode::TopicNameInvalid
@@ -250,6 +254,6 @@ pub fn message_refused(reason: ReasonCode) -> Failure {
 }
 
 /// A failure whose status is a Reason Code.
-pub fn with_reason(kind: FailureKind, text: &str, reason: ReasonCode) -> Failure {
+pub(crate) fn with_reason(kind: FailureKind, text: &str, reason: ReasonCode) -> Failure {
     Failure { status: Some(u16::from(reason.get())), ..Failure::new(kind, format!("{text}: {reason}")) }
 }

@@ -223,7 +223,7 @@ async fn tick(driver: Rc<Driver>) {
         driver.set_now();
         let large_packet_waits_since = driver.input_budget.borrow().waits_since();
         let input = UnreadInput { bytes: &|key| driver.unread_bytes(key), large_packet_waits_since };
-        driver.worker.borrow_mut().tick_with(|key| driver.has_unread(key), &input);
+        driver.worker.borrow_mut().tick(|key| driver.has_unread(key), &input);
         if driver.channels.inbox.is_empty() {
             driver.progress.step();
         }

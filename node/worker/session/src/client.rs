@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use holdfast_codec::{PacketKind, Qos};
+use holdfast_codec::PacketKind;
 use holdfast_node_access::{
-    AccessRefusal, Action, AuthorizedDelivery, CredentialId, FoundCredential, Mechanism, MountFault,
-    PacketFlags, Policy, Principal, Quotas, SecurityContext, authorize,
+    AccessRefusal, AuthorizedDelivery, CredentialId, FoundCredential, Mechanism, MountFault, Policy,
+    Principal, Quotas, SecurityContext, authorize,
 };
 use holdfast_node_base::limits::{ClientLimiter, ClientLimits, Limits};
 use holdfast_node_base::metrics::Limited;
@@ -123,14 +123,6 @@ impl SessionClient {
     #[inline]
     pub fn mount_point(&self) -> Option<&str> {
         self.access.as_ref()?.mount_point().filter(|_| self.integration.is_none())
-    }
-
-    /// Whether what it may do with a topic or filter is also allowed with these flags.
-    #[inline]
-    pub fn allows_flags(&self, action: Action, topic: &str, qos: Qos, retain: bool) -> bool {
-        self.access
-            .as_ref()
-            .is_none_or(|access| access.allows_flags(action, topic, PacketFlags { qos: qos.get(), retain }))
     }
 
     /// What a delayed message keeps of its permissions. `None`: it is an integration without a role.

@@ -85,7 +85,8 @@ impl DeliveryWindow {
     }
 
     /// A window that has grown to its limit.
-    pub fn grown(max: u16) -> Self {
+    #[cfg(test)]
+    pub(crate) fn grown(max: u16) -> Self {
         Self { size: max, ..Self::new(max) }
     }
 

@@ -40,15 +40,6 @@ pub enum Head {
 }
 
 impl Lag {
-    /// Sets the next offset of a partition after a read from the disk. If it has advanced, the other partitions come first
-    /// from now on, so that a busy one does not hold them up.
-    pub fn advance(lags: &mut [Self], partition: u16, next: u64) {
-        let Some(at) = lags.iter().position(|lag| lag.partition == partition) else { return };
-        if std::mem::replace(&mut lags[at].next, next) < next {
-            lags[at..].rotate_left(1);
-        }
-    }
-
     /// A lag for which the log reader was not asked yet.
     pub fn new(partition: u16, next: u64) -> Self {
         Self {

@@ -21,7 +21,6 @@ mod integration;
 #[cfg(test)]
 mod tests;
 
-use std::num::NonZeroU16;
 use std::sync::Arc;
 
 use holdfast_codec::{PacketKind, Qos, SubscribeOptions, TopicFilter, Version};
@@ -321,13 +320,5 @@ impl Session {
             && self.client.mount_point().is_none()
             && self.client.integration.is_none()
             && (self.version != Version::V5 || self.aliases.outgoing.is_none())
-    }
-
-    /// The alias to send with `topic`, and whether the client knows it already; `None`: send the topic alone.
-    pub fn alias_for(&mut self, topic: &str) -> Option<(NonZeroU16, bool)> {
-        if self.version != Version::V5 {
-            return None;
-        }
-        self.aliases.outgoing.as_mut()?.get(topic)
     }
 }

@@ -22,12 +22,8 @@ impl NewerRetained {
     }
 
     /// Removes the messages of a page that must not follow the newer ones [MQTT-4.6.0-5]. `None`: they are not known.
-    pub fn remove_older(mut self, hits: Vec<RetainedHit>) -> Option<Vec<RetainedHit>> {
-        self.filter_page(hits)
-    }
-
-    /// The same. The topics stay for later pages, unless they are too many.
-    pub fn filter_page(&mut self, mut hits: Vec<RetainedHit>) -> Option<Vec<RetainedHit>> {
+    /// The topics stay for later pages, unless they are too many.
+    pub fn remove_older(&mut self, mut hits: Vec<RetainedHit>) -> Option<Vec<RetainedHit>> {
         let newest = |hit: &RetainedHit| self.0.get(Record::decode(&hit.record)?.0.topic).copied();
         hits.retain(|hit| self.0.is_empty() || newest(hit) <= Some(hit.offset));
         let is_complete = self.0.len() < TOPICS_MAX;

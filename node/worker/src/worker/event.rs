@@ -537,12 +537,8 @@ impl Worker {
 
     /// Handles the timers: Keep Alive, deadlines of CONNECT, and commits. `unread` tells whether bytes of a client wait
     /// in its socket.
-    pub fn tick(&mut self, unread: impl Fn(ConnectionKey) -> bool) {
-        self.tick_with(unread, &UnreadInput { bytes: &|_| None, large_packet_waits_since: None });
-    }
-
-    /// As [`Worker::tick`], for a driver that also knows how much input waits outside the worker.
-    pub fn tick_with(&mut self, unread: impl Fn(ConnectionKey) -> bool, input: &UnreadInput<'_>) {
+    /// `input` tells how much waits outside the worker.
+    pub fn tick(&mut self, unread: impl Fn(ConnectionKey) -> bool, input: &UnreadInput<'_>) {
         self.follow_clock();
         if self.walks.boot_change.is_some() {
             return;

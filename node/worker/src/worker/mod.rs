@@ -211,11 +211,6 @@ impl Worker {
         &self.conns.env.context
     }
 
-    /// Number of connections.
-    pub fn connections(&self) -> usize {
-        self.conns.len()
-    }
-
     /// Ends a turn. The batches are put into `outgoing`, which must be empty.
     pub fn end_turn(&mut self, outgoing: &mut Outgoing) {
         self.follow_clock();

@@ -188,11 +188,6 @@ impl Service {
         &self.headers
     }
 
-    /// Certificates of its authorities, in PEM format; `None`: those of the system.
-    pub fn authorities(&self) -> Option<&str> {
-        self.connection.ca.as_deref()
-    }
-
     /// The way to the service.
     pub fn connection(&self) -> &Connection {
         &self.connection

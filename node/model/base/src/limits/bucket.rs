@@ -74,7 +74,7 @@ impl Buckets {
 
     /// Whether one of them has no token.
     #[inline]
-    pub fn is_exhausted(&self) -> bool {
+    pub(crate) fn is_exhausted(&self) -> bool {
         self.buckets.iter().any(Bucket::is_empty)
     }
 
@@ -98,7 +98,7 @@ impl Buckets {
     }
 
     /// Takes a token if there is one.
-    pub fn try_take(&mut self, now: u64) -> bool {
+    pub(crate) fn try_take(&mut self, now: u64) -> bool {
         self.refill(now);
         let free = !self.is_exhausted();
         if free {

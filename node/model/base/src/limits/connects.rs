@@ -17,7 +17,7 @@ type FullAt = HashMap<u64, u64, FixedState>;
 /// Connects by client id or by address. Names are kept as a hash with a random key, so that nobody can choose a name that uses up
 /// the tokens of another. A name costs some 20 bytes: each idle client has one.
 #[derive(Debug, Default)]
-pub struct ConnectLimiter {
+pub(crate) struct ConnectLimiter {
     hasher: RandomState,
     rates: Rates,
     recent: FullAt,
@@ -35,7 +35,7 @@ fn interval(rate: &Rate) -> u64 {
 
 impl ConnectLimiter {
     /// Whether another connect under this name is within the limit. `now` is the monotonic time, ms.
-    pub fn admits(&mut self, name: impl Hash, rates: &Rates, now: u64) -> bool {
+    pub(crate) fn admits(&mut self, name: impl Hash, rates: &Rates, now: u64) -> bool {
         self.reserve(name, rates, now, 0).is_some()
     }
 

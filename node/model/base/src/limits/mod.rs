@@ -22,7 +22,7 @@ mod shared;
 
 pub use bucket::Buckets;
 pub use client::ClientLimiter;
-pub use connects::{ConnectLimiter, client_address};
+pub use connects::client_address;
 pub use quota::{NodeQuota, Quota, QuotaGrant, QuotaLeader, QuotaReport, ServingNodes};
 pub use rate::{Rate, RateFault, Rates};
 pub use settings::{Action, ClientLimits, ClusterLimits, ConnectLimits, Limits};

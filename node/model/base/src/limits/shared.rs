@@ -63,13 +63,8 @@ impl SharedLimits {
         totals.into_iter().flatten().any(|rates| !rates.is_empty())
     }
 
-    /// Takes all tokens of a total that this node has now. The caller gives back what it does not use in this turn.
-    pub fn take_total(&self, kind: TotalKind, now: u64) -> u64 {
-        self.take_total_part(kind, 1, now)
-    }
-
-    /// As [`SharedLimits::take_total`], for one of so many parts of them, rounded up.
-    pub fn take_total_part(&self, kind: TotalKind, parts: u64, now: u64) -> u64 {
+    /// Takes one of `parts` of the tokens that this node has of a total, rounded up. The caller gives back what it does not use in this turn.
+    pub fn take_total(&self, kind: TotalKind, parts: u64, now: u64) -> u64 {
         self.totals()[kind as usize].take(parts, now)
     }
 
@@ -98,11 +93,6 @@ impl SharedLimits {
 
     fn connects(&self) -> MutexGuard<'_, Connects> {
         self.connects.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Whether a client may connect with this client id now.
-    pub fn admits_client_id(&self, client_id: &str, now: u64) -> bool {
-        self.reserve_client_id(client_id, now, 0).is_some()
     }
 
     /// The time until a client may connect with this client id, ms. `None`: it is longer than `wait_max`, and nothing is counted.

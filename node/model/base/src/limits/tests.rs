@@ -1,5 +1,6 @@
 //! Rates, token buckets and limits of clients, with a clock that the test sets.
 
+use super::connects::ConnectLimiter;
 use super::*;
 use crate::metrics::Limited;
 
@@ -172,6 +173,6 @@ fn the_addresses_of_a_site_count_as_one() {
     shared.set(std::sync::Arc::new(serde_json::from_str(limits).expect("limits")));
     assert!(one("10.0.0.1") && !one("10.0.0.1") && !one("::ffff:10.0.0.1") && one("10.0.0.2"));
     assert!(one("2001:db8::1") && !one("2001:db8::2") && one("2001:db8:0:1::1"));
-    assert!(shared.admits_client_id("a", 0) && !shared.admits_client_id("a", 0));
+    assert_eq!([0, 0].map(|now| shared.reserve_client_id("a", now, 0)), [Some(0), None]);
     assert_eq!([0, 0, 400, 1_000].map(|now| shared.accept_wait(now)), [0, 1_000, 600, 0]);
 }

@@ -49,7 +49,7 @@ impl Excerpt {
     }
 
     /// Records of `entry` from the offset `base` on, given as a payload. It gets the dependencies if a record needs them.
-    pub fn of_entry(entry: &Entry, base: u64, mut payload: Vec<u8>) -> Self {
+    pub(crate) fn of_entry(entry: &Entry, base: u64, mut payload: Vec<u8>) -> Self {
         let (Proposer { node, boot, sequence }, list) = (entry.proposer, dependencies(&entry.payload));
         if !list.0.is_empty() && records(&payload).any(|record| record.order.awaits() != Awaits::Nothing) {
             append_dependencies(&mut payload, list);

@@ -24,7 +24,7 @@ pub const SLOTS: u16 = 4096;
 pub const META: GroupId = GroupId::new(0);
 
 /// The reserved topics that are in the log: lifecycle events, dead letters, and dead letters that are sent again.
-pub const LOGGED_PREFIXES: [&str; 3] = ["$events/", "$dead_letter/", "$integration/"];
+pub(crate) const LOGGED_PREFIXES: [&str; 3] = ["$events/", "$dead_letter/", "$integration/"];
 
 const SESSION_BASE: u32 = 1;
 const PARTITION_BASE: u32 = 1_000;
@@ -101,7 +101,7 @@ impl Routing {
     /// The same with routing rules. Each different set of rules stays in memory until the process ends, so that a copy of
     /// this type counts no references.
     #[must_use]
-    pub fn with_rules(self, rules: RoutingRules) -> Self {
+    pub(crate) fn with_rules(self, rules: RoutingRules) -> Self {
         static KNOWN: Mutex<Vec<&RoutingRules>> = Mutex::new(Vec::new());
         if rules.texts().is_empty() {
             return Self { rules: None, ..self };

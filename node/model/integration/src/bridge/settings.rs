@@ -103,7 +103,7 @@ impl Mapping {
     }
 
     /// Replaces the content of `out` by the name that a matching topic has on the other side. It may be invalid.
-    pub fn rename(&self, topic: &str, out: &mut String) {
+    pub(crate) fn rename(&self, topic: &str, out: &mut String) {
         out.clone_from(&self.add_prefix);
         match topic.strip_prefix(&self.remove_prefix) {
             Some(rest) => out.push_str(rest),
@@ -124,7 +124,7 @@ impl Mapping {
 /// The fields of a bridge as they are written.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct BridgeDocument {
+pub(crate) struct BridgeDocument {
     server: String,
     proxy: Option<Proxy>,
     /// The API uses `version` for that of the row.
@@ -179,7 +179,7 @@ impl BridgeDocument {
     ///
     /// # Errors
     /// The first [`InvalidSetting`]. The document must not be saved.
-    pub fn check(self) -> Result<BridgeSettings, InvalidSetting> {
+    pub(crate) fn check(self) -> Result<BridgeSettings, InvalidSetting> {
         let (server, tls) = match (self.server.split_once("://"), self.tls.clone()) {
             (Some(("mqtt", _)), Some(_)) => {
                 return Err(InvalidSetting::new("tls", "needs a `server` with mqtts://"));

@@ -15,7 +15,7 @@ pub struct Server {
 
 impl Server {
     /// Parses `host`, `host:port` or `[address]:port`. `None`: the text is something else, or has a user part.
-    pub fn parse(text: &str, default_port: u16) -> Option<Self> {
+    pub(crate) fn parse(text: &str, default_port: u16) -> Option<Self> {
         let authority: Authority = text.parse().ok().filter(|_| !text.contains('@'))?;
         let port = if authority.host() == text { default_port } else { authority.port_u16()? };
         let host = authority.host().trim_start_matches('[').trim_end_matches(']');

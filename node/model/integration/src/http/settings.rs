@@ -123,7 +123,7 @@ impl HttpSettings {
     ///
     /// # Errors
     /// [`InvalidSetting`] if a publisher could have its reply sent to a topic that it has no right to.
-    pub fn check_without_role(&self) -> Result<(), InvalidSetting> {
+    pub(crate) fn check_without_role(&self) -> Result<(), InvalidSetting> {
         let first_level = self.reply.as_ref().and_then(|reply| reply.topic.split('/').next());
         if first_level.is_some_and(|level| level.contains("${")) {
             let reason =

@@ -35,7 +35,7 @@ pub struct RowFormat {
 
 impl Column {
     /// Whether it gets the time at which the log took the message.
-    pub fn is_time(&self) -> bool {
+    pub(crate) fn is_time(&self) -> bool {
         self.template.is_time()
     }
 

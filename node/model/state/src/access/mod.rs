@@ -27,9 +27,9 @@ pub use op::{AccessChange, AccessKind, AccessOp, AuditRecord, AuditedAction, Aud
 /// Audit records that one group keeps of changes, and as many of actions.
 const AUDIT_MAX: usize = 2_000;
 /// First byte of the key of a row; its kind and its name follow.
-pub const ROW: u8 = b'a';
+pub(crate) const ROW: u8 = b'a';
 /// First byte of the key of an audit record; its version follows, big endian.
-pub const AUDIT: u8 = b'j';
+pub(crate) const AUDIT: u8 = b'j';
 
 /// Name of the setting that says that credentials are or were stored. It comes before the first credential, and stays.
 pub const CREDENTIALS_IN_USE: &str = "credentials_in_use";

@@ -39,7 +39,7 @@ impl ClusterKey {
     }
 
     /// A key for one purpose, from which neither this key nor those for other purposes can be computed.
-    pub fn derive(&self, purpose: &str) -> Vec<u8> {
+    pub(crate) fn derive(&self, purpose: &str) -> Vec<u8> {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &self.bytes);
         hmac::sign(&key, purpose.as_bytes()).as_ref().to_vec()
     }

@@ -471,7 +471,7 @@ impl Meta {
     }
 
     /// States of all nodes.
-    pub fn member_states(&self) -> BTreeMap<NodeId, MemberState> {
+    pub(crate) fn member_states(&self) -> BTreeMap<NodeId, MemberState> {
         self.nodes().map(|(number, row)| (NodeId::new(number), row.member_state())).collect()
     }
 

@@ -68,7 +68,6 @@ pub struct PartitionState {
     pub dead_letters: OwedLetters,
     /// What Kafka consumer groups have lost.
     pub view_removals: ViewRemovals,
-    retained_bytes: u64,
     memory: MemoryShare,
     replacements: Replacements,
     /// Not stored: see [`PartitionState::retained_qos0_end`].
@@ -279,11 +278,6 @@ impl PartitionState {
         self.retained.len()
     }
 
-    /// Bytes of retained records.
-    pub fn retained_bytes(&self) -> u64 {
-        self.retained_bytes
-    }
-
     /// The retained message of `topic`.
     pub fn retained(&self, topic: &str) -> Option<&Retained> {
         self.retained.get(topic)
@@ -316,7 +310,6 @@ impl PartitionState {
             self.deadlines.insert((at, record.topic.into()));
         }
         self.owners.add(record);
-        self.retained_bytes += row.record.len() as u64;
         self.memory.add(retained.footprint(record.topic));
         self.retained.insert(record.topic.into(), retained);
     }
@@ -332,7 +325,6 @@ impl PartitionState {
         if let Some(header) = old.header() {
             self.owners.remove(&Record { topic, ..header });
         }
-        self.retained_bytes -= u64::from(old.version().bytes);
         self.memory.remove(old.footprint(topic));
         if let Some(at) = old.expires_at() {
             self.deadlines.remove(&(at, topic.into()));

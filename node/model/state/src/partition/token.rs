@@ -37,7 +37,7 @@ impl Set {
 
 impl Tokens {
     /// Whether the message was applied or settled.
-    pub fn repeats(&self, token: Token) -> bool {
+    pub(crate) fn repeats(&self, token: Token) -> bool {
         self.sets.get(&token.incarnation).is_some_and(|set| set.has(token.token))
     }
 

@@ -255,7 +255,7 @@ impl Sessions {
                 core.will = None;
             } else if let Some(will) = &mut core.will {
                 will.order = op.will_order.clone().or(will.order.take());
-                will.heard_at = op.heard_at;
+                will.heard_at = op.heard_at.map(Box::new);
             }
             // A session of expiry 0 cannot be made durable at its end [MQTT-3.1.2-23, 3.14.2.2.2].
             if let Some(expiry) = op.expiry

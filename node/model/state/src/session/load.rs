@@ -155,7 +155,7 @@ impl Sessions {
     }
 
     /// The client id with this hash, if it has a session in this group.
-    pub fn client_id_of(&self, publisher: u64) -> Option<&str> {
+    pub(crate) fn client_id_of(&self, publisher: u64) -> Option<&str> {
         self.publishers.get(publisher)
     }
 
@@ -178,7 +178,7 @@ impl Sessions {
     }
 
     /// Sessions from a client id on, in order.
-    pub fn sessions_from<'a>(
+    pub(crate) fn sessions_from<'a>(
         &'a self,
         from: Bound<&str>,
     ) -> impl Iterator<Item = &'a SessionRecord> + use<'a> {

@@ -93,8 +93,8 @@ pub struct Will {
     #[prost(uint64, optional, tag = "15")]
     pub connected_at: Option<u64>,
     /// Set in a retained will when its node ends the connection: the group time of the client's last bytes, ms.
-    #[prost(uint64, optional, tag = "16")]
-    pub heard_at: Option<u64>,
+    #[prost(message, optional, boxed, tag = "16")]
+    pub heard_at: Option<Box<u64>>,
 }
 
 /// A boot that was closed while it had connections.
@@ -133,8 +133,9 @@ impl Will {
     pub fn mark(&self) -> WillMark {
         // What a dead node has heard is unknown, but it has heard nothing much later than its last renewal.
         let renewed_at = self.lost_boot.as_ref().map(|lost| lost.renewed_at);
-        let heard_until = self.heard_at.or(renewed_at).unwrap_or(u64::MAX);
-        let heard_from = self.heard_at.or(self.connected_at).unwrap_or(heard_until);
+        let heard_at = self.heard_at.as_deref().copied();
+        let heard_until = heard_at.or(renewed_at).unwrap_or(u64::MAX);
+        let heard_from = heard_at.or(self.connected_at).unwrap_or(heard_until);
         WillMark { tag: self.tag(), heard_from: heard_from.min(heard_until), heard_until }
     }
 
@@ -507,7 +508,7 @@ impl SessionRecord {
 
 impl Core {
     /// Whether the session has had no connection since before this group time, ms.
-    pub fn has_left_before(&self, time: u64) -> bool {
+    pub(crate) fn has_left_before(&self, time: u64) -> bool {
         self.owner.is_none() && self.since < time
     }
 

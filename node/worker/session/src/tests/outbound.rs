@@ -270,7 +270,7 @@ fn a_retained_message_that_overtakes_a_page_removes_the_older_one() {
     let mut outbound = Outbound::resume(10, &Window { retained_replays: vec![new], ..window(4_096) });
     outbound.retained_replays[0].requested = Some(1);
     outbound.replace_retained("a/1", 7);
-    let newer = std::mem::take(&mut outbound.retained_replays[0].newer);
+    let mut newer = std::mem::take(&mut outbound.retained_replays[0].newer);
     let left = newer.remove_older(vec![hit("a/1"), hit("a/2")]).unwrap();
     assert!(matches!(&left[..], [only] if only.record == hit("a/2").record));
 }

@@ -157,7 +157,7 @@ fn will(env: &mut Environment, connect: &Connect<'_>) -> Option<Will> {
         client: None,
         is_owned: false,
         lost_boot: None,
-        connected_at: env.context.shared.allows(Feature::LateWills).then(|| env.now.group),
+        connected_at: env.context.shared.allows(Feature::LateWills).then_some(env.now.group),
         heard_at: None,
         listener: None,
     })

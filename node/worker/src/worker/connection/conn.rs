@@ -232,7 +232,7 @@ impl KeepAlive {
 
     /// Whether the client was silent for longer than the limit. More than the limit must have passed, because whole
     /// seconds must not cut it short.
-    pub fn is_over(&self, second: u32) -> bool {
+    pub(crate) fn is_over(&self, second: u32) -> bool {
         self.limit > 0 && second > self.last_packet_at + self.limit
     }
 }
@@ -385,7 +385,7 @@ impl Conn {
     }
 
     /// Sets `direct` after a change of the session or of its limits.
-    pub fn find_direct(&mut self) {
+    pub(crate) fn find_direct(&mut self) {
         self.direct = self
             .session()
             .filter(|session| session.is_direct())
@@ -455,7 +455,7 @@ impl Conn {
     }
 
     /// Whether packets of the client wait for the broker, and not for the client itself.
-    pub fn has_deferred_input(&self) -> bool {
+    pub(crate) fn has_deferred_input(&self) -> bool {
         self.input_waits && matches!(self.phase, Phase::Open(_)) && !self.output_blocked()
     }
 

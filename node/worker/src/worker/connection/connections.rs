@@ -75,11 +75,6 @@ impl Connections {
         conn
     }
 
-    /// Number of connections.
-    pub(crate) fn len(&self) -> usize {
-        self.slots.len()
-    }
-
     /// Whether there is no connection.
     pub(crate) fn is_empty(&self) -> bool {
         self.slots.is_empty()

@@ -18,10 +18,6 @@ impl<T> Slots<T> {
         Self { pages: Vec::new(), first_free: 0, len: 0 }
     }
 
-    pub(crate) fn len(&self) -> usize {
-        self.len
-    }
-
     pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }

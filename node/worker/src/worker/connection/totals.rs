@@ -43,7 +43,7 @@ impl ClusterTotals {
 
     fn has_token_in(&mut self, now: u64) -> bool {
         if self.tokens_in == 0 {
-            self.tokens_in = self.shared.limits().take_total_part(TotalKind::MessagesIn, PARTS, now);
+            self.tokens_in = self.shared.limits().take_total(TotalKind::MessagesIn, PARTS, now);
         }
         self.tokens_in > 0
     }
@@ -82,7 +82,7 @@ impl ClusterTotals {
     /// Whether a message may be sent to a client.
     pub(crate) fn may_send(&mut self, now: u64) -> bool {
         if self.tokens_out == 0 {
-            self.tokens_out = self.shared.limits().take_total_part(TotalKind::MessagesOut, PARTS, now);
+            self.tokens_out = self.shared.limits().take_total(TotalKind::MessagesOut, PARTS, now);
         }
         self.tokens_out > 0
     }
@@ -194,7 +194,7 @@ mod tests {
     fn a_worker_with_an_older_time_makes_no_tokens() {
         let limits = totals(r#"{"cluster": {"messages_out": ["10/s"]}}"#).shared;
         assert_eq!(
-            [1_000, 500, 1_000].map(|now| limits.limits().take_total(TotalKind::MessagesOut, now)),
+            [1_000, 500, 1_000].map(|now| limits.limits().take_total(TotalKind::MessagesOut, 1, now)),
             [1, 0, 0]
         );
     }

@@ -14,6 +14,7 @@ use holdfast_node_context::settings::Settings;
 use holdfast_node_session::Subscription;
 use holdfast_node_state::session::record::Positions;
 
+use crate::worker::UnreadInput;
 use crate::worker::Worker;
 
 const SUBSCRIBERS: usize = 2_000;
@@ -107,7 +108,7 @@ fn a_puback_leaves_in_the_turn_of_its_commit_while_a_flood_waits_and_the_delay_i
     assert!(node.written[0].len() < 20 * 6, "a turn delivers a part of the flood");
     let delay_after = |node: &mut Node, ms| {
         node.worker.now.monotonic += ms;
-        node.worker.tick(|_| false);
+        node.worker.tick(|_| false, &UnreadInput::NONE);
         node.worker.conns.env.context.shared.delivery_delays.longest()
     };
     assert_eq!(delay_after(&mut node, 1_500), 1_500);

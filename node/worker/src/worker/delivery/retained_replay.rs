@@ -169,7 +169,7 @@ pub(super) fn retained_page(conns: &mut Connections, delivery: &mut Delivery, pa
         return;
     };
     replay.requested = None;
-    if let Some(hits) = replay.newer.filter_page(page.hits) {
+    if let Some(hits) = replay.newer.remove_older(page.hits) {
         replay.hits.extend(hits);
         replay.next = page.next;
     }

@@ -30,6 +30,11 @@ pub struct UnreadInput<'a> {
     pub large_packet_waits_since: Option<u64>,
 }
 
+impl UnreadInput<'_> {
+    /// For a driver without sockets.
+    pub const NONE: Self = Self { bytes: &|_| None, large_packet_waits_since: None };
+}
+
 /// The waits of one worker.
 #[derive(Debug, Default)]
 pub(crate) struct ClientWaits {

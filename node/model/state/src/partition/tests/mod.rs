@@ -55,7 +55,6 @@ impl World {
         let reloaded = self.reloaded();
         assert_eq!(reloaded.retained, self.machine.retained);
         assert_eq!(reloaded.deadlines, self.machine.deadlines);
-        assert_eq!(reloaded.retained_bytes, self.machine.retained_bytes);
         assert_eq!(reloaded.tokens, self.machine.tokens);
         assert_eq!(reloaded.fenced, self.machine.fenced);
     }
@@ -87,7 +86,6 @@ fn mqtt_3_3_1_5_the_last_retained_message_of_a_topic_replaces_the_one_before() {
     assert_eq!((world.payload("b"), world.machine.retained_len()), (None, 1));
     world.publish(20, 2_000, &[retained("a", b"3")]);
     assert_eq!(world.payload("a"), Some(&b"3"[..]));
-    assert_eq!(world.machine.retained_bytes(), world.machine.retained("a").unwrap().record.len() as u64);
 }
 
 #[test]
@@ -95,7 +93,7 @@ fn mqtt_3_3_1_6_an_empty_payload_removes_the_retained_message() {
     let mut world = World::default();
     world.publish(0, 0, &[retained("a", b"1"), Record { expiry: Some(9), ..retained("b", b"1") }]);
     world.publish(2, 0, &[retained("a", b""), retained("b", b""), retained("never", b"")]);
-    assert_eq!((world.machine.retained_len(), world.machine.retained_bytes()), (0, 0));
+    assert_eq!(world.machine.retained_len(), 0);
     assert!(world.rows.is_empty() && !world.machine.due(u64::MAX));
 }
 

@@ -18,6 +18,7 @@ use holdfast_node_state::session::op::Kind;
 use holdfast_node_state::session::{Outcome, Sessions};
 
 use super::*;
+use crate::worker::UnreadInput;
 use crate::worker::{Conn, Worker};
 
 const BOUND: usize = 16 << 20;
@@ -189,7 +190,7 @@ impl Node {
             for (number, worker) in (0..).zip(&mut self.workers) {
                 worker.now = Now { monotonic: self.now, group: 50_000 + self.now };
                 if self.now % 50 == number {
-                    worker.tick(|_| false);
+                    worker.tick(|_| false, &UnreadInput::NONE);
                 }
             }
             while let Some(batch) = self.link.pop_front_if(|batch| batch.due <= self.now) {
