@@ -10,7 +10,10 @@ import pytest
 import raw as mqtt
 from bridge_target import CuttingProxy
 from broker import WAIT_SECONDS, call, until
-from integration_api import running, running_cluster
+from http_target import HttpTarget
+from integration_api import Integration, running, running_cluster
+from kafka_clients import LISTENER, put_view
+from kafka_wire import Wire, advance
 from reshaping import reshape
 
 from cluster import Cluster
@@ -86,6 +89,17 @@ def payloads(watcher, count):
 def await_online(watcher, names):
     got = [watcher.message() for _ in names]
     assert {(message.topic, message.payload) for message in got} == {(f"status/{name}", b"online") for name in names}
+
+
+def leave_a_late_will(node, topic):
+    """Stores "online", a late will with its repeat, and "end" on a topic."""
+    with contextlib.closing(watch(node, topic)) as watcher, contextlib.closing(accepted(connect(node))) as other:
+        with contextlib.closing(accepted(connect(node, topic))):
+            # Stamps count milliseconds, and the value must be the later one.
+            time.sleep(0.05)
+            other.publish(topic, b"online", retain=True)
+        assert payloads(watcher, 3) == [b"online", b"offline", b"online"]
+        other.publish(topic, b"end")
 
 
 def split_off_meta_leader(nodes):
@@ -176,6 +190,26 @@ def test_devices_that_share_a_topic_lose_no_will(nodes, name):
         device.close()
     got = payloads(watcher, 7)
     assert sorted(got[1::2]) == [b"0 offline", b"1 offline", b"2 offline"] and set(got[::2]) == {b"3 online"}
+
+
+def test_an_integration_and_a_kafka_consumer_get_a_late_will_and_a_bridge_also_gets_the_repeat(tmp_path):
+    (tmp_path / "remote").mkdir()
+    with running(tmp_path, LISTENER + "partitions = 1\n") as node, running(tmp_path / "remote") as remote, HttpTarget() as target:
+        wait_for_level([node])
+        put_view(node, "status")
+        server = f"mqtt://127.0.0.1:{remote.port}"
+        bridge = Integration(node, "bridge").put(kind="mqtt", server=server, client_id="site", out=[{"filter": "status/#"}])
+        for integration in (bridge, Integration(node).to_http(target, topics=["status/#"])):
+            integration.wait_state("running")
+        watcher = watch(remote, "status/#")
+        leave_a_late_will(node, "status/pump")
+        assert payloads(watcher, 4) == [b"online", b"offline", b"online", b"end"]
+        assert retained(remote, "status") == {"pump": b"online"}
+        target.wait(lambda: any(message["payload"] == "end" for message in target.messages()))
+        # A request that is sent again has the same ids.
+        assert list({message["id"]: message["payload"] for message in target.messages()}.values()) == ["online", "offline", "end"]
+        parts = until(lambda: Wire(node).fetch("status", {0: 0}), lambda found: b"end" in found[0].data)
+        assert advance({}, parts) == 3 and b"offline" in parts[0].data
 
 
 def test_after_the_death_of_a_node_only_the_devices_that_have_not_returned_are_offline(tmp_path):
