@@ -212,6 +212,14 @@ def test_an_integration_and_a_kafka_consumer_get_a_late_will_and_a_bridge_also_g
         assert advance({}, parts) == 3 and b"offline" in parts[0].data
 
 
+def test_the_topic_that_a_status_is_republished_to_does_not_stay_offline(nodes, name):
+    output = {"topic": f"{name}/house/status", "retain": True}
+    Integration(nodes[0], "house").put(kind="republish", topics=[f"{name}/status"], publish=output).wait_state("running")
+    watcher = watch(nodes[-1], output["topic"])
+    leave_a_late_will(nodes[0], f"{name}/status")
+    assert payloads(watcher, 3) == [b"online", b"offline", b"online"]
+
+
 def test_after_the_death_of_a_node_only_the_devices_that_have_not_returned_are_offline(tmp_path):
     with running_cluster(tmp_path) as nodes:
         wait_for_level(nodes.values())

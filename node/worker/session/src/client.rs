@@ -23,7 +23,7 @@ pub struct SessionClient {
     pub bridge: bool,
     /// Whether it gets the copies of QoS 0 messages from the log. Only integrations do.
     pub reads_copies: bool,
-    /// Whether it collects messages, and so needs no repeat behind a late will. That is every integration but a bridge.
+    /// Whether it collects messages, and so needs no repeat behind a late will. Bridges and republishing serve subscribers.
     pub(super) skips_repeats: bool,
     /// Whether it has set Request Problem Information to 0, so that acknowledgements get no Reason String.
     pub declines_reasons: bool,
@@ -85,9 +85,9 @@ impl SessionClient {
     /// The same client, which may be an integration.
     pub fn with_integration(self, integration: Option<Box<IntegrationClient>>) -> Self {
         let reads_copies = integration.as_ref().is_some_and(|own| own.assignment.settings.forwards_qos0);
-        let is_bridge =
-            |own: &IntegrationClient| matches!(own.assignment.settings.kind, KindSettings::Mqtt(_));
-        let skips_repeats = integration.as_deref().is_some_and(|own| !is_bridge(own));
+        let skips_repeats = integration
+            .as_ref()
+            .is_some_and(|own| matches!(own.assignment.settings.kind, KindSettings::Target(_)));
         Self { integration, reads_copies, skips_repeats, ..self }
     }
 
