@@ -220,6 +220,22 @@ def test_the_topic_that_a_status_is_republished_to_does_not_stay_offline(nodes, 
     assert payloads(watcher, 3) == [b"online", b"offline", b"online"]
 
 
+def test_input_that_has_waited_in_the_node_does_not_make_a_will_the_last_word(tmp_path):
+    with running(tmp_path, 'limits.client.messages_in = ["4/s"]\n') as node:
+        wait_for_level([node])
+        watcher = watch(node, "status/pump")
+        old = accepted(connect(node, "status/pump"))
+        old.send(b"".join(mqtt.publish("level", b"7", 1, number, version=5) for number in range(1, 13))).expect(mqtt.PUBACK)
+        # Stamps count milliseconds, and the value must be the later one.
+        time.sleep(0.05)
+        with contextlib.closing(accepted(connect(node, "status/pump")).publish("status/pump", b"online", retain=True)):
+            for _ in range(11):
+                old.expect(mqtt.PUBACK)
+            old.close()
+            assert payloads(watcher, 2) == [b"online", b"offline"]
+            assert retained(node, "status") == {"pump": b"online"}
+
+
 def test_after_the_death_of_a_node_only_the_devices_that_have_not_returned_are_offline(tmp_path):
     with running_cluster(tmp_path) as nodes:
         wait_for_level(nodes.values())

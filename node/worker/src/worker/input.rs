@@ -100,7 +100,10 @@ impl Worker {
         if let Some(conn) = self.conns.get(key) {
             // Any byte proves that the client is alive: a large packet may take longer than Keep Alive.
             conn.keep_alive.last_packet_at = second;
-            if let Some(will) = &mut conn.retained_will {
+            // Input that has waited, as for a rate limit, was heard when it was read.
+            if !conn.input_waits
+                && let Some(will) = &mut conn.retained_will
+            {
                 will.heard_at = self.stalls.sent_at(self.now).max(will.heard_at);
             }
             if let Some(limiter) = conn.session().and_then(|session| session.client.limiter.as_mut()) {
