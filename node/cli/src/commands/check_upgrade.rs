@@ -146,6 +146,12 @@ impl Check<'_> {
             "These nodes did not respond, and are not checked",
             "start them, and check again",
         );
+        if self.entries(|key| key == "mqtt.drop_outdated_wills").any(|entry| entry["source"] == "file") {
+            self.add(
+                "A node will not start with `mqtt.drop_outdated_wills` in its file of settings",
+                "remove that line as you upgrade each node; late wills need no setting",
+            );
+        }
         if items(&cluster["nodes"]).count() > 1
             && !self.has_setting(&["cluster.link_key_file", "cluster.tls.cert"])
         {

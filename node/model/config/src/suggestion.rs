@@ -23,6 +23,9 @@ pub(crate) fn unknown_key(name: &str) -> String {
     if lowercase == "log.level" {
         return "no such setting; the environment variable HOLDFAST_LOG sets the log level".to_owned();
     }
+    if lowercase == "mqtt.drop_outdated_wills" {
+        return "no such setting any more, because late wills need none; remove the line".to_owned();
+    }
     // A line that is appended to a file lands in its last section.
     let top_level =
         KEYS.iter().map(|key| key.name).find(|key| parts.len() == 2 && *key == last_part(&lowercase));
@@ -130,6 +133,7 @@ mod tests {
         assert!(unknown_key("listeners.allow_anonymous").contains("mean allow_anonymous? It belongs above"));
         assert!(unknown_key("retention").starts_with("is a section"));
         assert!(unknown_key("log.level").contains("HOLDFAST_LOG"));
+        assert!(unknown_key("mqtt.drop_outdated_wills").ends_with("remove the line"));
         assert!(unknown_key("listener.a b.kind").starts_with("the name of a listener"));
         for typed in ["x", "", "mqtt.surprise", "\u{e4}.\u{f6}"] {
             assert_eq!(unknown_key(typed), "no such setting", "{typed}");

@@ -43,6 +43,7 @@ def test_a_cluster_without_findings_passes_and_is_told_what_was_not_checked():
     ({"cluster": {"feature_level": 17, "nodes": [{}, {}]}}, "no link key", "stop all nodes"),
     ({"cluster": {"feature_level": 16, "nodes": [{}]}, "settings": 404}, "feature level 16", "stop all nodes"),
     ({"settings": settings() | {"missing_nodes": [3]}}, "are not checked: 3", "start them"),
+    ({"settings": settings(mqtt__drop_outdated_wills="true")}, "not start with `mqtt.drop_outdated_wills`", "remove that line"),
     ({"settings": settings(allow_anonymous="false")}, "no administrator", "admin add"),
     ({"settings": settings(listener__outside__password_file="users"), "admins": [{"name": "eve"}]},
      "will refuse clients without a user name", "allow_anonymous = true"),
