@@ -174,6 +174,32 @@ def test_a_rolling_upgrade_and_a_way_back_lose_nothing(tmp_path, count):
         cluster.stop()
 
 
+def test_a_blank_new_node_joins_only_a_cluster_that_upgrades_node_by_node(tmp_path):
+    os.environ["HOLDFAST_BIN"] = OLD
+    cluster = cluster_of_both_versions(tmp_path, 4)
+    *founders, blank = cluster.nodes
+    for node in cluster.nodes:
+        node.arguments[1] = ",".join(founder.cluster for founder in founders)
+    try:
+        for node in founders:
+            node.spawn()
+        for node in founders:
+            broker.until(node.readiness, lambda answer: answer and answer["ready"])
+        old_level = broker.until(lambda: level(founders[0]), lambda found: found > 1)
+        os.environ["HOLDFAST_BIN"] = NEW
+        blank.spawn()
+        if old_level < PREVIOUS_LEVEL:
+            broker.until(blank.readiness, lambda answer: "feature level" in str(answer))
+            assert len(founders[0].get("/api/v1/cluster")[2]["nodes"]) == len(founders)
+            assert "upgrade the cluster first" in str(blank.readiness())
+            blank.stop()
+            os.environ["HOLDFAST_BIN"] = OLD
+            blank.spawn()
+        broker.until(blank.readiness, lambda answer: answer and answer["ready"])
+    finally:
+        cluster.stop()
+
+
 def test_beside_nodes_that_are_too_old_a_new_one_harms_nothing_and_a_majority_shuts_them_out(tmp_path):
     os.environ["HOLDFAST_BIN"] = OLD
     cluster = cluster_of_both_versions(tmp_path, 3)
