@@ -14,6 +14,8 @@ const V1_BYTES_MAX: usize = 107;
 const V1_START: &[u8] = b"PROXY ";
 /// Bytes of a header of version 2 before its addresses.
 const V2_FIXED: usize = 16;
+/// Version 2 with the command LOCAL: a health check of the load balancer.
+const V2_LOCAL: u8 = 0x20;
 /// `PP2_CLIENT_SSL`: the client uses TLS.
 const CLIENT_SSL: u8 = 0b001;
 /// `PP2_CLIENT_CERT_CONN` and `PP2_CLIENT_CERT_SESS`: it has shown a certificate, on this connection or in a resumed session.
@@ -70,21 +72,27 @@ fn parse_v1(bytes: &[u8]) -> Result<Option<Header>, InvalidHeader> {
 }
 
 fn parse_v2(bytes: &[u8]) -> Result<Option<Header>, InvalidHeader> {
+    // The family of such a header is ignored (section 2.2). `ppp` refuses it without the addresses of that family.
+    if let Some(&[V2_LOCAL, _, high, low, ..]) = bytes.strip_prefix(v2::PROTOCOL_PREFIX) {
+        let len = V2_FIXED + usize::from(u16::from_be_bytes([high, low]));
+        if len > HEADER_BYTES_MAX {
+            return Err(InvalidHeader);
+        }
+        return Ok((bytes.len() >= len).then_some(Header { len, client: None }));
+    }
     let header = match v2::Header::try_from(bytes) {
         Ok(header) if header.len() <= HEADER_BYTES_MAX => header,
         Err(v2::ParseError::Incomplete(_)) => return Ok(None),
         Err(v2::ParseError::Partial(_, length)) if V2_FIXED + length <= HEADER_BYTES_MAX => return Ok(None),
         _ => return Err(InvalidHeader),
     };
-    let client = match (header.command, header.protocol, header.addresses) {
-        // A health check of the load balancer.
-        (v2::Command::Local, ..) => None,
-        (_, v2::Protocol::Unspecified, v2::Addresses::Unspecified) => None,
-        (_, v2::Protocol::Stream, v2::Addresses::Unix(_)) => None,
-        (_, v2::Protocol::Stream, v2::Addresses::IPv4(ends)) => {
+    let client = match (header.protocol, header.addresses) {
+        (v2::Protocol::Unspecified, v2::Addresses::Unspecified) => None,
+        (v2::Protocol::Stream, v2::Addresses::Unix(_)) => None,
+        (v2::Protocol::Stream, v2::Addresses::IPv4(ends)) => {
             Some((ends.source_address, ends.source_port).into())
         }
-        (_, v2::Protocol::Stream, v2::Addresses::IPv6(ends)) => {
+        (v2::Protocol::Stream, v2::Addresses::IPv6(ends)) => {
             Some((ends.source_address.to_canonical(), ends.source_port).into())
         }
         _ => return Err(InvalidHeader),
@@ -161,6 +169,8 @@ mod tests {
             (v2(0x21, 0x11, &[&v4[..], &[4, 0, 1, 0]].concat()), Some("203.0.113.7:56324")),
             (v2(0x20, 0x00, b""), None),
             (v2(0x20, 0x11, &v4), None),
+            (v2(0x20, 0x11, b""), None),
+            (v2(0x20, 0xff, b""), None),
             (v2(0x21, 0x00, b""), None),
         ] {
             assert_eq!(client(&bytes), Ok(expected.map(str::to_owned)), "{}", bytes.escape_ascii());
@@ -187,6 +197,7 @@ mod tests {
             &long,
             &v2(0x31, 0x11, &[0; 12]),
             &v2(0x22, 0x11, &[0; 12]),
+            &v2(0x20, 0x00, &[0; HEADER_BYTES_MAX]),
             &v2(0x21, 0x12, &[0; 12]),
             &v2(0x21, 0x11, &[0; 11]),
             &v2(0x21, 0x21, &[0; 35]),
