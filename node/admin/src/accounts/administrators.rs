@@ -60,7 +60,7 @@ pub(super) fn add(routes: &mut Routes) {
             .harm(RouteHarm::Always("removes an administrator, and ends its logins"))
             .named("removeAdmin", "Removes an administrator, and logs the administrator out.")
             .fails(404, "No such administrator.")
-            .fails(409, "Nobody else has the role `admin`, or a node runs an earlier release."),
+            .fails(409, "Nobody else has the role `admin`."),
     );
     routes.add(
         change_password,
@@ -74,7 +74,7 @@ pub(super) fn add(routes: &mut Routes) {
                 403,
                 "The current password is wrong, or the request comes from a web page of another site.",
             )
-            .fails(409, "The request has no login, or a node runs an earlier release.")
+            .fails(409, "The request has no login.")
             .fails(412, "The administrator was changed at the same time."),
     );
 }

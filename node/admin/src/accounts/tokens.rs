@@ -38,13 +38,11 @@ pub(super) fn add(routes: &mut Routes) {
     );
     routes.add(
         create,
-        Operation::new(Method::POST, "/api/v1/tokens", ADMIN).harm(RouteHarm::None)
+        Operation::new(Method::POST, "/api/v1/tokens", ADMIN)
+            .harm(RouteHarm::None)
             .named("createToken", "Creates an API token.")
             .answers(201, "The token. Its secret is never shown again.")
-            .fails(
-                409,
-                "There is no administrator yet, there are too many tokens, or a node runs an earlier release.",
-            ),
+            .fails(409, "There is no administrator yet, or there are too many tokens."),
     );
     routes.add(
         show,

@@ -36,7 +36,7 @@ pub(super) fn add(routes: &mut Routes) {
             .description("Clients without a will go first. MQTT 5.0 clients get the reason code 0x9C.")
             .fails(400, "The body is invalid.")
             .fails(404, "No such node.")
-            .fails(409, "No other node serves clients, or some nodes run an earlier release."),
+            .fails(409, "No other node serves clients."),
     );
 }
 

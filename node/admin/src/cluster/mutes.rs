@@ -39,7 +39,7 @@ pub(super) fn add(routes: &mut Routes) {
             .harm(RouteHarm::None)
             .named("muteFinding", "Leaves the findings with a code out of the health for a while.")
             .fails(404, "There is no such code.")
-            .fails(409, "This finding cannot be muted, or a node runs an earlier release."),
+            .fails(409, "This finding cannot be muted."),
     );
     routes.add(
         unmute,
