@@ -238,7 +238,7 @@ pub enum LossCause {
     HardLimit,
     /// A disk was low. Only stored events and nodes of releases up to 0.6.0 have this cause.
     LowDisk,
-    /// The disks of a majority are about to be full, and their sessions are offline. From feature level 17 on.
+    /// The disks of a majority are about to be full, and their sessions are offline.
     DropOldest,
     /// They are beyond a limit of their integration. From feature level 18 on.
     BacklogLimit,

@@ -56,10 +56,10 @@ pub enum ShareMessageKind {
     /// To a member: the end of a QoS 2 message is recorded.
     #[prost(message, tag = "8")]
     DoneRecorded(ShareDoneRecorded),
-    /// To a member: several messages. From feature level 16.
+    /// To a member: several messages.
     #[prost(message, tag = "10")]
     AssignRun(ShareAssignRun),
-    /// To the dispatcher: a member has acknowledged several messages. From feature level 16.
+    /// To the dispatcher: a member has acknowledged several messages.
     #[prost(message, tag = "11")]
     DoneRun(ShareDoneRun),
 }

@@ -32,7 +32,7 @@ pub enum FeedMessageKind {
     /// The answer about logs. That about a router travels with its QoS 0 messages.
     #[prost(message, tag = "5")]
     Applied(PathMarks),
-    /// The sender is about to transfer groups that it leads. From feature level 13.
+    /// The sender is about to transfer groups that it leads.
     #[prost(message, tag = "6")]
     Pause(PauseRequest),
     /// The answer to the request with this number.

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use holdfast_log::{BootEpoch, Entry, GroupId, NodeId, Proposer, Sequence};
 use holdfast_node_base::message::{Awaits, EntryFlags, Excerpt, Record, append_dependencies, dependencies};
 
-/// Some records of one entry. From feature level 16.
+/// Some records of one entry.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct SparseExcerpt {
     /// First offset of the entry.

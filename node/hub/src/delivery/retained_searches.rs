@@ -21,7 +21,7 @@ const SLICE_MIN: usize = 32;
 /// Topics of one partition that are compared for a prefetched page.
 pub(super) const PREFETCH_LOOKED_MAX: usize = 32;
 
-/// Searches for one node. From feature level 17 on.
+/// Searches for one node.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct SurveyQuestion {
     #[prost(message, repeated, tag = "1")]

@@ -168,7 +168,7 @@ pub(crate) struct NodeStatus {
     /// Its Kafka listeners.
     #[prost(message, repeated, tag = "100")]
     pub(crate) kafka: Vec<Endpoint>,
-    /// Its last lease renewal, and those of nodes that are silent or have just connected. From feature level 17 on.
+    /// Its last lease renewal, and those of nodes that are silent or have just connected.
     #[prost(message, repeated, tag = "140")]
     pub(crate) renewals: Vec<Renewal>,
 }
@@ -263,7 +263,7 @@ pub(crate) struct NodeFigures {
     /// Whom it trusts on the link, as the JSON of the admin API. At most one item.
     #[prost(string, repeated, tag = "25")]
     pub(crate) link_trust: Vec<String>,
-    /// `None`: it has room, or refuses messages when it is full. From feature level 17 on.
+    /// `None`: it has room, or refuses messages when it is full.
     #[prost(message, optional, tag = "41")]
     pub(crate) shortage: Option<Shortage>,
 }

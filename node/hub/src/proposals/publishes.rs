@@ -29,7 +29,7 @@ pub(crate) struct FindStored {
     /// The three fields of each [`Token`], one token after the other.
     #[prost(uint64, repeated, tag = "1")]
     fields: Vec<u64>,
-    /// Topics that may have a retained message. From feature level 13 on.
+    /// Topics that may have a retained message.
     #[prost(string, repeated, tag = "2")]
     topics: Vec<String>,
 }

@@ -11,7 +11,7 @@ use crate::groups::table::Groups;
 use crate::peers::leader_queries::{LeaderQuery, QueryOrigin};
 use crate::sessions::session_questions::ask_have_left;
 
-/// Asks a session group what its sessions and shared subscriptions are owed. From feature level 14 on.
+/// Asks a session group what its sessions and shared subscriptions are owed.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct ReadClaims {
     /// The partitions that are cleaned, with their horizons.
@@ -19,7 +19,7 @@ pub(crate) struct ReadClaims {
     pub(super) below: Positions,
     #[prost(message, required, tag = "2")]
     pub(super) cursor: ClaimCursor,
-    /// Whether the claims of shared subscriptions list their members. From feature level 17 on.
+    /// Whether the claims of shared subscriptions list their members.
     #[prost(bool, tag = "3")]
     pub(super) lists_members: bool,
 }
