@@ -56,7 +56,7 @@ const FAULTS: &[(Fault, &str, u8, u64)] = &[
     (Fault::LagsTakeTurns, "order_per_connection", 1, 1),
     (Fault::Qos0Unnumbered, "order_per_connection", 1, 1),
     (Fault::WillWithoutDependencies, "order_per_connection", 3, 27),
-    (Fault::OvertakeWill, "order_per_connection", 3, 1),
+    (Fault::OvertakeWill, "order_per_connection", 3, 7),
     (Fault::MoveHeldBucket, "shared_key_order", 1, 5),
     (Fault::OpenBeforeSealed, "order_per_publisher", 1, 14),
     (Fault::WindowDropsSealed, "qos2_once", 1, 25),
