@@ -129,6 +129,12 @@ groups:
         annotations:
           summary: "clients of {{ $labels.instance }} wait {{ $value | humanizeDuration }} for a {{ $labels.kind }}"
           description: "`holdfast status` says whether CPU time, a disk or a link is scarce."
+      - alert: HoldfastSeparateClusters
+        expr: max by (job, namespace, service, cluster) (holdfast_findings{code="separate_clusters"}) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "nodes with the same seed have bootstrapped separate clusters"
+          description: "Their clients do not get each other's messages. `holdfast status` says what to do."
       - alert: HoldfastMemoryLow
         expr: holdfast_memory_low == 1
         labels: {severity: critical}

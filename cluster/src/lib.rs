@@ -12,6 +12,7 @@ mod start_counter;
 mod identity;
 pub mod shape;
 pub mod files;
+pub mod names;
 pub mod time;
 
 pub use identity::SETTING_ASIDE;

@@ -10,7 +10,7 @@ use super::message::Status;
 use super::{
     Answer, DirectoryState, Effect, Founding, FoundingError, Input, Now, Question, Setup, WaitReason,
 };
-use crate::link::{Frame, Incoming, Link, Reply};
+use crate::link::{Frame, Incoming, Link, Reply, SharedName};
 use crate::{ClusterRecord, IdentityError};
 
 /// The founding of one node, with its data directory.
@@ -108,7 +108,9 @@ impl Driver {
                 Incoming::Ask { frame: Frame::App(question), reply, .. } => {
                     self.on_question(now, &question, AnswerTarget::Reply(reply));
                 }
-                Incoming::Answer { token, answer } => self.on_answer(now, token, answer),
+                Incoming::Answer { token, answer, shared_name } => {
+                    self.on_answer(now, token, answer, shared_name)
+                }
                 Incoming::Ask { .. }
                 | Incoming::Frame { .. }
                 | Incoming::Up { .. }
@@ -143,8 +145,19 @@ impl Driver {
         Some(self.ticket)
     }
 
-    fn on_answer(&mut self, now: Now, token: u64, answer: Result<Frame, String>) {
+    fn on_answer(
+        &mut self,
+        now: Now,
+        token: u64,
+        answer: Result<Frame, String>,
+        shared_name: Option<SharedName>,
+    ) {
         let Some(seed) = self.pending_questions.remove(&token) else { return };
+        // With other seeds, their promises keep a silent machine from founding a second cluster.
+        let is_only_seed = self.founding.setup.config.seeds.len() == 1;
+        if let Some(name) = shared_name.filter(|name| name.has_several_nodes || is_only_seed) {
+            return self.handle(now, Input::SharedName { seed, name });
+        }
         let input = match answer {
             Ok(Frame::App(bytes)) => match Answer::decode(&bytes) {
                 Ok(answer) => Input::Answer { seed, answer },

@@ -1,6 +1,7 @@
 //! Errors of the founding, and what it waits for.
 
 use std::fmt;
+use std::net::SocketAddr;
 
 use super::Difference;
 
@@ -30,6 +31,14 @@ pub enum FoundingError {
     SameNode {
         /// The two seeds.
         seeds: [String; 2],
+    },
+    /// A seed is the name of several nodes. Each would take it for its own, and found a cluster.
+    #[error("the seed {seed} reaches several nodes; {}", one_seed_for_each(.addresses))]
+    SeveralNodes {
+        /// The seed.
+        seed: String,
+        /// An address of each of its machines.
+        addresses: Vec<SocketAddr>,
     },
     /// The list of seeds is empty or too long.
     #[error("the seed list has {found} entries; 1 to {} are allowed", super::SEEDS_MAX)]
@@ -71,6 +80,13 @@ fn list(differences: &[Difference]) -> String {
     differences.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
 }
 
+fn one_seed_for_each(addresses: &[SocketAddr]) -> String {
+    let seeds = addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+    format!(
+        "a seed is one node, so to bootstrap a cluster, replace it in --seeds by a name for each node, or by {seeds}"
+    )
+}
+
 /// Reason why the founding waits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WaitReason {
@@ -102,6 +118,13 @@ pub enum WaitReason {
     },
     /// This node is not in the seed list, and no seed belongs to a cluster.
     NotASeed,
+    /// A seed is the name of several machines. This node can only join a cluster through it.
+    SharedName {
+        /// The seed.
+        seed: String,
+        /// An address of each of its machines.
+        addresses: Vec<SocketAddr>,
+    },
     /// A seed has promised to a node that no longer exists. No node may make a new proposal, because the old one
     /// may have been decided.
     Stranded {
@@ -150,6 +173,11 @@ impl fmt::Display for WaitReason {
             }
             Self::NotASeed => f.write_str(
                 "this node is not in the seed list, and no seed belongs to a cluster that it could join",
+            ),
+            Self::SharedName { seed, addresses } => write!(
+                f,
+                "the seed {seed} names several machines, and none has answered with a cluster that this node could join; {}",
+                one_seed_for_each(addresses)
             ),
             Self::Stranded { seed, proposer } => write!(
                 f,

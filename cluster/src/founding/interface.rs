@@ -2,6 +2,7 @@
 
 use super::{Answer, FoundingConfig, FoundingError, FoundingRecord, Question, WaitReason};
 use crate::ClusterRecord;
+use crate::link::SharedName;
 
 /// Clock readings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -43,6 +44,13 @@ pub enum Input {
         seed: String,
         /// Short reason.
         reason: String,
+    },
+    /// A question has shown that a seed does not stand for one node. Its answer does not count.
+    SharedName {
+        /// Address of the seed.
+        seed: String,
+        /// Who has that name.
+        name: SharedName,
     },
     /// Another node has asked a question.
     Question {

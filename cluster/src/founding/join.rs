@@ -243,7 +243,7 @@ impl JoinClient {
         let mut incoming = Vec::new();
         link.take(&mut incoming);
         for one in incoming {
-            let Incoming::Answer { token, answer } = one else { continue };
+            let Incoming::Answer { token, answer, .. } = one else { continue };
             if let Some(grant) = self.on_answer(token, answer)? {
                 return self.write_identity(grant).map(Some);
             }

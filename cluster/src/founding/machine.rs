@@ -7,6 +7,7 @@ use super::{
     Answer, Effect, FoundingError, FoundingRecord, Input, Now, Promise, Proposal, Question, SEEDS_MAX,
 };
 use super::{DirectoryState, Setup};
+use crate::link::SharedName;
 
 /// Shortest interval between two repetitions of a question to a seed, in milliseconds.
 pub(crate) const ASK_INTERVAL_MS: u64 = 500;
@@ -38,6 +39,8 @@ pub struct Founding {
     /// conflict but not confirm a seed: only an answer proves which node is behind an address.
     pub(super) unverified: BTreeMap<String, Status>,
     pub(super) failures: BTreeMap<String, String>,
+    /// Seeds that did not stand for one node when they were last asked.
+    pub(super) shared_names: BTreeMap<String, SharedName>,
     pub(super) skew_reported: Vec<String>,
     pub(super) ids_drawn: u64,
     next_ask_ms: u64,
@@ -71,6 +74,7 @@ impl Founding {
             answers: BTreeMap::new(),
             unverified: BTreeMap::new(),
             failures: BTreeMap::new(),
+            shared_names: BTreeMap::new(),
             skew_reported: Vec::new(),
             ids_drawn: 0,
             next_ask_ms: 0,
@@ -92,7 +96,12 @@ impl Founding {
             Input::Tick => self.on_tick(now, effects),
             Input::Answer { seed, answer } => self.on_answer(now, seed, answer.status, effects),
             Input::Failed { seed, reason } => {
+                self.shared_names.remove(&seed);
                 self.failures.insert(seed, reason);
+            }
+            Input::SharedName { seed, name } => {
+                self.answers.remove(&seed);
+                self.shared_names.insert(seed, name);
             }
             Input::Question { ticket, question } => {
                 self.on_question(now, ticket, &question.status, effects);
@@ -103,6 +112,9 @@ impl Founding {
     fn on_tick(&mut self, now: Now, effects: &mut Vec<Effect>) {
         if self.is_settled() {
             return;
+        }
+        if let Some(error) = self.find_seed_of_several_nodes() {
+            return self.fail(error, effects);
         }
         self.advance(now, effects);
         if self.is_settled() || matches!(self.state, State::Failed) {
@@ -123,6 +135,7 @@ impl Founding {
             return;
         }
         self.failures.remove(&seed);
+        self.shared_names.remove(&seed);
         self.unverified.remove(&seed);
         if status.nonce == self.setup.nonce {
             match &self.own_seed {

@@ -59,7 +59,7 @@ impl SeedCheck {
                         reply.send(Frame::App(answer));
                     }
                 }
-                Incoming::Answer { token, answer } => self.receive_answer(now, token, answer)?,
+                Incoming::Answer { token, answer, .. } => self.receive_answer(now, token, answer)?,
                 _ => {}
             }
         }

@@ -1,6 +1,7 @@
 //! Single steps of the founding state machine, and the files that it leaves.
 
 use super::*;
+use crate::link::SharedName;
 use crate::{ClusterRecord, Identity, IdentityError};
 
 const A: &str = "10.0.0.9:7883";
@@ -118,6 +119,33 @@ fn two_founders_with_different_settings_both_stop_whichever_answers_first() {
     assert!(asked, "the other node is asked before this one ends: {effects:?}");
     let error = fatal(&recognize(&mut b, B)).expect("an error");
     assert!(error.contains("--partitions (12 here, 16 there)"), "{error}");
+}
+
+/// Tells the node that two blank nodes have the name `kelp:7883`, and lets time pass.
+fn find_shared_name(node: &mut Founding, has_local_node: bool) -> Vec<Effect> {
+    let addresses = vec![A.parse().unwrap(), B.parse().unwrap()];
+    let name = SharedName { addresses, has_several_nodes: true, has_local_node };
+    handle(node, at(0), Input::SharedName { seed: "kelp:7883".to_owned(), name });
+    handle(node, at(0), Input::Tick)
+}
+
+#[test]
+fn a_seed_of_several_nodes_stops_a_founder_only_when_no_seed_has_a_cluster() {
+    let list = config(&["kelp:7883", C]);
+    let mut a = blank(A, list.clone(), None);
+    assert_eq!(fatal(&find_shared_name(&mut a, true)), None, "the other seed may have a cluster");
+    ask(&mut a, C, &mut blank(C, list, None), at(0));
+    let error = fatal(&handle(&mut a, at(1), Input::Tick)).expect("an error");
+    assert!(error.starts_with("the seed kelp:7883 reaches several nodes"), "{error}");
+    assert!(error.ends_with(&format!("{A},{B}")), "{error}");
+}
+
+#[test]
+fn a_node_that_is_no_seed_waits_for_the_nodes_of_a_shared_name() {
+    let mut c = blank(C, config(&["kelp:7883"]), None);
+    assert_eq!(fatal(&find_shared_name(&mut c, false)), None);
+    let reason = waiting(&handle(&mut c, at(machine::REPORT_INTERVAL_MS), Input::Tick)).expect("a reason");
+    assert!(reason.starts_with("the seed kelp:7883 names several machines"), "{reason}");
 }
 
 #[test]

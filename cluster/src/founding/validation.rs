@@ -32,7 +32,23 @@ impl Founding {
         Some(FoundingError::NumberTaken { number, nodes: [here, seed.to_owned()] })
     }
 
+    /// The error if this node would found a cluster, but a seed reaches several nodes. `None` while it may still join one: it is
+    /// no seed, or a seed has not answered.
+    pub(super) fn find_seed_of_several_nodes(&self) -> Option<FoundingError> {
+        let (seed, name) = self.shared_names.iter().find(|(_, name)| name.has_several_nodes)?;
+        let is_seed = self.own_seed.is_some() || self.shared_names.values().any(|name| name.has_local_node);
+        let has_answered =
+            |seed: &String| self.answers.contains_key(seed) || self.shared_names.contains_key(seed);
+        let would_found =
+            matches!(self.state, State::Blank) && is_seed && self.other_seeds().all(has_answered);
+        would_found
+            .then(|| FoundingError::SeveralNodes { seed: seed.clone(), addresses: name.addresses.clone() })
+    }
+
     pub(super) fn wait_reason(&self) -> WaitReason {
+        if let Some((seed, name)) = self.shared_names.first_key_value() {
+            return WaitReason::SharedName { seed: seed.clone(), addresses: name.addresses.clone() };
+        }
         let reason = |seed: &String| self.failures.get(seed).cloned();
         let with_reason = |seed: &String| (seed.clone(), reason(seed));
         let missing = self.other_seeds().filter(|seed| !self.answers.contains_key(*seed));

@@ -9,12 +9,13 @@ use tracing::info;
 use super::close_code::CloseCode;
 use super::connection::{self, ANSWER_TIMEOUT, PeerConnection};
 use super::frame::Frame;
-use super::handshake::{IdentifiedConnection, dial, dial_peer};
+use super::handshake::{IdentifiedConnection, dial_peer};
 use super::hello::Purpose;
 use super::net::Incoming;
 use super::peer::PeerState;
 use super::shared::Shared;
 use super::stream::{ConnectionFailure, FrameReader};
+use super::survey::dial_for_question;
 
 /// Shortest and longest pause between two attempts. The longest is a few election timeouts, because an election
 /// may depend on the connection.
@@ -66,7 +67,7 @@ async fn connect(shared: &Arc<Shared>, peer: &Arc<PeerState>) -> Result<(), Conn
 }
 
 /// Asks the node with the lower id to dial, and sends it the current start number.
-async fn request_dial_back(shared: &Shared, peer: &PeerState) -> Result<(), ConnectionFailure> {
+async fn request_dial_back(shared: &Arc<Shared>, peer: &PeerState) -> Result<(), ConnectionFailure> {
     let identified = dial_peer(shared, peer, Purpose::DialBack).await?;
     peer.will_dial_back();
     CloseCode::Done.close(&identified.connection);
@@ -95,27 +96,35 @@ pub(super) fn start(
 
 /// Asks the node at `address`. The answer or the failure goes to the inbox.
 pub(super) async fn ask(shared: Arc<Shared>, address: String, question: Frame, token: u64) {
-    let asked = async {
-        let identified = dial(&shared, &address, Purpose::Ask, None).await?;
-        let IdentifiedConnection { connection, mut send, mut reader, .. } = identified;
-        send.write_all(&question.encode()?).await?;
-        let answered = read_answer(&mut reader).await;
-        match &answered {
-            Err(ConnectionFailure::Rejected(code)) => code.close(&connection),
-            _ => CloseCode::Done.close(&connection),
+    let silent = |_| Err(ConnectionFailure::Lost("no answer".to_owned()));
+    let (asked, shared_name) = match dial_for_question(&shared, &address).await {
+        Ok((identified, shared_name)) => {
+            let answered = timeout(ANSWER_TIMEOUT, send_question(identified, question)).await;
+            (answered.unwrap_or_else(silent), shared_name)
         }
-        answered
+        Err(failure) => (Err(failure), None),
     };
-    let asked = timeout(ANSWER_TIMEOUT, asked)
-        .await
-        .unwrap_or_else(|_| Err(ConnectionFailure::Lost("no answer".to_owned())));
     match &asked {
         Ok(_) => shared.clear_warnings(&address),
         Err(failure) => dial_failed(&shared, &address, failure),
     }
     let answer = asked.map_err(|failure| shared.trust.explain(&failure));
     shared.open_questions().remove(&token);
-    shared.inbox.push(Incoming::Answer { token, answer }, 64);
+    shared.inbox.push(Incoming::Answer { token, answer, shared_name }, 64);
+}
+
+async fn send_question(
+    identified: IdentifiedConnection,
+    question: Frame,
+) -> Result<Frame, ConnectionFailure> {
+    let IdentifiedConnection { connection, mut send, mut reader, .. } = identified;
+    send.write_all(&question.encode()?).await?;
+    let answered = read_answer(&mut reader).await;
+    match &answered {
+        Err(ConnectionFailure::Rejected(code)) => code.close(&connection),
+        _ => CloseCode::Done.close(&connection),
+    }
+    answered
 }
 
 async fn read_answer(reader: &mut FrameReader) -> Result<Frame, ConnectionFailure> {

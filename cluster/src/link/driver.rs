@@ -152,6 +152,7 @@ async fn serve(shared: &Arc<Shared>, mut identified: IdentifiedConnection) -> Re
         Purpose::DialBack | Purpose::Ask => {
             peer.check_duplicate(&identified.hello, source).await?;
             peer.end_earlier_start(&identified.hello, &shared.inbox)?;
+            peer.seen_at(source);
             peer.learn_address(address);
             identified.reply_hello(shared).await?;
             let _closed = timeout(ANSWER_TIMEOUT, identified.connection.closed()).await;

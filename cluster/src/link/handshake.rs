@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_log::NodeId;
-use tokio::time::timeout;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
 
-use super::addresses::is_own_host_name;
+use super::addresses::{canonical, is_own_host_name, with_last_seen};
 use super::close_code::CloseCode;
 use super::congestion::LinkControllers;
 use super::frame;
@@ -16,10 +17,15 @@ use super::peer::PeerState;
 use super::shared::Shared;
 use super::stream::{ConnectionFailure, FrameReader};
 use super::tls::Certificates;
+use crate::names::SLOW_AFTER;
 
 /// Time limit for the TLS handshake, and for the hello after it. Both take a few round trips, so after this time
 /// it is better to dial again.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Wait for the look-up of a peer's name before its last address is dialed. The look-up goes on, for the next attempt.
+const LOOKUP_WAIT: Duration = SLOW_AFTER.saturating_mul(2);
+/// Time after which the next address of a node is dialed too.
+const ATTEMPT_DELAY: Duration = Duration::from_millis(500);
 const KEEP_ALIVE: Duration = Duration::from_secs(2);
 /// Time without packets after which a connection is lost. It exceeds three elections, so that a stall does not
 /// cost a new handshake.
@@ -51,66 +57,107 @@ pub(super) struct IdentifiedConnection {
     pub reader: FrameReader,
 }
 
-/// Dials a peer at its current address. After a failure the next attempt uses its other address.
+/// Dials a peer at its current address, and where it was last seen. After a failure the next attempt uses its other address.
 pub(super) async fn dial_peer(
-    shared: &Shared,
+    shared: &Arc<Shared>,
     peer: &PeerState,
     purpose: Purpose,
 ) -> Result<IdentifiedConnection, ConnectionFailure> {
     let address = peer.address();
-    let dialed = dial(shared, &address, purpose, Some(peer.node)).await;
-    match &dialed {
-        Ok(_) => peer.addresses().learn(address),
-        Err(_) => peer.addresses().attempt_failed(&address),
-    }
-    dialed
-}
-
-/// Dials `address` (`HOST:PORT`) and exchanges the hello. Fails if another node than `expected` answers. Tries all
-/// addresses of a host name in turn.
-pub(super) async fn dial(
-    shared: &Shared,
-    address: &str,
-    purpose: Purpose,
-    expected: Option<NodeId>,
-) -> Result<IdentifiedConnection, ConnectionFailure> {
-    let mut failed = ConnectionFailure::Lost("the host name has no reachable address".to_owned());
-    for address in resolve(shared, address).await? {
-        match dial_at(shared, address, purpose, expected).await {
-            Ok(identified) => return Ok(identified),
-            Err(failure) => failed = failure,
+    let slow = |_| Err(ConnectionFailure::Lost("the name server has not answered yet".to_owned()));
+    let resolved = timeout(LOOKUP_WAIT, resolve(shared, &address)).await.unwrap_or_else(slow);
+    let named = resolved.as_deref().unwrap_or_default();
+    match dial_first(shared, &with_last_seen(named, peer.last_seen()), purpose, Some(peer.node)).await {
+        Ok(identified) => {
+            if named.contains(&canonical(identified.connection.remote_address())) {
+                peer.addresses().learn(address);
+            }
+            Ok(identified)
+        }
+        Err(mut failures) => {
+            peer.addresses().attempt_failed(&address);
+            // Any other machine may have the peer's former address by now.
+            failures.retain(|(target, _)| named.contains(target));
+            Err(resolved.err().unwrap_or_else(|| most_telling(failures)))
         }
     }
-    Err(failed)
+}
+
+/// Dials `address` (`HOST:PORT`), and exchanges the hello with the first node that answers.
+pub(super) async fn dial(
+    shared: &Arc<Shared>,
+    address: &str,
+    purpose: Purpose,
+) -> Result<IdentifiedConnection, ConnectionFailure> {
+    dial_first(shared, &resolve(shared, address).await?, purpose, None).await.map_err(most_telling)
+}
+
+/// Dials one socket address, and exchanges the hello with whoever answers.
+pub(super) async fn dial_at(
+    shared: &Shared,
+    address: SocketAddr,
+    purpose: Purpose,
+) -> Result<IdentifiedConnection, ConnectionFailure> {
+    exchange_hello(shared, connect(shared, address).await?, purpose, None).await
 }
 
 /// Resolves `address` to the socket addresses that this link's socket can reach.
-async fn resolve(shared: &Shared, address: &str) -> Result<Vec<SocketAddr>, ConnectionFailure> {
+pub(super) async fn resolve(shared: &Shared, address: &str) -> Result<Vec<SocketAddr>, ConnectionFailure> {
     if let Ok(address) = address.parse() {
         return Ok(vec![address]);
     }
-    let looked_up = timeout(HANDSHAKE_TIMEOUT, tokio::net::lookup_host(address)).await;
-    let found = looked_up
-        .map_err(|_| ConnectionFailure::Lost("timed out while resolving the host name".to_owned()))?;
+    let found = shared.resolver.resolve_address(address).await;
     let found =
         found.map_err(|error| ConnectionFailure::Lost(format!("cannot resolve the host name: {error}")))?;
     let bound = shared.endpoint.local_addr()?;
-    let reachable = found.filter(|address| address.is_ipv4() || bound.is_ipv6());
-    let mut targets: Vec<SocketAddr> =
-        reachable.map(|found| if is_own_host_name(address, found, bound) { bound } else { found }).collect();
-    // With a link key a peer listens by default on IPv4, and seldom on IPv6 too. Each silent address costs a timeout.
+    let mut targets = Vec::new();
+    for found in found.into_iter().filter(|found| found.is_ipv4() || bound.is_ipv6()) {
+        let target = if is_own_host_name(address, found, bound) { bound } else { found };
+        if !targets.contains(&target) {
+            targets.push(target);
+        }
+    }
+    // With a link key a peer listens by default on IPv4, and seldom on IPv6 too. Each silent address costs a delay.
     if bound.ip().is_unspecified() && matches!(shared.trust.certificates, Certificates::Key(_)) {
         targets.sort_by_key(SocketAddr::is_ipv6);
     }
     Ok(targets)
 }
 
-async fn dial_at(
-    shared: &Shared,
-    address: SocketAddr,
+/// The failure to report for all addresses of a name. A refusal tells more than silence.
+pub(super) fn most_telling(failures: Vec<(SocketAddr, ConnectionFailure)>) -> ConnectionFailure {
+    let failure = failures.into_iter().map(|(_, failure)| failure).min_by_key(ConnectionFailure::is_lost);
+    failure.unwrap_or_else(|| ConnectionFailure::Lost("the host name has no reachable address".to_owned()))
+}
+
+/// Dials `targets` one after the other, without waiting for silent ones, until the `expected` node answers. RFC 8305, 5.
+///
+/// Only one hello is sent at a time, because a second main connection would replace the first.
+async fn dial_first(
+    shared: &Arc<Shared>,
+    targets: &[SocketAddr],
     purpose: Purpose,
     expected: Option<NodeId>,
-) -> Result<IdentifiedConnection, ConnectionFailure> {
+) -> Result<IdentifiedConnection, Vec<(SocketAddr, ConnectionFailure)>> {
+    let mut attempts = JoinSet::new();
+    for (rank, &target) in (0_u32..).zip(targets) {
+        let shared = shared.clone();
+        attempts.spawn(async move {
+            sleep(ATTEMPT_DELAY * rank).await;
+            (target, connect(&shared, target).await)
+        });
+    }
+    let mut failures = Vec::new();
+    while let Some(Ok((target, connected))) = attempts.join_next().await {
+        match async { exchange_hello(shared, connected?, purpose, expected).await }.await {
+            Ok(identified) => return Ok(identified),
+            Err(failure) => failures.push((target, failure)),
+        }
+    }
+    Err(failures)
+}
+
+async fn connect(shared: &Shared, address: SocketAddr) -> Result<quinn::Connection, ConnectionFailure> {
     shared
         .trust
         .certificates
@@ -120,7 +167,15 @@ async fn dial_at(
     config.transport_config(transport_config());
     let connecting = shared.endpoint.connect_with(config, address, "holdfast")?;
     let silent = |_| ConnectionFailure::Lost("no answer".to_owned());
-    let connection = timeout(HANDSHAKE_TIMEOUT, connecting).await.map_err(silent)??;
+    Ok(timeout(HANDSHAKE_TIMEOUT, connecting).await.map_err(silent)??)
+}
+
+async fn exchange_hello(
+    shared: &Shared,
+    connection: quinn::Connection,
+    purpose: Purpose,
+    expected: Option<NodeId>,
+) -> Result<IdentifiedConnection, ConnectionFailure> {
     let greeting = send_hello(shared, connection.clone(), purpose, expected);
     close_on_failure(&connection, timeout(HANDSHAKE_TIMEOUT, greeting).await)
 }

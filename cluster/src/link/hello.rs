@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use holdfast_log::NodeId;
 
+use super::addresses::canonical;
 use super::close_code::CloseCode;
 
 /// Oldest and newest protocol version of this program. Releases from 0.2.0 to 0.6.0 all speak version 2, so the hub allows it only
@@ -126,13 +127,11 @@ impl Hello {
     /// The address at which to dial the sender. If it does not know one, that is the `source` of its packets.
     pub(super) fn dial_address(&self, source: SocketAddr) -> String {
         let is_wildcard = self.address.parse::<SocketAddr>().is_ok_and(|bound| bound.ip().is_unspecified());
-        // A socket for both families shows an IPv4 sender as IPv6, which other nodes may not be able to dial.
-        let source = if source.ip().to_canonical().is_ipv4() {
-            (source.ip().to_canonical(), source.port()).into()
+        if is_wildcard || self.address.is_empty() {
+            canonical(source).to_string()
         } else {
-            source
-        };
-        if is_wildcard || self.address.is_empty() { source.to_string() } else { self.address.clone() }
+            self.address.clone()
+        }
     }
 
     /// Checks whether the sender may talk to this node.

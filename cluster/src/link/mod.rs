@@ -9,13 +9,13 @@
 mod driver;
 mod discovery;
 mod dialer;
+mod survey;
 mod connection;
 mod handshake;
 mod shared;
 mod trust;
 mod stream;
 mod peer;
-mod addresses;
 mod congestion;
 mod queue;
 mod inbox;
@@ -24,6 +24,7 @@ mod verifiers;
 pub mod key;
 pub mod cert;
 mod hello;
+mod addresses;
 mod net;
 mod lane;
 mod frame;
@@ -39,7 +40,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_log::NodeId;
 use tokio::runtime;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tracing::{error, warn};
 
 use self::inbox::Inbox;
@@ -47,7 +48,9 @@ use self::peer::PeerState;
 use self::shared::{PeerTask, Shared};
 use self::trust::Trust;
 
-pub use addresses::{is_loopback_address, is_own_host_name};
+pub use addresses::{
+    SharedName, is_interface, is_loopback_address, is_own_host_name, only_source, source_address,
+};
 pub use close_code::CloseCode;
 pub use frame::{EntryPosition, FRAME_BYTES_MAX, Frame, FrameError, Proposed};
 pub use hello::{LocalNode, PROTOCOLS};
@@ -55,6 +58,7 @@ pub use inbox::Wake;
 pub use lane::{Lane, QUEUE_NAMES, QUEUES};
 pub use net::TrustReport;
 pub use net::{Incoming, Net, Peer, PeerFigures, Reply, SendError, SingleNodeNet};
+pub use survey::OtherClusters;
 pub use tls::{CertFiles, Certificates, TlsError};
 
 /// Default interval between two checks for changed certificate files.
@@ -161,12 +165,29 @@ impl Link {
         self.runtime.spawn(discovery::search_peers(self.shared.clone(), seeds));
     }
 
+    /// From now on, the address of this node follows that of its machine, if the link listens on all interfaces.
+    pub fn follow_own_address(&self) {
+        if self.address.ip().is_unspecified() {
+            self.runtime.spawn(discovery::follow_own_address(self.shared.clone()));
+        }
+    }
+
+    /// From now on, `found` has the nodes of other clusters that share the name of a seed.
+    pub fn watch_seeds(&self, seeds: Vec<String>, found: watch::Sender<OtherClusters>) {
+        self.runtime.spawn(survey::watch_seeds(self.shared.clone(), seeds, found));
+    }
+
+    /// The socket addresses of `address` (`HOST:PORT`). `None` if it cannot be resolved. Waits for the resolver.
+    pub fn resolve(&self, address: &str) -> Option<Vec<SocketAddr>> {
+        self.runtime.block_on(self.shared.resolver.resolve_address(address)).ok()
+    }
+
     /// Runs a task on the thread of the link, until the link is dropped.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.runtime.spawn(task);
     }
 
-    /// The first of `addresses` at which this link itself answers. Waits for some seconds at most.
+    /// The first of `addresses` at which this link itself answers. Waits for the resolver, and some seconds more.
     pub fn find_self(&self, addresses: Vec<String>) -> Option<String> {
         self.runtime.block_on(discovery::find_self(self.shared.clone(), addresses))
     }
@@ -250,7 +271,8 @@ impl Link {
     }
 
     /// Sends a question to the node at `address` (`HOST:PORT`), which may be this node. Returns a token.
-    /// [`Incoming::Answer`] with that token follows within seconds, also after a failure.
+    /// [`Incoming::Answer`] with that token follows within seconds of the look-up, also after a failure.
+    /// Of several nodes with that name, one that belongs to a cluster gets the question.
     pub fn ask(&self, address: String, frame: Frame) -> u64 {
         let token = self.asked.fetch_add(1, Ordering::Relaxed);
         self.shared.open_questions().insert(token, address.clone());
@@ -312,6 +334,10 @@ impl Net for Link {
 
     fn set_protocol_min(&mut self, version: u32) {
         Link::set_protocol_min(self, version);
+    }
+
+    fn moved_to(&self) -> Option<String> {
+        self.shared.moved_to().clone()
     }
 
     fn bulk_senders(&self) -> Vec<NodeId> {

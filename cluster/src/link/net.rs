@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use holdfast_log::NodeId;
 
+use super::addresses::SharedName;
 use super::frame::Frame;
 use super::lane::{Lane, QUEUES};
 
@@ -55,6 +56,8 @@ pub enum Incoming {
         token: u64,
         /// The answer, or a short reason why there is none.
         answer: Result<Frame, String>,
+        /// Who has the name that was asked, if it does not stand for one node.
+        shared_name: Option<SharedName>,
     },
 }
 
@@ -168,6 +171,11 @@ pub trait Net {
     /// A simulation turns it off, so that a planted loss of writes reaches its checker.
     fn checks_lineage(&self, _node: NodeId) -> bool {
         false
+    }
+
+    /// The address of this node, if it is no longer the one that it had at its start.
+    fn moved_to(&self) -> Option<String> {
+        None
     }
 
     /// The nodes of which a frame of the bulk lane has arrived in part. Their answers are slow, not lost.

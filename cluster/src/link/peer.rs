@@ -12,7 +12,7 @@ use holdfast_log::NodeId;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-use super::addresses::PeerAddresses;
+use super::addresses::{PeerAddresses, canonical};
 use super::close_code::CloseCode;
 use super::congestion::saturated_time;
 use super::frame::Frame;
@@ -50,6 +50,8 @@ struct PeerStatus {
     bulk: Option<quinn::Connection>,
     /// Sum over the connections that have ended.
     ended: PathCounters,
+    /// Where the peer was last seen outside the main connection, or else where that has ended.
+    seen_at: Option<SocketAddr>,
     generations: u64,
     removed: bool,
     /// Whether a hello of the peer has arrived.
@@ -135,6 +137,17 @@ impl PeerState {
         }
     }
 
+    /// Notes that an authenticated hello of the peer has come from `source`.
+    pub(super) fn seen_at(&self, source: SocketAddr) {
+        self.lock().seen_at = Some(source);
+    }
+
+    /// The address from which the peer has last sent. It needs no name server, and holds if the peer has moved unawares.
+    pub(super) fn last_seen(&self) -> Option<SocketAddr> {
+        let status = self.lock();
+        status.main.as_ref().map(|main| main.connection.remote_address()).or(status.seen_at).map(canonical)
+    }
+
     /// Notes that the peer has agreed to dial back.
     pub(super) fn will_dial_back(&self) {
         self.lock().has_answered = true;
@@ -199,6 +212,7 @@ impl PeerState {
             _ => self.disconnect(&mut status, CloseCode::Replaced, inbox),
         }
         status.generations += 1;
+        status.seen_at = None;
         status.refusal = None;
         status.has_answered = true;
         status.main = Some(MainConnection {
@@ -296,6 +310,7 @@ impl PeerState {
     fn disconnect(&self, status: &mut PeerStatus, code: CloseCode, inbox: &Inbox) {
         let Some(main) = status.main.take() else { return };
         status.ended = status.ended.add(&main.connection);
+        status.seen_at.get_or_insert(main.connection.remote_address());
         status.replace_bulk(None);
         self.generation.store(0, Ordering::Release);
         code.close(&main.connection);

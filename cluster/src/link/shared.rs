@@ -1,6 +1,7 @@
 //! State that the tasks of a link share with its handle.
 
 use std::collections::{HashMap, HashSet};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use holdfast_log::NodeId;
@@ -14,6 +15,7 @@ use super::inbox::Inbox;
 use super::net::Peer;
 use super::peer::PeerState;
 use super::trust::Trust;
+use crate::names::Resolver;
 
 /// Maximum number of connections that are in the handshake or ask a question. More are refused before any
 /// cryptography.
@@ -29,7 +31,10 @@ pub(super) struct Shared {
     /// Notified when frames were queued without a wake-up of their writers.
     pub flush: Notify,
     pub handshakes: Arc<Semaphore>,
+    pub resolver: Resolver,
     local_node: Mutex<LocalNode>,
+    /// The address of this node, if its machine has lost the one that it had at the start.
+    moved_to: Mutex<Option<String>>,
     peers: Mutex<HashMap<NodeId, PeerTask>>,
     /// The peers of which a frame of the bulk lane has arrived in part.
     bulk_senders: Mutex<Vec<NodeId>>,
@@ -57,7 +62,9 @@ impl Shared {
             inbox,
             flush: Notify::new(),
             handshakes: Arc::new(Semaphore::new(HANDSHAKES_MAX)),
+            resolver: Resolver::default(),
             local_node: Mutex::new(local_node),
+            moved_to: Mutex::default(),
             peers: Mutex::default(),
             bulk_senders: Mutex::default(),
             open_questions: Mutex::default(),
@@ -83,6 +90,10 @@ impl Shared {
         lock(&self.local_node).address = address;
     }
 
+    pub(super) fn moved_to(&self) -> MutexGuard<'_, Option<String>> {
+        lock(&self.moved_to)
+    }
+
     /// Refuses the nodes that speak only older versions from now on, and closes their connections.
     pub(super) fn set_protocol_min(&self, version: u32) {
         if std::mem::replace(&mut lock(&self.local_node).protocol_min, version) < version {
@@ -100,6 +111,12 @@ impl Shared {
 
     pub(super) fn open_questions(&self) -> MutexGuard<'_, HashMap<u64, String>> {
         lock(&self.open_questions)
+    }
+
+    /// Whether a main connection leads to `address`.
+    pub(super) fn is_connected_at(&self, address: SocketAddr) -> bool {
+        let is_there = |peer: &PeerState| peer.generation().is_some() && peer.last_seen() == Some(address);
+        self.peers().values().any(|peer| is_there(&peer.state))
     }
 
     pub(super) fn peer(&self, node: NodeId) -> Option<Arc<PeerState>> {

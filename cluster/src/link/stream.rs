@@ -33,6 +33,13 @@ pub(super) enum Refuser {
     Peer,
 }
 
+impl ConnectionFailure {
+    /// Whether neither end has refused the other.
+    pub(super) fn is_lost(&self) -> bool {
+        matches!(self, Self::Lost(_))
+    }
+}
+
 impl fmt::Display for ConnectionFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -167,6 +167,10 @@ impl Net for CheckedNet {
         self.net.set_protocol_min(version);
     }
 
+    fn moved_to(&self) -> Option<String> {
+        self.net.moved_to()
+    }
+
     fn bulk_senders(&self) -> Vec<NodeId> {
         self.net.bulk_senders()
     }

@@ -59,6 +59,8 @@ finding_codes! {
         "A majority of the nodes with a replica must run and reach each other.";
     Reshaping = "reshaping", Bad, Threat, [],
         "The nodes restart for it. It ends by itself while each group has a majority of its nodes.";
+    SeparateClusters = "separate_clusters", Bad, Threat, [],
+        "Their clients do not get each other's messages. Keep one cluster: stop all nodes of the others, run `holdfast set-aside` on each, and start them again.";
     DiskFull = "disk_full", Bad, Threat, [],
         "Free space on its disk, or remove absent sessions that hold messages back.";
     MemoryLow = "memory_low", Bad, Threat, [],

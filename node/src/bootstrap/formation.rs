@@ -23,6 +23,7 @@ use holdfast_node_channel::query::Query;
 use holdfast_node_channel::{Mailbox, Request};
 use holdfast_node_config::Config;
 use holdfast_node_hub::NonMemberAnswer;
+use tokio::sync::watch;
 
 use super::own_address::{self, HeldLink};
 use super::{NodeError, link_certificates};
@@ -117,6 +118,10 @@ impl Net for SharedLink {
         self.0.set_protocol_min(version);
     }
 
+    fn moved_to(&self) -> Option<String> {
+        self.0.moved_to()
+    }
+
     fn bulk_senders(&self) -> Vec<NodeId> {
         self.0.bulk_senders()
     }
@@ -136,6 +141,8 @@ pub(super) struct FormationContext<'a> {
     pub(super) clock: &'a Arc<dyn Clock>,
     pub(super) inbox: &'a Arc<Mailbox<Request>>,
     pub(super) stopping: &'a AtomicBool,
+    /// Gets the nodes of other clusters that share the name of a seed.
+    pub(super) other_clusters: watch::Sender<link::OtherClusters>,
 }
 
 impl FormationContext<'_> {
@@ -398,10 +405,14 @@ impl FormationContext<'_> {
             None if seeds.is_empty() => {}
             None => tracing::warn!("no seed leads to this node; set its address in cluster.advertise"),
         }
+        if self.config.cluster.advertise.is_none() {
+            link.follow_own_address();
+        }
         link.set_peers(others(record));
         if !seeds.is_empty() {
             link.identify(record.identity.cluster_id.clone(), NodeId::new(record.identity.node_id));
             link.search_at(seeds.clone());
+            link.watch_seeds(seeds.clone(), self.other_clusters.clone());
         }
         found.or_else(|| Some(record.own_member().address).filter(|listed| !listed.is_empty()))
     }

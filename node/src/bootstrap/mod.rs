@@ -368,21 +368,21 @@ impl Node {
             removals: holdfast_node_admin::Removals::default(),
         };
         let starting = StartWatchdog::start(config, &setup.monitor.stall, &failed)?;
+        let other_clusters = setup.monitor.other_clusters.clone();
         // Opened first: operators may ask why there is no cluster yet.
         let admin = admin::open(http, setup).map_err(NodeError::Thread)?;
         let config = &disk_size::fit(config);
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::off_by(config.pretence.clock_ms));
-        let seed = seed();
         let held = socket.try_clone().ok();
-        let formation = FormationContext { config, clock: &clock, inbox: &inbox, stopping };
-        let membership = formation.join_or_found(socket, seed)?;
+        let formation = FormationContext { config, clock: &clock, inbox: &inbox, stopping, other_clusters };
+        let membership = formation.join_or_found(socket, seed())?;
         let _socket = held.filter(|_| membership.link.is_none());
         let mut foreign_check = ForeignClusterCheck::new(&membership, config, &clock);
         let channels =
             NodeChannels::new(config, clock, (inbox, history), Arc::clone(&reserved.transports), hooks);
         let files = AccessFiles::read(config)?;
         let access = files.parse(config)?;
-        let resources = Resources { seed, store_files: shares.store_files, access, backup };
+        let resources = Resources { seed: seed(), store_files: shares.store_files, access, backup };
         reserved.describe(config, &membership.advertised, admin.address());
         let mut opened = channels.open(config, membership, resources)?;
         // The directory is locked now, so this is not the key of another process.

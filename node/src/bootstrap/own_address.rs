@@ -1,11 +1,12 @@
 //! The address at which the other nodes reach a node that joins, or a member that starts again and may have moved.
 
-use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::link::{Link, is_loopback_address, is_own_host_name};
+use holdfast_cluster::link::{
+    Link, is_interface, is_loopback_address, is_own_host_name, only_source, source_address,
+};
 use holdfast_cluster::{ClusterRecord, Identity};
 use holdfast_log::NodeId;
 use holdfast_node_config::Config;
@@ -20,19 +21,20 @@ pub(super) fn find(config: &Config, record: &ClusterRecord, link: &Link) -> Opti
     let bound = link.address();
     let seeds = &config.cluster.seeds;
     let listed = record.own_member().address;
-    let is_at_listed = is_local(&listed, bound);
+    let is_at_listed = is_local(&listed, link);
     if is_at_listed == Some(true) {
         return Some(listed);
     }
-    let local_seed = seeds.iter().find(|seed| is_local(seed, bound) == Some(true)).cloned();
+    let candidates = without_shared_names(seeds, link);
+    let local_seed = candidates.iter().find(|seed| is_local(seed, link) == Some(true)).cloned();
     let has_link_key = config.cluster.link_key_file.is_some();
     local_seed
         // Behind a NAT or a mapped port only a connection tells.
-        .or_else(|| wait_for_network(|| link.find_self(seeds.clone())))
+        .or_else(|| wait_for_network(|| link.find_self(candidates)))
         // The name service may be down for a moment.
         .or_else(|| (is_at_listed.is_none() && seeds.contains(&listed)).then_some(listed))
         .or_else(|| (!bound.ip().is_unspecified()).then(|| bound.to_string()))
-        .or_else(|| has_link_key.then(|| towards_seeds(seeds, bound)).flatten())
+        .or_else(|| has_link_key.then(|| towards_seeds(seeds, link)).flatten())
 }
 
 /// Finds the address with which this node joins a cluster.
@@ -51,23 +53,35 @@ pub(super) fn find_for_join(config: &Config, link: &Link) -> Result<String, Node
     if config.cluster.link_key_file.is_none() {
         return Err(unknown);
     }
+    let mut seeds = without_shared_names(&config.cluster.seeds, link);
     // On another machine a loopback address would lead to that machine.
-    let seeds: Vec<String> =
-        config.cluster.seeds.iter().filter(|seed| !is_loopback_address(seed)).cloned().collect();
-    let local: Vec<&String> = seeds.iter().filter(|seed| is_local(seed, bound) == Some(true)).collect();
+    seeds.retain(|seed| !is_loopback_address(seed));
+    let local: Vec<&String> = seeds.iter().filter(|seed| is_local(seed, link) == Some(true)).collect();
     let found = match *local {
         [seed] => Some(seed.clone()),
         [] => wait_for_network(|| link.find_self(seeds.clone()))
-            .or_else(|| towards_seeds(&config.cluster.seeds, bound)),
+            .or_else(|| towards_seeds(&config.cluster.seeds, link)),
         _ => None,
     };
     found.ok_or(unknown)
 }
 
+/// The seeds that can be the address of this node. A name that other machines have too cannot.
+fn without_shared_names(seeds: &[String], link: &Link) -> Vec<String> {
+    let is_shared = |seed: &String| {
+        let resolved = resolve(seed, link).unwrap_or_default();
+        let beyond_loopback = resolved.into_iter().filter(|address| !address.ip().is_loopback());
+        let (own, foreign): (Vec<_>, Vec<_>) = beyond_loopback.partition(|address| is_interface(*address));
+        own.iter().any(|own| foreign.iter().any(|foreign| foreign.is_ipv4() == own.is_ipv4()))
+    };
+    seeds.iter().filter(|seed| !is_shared(seed)).cloned().collect()
+}
+
 /// The address from which this machine sends to the seeds. `None` unless it is the same for all that have a route.
-fn towards_seeds(seeds: &[String], bound: SocketAddr) -> Option<String> {
+fn towards_seeds(seeds: &[String], link: &Link) -> Option<String> {
+    let bound = link.address();
     let source_for = |seed: &String| {
-        let mut resolved: Vec<SocketAddr> = wait_for_network(|| seed.to_socket_addrs()).ok()?.collect();
+        let mut resolved = resolve(seed, link)?;
         resolved.retain(|address| address.is_ipv4() || bound.is_ipv6());
         resolved.sort_by_key(SocketAddr::is_ipv6);
         resolved.into_iter().find_map(source_address)
@@ -76,29 +90,29 @@ fn towards_seeds(seeds: &[String], bound: SocketAddr) -> Option<String> {
     Some(SocketAddr::new(source, bound.port()).to_string())
 }
 
-/// The one address among `sources` that others can dial. Loopback counts only if all seeds are on this machine.
-fn only_source(mut sources: BTreeSet<IpAddr>) -> Option<IpAddr> {
-    if sources.iter().any(|source| !source.is_loopback()) {
-        sources.retain(|source| !source.is_loopback());
-    }
-    // A link-local address needs the name of an interface, which differs on each machine.
-    let is_link_local =
-        |source: &IpAddr| matches!(source, IpAddr::V6(source) if source.is_unicast_link_local());
-    sources.pop_first().filter(|source| sources.is_empty() && !is_link_local(source))
+/// Whether `address` names the socket of the link. `None` if it cannot be resolved. Sends nothing to it.
+fn is_local(address: &str, link: &Link) -> Option<bool> {
+    names_socket(address, link.address(), || resolve(address, link))
 }
 
-/// Whether `address` names the socket that is bound to `bound`. `None` if it cannot be resolved. Sends nothing to it.
-fn is_local(address: &str, bound: SocketAddr) -> Option<bool> {
+fn names_socket(
+    address: &str,
+    bound: SocketAddr,
+    resolve: impl FnOnce() -> Option<Vec<SocketAddr>>,
+) -> Option<bool> {
     let (_, port) = address.rsplit_once(':')?;
     if port.parse() != Ok(bound.port()) {
         return Some(false);
     }
-    let mut resolved = wait_for_network(|| address.to_socket_addrs()).ok()?;
-    Some(resolved.any(|candidate| {
+    Some(resolve()?.into_iter().any(|candidate| {
         candidate.ip() == bound.ip()
             || (bound.ip().is_unspecified() && is_interface(candidate))
             || is_own_host_name(address, candidate, bound)
     }))
+}
+
+fn resolve(address: &str, link: &Link) -> Option<Vec<SocketAddr>> {
+    wait_for_network(|| link.resolve(address))
 }
 
 /// Makes a call that waits for the network. The starting thread keeps waking up meanwhile, so that its watchdog sees no stall.
@@ -110,20 +124,6 @@ fn wait_for_network<T: Send>(call: impl FnOnce() -> T + Send) -> T {
         }
         caller.join().expect("it does not panic")
     })
-}
-
-/// Whether this machine has the address: then the kernel chooses it as the source for itself.
-fn is_interface(address: SocketAddr) -> bool {
-    address.ip().is_loopback() || source_address(address) == Some(address.ip())
-}
-
-/// The source that the kernel chooses for packets to `target`; `None` without a route. Connecting a UDP socket sends nothing.
-fn source_address(target: SocketAddr) -> Option<IpAddr> {
-    let any: IpAddr =
-        if target.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let socket = UdpSocket::bind((any, 0)).ok()?;
-    socket.connect(target).ok()?;
-    Some(socket.local_addr().ok()?.ip())
 }
 
 /// The link of a member that was started without seeds. It has no identity yet, so it neither dials nor accepts a peer: the
@@ -139,14 +139,14 @@ impl HeldLink {
     /// # Errors
     /// [`NodeError::MovedWithoutSeeds`] if the node is at another address. The caller ends the process.
     pub(super) fn release(self, config: &Config, registered: Option<String>) -> Result<(), NodeError> {
-        let bound = self.link.address();
         let advertised = config.cluster.advertise.as_ref();
         // An advertised address may be that of a NAT, or come with the copied settings.
         let leads_here = |address: &String| {
             advertised == Some(address)
                 && wait_for_network(|| self.link.find_self(vec![address.clone()])).is_some()
         };
-        let has_moved = |address: &String| is_local(address, bound) == Some(false) && !leads_here(address);
+        let has_moved =
+            |address: &String| is_local(address, &self.link) == Some(false) && !leads_here(address);
         if let Some(registered) = registered.filter(has_moved) {
             let path = config.data_dir.clone();
             return Err(NodeError::MovedWithoutSeeds { path, node: self.identity.node_id, registered });
@@ -158,26 +158,19 @@ impl HeldLink {
 
 #[cfg(test)]
 mod tests {
+    use std::net::ToSocketAddrs;
+
     use super::*;
 
     #[test]
     fn an_address_is_local_if_it_has_the_port_and_an_interface_of_the_socket() {
-        let check = |address, bound: &str| is_local(address, bound.parse().unwrap());
+        let check = |address: &str, bound: &str| {
+            names_socket(address, bound.parse().unwrap(), || Some(address.to_socket_addrs().ok()?.collect()))
+        };
         assert_eq!(check("localhost:7883", "127.0.0.1:7883"), Some(true));
         assert_eq!(check("127.0.0.2:7883", "0.0.0.0:7883"), Some(true));
         assert_eq!(check("127.0.0.2:7883", "127.0.0.1:7883"), Some(false));
         assert_eq!(check("127.0.0.1:7881", "0.0.0.0:7883"), Some(false));
         assert_eq!(check("", "0.0.0.0:7883"), None);
-    }
-
-    #[test]
-    fn a_node_takes_the_source_of_its_packets_only_if_there_is_one_that_others_can_dial() {
-        let only =
-            |sources: &[&str]| only_source(sources.iter().map(|source| source.parse().unwrap()).collect());
-        assert_eq!(only(&["127.0.0.1", "10.0.0.4"]), "10.0.0.4".parse().ok());
-        assert_eq!(only(&["127.0.0.1"]), "127.0.0.1".parse().ok());
-        assert_eq!(only(&["10.0.0.4", "10.1.0.4"]), None);
-        assert_eq!(only(&["fe80::4"]), None);
-        assert_eq!(only(&[]), None);
     }
 }

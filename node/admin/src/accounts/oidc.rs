@@ -29,7 +29,8 @@ use ureq::tls::{Certificate, RootCerts, TlsConfig};
 use super::received_groups::ReceivedGroups;
 use crate::auth::sso_identity::SsoIdentity;
 
-const REQUEST_MAX: Duration = Duration::from_secs(5);
+/// Limit of each step of a request but the look-up, which takes as long as the resolver does.
+const STEP_MAX: Duration = Duration::from_secs(5);
 const ANSWER_BYTES_MAX: u64 = 1 << 20;
 /// Length of `sub` (Core, 2), and of a name to show.
 const NAME_MAX: usize = 255;
@@ -299,7 +300,11 @@ fn agent(settings: &Oidc) -> Result<Agent, String> {
         .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
         .build();
     Ok(Agent::config_builder()
-        .timeout_global(Some(REQUEST_MAX))
+        .timeout_connect(Some(STEP_MAX))
+        .timeout_send_request(Some(STEP_MAX))
+        .timeout_send_body(Some(STEP_MAX))
+        .timeout_recv_response(Some(STEP_MAX))
+        .timeout_recv_body(Some(STEP_MAX))
         .http_status_as_error(false)
         .max_redirects(0)
         .proxy(None)

@@ -75,6 +75,7 @@ impl ApiState {
         let letters = self.shared().await?.dead_letters.get();
         let state = self.monitor.state();
         let mut attention = needs_attention(&cluster, &state);
+        attention.extend(crate::monitor::seeds::separate_clusters(&self.monitor.other_clusters.borrow()));
         attention.extend(pauses);
         attention.extend(letter_findings(&letters));
         attention.extend(backups.iter().flat_map(BackupStatus::findings));

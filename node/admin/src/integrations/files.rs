@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
 use holdfast_node_base::housekeeping;
+use holdfast_node_base::names::RESOLVER;
 use holdfast_node_base::routing::hash;
 use holdfast_node_base::text;
 use holdfast_node_base::topic::DEAD_LETTERS;
@@ -39,7 +40,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const MISSING_MIN: Duration = Duration::from_secs(60);
 /// Time for the count of a backlog.
 const COUNT_MAX: Duration = Duration::from_secs(1);
-/// Time for the resolution of the name of a node.
+/// Wait for the look-up of a node's name. A slower one serves the next check.
 const RESOLVE_MAX: Duration = Duration::from_secs(1);
 
 /// The answer of a node about its files.
@@ -283,22 +284,26 @@ fn parse(api: &ApiState, name: &str, text: &str) -> Result<NewSettings, String> 
     checked.map_err(|problem| problem.detail().to_owned())
 }
 
-/// Tells the connections to targets the addresses of all nodes. Those of a node that does not answer stay.
+/// Tells the connections to targets the addresses of all nodes. Those of a node that does not answer, or whose name does not resolve, stay.
 async fn set_own_addresses(api: &ApiState, nodes: &NodeAnswers<NodeFiles>) -> Result<(), Problem> {
     let (cluster, outbound) = (api.ask(|reply| Query::Cluster { reply }).await?, outbound(api)?);
     let mut own = BTreeSet::from_iter(api.integrations.addresses.iter().copied());
-    own.extend(outbound.own_addresses().into_iter().filter(|_| !nodes.missing.is_empty()));
+    let mut is_complete = nodes.missing.is_empty();
     for member in cluster.nodes.iter().filter(|member| member.id != cluster.node_id) {
-        let resolved = tokio::time::timeout(RESOLVE_MAX, tokio::net::lookup_host(&member.address)).await;
+        let resolved = tokio::time::timeout(RESOLVE_MAX, RESOLVER.resolve_address(&member.address)).await;
         let hosts: Vec<SocketAddr> = resolved.into_iter().flatten().flatten().collect();
         let answer = nodes.answers.iter().filter(|(number, _)| *number == member.id);
         for address in answer.flat_map(|(_, node)| &node.addresses) {
             if address.ip().is_unspecified() {
+                is_complete &= !hosts.is_empty();
                 own.extend(hosts.iter().map(|host| SocketAddr::new(host.ip(), address.port())));
             } else {
                 own.insert(*address);
             }
         }
+    }
+    if !is_complete {
+        own.extend(outbound.own_addresses());
     }
     outbound.set_own_addresses(own.into_iter().collect());
     Ok(())

@@ -23,6 +23,7 @@ mod rates;
 pub(crate) mod stall;
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -67,6 +68,8 @@ pub struct Monitor {
     pub(crate) retention_age: Duration,
     /// The stall of the hub.
     pub stall: stall::Stall,
+    /// For each seed, those of its addresses at which a node of another cluster answers.
+    pub other_clusters: tokio::sync::watch::Sender<BTreeMap<String, Vec<SocketAddr>>>,
     /// Kafka consumer groups that need attention.
     pub(crate) consumer_groups: tokio::sync::watch::Sender<Vec<Finding>>,
     /// The Kafka consumer group that is furthest behind.
@@ -98,6 +101,7 @@ impl Monitor {
             .into(),
             commits: Default::default(),
             balancers: Arc::default(),
+            other_clusters: Default::default(),
             consumer_groups: Default::default(),
             largest_group_backlog: Default::default(),
             unusable_providers: Default::default(),

@@ -1,4 +1,4 @@
-//! Finds the seeds that are no members, while the cluster has fewer members than replicas.
+//! Finds the seeds that are no members, while the cluster has fewer members than replicas, and names those with other clusters.
 //!
 //! A seed may be another name of a member. So names are resolved, and a member that no seed leads to, as behind a NAT, excuses
 //! one seed.
@@ -79,6 +79,16 @@ impl Seeds {
             format!("{subject} not joined: the cluster has {nodes} for {} replicas.", cluster.replicas);
         Some(FindingCode::SeedsMissing.finding("", detail))
     }
+}
+
+/// A finding for each seed at whose addresses in `found` other clusters answer.
+pub(crate) fn separate_clusters(found: &Resolved) -> Vec<Finding> {
+    let finding = |(seed, addresses): (&String, &Vec<SocketAddr>)| {
+        let addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();
+        let detail = format!("The seed {seed} also reaches a separate cluster, at {}.", listed(&addresses));
+        FindingCode::SeparateClusters.finding(seed, detail)
+    };
+    found.iter().map(finding).collect()
 }
 
 fn members(cluster: &Cluster) -> impl Iterator<Item = &Node> {

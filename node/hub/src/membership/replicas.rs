@@ -41,6 +41,7 @@ pub(crate) fn advance(hub: &mut Hub) -> Result<(), HubError> {
         return Ok(());
     }
     hub.update_peers();
+    follow_own_address(hub);
     for group in hub.groups.route.all_groups().filter(|group| *group != META) {
         update_local(hub, group);
         follow_report(hub, group)?;
@@ -52,6 +53,16 @@ pub(crate) fn advance(hub: &mut Hub) -> Result<(), HubError> {
     hub.nodes.adjust_replicas(now, &mut hub.groups);
     plan(hub);
     Ok(())
+}
+
+/// Lets the cluster store the new address of this node. Only the request for a boot epoch carries it.
+fn follow_own_address(hub: &mut Hub) {
+    let Some(address) = hub.peers.net().moved_to() else { return };
+    let is_outdated = hub.groups.meta().node(hub.node()).is_some_and(|row| row.address != address);
+    hub.nodes.local.advertised = address;
+    if is_outdated {
+        hub.stop_serving("its address has changed");
+    }
 }
 
 /// Observes the placement, and proposes its next change if this node leads the meta group.

@@ -22,4 +22,5 @@ pub mod topic;
 pub mod feature;
 
 pub use holdfast_cluster::files::{pem, text};
+pub use holdfast_cluster::names;
 pub use holdfast_cluster::time as cluster_time;

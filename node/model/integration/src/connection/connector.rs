@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_node_base::names::{LOOKUP_MAX, RESOLVER};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -53,7 +54,8 @@ pub enum Route<'a> {
     Forwarded(&'a Proxy, &'a Server),
 }
 
-/// Connects to an address that has no `refusal`, with TLS if `tls` gives settings. Each step has `timeout`.
+/// Connects to an address that has no `refusal`, with TLS if `tls` gives settings. Each step has `timeout`, and the
+/// look-up at least the time of the resolver.
 pub async fn connect(
     route: Route<'_>,
     refusal: impl Fn(SocketAddr) -> Option<&'static str>,
@@ -71,7 +73,7 @@ pub async fn connect(
         }
         resolve(next_hop, &refusal).await
     };
-    let addresses = steps.run("resolve", timeout, resolved).await?;
+    let addresses = steps.run("resolve", timeout.max(LOOKUP_MAX), resolved).await?;
     let called = async {
         let stream = call(next_hop, &addresses, timeout).await?;
         if matches!(route, Route::Tunnel(..)) { Box::pin(tunnel(stream, server)).await } else { Ok(stream) }
@@ -94,13 +96,13 @@ pub async fn handshake<T: StreamIo>(
 }
 
 /// A proxy chooses among the addresses, so none may be refused. A name that only the proxy knows is left to its rules.
+/// Such a name may find no name server at all, so the look-up is not waited for beyond `timeout`.
 async fn check_behind_proxy(
     server: &Server,
     refusal: impl Fn(SocketAddr) -> Option<&'static str>,
     timeout: Duration,
 ) -> Result<(), Failure> {
-    let found =
-        tokio::time::timeout(timeout, tokio::net::lookup_host((server.host.as_str(), server.port))).await;
+    let found = tokio::time::timeout(timeout, RESOLVER.resolve(&server.host, server.port)).await;
     let mut addresses = found.into_iter().flatten().flatten();
     addresses.find_map(|address| Some(not_called(address, refusal(address)?))).map_or(Ok(()), Err)
 }
@@ -113,7 +115,7 @@ async fn resolve(
     server: &Server,
     refusal: impl Fn(SocketAddr) -> Option<&'static str>,
 ) -> Result<Vec<SocketAddr>, Failure> {
-    let found = tokio::net::lookup_host((server.host.as_str(), server.port)).await;
+    let found = RESOLVER.resolve(&server.host, server.port).await;
     let found = found.map_err(|error| Failure::unavailable(format!("cannot resolve {server}: {error}")))?;
     let mut failure = Failure::unavailable(format!("{server} has no address"));
     let mut usable = Vec::new();
