@@ -27,6 +27,7 @@ Without a name: the codec, matching, and all workloads beside mosquitto (--round
   scale      what the same work costs on 3 and 9 nodes, and what they carry (--nodes 3,6,9, --only nodes, --quick)
   sizes      whether cost follows the traffic or the size of the fleet (--list, --only shares/rest, --nodes 1, --quick)
   sockets    nine nodes full of clients on real sockets (--nodes 3, --clients 100000)
+  workers    the CPU time of a stored message with 2 and with 96 workers (--rate N, --durable)
 TEXT
 }
 
@@ -84,6 +85,7 @@ console) shift && set -- program open_pages "$@" ;;
 fleet | habits | links | moves | scale) set -- "$CARGO_TARGET_DIR/release/holdfast-chaos" "$@" ;;
 postgres | sizes | sockets) set -- program "$@" ;;
 retained) shift && set -- python3 node/tests/bench/retained_topics.py "$CARGO_TARGET_DIR/release/holdfast" "$@" ;;
+workers) shift && set -- python3 node/tests/bench/large_host.py "$CARGO_TARGET_DIR/release/holdfast" "$@" ;;
 *)
     echo "bench: there is no benchmark \"$name\"" >&2
     usage >&2

@@ -35,6 +35,7 @@ mod agenda;
 mod peers;
 mod groups;
 mod worker_queues;
+mod wakeups;
 mod commit_interval;
 mod request_order;
 mod fleet_rate;

@@ -213,7 +213,7 @@ pub fn open(config: HubConfig) -> Result<OpenedHub, OpenError> {
     let mut hub = Hub {
         groups,
         peers: Peers::new(node, config.seed, net, single_node, config.answer_non_member),
-        workers: WorkerQueues::new(config.inbox, config.workers),
+        workers: WorkerQueues::new(config.inbox, config.workers, &shared),
         clock,
         lease,
         serving: None,

@@ -11,6 +11,7 @@ use holdfast_node_base::routing::{Partition, dispatcher};
 use holdfast_node_channel::arrivals::{Arrivals, Piece};
 use holdfast_node_channel::client_moves::{ClientSelection, MoveClients};
 use holdfast_node_channel::history::Watch;
+use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::{
     CountSubscribers, Event, Mailbox, Refused, ReplyTo, Request, SelectedRecords, Tally,
 };
@@ -20,6 +21,7 @@ use tokio::sync::oneshot;
 
 use crate::commit_interval::CommitInterval;
 use crate::request_order::weight;
+use crate::wakeups::{QuietSender, TurnRecords, TurnSummary, may_be_quiet};
 
 /// Weight of the new requests that one turn takes.
 const TURN_REQUESTS_MAX: usize = 2_048;
@@ -36,6 +38,7 @@ pub(crate) struct WorkerQueues {
     backlog: VecDeque<std::vec::IntoIter<Request>>,
     /// The stored records since the last other event. All workers that get the feeds will share them.
     arrivals: Arrivals,
+    turn_records: TurnRecords,
     /// Whether [`WorkerQueues::wake_hub`] was called.
     is_woken: Cell<bool>,
     /// The Kafka thread, which has the number after the last worker.
@@ -51,24 +54,58 @@ struct WorkerQueue {
     settled: Vec<Event>,
     /// Whether the worker gets the feeds of the partitions.
     receives_entries: bool,
+    quiet: QuietSender,
+}
+
+/// What a mailbox needs after it has got the events of a turn.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wakeup {
+    None,
+    Notify,
+    Announce,
 }
 
 impl WorkerQueue {
-    fn new(mailbox: Arc<Mailbox<Event>>) -> Self {
-        Self { mailbox, events: Vec::new(), settled: Vec::new(), receives_entries: false }
+    fn new(mailbox: Arc<Mailbox<Event>>, quiet: QuietSender) -> Self {
+        Self { mailbox, events: Vec::new(), settled: Vec::new(), receives_entries: false, quiet }
+    }
+
+    /// Moves all events but the settled ones into the mailbox.
+    fn append_events(&mut self, turn: &TurnSummary<'_>) -> Wakeup {
+        let is_quiet =
+            !self.events.is_empty() && self.settled.is_empty() && self.events.iter().all(may_be_quiet);
+        if is_quiet {
+            if self.quiet.append(&self.mailbox, &mut self.events, turn) {
+                Wakeup::Announce
+            } else {
+                Wakeup::None
+            }
+        } else if self.mailbox.append(&mut self.events) {
+            Wakeup::Notify
+        } else {
+            Wakeup::None
+        }
     }
 }
 
 impl WorkerQueues {
-    pub(crate) fn new(inbox: Arc<Mailbox<Request>>, workers: Vec<Arc<Mailbox<Event>>>) -> Self {
+    pub(crate) fn new(
+        inbox: Arc<Mailbox<Request>>,
+        workers: Vec<Arc<Mailbox<Event>>>,
+        shared: &SharedState,
+    ) -> Self {
+        let queue = |(worker, mailbox)| {
+            WorkerQueue::new(mailbox, QuietSender::new(Arc::clone(shared.interest_of(worker))))
+        };
         Self {
             inbox,
             interval: CommitInterval::default(),
             backlog: VecDeque::new(),
             arrivals: Arrivals::default(),
+            turn_records: TurnRecords::default(),
             is_woken: Cell::new(false),
             kafka: None,
-            queues: workers.into_iter().map(WorkerQueue::new).collect(),
+            queues: (0..).zip(workers).map(queue).collect(),
         }
     }
 
@@ -189,6 +226,7 @@ impl WorkerQueues {
             return;
         }
         let arrivals = Arc::new(std::mem::take(&mut self.arrivals));
+        self.turn_records.add(&arrivals);
         for queue in self.queues.iter_mut().filter(|queue| queue.receives_entries) {
             queue.events.push(Event::Arrivals(Arc::clone(&arrivals)));
         }
@@ -267,24 +305,165 @@ impl WorkerQueues {
     /// Sends the events of this turn, and wakes each worker at most once.
     pub(crate) fn flush(&mut self) {
         self.send_arrivals();
-        let were_empty: SmallVec<[bool; 64]> =
-            self.queues.iter_mut().map(|queue| queue.mailbox.append(&mut queue.events)).collect();
-        for (queue, was_empty) in self.queues.iter_mut().zip(were_empty) {
-            if queue.mailbox.append(&mut queue.settled) || was_empty {
+        let turn = self.turn_records.summary();
+        let wakeups: SmallVec<[Wakeup; 128]> =
+            self.queues.iter_mut().map(|queue| queue.append_events(&turn)).collect();
+        drop(turn);
+        self.turn_records.end_turn();
+        for (queue, wakeup) in self.queues.iter_mut().zip(wakeups) {
+            if queue.mailbox.append(&mut queue.settled) || wakeup == Wakeup::Notify {
                 queue.mailbox.notify();
+            } else if wakeup == Wakeup::Announce {
+                queue.mailbox.announce();
             }
         }
     }
 }
 
 #[cfg(test)]
+impl WorkerQueues {
+    /// Queues for workers without filters.
+    pub(crate) fn sample(workers: Vec<Arc<Mailbox<Event>>>) -> Self {
+        let shared = SharedState::new(holdfast_node_base::routing::Routing::new(1, 1), workers.len(), true);
+        Self::new(Arc::new(Mailbox::blocking()), workers, &shared)
+    }
+}
+
+#[cfg(test)]
 mod tests {
+    use std::sync::Mutex;
+
+    use holdfast_log::{Offset, Stamp};
+    use holdfast_node_base::message::{PackedRecords, Record};
+    use holdfast_node_base::routing::Routing;
+    use holdfast_node_channel::Wake;
+    use holdfast_node_channel::arrivals::EntrySummary;
+
     use super::*;
+
+    const WORKERS: u32 = 96;
+    const PARTITION: Partition = Partition::new(0);
+
+    struct NoteWakeup(u32, Arc<Mutex<Vec<u32>>>);
+
+    impl Wake for NoteWakeup {
+        fn wake(&self) {
+            self.1.lock().unwrap().push(self.0);
+        }
+    }
+
+    /// Workers that get the feeds, each with the command topic of one device.
+    struct LargeHost {
+        workers: WorkerQueues,
+        shared: SharedState,
+        woken: Arc<Mutex<Vec<u32>>>,
+        next: u64,
+        /// By worker: the offsets of the entries that it has taken.
+        offsets: Vec<Vec<u64>>,
+    }
+
+    impl LargeHost {
+        fn new() -> Self {
+            let woken = Arc::default();
+            let mailbox =
+                |worker| Arc::new(Mailbox::waking(Box::new(NoteWakeup(worker, Arc::clone(&woken)))));
+            let shared = SharedState::new(Routing::new(1, 1), WORKERS as usize, true);
+            let mut workers = WorkerQueues::new(
+                Arc::new(Mailbox::blocking()),
+                (0..WORKERS).map(mailbox).collect(),
+                &shared,
+            );
+            for worker in 0..WORKERS {
+                shared.interest_of(worker).sieve().insert(&format!("command/{worker}"));
+                workers.start_entries(worker, [0]);
+            }
+            let mut host =
+                Self { workers, shared, woken, next: 0, offsets: vec![Vec::new(); WORKERS as usize] };
+            assert_eq!(host.end_turn().len(), WORKERS as usize);
+            host
+        }
+
+        fn store(&mut self, topic: &str, payload: &[u8]) -> &mut Self {
+            let bytes = PackedRecords::from_iter([Record::sample(topic, payload)]).into_payload();
+            let entry =
+                Entry::excerpt(PARTITION.group(), Offset::new(self.next), 1, Stamp::new(0), bytes.into());
+            self.workers.send_entry(PARTITION, &Arc::new(entry));
+            self.next += 1;
+            self
+        }
+
+        /// A feed without records continues so many offsets later.
+        fn feed(&mut self, skipped: u64) -> &mut Self {
+            let from = self.next + skipped;
+            self.next = from + 5;
+            let summary = EntrySummary::default();
+            self.workers.send_selected(SelectedRecords {
+                partition: PARTITION,
+                is_first: false,
+                from,
+                through: self.next,
+                entries: Vec::new(),
+                summary,
+            });
+            self
+        }
+
+        /// The workers that the turn wakes. They empty their mailboxes.
+        fn end_turn(&mut self) -> Vec<u32> {
+            self.workers.flush();
+            let woken = std::mem::take(&mut *self.woken.lock().unwrap());
+            for worker in woken.iter().map(|worker| *worker as usize) {
+                let mut events = Vec::new();
+                self.workers.queues[worker].mailbox.take(&mut events);
+                for event in events {
+                    let Event::Arrivals(arrivals) = event else { continue };
+                    let entries = arrivals.pieces().iter().flat_map(|(piece, _)| piece.entries());
+                    self.offsets[worker].extend(entries.map(|entry| entry.base.get()));
+                }
+            }
+            woken
+        }
+    }
+
+    #[test]
+    fn a_stored_message_wakes_its_publisher_and_its_subscribers_and_the_others_get_it_later_in_order() {
+        let mut host = LargeHost::new();
+        host.shared.interest_of(7).sieve().insert("data/#");
+        host.workers.settle(3, PARTITION, 1, None);
+        assert_eq!(host.store("data/3", b"").end_turn(), [3, 7]);
+        assert_eq!(host.store("other", b"").end_turn(), [0; 0]);
+        assert_eq!(host.store("command/40", b"").store("command/50", b"").end_turn(), [40, 50]);
+        host.workers.send_to_all(|| Event::RoutersReplaced);
+        host.end_turn();
+        assert_eq!(host.offsets, vec![vec![0, 1, 2, 3]; WORKERS as usize]);
+    }
+
+    #[test]
+    fn a_worker_that_awaits_entries_is_woken_by_any_and_by_points_of_paths() {
+        let mut host = LargeHost::new();
+        host.shared.interest_of(9).set_awaits_entries(true);
+        assert_eq!(host.store("other", b"").end_turn(), [9]);
+        host.workers.send_reached(&Arc::from([]));
+        assert_eq!(host.end_turn(), [9]);
+    }
+
+    #[test]
+    fn a_feed_wakes_all_workers_only_at_a_gap() {
+        let mut host = LargeHost::new();
+        assert_eq!([0, 1, 0].map(|skipped| host.feed(skipped).end_turn().len()), [0, 96, 0]);
+    }
+
+    #[test]
+    fn at_most_a_mebibyte_waits_for_a_worker_that_is_not_woken() {
+        let mut host = LargeHost::new();
+        let woken = [(); 8].map(|()| host.store("other", &vec![0; 300 << 10]).end_turn().len());
+        assert_eq!(woken, [0, 0, 0, 96, 0, 0, 0, 96]);
+    }
 
     #[test]
     fn settled_events_of_all_workers_follow_their_other_events() {
         let mailboxes = [(); 2].map(|()| Arc::new(Mailbox::blocking()));
-        let mut workers = WorkerQueues::new(Arc::new(Mailbox::blocking()), mailboxes.to_vec());
+        let mut workers = WorkerQueues::sample(mailboxes.to_vec());
         workers.settle(1, Partition::new(0), 3, None);
         workers.start_entries(1, [5]);
         workers.start_entries(1, [6]);
@@ -303,7 +482,7 @@ mod tests {
     #[test]
     fn nothing_is_settled_after_the_end_of_a_boot() {
         let mailbox = Arc::new(Mailbox::blocking());
-        let mut workers = WorkerQueues::new(Arc::new(Mailbox::blocking()), vec![Arc::clone(&mailbox)]);
+        let mut workers = WorkerQueues::sample(vec![Arc::clone(&mailbox)]);
         workers.settle(0, Partition::new(0), 1, None);
         workers.boot_changed(None);
         workers.flush();

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use holdfast_log::{Entry, Proposer};
-use holdfast_node_base::message::records;
+use holdfast_node_base::message::{Record, records};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_sieve::TopicHashes;
 
@@ -99,6 +99,17 @@ impl Arrivals {
     #[inline]
     pub fn record_count(&self) -> usize {
         self.pieces.last().map_or(0, |(_, records)| records.end)
+    }
+
+    /// The topic of each record.
+    pub fn topics(&self) -> impl Iterator<Item = &str> {
+        self.sources().flat_map(|(_, mut rest)| {
+            std::iter::from_fn(move || {
+                let (record, more) = Record::decode(rest)?;
+                rest = more;
+                Some(record.topic)
+            })
+        })
     }
 
     /// The records of each entry, with the index of the entry in its piece.

@@ -27,6 +27,7 @@ pub mod history;
 pub mod topic_rates;
 pub mod dropped_messages;
 pub mod shared_state;
+pub mod worker_interest;
 pub mod cleaning;
 pub mod kept_history;
 pub mod dead_letters;

@@ -23,6 +23,8 @@ struct Queue<T> {
     items: Vec<T>,
     /// Whether [`Mailbox::wake_reader`] was called since the last wait.
     is_woken: bool,
+    /// Whether [`Mailbox::append_quietly`] has found the queue empty, and no wake-up has followed.
+    is_quiet: bool,
     reader: Reader,
 }
 
@@ -45,7 +47,7 @@ impl<T> std::fmt::Debug for Mailbox<T> {
 impl<T> Mailbox<T> {
     /// A mailbox whose reader waits in [`Mailbox::wait`].
     pub fn blocking() -> Self {
-        let queue = Queue { items: Vec::new(), is_woken: false, reader: Reader::Awake };
+        let queue = Queue { items: Vec::new(), is_woken: false, is_quiet: false, reader: Reader::Awake };
         Self { queue: Mutex::new(queue), filled: Condvar::new(), wake: None }
     }
 
@@ -74,10 +76,37 @@ impl<T> Mailbox<T> {
         }
     }
 
+    /// Adds items that need no wake-up. The reader gets them with the next item that has one, or by [`Mailbox::take_quiet`].
+    /// Returns whether the mailbox was empty.
+    pub fn append_quietly(&self, batch: &mut Vec<T>) -> bool {
+        let mut queue = self.lock();
+        let was_empty = queue.items.is_empty();
+        queue.is_quiet |= was_empty;
+        queue.items.append(batch);
+        was_empty
+    }
+
+    /// Gives the items of [`Mailbox::append_quietly`] their wake-up after all, also if the reader has just taken them.
+    pub fn announce(&self) {
+        let mut queue = self.lock();
+        let wakes = queue.is_quiet && self.announces(&mut queue, false);
+        drop(queue);
+        if wakes {
+            self.notify();
+        }
+    }
+
+    /// As [`Mailbox::take`], but only items for which no wake-up is on the way.
+    pub fn take_quiet(&self) -> Vec<T> {
+        let mut queue = self.lock();
+        if queue.is_quiet && !queue.items.is_empty() { std::mem::take(&mut queue.items) } else { Vec::new() }
+    }
+
     /// Whether the reader has to be woken for items that are added now.
     fn announces(&self, queue: &mut Queue<T>, is_lazy: bool) -> bool {
+        let was_quiet = std::mem::take(&mut queue.is_quiet);
         match queue.reader {
-            Reader::Awake => self.wake.is_some() && queue.items.is_empty(),
+            Reader::Awake => self.wake.is_some() && (was_quiet || queue.items.is_empty()),
             Reader::Polling if is_lazy => false,
             Reader::Polling | Reader::Waiting => {
                 queue.reader = Reader::Awake;
@@ -182,6 +211,9 @@ impl<T> Mailbox<T> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
     use super::*;
 
     /// Runs `send` while the reader waits for an hour, and returns what the reader gets.
@@ -195,6 +227,46 @@ mod tests {
             send(&mailbox);
         });
         items
+    }
+
+    struct Wakeups(Arc<AtomicUsize>);
+
+    impl Wake for Wakeups {
+        fn wake(&self) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// A mailbox, and a function that takes the number of its wake-ups.
+    fn counting() -> (Mailbox<u8>, impl Fn() -> usize) {
+        let count = Arc::new(AtomicUsize::new(0));
+        (Mailbox::waking(Box::new(Wakeups(Arc::clone(&count)))), move || count.swap(0, Ordering::Relaxed))
+    }
+
+    #[test]
+    fn quiet_items_wake_nobody_and_come_before_the_next_item_that_does() {
+        let (mailbox, wakeups) = counting();
+        assert!(mailbox.append_quietly(&mut vec![1]));
+        assert!(!mailbox.append_quietly(&mut vec![2]));
+        assert_eq!(wakeups(), 0);
+        mailbox.send_one(3);
+        mailbox.append_quietly(&mut vec![4]);
+        mailbox.announce();
+        mailbox.send_one(5);
+        assert_eq!((wakeups(), mailbox.take_quiet()), (1, vec![]));
+        let mut items = Vec::new();
+        mailbox.take(&mut items);
+        assert_eq!(items, [1, 2, 3, 4, 5]);
+    }
+
+    #[test]
+    fn an_announcement_wakes_once_even_a_reader_that_has_taken_the_quiet_items() {
+        let (mailbox, wakeups) = counting();
+        mailbox.append_quietly(&mut vec![1]);
+        assert_eq!(mailbox.take_quiet(), [1]);
+        mailbox.announce();
+        mailbox.announce();
+        assert_eq!(wakeups(), 1);
     }
 
     #[test]

@@ -38,6 +38,7 @@ use crate::share_policy::SharePolicyCell;
 use crate::shared_payloads::SharedPayloads;
 use crate::slow_readers::SlowReaders;
 use crate::thread_progress::WatchedThreads;
+use crate::worker_interest::WorkerInterest;
 
 /// Maximum number of bytes of QoS 0 messages that wait for the hub, or for a worker if they come from other nodes.
 const QOS0_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -201,6 +202,7 @@ struct WorkerState {
     reads_sys_topics: AtomicBool,
     /// Bytes of QoS 0 messages on their way to it.
     qos0_bytes: AtomicUsize,
+    interest: Arc<WorkerInterest>,
 }
 
 impl SharedState {
@@ -462,6 +464,11 @@ impl SharedState {
             Unwanted::Never => u64::MAX,
         };
         self.unwanted[partition.index()].store(term, Ordering::Release);
+    }
+
+    /// The stored records for which a worker has to be woken.
+    pub fn interest_of(&self, worker: u32) -> &Arc<WorkerInterest> {
+        &self.workers[worker as usize].interest
     }
 
     /// Whether a worker has a subscription.

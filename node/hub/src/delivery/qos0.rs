@@ -319,7 +319,7 @@ mod tests {
         let (shared, mailbox) =
             (Arc::new(SharedState::new(Routing::new(1, 1), 1, false)), Arc::new(Mailbox::blocking()));
         shared.set_subscribed(0, true);
-        let mut workers = WorkerQueues::new(Arc::new(Mailbox::blocking()), vec![Arc::clone(&mailbox)]);
+        let mut workers = WorkerQueues::sample(vec![Arc::clone(&mailbox)]);
         let (mut qos0, partition, lead) =
             (Qos0Exchange::new(shared), Partition::new(0), LeaderView::remote(1));
         for (count, after) in [(1, 5), (2, 0), (3, 9), (4, 9)] {

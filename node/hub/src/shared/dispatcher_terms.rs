@@ -349,7 +349,7 @@ mod tests {
     #[test]
     fn messages_are_dispatched_when_all_nodes_have_reported_or_at_the_timeout() {
         let mailbox = Arc::new(Mailbox::blocking());
-        let mut workers = WorkerQueues::new(Arc::new(Mailbox::blocking()), vec![Arc::clone(&mailbox)]);
+        let mut workers = WorkerQueues::sample(vec![Arc::clone(&mailbox)]);
         let ready = |workers: &mut WorkerQueues| {
             let mut events = Vec::new();
             workers.flush();

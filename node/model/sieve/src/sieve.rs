@@ -12,6 +12,9 @@ use holdfast_node_base::topic::ShardedTable;
 use crate::filter_key::{FilterKey, Shape};
 use crate::topic_hashes::{Place, SHAPES_MAX, TopicHashes};
 
+/// Hashes that [`Sieve::may_match`] looks up at most. They take a few microseconds.
+const LOOKUPS_MAX: usize = 256;
+
 /// The filters of one worker. Each counts as often as it was inserted.
 #[derive(Debug, Default)]
 pub struct Sieve {
@@ -58,6 +61,15 @@ impl Sieve {
         if count.filters == 0 {
             self.keys.remove(place, |count| count.hash == hash);
         }
+    }
+
+    /// Whether a filter may match one of a few topics. It is true too if the answer would take long.
+    pub fn may_match(&self, topics: &[&str]) -> bool {
+        let has_key =
+            |hash: u32| self.keys.find(self.hasher.hash_one(hash), |count| count.hash == hash).is_some();
+        let matches = |shape: Shape| topics.iter().filter_map(|topic| shape.hash(topic)).any(has_key);
+        self.shapes.len() * topics.len() > LOOKUPS_MAX
+            || !topics.is_empty() && self.shapes.keys().any(|shape| shape.is_none_or(matches))
     }
 
     /// Finds those of some `records` of a batch that a filter may match. Returns false if the caller has to match all of them.
@@ -133,8 +145,11 @@ mod tests {
             if filters.len() > 5 {
                 sieve.remove(&filters.swap_remove(seed as usize % 5));
             }
-            let Some(mut passed) = passing(&sieve, &TopicHashes::default(), &topics) else { continue };
             let is_matched = |topic: &&str| filters.iter().any(|filter| matches_filter(filter, topic));
+            for topic in topics.iter().map(|topic| &**topic).filter(is_matched) {
+                assert!(sieve.may_match(&[topic]), "{topic} {filters:?}");
+            }
+            let Some(mut passed) = passing(&sieve, &TopicHashes::default(), &topics) else { continue };
             passed.retain(is_matched);
             assert_eq!(
                 passed,

@@ -170,8 +170,9 @@ impl LiveOrder {
         self.reorder.tickets().end > 0
     }
 
+    /// Whether no record waits.
     #[inline]
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.reorder.is_empty()
     }
 

@@ -33,9 +33,26 @@ pub(crate) async fn run(driver: Rc<Driver>) {
     }
 }
 
+/// Handles the entries that the hub has not woken the worker for. They do not count as work, so an idle worker stays idle.
+pub(crate) fn handle_quiet(driver: &Driver) {
+    let batch = driver.channels.inbox.take_quiet();
+    if batch.is_empty() {
+        return;
+    }
+    driver.set_now();
+    let mut worker = driver.worker.borrow_mut();
+    batch.into_iter().for_each(|event| worker.event(event));
+    driver.progress.step();
+    driver.request_end_of_turn();
+}
+
 /// Handles the mailbox if reading has gone on for a time slice. Tokio polls [`run`] only after 61 other tasks, and each of them may
 /// read 256 KiB of a flood.
 pub(crate) fn handle_if_overdue(driver: &Rc<Driver>) {
+    if !driver.turn_ending.get() {
+        // So a client finds the worker as if it had been woken for each entry.
+        handle_quiet(driver);
+    }
     let now = Duration::from_millis(driver.worker.borrow().now.monotonic);
     if now < driver.mailbox_due_at.get() {
         return;

@@ -220,6 +220,8 @@ pub fn run(worker: Worker, channels: Channels) -> std::io::Result<()> {
 
 async fn tick(driver: Rc<Driver>) {
     loop {
+        let has_open_turn = driver.turn_ending.get();
+        events::handle_quiet(&driver);
         driver.set_now();
         let large_packet_waits_since = driver.input_budget.borrow().waits_since();
         let input = UnreadInput { bytes: &|key| driver.unread_bytes(key), large_packet_waits_since };
@@ -233,14 +235,13 @@ async fn tick(driver: Rc<Driver>) {
         if driver.worker.borrow().has_ended() {
             driver.channels.wakeup.notify_one();
         }
-        let is_idle = driver.idle_ticks.count()
-            && driver.sockets.borrow().len() <= IDLE_CONNECTIONS_MAX
+        // The end of a turn may start a timer.
+        let is_settled = !has_open_turn && large_packet_waits_since.is_none();
+        let next_timer = driver.worker.borrow().next_timer_ms().filter(|_| is_settled);
+        let rest = driver.idle_ticks.count(next_timer.map(Duration::from_millis));
+        let may_rest = driver.sockets.borrow().len() <= IDLE_CONNECTIONS_MAX
             && !driver.worker.borrow().needs_each_tick();
-        if is_idle {
-            driver.idle_ticks.sleep().await;
-        } else {
-            tokio::time::sleep(TICK).await;
-        }
+        driver.idle_ticks.sleep(if may_rest { rest } else { TICK }).await;
     }
 }
 
@@ -253,6 +254,10 @@ async fn end_turns(driver: Rc<Driver>) {
         driver.turn_ending.set(false);
         driver.worker.borrow_mut().end_turn(&mut outgoing);
         driver.channels.send(&mut outgoing);
+        if !driver.channels.inbox.is_empty() {
+            // The hub may have left out the wake-up before this turn added a filter or began to wait.
+            driver.channels.inbox.announce();
+        }
         driver.worker.borrow_mut().take_dirty(&mut dirty);
         output::write_all(&driver, &mut dirty, &mut downloads);
         if let Some(began) = driver.turn_began.take() {
@@ -274,8 +279,9 @@ impl Driver {
 
     /// Ends the turn after all events that are ready now were handled.
     pub(crate) fn end_turn_soon(&self) {
-        self.idle_ticks.reset();
+        // In this order, the tick of a worker that has rested finds the turn ended.
         self.request_end_of_turn();
+        self.idle_ticks.reset();
     }
 
     fn request_end_of_turn(&self) {

@@ -61,6 +61,11 @@ struct PendingDrain {
 }
 
 impl ClosingConnections {
+    /// Whether a connection is ending, or is drained for a takeover.
+    pub(crate) fn has_open_work(&self) -> bool {
+        !self.is_empty() || !self.drains.is_empty()
+    }
+
     /// Whether there is no connection whose publishes are not settled.
     pub(crate) fn is_empty(&self) -> bool {
         self.connections.is_empty()

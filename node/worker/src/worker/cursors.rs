@@ -126,6 +126,15 @@ impl Cursors {
         (self.open_commits, self.answered_at) = (self.open_commits.saturating_sub(1), now);
     }
 
+    pub(crate) fn has_pass(&self) -> bool {
+        self.pass.is_some()
+    }
+
+    /// Monotonic time at which a requested report is due, ms.
+    pub(crate) fn report_at(&self) -> Option<u64> {
+        self.report_for.map(|_| self.report_at)
+    }
+
     /// Whether a pass can go on.
     pub(crate) fn has_more(&self, conns: &Connections) -> bool {
         self.pass.is_some() && self.open_commits < conns.env.step

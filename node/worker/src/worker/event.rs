@@ -250,10 +250,10 @@ impl Worker {
         let mut passed = Vec::new();
         for (piece, records) in arrivals.pieces() {
             // Each piece is sifted by itself, because the one before may have let subscriptions begin.
-            let sieve = self.delivery.subscriptions.sieve().filter(|_| is_worthwhile);
-            let is_sifted = sieve.is_some_and(|sieve| {
-                sieve.sift(&arrivals.hashes, arrivals.sources(), records.clone(), &mut passed)
-            });
+            let is_sifted = is_worthwhile
+                && self.delivery.subscriptions.sieve().is_some_and(|sieve| {
+                    sieve.sift(&arrivals.hashes, arrivals.sources(), records.clone(), &mut passed)
+                });
             self.receive_piece(piece, is_sifted.then_some(&passed));
             self.release_ordered();
         }
@@ -586,16 +586,6 @@ impl Worker {
         env.update_demand();
         client_events::write_counts(env);
         env.counters.publish(env.context.shared.totals());
-    }
-
-    /// Whether a timer runs that has to be exact, however long the worker has had no input.
-    pub fn needs_each_tick(&self) -> bool {
-        self.conns.has_rate_timers()
-            || !self.delayed_connects.is_empty()
-            || !self.held_connacks.is_empty()
-            || self.authentication.has_delayed_refusals()
-            || self.conns.members().next().is_some()
-            || self.dispatcher.has_shares()
     }
 
     /// A message cannot be sent again on a live connection [MQTT-4.4.0-1], so a member that misses its deadline is closed.

@@ -89,6 +89,10 @@ struct FeedConnection {
 }
 
 impl IntegrationSessions {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.connections.is_empty()
+    }
+
     /// Handles a request of the integration thread. A worker that `is_stopping` opens no feed.
     pub(crate) fn handle(&mut self, conns: &mut Connections, request: FeedRequest, is_stopping: bool) {
         match request {

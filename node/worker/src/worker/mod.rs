@@ -3,13 +3,14 @@
 //!
 //! Order of calls: any number of [`Worker::input`], [`Worker::event`] and [`Worker::tick`], then [`Worker::end_turn`].
 //! Then the driver writes the output of every connection of [`Worker::take_dirty`], and sends the batches of
-//! [`Worker::end_turn`]. No function locks or waits.
+//! [`Worker::end_turn`]. No function waits.
 //!
 //! The parts of a worker, each with its own state, change the connections that are passed to them. [`Worker`] decodes
 //! packets, passes events to the parts, and closes connections, which concerns all of them.
 
 mod input;
 mod event;
+mod rest;
 mod walks;
 mod closing;
 mod integration;
@@ -224,6 +225,8 @@ impl Worker {
             self.qos0.confirm_pause(&mut self.conns.env);
         }
         self.delivery.events.work = 0;
+        let context = &self.conns.env.context;
+        context.shared.interest_of(context.worker).set_awaits_entries(self.awaits_entries());
         self.waits.reads.note_requests(&self.conns.env);
         std::mem::swap(&mut self.conns.env.out, outgoing);
     }

@@ -408,6 +408,11 @@ impl Connections {
         self.totals.is_some()
     }
 
+    /// Whether a connection has no session yet, or a window to commit.
+    pub(crate) fn has_open_work(&self) -> bool {
+        !self.index.unopened.is_empty() || !self.lists.changed_windows.is_empty()
+    }
+
     /// Whether a connection may be waiting for a rate limit.
     pub(crate) fn has_rate_timers(&self) -> bool {
         !self.lists.limited.is_empty() || self.totals.is_some()

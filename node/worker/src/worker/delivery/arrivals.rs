@@ -21,11 +21,14 @@ use crate::worker::shared::{Dispatcher, ShareContext};
 
 /// Steps of a worker for which a batch needs one record to be sifted. A few records are matched as fast.
 const STEP_PER_SIFTED_RECORD: usize = 128;
+/// Workers from which on every batch is sifted. They share its hashes, and most of them have no receiver.
+const MANY_WORKERS: u32 = 8;
 
 /// Whether a batch with so many records is sifted before it is matched.
 #[inline]
 pub(crate) fn is_sifted(env: &Environment, records: usize) -> bool {
-    env.context.workers > 1 && records >= env.step / STEP_PER_SIFTED_RECORD
+    let workers = env.context.workers;
+    workers >= MANY_WORKERS || workers > 1 && records >= env.step / STEP_PER_SIFTED_RECORD
 }
 
 /// Delivers the next records of a partition to the readers that follow its tail, and adds them to the tail.

@@ -69,6 +69,15 @@ impl LagStart {
 }
 
 impl Backlogs {
+    pub(super) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// Whether a session waits for the records of other partitions or routers.
+    pub(crate) fn has_blocked(&self) -> bool {
+        !self.blocked.is_empty()
+    }
+
     #[inline]
     pub(super) fn has_qos0(&self) -> bool {
         self.with_qos0 > 0

@@ -43,6 +43,11 @@ pub(crate) struct CatchUp {
 }
 
 impl CatchUp {
+    /// Whether an assigned message waits for its entry.
+    pub(crate) fn awaits_entries(&self) -> bool {
+        !self.awaiting_entries.is_empty()
+    }
+
     /// End of turn: every listed session reads on. Those that have more to read are listed again.
     pub(crate) fn end_turn(&mut self, conns: &mut Connections, delivery: &mut Delivery) {
         self.last_assigned = None;

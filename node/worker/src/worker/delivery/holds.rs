@@ -33,6 +33,10 @@ const PAGE_BYTES_MIN: usize = 16 << 10;
 pub(super) struct Holds(BTreeMap<u32, u64>);
 
 impl Holds {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// The cluster has answered.
     pub(super) fn advanced(&mut self, slot: u32, now: u64) {
         self.0.entry(slot).and_modify(|since| *since = now);

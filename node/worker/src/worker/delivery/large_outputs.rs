@@ -134,6 +134,10 @@ fn hash_of(message: &mut EncodedMessage<'_>, env: &Environment) -> u64 {
 }
 
 impl LargeOutputs {
+    pub(super) fn is_empty(&self) -> bool {
+        self.writers.is_empty() && self.reserved.is_empty() && self.waiting.iter().all(VecDeque::is_empty)
+    }
+
     /// Whether a message may go into the output of a connection. Otherwise [`LargeOutputs::take_admitted`] returns its slot later.
     /// `source` is the memory in which a stored message lies.
     #[cold]

@@ -114,7 +114,7 @@ impl Delivery {
     pub(crate) fn new(env: &Environment) -> Self {
         let route = env.context.route;
         Self {
-            subscriptions: LocalSubscriptions::default(),
+            subscriptions: LocalSubscriptions::new(env),
             tails: Tails::new(usize::from(route.partitions()), env.settings.tail_bytes_max),
             members: MemberSide::new(route.session_groups()),
             watchers: Watchers::default(),
@@ -131,6 +131,17 @@ impl Delivery {
             arriving: None,
             has_integrations: false,
         }
+    }
+
+    /// Whether a message waits for its session, or a session for its messages.
+    pub(crate) fn has_open_work(&self) -> bool {
+        !self.queues.is_empty()
+            || !self.large.is_empty()
+            || !self.holds.is_empty()
+            || !self.backlogs.is_empty()
+            || !self.unconfirmed.is_empty()
+            || self.shared_reads.has_waiting()
+            || self.members.has_departures()
     }
 
     /// Borrows the session in a slot for sending.

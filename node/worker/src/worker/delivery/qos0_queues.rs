@@ -88,6 +88,10 @@ impl Queue {
 }
 
 impl Qos0Queues {
+    pub(super) fn is_empty(&self) -> bool {
+        self.queues.is_empty() && self.early.is_empty()
+    }
+
     /// Queues a message, or counts it as dropped.
     pub(super) fn push(
         &mut self,

@@ -73,6 +73,11 @@ pub(super) enum Plan {
 }
 
 impl SharedReads {
+    /// Whether a read is open that further sessions may wait for.
+    pub(super) fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
     pub(super) fn plan(
         &mut self,
         conns: &mut Connections,

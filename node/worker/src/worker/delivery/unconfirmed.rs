@@ -17,6 +17,10 @@ use crate::worker::connection::connections::Connections;
 pub(crate) struct UnconfirmedPartitions(BTreeMap<u32, Vec<Partition>>);
 
 impl UnconfirmedPartitions {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(super) fn insert(&mut self, slot: u32, partition: Partition) {
         let partitions = self.0.entry(slot).or_default();
         if !partitions.contains(&partition) {

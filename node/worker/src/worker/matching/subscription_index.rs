@@ -1,12 +1,13 @@
 //! The receivers of a message: a trie of the worker's subscriptions, with a cache for topics in use.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use holdfast_node_backlog::receiver::{Matches, Receiver, SlotSet, Target};
 use holdfast_node_base::routing::hash;
 use holdfast_node_base::topic::{Trie, is_same};
 use holdfast_node_channel::sys_topics::reads_sys_topics;
-use holdfast_node_sieve::Sieve;
+use holdfast_node_channel::worker_interest::WorkerInterest;
 
 use super::fan_in::FanIn;
 use crate::worker::connection::connections::Connections;
@@ -65,7 +66,8 @@ impl Subscriber {
 #[derive(Default)]
 pub(crate) struct SubscriptionIndex {
     trie: Trie<u64>,
-    pub(super) sieve: Sieve,
+    /// Has the sieve of the filters, which the hub reads too.
+    pub(super) interest: Arc<WorkerInterest>,
     /// Subscriptions that can match `$SYS` topics.
     sys_topics: usize,
     cache: Vec<Option<Cached>>,
@@ -103,7 +105,7 @@ impl SubscriptionIndex {
         let added = self.trie.insert(filter, subscriber.pack());
         self.sys_topics += usize::from(added && reads_sys_topics(filter));
         if added {
-            self.sieve.insert(filter);
+            self.interest.sieve().insert(filter);
         }
     }
 
@@ -111,7 +113,7 @@ impl SubscriptionIndex {
         let removed = self.trie.remove(filter, &subscriber.pack());
         self.sys_topics -= usize::from(removed && reads_sys_topics(filter));
         if removed {
-            self.sieve.remove(filter);
+            self.interest.sieve().remove(filter);
         }
     }
 

@@ -5,7 +5,7 @@
 //! that their leaders know the filter too.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, MutexGuard};
 
 use holdfast_node_backlog::receiver::Matches;
 use holdfast_node_base::routing::Partition;
@@ -32,6 +32,13 @@ pub(crate) struct LocalSubscriptions {
 }
 
 impl LocalSubscriptions {
+    /// None yet. The hub will see their filters.
+    pub(crate) fn new(env: &Environment) -> Self {
+        let mut subscriptions = Self::default();
+        subscriptions.index.interest = Arc::clone(env.context.shared.interest_of(env.context.worker));
+        subscriptions
+    }
+
     /// Whether there is none.
     pub(crate) fn is_empty(&self) -> bool {
         self.index.is_empty()
@@ -53,8 +60,8 @@ impl LocalSubscriptions {
     }
 
     /// The keys of their filters. `None`: there are no subscriptions.
-    pub(crate) fn sieve(&self) -> Option<&Sieve> {
-        (!self.is_empty()).then_some(&self.index.sieve)
+    pub(crate) fn sieve(&self) -> Option<MutexGuard<'_, Sieve>> {
+        (!self.is_empty()).then(|| self.index.interest.sieve())
     }
 
     /// Rises whenever the receivers of a topic may change.

@@ -142,6 +142,11 @@ impl PublishBudget {
         self.settled_bytes += recent;
     }
 
+    /// Whether publishes are unsettled, or so many were settled that other workers would notice a late decay.
+    pub(crate) fn has_open_work(&self) -> bool {
+        self.unsettled_bytes > 0 || self.light_bytes > 0 || self.settled_bytes > PARTITION_BASE_BYTES_MIN
+    }
+
     /// Lets recent bytes decay, and finds the stalled ones.
     pub(crate) fn tick(&mut self, conns: &Connections) {
         let env = &conns.env;

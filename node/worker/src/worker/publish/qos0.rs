@@ -219,10 +219,13 @@ impl Qos0Path<'_> {
         // With two workers nobody shares the hashes of the other one's batch.
         let is_worthwhile = arrivals::is_sifted(&conns.env, batch.count as usize)
             && (conns.env.context.workers > 2 || !batch.lead.is_local());
-        let sieve = self.delivery.subscriptions.sieve().filter(|_| is_worthwhile);
         let sources = std::iter::once((0, &batch.bytes[..]));
-        let is_sifted =
-            sieve.is_some_and(|sieve| sieve.sift(&batch.hashes, sources, 0..usize::MAX, &mut passed));
+        let is_sifted = is_worthwhile
+            && self
+                .delivery
+                .subscriptions
+                .sieve()
+                .is_some_and(|sieve| sieve.sift(&batch.hashes, sources, 0..usize::MAX, &mut passed));
         let source = Source::Qos0 {
             records: batch.bytes.clone(),
             dependencies: batch.order.dependencies.clone(),

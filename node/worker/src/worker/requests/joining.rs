@@ -24,6 +24,10 @@ pub(super) enum Join {
 pub(crate) struct PendingJoins(BTreeMap<(ConnectionKey, Join), u64>);
 
 impl PendingJoins {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(super) fn insert(&mut self, conns: &mut Connections, key: ConnectionKey, join: Join) {
         if self.0.insert((key, join), conns.env.now.monotonic + WAIT_MAX).is_none() {
             conns.open_session(key).requests.joining += 1;

@@ -125,6 +125,11 @@ struct RequestedFilter {
 }
 
 impl Requests {
+    /// Whether a request or a join is open.
+    pub(crate) fn has_open_work(&self) -> bool {
+        !self.open.is_empty() || !self.barriers.is_empty() || !self.joining.is_empty()
+    }
+
     /// The node serves under another boot epoch: no request is answered any more.
     pub(crate) fn clear(&mut self) {
         self.open.clear();

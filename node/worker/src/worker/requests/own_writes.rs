@@ -20,6 +20,10 @@ struct HeldBarrier {
 }
 
 impl HeldBarriers {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Sends a request to the hub, now or later.
     pub(super) fn request(&mut self, conns: &mut Connections, connection: ConnectionKey, request: Request) {
         let session = conns.open_session(connection);

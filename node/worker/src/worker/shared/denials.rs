@@ -125,6 +125,11 @@ impl MemberSide {
         }
     }
 
+    /// Whether a departure waits for the last window of its member.
+    pub(crate) fn has_departures(&self) -> bool {
+        !self.closed.is_empty()
+    }
+
     /// Ends the waits that have taken too long: the group of a session may have no leader.
     pub(crate) fn finish_overdue_departures(&mut self, env: &mut Environment) {
         let overdue = self.closed.iter().filter(|(_, closed)| closed.until <= env.now.monotonic);

@@ -103,6 +103,11 @@ impl Dispatcher {
         !self.shares.is_empty()
     }
 
+    /// Whether a shared subscription waits for the records of other partitions or routers.
+    pub(crate) fn has_blocked(&self) -> bool {
+        !self.blocked.is_empty()
+    }
+
     /// Whether there are messages to read or to assign without waiting for anything.
     pub(crate) fn has_more(&self) -> bool {
         !self.to_read.is_empty() || self.idle.has_more()

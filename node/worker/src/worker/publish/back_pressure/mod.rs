@@ -340,6 +340,10 @@ impl BackPressure {
     pub(crate) fn buffered_bytes(&self) -> usize {
         self.buffered_bytes
     }
+
+    pub(crate) fn has_paused(&self) -> bool {
+        !self.places.is_empty() || !self.behind_deferred.is_empty()
+    }
 }
 
 fn usual_turn_bytes(budget: &PublishBudget, partition: Partition) -> usize {
