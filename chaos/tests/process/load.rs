@@ -100,8 +100,6 @@ fn an_idle_client_costs_less_than_10_kib_over_tls_and_5_kib_over_websocket() {
         let mut instance = Instance::new(None).expect("there is room for a directory");
         // Otherwise the timing decides how much of the tables that have grown is freed and still resident.
         instance.set_variable("MIMALLOC_PURGE_DELAY", "0");
-        // Some machines give huge pages unasked. One of them would count as 580 bytes for each client.
-        instance.set_variable("MIMALLOC_ALLOW_THP", "0");
         let figures = run_on(instance, transport, Workload::Idle, |load| {
             let count = std::env::var("IDLE_CLIENTS").map_or(4_000, |text| text.parse().expect("a number"));
             load.subscribers = Some(count);

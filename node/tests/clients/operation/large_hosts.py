@@ -49,3 +49,8 @@ def test_a_stored_message_wakes_only_the_workers_of_its_publisher_and_subscriber
             assert device.message().payload == b"on"
             device.close()
         consumer.close()
+
+
+def test_a_node_takes_no_transparent_huge_pages_whatever_the_host_offers(shared):
+    status = pathlib.Path(f"/proc/{shared.process.pid}/status").read_text()
+    assert re.findall(r"^THP_enabled:\s*(\d)", status, re.MULTILINE) == ["0"]
