@@ -12,6 +12,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
+use holdfast_node_base::metrics::DESCRIPTORS;
 use tokio::sync::oneshot;
 
 /// The sockets of one listener.
@@ -81,6 +82,7 @@ impl Sockets {
             let number = state.next;
             state.next += 1;
             state.open += 1;
+            DESCRIPTORS.add_socket();
             state.evictable.insert(number, evict);
             return Ok(Permit { sockets: Arc::clone(self), number, evicted: Some(evicted) });
         }
@@ -156,6 +158,7 @@ impl Drop for Permit {
             state.remove_evictable(self.number);
         }
         state.open -= 1;
+        DESCRIPTORS.remove_socket();
         drop(state);
         self.sockets.changed.notify_all();
     }

@@ -47,7 +47,7 @@ pub use health::{set_backup_status, set_client_wait, set_thread_stuck};
 pub use integration::{IntegrationMetrics, IntegrationState, MessageResult, RequestOutcome};
 pub use links::{LinkMeter, LinkReport};
 pub use named::{SeriesOwner, retain_series};
-pub use process::{cpu_seconds, resident_bytes};
+pub use process::{DESCRIPTORS, Descriptors, cpu_seconds, resident_bytes};
 pub use table::{METRICS, Metric, Sort};
 pub use totals::{COUNTS, Count, Counts, NodeTotals};
 

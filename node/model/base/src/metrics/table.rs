@@ -421,7 +421,10 @@ pub const METRICS: &[Metric] = &[
         "CPU time of the process, user and system.",
     ),
     bytes("holdfast_process_resident_bytes", Sort::Gauge, "Resident memory of the process."),
-    level("holdfast_process_open_fds", "Open file descriptors."),
+    level(
+        "holdfast_process_open_fds",
+        "Open file descriptors. Before Linux 6.2 it is an estimate while more than 1,000 clients are connected.",
+    ),
     level("holdfast_process_max_fds", "Limit of open file descriptors."),
 ];
 
