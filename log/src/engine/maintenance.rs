@@ -92,6 +92,12 @@ impl Engine {
         Ok(())
     }
 
+    /// Changes [`Config::tail_cache_bytes`](crate::Config::tail_cache_bytes). The next turns evict what exceeds it.
+    pub fn set_tail_cache_bytes(&mut self, bytes: u64) {
+        self.config.tail_cache_bytes = bytes;
+        self.journal.set_cached_bytes_max(bytes);
+    }
+
     /// Whether a flush is due: enough state or log was written since the last one, disk space waits for it, or a
     /// snapshot was installed.
     pub fn wants_flush(&self) -> bool {

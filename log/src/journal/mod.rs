@@ -36,7 +36,7 @@ pub(crate) struct Journal {
     store: Arc<dyn Store>,
     tails: GroupTable<RwLock<Tail>>,
     cached_bytes: AtomicU64,
-    cached_bytes_max: u64,
+    cached_bytes_max: AtomicU64,
     pub(crate) mark_bytes: u64,
     /// Damaged entries found since the last [`Journal::take_damaged`].
     damaged: Mutex<BTreeSet<(GroupId, Index)>>,
@@ -72,7 +72,7 @@ impl Journal {
             store,
             tails: GroupTable::default(),
             cached_bytes: AtomicU64::new(0),
-            cached_bytes_max,
+            cached_bytes_max: cached_bytes_max.into(),
             mark_bytes,
             damaged: Mutex::default(),
             lost: Mutex::default(),
@@ -267,15 +267,21 @@ impl Journal {
         tail.start = tail.start.max(start.min(tail.next));
     }
 
+    /// Changes the bound of all tails together.
+    pub(crate) fn set_cached_bytes_max(&self, bytes_max: u64) {
+        self.cached_bytes_max.store(bytes_max, Ordering::Relaxed);
+    }
+
     /// Evicts entries until the memory limit is kept, from the largest tail first. Every group keeps its last
     /// entry.
     pub(crate) fn evict(&self) {
-        while self.cached_bytes.load(Ordering::Relaxed) > self.cached_bytes_max {
+        let bytes_max = self.cached_bytes_max.load(Ordering::Relaxed);
+        while self.cached_bytes.load(Ordering::Relaxed) > bytes_max {
             let sizes = self.tails.iter().map(|(group, tail)| {
                 (tail.read().expect("no holder of this lock panics").cached_bytes(), group)
             });
             let Some((_, group)) = sizes.max() else { return };
-            let goal = self.cached_bytes_max - self.cached_bytes_max / 16;
+            let goal = bytes_max - bytes_max / 16;
             let mut tail = self.tail_mut(group);
             let mut freed = 0;
             while self.cached_bytes.load(Ordering::Relaxed) - freed > goal {

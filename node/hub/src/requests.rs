@@ -127,10 +127,17 @@ impl Hub {
             // Also if a renewal has come since: the worker has forgotten what it had sent.
             Request::LeaseEnded(boot) if self.boot() == Some(boot) => self.stop_serving(LEASE_ENDED),
             Request::LeaseEnded(_) => {}
+            Request::MemoryLimitChanged(budgets) => self.follow_memory_limit(&budgets),
             Request::HandOverBeforeStop(reply) => leadership::hand_over_before_stop(self, reply),
             Request::Stop => self.stop = StopPhase::Stopping,
         }
         Ok(())
+    }
+
+    fn follow_memory_limit(&mut self, budgets: &holdfast_node_channel::MemoryBudgets) {
+        self.groups.engine.set_tail_cache_bytes(budgets.tail_cache_bytes);
+        self.groups.machines.retained_memory.set_cache_max(budgets.retained_cache_bytes);
+        self.maintenance.limits.retained_index_bytes = budgets.retained_index_bytes;
     }
 
     /// A worker has reported its members of shared subscriptions. After the last one, their dispatcher is told.

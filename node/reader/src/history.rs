@@ -94,7 +94,7 @@ impl HistoryReader {
         }
         let progress = &self.progress;
         let mut requests = Vec::new();
-        let mut topics = TopicRates::with_bytes_max(self.shared.table_bytes_max());
+        let mut topics = TopicRates::default();
         let mut open = FuturesUnordered::new();
         let waker = Waker::from(Arc::new(WakeReader(Arc::clone(&self.inbox))));
         let (mut unindexed, mut round_at) = (VecDeque::new(), Duration::ZERO);
@@ -140,6 +140,7 @@ impl HistoryReader {
     fn start(&self, request: HistoryRequest, topics: &mut TopicRates) -> Option<LocalBoxFuture<'_, ()>> {
         match request {
             HistoryRequest::Counted(batch) => {
+                topics.set_bytes_max(self.shared.table_bytes_max());
                 topics.add(batch);
                 set_memory_bytes("topic_rates", topics.bytes() as u64);
             }

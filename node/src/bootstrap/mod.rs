@@ -8,6 +8,7 @@ mod formation;
 mod link_certificates;
 mod own_address;
 mod watchdog;
+mod memory_watch;
 mod progress_watch;
 mod bottlenecks;
 mod cpu_times;

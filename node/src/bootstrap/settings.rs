@@ -1,6 +1,7 @@
 //! Settings of the parts of a node, from its configuration.
 
 use holdfast_log::RocksConfig;
+use holdfast_node_channel::MemoryBudgets;
 use holdfast_node_channel::read_thresholds::ReadThresholds;
 use holdfast_node_config::{Config, Fsync, HTTP_LISTENER};
 use holdfast_node_context::settings::Settings;
@@ -72,6 +73,22 @@ pub fn settings(config: &Config) -> Settings {
         refused_3x: config.access.refused_3x,
         events: config.events,
         fault: config.fault,
+    }
+}
+
+/// The sizes that a running node can change.
+pub(super) fn memory_budgets(config: &Config) -> MemoryBudgets {
+    let worker = settings(config);
+    MemoryBudgets {
+        tail_cache_bytes: log_config(config).tail_cache_bytes,
+        retained_index_bytes: config.storage.retained_index_bytes,
+        retained_cache_bytes: config.storage.memory.retained_cache as u64,
+        worker_tail_bytes: worker.tail_bytes_max,
+        queued_qos0_bytes_max: worker.queued_qos0_bytes_max,
+        large_outputs_bytes_max: worker.large_outputs_bytes_max,
+        outputs_bytes_max: worker.outputs_bytes_max,
+        unfinished_bytes_max: worker.unfinished_bytes_max,
+        outstanding_bytes_max: worker.outstanding_bytes_max,
     }
 }
 
@@ -184,6 +201,24 @@ mod tests {
     use holdfast_node_config::Sources;
 
     use super::*;
+
+    #[test]
+    fn after_a_change_of_the_limit_a_worker_has_the_settings_of_a_start_with_it() {
+        let load = |memory_max: &str| {
+            let folder = tempfile::tempdir().expect("a folder");
+            let file = folder.path().join("holdfast.toml");
+            let text = format!("memory_max = '{memory_max}'\nworkers = 2\nmqtt.incoming_node_bytes = '5MiB'");
+            std::fs::write(&file, text).expect("written");
+            Config::load(&Sources { file: Some(file), ..Sources::default() }).expect("valid")
+        };
+        let (mut changed, small) = (load("8GiB"), load("256MiB"));
+        let (mut worker, memtable) = (settings(&changed), changed.storage.memory.memtable);
+        changed.set_memory_max(256 << 20);
+        worker.set_budgets(&memory_budgets(&changed));
+        assert_eq!(format!("{worker:?}"), format!("{:?}", settings(&small)));
+        assert_eq!(memory_budgets(&changed), memory_budgets(&small));
+        assert_eq!((changed.mqtt.incoming_node_bytes, changed.storage.memory.memtable), (5 << 20, memtable));
+    }
 
     #[test]
     fn unsettled_publishes_follow_memory_disk_and_workers() {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use holdfast_node_admin::{HttpServer, Stall};
 use holdfast_node_base::clock::Clock;
-use holdfast_node_base::metrics::{set_lease_ended, set_memory_low, set_stall};
+use holdfast_node_base::metrics::{set_lease_ended, set_stall};
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::thread_progress::ThreadKind;
 use holdfast_node_channel::{Event, Mailbox};
@@ -18,6 +18,7 @@ use holdfast_node_config::Config;
 use holdfast_node_hub::OpenedHub;
 
 use super::NodeError;
+use super::memory_watch::MemoryWatch;
 use super::progress_watch::ProgressWatch;
 use super::start_watchdog::StartWatchdog;
 use super::threads::{Failed, NodeChannels, named};
@@ -36,8 +37,7 @@ pub(super) struct Watchdog {
     stall: Stall,
     /// `storage.stall_timeout`.
     timeout: Duration,
-    /// `memory_max`.
-    memory_max: u64,
+    memory: MemoryWatch,
     failed: Failed,
 }
 
@@ -57,13 +57,13 @@ impl Watchdog {
             workers: channels.workers.clone(),
             stall: starting.stall,
             timeout: config.storage.stall_timeout,
-            memory_max: config.memory_max,
+            memory: MemoryWatch::new(config, channels),
             failed: Arc::clone(failed),
         }
     }
 
     /// Starts the thread. It ends when the result is dropped.
-    pub(super) fn start(self, admin: &HttpServer) -> Result<Sender<()>, NodeError> {
+    pub(super) fn start(mut self, admin: &HttpServer) -> Result<Sender<()>, NodeError> {
         // The other threads begin after the hub, and report by themselves.
         self.shared.threads.watch_existing(ThreadKind::Admin, admin.progress());
         let (running, stopped) = mpsc::channel();
@@ -83,7 +83,7 @@ impl Watchdog {
                     stalled = Duration::ZERO;
                     keep_alive.send_if_due();
                 }
-                self.measure_memory();
+                self.memory.look(&self.shared, self.clock.monotonic());
                 progress.look(&self.shared, self.clock.monotonic());
                 self.show(stalled);
                 if stalled >= self.timeout {
@@ -100,22 +100,6 @@ impl Watchdog {
         if self.shared.liveness.is_hub_asleep() { IDLE_PAUSE } else { TICK }
     }
 
-    fn measure_memory(&self) {
-        let (memory, used, limit) = (&self.shared.memory, anonymous_memory().unwrap_or(0), self.memory_max);
-        let was_low = memory.is_low_here();
-        memory.measured(used, limit);
-        set_memory_low(memory.is_low_here());
-        match (was_low, memory.is_low_here()) {
-            (false, true) => tracing::warn!(
-                used,
-                limit,
-                "this node is near its memory limit: the cluster refuses new state"
-            ),
-            (true, false) => tracing::info!(used, limit, "this node has memory for new state again"),
-            _ => {}
-        }
-    }
-
     fn show(&self, stalled: Duration) {
         self.stall.set(stalled);
         set_stall(stalled);
@@ -125,11 +109,4 @@ impl Watchdog {
             set_lease_ended();
         }
     }
-}
-
-/// Resident memory that the kernel cannot drop, as it can the pages of files. Unit: bytes.
-fn anonymous_memory() -> Option<u64> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let kibibytes = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.strip_suffix("kB"))?;
-    Some(kibibytes.trim().parse::<u64>().ok()? * 1024)
 }

@@ -147,7 +147,7 @@ struct Ring {
 }
 
 impl ClientLog {
-    /// Limits the memory of the rings. Called once, before the first event.
+    /// Limits the memory of the rings. Only the first call counts, because each ring is allocated once.
     pub fn set_bytes_max(&self, bytes_max: usize) {
         self.scale.get_or_init(|| bytes_max.min(TOTAL_BYTES) / (TOTAL_BYTES / 1_024));
     }

@@ -281,6 +281,8 @@ pub enum Event {
     Subscriptions(Box<ReadSubscriptions>),
     /// An operator changes a subscription of a connection.
     ChangeSubscription(ConnectionKey, Box<SubscriptionRequest>),
+    /// The memory limit of the node has changed.
+    MemoryLimitChanged(Box<crate::MemoryBudgets>),
     /// Closes all connections with 0x8B (server shutting down), then ends the worker.
     Stop,
 }

@@ -39,6 +39,7 @@ pub mod delays;
 pub mod liveness;
 pub mod thread_progress;
 pub mod memory_pressure;
+mod memory_budgets;
 pub mod retained_usage;
 mod slow_readers;
 mod absent_filters;
@@ -65,6 +66,7 @@ pub use fetch::{Fetch, FetchEvent, FetchId, FetchKind, FetchRequest};
 pub use gather::{Gather, ReadConnections, ReadSubscriptions, SubscriptionFilter};
 pub use log_access::LogAccess;
 pub use mailbox::{Mailbox, Wake};
+pub use memory_budgets::MemoryBudgets;
 pub use planned_access::CountClosed;
 pub use removed_series::end_removed_series;
 pub use request::{

@@ -162,6 +162,8 @@ pub enum Request {
     FindRetained(ReplyTo, Vec<String>),
     /// A worker has closed its clients, because the lease of this boot epoch had ended by its clock.
     LeaseEnded(u64),
+    /// The memory limit of the node has changed.
+    MemoryLimitChanged(Box<crate::MemoryBudgets>),
     /// A request of the Kafka thread.
     Kafka(Box<crate::kafka::KafkaRequest>),
     /// The process is about to stop, and its workers still run. Answered when other nodes lead all groups that they can.
@@ -185,6 +187,7 @@ impl Request {
             | Self::Interest(_)
             | Self::Query(_)
             | Self::Flushed(_)
+            | Self::MemoryLimitChanged(_)
             | Self::HandOverBeforeStop(_)
             | Self::Stop => false,
             Self::AccessFiles(_) | Self::AccessInForce { .. } | Self::LeaseEnded(_) | Self::Written(..) => {

@@ -134,7 +134,7 @@ pub struct SharedState {
     /// Whether new state is refused.
     pub memory: MemoryPressure,
     /// See [`SharedState::table_bytes_max`].
-    table_bytes_max: OnceLock<usize>,
+    table_bytes_max: AtomicUsize,
     read_thresholds: OnceLock<ReadThresholds>,
     storage_refusal: RwLock<Option<String>>,
     /// By partition: whether full disks leave it no majority with room.
@@ -238,7 +238,7 @@ impl SharedState {
             liveness: Liveness::default(),
             time: Arc::default(),
             memory: MemoryPressure::default(),
-            table_bytes_max: OnceLock::new(),
+            table_bytes_max: AtomicUsize::new(usize::MAX),
             read_thresholds: OnceLock::new(),
             storage_refusal: RwLock::default(),
             full: route.all_partitions().map(|_| AtomicBool::new(false)).collect(),
@@ -284,10 +284,10 @@ impl SharedState {
         self.feature_level.store(level, Ordering::Release);
     }
 
-    /// Gives client events, topic rates and verified secrets their shares of `memory_max`. Called before the threads start.
+    /// Gives client events, topic rates and verified secrets their shares of `memory_max`. Client events keep their first one.
     pub fn set_memory_max(&self, memory_max: u64) {
-        let share = || usize::try_from(memory_max / TABLE_MEMORY_DIVISOR).unwrap_or(usize::MAX);
-        let bytes_max = *self.table_bytes_max.get_or_init(share);
+        let bytes_max = usize::try_from(memory_max / TABLE_MEMORY_DIVISOR).unwrap_or(usize::MAX);
+        self.table_bytes_max.store(bytes_max, Ordering::Relaxed);
         self.client_log.set_bytes_max(bytes_max);
         self.logins.set_verified_bytes_max(bytes_max);
     }
@@ -299,7 +299,7 @@ impl SharedState {
 
     /// The part of `memory_max` that [`SharedState::set_memory_max`] gives each table.
     pub fn table_bytes_max(&self) -> usize {
-        self.table_bytes_max.get().copied().unwrap_or(usize::MAX)
+        self.table_bytes_max.load(Ordering::Relaxed)
     }
 
     /// Sets other sizes than the default ones for the readers of the log, in a test. Called before a reader is created.

@@ -2,10 +2,15 @@
 
 use std::path::{Path, PathBuf};
 
+/// The file that names the groups of this process.
+pub(crate) const OWN_GROUPS: &str = "/proc/self/cgroup";
+/// The folder in which they are mounted.
+pub(crate) const ROOT: &str = "/sys/fs/cgroup";
+
 /// The folders whose limits of a controller, such as `memory`, apply to this process.
 pub fn own_folders(controller: &str) -> Vec<PathBuf> {
-    let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    folders(Path::new("/sys/fs/cgroup"), &groups, controller)
+    let groups = std::fs::read_to_string(OWN_GROUPS).unwrap_or_default();
+    folders(Path::new(ROOT), &groups, controller)
 }
 
 /// The folder of a control group and of those around it. `groups`: as in `/proc/self/cgroup`, version 2 or 1. Some may not exist.

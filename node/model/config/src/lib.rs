@@ -37,7 +37,7 @@ pub mod oidc;
 pub use description::{ListenerDescription, NodeDescription, Setting, Source};
 pub use disk::DiskSizing;
 pub use key::{KEYS, Key};
-pub use memory::StorageMemory;
+pub use memory::{MemorySettings, StorageMemory, memory_limit};
 pub use mistake::{Mistake, Mistakes, Origin};
 pub use schedule::Schedule;
 pub use value::Kind;
@@ -106,6 +106,8 @@ pub struct Config {
     pub workers: usize,
     /// `memory_max`: memory that the process may use. Unit: bytes.
     pub memory_max: u64,
+    /// The sizes that are set, and so do not follow it.
+    pub memory_settings: MemorySettings,
     /// `log.format`.
     pub log_format: LogFormat,
     /// `shutdown.grace`: time for a graceful stop.
@@ -507,6 +509,19 @@ pub enum Fsync {
 }
 
 impl Config {
+    /// Changes `memory_max` and the sizes that follow it. The buffers of RocksDB stay: they are open, and the reserve of the disk fits them.
+    pub fn set_memory_max(&mut self, memory_max: u64) {
+        let settings = self.memory_settings;
+        self.memory_max = memory_max;
+        self.mqtt.outgoing_node_bytes = settings.outgoing_node_bytes(memory_max);
+        self.mqtt.incoming_node_bytes = settings.incoming_node_bytes(memory_max);
+        self.storage.retained_index_bytes = settings.retained_index_bytes(memory_max);
+        let StorageMemory { tail_cache, worker_tail, retained_cache, .. } =
+            settings.storage(memory_max, self.workers);
+        self.storage.memory =
+            StorageMemory { tail_cache, worker_tail, retained_cache, ..self.storage.memory };
+    }
+
     /// Combines all sources, and checks the settings.
     pub fn load(sources: &Sources) -> Result<Self, Mistakes> {
         let (config, mistakes) = Self::load_with_mistakes(sources);

@@ -5,6 +5,7 @@ use holdfast_node_base::events::EventKinds;
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::refused_3x::Refused3x;
 use holdfast_node_base::strategy::SharedStrategies;
+use holdfast_node_channel::MemoryBudgets;
 use holdfast_node_ingress::MessageLimits;
 
 /// Settings of a worker.
@@ -89,6 +90,16 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// Follows a new memory limit.
+    pub fn set_budgets(&mut self, budgets: &MemoryBudgets) {
+        self.tail_bytes_max = budgets.worker_tail_bytes;
+        self.queued_qos0_bytes_max = budgets.queued_qos0_bytes_max;
+        self.large_outputs_bytes_max = budgets.large_outputs_bytes_max;
+        self.outputs_bytes_max = budgets.outputs_bytes_max;
+        self.unfinished_bytes_max = budgets.unfinished_bytes_max;
+        self.outstanding_bytes_max = budgets.outstanding_bytes_max;
+    }
+
     /// The limits that each message has to meet.
     #[inline]
     pub fn message_limits(&self) -> MessageLimits {

@@ -41,6 +41,11 @@ impl InputBudget {
         Self { half: bytes / 2, ..Self::default() }
     }
 
+    /// Changes the budget. Packets that have begun keep what they hold.
+    pub(crate) fn set_bytes(&mut self, bytes: usize) {
+        self.half = bytes / 2;
+    }
+
     /// Whether more of a packet may be read. Otherwise [`InputBudget::next_admitted`] returns its connection later.
     pub(crate) fn may_read(
         &mut self,

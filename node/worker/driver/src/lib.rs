@@ -327,6 +327,8 @@ impl Driver {
 
     fn resume_large_packets(&self) {
         let mut worker = self.worker.borrow_mut();
+        // It follows the memory limit.
+        self.input_budget.borrow_mut().set_bytes(worker.settings().unfinished_bytes_max);
         for key in worker.resumed() {
             self.input_budget.borrow_mut().release(*key);
         }

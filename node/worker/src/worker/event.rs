@@ -156,6 +156,10 @@ impl Worker {
             }
             Event::Feed(request) => self.integrations.handle(conns, request, self.walks.stopping),
             Event::Watch(watch) => delivery.watchers.add(env, subscriptions, *watch),
+            Event::MemoryLimitChanged(budgets) => {
+                Arc::make_mut(&mut env.settings).set_budgets(&budgets);
+                delivery.tails.set_bytes_max(budgets.worker_tail_bytes);
+            }
             Event::Kafka(_) => unreachable!("only the Kafka thread gets them"),
             Event::Accepted(..) => unreachable!("the driver handles accepted connections"),
             Event::Stop => walks::stop(self),

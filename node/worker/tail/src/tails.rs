@@ -62,6 +62,12 @@ impl Tails {
         tails
     }
 
+    /// Changes the limit. The next entry evicts what exceeds it, and readers build the index again.
+    pub fn set_bytes_max(&mut self, bytes_max: u64) {
+        self.bytes_max = bytes_max;
+        self.index = Index::new(bytes_max / INDEX_DIVISOR).into();
+    }
+
     /// Entries come from these offsets on, one for each partition. Older entries are forgotten, because there may be a
     /// gap.
     pub fn start(&mut self, next: &[u64]) {

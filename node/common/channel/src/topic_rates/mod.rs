@@ -348,9 +348,9 @@ impl<'a> FirstLevels<'a> {
 }
 
 impl TopicRates {
-    /// No topics yet, and this much memory for them.
-    pub fn with_bytes_max(bytes_max: usize) -> Self {
-        Self { bytes_max: Some(bytes_max), ..Self::default() }
+    /// Limits the memory of the topics. Above it, new ones count as others, and idle ones are removed soon.
+    pub fn set_bytes_max(&mut self, bytes_max: usize) {
+        self.bytes_max = Some(bytes_max);
     }
 
     /// An estimate of the memory of the topics.

@@ -89,7 +89,8 @@ fn levels_add_up_what_is_below_them() {
 
 #[test]
 fn topics_beyond_the_memory_count_as_others() {
-    let mut rates = TopicRates::with_bytes_max(1_000 * (TOPIC_BYTES + 4));
+    let mut rates = TopicRates::default();
+    rates.set_bytes_max(1_000 * (TOPIC_BYTES + 4));
     let many: Vec<String> = (1_000..6_000).map(|number| number.to_string()).collect();
     rates.add(batch(1, &many.iter().map(|topic| (topic.as_str(), 1)).collect::<Vec<_>>()));
     assert!(rates.pending.iter().map(|(_, counts)| counts.len()).sum::<usize>() < 2_100);

@@ -57,6 +57,11 @@ pub fn set_backup_status(failures: u64, due_seconds: u64) {
     gauge!("holdfast_backup_due_timestamp_seconds").set(due_seconds as f64);
 }
 
+/// Sets the memory limit in force. Unit: bytes.
+pub fn set_memory_limit(bytes: u64) {
+    gauge!("holdfast_memory_limit_bytes").set(bytes as f64);
+}
+
 /// Sets whether this node is near its memory limit.
 pub fn set_memory_low(is_low: bool) {
     gauge!("holdfast_memory_low").set(u8::from(is_low));

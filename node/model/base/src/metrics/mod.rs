@@ -40,8 +40,8 @@ pub use device_requests::{count_device_request, record_device_answer, set_open_d
 pub use health::{
     count_ack_timeouts, count_cleaning_copies, count_order_timeouts, count_shared_dead_letters,
     count_torn_writes, count_window_commits, set_busy_ratio, set_certificate_end, set_cleaning_round,
-    set_commit_interval, set_findings, set_findings_muted, set_last_backup, set_lease_ended, set_memory_low,
-    set_retained_index_bytes, set_retention, set_stall,
+    set_commit_interval, set_findings, set_findings_muted, set_last_backup, set_lease_ended,
+    set_memory_limit, set_memory_low, set_retained_index_bytes, set_retention, set_stall,
 };
 pub use health::{set_backup_status, set_client_wait, set_thread_stuck};
 pub use integration::{IntegrationMetrics, IntegrationState, MessageResult, RequestOutcome};

@@ -271,6 +271,11 @@ pub const METRICS: &[Metric] = &[
         Unit::Seconds,
         "Earliest expiry time of the certificates of the listeners, the cluster link and its CA, by file.",
     ),
+    bytes(
+        "holdfast_memory_limit_bytes",
+        Sort::Gauge,
+        "The memory limit in force: memory_max, or else that of the container or the machine.",
+    ),
     level(
         "holdfast_memory_low",
         "1 while this node is near its memory limit, so that the cluster refuses new durable sessions, subscriptions and retained messages.",

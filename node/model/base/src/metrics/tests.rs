@@ -231,6 +231,7 @@ fn set_health() {
     count_torn_writes(0);
     set_stall(Duration::ZERO);
     set_certificate_end("link.pem".to_owned(), 1);
+    set_memory_limit(1);
     set_memory_low(false);
     delayed::set_waiting(0, 0, Duration::ZERO);
     delayed::count_finished("published", 0);

@@ -13,7 +13,7 @@ use holdfast_node_base::topic::RoutingRules;
 
 use crate::disk::{DiskSizing, RESERVE_BYTES_MAX};
 use crate::layers::Layers;
-use crate::memory::{StorageMemory, default_memory, memory_limit};
+use crate::memory::{MemorySettings, memory_limit};
 use crate::mistake::{Mistakes, Origin};
 use crate::oidc::{Oidc, is_protected};
 use crate::schedule::Schedule;
@@ -44,8 +44,8 @@ pub(crate) fn finish(layers: &Layers, sources: &Sources, mistakes: &mut Mistakes
     check_retention(layers, mistakes);
     let cores = || std::thread::available_parallelism().map_or(1, usize::from);
     let workers = Some(wide(layers.number("workers")?)).filter(|n| *n > 0).unwrap_or_else(cores);
-    let memory_max =
-        Some(layers.number_or_zero("memory_max")?).filter(|bytes| *bytes > 0).unwrap_or_else(memory_limit);
+    let memory_settings = memory_settings(layers)?;
+    let memory_max = memory_settings.memory_max.or_else(memory_limit).unwrap_or(u64::MAX);
     let (fault, pretence) = fault(sources, mistakes);
     Some(Config {
         node_id: NonZeroU64::new(layers.number_or_zero("node_id")?),
@@ -68,12 +68,13 @@ pub(crate) fn finish(layers: &Layers, sources: &Sources, mistakes: &mut Mistakes
         limits: limits::finish(layers)?,
         workers,
         memory_max,
+        memory_settings,
         log_format: if layers.text("log.format")? == "json" { LogFormat::Json } else { LogFormat::Human },
         shutdown_grace: layers.time("shutdown.grace")?,
-        mqtt: mqtt(layers, memory_max)?,
+        mqtt: mqtt(layers, &memory_settings, memory_max)?,
         events,
         retention: retention(layers)?,
-        storage: storage(layers, workers, memory_max)?,
+        storage: storage(layers, workers, &memory_settings, memory_max)?,
         metrics: layers.switch("metrics.enabled")?,
         backup_schedule,
         fault,
@@ -185,8 +186,19 @@ fn shared_strategies(layers: &Layers, mistakes: &mut Mistakes) -> SharedStrategi
     all
 }
 
-fn mqtt(layers: &Layers, memory_max: u64) -> Option<Mqtt> {
-    let budget = |key| wide(layers.number(key).unwrap_or((memory_max / 16).clamp(32 << 20, 256 << 20)));
+fn memory_settings(layers: &Layers) -> Option<MemorySettings> {
+    let given = |key| Some(Some(layers.number_or_zero(key)?).filter(|bytes| *bytes > 0));
+    Some(MemorySettings {
+        memory_max: given("memory_max")?,
+        storage: given("storage.memory")?,
+        tail_cache: given("storage.tail_cache_bytes")?,
+        retained_index: given("storage.retained_index_bytes")?,
+        outgoing: layers.number("mqtt.outgoing_node_bytes"),
+        incoming: layers.number("mqtt.incoming_node_bytes"),
+    })
+}
+
+fn mqtt(layers: &Layers, sizes: &MemorySettings, memory_max: u64) -> Option<Mqtt> {
     Some(Mqtt {
         packet_bytes_max: narrow(layers.number("mqtt.packet_bytes_max")?.min(partition_bytes(layers))),
         connect_bytes_max: narrow(
@@ -210,8 +222,8 @@ fn mqtt(layers: &Layers, memory_max: u64) -> Option<Mqtt> {
         allow_control_characters: layers.switch("mqtt.allow_control_characters")?,
         outgoing_bytes_max: wide(layers.number("mqtt.outgoing_bytes_max")?),
         queues_qos0: layers.origin("mqtt.outgoing_bytes_max") == Origin::Default,
-        outgoing_node_bytes: budget("mqtt.outgoing_node_bytes"),
-        incoming_node_bytes: budget("mqtt.incoming_node_bytes"),
+        outgoing_node_bytes: sizes.outgoing_node_bytes(memory_max),
+        incoming_node_bytes: sizes.incoming_node_bytes(memory_max),
         subscriptions_max: wide(layers.number("mqtt.subscriptions_max")?),
         subscribe_filters_max: wide(layers.number("mqtt.subscribe_filters_max")?),
         connections_max: Some(wide(layers.number("mqtt.connections_max")?)).filter(|max| *max > 0),
@@ -244,16 +256,11 @@ fn hard_bytes(layers: &Layers) -> u64 {
     layers.number("retention.hard_bytes").unwrap_or(u64::MAX)
 }
 
-fn storage(layers: &Layers, workers: usize, memory_max: u64) -> Option<Storage> {
+fn storage(layers: &Layers, workers: usize, sizes: &MemorySettings, memory_max: u64) -> Option<Storage> {
     let always = layers.text("storage.fsync")? == "always";
-    let given = |key| Some(Some(layers.number_or_zero(key)?).filter(|bytes| *bytes > 0));
-    let total = given("storage.memory")?.unwrap_or(default_memory(memory_max));
-    let mut memory = StorageMemory::divide(total, workers);
-    if let Some(bytes) = given("storage.tail_cache_bytes")? {
-        memory.tail_cache = wide(bytes);
-    }
+    let mut memory = sizes.storage(memory_max, workers);
     let reserve_bytes = layers.number("storage.reserve_bytes");
-    let memtable_bytes = given("storage.memtable_bytes")?;
+    let memtable_bytes = Some(layers.number_or_zero("storage.memtable_bytes")?).filter(|bytes| *bytes > 0);
     if let Some(bytes) = memtable_bytes {
         memory.memtable = wide(bytes);
     }
@@ -268,7 +275,7 @@ fn storage(layers: &Layers, workers: usize, memory_max: u64) -> Option<Storage> 
         },
         low_percent: layers.number("storage.low")?,
         memory,
-        retained_index_bytes: given("storage.retained_index_bytes")?.unwrap_or(memory_max / 4),
+        retained_index_bytes: sizes.retained_index_bytes(memory_max),
         tail_cache_age: layers.time("storage.tail_cache_age")?,
         flush_step_bytes: layers.number("storage.flush_step_bytes")?,
         commit_interval: commit_interval.unwrap_or_else(|| adaptive_commit_interval_max(layers)),

@@ -12,13 +12,18 @@ pub struct RetainedMemory {
     index: AtomicU64,
     cache: AtomicU64,
     /// `None`: all messages are cached, whatever their size.
-    cache_max: Option<u64>,
+    cache_max: Option<AtomicU64>,
 }
 
 impl RetainedMemory {
     /// With room for this many bytes of small records.
     pub fn new(cache_max: u64) -> Self {
-        Self { cache_max: Some(cache_max), ..Self::default() }
+        Self { cache_max: Some(cache_max.into()), ..Self::default() }
+    }
+
+    /// Changes that room. The records that are cached already stay.
+    pub fn set_cache_max(&self, bytes: u64) {
+        self.cache_max.iter().for_each(|max| max.store(bytes, Ordering::Relaxed));
     }
 
     /// Memory of the indexes, without the cached records.
@@ -48,7 +53,10 @@ impl MemoryShare {
 
     pub(super) fn has_room(&self, record_bytes: usize) -> bool {
         let needed = self.node.cache.load(Ordering::Relaxed) + record_bytes as u64;
-        self.node.cache_max.is_none_or(|max| record_bytes <= CACHED_BYTES_MAX && needed <= max)
+        self.node
+            .cache_max
+            .as_ref()
+            .is_none_or(|max| record_bytes <= CACHED_BYTES_MAX && needed <= max.load(Ordering::Relaxed))
     }
 
     pub(super) fn add(&mut self, Footprint { index, cache }: Footprint) {
