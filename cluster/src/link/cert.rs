@@ -11,8 +11,9 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, SanType,
 };
+use rustls::pki_types::CertificateDer;
 
-use crate::files::text;
+use crate::files::{pem, text};
 
 const NODE_URI: &str = "holdfast://node/";
 
@@ -38,9 +39,41 @@ pub enum CertError {
         /// Error of the operating system.
         source: io::Error,
     },
+    /// The key in the folder of an authority belongs to none of its certificates.
+    #[error("{0}/ca.key is not the key of {0}/ca.pem; use the two files that were created together")]
+    OtherKey(PathBuf),
     /// A key or certificate cannot be generated.
     #[error("cannot generate a certificate")]
     Make(#[from] rcgen::Error),
+}
+
+/// The folder of the authority that signs a certificate. Its files are `ca.pem` and `ca.key`.
+#[derive(Clone, Copy, Debug)]
+pub enum Authority<'a> {
+    /// The files must exist.
+    Existing(&'a Path),
+    /// They are created if both are missing.
+    CreatedIfMissing(&'a Path),
+}
+
+/// The holder of a certificate.
+#[derive(Clone, Copy, Debug)]
+pub enum Subject<'a> {
+    /// A node on the link. Its files are `node-N.pem` and `node-N.key`.
+    Node(NodeId),
+    /// Listeners that clients reach under these DNS names and IP addresses: `server.pem` and `server.key`.
+    Server(&'a [String]),
+    /// The MQTT client of this name: `NAME.pem` and `NAME.key`.
+    Client(&'a str),
+}
+
+/// The result of [`issue`].
+#[derive(Debug)]
+pub struct Issued {
+    /// The paths of all new files.
+    pub files: Vec<PathBuf>,
+    /// Whether the authority was created, so that nobody trusts it yet.
+    pub has_new_authority: bool,
 }
 
 /// Writes `ca.pem`, `ca.key`, and `node-N.pem` and `node-N.key` for each node from 1 to `nodes`, into `dir`.
@@ -73,82 +106,106 @@ pub fn write_files(dir: &Path, nodes: u16) -> Result<Vec<PathBuf>, CertError> {
     files.into_iter().map(|(path, text, mode)| write(path, &text, mode)).collect()
 }
 
-/// Writes what one node needs to `dir`: `ca.pem`, `node-N.pem` and, at last, `node-N.key`. Returns the paths of all new files.
-///
-/// The authority in the folder `authority` signs the certificate. It is created if the folder has none. Its key stays there.
+/// Writes a certificate to `dir`, with a copy of `ca.pem` and, at last, its key. The key of the authority stays in its folder.
 ///
 /// # Errors
-/// [`CertError`] if `dir` has the certificate or another authority, or a file cannot be read or written.
-pub fn write_node_files(authority: &Path, dir: &Path, node: NodeId) -> Result<Vec<PathBuf>, CertError> {
-    let (_, mut files) = issuer_of(authority)?;
-    let (ca, copy) = (read(authority.join("ca.pem"))?, dir.join("ca.pem"));
-    fs::create_dir_all(dir).map_err(|source| CertError::Io { path: dir.to_owned(), source })?;
-    if !text::read(&copy).is_ok_and(|found| found == ca) {
-        files.push(write(copy, &ca, PUBLIC)?);
-    }
-    files.extend(write_signed(authority, dir, &format!("node-{}", node.get()), node_params(node)?)?);
-    Ok(files)
-}
-
-/// Writes a certificate for listeners that clients reach under `hosts` (DNS names and IP addresses) to `dir`: `server.pem`
-/// and `server.key`. Returns the paths of all new files.
-///
-/// The authority of the folder signs it: `ca.pem` and `ca.key`, which are created if both are missing.
-///
-/// # Errors
-/// [`CertError`] if the certificate exists, or a file cannot be read or written. Existing files are never overwritten.
-pub fn write_server_files(dir: &Path, hosts: &[String]) -> Result<Vec<PathBuf>, CertError> {
-    let mut params = params_for(hosts)?;
-    params.distinguished_name.push(DnType::CommonName, hosts.first().map_or("server", String::as_str));
-    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    write_signed(dir, dir, "server", params)
-}
-
-/// Writes a certificate for the MQTT client `name` to `dir`: `NAME.pem` and `NAME.key`. The rest is as in
-/// [`write_server_files`].
-///
-/// # Errors
-/// As in [`write_server_files`].
-pub fn write_client_files(dir: &Path, name: &str) -> Result<Vec<PathBuf>, CertError> {
-    let mut params = params_for(&[])?;
-    params.distinguished_name.push(DnType::CommonName, name);
-    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-    write_signed(dir, dir, name, params)
-}
-
-fn write_signed(
-    authority: &Path,
-    dir: &Path,
-    name: &str,
-    mut params: CertificateParams,
-) -> Result<Vec<PathBuf>, CertError> {
+/// [`CertError`] if `dir` has the certificate or another authority, or a file cannot be read or written. Existing files are never
+/// overwritten.
+pub fn issue(authority: Authority<'_>, dir: &Path, subject: Subject<'_>) -> Result<Issued, CertError> {
+    let (name, mut params) = subject.name_and_params()?;
     let [certificate_path, key_path] = ["pem", "key"].map(|end| dir.join(format!("{name}.{end}")));
     if let Some(path) = [&certificate_path, &key_path].into_iter().find(|path| path.exists()) {
         return Err(CertError::Exists(path.clone()));
     }
-    let (issuer, mut files) = issuer_of(authority)?;
+    let mut files = authority.create_if_missing()?;
+    let has_new_authority = !files.is_empty();
+    let ca = read(authority.folder().join("ca.pem"))?;
+    let issuer = issuer_of(authority.folder(), &ca)?;
+    fs::create_dir_all(dir).map_err(|source| CertError::Io { path: dir.to_owned(), source })?;
+    let copy = dir.join("ca.pem");
+    if !text::read(&copy).is_ok_and(|found| found == ca) {
+        files.push(write(copy, &ca, PUBLIC)?);
+    }
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.use_authority_key_identifier_extension = true;
     let key = KeyPair::generate()?;
     let certificate = params.signed_by(&key, &issuer)?;
     files.push(write(certificate_path, &certificate.pem(), PUBLIC)?);
     files.push(write(key_path, &key.serialize_pem(), SECRET)?);
-    Ok(files)
+    Ok(Issued { files, has_new_authority })
 }
 
-/// The authority of a folder, and its files if they are new.
-fn issuer_of(dir: &Path) -> Result<(Issuer<'static, KeyPair>, Vec<PathBuf>), CertError> {
-    let [ca_path, key_path] = ["ca.pem", "ca.key"].map(|name| dir.join(name));
-    if ca_path.exists() || key_path.exists() {
-        let (ca, key) = (read(ca_path)?, read(key_path)?);
-        return Ok((Issuer::from_ca_cert_pem(&ca, KeyPair::from_pem(&key)?)?, Vec::new()));
+/// Issues a certificate for [`Subject::Server`] with the authority of `dir`. Returns the paths of all new files.
+///
+/// # Errors
+/// As in [`issue`].
+pub fn write_server_files(dir: &Path, hosts: &[String]) -> Result<Vec<PathBuf>, CertError> {
+    Ok(issue(Authority::CreatedIfMissing(dir), dir, Subject::Server(hosts))?.files)
+}
+
+/// The same for [`Subject::Client`].
+///
+/// # Errors
+/// As in [`issue`].
+pub fn write_client_files(dir: &Path, name: &str) -> Result<Vec<PathBuf>, CertError> {
+    Ok(issue(Authority::CreatedIfMissing(dir), dir, Subject::Client(name))?.files)
+}
+
+impl Subject<'_> {
+    /// The name of its files without their extensions, and the content of its certificate.
+    fn name_and_params(self) -> Result<(String, CertificateParams), CertError> {
+        match self {
+            Self::Node(node) => Ok((format!("node-{}", node.get()), node_params(node)?)),
+            Self::Server(hosts) => {
+                let mut params = params_for(hosts)?;
+                params.distinguished_name.push(DnType::CommonName, hosts.first().map_or("server", String::as_str));
+                params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+                Ok(("server".to_owned(), params))
+            }
+            Self::Client(name) => {
+                let mut params = params_for(&[])?;
+                params.distinguished_name.push(DnType::CommonName, name);
+                params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+                Ok((name.to_owned(), params))
+            }
+        }
     }
-    fs::create_dir_all(dir).map_err(|source| CertError::Io { path: dir.to_owned(), source })?;
-    let key = KeyPair::generate()?;
-    let ca = authority("Holdfast CA")?;
-    let certificate = ca.self_signed(&key)?.pem();
-    let files = vec![write(ca_path, &certificate, PUBLIC)?, write(key_path, &key.serialize_pem(), SECRET)?];
-    Ok((Issuer::new(ca, key), files))
+}
+
+impl<'a> Authority<'a> {
+    /// The folder.
+    pub fn folder(self) -> &'a Path {
+        let (Self::Existing(dir) | Self::CreatedIfMissing(dir)) = self;
+        dir
+    }
+
+    /// Returns the files of the authority if they are new.
+    fn create_if_missing(self) -> Result<Vec<PathBuf>, CertError> {
+        let Self::CreatedIfMissing(dir) = self else { return Ok(Vec::new()) };
+        let [ca_path, key_path] = ["ca.pem", "ca.key"].map(|name| dir.join(name));
+        if ca_path.exists() || key_path.exists() {
+            return Ok(Vec::new());
+        }
+        fs::create_dir_all(dir).map_err(|source| CertError::Io { path: dir.to_owned(), source })?;
+        let key = KeyPair::generate()?;
+        let certificate = authority("Holdfast CA")?.self_signed(&key)?.pem();
+        Ok(vec![write(ca_path, &certificate, PUBLIC)?, write(key_path, &key.serialize_pem(), SECRET)?])
+    }
+}
+
+/// The authority of a folder. `ca` is its `ca.pem`, which has two certificates during a change of the authority.
+fn issuer_of(dir: &Path, ca: &str) -> Result<Issuer<'static, KeyPair>, CertError> {
+    let unusable = |name: &str, source| CertError::Read { path: dir.join(name), source };
+    let key = pem::private_key(read(dir.join("ca.key"))?.as_bytes()).map_err(|source| unusable("ca.key", source))?;
+    let key = KeyPair::try_from(&key)?;
+    let certificates = pem::certificates(ca.as_bytes()).map_err(|source| unusable("ca.pem", source))?;
+    // Any key signs, but nobody could verify the signature of another one.
+    let has_key = |der: &&CertificateDer<'_>| {
+        x509_parser::parse_x509_certificate(der)
+            .is_ok_and(|(_, parsed)| *parsed.public_key().subject_public_key.data == *key.public_key_raw())
+    };
+    let certificate = certificates.iter().find(has_key).ok_or_else(|| CertError::OtherKey(dir.to_owned()))?;
+    Ok(Issuer::from_ca_cert_der(certificate, key)?)
 }
 
 /// URI by which a certificate names a node.

@@ -144,6 +144,7 @@ const EXAMPLES: &[&str] = &[
     "cert new --out certs --nodes 3",
     "cert node 4 --authority certs --out node-4",
     "cert server --out certs --hosts mqtt.example",
+    "cert server --authority certs --out renewed --hosts mqtt.example",
     "cert client --out certs --name pump-07",
     "admin add ops --role operator",
     "admin password ops",

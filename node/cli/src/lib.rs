@@ -417,11 +417,14 @@ pub enum CertCommand {
         #[arg(long)]
         if_missing: bool,
     },
-    /// Creates a server certificate for MQTT over TLS, and its CA if the directory has none; overwrites nothing
+    /// Creates a server certificate for MQTT over TLS, and a CA unless it finds or is given one; overwrites nothing
     Server {
         /// Directory for the files
         #[arg(long, value_name = "DIR")]
         out: PathBuf,
+        /// Directory of an existing CA to sign with: ca.pem and ca.key [default: the CA in --out, created if there is none]
+        #[arg(long, value_name = "DIR")]
+        authority: Option<PathBuf>,
         /// Names and addresses under which clients reach the node
         #[arg(
             long,
@@ -439,6 +442,9 @@ pub enum CertCommand {
         /// Directory for the files
         #[arg(long, value_name = "DIR")]
         out: PathBuf,
+        /// Directory of an existing CA to sign with: ca.pem and ca.key [default: the CA in --out, created if there is none]
+        #[arg(long, value_name = "DIR")]
+        authority: Option<PathBuf>,
         /// Name of the client, in the certificate and in the names of the files
         #[arg(long, value_name = "NAME", value_parser = client_name)]
         name: String,
