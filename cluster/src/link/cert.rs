@@ -158,7 +158,9 @@ impl Subject<'_> {
             Self::Node(node) => Ok((format!("node-{}", node.get()), node_params(node)?)),
             Self::Server(hosts) => {
                 let mut params = params_for(hosts)?;
-                params.distinguished_name.push(DnType::CommonName, hosts.first().map_or("server", String::as_str));
+                params
+                    .distinguished_name
+                    .push(DnType::CommonName, hosts.first().map_or("server", String::as_str));
                 params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
                 Ok(("server".to_owned(), params))
             }
@@ -196,7 +198,8 @@ impl<'a> Authority<'a> {
 /// The authority of a folder. `ca` is its `ca.pem`, which has two certificates during a change of the authority.
 fn issuer_of(dir: &Path, ca: &str) -> Result<Issuer<'static, KeyPair>, CertError> {
     let unusable = |name: &str, source| CertError::Read { path: dir.join(name), source };
-    let key = pem::private_key(read(dir.join("ca.key"))?.as_bytes()).map_err(|source| unusable("ca.key", source))?;
+    let key = pem::private_key(read(dir.join("ca.key"))?.as_bytes())
+        .map_err(|source| unusable("ca.key", source))?;
     let key = KeyPair::try_from(&key)?;
     let certificates = pem::certificates(ca.as_bytes()).map_err(|source| unusable("ca.pem", source))?;
     // Any key signs, but nobody could verify the signature of another one.

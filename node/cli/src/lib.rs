@@ -6,6 +6,7 @@
 use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
+use holdfast_node_api::node_names::NodeRef;
 use holdfast_node_config::{self as config};
 
 use client::ApiArgs;
@@ -170,9 +171,9 @@ pub enum Command {
     },
     /// Drains a node: its clients and leaderships move to other nodes, and its replicas too if those have room
     Drain {
-        /// Number of the node
+        /// Number or host of the node
         #[arg(value_name = "NODE")]
-        node: u64,
+        node: NodeRef,
         /// Make the node a full member again
         #[arg(long)]
         undo: bool,
@@ -192,9 +193,9 @@ pub enum Command {
     Placement(PlacementCommand),
     /// Removes a node permanently; it must be drained or dead
     Remove {
-        /// Number of the node
+        /// Number or host of the node
         #[arg(value_name = "NODE")]
-        node: u64,
+        node: NodeRef,
         /// Remove it even if it is alive, still has votes, or is needed for a majority
         #[arg(long)]
         force: bool,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
+use holdfast_node_api::node_names::NodeRef;
 
 use crate::client::ApiArgs;
 use crate::commands::rebalance::RATE_MAX;
@@ -14,18 +15,18 @@ use crate::times::length;
 pub enum PlacementCommand {
     /// Rebuilds the replicas of a dead node on other nodes now, without waiting for cluster.replace_after
     Replace {
-        /// Number of the node
+        /// Number or host of the node
         #[arg(value_name = "NODE")]
-        node: u64,
+        node: NodeRef,
         /// The node whose API is used
         #[command(flatten)]
         api: ApiArgs,
     },
     /// Announces that a node will be stopped for a while: it gets no replicas, and is not replaced automatically
     Maintenance {
-        /// Number of the node
+        /// Number or host of the node
         #[arg(value_name = "NODE")]
-        node: u64,
+        node: NodeRef,
         /// Length of the maintenance, such as 2h
         #[arg(long = "for", value_name = "TIME", value_parser = length, required_unless_present = "end")]
         length: Option<Duration>,

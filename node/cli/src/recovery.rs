@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use holdfast_node_api::node_names::NodeRef;
 use holdfast_node_base::units;
 
 use crate::client::ApiArgs;
@@ -71,10 +72,10 @@ pub struct RecoverArgs {
     /// The lists of all remaining nodes; only the groups that have lost their majority are recovered, in place
     #[arg(long, value_name = "FILE,...", value_delimiter = ',', conflicts_with = "other_dir")]
     pub lists: Vec<PathBuf>,
-    /// Numbers of the nodes that are lost for good. Leave it out after a restore of all nodes from snapshots: then every group
+    /// Numbers or hosts of the nodes that are lost for good. Leave it out after a restore of all nodes from snapshots: then every group
     /// is recovered
-    #[arg(long, value_name = "NODE,...", value_delimiter = ',', requires = "lists", value_parser = clap::value_parser!(u64).range(1..=u64::from(u32::MAX)))]
-    pub lost: Vec<u64>,
+    #[arg(long, value_name = "NODE,...", value_delimiter = ',', requires = "lists", value_parser = lost_node)]
+    pub lost: Vec<NodeRef>,
     /// Directories of other stopped nodes; each group continues from its best replica among all
     #[arg(long, value_name = "DIR,...", value_delimiter = ',')]
     pub other_dir: Vec<PathBuf>,
@@ -85,6 +86,15 @@ pub struct RecoverArgs {
     /// have is lost, and the directories of the other nodes can no longer be used
     #[arg(long)]
     pub i_accept_data_loss: bool,
+}
+
+fn lost_node(text: &str) -> Result<NodeRef, &'static str> {
+    match text.parse()? {
+        NodeRef::Number(number) if !(1..=u64::from(u32::MAX)).contains(&number) => {
+            Err("no node has this number")
+        }
+        node => Ok(node),
+    }
 }
 
 /// Arguments of `holdfast set-aside`.

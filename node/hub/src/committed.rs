@@ -18,7 +18,7 @@ use crate::groups::state_machines::Applied;
 use crate::groups::table::group_kind;
 use crate::kafka;
 use crate::membership::feature_level;
-use crate::membership::members::last_serving_member_refusal;
+use crate::membership::members::last_node_refusal;
 use crate::proposals::on_commit::{OnApplied, OnCommit};
 use crate::queries::subscription_changes;
 use crate::serving::{Serving, close_boots};
@@ -220,7 +220,7 @@ impl Hub {
             // The caller handles it.
             MetaOutcome::Access(_) | MetaOutcome::Placement | MetaOutcome::DateOffsets { .. } => {}
             MetaOutcome::MemberChanged(node) => self.member_changed(node),
-            MetaOutcome::LastServingMember(node) => answer = Err(last_serving_member_refusal(node)),
+            MetaOutcome::LastServingMember(node) => answer = Err(last_node_refusal(node, self.groups.meta())),
             MetaOutcome::NoBoot { node, nonce, state } => {
                 if node == own && self.lease.is_last_request(&nonce) {
                     tracing::info!(?state, "the cluster refused to grant this node a lease");

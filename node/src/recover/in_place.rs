@@ -5,11 +5,13 @@ use std::path::{Path, PathBuf};
 use holdfast_cluster::ClusterRecord;
 use holdfast_cluster::rollback::refusal;
 use holdfast_log::{Continuation, GroupSpec, NodeId, Recovery};
+use holdfast_node_api::node_names::NodeRef;
 use holdfast_node_base::routing::{META, Partition};
 use holdfast_node_cli::commands::status::columns;
 
 use super::dates::Dates;
 use super::list::{ListError, ReplicaList};
+use super::member_names::member_names;
 use super::plan::{GroupPlan, Plan};
 use super::{Directory, RecoverError, RecoveryReport, name, open};
 
@@ -52,7 +54,11 @@ pub fn write_list(dir: &Path, file: &Path) -> Result<RecoveryReport, RecoverErro
 ///
 /// # Errors
 /// [`RecoverError`] if the directory cannot be read, or the lists fit neither each other nor it. The command prints it.
-pub fn report_in_place(dir: &Path, lists: &[PathBuf], lost: &[u64]) -> Result<RecoveryReport, RecoverError> {
+pub fn report_in_place(
+    dir: &Path,
+    lists: &[PathBuf],
+    lost: &[NodeRef],
+) -> Result<RecoveryReport, RecoverError> {
     let (plan, directory, is_recovered) = prepare(dir, lists, lost)?;
     let may_start = directory.record.identity.check_node(dir, None).is_ok();
     let advice = if is_recovered && may_start { recovered_text(&plan, dir) } else { ADVICE.to_owned() };
@@ -64,7 +70,11 @@ pub fn report_in_place(dir: &Path, lists: &[PathBuf], lost: &[u64]) -> Result<Re
 ///
 /// # Errors
 /// As for [`report_in_place`], and if the directory cannot be written.
-pub fn recover_in_place(dir: &Path, lists: &[PathBuf], lost: &[u64]) -> Result<RecoveryReport, RecoverError> {
+pub fn recover_in_place(
+    dir: &Path,
+    lists: &[PathBuf],
+    lost: &[NodeRef],
+) -> Result<RecoveryReport, RecoverError> {
     let (plan, Directory { mut record, mut recovery, .. }, is_recovered) = prepare(dir, lists, lost)?;
     let dates = Dates::read(&recovery);
     if !plan.groups.is_empty() && !is_recovered {
@@ -86,11 +96,14 @@ pub fn recover_in_place(dir: &Path, lists: &[PathBuf], lost: &[u64]) -> Result<R
 }
 
 /// Makes the plan and opens the directory. The flag says whether its replicas have followed the plan already.
-fn prepare(dir: &Path, lists: &[PathBuf], lost: &[u64]) -> Result<(Plan, Directory, bool), RecoverError> {
+fn prepare(dir: &Path, lists: &[PathBuf], lost: &[NodeRef]) -> Result<(Plan, Directory, bool), RecoverError> {
     let lists: Vec<ReplicaList> =
         lists.iter().map(|path| ReplicaList::read(path)).collect::<Result<_, _>>()?;
-    let plan = Plan::new(&lists, lost)?;
     let directory = open(dir)?;
+    let names = member_names(&directory.record, &directory.recovery);
+    let lost =
+        lost.iter().map(|node| names.find(node)).collect::<Result<Vec<_>, _>>().map_err(ListError::from)?;
+    let plan = Plan::new(&lists, &lost)?;
     let is_refused = refusal::read(dir, &directory.record.identity)?.is_some();
     let now = ReplicaList::new(&directory.record, &directory.recovery, is_refused)?;
     let listed =

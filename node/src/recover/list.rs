@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use holdfast_cluster::{ClusterRecord, Member};
 use holdfast_log::{GroupReport, LogError, Members, Recovery, RecoveryOutcome, ReplicaId};
+use holdfast_node_api::node_names::HostError;
 use holdfast_node_base::routing::{META, Routing};
 use holdfast_node_base::text;
 use serde::{Deserialize, Serialize};
@@ -31,6 +32,9 @@ pub enum ListError {
          name that node in --lost, or merge the directories with --other-dir"
     )]
     OtherShape(u64, u64),
+    /// A host in `--lost` does not name one node.
+    #[error(transparent)]
+    Host(#[from] HostError),
     /// A node has two lists.
     #[error("node {0} has two lists")]
     Repeated(u64),

@@ -11,6 +11,7 @@ mod in_place;
 mod plan;
 mod list;
 mod dates;
+mod member_names;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;

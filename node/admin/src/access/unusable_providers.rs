@@ -42,7 +42,7 @@ pub(super) async fn of_all_nodes(
     let mut faults: BTreeMap<(String, String), Vec<String>> = BTreeMap::new();
     for (node, reasons) in found.answers {
         for fault in reasons {
-            faults.entry(fault).or_default().push(format!("node {node}"));
+            faults.entry(fault).or_default().push(format!("node {}", api.name_of(node)));
         }
     }
     Ok(faults

@@ -165,10 +165,11 @@ pub(super) async fn store_login(
     if problem.status() != StatusCode::SERVICE_UNAVAILABLE || !VIEWER.is_met_by(rights) {
         return Err(problem);
     }
-    let lost = LostMajority::find(&api.monitor.state().sample.cluster).ok_or(problem)?;
+    let sample = api.monitor.state().sample.clone();
+    let lost = LostMajority::find(&sample.cluster).ok_or(problem)?;
     let detail = format!(
         "{} A login needs a majority; `holdfast status --data-dir DIR` on the machine of a node needs none",
-        lost.sentence()
+        lost.sentence(&sample.names)
     );
     Err(Problem::unavailable(&detail).with_code("no_majority"))
 }

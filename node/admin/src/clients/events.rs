@@ -84,10 +84,11 @@ async fn client_events(
     )?;
     let mut items = Vec::new();
     for (node, events) in found.answers {
+        let name = api.name_of(node);
         for mut event in events {
             // The answers of providers need the role that the list of refusals needs.
             event.providers.take_if(|_| !OPERATOR.is_met_by(requester.rights));
-            items.push(ShownEvent::of(node, event));
+            items.push(ShownEvent::of(node, &name, event));
         }
     }
     // Within one millisecond the new connection follows the takeover, also on another node.
@@ -115,7 +116,7 @@ async fn client_events(
 }
 
 impl ShownEvent {
-    fn of(node: u64, event: ClientLogEvent) -> Self {
+    fn of(node: u64, name: &str, event: ClientLogEvent) -> Self {
         let kind = event.kind();
         if let Some(message) = DroppedMessage::from_event(&event) {
             let (reason, detail) = (Some(message.cause.to_owned()), dropped(message));
@@ -138,17 +139,17 @@ impl ShownEvent {
         let (level, detail) = match (kind, code) {
             (ClientLogKind::Connected, _) => {
                 let session = if event.session_present { "session present" } else { "new session" };
-                (Level::Good, format!("Connected to node {node} from {address}, {session}."))
+                (Level::Good, format!("Connected to node {name} from {address}, {session}."))
             }
             (ClientLogKind::Closed, Some(ReasonCode::Success)) => {
-                (Level::Plain, format!("Disconnected from node {node}."))
+                (Level::Plain, format!("Disconnected from node {name}."))
             }
             (ClientLogKind::Closed, None) => {
-                (Level::Warn, format!("The connection to node {node} ended without DISCONNECT."))
+                (Level::Warn, format!("The connection to node {name} ended without DISCONNECT."))
             }
-            (ClientLogKind::Closed, _) => (Level::Warn, format!("Closed by node {node}: {why}.")),
+            (ClientLogKind::Closed, _) => (Level::Warn, format!("Closed by node {name}: {why}.")),
             (ClientLogKind::TakenOver, _) => {
-                (Level::Warn, format!("Closed by node {node}: another connection uses its client id."))
+                (Level::Warn, format!("Closed by node {name}: another connection uses its client id."))
             }
 
             (ClientLogKind::Refused, _) if event.filter.is_some() => {
@@ -156,7 +157,7 @@ impl ShownEvent {
             }
             (ClientLogKind::Refused, _) => {
                 let said = event.providers.map_or_else(String::new, |said| format!(" ({said})"));
-                (Level::Bad, format!("Refused by node {node}: {why}{said}."))
+                (Level::Bad, format!("Refused by node {name}: {why}{said}."))
             }
             (ClientLogKind::Subscribed, _) => (Level::Plain, format!("Subscribed to {filter}.")),
             (ClientLogKind::Unsubscribed, _) => (Level::Plain, format!("Unsubscribed from {filter}.")),

@@ -8,6 +8,7 @@ use axum::extract::State;
 use axum::http::Method;
 use holdfast_node_api::answer::{Client, Time};
 use holdfast_node_api::format::{counted, duration, number, rate};
+use holdfast_node_api::node_names::NodeNames;
 use holdfast_node_api::rights::VIEWER;
 use holdfast_node_base::cluster_time::group_time;
 use holdfast_node_base::metrics::Dropped;
@@ -142,7 +143,7 @@ async fn client_rates(State(api): Shared, id: Id) -> Result<Json<ClientProgress>
         steps: steps.into_values().map(ShownStep::from).collect(),
         missing_nodes: found.missing,
     };
-    progress.sentence = sentence(client, &progress);
+    progress.sentence = sentence(client, &progress, &api.monitor.state().sample.names);
     if let Some(topic) = api.forbidden_topic(client, now).await? {
         progress.sentence = format!(
             "Its messages to {topic} are dropped: it may not publish there. {}",
@@ -205,7 +206,7 @@ pub(super) fn oldest_seconds(count: &MatchCount) -> Option<u64> {
     count.oldest.map(|stamp| group_time().saturating_sub(stamp) / 1_000)
 }
 
-fn sentence(client: &Client, progress: &ClientProgress) -> String {
+fn sentence(client: &Client, progress: &ClientProgress, names: &NodeNames) -> String {
     let waiting = match (progress.waiting, progress.waiting_is_more) {
         (0, false) => "No message waits for it.".to_owned(),
         (1, false) => "1 message waits for it.".to_owned(),
@@ -217,7 +218,7 @@ fn sentence(client: &Client, progress: &ClientProgress) -> String {
     };
     let Some(node) = client.node else { return format!("It is away. {waiting}") };
     if progress.missing_nodes.contains(&node) {
-        return format!("It was connected to node {node}, which does not respond.");
+        return format!("It was connected to node {}, which does not respond.", names.of(node));
     }
     if client.subscriptions == 0 {
         return "It has no subscriptions, so it gets no messages.".to_owned();

@@ -32,7 +32,7 @@ pub(crate) fn needs_attention(cluster: &Cluster, state: &MonitorState) -> Vec<Fi
     let mut slow: Vec<&Client> = state.sample.slow.iter().collect();
     slow.sort_by_key(|client| std::cmp::Reverse(client.backlog));
     let mut findings = Vec::from_iter(missing_copies(cluster));
-    findings.extend(cluster.stuck_threads.iter().map(stuck_thread));
+    findings.extend(cluster.stuck_threads.iter().map(|stuck| stuck_thread(cluster, stuck)));
     findings.extend(super::trust_findings::trust_findings(cluster));
     findings.extend(mass_disconnect(state));
     findings.extend(cluster.nodes.iter().filter_map(|node| clients_waiting(cluster, node.id, &node.load)));
@@ -40,7 +40,7 @@ pub(crate) fn needs_attention(cluster: &Cluster, state: &MonitorState) -> Vec<Fi
     findings.extend(super::forgotten_consumers::backlogs_fill_disk(cluster, state));
     findings.extend(super::kept_history::history_kept(state));
     findings.extend(super::replication_findings::replication_findings(cluster));
-    findings.extend(cluster.nodes.iter().filter_map(|node| certificate(node.id, state)));
+    findings.extend(cluster.nodes.iter().filter_map(|node| certificate(cluster, node.id, state)));
     findings.extend(integrations(cluster, state));
     findings.extend(minutes.first().into_iter().flat_map(refusals));
     findings.extend(cluster.nodes.iter().flat_map(|node| delay_findings(cluster, node.id, &node.load)));
@@ -51,7 +51,7 @@ pub(crate) fn needs_attention(cluster: &Cluster, state: &MonitorState) -> Vec<Fi
     findings.extend_from_slice(&state.reconnects);
     findings.extend(state.seeds.finding(cluster, state.sample.time));
     findings.extend(super::placement_findings::placement_findings(cluster));
-    findings.extend(state.client_balance.finding(state.sample.time));
+    findings.extend(state.client_balance.finding(cluster, state.sample.time));
     findings.extend(versions(cluster, state.sample.time));
     findings
 }
@@ -96,14 +96,14 @@ fn missing_copies(cluster: &Cluster) -> Option<Finding> {
     Some(FindingCode::CopiesMissing.finding("", detail))
 }
 
-fn certificate(node: u64, state: &MonitorState) -> Option<Finding> {
+fn certificate(cluster: &Cluster, node: u64, state: &MonitorState) -> Option<Finding> {
     let now = cluster_time::date_of(state.sample.time);
     let end = state.certificates.get(&node)?.as_ref().filter(|end| end.is_near(now))?;
     let (level, ends) = match end.time.checked_sub(now) {
         Some(left) => (Level::Warn, format!("ends in {}", duration(left / 1_000))),
         None => (Level::Bad, "has ended".to_owned()),
     };
-    let detail = format!("The certificate {} of node {node} {ends}.", end.file);
+    let detail = format!("The certificate {} of node {} {ends}.", end.file, cluster.name_of(node));
     Some(Finding { level, ..FindingCode::CertificateEnds.finding(node, detail) })
 }
 
@@ -184,8 +184,10 @@ fn versions(cluster: &Cluster, now: u64) -> Option<Finding> {
     let alive = cluster.nodes.iter().filter(|node| node.state == NodeState::Alive);
     let old = alive.filter(|node| node.load.since.is_some_and(|since| since.0 + DAY < now));
     let versions: BTreeMap<&str, u64> = old.map(|node| (node.version.as_str(), node.id)).collect();
-    let named: Vec<String> =
-        versions.iter().map(|(version, node)| format!("node {node} runs {version}")).collect();
+    let named: Vec<String> = versions
+        .iter()
+        .map(|(version, node)| format!("node {} runs {version}", cluster.name_of(*node)))
+        .collect();
     let detail = format!("Versions have differed for more than a day: {}.", named.join(", "));
     (named.len() > 1).then(|| FindingCode::VersionsDiffer.finding("", detail))
 }

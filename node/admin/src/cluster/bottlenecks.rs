@@ -9,13 +9,16 @@ pub(super) fn scarce_for(cluster: &Cluster, node: u64) -> Option<String> {
     let link = || {
         cluster.link_problems.iter().max_by_key(|link| (link.saturated, link.from == node || link.to == node))
     };
-    scarce_on(cluster, node).or_else(|| scarce_on(cluster, others()?)).or_else(|| link().map(link_advice))
+    scarce_on(cluster, node)
+        .or_else(|| scarce_on(cluster, others()?))
+        .or_else(|| link().map(|link| link_advice(cluster, link)))
 }
 
 /// What one node is short of.
 pub(super) fn scarce_on(cluster: &Cluster, node: u64) -> Option<String> {
     let own = cluster.bottlenecks.iter().filter(|bottleneck| bottleneck.node == node);
-    Some(own.map(advice).collect::<Vec<_>>().join(" ")).filter(|text| !text.is_empty())
+    Some(own.map(|bottleneck| advice(cluster, bottleneck)).collect::<Vec<_>>().join(" "))
+        .filter(|text| !text.is_empty())
 }
 
 /// A shortage of CPU time at an end of a link. That node sends or confirms its packets late, so the link only looks saturated.
@@ -27,11 +30,14 @@ pub(super) fn cpu_of_link(cluster: &Cluster, link: &LinkProblem) -> Option<Strin
     };
     let at_ends =
         cluster.bottlenecks.iter().filter(|bottleneck| [link.from, link.to].contains(&bottleneck.node));
-    at_ends.filter(slows_link).min_by_key(|bottleneck| bottleneck.node).map(advice)
+    at_ends
+        .filter(slows_link)
+        .min_by_key(|bottleneck| bottleneck.node)
+        .map(|bottleneck| advice(cluster, bottleneck))
 }
 
-fn advice(bottleneck: &Bottleneck) -> String {
-    let node = bottleneck.node;
+fn advice(cluster: &Cluster, bottleneck: &Bottleneck) -> String {
+    let node = cluster.name_of(bottleneck.node);
     match bottleneck.resource {
         ScarceResource::Disk => {
             format!("The disk of node {node} is at its limit. Publish less, or give the node a faster disk.")
@@ -55,8 +61,8 @@ fn advice(bottleneck: &Bottleneck) -> String {
     }
 }
 
-fn link_advice(link: &LinkProblem) -> String {
-    let LinkProblem { from, to, .. } = link;
+fn link_advice(cluster: &Cluster, link: &LinkProblem) -> String {
+    let [from, to] = [link.from, link.to].map(|node| cluster.name_of(node));
     if link.saturated {
         format!(
             "The link from node {from} to node {to} is saturated. Publish less, or give the nodes more bandwidth."

@@ -71,11 +71,11 @@ async fn move_clients(
             && !other.placement.stopping
     };
     if !nodes.iter().any(takes_clients) {
-        let detail = format!("no other node could take the clients of node {node}");
+        let detail = format!("no other node could take the clients of node {}", api.name_of(node));
         return Err(Problem::new(StatusCode::CONFLICT, detail));
     }
     let found = api.ask_members(Some(node), &NodeQuestion::MoveClients(wanted)).await?;
-    let silent = || Problem::unavailable(&format!("node {node} does not respond"));
+    let silent = || Problem::unavailable(&format!("node {} does not respond", api.name_of(node)));
     Ok(Json(MovedClients { disconnected: found.answers.first().ok_or_else(silent)?.1 }))
 }
 

@@ -19,7 +19,8 @@ pub(super) fn delay_findings(
     load: &NodeLoad,
 ) -> impl Iterator<Item = Finding> + use<> {
     let delivery = load.delivery_delay_ms.filter(|ms| *ms >= DELIVERY_DELAY_MIN).map(|ms| {
-        let detail = format!("Node {node} delivers messages {} late.", duration(ms / 1_000));
+        let detail =
+            format!("Node {} delivers messages {} late.", cluster.name_of(node), duration(ms / 1_000));
         let mut finding = FindingCode::DeliveryBehind.finding(node, detail);
         if let Some(scarce) = scarce_on(cluster, node) {
             finding.advice = format!("{scarce} `holdfast topics` shows the busiest publishers.");
@@ -27,8 +28,11 @@ pub(super) fn delay_findings(
         finding
     });
     let output = load.output_delay_ms.filter(|ms| *ms >= OUTPUT_DELAY_MIN).map(|ms| {
-        let detail =
-            format!("Large messages on node {node} have waited {} for buffer space.", duration(ms / 1_000));
+        let detail = format!(
+            "Large messages on node {} have waited {} for buffer space.",
+            cluster.name_of(node),
+            duration(ms / 1_000)
+        );
         FindingCode::OutputsWait.finding(node, detail)
     });
     delivery.into_iter().chain(output)
@@ -49,7 +53,7 @@ pub(super) fn clients_waiting(cluster: &Cluster, node: u64, load: &NodeLoad) -> 
     if named.is_empty() {
         return None;
     }
-    let detail = format!("Clients of node {node} have waited {}.", listed(&named));
+    let detail = format!("Clients of node {} have waited {}.", cluster.name_of(node), listed(&named));
     let advice = scarce_for(cluster, node);
     let code = FindingCode::ClientsWaiting;
     Some(code.with_advice(node, detail, advice.as_deref().unwrap_or(code.advice())))

@@ -1,6 +1,5 @@
 //! The events of the cluster in words.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use axum::extract::State;
@@ -8,7 +7,8 @@ use axum::http::Method;
 use axum::{Extension, Json};
 use holdfast_node_api::answer::{Cluster, NodeState, Time};
 use holdfast_node_api::findings::Level;
-use holdfast_node_api::format::{listed, size};
+use holdfast_node_api::format::size;
+use holdfast_node_api::node_names::NodeNames;
 use holdfast_node_api::page::PageQuery;
 use holdfast_node_api::rights::{ADMIN, VIEWER};
 use holdfast_node_base::clock::jump_text;
@@ -98,12 +98,13 @@ async fn cluster_events(
         // While a group has no leader, the known changes are shown.
         let _ = tokio::time::timeout(SEARCH_MAX, find_access_changes(&api)).await;
     }
-    let MonitorState { events, access_changes, .. } = &*api.monitor.state();
+    let MonitorState { events, access_changes, sample, .. } = &*api.monitor.state();
     let summed = events.summed_since(since, LOSS_PERIOD_GAP);
     let mut found: Vec<&ClusterEvent> = summed.iter().collect();
     found.sort_by_key(|event| std::cmp::Reverse((event.from, &event.subject)));
     let items = found.into_iter().take(page.limit);
-    let items = items.map(|event| ShownEvent::of(event, events.ongoing(&event.subject) == Some(event)));
+    let items = items
+        .map(|event| ShownEvent::of(event, &sample.names, events.ongoing(&event.subject) == Some(event)));
     let changes = access_changes
         .since(since)
         .map(|change| ShownEvent::of_change(change, ADMIN.is_met_by(requester.rights)));
@@ -187,7 +188,7 @@ impl ShownEvent {
         }
     }
 
-    fn of(event: &ClusterEvent, is_ongoing: bool) -> Self {
+    fn of(event: &ClusterEvent, names: &NodeNames, is_ongoing: bool) -> Self {
         let is = if is_ongoing { "is" } else { "was" };
         let new = |kind, level, node: Option<&u64>, detail| Self {
             kind,
@@ -201,7 +202,7 @@ impl ShownEvent {
             detail,
         };
         let of_node = |kind, level, node: &u64, rest: &str| {
-            new(kind, level, Some(node), format!("Node {node} {rest}."))
+            new(kind, level, Some(node), format!("Node {} {rest}.", names.of(*node)))
         };
         match &event.subject {
             Subject::NodeStarted { node, version, .. } => {
@@ -219,7 +220,10 @@ impl ShownEvent {
                 of_node("node_draining", Level::Plain, node, &format!("{is} drained"))
             }
             Subject::NoMajority { node, silent } => {
-                let rest = format!("{is} without a majority: no response from {}", named_nodes(silent));
+                let rest = format!(
+                    "{is} without a majority: no response from {}",
+                    names.listed(silent.iter().copied())
+                );
                 of_node("no_majority", Level::Bad, node, &rest)
             }
             Subject::MassDisconnect => {
@@ -255,9 +259,4 @@ impl ShownEvent {
             }
         }
     }
-}
-
-fn named_nodes(nodes: &BTreeSet<u64>) -> String {
-    let names: Vec<String> = nodes.iter().map(u64::to_string).collect();
-    format!("{} {}", if names.len() == 1 { "node" } else { "nodes" }, listed(&names))
 }

@@ -81,7 +81,7 @@ pub(super) fn backlogs_fill_disk(cluster: &Cluster, state: &MonitorState) -> Vec
     if letter_bytes > consumer_bytes {
         return Vec::new();
     }
-    let outlook = outlook(forecast, state.drops_oldest);
+    let outlook = outlook(cluster, forecast, state.drops_oldest);
     let holdings = largest_holdings(reports);
     let largest_bytes = holdings.first().map_or(0, |(_, bytes)| *bytes);
     // It would not help to remove one of very many, and a sample does not tell which is the largest.
@@ -119,8 +119,12 @@ pub(super) fn redirect_advice(findings: &mut [Finding]) {
     }
 }
 
-fn outlook(Forecast { node, seconds_left, percent }: Forecast, drops_oldest: bool) -> String {
-    let taken = format!("backlogs take {percent} % of the space of node {node}");
+fn outlook(
+    cluster: &Cluster,
+    Forecast { node, seconds_left, percent }: Forecast,
+    drops_oldest: bool,
+) -> String {
+    let taken = format!("backlogs take {percent} % of the space of node {}", cluster.name_of(node));
     let end = if drops_oldest {
         "offline consumers lose their oldest messages"
     } else {

@@ -105,8 +105,9 @@ impl ApiState {
     /// The health of a node whose hub does not answer, once that thread counts as stuck.
     pub(crate) fn health_of_stuck_hub(&self) -> Option<Health> {
         let seconds = Some(self.monitor.stall.length()).filter(|time| *time >= STUCK_AFTER)?.as_secs();
-        let node = self.monitor.state().sample.cluster.node_id;
-        let finding = stuck_thread(&StuckThread { node, thread: ThreadKind::Hub.name().to_owned(), seconds });
+        let cluster = &self.monitor.state().sample.cluster;
+        let stuck = StuckThread { node: cluster.node_id, thread: ThreadKind::Hub.name().to_owned(), seconds };
+        let finding = stuck_thread(cluster, &stuck);
         Some(Health {
             level: finding.level,
             sentence: finding.detail.clone(),
@@ -138,8 +139,9 @@ fn assess(
 ) -> Health {
     let mut findings = Vec::new();
     let own = cluster.node_id;
+    let names = cluster.names();
     for reason in reasons.iter().filter(|reason| reason.code != "no_leader") {
-        let detail = format!("Node {own} does not serve clients: {}.", reason.detail);
+        let detail = format!("Node {} does not serve clients: {}.", names.of(own), reason.detail);
         findings.push(FindingCode::NotServing.finding(own, detail));
     }
     let leaderless = leaderless_groups(cluster);
@@ -152,7 +154,7 @@ fn assess(
     findings.extend(full_nodes.map(|node| full_disk(cluster, node, backlogs)));
     let mut add = |code: FindingCode, subject: String, detail| findings.push(code.finding(subject, detail));
     for node in cluster.nodes.iter().filter(|node| node.placement.memory_low) {
-        let detail = format!("New state is refused: node {} is near its memory limit.", node.id);
+        let detail = format!("New state is refused: node {} is near its memory limit.", names.of(node.id));
         add(FindingCode::MemoryLow, node.id.to_string(), detail);
     }
     for node in &cluster.nodes {
@@ -161,10 +163,14 @@ fn assess(
         let (code, detail) = match node.state {
             NodeState::Dead if node.id == own || node.catching_up.is_some() => continue,
             NodeState::Alive | NodeState::Draining if is_missed => {
-                (FindingCode::NodeDown, format!("Node {} does not respond.", node.id))
+                (FindingCode::NodeDown, format!("Node {} does not respond.", names.of(node.id)))
             }
-            NodeState::Dead => (FindingCode::NodeDown, format!("Node {} is down.{others}", node.id)),
-            NodeState::Joining => (FindingCode::NodeJoining, format!("Node {} is joining.", node.id)),
+            NodeState::Dead => {
+                (FindingCode::NodeDown, format!("Node {} is down.{others}", names.of(node.id)))
+            }
+            NodeState::Joining => {
+                (FindingCode::NodeJoining, format!("Node {} is joining.", names.of(node.id)))
+            }
             NodeState::Draining => (FindingCode::NodeDraining, drain_sentence(cluster, node)),
             NodeState::Alive | NodeState::Removed => continue,
         };
@@ -190,9 +196,10 @@ fn assess(
 
 /// Says that a node is drained, and what it keeps.
 fn drain_sentence(cluster: &Cluster, node: &Node) -> String {
+    let name = cluster.name_of(node.id);
     match Drain::of(node, cluster).and_then(|drain| drain.kept()) {
-        Some(kept) => format!("Node {} is drained, but keeps {kept}.", node.id),
-        None => format!("Node {} is drained.", node.id),
+        Some(kept) => format!("Node {name} is drained, but keeps {kept}."),
+        None => format!("Node {name} is drained."),
     }
 }
 
@@ -219,7 +226,7 @@ fn summarize(cluster: &Cluster, outage: Option<Finding>, mut findings: Vec<Findi
 
 /// The nodes whose silence leaves a group without a majority.
 fn lost_majority(cluster: &Cluster) -> Option<Finding> {
-    let detail = LostMajority::find(cluster)?.sentence();
+    let detail = LostMajority::find(cluster)?.sentence(&cluster.names());
     let own = cluster.node_id;
     let is_refused = cluster.link_trust.iter().any(|trust| trust.node == own && !trust.refusals.is_empty());
     let cause = if is_refused {
@@ -227,7 +234,7 @@ fn lost_majority(cluster: &Cluster) -> Option<Finding> {
     } else {
         "If the others run, check the network and the log of node"
     };
-    let advice = format!("Clients and messages wait for a majority. {cause} {own}.");
+    let advice = format!("Clients and messages wait for a majority. {cause} {}.", cluster.name_of(own));
     Some(FindingCode::NoMajority.with_advice("", detail, &advice))
 }
 
@@ -250,16 +257,17 @@ fn leaderless_groups(cluster: &Cluster) -> Vec<(String, String)> {
 /// The limit that a full node has reached, its effect, and what the node holds.
 fn full_disk(cluster: &Cluster, node: &Node, backlogs: &[IntegrationBacklog]) -> Finding {
     let id = node.id;
+    let name = cluster.name_of(id);
     let refuses =
         |one: &Partition| one.refuses_messages && one.replicas.iter().any(|replica| replica.node == id);
     let is_refusing = cluster.open_partitions().iter().any(refuses);
     let at_bytes_max =
         node.load.storage.filter(|storage| storage.limit_reached == Some(StorageLimit::BytesMax));
     let detail = match (at_bytes_max.and_then(|storage| storage.limit()), is_refusing) {
-        (Some(limit), true) => format!("New messages are refused: node {id} {limit}."),
-        (Some(limit), false) => format!("Node {id} {limit}: only other nodes store new messages."),
-        (None, true) => format!("New messages are refused: the disk of node {id} is full."),
-        (None, false) => format!("The disk of node {id} is full: only other nodes store new messages."),
+        (Some(limit), true) => format!("New messages are refused: node {name} {limit}."),
+        (Some(limit), false) => format!("Node {name} {limit}: only other nodes store new messages."),
+        (None, true) => format!("New messages are refused: the disk of node {name} is full."),
+        (None, false) => format!("The disk of node {name} is full: only other nodes store new messages."),
     };
     let level = if is_refusing { Level::Bad } else { Level::Warn };
     let general = Finding { level, ..FindingCode::DiskFull.finding(id, detail) };

@@ -13,7 +13,8 @@ pub(crate) fn placement_findings(cluster: &Cluster) -> Vec<Finding> {
     let mut findings = Vec::from_iter(moves(&cluster.moves));
     let nodes = cluster.nodes.iter().filter(|node| node.state != NodeState::Removed).count();
     let (partitions, has_spare) = (cluster.open_partitions().len(), nodes > cluster.replicas as usize);
-    findings.extend(cluster.nodes.iter().flat_map(|node| of_node(node, has_spare)));
+    let names = cluster.names();
+    findings.extend(cluster.nodes.iter().flat_map(|node| of_node(node, &names.of(node.id), has_spare)));
     if has_spare && cluster.moves.replacement_blocked {
         let detail = "Too many nodes are down: none is replaced automatically.".to_owned();
         findings.push(FindingCode::ReplacementBlocked.finding("", detail));
@@ -64,20 +65,20 @@ fn moves(moves: &Moves) -> Option<Finding> {
     (moves.running + moves.waiting > 0).then(|| FindingCode::Moves.finding("", detail))
 }
 
-fn of_node(node: &Node, has_spare: bool) -> Vec<Finding> {
+fn of_node(node: &Node, name: &str, has_spare: bool) -> Vec<Finding> {
     let (id, placement, mut findings) = (node.id, &node.placement, Vec::new());
     let mut add = |code: FindingCode, detail| findings.push(code.finding(id, detail));
     if placement.disk_low && !node.disk_full {
-        add(FindingCode::DiskLow, format!("Node {id} is running out of disk space (storage.low)."));
+        add(FindingCode::DiskLow, format!("Node {name} is running out of disk space (storage.low)."));
     }
     if placement.disk_slow {
-        add(FindingCode::DiskSlow, format!("The disk of node {id} is slow: the node leads nothing."));
+        add(FindingCode::DiskSlow, format!("The disk of node {name} is slow: the node leads nothing."));
     }
     if let Some(until) = placement.maintenance_until {
-        add(FindingCode::NodeMaintenance, format!("Node {id} is under maintenance until {until}."));
+        add(FindingCode::NodeMaintenance, format!("Node {name} is under maintenance until {until}."));
     }
     if placement.replaced && has_spare {
-        add(FindingCode::NodeReplaced, format!("Other nodes take the replicas of node {id}."));
+        add(FindingCode::NodeReplaced, format!("Other nodes take the replicas of node {name}."));
     }
     findings
 }

@@ -44,7 +44,7 @@ fn catching_up(cluster: &Cluster, node: u64, progress: CatchUp) -> Finding {
     } else {
         FindingCode::NodeCatchingUp.advice()
     };
-    let detail = format!("Node {node} is catching up: {}.", progress.remainder());
+    let detail = format!("Node {} is catching up: {}.", cluster.name_of(node), progress.remainder());
     FindingCode::NodeCatchingUp.with_advice(node, detail, advice)
 }
 
@@ -84,7 +84,8 @@ fn link(cluster: &Cluster, problem: LinkProblem) -> Finding {
         (false, _) => (FindingCode::LinkLossy, format!("{loss} at {rate}"), FindingCode::LinkLossy.advice()),
     };
     let [low, high] = pair(&problem);
-    let detail = format!("The link from node {} to node {} {state}.", problem.from, problem.to);
+    let [from, to] = [problem.from, problem.to].map(|node| cluster.name_of(node));
+    let detail = format!("The link from node {from} to node {to} {state}.");
     let cpu = cpu_of_link(cluster, &problem).filter(|_| problem.saturated);
     let cpu = cpu.map(|cpu| format!("{cpu} Only if this finding stays after that is the network the limit."));
     code.with_advice(format!("{low}-{high}"), detail, cpu.as_deref().unwrap_or(advice))

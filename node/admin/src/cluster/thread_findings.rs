@@ -1,6 +1,6 @@
 //! Findings about stuck threads. Each says what users lose by it.
 
-use holdfast_node_api::answer::StuckThread;
+use holdfast_node_api::answer::{Cluster, StuckThread};
 use holdfast_node_api::findings::Finding;
 use holdfast_node_api::format::duration;
 use holdfast_node_channel::thread_progress::ThreadKind;
@@ -8,12 +8,13 @@ use holdfast_node_channel::thread_progress::ThreadKind;
 use crate::findings::FindingCode;
 
 /// The finding about one thread.
-pub(super) fn stuck_thread(stuck: &StuckThread) -> Finding {
+pub(super) fn stuck_thread(cluster: &Cluster, stuck: &StuckThread) -> Finding {
     let StuckThread { node, thread, seconds } = stuck;
     // A later version may have other threads.
     let loss = ThreadKind::of_name(thread).map_or("its work is not done", loss);
+    let name = cluster.name_of(*node);
     let detail =
-        format!("The thread {thread} of node {node} has been stuck for {}: {loss}.", duration(*seconds));
+        format!("The thread {thread} of node {name} has been stuck for {}: {loss}.", duration(*seconds));
     FindingCode::ThreadStuck.finding(format!("{node}/{thread}"), detail)
 }
 
@@ -45,8 +46,9 @@ mod tests {
 
     #[test]
     fn a_stuck_thread_is_named_with_what_users_lose_also_if_this_version_does_not_know_it() {
-        let finding =
-            |thread: &str| stuck_thread(&StuckThread { node: 2, thread: thread.into(), seconds: 31 });
+        let finding = |thread: &str| {
+            stuck_thread(&Cluster::default(), &StuckThread { node: 2, thread: thread.into(), seconds: 31 })
+        };
         let history = finding("history");
         assert_eq!(history.subject, "2/history");
         assert!(history.detail.starts_with("The thread history of node 2 has been stuck for 31 s: replays"));

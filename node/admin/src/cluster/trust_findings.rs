@@ -4,17 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_node_api::answer::{Cluster, LinkTrust};
 use holdfast_node_api::findings::Finding;
-use holdfast_node_api::format::listed;
+use holdfast_node_api::node_names::NodeNames;
 
 use crate::findings::FindingCode;
 
 /// The findings.
 pub(super) fn trust_findings(cluster: &Cluster) -> Vec<Finding> {
     let faults = cluster.link_trust.iter().filter_map(|trust| {
-        let detail = format!("The link of node {} has a wrong file: {}.", trust.node, trust.fault.as_ref()?);
+        let fault = trust.fault.as_ref()?;
+        let detail = format!("The link of node {} has a wrong file: {fault}.", cluster.name_of(trust.node));
         Some(FindingCode::LinkFiles.finding(trust.node, detail))
     });
-    faults.chain(refusals(cluster)).chain(key_change(&cluster.link_trust, cluster.nodes.len())).collect()
+    faults
+        .chain(refusals(cluster))
+        .chain(key_change(&cluster.link_trust, cluster.nodes.len(), &cluster.names()))
+        .collect()
 }
 
 /// One finding for each refused member, from the view of the first node that reports it. That is the node which answers, if it does.
@@ -26,15 +30,15 @@ fn refusals(cluster: &Cluster) -> Vec<Finding> {
         .flat_map(|trust| trust.refusals.iter().map(|refusal| (trust.node, refusal)));
     all.filter(|(_, refusal)| named.insert(refusal.peer))
         .map(|(node, refusal)| {
-            let detail =
-                format!("Node {node} cannot connect to node {}, and says: {}.", refusal.peer, refusal.cause);
+            let [node, peer] = [node, refusal.peer].map(|node| cluster.name_of(node));
+            let detail = format!("Node {node} cannot connect to node {peer}, and says: {}.", refusal.cause);
             FindingCode::LinkRefused.finding(refusal.peer, detail)
         })
         .collect()
 }
 
 /// Says how far the replacement of a link key has come, so that the operator knows when to take the next step.
-fn key_change(reports: &[LinkTrust], members: usize) -> Option<Finding> {
+fn key_change(reports: &[LinkTrust], members: usize, names: &NodeNames) -> Option<Finding> {
     let mut nodes_by_keys: BTreeMap<&[String], BTreeSet<u64>> = BTreeMap::new();
     for trust in reports.iter().filter(|trust| !trust.keys.is_empty()) {
         nodes_by_keys.entry(&trust.keys).or_default().insert(trust.node);
@@ -46,11 +50,11 @@ fn key_change(reports: &[LinkTrust], members: usize) -> Option<Finding> {
     let sentences: Vec<String> = nodes_by_keys
         .iter()
         .map(|(keys, nodes)| {
-            let nodes: Vec<String> = nodes.iter().map(u64::to_string).collect();
-            let subject = match &*nodes {
+            let named = names.listed_as_subject(nodes.iter().copied());
+            let subject = match nodes.len() {
                 _ if is_complete => "All nodes have".to_owned(),
-                [node] => format!("Node {node} has"),
-                _ => format!("Nodes {} have", listed(&nodes)),
+                1 => format!("{named} has"),
+                _ => format!("{named} have"),
             };
             format!("{subject} the link key {}.", keys.join(", and then "))
         })
@@ -77,7 +81,7 @@ mod tests {
             ..LinkTrust::default()
         };
         let reports: Vec<_> = (1..).zip(files).map(trust).collect();
-        key_change(&reports, 3).map(|finding| finding.detail)
+        key_change(&reports, 3, &NodeNames::default()).map(|finding| finding.detail)
     }
 
     #[test]

@@ -153,7 +153,8 @@ impl ApiState {
             let answers = self.ask_members::<Page<Subscription>>(only, &question).await?.answers;
             if let Some(node) = only.filter(|_| answers.is_empty()) {
                 return Err(Problem::unavailable(&format!(
-                    "node {node} has the client, and does not respond"
+                    "node {} has the client, and does not respond",
+                    self.name_of(node)
                 )));
             }
             for (_, part) in answers {

@@ -112,6 +112,11 @@ impl ApiState {
         self.ask(|reply| Query::Status(StatusQuery::Shared { reply })).await
     }
 
+    /// The name of a node at the last sample, for a sentence. The caller must not hold the state of the monitor.
+    pub(crate) fn name_of(&self, node: u64) -> String {
+        self.monitor.state().sample.names.of(node)
+    }
+
     /// Refuses a feature that some nodes could not use. `what` is the subject of the sentence.
     ///
     /// # Errors

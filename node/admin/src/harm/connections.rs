@@ -76,7 +76,7 @@ pub(super) async fn find(
         missing
             .retain(|id| !cluster.nodes.iter().any(|node| node.id == *id && node.state == NodeState::Dead));
     }
-    for node in missing {
+    for node in missing.into_iter().map(|node| api.name_of(node)) {
         // Closed connections need no yes.
         report.harm.unknown.push(format!("the clients of node {node} are not counted: it does not respond"));
     }

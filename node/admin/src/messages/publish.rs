@@ -127,7 +127,8 @@ pub(super) async fn check_and_store(
         PublishOutcome::Full => {
             let cluster = api.ask(|reply| Query::Cluster { reply }).await?;
             let is_refusing = cluster.partitions.iter().any(|partition| partition.refuses_messages);
-            let cause = cluster.nodes.iter().find_map(|node| node.load.storage?.cause(node.id));
+            let cause =
+                cluster.nodes.iter().find_map(|node| node.load.storage?.cause(cluster.name_of(node.id)));
             let unknown = "the disk of a node is full, or its memory too low for a retained or delayed message (memory_max, storage.retained_index_bytes)";
             let detail = cause.filter(|_| is_refusing).unwrap_or_else(|| unknown.to_owned());
             Err(Problem::new(StatusCode::INSUFFICIENT_STORAGE, detail))

@@ -39,9 +39,10 @@ impl ClientBalance {
             .map(|(emptiest, fullest)| (since, *emptiest, *fullest));
     }
 
-    pub(crate) fn finding(&self, now: u64) -> Option<Finding> {
+    pub(crate) fn finding(&self, cluster: &Cluster, now: u64) -> Option<Finding> {
         let (_, (fewest, emptiest), (most, fullest)) =
             self.uneven.filter(|(since, ..)| now >= since + LASTING)?;
+        let [fullest, emptiest] = [fullest, emptiest].map(|node| cluster.name_of(node));
         let detail = format!(
             "The clients are spread unevenly: node {fullest} has {}, and node {emptiest} has {}.",
             number(most),
@@ -60,7 +61,7 @@ mod tests {
         for (now, clients) in samples {
             balance.note(*now, &clients.iter().copied().zip(1..).collect::<Vec<_>>());
         }
-        balance.finding(samples[samples.len() - 1].0).is_some()
+        balance.finding(&Cluster::default(), samples[samples.len() - 1].0).is_some()
     }
 
     #[test]

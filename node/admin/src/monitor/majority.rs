@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use holdfast_node_api::answer::{Cluster, NodeState, ReplicaState};
-use holdfast_node_api::format::listed;
+use holdfast_node_api::node_names::NodeNames;
 
 /// The silent voters of the groups that have no majority, as one node sees them.
 pub(crate) struct LostMajority {
@@ -39,16 +39,14 @@ impl LostMajority {
     }
 
     /// Says which nodes to start.
-    pub(crate) fn sentence(&self) -> String {
-        let names: Vec<String> = self.silent.iter().map(u64::to_string).collect();
+    pub(crate) fn sentence(&self, names: &NodeNames) -> String {
+        let nodes = names.listed_as_subject(self.silent.iter().copied());
         let which = match self.needed {
-            count if count == names.len() => "them".to_owned(),
+            _ if self.silent.len() == 1 => return format!("{nodes} does not respond. Start it."),
+            count if count == self.silent.len() => "them".to_owned(),
             1 => "one of them".to_owned(),
             count => format!("{count} of them"),
         };
-        match &names[..] {
-            [name] => format!("Node {name} does not respond. Start it."),
-            _ => format!("Nodes {} do not respond. Start {which}.", listed(&names)),
-        }
+        format!("{nodes} do not respond. Start {which}.")
     }
 }

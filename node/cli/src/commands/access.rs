@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use ureq::http::Method;
 
 use super::files::read_document;
+use super::node_names::names;
 use super::status::columns;
 use crate::client::{ApiClient, CallError};
 use crate::harm::print_harm;
@@ -103,7 +104,7 @@ pub fn change_user(
         change_existing(api, &path, existing.as_ref(), &body)?
     };
     let mut done =
-        pending(&answer, &format!("the user {name} is {}", if new { "stored" } else { "changed" }));
+        pending(api, &answer, &format!("the user {name} is {}", if new { "stored" } else { "changed" }));
     if let Some(old) = existing {
         done = format!("{done}\n{}", describe_overwrite(&old, &body));
         let mut result = answer.as_object().cloned().unwrap_or_default();
@@ -179,7 +180,7 @@ fn describe_overwrite(old: &Value, change: &Value) -> String {
 /// [`AccessCommandError`] if the node refuses it or does not answer.
 pub fn remove_access(api: &ApiClient, path: &str) -> Result<String, AccessCommandError> {
     let answer = api.send(Method::DELETE, &format!("/api/v1/access/{path}"), None)?;
-    Ok(pending(&answer, "it is removed"))
+    Ok(pending(api, &answer, "it is removed"))
 }
 
 /// One row under `/api/v1/access` as indented JSON.
@@ -313,7 +314,7 @@ fn role_path(name: &str) -> String {
 
 fn save_role(api: &ApiClient, name: &str, role: &Value) -> Result<String, AccessCommandError> {
     let answer = api.send(Method::PUT, &role_path(name), Some(role))?;
-    Ok(pending(&answer, &format!("the role {name} is saved")))
+    Ok(pending(api, &answer, &format!("the role {name} is saved")))
 }
 
 /// Blocks clients. `kind` is one of client_id, user, address and pattern. `until` may be a length, such as `1h`.
@@ -332,7 +333,7 @@ pub(crate) fn add_block(
         block["until"] = format_rfc_3339(u64::try_from(end.as_millis()).unwrap_or(u64::MAX)).into();
     }
     let answer = api.send(Method::PUT, &path, Some(&block))?;
-    Ok(pending(&answer, &format!("{kind} {value} is blocked")))
+    Ok(pending(api, &answer, &format!("{kind} {value} is blocked")))
 }
 
 /// Asks whether a client may publish or subscribe.
@@ -361,10 +362,12 @@ pub(crate) fn test_access(api: &ApiClient, question: &Value) -> Result<String, A
 }
 
 /// The result, with the nodes that have not confirmed a change.
-pub(crate) fn pending(answer: &Value, done: &str) -> String {
+pub(crate) fn pending(api: &ApiClient, answer: &Value, done: &str) -> String {
     match answer["pending"].as_array() {
         Some(nodes) if !nodes.is_empty() => {
-            let nodes: Vec<String> = nodes.iter().map(Value::to_string).collect();
+            let names = names(api);
+            let nodes: Vec<String> =
+                nodes.iter().filter_map(Value::as_u64).map(|node| names.of(node)).collect();
             format!("{done}; not confirmed by node {}, which stops serving or follows soon", nodes.join(", "))
         }
         _ => done.to_owned(),

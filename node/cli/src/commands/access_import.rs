@@ -85,7 +85,7 @@ pub fn store(api: &ApiClient, mut plan: AccessPlan, dry_run: bool) -> Result<Str
     let api = &confirm(api, &plan)?;
     let unconfirmed = write(api, &plan, &providers)
         .map_err(|error| ImportFailed(format!("the import is not complete, and can be repeated: {error}")))?;
-    let done = pending(&json!({ "pending": unconfirmed }), &format!("{counts} are stored"));
+    let done = pending(api, &json!({ "pending": unconfirmed }), &format!("{counts} are stored"));
     Ok(format!("{done}\n{text}").trim_end().to_owned())
 }
 

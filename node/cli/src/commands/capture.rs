@@ -10,6 +10,7 @@ use ureq::http::Method;
 
 use super::access::{cell, encode};
 use super::messages::payload;
+use super::node_names::names;
 use crate::client::{ApiClient, CallError};
 use crate::times::seconds;
 
@@ -64,7 +65,7 @@ impl CaptureArgs {
             for (field, note) in NOTES {
                 for node in items(&capture[field]).filter_map(Value::as_u64) {
                     if noted.insert((field, node)) {
-                        eprintln!("node {node} {note}");
+                        eprintln!("node {} {note}", printable(&names(api).of(node)));
                     }
                 }
             }

@@ -50,10 +50,10 @@ impl DocumentCommand {
             }
             Self::Show { name } => format!("{:#}", api.get::<Value>(&path(name))?),
             Self::Set { name, file } => {
-                pending(&api.put(&path(name), &read_document(file)?)?, &format!("{name} is saved"))
+                pending(api, &api.put(&path(name), &read_document(file)?)?, &format!("{name} is saved"))
             }
             Self::Remove { name } => {
-                pending(&api.send(Method::DELETE, &path(name), None)?, &format!("{name} is removed"))
+                pending(api, &api.send(Method::DELETE, &path(name), None)?, &format!("{name} is removed"))
             }
         })
     }

@@ -148,7 +148,7 @@ impl IntegrationCommand {
             api.send_text(&format!("{}/{action}", path(name)), body.to_string())
         };
         let done = |name: &str, answer: Value, what: &str| {
-            pending(&answer, &format!("the integration {name} {what}"))
+            pending(api, &answer, &format!("the integration {name} {what}"))
         };
         let unsaved = |file: &Option<PathBuf>| file.as_deref().map(read_settings).transpose();
         Ok(match self {
@@ -210,7 +210,7 @@ fn resume_restored(api: &ApiClient) -> Result<String, CallError> {
         if item["status"]["paused_by"] == "restore" {
             let answer =
                 api.send_text(&format!("/api/v1/integrations/{}/resume", encode(&name)), "{}".to_owned())?;
-            lines.push(pending(&answer, &format!("the integration {name} continues")));
+            lines.push(pending(api, &answer, &format!("the integration {name} continues")));
         } else {
             lines
                 .push(format!("the integration {name} was not paused by the restore; resume it by its name"));

@@ -4,9 +4,11 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use holdfast_node_api::format::printable;
+use holdfast_node_api::node_names::NodeRef;
 use serde_json::{Value, json};
 
 use super::access::{encode, table, with_query};
+use super::node_names::{names, number_of};
 use super::payload::PayloadArgs;
 use super::status::columns;
 use crate::client::{ApiClient, CallError};
@@ -66,9 +68,9 @@ pub struct ClientsArgs {
     /// Only clients of this user
     #[arg(long, value_name = "NAME", conflicts_with = "behind")]
     pub user: Option<String>,
-    /// Only clients that are connected to this node
+    /// Only clients that are connected to the node with this number or host
     #[arg(long, value_name = "NODE", conflicts_with = "behind")]
-    pub node: Option<u64>,
+    pub node: Option<NodeRef>,
     /// Only clients in this state
     #[arg(long, value_parser = ["connected", "disconnected"], conflicts_with = "behind")]
     pub state: Option<String>,
@@ -190,7 +192,8 @@ impl ClientsArgs {
     /// # Errors
     /// As [`MessagesArgs::run`].
     pub fn run(&self, api: &ApiClient) -> Result<String, CallError> {
-        let node = self.node.map(|node| node.to_string());
+        let node =
+            self.node.as_ref().map(|node| number_of(api, node)).transpose()?.map(|node| node.to_string());
         let filters = [
             ("waiting", Some("true")),
             ("prefix", self.prefix.as_deref()),
@@ -245,15 +248,16 @@ impl TopicsArgs {
             let topics = item["topics"].to_string();
             vec![name, rate("messages_per_second"), rate("bytes_per_second"), topics, subscribers, value]
         });
-        let names = ["topic", "messages/s", "bytes/s", "topics", "subscribers", "last value"];
-        let mut text = columns(&names, rows.collect());
+        let head = ["topic", "messages/s", "bytes/s", "topics", "subscribers", "last value"];
+        let mut text = columns(&head, rows.collect());
         if items(&page).is_empty() {
             text += "no topics: a topic shows a second after a message to it, and for an hour\n";
         }
         if let Some(rate) = page["others"]["messages_per_second"].as_f64() {
             text += &format!("{rate:.1} messages/s go to more topics than a node counts\n");
         }
-        for node in page["missing_nodes"].as_array().into_iter().flatten() {
+        for node in page["missing_nodes"].as_array().into_iter().flatten().filter_map(Value::as_u64) {
+            let node = names(api).of(node);
             text += &format!("node {node} does not respond: its clients are not counted\n");
         }
         Ok(text)

@@ -26,4 +26,5 @@ pub mod messages;
 pub mod payload;
 pub mod access_import;
 pub mod access;
+pub(crate) mod node_names;
 mod files;

@@ -6,6 +6,7 @@ use holdfast_node_api::answer::{Cluster, Drain, Node, NodeState, ReplicaState};
 use holdfast_node_api::format::counted;
 use ureq::http::Method;
 
+use super::node_names::names;
 use super::stop_check;
 use crate::client::{ApiClient, CallError};
 
@@ -33,8 +34,8 @@ pub enum NodeActionError {
         "do not stop node {node}: without it {outage}. Nothing was changed; see `holdfast status`, or hand over anyway with --force"
     )]
     Needed {
-        /// Number of the node.
-        node: u64,
+        /// Name of the node.
+        node: String,
         /// The groups, and the cause.
         outage: String,
     },
@@ -44,8 +45,8 @@ pub enum NodeActionError {
          If two nodes have handed over at once, restart them one after the other"
     )]
     NeededAfterHandOver {
-        /// Number of the node.
-        node: u64,
+        /// Name of the node.
+        node: String,
         /// The groups that have no majority without it, and the cause.
         outage: String,
     },
@@ -70,8 +71,9 @@ pub fn drain(
 fn drain_result(node: &Node, cluster: &Cluster) -> Option<String> {
     let drain = Drain::of(node, cluster).filter(|drain| drain.complete)?;
     let Node { id, votes, .. } = *node;
+    let name = cluster.name_of(id);
     if votes == 0 {
-        return Some(format!("node {id} is drained: it may be stopped, and removed"));
+        return Some(format!("node {name} is drained: it may be stopped, and removed"));
     }
     let kept = if drain.kept_replicas > 0 {
         format!("its {votes} votes stay, as the other nodes are too few for {} replicas", cluster.replicas)
@@ -83,7 +85,7 @@ fn drain_result(node: &Node, cluster: &Cluster) -> Option<String> {
         None => "It may be stopped for a while".to_owned(),
     };
     Some(format!(
-        "node {id} is drained: it leads nothing and serves nobody; {kept}. {stop}; before it is removed another \
+        "node {name} is drained: it leads nothing and serves nobody; {kept}. {stop}; before it is removed another \
          node should join"
     ))
 }
@@ -96,7 +98,7 @@ fn drain_obstacle(cluster: &Cluster) -> Option<String> {
     } else if cluster.moves.unplaceable > 0 {
         Some(format!("no other node can take {}", counted(cluster.moves.unplaceable as u64, "replica")))
     } else {
-        dead.map(|node| format!("node {} is down", node.id))
+        dead.map(|node| format!("node {} is down", cluster.name_of(node.id)))
     }
 }
 
@@ -114,13 +116,13 @@ pub fn hand_over(
     if stop_check::is_exempt(&cluster) {
         return force_hand_over(api, wait, report);
     }
-    let node = cluster.node_id;
+    let node = cluster.name_of(cluster.node_id);
     // A node that has died just now still looks alive, and a hand-over cannot be undone.
     std::thread::sleep(SILENCE_NOTICED);
     if let Some(outage) = stop_check::outage(&api.get("/api/v1/cluster")?) {
         return Err(NodeActionError::Needed { node, outage });
     }
-    match give_up_leaders(api, node, wait, report)? {
+    match give_up_leaders(api, cluster.node_id, wait, report)? {
         None => Ok(format!("node {node} may be stopped")),
         Some(outage) => Err(NodeActionError::NeededAfterHandOver { node, outage }),
     }
@@ -135,8 +137,9 @@ pub(crate) fn force_hand_over(
     wait: Duration,
     report: &mut dyn FnMut(&str),
 ) -> Result<String, NodeActionError> {
-    let Cluster { node_id: node, .. } = api.get("/api/v1/cluster")?;
-    Ok(match give_up_leaders(api, node, wait, report)? {
+    let cluster: Cluster = api.get("/api/v1/cluster")?;
+    let node = cluster.name_of(cluster.node_id);
+    Ok(match give_up_leaders(api, cluster.node_id, wait, report)? {
         None => format!("node {node} may be stopped"),
         Some(outage) => {
             format!("node {node} has given up the leaders that others can take, but without it {outage}")
@@ -188,7 +191,7 @@ fn wait_for_balancers(
 /// [`NodeActionError`] if it is refused, or the node does not answer.
 pub fn undrain(api: &ApiClient, node: u64) -> Result<String, NodeActionError> {
     api.call(Method::DELETE, &format!("/api/v1/cluster/nodes/{node}/drain"))?;
-    Ok(format!("node {node} is a full member again"))
+    Ok(format!("node {} is a full member again", names(api).of(node)))
 }
 
 /// Lets other nodes take the replicas of the dead `node`. Returns the result for the operator.
@@ -197,7 +200,8 @@ pub fn undrain(api: &ApiClient, node: u64) -> Result<String, NodeActionError> {
 /// [`NodeActionError`] if it is refused, or the node of `api` does not answer. The same for the next two functions.
 pub fn replace(api: &ApiClient, node: u64) -> Result<String, NodeActionError> {
     api.call(Method::POST, &format!("/api/v1/cluster/nodes/{node}/replace"))?;
-    Ok(format!("other nodes take the replicas of node {node}, as far as they can; see `holdfast status`"))
+    let name = names(api).of(node);
+    Ok(format!("other nodes take the replicas of node {name}, as far as they can; see `holdfast status`"))
 }
 
 /// Begins the maintenance of `node`, or ends it without `length`. Returns the result for the operator.
@@ -207,13 +211,14 @@ pub(crate) fn maintain(
     length: Option<Duration>,
 ) -> Result<String, NodeActionError> {
     let path = format!("/api/v1/cluster/nodes/{node}/maintenance");
+    let name = names(api).of(node);
     let Some(seconds) = length.map(|length| length.as_secs()) else {
         api.call(Method::DELETE, &path)?;
-        return Ok(format!("the maintenance of node {node} has ended"));
+        return Ok(format!("the maintenance of node {name} has ended"));
     };
     api.call(Method::POST, &format!("{path}?seconds={seconds}"))?;
     Ok(format!(
-        "node {node} may be stopped for {}: it is not replaced meanwhile",
+        "node {name} may be stopped for {}: it is not replaced meanwhile",
         holdfast_node_api::format::duration(seconds)
     ))
 }
@@ -244,10 +249,12 @@ pub fn remove(
     wait: Duration,
     report: &mut dyn FnMut(&str),
 ) -> Result<String, NodeActionError> {
+    // Afterwards the cluster no longer shows its address.
+    let name = names(api).of(node);
     api.call(Method::DELETE, &format!("/api/v1/cluster/nodes/{node}?force={force}"))?;
     let began = Instant::now();
     let removed = watch(api, node, wait, report, |seen, cluster| {
-        seen.is_none().then(|| removal_result(node, cluster))
+        seen.is_none().then(|| removal_result(&name, cluster))
     })?;
     let mut reported = 0;
     loop {
@@ -271,7 +278,7 @@ pub fn remove(
     }
 }
 
-fn removal_result(node: u64, cluster: &Cluster) -> String {
+fn removal_result(node: &str, cluster: &Cluster) -> String {
     let removed = format!("node {node} is removed; its number and its directory are never used again");
     if cluster.link_trust.iter().all(|trust| trust.keys.is_empty()) {
         return removed;
@@ -314,7 +321,8 @@ fn watch<T>(
         }
         if let Some(node) = node {
             let mut now = format!(
-                "node {number} is {}: leads {}, votes in {}, keeps {} replicas",
+                "node {} is {}: leads {}, votes in {}, keeps {} replicas",
+                seen.name_of(number),
                 super::status::name(node.state),
                 node.leads,
                 node.votes,

@@ -7,6 +7,7 @@ use holdfast_node_api::answer::{Cluster, NodeState};
 use holdfast_node_api::format::{counted, number};
 use serde_json::json;
 
+use super::node_names::names;
 use crate::client::{ApiClient, CallError};
 
 /// Clients per second, at most. It is the limit of one request.
@@ -139,10 +140,13 @@ fn surpluses_above(level: u64, counts: &Counts) -> Counts {
 pub fn rebalance(api: &ApiClient, rate: u64, report: &mut dyn FnMut(&str)) -> Result<String, RebalanceError> {
     let (began, mut counts, mut reported) = (Instant::now(), serving_nodes(api)?, String::new());
     let mut course = Rebalance::new(rate, &counts);
+    let names = names(api);
     loop {
         let round_end = Instant::now() + ROUND;
-        let clients: Vec<String> =
-            counts.iter().map(|(node, count)| format!("node {node}: {}", number(*count))).collect();
+        let clients: Vec<String> = counts
+            .iter()
+            .map(|(node, count)| format!("node {}: {}", names.of(*node), number(*count)))
+            .collect();
         let state = format!("{} disconnected; {}", number(course.disconnected), clients.join(", "));
         let shares = match course.decide(&counts) {
             Decision::Even => return Ok(format!("the nodes are about even ({state})")),
@@ -177,12 +181,13 @@ pub(crate) fn empty_node(
     rate: u64,
     report: &mut dyn FnMut(&str),
 ) -> Result<(), CallError> {
+    let name = names(api).of(node);
     let mut disconnected = 0;
     loop {
         let round_end = Instant::now() + ROUND;
         let moved = move_clients(api, node, &json!({ "count": rate, "refuse_new": true }))?;
         disconnected += moved;
-        report(&format!("node {node} has disconnected {}", counted(disconnected, "client")));
+        report(&format!("node {name} has disconnected {}", counted(disconnected, "client")));
         if moved < rate {
             return Ok(());
         }

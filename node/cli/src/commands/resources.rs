@@ -477,9 +477,9 @@ impl LimitsCommand {
                 if api.get::<Value>(path)? == limits {
                     return Ok("these limits apply already".to_owned());
                 }
-                pending(&api.send(Method::PATCH, path, Some(&limits))?, "the limits are changed")
+                pending(api, &api.send(Method::PATCH, path, Some(&limits))?, "the limits are changed")
             }
-            Self::Remove => pending(&api.put(path, &json!({}))?, "the settings of each node apply"),
+            Self::Remove => pending(api, &api.put(path, &json!({}))?, "the settings of each node apply"),
         })
     }
 }

@@ -142,12 +142,12 @@ impl SharedCommand {
                     done.push_str("; a subscription that exists keeps its number of dispatchers");
                 }
                 let answer = api.send(Method::PUT, &policy_path(name), Some(&policy))?;
-                pending(&answer, &done)
+                pending(api, &answer, &done)
             }
             Self::Policies => table(&api.pages("/api/v1/shared_policies", usize::MAX)?, &POLICY_COLUMNS),
             Self::Unset { name } => {
                 let answer = api.send(Method::DELETE, &policy_path(name), None)?;
-                pending(&answer, &format!("the policy of {name} is removed"))
+                pending(api, &answer, &format!("the policy of {name} is removed"))
             }
             Self::DeadLetters { name, from } => {
                 dead_letters::list(api, &letters_path(name), from, &["reason", "member", "attempts"])?

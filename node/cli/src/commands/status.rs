@@ -6,6 +6,7 @@ use std::time::Duration;
 use holdfast_node_api::answer::{Cluster, NodeState, Partition, Reason, Replica, ReplicaState};
 use holdfast_node_api::findings::{Finding, Health, Level, Mute};
 use holdfast_node_api::format::{counted, printable};
+use holdfast_node_api::node_names::NodeNames;
 use holdfast_node_base::offsets::estimate_between;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -39,10 +40,15 @@ pub fn status(node: &ApiClient, layout: StatusLayout) -> Result<String, CallErro
     // Health and nodes are worth showing without the rates and the retention.
     let rates: Value = node.get("/api/v1/rates?since=-30s").unwrap_or_default();
     let last_step = rates["steps"].as_array().and_then(|steps| steps.last());
-    let mut sections =
-        vec![words(&health, layout), heading(&cluster), node_table(&cluster, &response["commits"], layout)];
+    // A host would move the columns that a script reads.
+    let names = if layout == StatusLayout::Piped { NodeNames::default() } else { cluster.names() };
+    let mut sections = vec![
+        words(&health, layout),
+        heading(&cluster, &names),
+        node_table(&cluster, &response["commits"], layout),
+    ];
     let retention = node.get("/api/v1/retention").ok();
-    let usage = usage(&cluster, last_step, retention.as_ref());
+    let usage = usage(&cluster, &names, last_step, retention.as_ref());
     sections.extend(match layout {
         StatusLayout::Terminal { partitions: false } => [usage, partition_summary(&cluster)],
         StatusLayout::Terminal { partitions: true } => [usage, partition_table(&cluster)],
@@ -178,9 +184,10 @@ pub(crate) fn name(state: NodeState) -> &'static str {
     }
 }
 
-fn heading(cluster: &Cluster) -> String {
+fn heading(cluster: &Cluster, names: &NodeNames) -> String {
     let Cluster { cluster_id, node_id, feature_level, .. } = cluster;
-    let mut text = format!("cluster {cluster_id}, seen by node {node_id}, feature level {feature_level}");
+    let node = names.of(*node_id);
+    let mut text = format!("cluster {cluster_id}, seen by node {node}, feature level {feature_level}");
     if !cluster.routing_rules.is_empty() {
         let _ = write!(text, ", routing_rules = {:?}", cluster.routing_rules);
     }

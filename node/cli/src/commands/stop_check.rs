@@ -42,7 +42,7 @@ pub(super) fn outage_without(cluster: &Cluster, stopped_node: u64) -> Option<Str
     stopped.extend(meta_stops.then(|| "the meta group".to_owned()));
     let causes: Vec<String> = others(cluster, stopped_node)
         .filter(|node| missing.contains(&node.id))
-        .filter_map(|node| Some(format!("node {} {}", node.id, why_unavailable(node)?)))
+        .filter_map(|node| Some(format!("node {} {}", cluster.name_of(node.id), why_unavailable(node)?)))
         .collect();
     let cause = if causes.is_empty() { "too few other nodes vote".to_owned() } else { listed(&causes) };
     (!stopped.is_empty()).then(|| format!("{} would stop, because {cause}", listed(&stopped)))

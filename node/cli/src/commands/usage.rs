@@ -2,11 +2,17 @@
 
 use holdfast_node_api::answer::{Cluster, Node, NodeState, StorageLimit};
 use holdfast_node_api::format::{counted, number, printable, rate, size};
+use holdfast_node_api::node_names::NodeNames;
 use holdfast_node_api::retention::RetentionUsage;
 use serde_json::Value;
 
 /// `step` is the last step of `/api/v1/rates`, if there is one.
-pub(super) fn usage(cluster: &Cluster, step: Option<&Value>, retention: Option<&RetentionUsage>) -> String {
+pub(super) fn usage(
+    cluster: &Cluster,
+    names: &NodeNames,
+    step: Option<&Value>,
+    retention: Option<&RetentionUsage>,
+) -> String {
     let mut lines = vec![("clients", clients(cluster))];
     match step {
         Some(step) => {
@@ -20,7 +26,7 @@ pub(super) fn usage(cluster: &Cluster, step: Option<&Value>, retention: Option<&
         None => lines.push(("messages", "no rates yet; they are measured every 10 seconds".to_owned())),
     }
     let members = cluster.nodes.iter().filter(|node| node.state != NodeState::Removed);
-    lines.extend(members.map(|node| ("disk", format!("node {}: {}", node.id, disk(node)))));
+    lines.extend(members.map(|node| ("disk", format!("node {}: {}", names.of(node.id), disk(node)))));
     if let Some(RetentionUsage { history_bytes, owed_bytes, holders, keepers, .. }) = retention {
         lines.push((
             "stored",

@@ -3,8 +3,11 @@
 use std::io::IsTerminal;
 use std::time::Duration;
 
+use holdfast_node_api::node_names::NodeRef;
+
 use crate::client::ApiArgs;
 use crate::commands::check_upgrade::check_upgrade;
+use crate::commands::node_names::number_of;
 use crate::commands::nodes::{self, force_hand_over};
 use crate::commands::rebalance::{empty_node, rebalance};
 use crate::commands::status::{self, StatusLayout, check};
@@ -50,8 +53,9 @@ pub(super) fn hand_over(args: &ApiArgs, force: bool, wait: Duration) -> u8 {
     }
 }
 
-pub(super) fn drain(args: &ApiArgs, node: u64, rate: Option<u64>, wait: Duration) -> u8 {
+pub(super) fn drain(args: &ApiArgs, node: &NodeRef, rate: Option<u64>, wait: Duration) -> u8 {
     with_report(args, |api| {
+        let node = number_of(api, node)?;
         if let Some(rate) = rate {
             empty_node(api, node, rate, &mut print_line)?;
         }
@@ -61,9 +65,11 @@ pub(super) fn drain(args: &ApiArgs, node: u64, rate: Option<u64>, wait: Duration
 
 pub(super) fn change_placement(command: PlacementCommand) -> u8 {
     match command {
-        PlacementCommand::Replace { node, api } => with_api(&api, |api| nodes::replace(api, node)),
+        PlacementCommand::Replace { node, api } => {
+            with_api(&api, |api| nodes::replace(api, number_of(api, &node)?))
+        }
         PlacementCommand::Maintenance { node, length, api, .. } => {
-            with_api(&api, |api| nodes::maintain(api, node, length))
+            with_api(&api, |api| nodes::maintain(api, number_of(api, &node)?, length))
         }
         PlacementCommand::Moves { action, api } => {
             with_api(&api, |api| nodes::pause_moves(api, action == MovesAction::Pause))

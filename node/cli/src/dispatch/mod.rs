@@ -17,6 +17,7 @@ use crate::commands::access::table;
 use crate::commands::access_import::{plan_tbmq, store};
 use crate::commands::apply::{ApplyArgs, ApplyError};
 use crate::commands::export::export;
+use crate::commands::node_names::number_of;
 use crate::commands::payload::{AMBIGUOUS_PAYLOAD, PayloadArgs};
 use crate::commands::resources::ResourceCommand;
 use crate::commands::{nodes, status};
@@ -94,11 +95,15 @@ pub fn run(command: Command) -> Result<u8, NodeCommand> {
         Command::Topics { args, api } => with_api(&api, |api| args.run(api)),
         Command::Publish { args, api } => with_payload(&api, &args.payload, |api| args.run(api)),
         Command::Request { args, api } => with_payload(&api, &args.payload, |api| args.run(api)),
-        Command::Drain { node, undo: true, api, .. } => with_report(&api, |api| nodes::undrain(api, node)),
-        Command::Drain { node, rate, wait, api, .. } => drain(&api, node, rate, Duration::from_secs(wait)),
+        Command::Drain { node, undo: true, api, .. } => {
+            with_report(&api, |api| nodes::undrain(api, number_of(api, &node)?))
+        }
+        Command::Drain { node, rate, wait, api, .. } => drain(&api, &node, rate, Duration::from_secs(wait)),
         Command::Placement(command) => change_placement(command),
         Command::Remove { node, force, wait, api } => with_report(&api, |api| {
-            nodes::remove(api, node, force, Duration::from_secs(wait), &mut |line| print_line(line))
+            nodes::remove(api, number_of(api, &node)?, force, Duration::from_secs(wait), &mut |line| {
+                print_line(line)
+            })
         }),
         Command::Admin { command, api } => with_api(&api, |api| command.run(api, read_password_text)),
         Command::Token { command, api } => with_api(&api, |api| command.run(api)),

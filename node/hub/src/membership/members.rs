@@ -12,6 +12,7 @@ use holdfast_cluster::placement::{
 use holdfast_cluster::{Identity, Member};
 use holdfast_log::{Change, GroupId, GroupStatus, NodeId, Standing};
 use holdfast_node_api::format::counted;
+use holdfast_node_api::node_names::NodeNames;
 use holdfast_node_base::metrics::forget_peer;
 use holdfast_node_base::routing::{META, Routing};
 use holdfast_node_channel::query::{NodeAction, NodeRefusal};
@@ -375,6 +376,7 @@ pub(crate) fn node_operation(
 ) -> Result<MetaKind, NodeRefusal> {
     let row = meta.node(number).filter(|row| row.member_state() != MemberState::Removed);
     let state = row.ok_or(NodeRefusal::Unknown(number))?.member_state();
+    let name = node_names(meta).of(number);
     let refuse = |reason: String| Err(NodeRefusal::Refused(reason));
     let change = NodeChange { node: number, ..NodeChange::default() };
     let place =
@@ -382,11 +384,11 @@ pub(crate) fn node_operation(
     match action {
         NodeAction::Maintain { length } => place(NodeChange { maintenance: Some(millis(length)), ..change }),
         NodeAction::Replace if usage.alive || state != MemberState::Full => {
-            refuse(format!("node {number} is not dead: to move the replicas of a running node, drain it"))
+            refuse(format!("node {name} is not dead: to move the replicas of a running node, drain it"))
         }
         NodeAction::Replace => place(NodeChange { replaced_boot: row.map(|row| row.boot), ..change }),
         NodeAction::Drain { on: true } | NodeAction::Remove { .. } if meta.is_last_serving_member(number) => {
-            Err(last_serving_member_refusal(number))
+            Err(last_node_refusal(number, meta))
         }
         // Also if the node seems to be in that state: this replica may lack a change that another node has answered.
         NodeAction::Drain { on } => Ok(MetaKind::Drain(Drain { node: number, on })),
@@ -396,18 +398,18 @@ pub(crate) fn node_operation(
             let has_taken_part = votes > 0 || row.is_some_and(|row| row.boot > 0);
             let is_returning = state == MemberState::Full && usage.answers && has_taken_part;
             if (usage.alive || is_returning) && !force {
-                return refuse(format!("node {number} is alive: drain it first, or force it"));
+                return refuse(format!("node {name} is alive: drain it first, or force it"));
             }
             if state == MemberState::Draining && usage.up && votes > 0 && !force {
                 let groups = counted(votes as u64, "group");
                 return refuse(format!(
-                    "node {number} still votes in {groups}: wait for it to be drained, let another node join \
+                    "node {name} still votes in {groups}: wait for it to be drained, let another node join \
                      that can take its votes, or force it"
                 ));
             }
             if usage.is_needed && !force {
                 return refuse(format!(
-                    "a group would have no majority without node {number}, and a removed node \
+                    "a group would have no majority without node {name}, and a removed node \
                      cannot return: start it or another node that is down, or force it and run \
                      `holdfast recover`"
                 ));
@@ -418,8 +420,14 @@ pub(crate) fn node_operation(
 }
 
 /// The answer to a drain or removal of the last member that serves.
-pub(crate) fn last_serving_member_refusal(number: u64) -> NodeRefusal {
-    NodeRefusal::Refused(format!("no node would be left to do the work of node {number}"))
+pub(crate) fn last_node_refusal(number: u64, meta: &Meta) -> NodeRefusal {
+    let name = node_names(meta).of(number);
+    NodeRefusal::Refused(format!("no node would be left to do the work of node {name}"))
+}
+
+/// The names of all nodes that have ever been members.
+pub(crate) fn node_names(meta: &Meta) -> NodeNames {
+    meta.nodes().map(|(number, row)| (number, row.address.clone())).collect()
 }
 
 /// All nodes that belong to the cluster.

@@ -27,7 +27,7 @@ use crate::groups::group_reports::GroupReport;
 use crate::groups::table::{Groups, ReplicaCounts};
 use crate::membership::feature_level::full_stop_advice;
 use crate::membership::lease::BootLease;
-use crate::membership::members::{ClusterNodes, NodeUsage};
+use crate::membership::members::{ClusterNodes, NodeUsage, node_names};
 use crate::peers::link::Peers;
 use crate::peers::peer_message::NodeFigures;
 use crate::serving::Serving;
@@ -90,6 +90,7 @@ impl ClusterView<'_> {
             time,
             is_serving: self.lease.serving(),
             cluster: self.cluster(),
+            names: node_names(self.groups.meta()),
             activity: self.shared.totals().activity(),
             leader_changes: changes.take_while(|change| change.to + CHANGE_AGE_MAX > time).collect(),
             retention: self.groups.retention.clone(),

@@ -10,4 +10,5 @@ pub mod page;
 pub mod findings;
 pub mod retention;
 pub mod answer;
+pub mod node_names;
 pub mod format;

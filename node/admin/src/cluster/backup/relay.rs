@@ -135,7 +135,8 @@ pub(super) async fn fetch(
             }
         };
         tracing::warn!(node, "the relay of a backup has failed: {cause}");
-        let _ = sender.send(Err(io::Error::other(format!("cannot read from node {node}: {cause}")))).await;
+        let name = api.name_of(node);
+        let _ = sender.send(Err(io::Error::other(format!("cannot read from node {name}: {cause}")))).await;
     });
     Ok(receiver)
 }

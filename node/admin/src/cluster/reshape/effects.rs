@@ -50,7 +50,7 @@ pub(super) fn obstacles(cluster: &Cluster) -> Vec<String> {
     let mut found: Vec<String> = cluster
         .nodes
         .iter()
-        .filter_map(|node| Some(format!("Node {} {}.", node.id, unfitness(node)?)))
+        .filter_map(|node| Some(format!("Node {} {}.", cluster.name_of(node.id), unfitness(node)?)))
         .collect();
     let leaders = cluster.open_partitions().iter().map(|partition| partition.leader);
     if leaders.chain(cluster.session_groups.iter().map(|group| group.leader)).any(|leader| leader.is_none()) {

@@ -93,11 +93,14 @@ async fn unstartable_nodes(api: &ApiState) -> Result<Vec<String>, Problem> {
     let broken = found.answers.iter().filter_map(|(node, mistakes)| {
         let first = mistakes.first()?.split_whitespace().collect::<Vec<_>>().join(" ");
         Some(format!(
-            "Node {node} would not start with its present settings: {}.",
+            "Node {} would not start with its present settings: {}.",
+            api.name_of(*node),
             first.trim_end_matches('.')
         ))
     });
-    Ok(broken.chain(found.missing.iter().map(|node| format!("Node {node} does not respond."))).collect())
+    Ok(broken
+        .chain(found.missing.iter().map(|node| format!("Node {} does not respond.", api.name_of(*node))))
+        .collect())
 }
 
 fn plan(from: &Shape, to: &Shape) -> ReshapePlan {

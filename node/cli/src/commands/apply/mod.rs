@@ -108,7 +108,7 @@ impl ApplyArgs {
             if !unconfirmed.is_empty() {
                 result["pending"] = json!(unconfirmed);
             }
-            done = pending(&result, &format!("{done} made"));
+            done = pending(api, &result, &format!("{done} made"));
         }
         api.set_result(result);
         Ok(Applied {

@@ -100,6 +100,8 @@ pub struct NodeSample {
     pub is_serving: bool,
     /// The cluster as this node sees it.
     pub cluster: Cluster,
+    /// The names of all nodes, also of removed ones, which past events name.
+    pub names: holdfast_node_api::node_names::NodeNames,
     /// Counts of this process since its start.
     pub activity: Activity,
     /// Changes of the last minute.

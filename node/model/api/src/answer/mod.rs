@@ -7,6 +7,8 @@ use holdfast_node_base::feature::Feature;
 use serde::{Deserialize, Serialize, Serializer};
 use utoipa::ToSchema;
 
+use crate::node_names::NodeNames;
+
 mod drain;
 mod link_trust;
 mod placement;
@@ -111,6 +113,16 @@ impl Cluster {
     /// Whether the feature level of the cluster has a feature.
     pub fn allows(&self, feature: Feature) -> bool {
         feature.is_allowed_at(self.feature_level)
+    }
+
+    /// The names of its nodes.
+    pub fn names(&self) -> NodeNames {
+        self.nodes.iter().map(|node| (node.id, node.address.clone())).collect()
+    }
+
+    /// The name of one node, see [`NodeNames::of`].
+    pub fn name_of(&self, node: u64) -> String {
+        self.names().of(node)
     }
 
     /// The partitions that take new messages.

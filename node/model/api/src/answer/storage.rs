@@ -46,7 +46,7 @@ impl NodeStorage {
     }
 
     /// The same with the node as its subject.
-    pub fn cause(&self, node: u64) -> Option<String> {
+    pub fn cause(&self, node: impl std::fmt::Display) -> Option<String> {
         Some(format!("node {node} {}", self.limit()?))
     }
 
