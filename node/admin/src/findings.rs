@@ -72,6 +72,8 @@ finding_codes! {
     LinkFiles = "link_files", Warn, Threat, [], "The node loads changed files within ten seconds.";
     LinkRefused = "link_refused", Warn, Threat, [LinkFiles],
         "Give all nodes the same link key, or certificates of the same CA. They load changed files within ten seconds.";
+    LinkDown = "link_down", Warn, Threat, [NoMajority, Reshaping, LinkRefused],
+        "Check the network and the firewall between them, for UDP, and that each resolves the address of the other.";
     NodeDown = "node_down", Warn, Threat, [NoMajority, Reshaping],
         "Start it again, or replace it.";
     CopiesMissing = "copies_missing", Warn, Threat, [NoMajority, Reshaping, NodeDown, NodeCatchingUp],

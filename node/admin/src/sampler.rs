@@ -99,6 +99,7 @@ async fn sample(api: &Arc<ApiState>) -> Result<u64, Problem> {
         state.events.sample(&sample);
         state.held_bytes.sample(sample.time, &sample.retention);
         state.client_balance.sample(sample.time, &sample.cluster);
+        state.missing_links.sample(sample.time, &sample.cluster);
         if sample.time / STEP != before.time / STEP {
             sample_process(&mut state);
         }

@@ -34,6 +34,7 @@ pub(crate) fn needs_attention(cluster: &Cluster, state: &MonitorState) -> Vec<Fi
     let mut findings = Vec::from_iter(missing_copies(cluster));
     findings.extend(cluster.stuck_threads.iter().map(|stuck| stuck_thread(cluster, stuck)));
     findings.extend(super::trust_findings::trust_findings(cluster));
+    findings.extend(state.missing_links.findings(cluster, state.sample.time));
     findings.extend(mass_disconnect(state));
     findings.extend(cluster.nodes.iter().filter_map(|node| clients_waiting(cluster, node.id, &node.load)));
     findings.extend(super::retention::retention_findings(state));

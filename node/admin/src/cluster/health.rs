@@ -311,14 +311,14 @@ fn reserve(cluster: &Cluster) -> String {
         let replicas = replicas.iter();
         let voters: Vec<u64> =
             replicas.filter(|one| one.state != ReplicaState::Learner).map(|one| one.node).collect();
-        let well = voters.iter().filter(|node| serving.contains(node)).count();
-        well.saturating_sub(voters.len() / 2 + 1)
+        let well = voters.iter().copied().filter(|node| serving.contains(node)).collect();
+        cluster.linked_count(&well).saturating_sub(voters.len() / 2 + 1)
     };
     let partitions = cluster.used_partitions().map(|partition| &partition.replicas);
-    let session_groups = cluster.session_groups.iter().map(|group| &group.replicas);
+    let other_groups = cluster.session_groups.iter().chain(&cluster.meta_group).map(|group| &group.replicas);
     // A lost leader is the first sign of a dead node, before its silence is long enough.
     let has_leaders = leaderless_groups(cluster).is_empty();
-    match partitions.chain(session_groups).map(spare).min().filter(|_| has_leaders).unwrap_or(0) {
+    match partitions.chain(other_groups).map(spare).min().filter(|_| has_leaders).unwrap_or(0) {
         0 => "No other node may fail now.".to_owned(),
         1 => "Any one node may fail.".to_owned(),
         count => format!("Any {count} nodes may fail."),

@@ -9,6 +9,7 @@ mod refused_logins;
 mod journal;
 mod clients;
 mod client_balance;
+mod missing_links;
 pub(crate) mod seeds;
 pub(crate) mod balancers;
 pub(crate) mod backlogs;
@@ -233,6 +234,7 @@ pub(crate) struct MonitorState {
     pub(crate) events: ClusterEvents,
     pub(crate) clients: ClientRates,
     pub(crate) client_balance: client_balance::ClientBalance,
+    pub(crate) missing_links: missing_links::MissingLinks,
     pub(crate) seeds: seeds::Seeds,
     pub(crate) backlogs: backlogs::Backlogs,
     pub(crate) held_bytes: held_bytes::HeldBytes,

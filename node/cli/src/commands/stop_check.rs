@@ -21,14 +21,16 @@ pub(super) fn outage(cluster: &Cluster) -> Option<String> {
 pub(super) fn outage_without(cluster: &Cluster, stopped_node: u64) -> Option<String> {
     let available: BTreeSet<u64> = available_others(cluster, stopped_node).map(|node| node.id).collect();
     let mut missing = BTreeSet::new();
+    let mut missing_link = None;
     let mut stops = |replicas: &[Replica]| {
         let voters = voters(replicas);
-        let remaining = voters.intersection(&available).count();
+        let remaining = &voters & &available;
         // No leader has reported the voters of a group without any.
         let may_vote = voters.is_empty() || voters.contains(&stopped_node);
-        let loses_majority = may_vote && remaining <= voters.len() / 2;
+        let loses_majority = may_vote && cluster.linked_count(&remaining) <= voters.len() / 2;
         if loses_majority {
             missing.extend(voters.difference(&available).copied());
+            missing_link = missing_link.or(cluster.missing_link_among(&remaining));
         }
         loses_majority
     };
@@ -40,10 +42,12 @@ pub(super) fn outage_without(cluster: &Cluster, stopped_node: u64) -> Option<Str
     stopped.extend((partitions > 0).then(|| counted(partitions as u64, "partition")));
     stopped.extend((session_groups > 0).then(|| counted(session_groups as u64, "session group")));
     stopped.extend(meta_stops.then(|| "the meta group".to_owned()));
-    let causes: Vec<String> = others(cluster, stopped_node)
+    let mut causes: Vec<String> = others(cluster, stopped_node)
         .filter(|node| missing.contains(&node.id))
         .filter_map(|node| Some(format!("node {} {}", cluster.name_of(node.id), why_unavailable(node)?)))
         .collect();
+    let unlinked = missing_link.map(|link| cluster.names().listed(BTreeSet::from([link.node, link.peer])));
+    causes.extend(unlinked.map(|nodes| format!("{nodes} do not reach each other")));
     let cause = if causes.is_empty() { "too few other nodes vote".to_owned() } else { listed(&causes) };
     (!stopped.is_empty()).then(|| format!("{} would stop, because {cause}", listed(&stopped)))
 }

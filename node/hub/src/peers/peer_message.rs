@@ -266,6 +266,9 @@ pub(crate) struct NodeFigures {
     /// `None`: it has room, or refuses messages when it is full.
     #[prost(message, optional, tag = "41")]
     pub(crate) shortage: Option<Shortage>,
+    /// The members that it does not reach. A version without this field ignores it.
+    #[prost(uint64, repeated, tag = "26")]
+    pub(crate) unreachable: Vec<u64>,
 }
 
 /// A node with `retention.when_full = "drop_oldest"` that is short of room.

@@ -6,9 +6,9 @@ use holdfast_cluster::link::TrustReport;
 use holdfast_cluster::placement::{MemberState, MemberView, is_majority};
 use holdfast_log::{GroupId, NodeId};
 use holdfast_node_api::answer::{
-    CatchUp, Client, Cluster, Group, LinkProblem, LinkRefusal, LinkTrust, Moves, NO_LEASE, Node, NodeLoad,
-    NodePlacement, NodeState, Partition as PartitionView, Reason, Replica, ReplicaState, ReshapeProgress,
-    SessionCounts, StuckThread, Time,
+    CatchUp, Client, Cluster, Group, LinkProblem, LinkRefusal, LinkTrust, MissingLink, Moves, NO_LEASE, Node,
+    NodeLoad, NodePlacement, NodeState, Partition as PartitionView, Reason, Replica, ReplicaState,
+    ReshapeProgress, SessionCounts, StuckThread, Time,
 };
 use holdfast_node_base::metrics::CatchUpReport;
 use holdfast_node_base::offsets::messages_between;
@@ -247,6 +247,29 @@ impl ClusterView<'_> {
         problems
     }
 
+    /// Whether this node has no connection to another one, or no longer gets its status.
+    fn is_unreachable(&self, node: NodeId) -> bool {
+        node != self.groups.node && (!self.peers.is_up(node) || self.peers.is_silent(node))
+    }
+
+    /// The members that this node does not reach.
+    fn unreachable_members(&self) -> Vec<u64> {
+        let members =
+            self.groups.meta().nodes().filter(|(_, row)| row.member_state() != MemberState::Removed);
+        members.map(|(id, _)| id).filter(|id| self.is_unreachable(NodeId::new(*id))).collect()
+    }
+
+    /// The links that other nodes miss. A node that this one does not reach either is shown as such.
+    fn missing_links(&self) -> Vec<MissingLink> {
+        let mut links = Vec::new();
+        for node in self.peers.connected_nodes().filter(|node| !self.is_unreachable(*node)) {
+            let reported = self.peers.node_figures(node).into_iter().flat_map(|figures| &figures.unreachable);
+            let reached = reported.filter(|peer| !self.is_unreachable(NodeId::new(**peer)));
+            links.extend(reached.map(|&peer| MissingLink { node: node.get(), peer }));
+        }
+        links
+    }
+
     /// Figures of this node for the others.
     pub(crate) fn figures(&self) -> NodeFigures {
         let usage = self.maintenance.space.usage();
@@ -279,6 +302,7 @@ impl ClusterView<'_> {
             stuck_threads: as_json(self.stuck_threads()),
             bottlenecks: as_json(self.shared.bottlenecks()),
             link_trust: as_json(self.link_trust()),
+            unreachable: self.unreachable_members(),
         }
     }
 
@@ -309,6 +333,7 @@ impl ClusterView<'_> {
             partitions: route.all_partitions().map(|partition| self.partition(partition, &members)).collect(),
             moves: self.moves(),
             link_problems: self.link_problems(),
+            missing_links: self.missing_links(),
             link_trust: self
                 .link_trust()
                 .into_iter()
@@ -397,7 +422,7 @@ impl ClusterView<'_> {
     /// A node as the API shows it. A removed node is shown while it has a replica.
     fn node(&self, id: u64, row: &Row, ReplicaCounts { replicas, votes }: ReplicaCounts) -> Option<Node> {
         let node = NodeId::new(id);
-        let unreachable = node != self.groups.node && (!self.peers.is_up(node) || self.peers.is_silent(node));
+        let unreachable = self.is_unreachable(node);
         // Silence during an election is not enough: the next leader would show the node alive again.
         let is_gone = unreachable && !(self.peers.is_up(node) && self.lease.serving());
         let state = match row.member_state() {

@@ -11,6 +11,7 @@ use crate::node_names::NodeNames;
 
 mod drain;
 mod link_trust;
+mod missing_links;
 mod placement;
 mod progress;
 mod replication;
@@ -20,6 +21,7 @@ mod time;
 
 pub use drain::Drain;
 pub use link_trust::{LinkRefusal, LinkTrust};
+pub use missing_links::MissingLink;
 pub use placement::{Moves, NodePlacement};
 pub use progress::{Bottleneck, ScarceResource, StuckThread};
 pub use replication::{CatchUp, LinkProblem};
@@ -83,6 +85,10 @@ pub struct Cluster {
     #[serde(default)]
     #[schema(required)]
     pub link_problems: Vec<LinkProblem>,
+    /// Links that do not work, between nodes that the responding node reaches. Both ends may report one.
+    #[serde(default)]
+    #[schema(required)]
+    pub missing_links: Vec<MissingLink>,
     /// The connected nodes that have a link key, or a problem with their certificates.
     #[serde(default)]
     #[schema(required)]
