@@ -1,11 +1,10 @@
-//! Main task of a link: accepts connections and reloads changed certificates until it is stopped.
+//! Main task of a link: accepts connections until it is stopped.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Notify;
-use tokio::time::{MissedTickBehavior, interval, timeout};
-use tracing::info;
+use tokio::time::timeout;
 
 use super::close_code::CloseCode;
 use super::connection::{self, ANSWER_TIMEOUT, PeerConnection};
@@ -16,30 +15,21 @@ use super::peer::PeerState;
 use super::queue::Queue;
 use super::shared::{HANDSHAKES_MAX, Shared};
 use super::stream::ConnectionFailure;
-use super::tls::{Credentials, FileVersions};
 
 /// Time limit for telling the peers that the node stops.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Runs until `stop` is notified. `file_versions` are those of the certificates in use.
-pub(super) async fn run(
-    shared: Arc<Shared>,
-    stop: Arc<Notify>,
-    check: Duration,
-    mut file_versions: FileVersions,
-) {
+/// Runs until `stop` is notified.
+pub(super) async fn run(shared: Arc<Shared>, stop: Arc<Notify>) {
     let announcer = Arc::clone(&shared);
     tokio::spawn(async move { announcer.inbox.announce().await });
     tokio::spawn(flush_queues(Arc::clone(&shared)));
-    let mut checks = interval(check);
-    checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             incoming = shared.endpoint.accept() => match incoming {
                 Some(incoming) => accept(&shared, incoming),
                 None => break,
             },
-            _ = checks.tick() => reload_certificates(&shared, &mut file_versions),
             () = stop.notified() => break,
         }
     }
@@ -56,31 +46,6 @@ async fn flush_queues(shared: Arc<Shared>) {
     loop {
         shared.flush.notified().await;
         shared.peers().values().flat_map(|peer| &peer.state.queues).for_each(Queue::notify);
-    }
-}
-
-/// Settings for incoming connections.
-pub(super) fn server_config(credentials: &Credentials) -> quinn::ServerConfig {
-    let mut config = quinn::ServerConfig::with_crypto(credentials.server.clone());
-    // A NAT may give the dialing node another port at any time.
-    config.transport_config(handshake::transport_config()).migration(true);
-    config
-}
-
-pub(super) fn reload_certificates(shared: &Shared, file_versions: &mut FileVersions) {
-    let now = shared.trust.certificates.file_versions();
-    if now == *file_versions {
-        return;
-    }
-    match shared.trust.certificates.load() {
-        Ok(credentials) => {
-            // After a failure the next check tries again: the cause may lie outside the files, such as the rights of their folder.
-            *file_versions = now;
-            shared.endpoint.set_server_config(Some(server_config(&credentials)));
-            shared.trust.replace(credentials);
-            info!("cluster link: loaded the new certificates");
-        }
-        Err(error) => shared.trust.reload_failed(&error),
     }
 }
 

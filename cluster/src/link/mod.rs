@@ -7,6 +7,7 @@
 //! Each link has its own thread, so neither client load nor a slow disk delays heartbeats.
 
 mod driver;
+mod reload;
 mod discovery;
 mod dialer;
 mod survey;
@@ -120,14 +121,15 @@ impl Link {
             let _in = runtime.enter();
             let mut settings = quinn::EndpointConfig::default();
             settings.max_udp_payload_size(handshake::MTU_BYTES_MAX).expect("above the minimum of QUIC");
-            let server = Some(driver::server_config(&credentials));
+            let server = Some(reload::server_config(&credentials));
             quinn::Endpoint::new(settings, server, config.socket, Arc::new(quinn::TokioRuntime))?
         };
         let trust = Trust::new(config.certificates, credentials);
         let shared = Arc::new(Shared::new(endpoint, trust, Inbox::new(wake), config.local_node));
         let stop = Arc::new(Notify::new());
         let handle = runtime.handle().clone();
-        let task = driver::run(shared.clone(), stop.clone(), config.certificates_check, file_versions);
+        runtime.spawn(reload::follow_files(shared.clone(), config.certificates_check, file_versions));
+        let task = driver::run(shared.clone(), stop.clone());
         let thread = thread::Builder::new().name("link".to_owned()).spawn(move || {
             runtime.block_on(task);
             runtime.shutdown_background();

@@ -112,7 +112,7 @@ pub(super) struct Credentials {
 pub(super) type FileVersions = Vec<Option<FileVersion>>;
 
 /// Differs after each change of a file, also if two keys change places in a copy that keeps its time.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct FileVersion {
     inode: u64,
     bytes: u64,
@@ -141,11 +141,15 @@ impl Certificates {
         self.load()?.flaw.map_or(Ok(()), Err)
     }
 
-    pub(super) fn file_versions(&self) -> FileVersions {
-        let paths = match self {
+    /// The files.
+    pub fn paths(&self) -> Vec<&Path> {
+        match self {
             Self::Files(CertFiles { ca, cert, key }) => vec![ca, cert, key],
             Self::LoopbackKey(path) | Self::Key(path) => vec![path],
-        };
+        }
+    }
+
+    pub(super) fn file_versions(&self) -> FileVersions {
         let version = |path| {
             let file = fs::metadata(path).ok()?;
             Some(FileVersion {
@@ -155,7 +159,7 @@ impl Certificates {
                 changed_nanos: file.ctime_nsec(),
             })
         };
-        paths.into_iter().map(version).collect()
+        self.paths().into_iter().map(version).collect()
     }
 
     /// Refuses addresses beyond loopback for the generated key.

@@ -1,6 +1,7 @@
 //! The credentials that a link uses at present, and what an operator is told about them.
 
 use std::error::Error;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use quinn::crypto::rustls::QuicClientConfig;
@@ -17,12 +18,19 @@ pub(super) struct Trust {
     credentials: watch::Sender<Credentials>,
     /// Why the files have not been loaded since their last change.
     reload_failure: Mutex<Option<String>>,
+    /// Whether a check of the files does not return.
+    is_hanging: AtomicBool,
 }
 
 impl Trust {
     pub(super) fn new(certificates: Certificates, credentials: Credentials) -> Self {
         log_loaded(&certificates, &credentials);
-        Self { certificates, credentials: watch::Sender::new(credentials), reload_failure: Mutex::default() }
+        Self {
+            certificates,
+            credentials: watch::Sender::new(credentials),
+            reload_failure: Mutex::default(),
+            is_hanging: AtomicBool::new(false),
+        }
     }
 
     /// TLS settings for a new outgoing connection.
@@ -39,8 +47,7 @@ impl Trust {
 
     /// Notes that changed files cannot be loaded.
     pub(super) fn reload_failed(&self, error: &TlsError) {
-        let what =
-            if matches!(self.certificates, Certificates::Files(_)) { "certificates" } else { "link keys" };
+        let what = self.noun();
         error!(
             error = error as &dyn Error,
             "cluster link: cannot load the new {what}, the old ones stay in use"
@@ -48,6 +55,26 @@ impl Trust {
         let cause = error.source().map(|source| format!(": {source}")).unwrap_or_default();
         *self.reload_failure.lock().unwrap_or_else(PoisonError::into_inner) =
             Some(format!("its old {what} stay in use, because it {}{cause}", unusable(error)));
+    }
+
+    /// Notes that a check of the files does not return, or has returned at last.
+    pub(super) fn set_hanging(&self, is_hanging: bool) {
+        self.is_hanging.store(is_hanging, Ordering::Relaxed);
+        if let Some(hang) = self.hang() {
+            error!("cluster link: {hang}");
+        }
+    }
+
+    fn hang(&self) -> Option<String> {
+        self.is_hanging.load(Ordering::Relaxed).then(|| {
+            let paths: Vec<_> =
+                self.certificates.paths().iter().map(|path| path.display().to_string()).collect();
+            format!("its old {} stay in use, because a read of {} hangs", self.noun(), paths.join(" or "))
+        })
+    }
+
+    fn noun(&self) -> &'static str {
+        if matches!(self.certificates, Certificates::Files(_)) { "certificates" } else { "link keys" }
     }
 
     /// Waits until the link key that has admitted `connection` is removed, which may have happened during its handshake.
@@ -65,7 +92,10 @@ impl Trust {
         let is_generated = matches!(self.certificates, Certificates::LoopbackKey(_));
         TrustReport {
             key_ids: if is_generated { Vec::new() } else { credentials.key_ids.clone() },
-            fault: reload_failure.or_else(|| credentials.flaw.as_ref().map(ToString::to_string)),
+            fault: self
+                .hang()
+                .or(reload_failure)
+                .or_else(|| credentials.flaw.as_ref().map(ToString::to_string)),
             refusals: Vec::new(),
         }
     }

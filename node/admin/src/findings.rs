@@ -69,6 +69,8 @@ finding_codes! {
         "If its disk works, restart the node, and report this with its log.";
     ClientsWaiting = "clients_waiting", Warn, Acceptable, [NoMajority, Reshaping, NoLeader, ThreadStuck],
         "The nodes cannot tell what is scarce: none is short of CPU time, and no disk or link is at its limit. Check their logs.";
+    CannotRestart = "cannot_restart", Warn, Threat, [],
+        "It runs with what it has read before. Correct the file before you stop the node.";
     LinkFiles = "link_files", Warn, Threat, [], "The node loads changed files within ten seconds.";
     LinkRefused = "link_refused", Warn, Threat, [LinkFiles],
         "Give all nodes the same link key, or certificates of the same CA. They load changed files within ten seconds.";

@@ -14,6 +14,7 @@ use serde::Serialize;
 use crate::access::{refusals, unusable_providers};
 use crate::clients;
 use crate::cluster::backup::relay::Sources;
+use crate::context::files::FileReader;
 use crate::context::nodes::NodeQuestion;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
@@ -93,10 +94,10 @@ async fn answer(api: &ApiState, sources: &Arc<Sources>, question: NodeQuestion) 
             json(&crate::cluster::client_moves::move_here(api, wanted).await?)
         }
         NodeQuestion::SettingsMistakes => {
+            static READER: FileReader = FileReader::new();
             let node = api.node.get()?;
             let (find, sources) = (node.find_mistakes, node.config.sources.clone());
-            let found = tokio::task::spawn_blocking(move || find(&sources)).await;
-            json(&found.map_err(|_| Problem::unavailable("the settings cannot be checked"))?)
+            json(&READER.read(api, move || find(&sources)).await?)
         }
         NodeQuestion::BackupPiece(question) => sources.answer(api, question).await,
         NodeQuestion::IntegrationFiles => json(&local_files(api)),

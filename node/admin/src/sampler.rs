@@ -20,6 +20,7 @@ use x509_parser::parse_x509_certificate;
 
 use crate::clients::findings::{sample_backlogs, sample_reconnects};
 use crate::cluster::backup;
+use crate::context::files::FileReader;
 use crate::context::sessions::id_and_node;
 use crate::context::state::ApiState;
 use crate::findings::{FindingCode, Risk};
@@ -120,6 +121,7 @@ async fn sample(api: &Arc<ApiState>) -> Result<u64, Problem> {
     if is_due {
         api.monitor.state().seeds.look_up(&sample.cluster);
         tokio::spawn(backup::results::export_last(Arc::clone(api)));
+        tokio::spawn(sample_certificate_ends(Arc::clone(api), Arc::clone(&sample)));
         tokio::spawn(complete_step(Arc::clone(api), Arc::clone(&sample)));
     }
     let (health, cluster) = (api.health().await?, api.with_down_times(sample.cluster.clone()));
@@ -133,10 +135,6 @@ async fn sample(api: &Arc<ApiState>) -> Result<u64, Problem> {
 
 /// Fetches the last step from the other nodes, when they have had time to end it.
 async fn complete_step(api: Arc<ApiState>, sample: Arc<NodeSample>) -> Result<(), Problem> {
-    let now = holdfast_node_base::cluster_time::date_of(sample.time);
-    let ends = api.monitor.certificates.iter().filter_map(|path| sample_certificates(path));
-    let first_end = ends.min_by_key(|end| (!end.is_near(now), end.time));
-    api.monitor.state().certificates.insert(sample.cluster.node_id, first_end);
     tokio::time::sleep(Duration::from_millis(INTERVAL.saturating_sub(sample.time % STEP))).await;
     api.fetch_reports().await?;
     {
@@ -182,6 +180,23 @@ async fn sample_integrations(api: Arc<ApiState>, node: u64) -> Result<(), Proble
         ))
     });
     state.integrations.insert(node, failing.collect());
+    Ok(())
+}
+
+/// Records the certificate of this node that ends first.
+async fn sample_certificate_ends(api: Arc<ApiState>, sample: Arc<NodeSample>) -> Result<(), Problem> {
+    static READER: FileReader = FileReader::new();
+    let paths = api.monitor.certificates.clone();
+    if paths.is_empty() {
+        return Ok(());
+    }
+    let now = holdfast_node_base::cluster_time::date_of(sample.time);
+    let read = move || {
+        let ends = paths.iter().filter_map(|path| sample_certificates(path));
+        ends.min_by_key(|end| (!end.is_near(now), end.time))
+    };
+    let first_end = READER.read(&api, read).await?;
+    api.monitor.state().certificates.insert(sample.cluster.node_id, first_end);
     Ok(())
 }
 

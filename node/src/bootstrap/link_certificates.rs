@@ -29,9 +29,14 @@ pub(super) fn configured_or_generated(config: &Config) -> Result<Certificates, N
         return Ok(certificates);
     }
     let no_home = || NodeError::NoLinkKey("neither HOME nor XDG_DATA_HOME is an absolute path".to_owned());
-    let path = user_data_dir().ok_or_else(no_home)?.join(GENERATED_KEY);
+    let path = generated_key_path().ok_or_else(no_home)?;
     key::create_if_missing(&path).map_err(|error| NodeError::NoLinkKey(chain(&error)))?;
     Ok(Certificates::LoopbackKey(path))
+}
+
+/// The file of the generated key. `None`: the user has no directory for it.
+pub(super) fn generated_key_path() -> Option<PathBuf> {
+    Some(user_data_dir()?.join(GENERATED_KEY))
 }
 
 /// As in the XDG Base Directory Specification, which ignores a relative path.

@@ -1,5 +1,8 @@
 //! Start and stop of a whole node.
 
+mod file_watch;
+mod next_start;
+mod unread_settings;
 mod file_check;
 mod foreign_cluster;
 mod descriptors;
@@ -52,6 +55,7 @@ use kafka::KafkaService;
 
 use crate::listener::{AcceptRate, CertificateError};
 use access::{AccessFiles, AccessThreads};
+use file_watch::FileWatch;
 use foreign_cluster::ForeignClusterCheck;
 use formation::FormationContext;
 use integrations::IntegrationThread;
@@ -68,6 +72,7 @@ pub use threads::Failed;
 
 pub use file_check::all_mistakes;
 pub use threads::ThreadHooks;
+pub use unread_settings::unread_settings;
 
 /// Time that the hub has to answer a query of the admin API.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
@@ -298,6 +303,7 @@ pub struct Node {
     http_server: admin::HttpServer,
     threads: Threads,
     access: AccessThreads,
+    file_watch: FileWatch,
     integrations: IntegrationThread,
     kafka: KafkaService,
     stop: Arc<AtomicBool>,
@@ -349,13 +355,12 @@ impl Node {
         let hosts = Hosts::new(&config.http.hosts, config.cluster.hosts());
         let Ports { mqtt: mut reserved, http, cluster: socket } = Ports::bind(config, &hosts, stopping)?;
         let cluster = socket.local_addr().unwrap_or(config.listeners.cluster);
-        let metrics = install_metrics(config)?;
         let (inbox, history) = (Arc::new(Mailbox::blocking()), Arc::new(Mailbox::blocking()));
         let (operator_key, backup) = (Arc::new(OnceLock::new()), Arc::new(OnceLock::new()));
         let integrations = integrations::setup(config, http.local_addr().into_iter().chain([cluster]));
         let setup = ApiState {
             broker: broker(Arc::clone(&inbox), Arc::clone(&history)),
-            metrics,
+            metrics: install_metrics(config)?,
             answer_max: ANSWER_MAX,
             node: reserved.node.clone(),
             hosts,
@@ -388,8 +393,8 @@ impl Node {
         let mut opened = channels.open(config, membership, resources)?;
         // The directory is locked now, so this is not the key of another process.
         let _operator_key = issue_operator_key(config, &operator_key)?;
-        let serving = Arc::clone(&opened.serving);
         let rate = AcceptRate { shared: Arc::clone(&opened.shared), clock: Arc::clone(&channels.clock) };
+        let file_watch = FileWatch::start(config, &opened)?;
         let access = AccessThreads::start(config, &files, &channels, &opened.shared)?;
         let integrations =
             IntegrationThread::start(config, integrations, &channels, &opened.shared, &failed)?;
@@ -397,7 +402,7 @@ impl Node {
             KafkaService::start(config, reserved.kafka(config), &channels, &mut opened, &access.verifiers)?;
         let _watchdog = Watchdog::new(config, &channels, &opened, starting, &failed).start(&admin)?;
         let threads = channels.spawn(config, opened, &access.verifiers, &failed)?;
-        let threads = channels.wait_until_serving(threads, &serving, stopping, &mut foreign_check)?;
+        let threads = channels.wait_until_serving(threads, stopping, &mut foreign_check)?;
         integrations.load_files();
         // A quarter of the sockets may have sent no CONNECT.
         let sockets = Sockets::new(shares.mqtt, shares.mqtt / 4);
@@ -415,6 +420,7 @@ impl Node {
             integrations,
             kafka,
             access,
+            file_watch,
             stop: channels.stop,
             grace: config.shutdown_grace,
             _watchdog,
@@ -440,6 +446,7 @@ impl Node {
     pub fn check_access_files(&self) {
         self.access.check_files();
         self.integrations.check_files();
+        self.file_watch.check_now();
         self.listeners.check_certificates();
     }
 

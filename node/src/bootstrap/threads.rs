@@ -48,6 +48,8 @@ pub(super) struct Threads {
     pub(super) history: JoinHandle<()>,
     pub(super) workers: Vec<JoinHandle<std::io::Result<()>>>,
     pub(super) shared: Arc<SharedState>,
+    /// Set when the hub first serves.
+    serving: Arc<AtomicBool>,
 }
 
 impl Threads {
@@ -217,11 +219,10 @@ impl NodeChannels {
     pub(super) fn wait_until_serving(
         &self,
         threads: Threads,
-        serving: &AtomicBool,
         stopping: &AtomicBool,
         foreign_check: &mut ForeignClusterCheck,
     ) -> Result<Threads, NodeError> {
-        while !serving.load(Ordering::Acquire) {
+        while !threads.serving.load(Ordering::Acquire) {
             let stopped = stopping.load(Ordering::Acquire);
             let checked = foreign_check.check();
             if stopped || checked.is_err() || threads.hub.is_finished() {
@@ -252,7 +253,7 @@ impl NodeChannels {
     ) -> Result<Threads, NodeError> {
         let reads: Arc<Mailbox<ReadRequest>> = Arc::new(Mailbox::blocking());
         let log = opened.log_access();
-        let OpenedHub { hub, boot, route, shared, clock_offset, .. } = opened;
+        let OpenedHub { hub, boot, route, shared, clock_offset, serving, .. } = opened;
         let (node, hooks) = (hub.node(), self.hooks);
         let report = Arc::clone(failed);
         let dir = config.data_dir.clone();
@@ -301,7 +302,7 @@ impl NodeChannels {
             })?;
             workers.push(thread);
         }
-        Ok(Threads { hub, catchup, history, workers, shared })
+        Ok(Threads { hub, catchup, history, workers, shared, serving })
     }
 }
 

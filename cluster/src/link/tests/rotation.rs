@@ -52,15 +52,17 @@ fn invalid_new_certificates_leave_the_old_ones_in_use() {
 }
 
 #[test]
-fn certificates_that_could_not_be_loaded_still_count_as_new() {
+fn certificates_that_could_not_be_loaded_are_tried_again_although_their_files_are_unchanged() {
     let dir = tempfile::tempdir().expect("a folder");
-    cert::write_files(dir.path(), 1).expect("made");
-    let node = Node::open(socket(), files(dir.path(), 1), local_node("cluster", 1, 1));
-    let (shared, path) = (&node.link.shared, dir.path().join("node-1.key"));
-    let (key, mut in_use) = (fs::read(&path).expect("there"), Default::default());
-    for (bytes, is_loaded) in [(Vec::new(), false), (key, true)] {
-        fs::write(&path, bytes).expect("written");
-        crate::link::driver::reload_certificates(shared, &mut in_use);
-        assert_eq!(in_use == shared.trust.certificates.file_versions(), is_loaded);
+    let (folder, away) = (dir.path().join("link"), dir.path().join("away"));
+    cert::write_files(&folder, 1).expect("made");
+    let node = Node::open(socket(), files(&folder, 1), local_node("cluster", 1, 1));
+    for (from, to, has_fault) in [(&folder, &away, true), (&away, &folder, false)] {
+        fs::rename(from, to).expect("moved");
+        let end = std::time::Instant::now() + Duration::from_secs(60);
+        while node.link.shared.trust.report().fault.is_some() != has_fault {
+            assert!(std::time::Instant::now() < end, "has_fault is not {has_fault}");
+            std::thread::park_timeout(Duration::from_millis(10));
+        }
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_node_access::Policy;
-use holdfast_node_api::answer::{Client, Cluster, NodeState, Partition};
+use holdfast_node_api::answer::{Client, Cluster, NodeState, Partition, StartFault};
 use holdfast_node_api::findings::{Finding, Level};
 use holdfast_node_api::format::{counted, duration, number};
 use holdfast_node_base::cluster_time;
@@ -33,6 +33,7 @@ pub(crate) fn needs_attention(cluster: &Cluster, state: &MonitorState) -> Vec<Fi
     slow.sort_by_key(|client| std::cmp::Reverse(client.backlog));
     let mut findings = Vec::from_iter(missing_copies(cluster));
     findings.extend(cluster.stuck_threads.iter().map(|stuck| stuck_thread(cluster, stuck)));
+    findings.extend(cluster.start_faults.iter().map(|fault| cannot_restart(cluster, fault)));
     findings.extend(super::trust_findings::trust_findings(cluster));
     findings.extend(state.missing_links.findings(cluster, state.sample.time));
     findings.extend(mass_disconnect(state));
@@ -70,6 +71,11 @@ fn sum(steps: &[ClusterStep]) -> Activity {
     let mut sum = Activity::default();
     steps.iter().for_each(|step| sum.add(&step.activity));
     sum
+}
+
+fn cannot_restart(cluster: &Cluster, StartFault { node, cause }: &StartFault) -> Finding {
+    let detail = format!("Node {} could not start again: {cause}.", cluster.name_of(*node));
+    FindingCode::CannotRestart.finding(node, detail)
 }
 
 fn mass_disconnect(state: &MonitorState) -> Option<Finding> {

@@ -318,11 +318,21 @@ fn reserve(cluster: &Cluster) -> String {
     let other_groups = cluster.session_groups.iter().chain(&cluster.meta_group).map(|group| &group.replicas);
     // A lost leader is the first sign of a dead node, before its silence is long enough.
     let has_leaders = leaderless_groups(cluster).is_empty();
+    let unstartable = unstartable_nodes(cluster);
     match partitions.chain(other_groups).map(spare).min().filter(|_| has_leaders).unwrap_or(0) {
         0 => "No other node may fail now.".to_owned(),
+        _ if !unstartable.is_empty() => {
+            format!("{} would not come back after a failure.", cluster.names().listed_as_subject(unstartable))
+        }
         1 => "Any one node may fail.".to_owned(),
         count => format!("Any {count} nodes may fail."),
     }
+}
+
+/// The nodes whose next start would refuse a file, or would wait for one.
+fn unstartable_nodes(cluster: &Cluster) -> BTreeSet<u64> {
+    let hanging = cluster.stuck_threads.iter().filter(|stuck| stuck.thread == ThreadKind::Files.name());
+    hanging.map(|stuck| stuck.node).chain(cluster.start_faults.iter().map(|fault| fault.node)).collect()
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ use serde_json::Value;
 use utoipa::ToSchema;
 
 use crate::auth::routes::Routes;
+use crate::context::files::FileReader;
 use crate::context::input::Shared;
 use crate::context::nodes::NodeQuestion;
 use crate::http::problem::Problem;
@@ -184,12 +185,13 @@ async fn listeners(State(api): Shared) -> Result<Json<Listeners>, Problem> {
 }
 
 async fn authority(State(api): Shared) -> Result<Response, Problem> {
+    static READER: FileReader = FileReader::new();
     let Some(path) = api.node.get()?.config.http.ca.clone() else {
         return Err(Problem::new(StatusCode::NOT_FOUND, "tls.ca is not set on this node"));
     };
-    let failed = |error: String| Problem::unavailable(&format!("cannot read the file of tls.ca: {error}"));
-    let read = tokio::task::spawn_blocking(move || read_certificates(&path)).await;
-    let text = read.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(error.to_string()))?;
+    let read = READER.read(&api, move || read_certificates(&path)).await?;
+    let text =
+        read.map_err(|error| Problem::unavailable(&format!("cannot read the file of tls.ca: {error}")))?;
     let headers = [
         (header::CONTENT_TYPE, "application/x-pem-file"),
         (header::CONTENT_DISPOSITION, "attachment; filename=\"ca.pem\""),

@@ -33,6 +33,9 @@ fn loss(kind: ThreadKind) -> &'static str {
         ThreadKind::AuthHttp => "clients of an authentication service or database cannot connect",
         ThreadKind::Access => "changes to the files of users, rules and secrets do not take effect",
         ThreadKind::Certificates => "the listeners do not load renewed certificates",
+        ThreadKind::Files => {
+            "a file that its settings name does not respond, so the node could not start again"
+        }
         ThreadKind::Integration => "its integrations and bridges deliver nothing",
         ThreadKind::Kafka => "its Kafka consumers are not served",
         ThreadKind::KafkaRead | ThreadKind::KafkaOld => "Kafka consumers may get no records",

@@ -27,6 +27,7 @@ use super::pauses::pause;
 use super::rows::{KIND, NewSettings, StoredIntegration, all, check_name, facts, outbound};
 use crate::auth::changes::document_change;
 use crate::backlog::Backlog;
+use crate::context::files::FileReader;
 use crate::context::integration_state::FileDigests;
 use crate::context::nodes::NodeQuestion;
 use crate::context::state::ApiState;
@@ -250,8 +251,10 @@ async fn read_files(
     api: &ApiState,
     faults: &mut BTreeSet<String>,
 ) -> Option<BTreeMap<String, Option<NewSettings>>> {
+    static READER: FileReader = FileReader::new();
     let dir = api.integrations.dir.clone()?;
-    let texts = tokio::task::spawn_blocking(move || read_dir(&dir)).await.ok()?;
+    let texts = READER.read(api, move || read_dir(&dir)).await;
+    let texts = texts.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
     let texts = texts.map_err(|error| faults.insert(format!("cannot read the directory: {error}"))).ok()?;
     let files = texts.into_iter().map(|(name, text)| {
         let parsed = text.map_err(|error| error.to_string()).and_then(|text| parse(api, &name, &text));

@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use holdfast_log::GroupId;
 use holdfast_node_access::logins::Logins;
 use holdfast_node_access::{Policy, Secrets};
-use holdfast_node_api::answer::Bottleneck;
+use holdfast_node_api::answer::{Bottleneck, StartFault};
 use holdfast_node_base::cluster_time::ClusterTime;
 use holdfast_node_base::feature::Feature;
 use holdfast_node_base::limits::SharedLimits;
@@ -186,6 +186,7 @@ pub struct SharedState {
     /// The progress of the threads.
     pub threads: WatchedThreads,
     bottlenecks: RwLock<Vec<Bottleneck>>,
+    start_faults: RwLock<Vec<StartFault>>,
     /// Unsettled publishes of the workers.
     pub publish_load: PublishLoad,
     /// The cleaned part of each partition.
@@ -262,6 +263,7 @@ impl SharedState {
             client_waits: WaitKind::ALL.map(|_| Delays::new(workers)),
             threads: WatchedThreads::default(),
             bottlenecks: RwLock::default(),
+            start_faults: RwLock::default(),
             publish_load: PublishLoad::new(workers),
         }
     }
@@ -335,6 +337,16 @@ impl SharedState {
     /// Sets [`SharedState::bottlenecks`]. Called by the watchdog.
     pub fn set_bottlenecks(&self, bottlenecks: Vec<Bottleneck>) {
         *self.bottlenecks.write().unwrap_or_else(PoisonError::into_inner) = bottlenecks;
+    }
+
+    /// The files with which this node would not start again.
+    pub fn start_faults(&self) -> Vec<StartFault> {
+        self.start_faults.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Sets [`SharedState::start_faults`]. Called by the thread `files`.
+    pub fn set_start_faults(&self, faults: Vec<StartFault>) {
+        *self.start_faults.write().unwrap_or_else(PoisonError::into_inner) = faults;
     }
 
     /// Whether a partition has no room for the messages of clients.

@@ -47,6 +47,7 @@ thread_kinds! {
     AuthHttp = "auth-http",
     Access = "access",
     Certificates = "certificates",
+    Files = "files",
     Integration = "integration",
     Kafka = "kafka",
     KafkaRead = "kafka-read",

@@ -269,6 +269,9 @@ pub(crate) struct NodeFigures {
     /// The members that it does not reach. A version without this field ignores it.
     #[prost(uint64, repeated, tag = "26")]
     pub(crate) unreachable: Vec<u64>,
+    /// The files with which it would not start again, each as the JSON of the admin API. A version without this field ignores it.
+    #[prost(string, repeated, tag = "27")]
+    pub(crate) start_faults: Vec<String>,
 }
 
 /// A node with `retention.when_full = "drop_oldest"` that is short of room.

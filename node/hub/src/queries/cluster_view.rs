@@ -303,6 +303,7 @@ impl ClusterView<'_> {
             bottlenecks: as_json(self.shared.bottlenecks()),
             link_trust: as_json(self.link_trust()),
             unreachable: self.unreachable_members(),
+            start_faults: as_json(self.shared.start_faults()),
         }
     }
 
@@ -342,6 +343,12 @@ impl ClusterView<'_> {
             stuck_threads: self
                 .stuck_threads()
                 .chain(self.reported(|figures| &figures.stuck_threads))
+                .collect(),
+            start_faults: self
+                .shared
+                .start_faults()
+                .into_iter()
+                .chain(self.reported(|figures| &figures.start_faults))
                 .collect(),
             bottlenecks: self
                 .shared

@@ -34,8 +34,10 @@ def test_a_stuck_thread_is_named_by_all_nodes_and_does_not_outlive_sigterm_and_a
             os.mkfifo(tmp_path / "pipe")
             os.replace(tmp_path / "pipe", nodes[2].directory / "acl")
             for node in nodes.values():
-                [finding] = until(lambda node=node: findings(node, "thread_stuck"))
-                assert (finding["subject"], finding["level"]) == ("2/access", "bad")
+                stuck = until(lambda node=node: findings(node, "thread_stuck"), lambda found: len(found) == 2)
+                assert [(one["subject"], one["level"]) for one in stuck] == [("2/access", "bad"), ("2/files", "bad")]
+                assert call(node, "GET", "health")[1]["detail"] != "Any one node may fail."
+                finding = stuck[0]
                 assert finding["detail"].endswith("changes to the files of users, rules and secrets do not take effect.")
             until(lambda: metric(nodes[2], 'holdfast_thread_stuck_seconds{thread="access"}') >= 30)
             assert call(nodes[1], "PUT", "health/mutes/thread_stuck", {"seconds": 60})[0] == 409

@@ -23,7 +23,7 @@ pub use drain::Drain;
 pub use link_trust::{LinkRefusal, LinkTrust};
 pub use missing_links::MissingLink;
 pub use placement::{Moves, NodePlacement};
-pub use progress::{Bottleneck, ScarceResource, StuckThread};
+pub use progress::{Bottleneck, ScarceResource, StartFault, StuckThread};
 pub use replication::{CatchUp, LinkProblem};
 pub use reshape::{ReshapeAnswer, ReshapeProgress, Shape};
 pub use storage::{NodeStorage, StorageLimit};
@@ -97,6 +97,10 @@ pub struct Cluster {
     #[serde(default)]
     #[schema(required)]
     pub stuck_threads: Vec<StuckThread>,
+    /// Files with which running nodes would not start again.
+    #[serde(default)]
+    #[schema(required)]
+    pub start_faults: Vec<StartFault>,
     /// The CPU time and the disks that nodes are short of.
     #[serde(default)]
     #[schema(required)]

@@ -1,4 +1,4 @@
-//! Threads that are stuck, and the resources that limit a node, in the answers of the admin API.
+//! Threads that are stuck, files that would stop a start, and the resources that limit a node, in the answers of the admin API.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -13,6 +13,15 @@ pub struct StuckThread {
     pub thread: String,
     /// Time since its last step.
     pub seconds: u64,
+}
+
+/// A file with which a running node would not start again.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct StartFault {
+    /// Number of the node.
+    pub node: u64,
+    /// The file, and what is wrong with it.
+    pub cause: String,
 }
 
 /// A resource that a node has been short of within the last 30 seconds.

@@ -8,5 +8,6 @@ pub mod addresses;
 pub mod timeout;
 pub mod tls;
 mod private_ca;
+pub mod system_ca;
 pub mod server;
 pub mod secret;

@@ -4,12 +4,15 @@ use std::sync::Arc;
 
 use holdfast_node_base::cluster_time::TlsDate;
 use holdfast_node_base::pem;
+use rustls::client::danger::ServerCertVerifier;
+use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::sign::SingleCertAndKey;
 use rustls::{CertificateError, ClientConfig, RootCertStore, SupportedProtocolVersion};
 use serde::{Deserialize, Serialize};
 
 use super::private_ca::PrivateCaVerifier;
 use super::secret::{SecretName, SecretValue};
+use super::system_ca::{self, SystemCaVerifier};
 use crate::failure::{Failure, InvalidSetting};
 
 /// The table `tls` of an integration. All files are PEM or DER.
@@ -87,28 +90,12 @@ impl TlsFiles {
     }
 
     fn with_versions(&self, versions: &[&'static SupportedProtocolVersion]) -> Result<ClientConfig, Failure> {
-        let mut roots = RootCertStore::empty();
-        let certificates = match &self.ca {
-            Some(ca) => pem::certificates(ca.expose()).map_err(invalid("ca_file"))?,
-            None => rustls_native_certs::load_native_certs().certs,
-        };
-        roots.add_parsable_certificates(certificates.iter().cloned());
-        if roots.is_empty() {
-            return Err(Failure::misconfigured("no CA certificate was found: check `tls.ca_file`"));
-        }
         let unusable = |error| Failure::misconfigured(format!("the files of `tls` cannot be used: {error}"));
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let algorithms = provider.signature_verification_algorithms;
+        let verifier = self.verifier(provider.signature_verification_algorithms)?;
         let builder =
             ClientConfig::builder_with_details(provider, Arc::new(TlsDate)).with_protocol_versions(versions);
-        let builder = builder.map_err(unusable)?;
-        let builder = if self.ca.is_some() {
-            let verifier =
-                PrivateCaVerifier { roots, certificates, algorithms, skip_name_check: self.skip_name_check };
-            builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
-        } else {
-            builder.with_root_certificates(roots)
-        };
+        let builder = builder.map_err(unusable)?.dangerous().with_custom_certificate_verifier(verifier);
         let (Some(cert), Some(key)) = (&self.cert, &self.key) else {
             return Ok(builder.with_no_client_auth());
         };
@@ -117,6 +104,31 @@ impl TlsFiles {
             .and_then(|all| pem::certified_key(&all, &key))
             .map_err(invalid("cert_file"))?;
         Ok(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))))
+    }
+
+    fn verifier(
+        &self,
+        algorithms: WebPkiSupportedAlgorithms,
+    ) -> Result<Arc<dyn ServerCertVerifier>, Failure> {
+        let none_found = || Failure::misconfigured("no CA certificate was found: check `tls.ca_file`");
+        let Some(ca) = &self.ca else {
+            if system_ca::roots().is_empty() {
+                return Err(none_found());
+            }
+            return Ok(Arc::new(SystemCaVerifier(algorithms)));
+        };
+        let certificates = pem::certificates(ca.expose()).map_err(invalid("ca_file"))?;
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(certificates.iter().cloned());
+        if roots.is_empty() {
+            return Err(none_found());
+        }
+        Ok(Arc::new(PrivateCaVerifier {
+            roots,
+            certificates,
+            algorithms,
+            skip_name_check: self.skip_name_check,
+        }))
     }
 }
 
