@@ -42,6 +42,8 @@ pub struct Instance {
     cluster: u16,
     /// Rules for topics, in the format of mosquitto.
     acl: Option<PathBuf>,
+    /// Users, in the format of mosquitto.
+    passwords: Option<PathBuf>,
     /// A listener for TLS or WebSocket beside the plain one, and its port.
     listener: Option<(Transport, u16)>,
     /// Names and values of variables of the environment.
@@ -93,7 +95,16 @@ impl Instance {
             None => builder.tempdir()?,
         };
         let [mqtt, http, cluster] = [free_port()?, free_port()?, free_port()?];
-        Ok(Instance { directory, mqtt, http, cluster, acl: None, listener: None, variables: Vec::new() })
+        Ok(Instance {
+            directory,
+            mqtt,
+            http,
+            cluster,
+            acl: None,
+            passwords: None,
+            listener: None,
+            variables: Vec::new(),
+        })
     }
 
     /// Sets a variable of the environment for all later starts.
@@ -109,6 +120,14 @@ impl Instance {
         let path = self.directory.path().join("acl");
         fs::write(&path, acl)?;
         self.acl = Some(path);
+        Ok(())
+    }
+
+    /// Gives users to all later starts of `holdfast` and mosquitto. Clients without a user name may still connect.
+    pub(crate) fn set_passwords(&mut self, passwords: &str) -> io::Result<()> {
+        let path = self.directory.path().join("passwords");
+        fs::write(&path, passwords)?;
+        self.passwords = Some(path);
         Ok(())
     }
 
@@ -134,7 +153,8 @@ impl Instance {
         self.certificates().join("ca.pem")
     }
 
-    fn certificates(&self) -> PathBuf {
+    /// Folder with the files of a TLS listener.
+    pub(crate) fn certificates(&self) -> PathBuf {
         self.directory.path().join("certificates")
     }
 
@@ -218,6 +238,9 @@ impl Launcher {
         let mut command = Command::new(program);
         if let (Launcher::Holdfast(_), Some(acl)) = (self, &instance.acl) {
             command.env("HOLDFAST_ALLOW_ANONYMOUS", "true").env("HOLDFAST_ACCESS_ACL_FILE", acl);
+        }
+        if let (Launcher::Holdfast(_), Some(passwords)) = (self, &instance.passwords) {
+            command.env("HOLDFAST_ALLOW_ANONYMOUS", "true").env("HOLDFAST_ACCESS_PASSWORD_FILE", passwords);
         }
         if let (Launcher::Holdfast(_), Some((Transport::Tls, _))) = (self, instance.listener) {
             let folder = instance.certificates();
@@ -307,18 +330,21 @@ impl Drop for Broker {
 }
 
 fn mosquitto_config(instance: &Instance) -> String {
+    // Started by root it would become a user who may read neither key nor passwords.
     let mut text = format!(
-        "allow_anonymous true\npersistence false\nmax_queued_messages 0\nmax_inflight_messages 0\n\
+        "user root\nallow_anonymous true\npersistence false\nmax_queued_messages 0\nmax_inflight_messages 0\n\
          log_dest none\nlistener {} 127.0.0.1\n",
         instance.mqtt
     );
+    if let Some(passwords) = &instance.passwords {
+        text += &format!("password_file {}\n", passwords.display());
+    }
     if let Some((transport, port)) = instance.listener {
         text += &format!("listener {port} 127.0.0.1\n");
         if transport == Transport::Tls {
             let folder = instance.certificates();
             let folder = folder.display();
-            // Started by root it would become a user who may not read the key.
-            text += &format!("certfile {folder}/server.pem\nkeyfile {folder}/server.key\nuser root\n");
+            text += &format!("certfile {folder}/server.pem\nkeyfile {folder}/server.key\n");
         } else {
             text += "protocol websockets\n";
         }

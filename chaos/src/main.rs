@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
-use holdfast_chaos::bench::{BenchArgs, HabitsArgs, LinksArgs, MovesArgs, ScaleArgs};
+use holdfast_chaos::bench::{BenchArgs, HabitsArgs, LinksArgs, MovesArgs, OutageArgs, ScaleArgs};
 use holdfast_chaos::broker::{Launcher, find_holdfast};
 use holdfast_chaos::failover::FailoverArgs;
 use holdfast_chaos::fleet::{self, FleetArgs};
@@ -41,6 +41,8 @@ enum Command {
     Habits(HabitsArgs),
     /// Measure acknowledgements while a node joins, is drained or dies; prints a Markdown table
     Moves(MovesArgs),
+    /// Measure how a fleet gets back into a broker that is short of CPU time; prints a Markdown table
+    Outage(OutageArgs),
     /// Measure three nodes on slow and lossy links, and a node that rejoins; prints a Markdown table
     Links(LinksArgs),
     /// Inject faults into a cluster under load, and check its guarantees; exit code 1 if one was broken
@@ -102,6 +104,7 @@ fn main() -> ExitCode {
         Command::Failover(args) => failover(&args).map(|()| true),
         Command::Sim(args) => args.run(&mut io::stdout().lock()),
         Command::Links(args) => args.run(&mut io::stdout()).map(|()| true),
+        Command::Outage(args) => args.run(&mut io::stdout()).map(|()| true),
         Command::Moves(args) => args.run().and_then(|table| print(&table)).map(|()| true),
         Command::Scale(args) => args.run().and_then(|table| print(&table)).map(|()| true),
         Command::Habits(args) => args.run().and_then(|table| print(&table)).map(|()| true),

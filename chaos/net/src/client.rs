@@ -74,7 +74,6 @@ impl Client {
     ) -> io::Result<(Client, Connack)> {
         let stream = TcpStream::connect_timeout(&endpoint.address, timeout)?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(READ_TIMEOUT))?;
         stream.set_write_timeout(Some(Duration::from_secs(5)))?;
         let mut client = Client {
             stream,
@@ -91,6 +90,9 @@ impl Client {
         let mut connack = None;
         let mut announced_maximum = u16::MAX;
         while connack.is_none() {
+            // One long wait, so that thousands of clients can wait for their CONNACK at little cost.
+            let left = deadline.saturating_duration_since(Instant::now());
+            client.stream.set_read_timeout(Some(left.max(READ_TIMEOUT)))?;
             client.read(|packet| {
                 if let Packet::Connack { session_present, code, receive_maximum } = packet {
                     announced_maximum = receive_maximum;
@@ -103,6 +105,7 @@ impl Client {
                 return Err(io::ErrorKind::TimedOut.into());
             }
         }
+        client.stream.set_read_timeout(Some(READ_TIMEOUT))?;
         client.receive_maximum = announced_maximum;
         Ok((client, connack.expect("the loop ends only with a CONNACK")))
     }

@@ -19,11 +19,13 @@ pub use access::memory;
 pub use habits::HabitsArgs;
 pub use links::LinksArgs;
 pub use moves::MovesArgs;
+pub use outage::OutageArgs;
 pub use scale::ScaleArgs;
 use table::{Better, Setup, TABLE, Workload};
 
 mod links;
 mod moves;
+mod outage;
 mod scale;
 mod habits;
 mod capacity;

@@ -68,7 +68,7 @@ finding_codes! {
     ThreadStuck = "thread_stuck", Bad, Threat, [],
         "If its disk works, restart the node, and report this with its log.";
     ClientsWaiting = "clients_waiting", Warn, Acceptable, [NoMajority, Reshaping, NoLeader, ThreadStuck],
-        "The nodes cannot tell what is scarce: none is short of CPU time, and no disk or link is at its limit. Check their logs.";
+        "The nodes cannot tell what is scarce: none is short of CPU time, and no disk or link is at its limit. Check their logs. For waits to connect, `holdfast refusals` names where clients give up, and `limits.connects.node` or a login service may be the cause.";
     CannotRestart = "cannot_restart", Warn, Threat, [],
         "It runs with what it has read before. Correct the file before you stop the node.";
     LinkFiles = "link_files", Warn, Threat, [], "The node loads changed files within ten seconds.";

@@ -447,6 +447,10 @@ impl Hub {
         }
         let digests = std::mem::take(&mut status.verified_secrets);
         self.shared.logins.receive_digests(&digests, now.group);
+        let ticket_keys = std::mem::take(&mut status.ticket_keys);
+        if let Some(known) = self.shared.ticket_keys.get() {
+            known.receive(&ticket_keys, now.group);
+        }
         if let Some(report) = status.quota.take() {
             let view = QuotaView { groups: &self.groups, leases: &self.lease.cluster, now: now.monotonic };
             self.access.quotas.receive_report(from, &report, view, &mut self.peers);
@@ -474,6 +478,7 @@ impl Hub {
             fleet_rate: self.workers.interval.fleet.local(),
             report: Some(self.sys_topics.report(boot, now, &mut self.groups)),
             verified_secrets: self.shared.logins.take_new_digests(),
+            ticket_keys: self.shared.ticket_keys.get().map(|keys| keys.all(now.group)).unwrap_or_default(),
             groups: self.groups.make_reports(),
             figures: Some(self.view().figures()),
             quota: self.access.quotas.report(&self.groups, now.monotonic),

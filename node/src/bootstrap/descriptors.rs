@@ -2,6 +2,10 @@
 //!
 //! A node that cannot open a file of its store cannot write, and ends. So the sockets get only the rest.
 
+use std::sync::Arc;
+
+use holdfast_node_channel::sockets::Sockets;
+
 use super::NodeError;
 
 /// Descriptors for threads, the cluster link, write-ahead logs and log files, and the same number for files that are
@@ -62,6 +66,11 @@ impl DescriptorShares {
     /// Clients that may be connected.
     pub(super) fn clients(self) -> usize {
         self.mqtt - REFUSALS_MAX.min(self.mqtt / 8)
+    }
+
+    /// Counts the sockets of all listeners. A quarter of them may have sent no CONNECT.
+    pub(super) fn mqtt_sockets(self) -> Arc<Sockets> {
+        Sockets::new(self.mqtt, self.mqtt / 4)
     }
 
     fn of(limit: usize, workers: usize) -> Option<Self> {

@@ -11,12 +11,13 @@ use holdfast_node_admin::{LocalNode, LocalNodeCell};
 use holdfast_node_channel::Request;
 use holdfast_node_channel::kafka::{Endpoint, KafkaRequest};
 use holdfast_node_channel::sockets::Sockets;
+use holdfast_node_channel::ticket_keys::TicketKeys;
 use holdfast_node_config::{
     ClientCertificates, Config, HTTP_LISTENER, Listener, ListenerDescription, ListenerKind, ListenerTls,
     NodeDescription,
 };
 use holdfast_node_kafka::ListenerConfig;
-use holdfast_node_transport::{PATH, TlsConfig, TransportConfig, WebSocketRules};
+use holdfast_node_transport::{PATH, Tickets, TlsConfig, TransportConfig, WebSocketRules};
 use socket2::{Domain, Socket, TcpKeepalive, Type};
 
 use super::NodeError;
@@ -39,6 +40,8 @@ pub(super) struct Reserved {
     pub(super) transports: Arc<[TransportConfig]>,
     /// TLS of the HTTP server, if it uses TLS.
     pub(super) http: Option<Arc<TlsConfig>>,
+    /// The keys of the session tickets of all listeners.
+    pub(super) ticket_keys: Arc<TicketKeys>,
     /// Gets the listeners for the HTTP server when they are open.
     pub(super) node: LocalNodeCell,
     /// Its settings and listeners, from [`Reserved::describe`] on.
@@ -62,8 +65,9 @@ impl Reserved {
             listeners.iter().map(|listener| reserve(listener, listeners)).collect::<Result<_, _>>()?;
         let mut certificates = Vec::new();
         let mut transports = Vec::new();
+        let ticket_keys = Arc::default();
         for listener in listeners {
-            let tls = load(&listener.name, listener.tls.as_ref(), &mut certificates)?;
+            let tls = load(&listener.name, listener.tls.as_ref(), &ticket_keys, &mut certificates)?;
             let websocket = listener.kind.is_websocket().then(|| {
                 Arc::new(WebSocketRules {
                     secure: listener.kind.is_secure(),
@@ -86,9 +90,17 @@ impl Reserved {
         }
         let (name, websocket) = (HTTP_LISTENER.to_owned(), Some(Arc::default()));
         transports.push(TransportConfig { name, websocket, ..TransportConfig::default() });
-        let http = load("http", config.http.tls.as_ref(), &mut certificates)?;
+        let http = load("http", config.http.tls.as_ref(), &ticket_keys, &mut certificates)?;
         let (node, description) = Default::default();
-        Ok(Self { sockets, certificates, transports: transports.into(), http, node, description })
+        Ok(Self {
+            sockets,
+            certificates,
+            transports: transports.into(),
+            http,
+            ticket_keys,
+            node,
+            description,
+        })
     }
 
     /// Describes the node for the admin API. Other nodes reach it at `advertised` (`HOST:PORT`).
@@ -148,6 +160,7 @@ impl Reserved {
                 number,
                 name: listener.name.clone(),
                 proxy_from: listener.proxy_from.clone(),
+                opening: self.transports[usize::from(number)].opening(),
                 rate: rate.clone(),
             };
             let socket = listen(socket, listener, config.mqtt.tcp_keep_alive)?;
@@ -218,7 +231,7 @@ fn describe(listener: &Listener, socket: &Socket) -> ListenerDescription {
 pub(crate) fn certificate_faults(config: &Config) -> Vec<NodeError> {
     let of_listeners = config.listeners.mqtt.iter().map(|one| (one.name.as_str(), one.tls.as_ref()));
     let all = of_listeners.chain([("http", config.http.tls.as_ref())]);
-    all.filter_map(|(name, files)| load(name, files, &mut Vec::new()).err()).collect()
+    all.filter_map(|(name, files)| load(name, files, &Arc::default(), &mut Vec::new()).err()).collect()
 }
 
 /// Loads the certificates of a listener, and adds them to those that are watched.
@@ -228,10 +241,11 @@ pub(crate) fn certificate_faults(config: &Config) -> Vec<NodeError> {
 fn load(
     listener: &str,
     files: Option<&ListenerTls>,
+    ticket_keys: &Arc<TicketKeys>,
     certificates: &mut Vec<(String, Certificates)>,
 ) -> Result<Option<Arc<TlsConfig>>, NodeError> {
     let Some(files) = files else { return Ok(None) };
-    let loaded = Certificates::load(files.clone())
+    let loaded = Certificates::load(files.clone(), Tickets::new(Arc::clone(ticket_keys), listener))
         .map_err(|source| NodeError::ListenerCertificate { listener: listener.to_owned(), source })?;
     let current = loaded.current();
     certificates.push((listener.to_owned(), loaded));

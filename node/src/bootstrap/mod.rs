@@ -47,7 +47,6 @@ use holdfast_node_base::housekeeping;
 use holdfast_node_base::metrics::Metrics;
 use holdfast_node_channel::history::HistoryRequest;
 use holdfast_node_channel::query::Query;
-use holdfast_node_channel::sockets::Sockets;
 use holdfast_node_channel::{Event, Mailbox, Request};
 use holdfast_node_config::{Config, ListenerKind};
 use holdfast_node_hub::{HubError, OpenError};
@@ -391,6 +390,7 @@ impl Node {
         let resources = Resources { seed: seed(), store_files: shares.store_files, access, backup };
         reserved.describe(config, &membership.advertised, admin.address());
         let mut opened = channels.open(config, membership, resources)?;
+        opened.shared.ticket_keys.get_or_init(|| Arc::clone(&reserved.ticket_keys));
         // The directory is locked now, so this is not the key of another process.
         let _operator_key = issue_operator_key(config, &operator_key)?;
         let rate = AcceptRate { shared: Arc::clone(&opened.shared), clock: Arc::clone(&channels.clock) };
@@ -404,9 +404,7 @@ impl Node {
         let threads = channels.spawn(config, opened, &access.verifiers, &failed)?;
         let threads = channels.wait_until_serving(threads, stopping, &mut foreign_check)?;
         integrations.load_files();
-        // A quarter of the sockets may have sent no CONNECT.
-        let sockets = Sockets::new(shares.mqtt, shares.mqtt / 4);
-        let listeners = reserved.open(config, &channels, &sockets, &rate)?;
+        let listeners = reserved.open(config, &channels, &shares.mqtt_sockets(), &rate)?;
         Ok(Self {
             http: admin.address(),
             cluster,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use holdfast_node_base::cluster_time::TlsDate;
 use holdfast_node_base::pem;
 use holdfast_node_config::{ClientCertificates, ClusterTls, ListenerTls};
-use holdfast_node_transport::{ClientVerifier, TlsConfig, TlsFiles, limit_records};
+use holdfast_node_transport::{ClientVerifier, Tickets, TlsConfig, TlsFiles, limit_records};
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::CertificateDer;
 use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
@@ -74,6 +74,7 @@ pub(crate) struct Certificates {
     files: ListenerTls,
     versions: Vec<Option<Version>>,
     current: Arc<TlsConfig>,
+    tickets: Arc<Tickets>,
 }
 
 /// Changes with each change of a file: inode, size, and time of the last change of content or rights.
@@ -84,11 +85,12 @@ impl Certificates {
     ///
     /// # Errors
     /// [`CertificateError`] if one of them cannot be used. The caller must not open the listener.
-    pub(crate) fn load(files: ListenerTls) -> Result<Self, CertificateError> {
+    pub(crate) fn load(files: ListenerTls, tickets: Tickets) -> Result<Self, CertificateError> {
         // Read before the files, so that a file that changes in between is loaded again.
         let versions = versions(&files);
-        let current = Arc::new(TlsConfig::new(configuration(&files)?));
-        Ok(Self { files, versions, current })
+        let tickets = Arc::new(tickets);
+        let current = Arc::new(TlsConfig::new(configuration(&files, &tickets)?));
+        Ok(Self { files, versions, current, tickets })
     }
 
     /// TLS configuration for new connections. It is replaced when the files change.
@@ -106,7 +108,7 @@ impl Certificates {
             return None;
         }
         self.versions = versions;
-        Some(configuration(&self.files).map(|config| self.current.replace(config)))
+        Some(configuration(&self.files, &self.tickets).map(|config| self.current.replace(config)))
     }
 }
 
@@ -156,7 +158,7 @@ fn versions(files: &ListenerTls) -> Vec<Option<Version>> {
     paths.map(version).collect()
 }
 
-fn configuration(files: &ListenerTls) -> Result<TlsFiles, CertificateError> {
+fn configuration(files: &ListenerTls, tickets: &Arc<Tickets>) -> Result<TlsFiles, CertificateError> {
     let provider = Arc::new(aws_lc_rs::default_provider());
     let keys = files.pairs.iter().map(|(cert, key)| pair(cert, key));
     let resolver = Arc::new(BySni(keys.collect::<Result<_, _>>()?));
@@ -168,7 +170,7 @@ fn configuration(files: &ListenerTls) -> Result<TlsFiles, CertificateError> {
     let mut config = match &files.clients {
         ClientCertificates::None => {
             let mut config = builder.with_no_client_auth().with_cert_resolver(resolver);
-            config.ticketer = aws_lc_rs::Ticketer::new()?;
+            config.ticketer = Arc::<Tickets>::clone(tickets);
             config.send_tls13_tickets = 1;
             config
         }
@@ -309,7 +311,8 @@ mod tests {
             record_bytes_max: None,
             requires_tls_1_3: false,
         };
-        let mut loaded = Certificates::load(files.clone()).expect("good files");
+        let tickets = || Tickets::new(Arc::default(), "mqtts");
+        let mut loaded = Certificates::load(files.clone(), tickets()).expect("good files");
         assert!(loaded.reload().is_none());
         let old = fs::read(path("server.pem")).expect("there");
         fs::remove_file(path("server.pem")).expect("there");
@@ -318,7 +321,7 @@ mod tests {
         fs::write(path("server.pem"), old).expect("written");
         assert!(matches!(loaded.reload(), Some(Ok(()))));
         fs::set_permissions(path("server.key"), fs::Permissions::from_mode(0o644)).expect("set");
-        assert!(matches!(Certificates::load(files), Err(CertificateError::Exposed(_))));
+        assert!(matches!(Certificates::load(files, tickets()), Err(CertificateError::Exposed(_))));
     }
 
     #[test]

@@ -12,7 +12,7 @@ use holdfast_node_base::metrics::{Connect, Limited};
 use holdfast_node_channel::sockets::{Permit, Sockets};
 use holdfast_node_channel::{Accepted, Event, Mailbox};
 
-use super::AcceptRate;
+use super::accept::AcceptRate;
 
 /// Maximum number of such clients on a node. One thread copies the bytes of all.
 const CLIENTS_MAX: usize = 100;
@@ -42,7 +42,7 @@ pub(crate) fn connect_to_worker(
         let (own, stream) = socket_pair().map_err(|_| "cannot open a socket")?;
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
         let worker = &workers[turn.fetch_add(1, Ordering::Relaxed) % workers.len()];
-        worker.send_one(Event::Accepted(Accepted { stream, peer, permit, listener }));
+        worker.send_one(Event::Accepted(Accepted { stream, peer, permit, listener, place: None }));
         Ok(WorkerConnection { stream: own, permits })
     })
 }

@@ -5,7 +5,7 @@
 
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use holdfast_node_access::logins::{Digest, ProviderReason, RefusedClient, ScramNames};
 use holdfast_node_access::{
@@ -75,6 +75,8 @@ pub struct Attempt {
     digest: Option<Digest>,
     /// The weak hash by which it was accepted, for the pool.
     pub rehash: Option<Secret>,
+    /// See [`Attempt::presence`].
+    presence: Arc<()>,
 }
 
 impl fmt::Debug for Attempt {
@@ -107,6 +109,7 @@ impl Attempt {
             proof: None,
             digest: None,
             rehash: None,
+            presence: Arc::default(),
         };
         let step = match admission {
             _ if policy.has_certificate_users() => match attempt.login.certificate_user() {
@@ -125,6 +128,11 @@ impl Attempt {
             }
         };
         (attempt, step)
+    }
+
+    /// Lives as long as this attempt, so that other threads do nothing for a client that has left.
+    pub fn presence(&self) -> Weak<()> {
+        Arc::downgrade(&self.presence)
     }
 
     /// What the providers have said so far, for operators.

@@ -12,11 +12,10 @@ use holdfast_node_integration::connection::connector::{Route, connect};
 use holdfast_node_integration::connection::postgres::{DatabaseConnection, DatabaseLogin};
 use holdfast_node_integration::connection::tls::TlsFiles;
 use holdfast_node_integration::failure::{Failure, Steps};
-use tokio::sync::Semaphore;
 use tokio_postgres::types::Type;
 
-/// Connections of one provider on this node. Further clients wait.
-const CONNECTIONS_MAX: usize = 4;
+/// Queries of one provider on this node at a time, and so its connections. Further clients wait in the queue.
+pub(crate) const CONNECTIONS_MAX: usize = 4;
 /// Time without a query after which they are closed.
 const IDLE_MAX: Duration = Duration::from_secs(50);
 /// Limit of a query, and of each step of a connection.
@@ -26,7 +25,6 @@ const STEP_MAX: Duration = Duration::from_secs(3);
 type PoolKey = (Arc<str>, u64);
 
 struct Pool {
-    permits: Semaphore,
     idle: RefCell<Vec<DatabaseConnection>>,
     used_at: Cell<Instant>,
 }
@@ -45,13 +43,7 @@ impl DatabaseClient {
         names: [Option<&str>; 2],
         deadline: Instant,
     ) -> Result<Vec<String>, Failure> {
-        let new = || {
-            Rc::new(Pool {
-                permits: Semaphore::new(CONNECTIONS_MAX),
-                idle: RefCell::default(),
-                used_at: Cell::new(Instant::now()),
-            })
-        };
+        let new = || Rc::new(Pool { idle: RefCell::default(), used_at: Cell::new(Instant::now()) });
         let pool = Rc::clone(
             self.pools
                 .borrow_mut()
@@ -74,7 +66,6 @@ impl Pool {
         database: &Database,
         [user, client_id]: [Option<&str>; 2],
     ) -> Result<Vec<String>, Failure> {
-        let _permit = self.permits.acquire().await;
         let kept = std::iter::from_fn(|| self.idle.borrow_mut().pop())
             .find(|connection| !connection.client.is_closed());
         let connection = match kept {

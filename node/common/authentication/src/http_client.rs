@@ -21,7 +21,7 @@ use hyper::header::{ACCEPT, HeaderValue, LOCATION};
 use hyper::{Method, Request, Uri};
 use rustls::ClientConfig;
 
-/// Time for a whole request, with the wait for its turn.
+/// Time for a whole request, with its connection.
 pub(crate) const TOTAL_MAX: Duration = Duration::from_secs(5);
 
 /// Bytes of an answer.

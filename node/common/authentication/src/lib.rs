@@ -4,6 +4,7 @@ mod guessing;
 mod trial;
 mod pool;
 mod service;
+mod service_queue;
 mod database_client;
 mod http_client;
 mod attempt;

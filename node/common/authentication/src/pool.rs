@@ -1,23 +1,31 @@
 //! The password-hashing pool: threads that verify passwords and signatures, so that slow checks do not block the workers.
 //!
 //! Fast hashes are verified first. If a client would have to wait too long for a slow one, it is refused at once, so
-//! that the clients before it succeed.
+//! that the clients before it succeed. Nothing is verified for a client that has left.
 
 use std::collections::BTreeMap;
-use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use holdfast_node_access::CredentialId;
 use holdfast_node_access::logins::RecentSet;
+use holdfast_node_base::clock::thread_cpu_time;
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::thread_progress::{Progress, ThreadKind, WAIT_MAX};
+use holdfast_node_channel::waiting_room::{Waiting, WaitingRoom};
 use holdfast_node_channel::{Event, Mailbox, Secret, SecretCheck, SecretResult};
 
 /// Priority of the threads, as a value of `nice`: lower than that of all other threads.
 const NICE: i32 = 10;
 /// Maximum number of passwords that wait. Each can have up to 64 KiB.
 const WAITING_MAX: usize = 16_384;
+/// Time between two searches for the passwords of clients that have left, ms.
+const SWEEP_INTERVAL_MS: u64 = 250;
+/// While the pool is behind, new TLS handshakes get this part of its CPU time. They would mostly be for clients that give up here,
+/// but a client that needs no hash must still get in.
+const HANDSHAKE_SHARE_DIVISOR: u32 = 4;
+/// The most CPU time that handshakes can save up.
+const HANDSHAKE_CREDIT_MAX: Duration = Duration::from_millis(250);
 
 /// The pool. Workers and the threads of the pool share it.
 pub struct PasswordPool {
@@ -27,13 +35,15 @@ pub struct PasswordPool {
     wrong: Mutex<RecentSet>,
     shared: Arc<SharedState>,
     workers: Vec<Arc<Mailbox<Event>>>,
+    started: Instant,
 }
 
-/// Passwords that wait to be verified.
+/// Passwords that wait to be verified. Times are ms since the start of the pool.
 #[derive(Debug)]
 struct Queue {
-    fast: VecDeque<SecretCheck>,
-    slow: VecDeque<SecretCheck>,
+    fast: WaitingRoom<SecretCheck>,
+    slow: WaitingRoom<SecretCheck>,
+    swept_at: u64,
     /// Weak hashes, which are replaced when no client waits. Beyond [`WAITING_MAX`] that is left to a later login.
     weak: BTreeMap<CredentialId, SecretCheck>,
     /// Number of threads.
@@ -42,45 +52,92 @@ struct Queue {
     wait_max: Duration,
     /// Moving average of the time that one slow hash takes; zero until the first one was verified.
     slow_time: Duration,
+    /// CPU time that TLS handshakes have got and have used while the pool was behind.
+    handshake_credit: Duration,
+    handshake_debit: Duration,
     stopping: bool,
 }
 
 impl Queue {
     fn new(threads: u32, wait_max: Duration) -> Self {
-        let (fast, slow, weak) = Default::default();
-        Self { fast, slow, weak, threads, wait_max, slow_time: Duration::ZERO, stopping: false }
+        Self {
+            fast: WaitingRoom::default(),
+            slow: WaitingRoom::default(),
+            swept_at: 0,
+            weak: BTreeMap::new(),
+            threads,
+            wait_max,
+            slow_time: Duration::ZERO,
+            handshake_credit: Duration::ZERO,
+            handshake_debit: Duration::ZERO,
+            stopping: false,
+        }
     }
 
     /// Adds a password, or returns it if too many wait.
-    fn push(&mut self, check: SecretCheck) -> Result<(), SecretCheck> {
+    fn push(&mut self, check: SecretCheck, now: u64) -> Result<(), SecretCheck> {
         if let Secret::Rehash(found, _) = &check.secret {
             if self.weak.len() < WAITING_MAX {
                 self.weak.insert(found.id.clone(), check);
             }
             return Ok(());
         }
+        self.sweep(now);
         let is_slow = check.is_slow();
         let waiting = u32::try_from(self.slow.len()).unwrap_or(u32::MAX);
         let is_late = is_slow && self.slow_time * waiting > self.wait_max * self.threads;
         if is_late || self.fast.len() + self.slow.len() >= WAITING_MAX {
             return Err(check);
         }
-        if is_slow {
-            self.slow.push_back(check)
-        } else {
-            self.fast.push_back(check)
-        }
+        let room = if is_slow { &mut self.slow } else { &mut self.fast };
+        room.push(check, now);
         Ok(())
     }
 
-    fn pop(&mut self) -> Option<SecretCheck> {
-        self.fast.pop_front().or_else(|| self.slow.pop_front()).or_else(|| Some(self.weak.pop_first()?.1))
+    fn pop(&mut self, now: u64) -> Option<SecretCheck> {
+        self.sweep(now);
+        let mut waiting = std::iter::from_fn(|| self.fast.pop(now).or_else(|| self.slow.pop(now)));
+        let awaited = waiting.find(is_awaited).map(|waiting| waiting.item);
+        awaited.or_else(|| Some(self.weak.pop_first()?.1))
+    }
+
+    /// Removes the passwords of clients that have left, so that they keep no other out.
+    fn sweep(&mut self, now: u64) {
+        if now >= self.swept_at + SWEEP_INTERVAL_MS {
+            self.swept_at = now;
+            self.fast.retain(is_awaited);
+            self.slow.retain(is_awaited);
+        }
+    }
+
+    fn is_behind(&self, now: u64) -> bool {
+        self.fast.is_behind(now) || self.slow.is_behind(now)
+    }
+
+    fn allows_handshake(&self, now: u64) -> bool {
+        !self.is_behind(now) || self.handshake_debit <= self.handshake_credit
+    }
+
+    fn charge_handshake(&mut self, cpu: Duration, now: u64) {
+        if self.is_behind(now) {
+            self.handshake_debit += cpu;
+        }
+    }
+
+    /// Gives handshakes their part of the CPU time of a check.
+    fn credit_handshakes(&mut self, cpu: Duration) {
+        let credit = self.handshake_credit + cpu / HANDSHAKE_SHARE_DIVISOR;
+        self.handshake_credit = credit.min(self.handshake_debit + HANDSHAKE_CREDIT_MAX);
     }
 
     /// Updates the average time for a slow hash.
     fn measured(&mut self, time: Duration) {
         self.slow_time = if self.slow_time.is_zero() { time } else { (self.slow_time * 7 + time) / 8 };
     }
+}
+
+fn is_awaited(check: &Waiting<SecretCheck>) -> bool {
+    check.item.attempt.strong_count() > 0
 }
 
 impl PasswordPool {
@@ -98,6 +155,7 @@ impl PasswordPool {
             wrong: Mutex::default(),
             shared,
             workers,
+            started: Instant::now(),
         }
     }
 
@@ -108,12 +166,23 @@ impl PasswordPool {
         }
         let mut refused = Vec::new();
         let mut queue = self.lock();
-        refused.extend(batch.drain(..).filter_map(|check| queue.push(check).err()));
+        let now = self.now();
+        refused.extend(batch.drain(..).filter_map(|check| queue.push(check, now).err()));
         drop(queue);
         self.filled.notify_all();
         for check in refused {
             self.answer(&check, SecretResult::Busy);
         }
+    }
+
+    /// Whether a worker may begin a TLS handshake, or has to leave the CPU to the clients that wait here.
+    pub fn allows_handshake(&self) -> bool {
+        self.lock().allows_handshake(self.now())
+    }
+
+    /// Notes the CPU time of the first step of a TLS handshake.
+    pub fn charge_handshake(&self, cpu: Duration) {
+        self.lock().charge_handshake(cpu, self.now());
     }
 
     /// Verifies passwords until [`PasswordPool::stop`].
@@ -127,7 +196,9 @@ impl PasswordPool {
                 self.answer(&check, SecretResult::AddressMustWait);
                 continue;
             }
+            let cpu_before = thread_cpu_time();
             let result = self.verify(&check);
+            self.lock().credit_handshakes(thread_cpu_time().saturating_sub(cpu_before));
             // An unknown user waits with the slow hashes. One with a fast hash must not be told from it under load.
             if result == SecretResult::Wrong && !check.is_slow() {
                 self.send(&mut vec![check.without_hashes()]);
@@ -167,7 +238,7 @@ impl PasswordPool {
         progress.step();
         let mut queue = self.lock();
         while !queue.stopping {
-            if let Some(check) = queue.pop() {
+            if let Some(check) = queue.pop(self.now()) {
                 return Some(check);
             }
             let waited = progress.idle(|| self.filled.wait_timeout(queue, WAIT_MAX));
@@ -181,6 +252,10 @@ impl PasswordPool {
         if let Some(worker) = self.workers.get(check.worker as usize) {
             worker.send_one(Event::SecretChecked { connection, result });
         }
+    }
+
+    fn now(&self) -> u64 {
+        self.started.elapsed().as_millis() as u64
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue> {
@@ -197,6 +272,8 @@ mod tests {
 
     use super::*;
 
+    static PATIENT: std::sync::LazyLock<Arc<()>> = std::sync::LazyLock::new(Arc::default);
+
     fn check(generation: u32, hash: Option<&PasswordHash>) -> SecretCheck {
         let connection = ConnectionKey { slot: 0, generation };
         let hashes = hash.map(|hash| Arc::new(hash.clone())).into_iter().collect();
@@ -205,6 +282,7 @@ mod tests {
             connection,
             secret: Secret::Password { hashes, password: Some(b"kelp"[..].into()) },
             stranger: None,
+            attempt: Arc::downgrade(&PATIENT),
         }
     }
 
@@ -222,9 +300,9 @@ mod tests {
         let (fast, slow) = hashes();
         let mut queue = Queue::new(1, Duration::from_secs(5));
         for one in [check(1, Some(&slow)), check(2, None), check(3, Some(&fast))] {
-            queue.push(one).expect("there is room");
+            queue.push(one, 0).expect("there is room");
         }
-        let order = std::iter::from_fn(|| queue.pop()).map(|check| check.connection.generation);
+        let order = std::iter::from_fn(|| queue.pop(0)).map(|check| check.connection.generation);
         assert_eq!(order.collect::<Vec<_>>(), [3, 1, 2]);
     }
 
@@ -233,9 +311,46 @@ mod tests {
         let (fast, slow) = hashes();
         let mut queue = Queue::new(2, Duration::from_secs(1));
         queue.measured(Duration::from_millis(100));
-        let taken = (0..100).take_while(|number| queue.push(check(*number, Some(&slow))).is_ok()).count();
+        let taken = (0..100).take_while(|number| queue.push(check(*number, Some(&slow)), 0).is_ok()).count();
         assert_eq!(taken, 21, "two threads verify 20 in a second");
-        assert!(queue.push(check(0, Some(&fast))).is_ok());
+        assert!(queue.push(check(0, Some(&fast)), 0).is_ok());
+    }
+
+    #[test]
+    fn clients_that_have_left_cost_no_hash_and_keep_nobody_out() {
+        let (_, slow) = hashes();
+        let mut queue = Queue::new(1, Duration::from_secs(1));
+        queue.measured(Duration::from_millis(100));
+        let impatient = Arc::default();
+        let of_impatient = || SecretCheck { attempt: Arc::downgrade(&impatient), ..check(1, Some(&slow)) };
+        while queue.push(of_impatient(), 0).is_ok() {}
+        drop(impatient);
+        queue.push(check(2, Some(&slow)), 300).expect("there is room again");
+        let left = SecretCheck { attempt: std::sync::Weak::new(), ..check(3, Some(&slow)) };
+        queue.push(left, 300).expect("there is room");
+        let verified = std::iter::from_fn(|| queue.pop(301)).map(|check| check.connection.generation);
+        assert_eq!(verified.collect::<Vec<_>>(), [2]);
+    }
+
+    #[test]
+    fn while_the_pool_is_behind_handshakes_get_a_quarter_of_its_cpu_time() {
+        let (_, slow) = hashes();
+        let mut queue = Queue::new(1, Duration::from_secs(60));
+        queue.push(check(1, Some(&slow)), 0).expect("there is room");
+        let handshakes = |queue: &mut Queue, now| {
+            let mut count = 0;
+            while count < 1_000 && queue.allows_handshake(now) {
+                queue.charge_handshake(Duration::from_millis(2), now);
+                count += 1;
+            }
+            count
+        };
+        assert_eq!(handshakes(&mut queue, 499), 1_000);
+        assert_eq!(handshakes(&mut queue, 500), 1);
+        queue.credit_handshakes(Duration::from_millis(80));
+        assert_eq!(handshakes(&mut queue, 600), 10);
+        queue.pop(700).expect("it has waited");
+        assert_eq!(handshakes(&mut queue, 700), 1_000);
     }
 
     #[test]

@@ -6,52 +6,67 @@
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::rc::Rc;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use holdfast_node_access::{Method, Provider, ProviderAnswer};
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::thread_progress::ThreadKind;
-use holdfast_node_channel::{ConnectionKey, Event, Mailbox, ServiceCall, ServiceQuestion};
+use holdfast_node_channel::{Event, Mailbox, SecretResult, ServiceCall, ServiceQuestion};
 use holdfast_node_integration::failure::FailureKind;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{Method as HttpMethod, StatusCode};
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::Notify;
 
 use crate::attempt::HELD_UP;
 use crate::database_client::DatabaseClient;
 use crate::http_client::{HttpClients, TOTAL_MAX, request};
+use crate::service_queue::ServiceQueue;
 
-/// Requests at one time.
-const REQUESTS_MAX: usize = 100;
-/// Clients that wait for one of them.
-const WAITING_MAX: usize = 10_000;
-/// Bytes of their questions. A single one can have a password of 64 KiB, which JSON may make six times as long.
-const WAITING_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Requests in a row without an answer after which a service is asked once in [`RETRY_INTERVAL`].
 const FAILURES_MAX: u32 = 5;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval between two looks at the key sets.
-const KEYS_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval between two looks at the key sets, and for clients that have left.
+const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Sends calls to the thread of the client.
 #[derive(Clone)]
-pub struct ServiceClient {
-    calls: mpsc::Sender<ServiceCall>,
-    /// Bytes of the questions that wait.
-    waiting: Arc<AtomicUsize>,
-    workers: Arc<[Arc<Mailbox<Event>>]>,
-    stopped: Arc<Notify>,
-}
+pub struct ServiceClient(Arc<Calls>);
 
 /// The part that runs on the thread.
 pub struct ServiceThread {
-    calls: mpsc::Receiver<ServiceCall>,
-    waiting: Arc<AtomicUsize>,
-    workers: Arc<[Arc<Mailbox<Event>>]>,
+    calls: Arc<Calls>,
     shared: Arc<SharedState>,
-    stopped: Arc<Notify>,
+}
+
+/// What the thread shares with the workers.
+struct Calls {
+    queue: Mutex<ServiceQueue>,
+    /// A call has come, or a request has ended.
+    changed: Notify,
+    stopped: Notify,
+    workers: Vec<Arc<Mailbox<Event>>>,
+    started: Instant,
+}
+
+impl Calls {
+    fn queue(&self) -> MutexGuard<'_, ServiceQueue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn now(&self) -> u64 {
+        self.started.elapsed().as_millis() as u64
+    }
+
+    fn begin_next(&self) -> Option<ServiceCall> {
+        self.queue().begin(self.now())
+    }
+
+    fn reply(&self, worker: u32, event: Event) {
+        if let Some(worker) = self.workers.get(worker as usize) {
+            worker.send_one(event);
+        }
+    }
 }
 
 /// How often a service has not answered in a row.
@@ -65,53 +80,32 @@ struct Health {
 impl ServiceClient {
     /// A client, and the part of it that must run on a thread of its own.
     pub fn new(workers: Vec<Arc<Mailbox<Event>>>, shared: Arc<SharedState>) -> (Self, ServiceThread) {
-        let (sender, calls) = mpsc::channel(WAITING_MAX);
-        let (workers, stopped): (Arc<[_]>, _) = (workers.into(), Arc::new(Notify::new()));
-        let waiting = Arc::new(AtomicUsize::new(0));
-        let client = Self {
-            calls: sender,
-            waiting: Arc::clone(&waiting),
-            workers: Arc::clone(&workers),
-            stopped: Arc::clone(&stopped),
-        };
-        (client, ServiceThread { calls, waiting, workers, shared, stopped })
+        let calls = Arc::new(Calls {
+            queue: Mutex::default(),
+            changed: Notify::new(),
+            stopped: Notify::new(),
+            workers,
+            started: Instant::now(),
+        });
+        (Self(Arc::clone(&calls)), ServiceThread { calls, shared })
     }
 
     /// Ends the thread. Calls are not answered any more.
     pub fn stop(&self) {
-        self.stopped.notify_one();
+        self.0.stopped.notify_one();
     }
 
-    /// Sends the calls of a worker's turn. A call that finds no room is answered at once.
+    /// Sends the calls of a worker's turn. A call that finds no room is refused at once.
     pub fn send(&self, batch: &mut Vec<ServiceCall>) {
         for call in batch.drain(..) {
-            let (client, bytes) = (Asker::of(&call), question_bytes(&call.question));
-            let waiting = self.waiting.fetch_add(bytes, Ordering::Relaxed);
-            if waiting + bytes > WAITING_BYTES_MAX || self.calls.try_send(call).is_err() {
-                self.waiting.fetch_sub(bytes, Ordering::Relaxed);
-                let answer =
-                    ProviderAnswer::Unavailable("too many clients are waiting for the service".into());
-                client.reply(&self.workers, answer);
+            let pushed = self.0.queue().push(call, self.0.now());
+            match pushed {
+                Ok(()) => self.0.changed.notify_one(),
+                // The node is the busy one. An optional provider must not be passed over for that.
+                Err(ServiceCall { worker, connection, .. }) => {
+                    self.0.reply(worker, Event::SecretChecked { connection, result: SecretResult::Busy })
+                }
             }
-        }
-    }
-}
-
-/// The connection that gets an answer.
-#[derive(Clone, Copy)]
-struct Asker {
-    worker: u32,
-    connection: ConnectionKey,
-}
-
-impl Asker {
-    fn of(call: &ServiceCall) -> Self {
-        Self { worker: call.worker, connection: call.connection }
-    }
-
-    fn reply(self, workers: &[Arc<Mailbox<Event>>], answer: ProviderAnswer) {
-        if let Some(worker) = workers.get(self.worker as usize) {
-            worker.send_one(Event::ServiceAnswered { connection: self.connection, answer });
         }
     }
 }
@@ -127,39 +121,44 @@ impl ServiceThread {
         Ok(())
     }
 
-    async fn serve(mut self) {
-        let (http, requests) = (Rc::new(Http::default()), Arc::new(Semaphore::new(REQUESTS_MAX)));
-        let mut keys = tokio::time::interval(KEYS_INTERVAL);
-        // The look at the key sets ends each round within half a second.
+    async fn serve(self) {
+        let http = Rc::new(Http::default());
+        let mut looks = tokio::time::interval(LOOK_INTERVAL);
+        // A look ends each round within half a second.
         let progress = self.shared.threads.watch(ThreadKind::AuthHttp);
         loop {
             progress.step();
             tokio::select! {
-                next = next_call(&requests, &mut self.calls) => match next {
-                    Some((permit, call)) => self.answer(&http, permit, call),
-                    None => return,
-                },
-                _ = keys.tick() => {
+                () = self.calls.changed.notified() => {
+                    while let Some(call) = self.calls.begin_next() {
+                        self.answer(&http, call);
+                    }
+                }
+                _ = looks.tick() => {
+                    self.calls.queue().sweep();
                     self.read_keys(&http);
                     http.databases.close_unused();
                 }
-                () = self.stopped.notified() => return,
+                () = self.calls.stopped.notified() => return,
             }
         }
     }
 
-    /// Asks the service about a client. Calls leave the queue only when they can be made, so that its bounds hold.
-    fn answer(&self, http: &Rc<Http>, permit: OwnedSemaphorePermit, call: ServiceCall) {
-        self.waiting.fetch_sub(question_bytes(&call.question), Ordering::Relaxed);
-        let (client, workers) = (Asker::of(&call), Arc::clone(&self.workers));
-        if call.stranger.is_some_and(|stranger| self.shared.logins.must_wait(stranger)) {
-            return client.reply(&workers, ProviderAnswer::Unavailable(HELD_UP.into()));
-        }
-        let http = Rc::clone(http);
+    /// Asks the service about a client.
+    fn answer(&self, http: &Rc<Http>, call: ServiceCall) {
+        let ServiceCall { worker, connection, question, stranger, .. } = call;
+        let is_held_up = stranger.is_some_and(|stranger| self.shared.logins.must_wait(stranger));
+        let provider = Arc::clone(question.provider.name());
+        let (http, calls) = (Rc::clone(http), Arc::clone(&self.calls));
         tokio::task::spawn_local(async move {
-            let answer = http.ask(*call.question, call.asked_at + TOTAL_MAX).await;
-            client.reply(&workers, answer);
-            drop(permit);
+            let answer = if is_held_up {
+                ProviderAnswer::Unavailable(HELD_UP.into())
+            } else {
+                http.ask(*question).await
+            };
+            calls.reply(worker, Event::ServiceAnswered { connection, answer });
+            calls.queue().finish(&provider);
+            calls.changed.notify_one();
         });
     }
 
@@ -181,19 +180,6 @@ impl ServiceThread {
     }
 }
 
-/// The next call, once there is room for its request.
-async fn next_call(
-    requests: &Arc<Semaphore>,
-    calls: &mut mpsc::Receiver<ServiceCall>,
-) -> Option<(OwnedSemaphorePermit, ServiceCall)> {
-    let permit = Arc::clone(requests).acquire_owned().await.ok()?;
-    Some((permit, calls.recv().await?))
-}
-
-fn question_bytes(question: &ServiceQuestion) -> usize {
-    question.body.len() + question.user.as_deref().map_or(0, str::len)
-}
-
 /// Sends requests.
 #[derive(Default)]
 pub(crate) struct Http {
@@ -205,9 +191,9 @@ pub(crate) struct Http {
 
 impl Http {
     /// Asks the service of a provider about a client.
-    pub(crate) async fn ask(&self, question: ServiceQuestion, deadline: Instant) -> ProviderAnswer {
+    pub(crate) async fn ask(&self, question: ServiceQuestion) -> ProviderAnswer {
         let ServiceQuestion { provider, client_id, user, body } = question;
-
+        let deadline = Instant::now() + TOTAL_MAX;
         if !self.may_ask(&provider) {
             return ProviderAnswer::Unavailable(
                 "the service has failed to respond several times in a row".into(),

@@ -1,13 +1,11 @@
 //! Asks a provider that need not be stored about a client that does not connect.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use holdfast_node_access::{Method, Names, Provider, ProviderAnswer, Shown};
 use holdfast_node_base::feature::LEVEL;
 use holdfast_node_channel::ServiceQuestion;
 
-use crate::http_client::TOTAL_MAX;
 use crate::service::Http;
 
 /// The answer of a provider for tokens, a service or a database. It blocks. `now` is in ms since 1970.
@@ -36,7 +34,7 @@ async fn ask(provider: Arc<Provider>, client: Shown<'_>, now: u64) -> ProviderAn
     };
     let question =
         ServiceQuestion { provider, client_id: client_id.into(), user: user.map(Into::into), body };
-    match http.ask(question, Instant::now() + TOTAL_MAX).await {
+    match http.ask(question).await {
         ProviderAnswer::Unverified(Some((identity, hash)))
             if password.is_some_and(|password| hash.verify(password)) =>
         {

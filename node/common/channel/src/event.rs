@@ -38,6 +38,8 @@ pub struct Accepted {
     pub permit: Permit,
     /// Number of the listener.
     pub listener: u16,
+    /// `None`: nothing bounds how many such connections wait for the worker.
+    pub place: Option<crate::intake::Place>,
 }
 
 /// The partitions whose QoS 0 messages wait in their sessions, because a leader is about to move.

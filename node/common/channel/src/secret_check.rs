@@ -1,7 +1,7 @@
 //! Requests to the password-hashing pool, and their results.
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use holdfast_node_access::logins::Stranger;
 use holdfast_node_access::{Credential, FoundCredential};
@@ -20,6 +20,8 @@ pub struct SecretCheck {
     pub secret: Secret,
     /// Where it comes from, if it was never verified.
     pub stranger: Option<Stranger>,
+    /// Lives as long as the client waits for the result.
+    pub attempt: Weak<()>,
 }
 
 /// A secret of a client, and what it is verified by.
@@ -110,7 +112,7 @@ impl SecretCheck {
     /// The check of an unknown user for the same client.
     pub fn without_hashes(&self) -> Self {
         let secret = Secret::Password { hashes: [].into(), password: None };
-        Self { secret, stranger: None, ..*self }
+        Self { secret, stranger: None, attempt: self.attempt.clone(), ..*self }
     }
 
     /// Whether a hash is computed.

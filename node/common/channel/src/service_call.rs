@@ -1,8 +1,7 @@
 //! Questions to HTTP services about clients.
 
 use std::fmt;
-use std::sync::Arc;
-use std::time::Instant;
+use std::sync::{Arc, Weak};
 
 use holdfast_node_access::Provider;
 use holdfast_node_access::logins::Stranger;
@@ -38,6 +37,6 @@ pub struct ServiceCall {
     pub question: Box<ServiceQuestion>,
     /// Where it comes from, if the service has never accepted the client.
     pub stranger: Option<Stranger>,
-    /// Time of the question.
-    pub asked_at: Instant,
+    /// Lives as long as the client waits for the answer.
+    pub attempt: Weak<()>,
 }

@@ -23,6 +23,7 @@ use crate::byte_count::ByteCount;
 use crate::capture::Captures;
 use crate::cleaning::CleanedLog;
 use crate::client_log::ClientLog;
+use crate::connect_waits::ConnectWaits;
 use crate::dead_letters::LetterUsageCell;
 use crate::delays::{Delays, WaitKind};
 use crate::demand::SharedDemand;
@@ -38,6 +39,7 @@ use crate::share_policy::SharePolicyCell;
 use crate::shared_payloads::SharedPayloads;
 use crate::slow_readers::SlowReaders;
 use crate::thread_progress::WatchedThreads;
+use crate::ticket_keys::TicketKeys;
 use crate::worker_interest::WorkerInterest;
 
 /// Maximum number of bytes of QoS 0 messages that wait for the hub, or for a worker if they come from other nodes.
@@ -183,6 +185,10 @@ pub struct SharedState {
     pub delivery_delays: Delays,
     /// By [`WaitKind`].
     client_waits: [Delays; WaitKind::ALL.len()],
+    /// The waits of clients whose CONNECT is not read, or who have given up.
+    pub connect_waits: ConnectWaits,
+    /// The keys of TLS session tickets. The listeners have them before this state exists.
+    pub ticket_keys: OnceLock<Arc<TicketKeys>>,
     /// The progress of the threads.
     pub threads: WatchedThreads,
     bottlenecks: RwLock<Vec<Bottleneck>>,
@@ -261,6 +267,8 @@ impl SharedState {
             output_delays: Delays::new(workers),
             delivery_delays: Delays::new(workers),
             client_waits: WaitKind::ALL.map(|_| Delays::new(workers)),
+            connect_waits: ConnectWaits::default(),
+            ticket_keys: OnceLock::new(),
             threads: WatchedThreads::default(),
             bottlenecks: RwLock::default(),
             start_faults: RwLock::default(),

@@ -53,6 +53,11 @@ impl Sockets {
         Arc::new(Self { all_max, evictable_max, state, changed })
     }
 
+    /// The most sockets that have not identified themselves.
+    pub fn evictable_max(&self) -> usize {
+        self.evictable_max
+    }
+
     /// Returns a permit for a new socket.
     ///
     /// # Errors

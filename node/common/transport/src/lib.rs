@@ -6,7 +6,9 @@
 mod client_verifier;
 mod client_certificate;
 mod x509;
+mod opening;
 mod proxy;
+mod tickets;
 mod tls;
 mod client_hello;
 mod upgrade;
@@ -30,7 +32,9 @@ use websocket::WebSocket;
 
 pub use client_certificate::ClientAuthorities;
 pub use client_verifier::ClientVerifier;
+pub use opening::{Opening, Protocol};
 pub use proxy::InvalidHeader;
+pub use tickets::Tickets;
 pub use tls::limit_records;
 pub use upgrade::{HEAD_BYTES_MAX, PATH, Refusal};
 pub use websocket::FrameError;
@@ -76,6 +80,18 @@ pub struct TransportConfig {
     pub websocket: Option<Arc<WebSocketRules>>,
     /// Counts the connected clients, if the listener has a limit of its own.
     pub clients: Option<Arc<Sockets>>,
+}
+
+impl TransportConfig {
+    /// What its clients send first.
+    pub fn opening(&self) -> Opening {
+        let protocol = match (&self.tls, &self.websocket) {
+            (Some(_), _) => Protocol::Tls,
+            (None, Some(_)) => Protocol::WebSocket,
+            (None, None) => Protocol::Mqtt,
+        };
+        Opening { has_proxy_header: self.proxy, protocol }
+    }
 }
 
 /// The TLS configuration of new connections. It is replaced when certificates change; open connections keep theirs.
@@ -196,9 +212,19 @@ impl TransportLayers {
         self.peer
     }
 
-    /// Whether the next bytes may belong to a TLS handshake, which takes up to a millisecond of this thread.
+    /// Whether the next bytes belong to a TLS handshake. Nothing can be encoded until it is complete.
     pub fn is_handshaking(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.is_handshaking())
+    }
+
+    /// What the client has to send first. `None`: the node has answered that, so its handshake has begun.
+    pub fn opening(&self) -> Option<Opening> {
+        let protocol = match (&self.tls, &self.websocket) {
+            (Some(tls), _) => tls.awaits_hello().then_some(Protocol::Tls)?,
+            (None, Some(websocket)) => websocket.awaits_request().then_some(Protocol::WebSocket)?,
+            (None, None) => Protocol::Mqtt,
+        };
+        Some(Opening { has_proxy_header: self.proxy, protocol })
     }
 
     /// The verified certificate of the client, once, when the handshake or the PROXY header is complete.

@@ -8,7 +8,7 @@ use holdfast_node_base::characters::has_disallowed;
 use ppp::{v1, v2};
 
 /// Longest header that is read, in bytes. Additional fields of version 2 count.
-const HEADER_BYTES_MAX: usize = 1_024;
+pub(super) const HEADER_BYTES_MAX: usize = 1_024;
 /// Longest header of version 1, in bytes, with its line end.
 const V1_BYTES_MAX: usize = 107;
 const V1_START: &[u8] = b"PROXY ";

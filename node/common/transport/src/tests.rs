@@ -286,7 +286,7 @@ impl Pair {
 fn check_tls(version: &'static SupportedProtocolVersion, websocket: bool, pieces: &[usize], payload: &[u8]) {
     let mut pair = Pair::new(version, websocket, pieces);
     assert_eq!(pair.exchange(), None);
-    assert!(!pair.layers.is_handshaking());
+    assert!(!pair.layers.is_handshaking() && pair.layers.opening().is_none());
     if websocket {
         assert_eq!(pair.send(format!("{HEAD}\r\n").as_bytes()), None);
         assert!(std::mem::take(&mut pair.received).starts_with(b"HTTP/1.1 101 "));

@@ -53,7 +53,12 @@ impl Tls {
         })
     }
 
-    /// Whether the next bytes are part of the handshake, which costs up to a millisecond.
+    /// Whether the ClientHello is incomplete. Its answer costs a signature.
+    pub(super) fn awaits_hello(&self) -> bool {
+        self.awaits_hello
+    }
+
+    /// Whether the next bytes are part of the handshake.
     pub(super) fn is_handshaking(&self) -> bool {
         self.connection.is_handshaking()
     }

@@ -63,6 +63,11 @@ impl WebSocket {
         Self { state: State::Upgrade { head: Vec::new(), rules }, closed: false, is_foreign_page: false }
     }
 
+    /// Whether the HTTP request is incomplete.
+    pub(super) fn awaits_request(&self) -> bool {
+        matches!(self.state, State::Upgrade { .. })
+    }
+
     /// Appends the payload of the data frames in `received` to `plain`, and the answers to `out`. `peer` becomes the
     /// address that a trusted proxy names.
     ///

@@ -13,6 +13,7 @@ use holdfast_node_channel::ShareMessage;
 use holdfast_node_channel::kafka::{CallMessage, Endpoint};
 use holdfast_node_channel::shared_state::LeaderView;
 use holdfast_node_channel::sys_topics::Report;
+use holdfast_node_channel::ticket_keys::TicketKey;
 use holdfast_node_state::session::record::Owner;
 use prost::Message;
 
@@ -171,6 +172,9 @@ pub(crate) struct NodeStatus {
     /// Its last lease renewal, and those of nodes that are silent or have just connected.
     #[prost(message, repeated, tag = "140")]
     pub(crate) renewals: Vec<Renewal>,
+    /// The keys of TLS session tickets that it knows.
+    #[prost(message, repeated, tag = "150")]
+    pub(crate) ticket_keys: Vec<TicketKey>,
 }
 
 /// A node has asked to renew its lease, or has begun to serve.

@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Instant;
 
 use holdfast_node_access::logins::{ProviderReason, Stranger};
 use holdfast_node_access::{CredentialId, Policy};
@@ -213,13 +212,14 @@ impl Clients {
                 connection,
                 secret,
                 stranger,
+                attempt: attempt.presence(),
             }]),
             AttemptStep::Ask(question) => self.verifiers.as_ref()?.services.send(&mut vec![ServiceCall {
                 worker,
                 connection,
                 question,
                 stranger,
-                asked_at: Instant::now(),
+                attempt: attempt.presence(),
             }]),
             AttemptStep::Challenge(message) => return Some(Verdict::Challenge(message)),
             AttemptStep::RefuseBusy => {
@@ -245,6 +245,7 @@ impl Clients {
                         connection,
                         secret,
                         stranger: None,
+                        attempt: attempt.presence(),
                     }]);
                 }
                 return Some(self.check_room(client).unwrap_or_else(

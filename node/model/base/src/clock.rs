@@ -55,6 +55,11 @@ pub fn month_and_day(ms: u64) -> (u8, u8) {
     (time.month().into(), time.day())
 }
 
+/// The CPU time that this thread has used. Unlike the time of day, it does not count a wait for a core or a quota.
+pub fn thread_cpu_time() -> Duration {
+    rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime).try_into().unwrap_or_default()
+}
+
 /// The machine's clock.
 #[derive(Clone, Copy, Debug)]
 pub struct SystemClock {

@@ -9,13 +9,16 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use holdfast_node_base::clock::thread_cpu_time;
 use holdfast_node_channel::ConnectionKey;
+use holdfast_node_channel::intake::Place;
 use holdfast_node_channel::sockets::Permit;
 use holdfast_node_context::close::Close;
 use holdfast_node_transport::TransportError;
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::net::tcp::OwnedReadHalf;
 
+use crate::connect_queue::Stage;
 use crate::layered::{Layered, Shared};
 use crate::task::{self, Name};
 use crate::{Driver, READ_BYTES, events, reasons};
@@ -39,11 +42,14 @@ pub(crate) struct ConnectionReader {
     driver: Rc<Driver>,
     key: ConnectionKey,
     read: Option<Reader>,
+    /// Whether it waits in the [`ConnectQueue`](crate::connect_queue::ConnectQueue).
+    is_queued: bool,
+    place: Option<Place>,
 }
 
 impl ConnectionReader {
-    pub(crate) fn new(driver: Rc<Driver>, key: ConnectionKey, read: Reader) -> Self {
-        Self { driver, key, read: Some(read) }
+    pub(crate) fn new(driver: Rc<Driver>, key: ConnectionKey, read: Reader, place: Option<Place>) -> Self {
+        Self { driver, key, read: Some(read), is_queued: false, place }
     }
 
     /// Closes a connection without CONNECT if a newer one needs its place. Returns whether it was closed.
@@ -89,10 +95,14 @@ impl ConnectionReader {
         }
         let Some(conn) = worker.conn(self.key) else { return Poll::Ready(false) };
         if conn.reads_paused() {
-            return Poll::Pending;
+            // The end of its input ends the connection. A packet before that end waits for the CONNACK, and keeps it open.
+            let seeks_end = conn.peer.has_hung_up && conn.input.is_empty() && !conn.is_closing();
+            return if seeks_end { Poll::Ready(true) } else { Poll::Pending };
         }
-        if let Some(layers) = self.read.as_ref().and_then(|read| read.layers.as_ref())
-            && self.layers_wait(layers, context)
+        // A called connection has to take its step, because the next ones wait for that.
+        if !self.is_queued
+            && let Some(layers) = self.read.as_ref().and_then(|read| read.layers.as_ref())
+            && layers.borrow().is_blocked()
         {
             return Poll::Pending;
         }
@@ -110,7 +120,7 @@ impl ConnectionReader {
             self.end(peer, &TransportError::Closed);
             return Poll::Ready(false);
         }
-        if self.is_within_budget() { Poll::Ready(true) } else { Poll::Pending }
+        if self.is_queued || self.is_within_budget() { Poll::Ready(true) } else { Poll::Pending }
     }
 
     /// Whether the worker has room for more of an unfinished packet. Otherwise a later turn wakes the reader.
@@ -150,6 +160,37 @@ impl ConnectionReader {
         }
         drop(worker);
         self.driver.end_turn_soon();
+    }
+
+    /// Reads once, if it has a session or it is its turn. `false`: the connection has ended.
+    fn read_in_turn(&mut self, context: &mut Context<'_>) -> Poll<bool> {
+        if !self.driver.worker.borrow_mut().conn(self.key).is_some_and(|conn| conn.awaits_connect()) {
+            return self.read(context);
+        }
+        let driver = Rc::clone(&self.driver);
+        let socket: &tokio::net::TcpStream = self.read.as_ref().expect("until it is done").half.as_ref();
+        let is_silent = !self.is_queued && socket.poll_read_ready(context).is_pending();
+        let may_step = !is_silent && driver.may_step(self.key, &mut self.is_queued);
+        if let Some(place) = &mut self.place {
+            place.set_waiting(self.is_queued);
+        }
+        if !may_step {
+            return Poll::Pending;
+        }
+        let is_hello = driver.stage(self.key) == Stage::TlsHello;
+        // Unlike a script with a CONNECT, a client that has hung up can never use its answer.
+        if is_hello && driver.close_if_left(self.key) {
+            return Poll::Ready(false);
+        }
+        let cpu_before = thread_cpu_time();
+        let result = self.read(context);
+        let cpu = thread_cpu_time().saturating_sub(cpu_before);
+        driver.connect_queue.borrow_mut().stepped(cpu);
+        self.place.iter().for_each(Place::stepped);
+        if is_hello {
+            driver.channels.verifiers.pool.charge_handshake(cpu);
+        }
+        result
     }
 
     /// Reads once from the socket. `false`: the connection has ended.
@@ -194,13 +235,6 @@ impl ConnectionReader {
 }
 
 impl ConnectionReader {
-    /// Whether a connection with layers has to wait before it is read.
-    fn layers_wait(&self, layered: &Shared, context: &Context<'_>) -> bool {
-        let layered = layered.borrow();
-        layered.is_blocked()
-            || layered.layers.is_handshaking() && !self.driver.handshakes.borrow_mut().may_step(context)
-    }
-
     /// Reads once from a socket with layers. `false`: the connection has ended.
     fn read_layered(&mut self, layered: &Shared, context: &mut Context<'_>) -> Poll<bool> {
         let mut buffer = std::mem::take(&mut *self.driver.buffer.borrow_mut());
@@ -231,9 +265,6 @@ impl ConnectionReader {
 
     fn decode(&self, shared: &mut Layered, received: &mut [u8]) {
         let Layered { layers, unsent, has_ended } = shared;
-        if layers.is_handshaking() {
-            self.driver.handshakes.borrow_mut().steps += 1;
-        }
         let mut plain = std::mem::take(&mut *self.driver.plain.borrow_mut());
         plain.clear();
         let mut worker = self.driver.worker.borrow_mut();
@@ -319,7 +350,7 @@ impl Future for ConnectionReader {
             if !ready!(self.ready(context)) {
                 break;
             }
-            if !ready!(self.read(context)) {
+            if !ready!(self.read_in_turn(context)) {
                 self.driver.remove(self.key);
                 self.read = None;
                 return Poll::Ready(());

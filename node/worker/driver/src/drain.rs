@@ -69,7 +69,7 @@ impl Driver {
         (!socket.is_blocked()).then(|| rustix::io::ioctl_fionread(stream).map_or(0, |bytes| bytes as u32))
     }
 
-    fn socket(&self, key: ConnectionKey) -> Option<Ref<'_, Socket>> {
+    pub(crate) fn socket(&self, key: ConnectionKey) -> Option<Ref<'_, Socket>> {
         let at = self.socket_of_slot.borrow().get(key.slot as usize).copied().flatten()?;
         Ref::filter_map(self.sockets.borrow(), |sockets| sockets.get(at).filter(|socket| socket.key == key))
             .ok()

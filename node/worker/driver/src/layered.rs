@@ -6,7 +6,6 @@ use std::cell::RefCell;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::task::{Context, Waker};
 
 use socket2::SockRef;
 use tokio::net::tcp::OwnedWriteHalf;
@@ -14,9 +13,6 @@ use tokio::net::tcp::OwnedWriteHalf;
 /// Maximum number of unsent encoded bytes. Beyond it, the connection is not read. Only answers of the layers, such as
 /// pongs, can exceed one encoded piece.
 const UNSENT_BYTES_MAX: usize = 2 * ENCODED_BYTES_MAX;
-/// Maximum number of connections that continue their TLS handshake in one turn. Each step takes up to a millisecond, in
-/// which other connections wait.
-const HANDSHAKES_MAX: u32 = 4;
 
 /// A socket to write to.
 #[derive(Clone, Copy)]
@@ -115,33 +111,4 @@ impl Layered {
 pub(crate) struct Encoder {
     buffers: Buffers,
     out: Vec<u8>,
-}
-
-/// Distributes TLS handshakes over the turns of a worker.
-#[derive(Default)]
-pub(crate) struct Handshakes {
-    /// Number of handshake steps in this turn.
-    pub(crate) steps: u32,
-    waiting: Vec<Waker>,
-}
-
-impl Handshakes {
-    /// Whether a connection may continue its handshake in this turn. Otherwise it is woken in a later one.
-    pub(crate) fn may_step(&mut self, context: &Context<'_>) -> bool {
-        if self.steps < HANDSHAKES_MAX {
-            return true;
-        }
-        self.waiting.push(context.waker().clone());
-        false
-    }
-
-    /// Begins the next turn. Returns whether connections still wait, so that another turn must follow.
-    pub(crate) fn next_turn(&mut self) -> bool {
-        self.steps = 0;
-        let first = self.waiting.len().min(HANDSHAKES_MAX as usize);
-        for waker in self.waiting.drain(..first) {
-            waker.wake();
-        }
-        !self.waiting.is_empty()
-    }
 }

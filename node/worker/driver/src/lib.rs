@@ -4,6 +4,9 @@
 //! were read, so that the results need only one write per receiver and one batch per thread.
 
 mod connection;
+mod newcomers;
+mod connect_queue;
+mod hang_up;
 mod drain;
 mod events;
 mod output;
@@ -41,12 +44,15 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::Notify;
 
+use connect_queue::ConnectQueue;
 use connection::{ConnectionReader, Reader};
 use input_budget::InputBudget;
-use layered::{Encoder, Handshakes, Layered};
+use layered::{Encoder, Layered};
 use revocation::RevocationCheck;
 use task::Name;
 use ticks::{IDLE_CONNECTIONS_MAX, IdleTicks, TICK};
+
+pub use hang_up::{LEFT_AFTER_MS, has_left, which_have_hung_up};
 
 /// Bytes read from a socket at a time.
 pub(crate) const READ_BYTES: usize = 64 * 1024;
@@ -133,7 +139,9 @@ pub(crate) struct Driver {
     /// Decoded bytes of a connection with transport layers.
     plain: RefCell<Vec<u8>>,
     encoder: RefCell<Encoder>,
-    handshakes: RefCell<Handshakes>,
+    connect_queue: RefCell<ConnectQueue>,
+    /// Monotonic time of the last search for clients that have given up, ms.
+    swept_at: Cell<u64>,
     input_budget: RefCell<InputBudget>,
     revocation: RefCell<RevocationCheck>,
     sockets: RefCell<Slab<Socket>>,
@@ -199,7 +207,8 @@ pub fn run(worker: Worker, channels: Channels) -> std::io::Result<()> {
             buffer: RefCell::new(vec![0; READ_BYTES]),
             plain: RefCell::default(),
             encoder: RefCell::default(),
-            handshakes: RefCell::default(),
+            connect_queue: RefCell::default(),
+            swept_at: Cell::new(0),
             revocation: RefCell::default(),
             sockets: RefCell::new(Slab::new()),
             socket_of_slot: RefCell::new(Vec::new()),
@@ -229,6 +238,7 @@ async fn tick(driver: Rc<Driver>) {
         if driver.channels.inbox.is_empty() {
             driver.progress.step();
         }
+        driver.sweep_newcomers();
         driver.close_revoked();
         driver.close_stalled_senders();
         driver.request_end_of_turn();
@@ -240,6 +250,7 @@ async fn tick(driver: Rc<Driver>) {
         let next_timer = driver.worker.borrow().next_timer_ms().filter(|_| is_settled);
         let rest = driver.idle_ticks.count(next_timer.map(Duration::from_millis));
         let may_rest = driver.sockets.borrow().len() <= IDLE_CONNECTIONS_MAX
+            && driver.connect_queue.borrow().is_empty()
             && !driver.worker.borrow().needs_each_tick();
         driver.idle_ticks.sleep(if may_rest { rest } else { TICK }).await;
     }
@@ -264,8 +275,8 @@ async fn end_turns(driver: Rc<Driver>) {
             driver.deliver.record(driver.channels.clock.monotonic() - began);
         }
         driver.resume_large_packets();
-        let handshakes_wait = driver.handshakes.borrow_mut().next_turn();
-        if driver.worker.borrow().has_more() || handshakes_wait || !downloads.is_empty() {
+        let has_called = driver.call_newcomers();
+        if driver.worker.borrow().has_more() || has_called || !downloads.is_empty() {
             driver.end_turn_soon();
             tokio::task::yield_now().await;
         }
@@ -291,7 +302,7 @@ impl Driver {
     }
 
     fn accept(self: &Rc<Self>, accepted: Accepted) {
-        let Accepted { stream, peer, permit, listener: number } = accepted;
+        let Accepted { stream, peer, permit, listener: number, place } = accepted;
         let listener = usize::from(number);
         let transport = &self.channels.transports[listener];
         let layers = TransportLayers::new(transport, peer);
@@ -322,7 +333,7 @@ impl Driver {
         places[slot] = Some(at);
         drop(places);
         let socket = Reader { half: read, permit, layers };
-        task::spawn_local(Name::Connection, ConnectionReader::new(Rc::clone(self), key, socket));
+        task::spawn_local(Name::Connection, ConnectionReader::new(Rc::clone(self), key, socket, place));
     }
 
     fn resume_large_packets(&self) {

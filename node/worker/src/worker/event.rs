@@ -316,6 +316,7 @@ impl Worker {
             // The client has gone meanwhile.
             return self.detach_unused(key, attached);
         };
+        pending.sent_at.inspect(|sent_at| self.connect_window.committed(*sent_at, self.now.monotonic));
         let session = handshake::session(&self.conns.env, &mut pending, attached);
         let durable = session.durable();
         let window = &attached.record.window;
@@ -330,6 +331,7 @@ impl Worker {
             will.and_then(|will| RetainedWill::new(will, self.conns.env.context.route, self.now.group));
         let conn = self.conns.open(key, session);
         conn.retained_will = will;
+        conn.peer.has_hung_up = false;
         // A client that has taken the place of its former connection is counted now.
         conn.peer.admit();
         conn.keep_alive.start(second, pending.keep_alive);
@@ -610,7 +612,7 @@ impl Worker {
         let wait = self.connect_timeout();
         let Some(conn) = self.conns.get(key) else { return };
         let in_time = match conn.phase {
-            Phase::AwaitingConnect => unread(key),
+            Phase::AwaitingConnect { due } => second < due || unread(key),
             // A client that has to answer a challenge gets no more time by sending parts of it.
             Phase::Authenticating(Some(ref pending)) => {
                 self.now.monotonic < pending.since + u64::from(wait) * 1_000

@@ -332,6 +332,9 @@ impl Worker {
             return self.refuse_connect(key, pending.version, ReasonCode::ConnectionRateExceeded);
         };
         pending.waits_since += wait_ms;
+        // One that a rate limit delays says nothing about the hub.
+        pending.sent_at = (wait_ms == 0).then_some(self.now.monotonic);
+        pending.sent_at.inspect(|now| self.connect_window.sent(*now));
         let listener_has_room = self.conns.get(key).is_some_and(|conn| conn.peer.admit());
         let env = &mut self.conns.env;
         let user = pending.access.as_ref().and_then(|access| access.principal().user.as_deref());

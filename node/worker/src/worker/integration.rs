@@ -45,6 +45,7 @@ pub(crate) fn attach(
     conn.phase = Phase::Connecting(Box::new(PendingConnack {
         // No client waits for it.
         waits_since: u64::MAX,
+        sent_at: None,
         declines_reasons: false,
         has_will: false,
         version,

@@ -11,6 +11,7 @@
 mod input;
 mod event;
 mod rest;
+mod departures;
 mod walks;
 mod closing;
 mod integration;
@@ -47,6 +48,7 @@ use closing::ClosingConnections;
 use connect::authentication::Authentication;
 use connect::held_connacks::{self, HeldConnacks};
 use connect::rate_limit::DelayedConnects;
+use connect::window::ConnectWindow;
 use connection::connections::Connections;
 use connection::wheel::Wheel;
 use connection::write_turns::WriteTurns;
@@ -76,6 +78,7 @@ pub struct Worker {
     conns: Connections,
     authentication: Authentication,
     delayed_connects: DelayedConnects,
+    connect_window: ConnectWindow,
     held_connacks: HeldConnacks,
     delivery: Delivery,
     catch_up: CatchUp,
@@ -103,6 +106,7 @@ impl Worker {
             now: Now::default(),
             authentication: Authentication::default(),
             delayed_connects: DelayedConnects::default(),
+            connect_window: ConnectWindow::default(),
             held_connacks: HeldConnacks::default(),
             delivery: Delivery::new(&env),
             catch_up: CatchUp::default(),
@@ -344,7 +348,9 @@ impl Worker {
         self.conns.env.context.shared.totals().add(Count::Sockets, 1);
         let key = self.conns.insert(peer);
         // The wheel counts whole seconds, and the current one has begun.
-        self.wheel.set(key, self.conns.env.second() + self.connect_timeout() + 1);
+        let seconds = self.connect_timeout() + 1;
+        self.wheel.set(key, self.conns.env.second() + seconds);
+        self.conns.get(key).expect("just inserted").postpone_connect_timeout(seconds);
         let policy = self.conns.env.context.shared.policy();
         let date = self.conns.env.date();
         if policy.is_some_and(|policy| policy.blocks().is_address_blocked(peer.ip(), date)) {
@@ -380,6 +386,9 @@ impl Worker {
 
     /// Ends a connection. Its output is written once more, and nothing is read from it.
     pub fn close(&mut self, key: ConnectionKey, close: Close) {
+        if close == Close::Lost {
+            self.withdraw_if_hung_up(key);
+        }
         refusals::close(&mut self.conns, key, close);
         self.close_reported(key, close);
     }
@@ -418,9 +427,15 @@ impl Worker {
         if let Some(waker) = conn.waker.take() {
             waker.wake();
         }
-        if let Phase::Open(session) = phase {
-            self.conns.index.closed(key.slot, &session);
-            keep_ended(&mut self.publisher, &mut self.conns, key, session);
+        match phase {
+            Phase::Open(session) => {
+                self.conns.index.closed(key.slot, &session);
+                keep_ended(&mut self.publisher, &mut self.conns, key, session);
+            }
+            Phase::Connecting(pending) => {
+                pending.sent_at.into_iter().for_each(|at| self.connect_window.ended(at))
+            }
+            _ => {}
         }
         self.conns.mark_output(key.slot);
     }

@@ -115,7 +115,7 @@ pub(crate) fn close_all(worker: &mut Worker, which: impl Fn(&Conn) -> bool) {
 
 /// Closes a connection of the boot that has ended. It belongs to a boot from its CONNECT on.
 pub(crate) fn close_if_of_boot(worker: &mut Worker, key: ConnectionKey) {
-    if worker.conns.get(key).is_some_and(|conn| !matches!(conn.phase, Phase::AwaitingConnect)) {
+    if worker.conns.get(key).is_some_and(|conn| !conn.awaits_connect()) {
         worker.close(key, Close::ByBroker(ReasonCode::UseAnotherServer));
     }
 }

@@ -118,6 +118,8 @@ pub enum Connect {
     Timeout,
     /// The socket was closed for a newer one before a complete CONNECT arrived.
     Evicted,
+    /// The client closed the connection while it waited for the node.
+    Abandoned,
     /// TLS, WebSocket or the PROXY header failed before it.
     Transport,
     /// Another reason.
@@ -125,7 +127,7 @@ pub enum Connect {
 }
 
 impl Connect {
-    pub(super) const LABELS: [&str; 11] = [
+    pub(super) const LABELS: [&str; 12] = [
         "accepted",
         "malformed",
         "version",
@@ -135,6 +137,7 @@ impl Connect {
         "unavailable",
         "timeout",
         "evicted",
+        "abandoned",
         "transport",
         "other",
     ];
@@ -258,7 +261,7 @@ pub struct Counters {
     /// Opened connections.
     pub opened: u64,
     pub(super) dropped: [u64; Dropped::LABELS.len()],
-    pub(super) connects: [u64; 11],
+    pub(super) connects: [u64; Connect::LABELS.len()],
     limited: [u64; Limited::LABELS.len()],
     pub(super) closed: [u64; 8],
     handles: Box<Handles>,
@@ -272,7 +275,7 @@ struct Handles {
     messages_in: [Counter; 3],
     messages_out: [Counter; 3],
     dropped: [Counter; Dropped::LABELS.len()],
-    connects: [Counter; 11],
+    connects: [Counter; Connect::LABELS.len()],
     limited: [Counter; Limited::LABELS.len()],
     closed: [Counter; 8],
     connections: Gauge,
@@ -290,7 +293,7 @@ impl Counters {
             messages_out: [0; 3],
             opened: 0,
             dropped: [0; Dropped::LABELS.len()],
-            connects: [0; 11],
+            connects: [0; Connect::LABELS.len()],
             limited: [0; Limited::LABELS.len()],
             closed: [0; 8],
             handles: Box::new(Handles::new()),

@@ -6,7 +6,7 @@
 //! ```
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use holdfast_codec::{Auth, Connect, ReasonCode, Version};
 use holdfast_node_access::logins::{ProviderReason, Stranger};
@@ -219,6 +219,7 @@ impl Authentication {
             return ConnectStep::Wait;
         };
         let (step, stranger) = limit.recall(&mut pending.attempt, &policy, step);
+        let attempt = pending.attempt.presence();
         match step {
             AttemptStep::Accept(principal) => return accept(conns, key, pending, *principal),
             AttemptStep::RefuseBusy => {
@@ -235,11 +236,16 @@ impl Authentication {
                 conns.env.out.requests.push(Request::FindCredentials { from, user, client_id });
             }
             AttemptStep::Check(secret) => {
-                conns.env.out.secret_checks.push(SecretCheck { worker, connection: key, secret, stranger });
+                conns.env.out.secret_checks.push(SecretCheck {
+                    worker,
+                    connection: key,
+                    secret,
+                    stranger,
+                    attempt,
+                });
             }
             AttemptStep::Ask(question) => {
-                let asked_at = Instant::now();
-                let call = ServiceCall { worker, connection: key, question, stranger, asked_at };
+                let call = ServiceCall { worker, connection: key, question, stranger, attempt };
                 conns.env.out.service_calls.push(call);
             }
             AttemptStep::Challenge(message) => {
@@ -374,6 +380,7 @@ fn accept(
         connection: key,
         secret,
         stranger: None,
+        attempt: pending.attempt.presence(),
     }));
     let proof = pending.attempt.take_proof();
     let mechanism = pending.attempt.scram().map(|scram| scram.mechanism());

@@ -115,6 +115,7 @@ pub(crate) fn attach(
     };
     let pending = PendingConnack {
         waits_since: env.now.monotonic,
+        sent_at: None,
         has_will: connect.will.is_some(),
         declines_reasons: !properties.request_problem_information,
         version: connect.version,

@@ -7,3 +7,4 @@ pub(crate) mod handshake;
 pub(crate) mod held_connacks;
 pub(crate) mod renewals;
 pub(crate) mod rate_limit;
+pub(crate) mod window;

@@ -39,6 +39,8 @@ pub struct Peer {
     pub is_foreign_page: bool,
     /// Whether it has asked for a Keep Alive that the TCP probes of its socket do not respect yet.
     pub must_postpone_probes: bool,
+    /// Whether it has closed its socket while it waited for its CONNACK. Then the socket is read although the connection is paused.
+    pub has_hung_up: bool,
     /// Client id of a CONNECT that is not answered yet.
     pub(crate) claimed_id: Option<Arc<str>>,
 }
@@ -53,6 +55,7 @@ impl Peer {
             listener: 0,
             is_foreign_page: false,
             must_postpone_probes: false,
+            has_hung_up: false,
             claimed_id: None,
         }
     }
@@ -113,7 +116,10 @@ impl Peer {
 #[derive(Debug)]
 pub enum Phase {
     /// The CONNECT packet is not complete.
-    AwaitingConnect,
+    AwaitingConnect {
+        /// Second of the monotonic clock at which its time is over.
+        due: u32,
+    },
     /// The client is being authenticated. `None`: the client is refused, and the answer waits for its time.
     Authenticating(Option<Box<PendingAuthentication>>),
     /// The CONNECT is being committed. Later packets of the client stay unread until then.
@@ -163,6 +169,8 @@ pub struct PendingConnack {
     pub(crate) declines_reasons: bool,
     /// Monotonic time of the CONNECT, plus the time for which a rate limit delays it, ms.
     pub(crate) waits_since: u64,
+    /// Monotonic time from which it counts in the window of CONNECTs, ms. `None`: it does not.
+    pub(crate) sent_at: Option<u64>,
 }
 
 /// The CONNACK of a resumed session, until its subscriptions are in place.
@@ -347,7 +355,7 @@ impl Conn {
     pub(crate) fn new(generation: u32, peer: SocketAddr, second: u32, output_max: usize) -> Self {
         Self {
             generation,
-            phase: Phase::AwaitingConnect,
+            phase: Phase::AwaitingConnect { due: second },
             peer: Peer::new(peer),
             output: Vec::new(),
             output_max,
@@ -435,8 +443,27 @@ impl Conn {
     }
 
     /// Whether no CONNECT has come yet.
-    pub(crate) fn awaits_connect(&self) -> bool {
-        matches!(self.phase, Phase::AwaitingConnect)
+    #[inline]
+    pub fn awaits_connect(&self) -> bool {
+        matches!(self.phase, Phase::AwaitingConnect { .. })
+    }
+
+    /// Gives a connection without CONNECT more time.
+    pub fn postpone_connect_timeout(&mut self, seconds: u32) {
+        if let Phase::AwaitingConnect { due } = &mut self.phase {
+            *due = due.saturating_add(seconds);
+        }
+    }
+
+    /// The monotonic time since which it waits for its CONNACK, ms. A refusal that is delayed on purpose does not count.
+    pub fn awaits_connack_since(&self) -> Option<u64> {
+        let pending = match &self.phase {
+            Phase::Authenticating(Some(login)) if !login.attempt.awaits_client() => &login.connect.pending,
+            Phase::Connecting(pending) => pending,
+            _ => return None,
+        };
+        // The client may have been slow to answer a challenge.
+        Some(pending.waits_since.max(u64::from(self.keep_alive.last_packet_at) * 1_000))
     }
 
     /// Whether the CONNECT was accepted and the connection is not closing.
@@ -486,7 +513,7 @@ impl Conn {
                     || session.requests.unanswered >= OPEN_REQUESTS_MAX
                     || self.input.first().is_some_and(|first| session.defers(*first))
             }
-            Phase::AwaitingConnect => false,
+            Phase::AwaitingConnect { .. } => false,
         };
         waits || self.output_blocked()
     }

@@ -94,8 +94,9 @@ impl Connections {
     }
 
     /// The connections of [`ConnectionIndex::unopened`].
-    pub(crate) fn unopened(&self) -> impl Iterator<Item = &Conn> {
-        self.index.unopened.iter().filter_map(|slot| self.slots.get(*slot as usize))
+    pub(crate) fn unopened(&self) -> impl Iterator<Item = (ConnectionKey, &Conn)> {
+        let slots = self.index.unopened.iter();
+        slots.filter_map(|slot| self.slots.get(*slot as usize).map(|conn| (conn.key(*slot), conn)))
     }
 
     /// A number above all slots in use.

@@ -12,7 +12,7 @@ mod tests;
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_channel::delays::WaitKind;
 
-use super::connection::conn::{Conn, Phase};
+use super::connection::conn::Conn;
 use super::connection::connections::Connections;
 use super::delivery::Delivery;
 use super::requests::Requests;
@@ -66,13 +66,18 @@ impl ClientWaits {
         self.note(WaitKind::Subscribe, requests.oldest(), now);
         let oldest_read = self.reads.oldest(conns, delivery);
         self.note(WaitKind::Read, oldest_read, now);
-        self.note(WaitKind::Connect, conns.unopened().filter_map(connect_waits_since).min(), now);
+        self.note(
+            WaitKind::Connect,
+            conns.unopened().filter_map(|(_, conn)| conn.awaits_connack_since()).min(),
+            now,
+        );
+        self.note(WaitKind::Connect, conns.env.context.shared.connect_waits.take_earliest(), now);
         self.report(conns);
     }
 
     /// Notes the wait of a connection that is closed at `mqtt.connect_timeout`. The next look would miss it.
     pub(crate) fn note_connect(&mut self, conn: &Conn, now: u64) {
-        self.note(WaitKind::Connect, connect_waits_since(conn), now);
+        self.note(WaitKind::Connect, conn.awaits_connack_since(), now);
     }
 
     fn note(&mut self, kind: WaitKind, since: Option<u64>, now: u64) {
@@ -91,15 +96,4 @@ impl ClientWaits {
         self.longest[0] = Default::default();
         self.second = conns.env.second();
     }
-}
-
-/// The time since which a connection waits for its CONNACK. A refusal that is delayed on purpose does not count.
-fn connect_waits_since(conn: &Conn) -> Option<u64> {
-    let pending = match &conn.phase {
-        Phase::Authenticating(Some(login)) if !login.attempt.awaits_client() => &login.connect.pending,
-        Phase::Connecting(pending) => pending,
-        _ => return None,
-    };
-    // The client may have been slow to answer a challenge.
-    Some(pending.waits_since.max(u64::from(conn.keep_alive.last_packet_at) * 1_000))
 }
