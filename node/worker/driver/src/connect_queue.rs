@@ -82,7 +82,7 @@ impl ConnectQueue {
     /// Begins the next turn, and returns the connections to wake. `exists` tells whether one is still open.
     pub(crate) fn next_turn(
         &mut self,
-        mut room: Room,
+        room: Room,
         now: u64,
         mut exists: impl FnMut(ConnectionKey) -> bool,
     ) -> impl Iterator<Item = ConnectionKey> {
@@ -91,15 +91,18 @@ impl ConnectQueue {
         self.new_calls = if was_full { steps.min(self.new_calls) } else { 2 * steps }.clamp(1, CALLS_MAX);
         self.called.retain(|called| exists(called.item));
         if self.called.is_empty() {
-            // New ones get at least one step too, so that handshakes which dribble cannot keep them out.
+            let mut connects = room.connects;
             for stage in [Stage::Begun, Stage::TlsHello, Stage::Plain] {
                 let calls = if stage == Stage::Begun { CALLS_MAX } else { self.new_calls };
-                let calls = if room.allows(stage) { calls.min(room.connects) } else { 0 };
+                // Each stage gets at least one step, so that handshakes which never end cannot keep new ones out.
+                let calls = if room.allows(stage) { calls.min(connects.max(1)) } else { 0 };
                 let before = self.called.len();
                 let next = std::iter::from_fn(|| self.rooms[stage as usize].pop(now));
                 self.called.extend(next.filter(|waiting| exists(waiting.item)).take(calls));
                 // A ClientHello brings no CONNECT yet.
-                room.connects -= if stage == Stage::TlsHello { 0 } else { self.called.len() - before };
+                if stage != Stage::TlsHello {
+                    connects = connects.saturating_sub(self.called.len() - before);
+                }
             }
         }
         self.called.iter().map(|called| called.item)
@@ -164,6 +167,16 @@ mod tests {
         let mut steps = |room| turn(&mut queue, room, 1, |_| Duration::from_micros(20)).len();
         assert_eq!([full, WIDE, WIDE, WIDE, Room { connects: 5, ..WIDE }].map(&mut steps), [0, 1, 2, 4, 5]);
         assert_eq!([WIDE; 4].map(&mut steps), [10, 20, 40, 50]);
+    }
+
+    #[test]
+    fn begun_handshakes_that_take_all_room_at_the_hub_keep_no_new_client_out() {
+        let mut queue = ConnectQueue::default();
+        let full = Room { connects: 0, ..WIDE };
+        assert!((0..40).all(|slot| !queue.enter(key(slot), Stage::Begun, full, 0)));
+        assert!(!queue.enter(key(100), Stage::TlsHello, full, 0));
+        assert!(!queue.enter(key(200), Stage::Plain, full, 0));
+        assert_eq!(turn(&mut queue, Room { connects: 2, ..WIDE }, 1, |_| Duration::ZERO), [0, 1, 100, 200]);
     }
 
     #[test]
