@@ -22,6 +22,11 @@ ACCEPTED = 'holdfast_connects_total{result="accepted"}'
 LIMITED = 'holdfast_limited_total{limit="connects_node"}'
 # A node has so many requests to its services under way.
 REQUESTS_MAX = 100
+UPGRADE = (
+    b"GET /mqtt HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\n"
+    b"Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Protocol: mqtt\r\n\r\n"
+)
+PONG = b"\x8a\x80\0\0\0\0"
 
 
 def tls_listeners(certs, *names):
@@ -98,6 +103,19 @@ def test_the_newest_client_goes_first_when_the_queue_is_behind_and_the_wait_is_a
         assert not select.select([old.socket], [], [], 0)[0]
         set_rate(node, "10/s")
         assert old.expect(mqtt.CONNACK) == b"\0\0"
+
+
+def test_a_client_that_sends_frames_without_end_gets_no_more_time_for_its_connect(tmp_path):
+    config = 'mqtt.connect_timeout = "1s"\nlistener.pages = {kind = "ws", address = "127.0.0.1:0"}\n'
+    with running(tmp_path, config) as node, contextlib.closing(mqtt.Raw(listener(node, "ws"))) as client:
+        client.socket.settimeout(60)
+        client.send(UPGRADE)
+        deadline = time.monotonic() + 30
+        with contextlib.suppress(ConnectionError):
+            while time.monotonic() < deadline:
+                client.send(PONG * 20_000)
+        assert time.monotonic() < deadline
+        until(lambda: metric(node, 'holdfast_connects_total{result="timeout"}') == 1)
 
 
 @contextlib.contextmanager

@@ -609,10 +609,16 @@ impl Worker {
     /// Closes a connection whose time limit has passed, unless this node is the slow one: bytes of the client may wait
     /// to be read while it is paused, or after the node was stalled.
     fn check_timeout(&mut self, key: ConnectionKey, second: u32, unread: impl Fn(ConnectionKey) -> bool) {
+        /// Bytes that the PROXY header, TLS and WebSocket may need before a CONNECT.
+        const LAYERS_BYTES_MAX: u32 = 128 << 10;
         let wait = self.connect_timeout();
+        let opening_bytes_max = self.conns.env.settings.connect_bytes_max.saturating_add(LAYERS_BYTES_MAX);
         let Some(conn) = self.conns.get(key) else { return };
         let in_time = match conn.phase {
-            Phase::AwaitingConnect { due } => second < due || unread(key),
+            // A client that sends frames without end always has unread bytes.
+            Phase::AwaitingConnect { due } => {
+                second < due || conn.received <= opening_bytes_max && unread(key)
+            }
             // A client that has to answer a challenge gets no more time by sending parts of it.
             Phase::Authenticating(Some(ref pending)) => {
                 self.now.monotonic < pending.since + u64::from(wait) * 1_000
