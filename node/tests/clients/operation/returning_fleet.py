@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import select
 import signal
 import socket
@@ -64,6 +65,8 @@ def test_a_node_signs_nothing_for_clients_that_have_left(tmp_path):
     with running(tmp_path, tls_listeners(tmp_path / "certs", "devices")) as node:
         address, hello = listener(node, "mqtts"), client_hello()
         node.process.send_signal(signal.SIGSTOP)
+        # Its threads run on until one of them has handled the signal.
+        os.waitid(os.P_PID, node.process.pid, os.WSTOPPED)
         gone = [hung_up(address, hello) for _ in range(100)]
         waiting = mqtt.Raw(address).send(hello)
         node.process.send_signal(signal.SIGCONT)
