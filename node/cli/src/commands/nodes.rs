@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use holdfast_node_api::answer::{Cluster, Drain, Node, NodeState, ReplicaState};
-use holdfast_node_api::format::counted;
+use holdfast_node_api::format::{counted, printable};
 use ureq::http::Method;
 
 use super::node_names::names;
@@ -123,7 +123,7 @@ pub fn hand_over(
         return Err(NodeActionError::Needed { node, outage });
     }
     match give_up_leaders(api, cluster.node_id, wait, report)? {
-        None => Ok(format!("node {node} may be stopped")),
+        None => Ok(with_start_fault(format!("node {node} may be stopped"), &cluster)),
         Some(outage) => Err(NodeActionError::NeededAfterHandOver { node, outage }),
     }
 }
@@ -139,12 +139,22 @@ pub(crate) fn force_hand_over(
 ) -> Result<String, NodeActionError> {
     let cluster: Cluster = api.get("/api/v1/cluster")?;
     let node = cluster.name_of(cluster.node_id);
-    Ok(match give_up_leaders(api, cluster.node_id, wait, report)? {
+    let result = match give_up_leaders(api, cluster.node_id, wait, report)? {
         None => format!("node {node} may be stopped"),
         Some(outage) => {
             format!("node {node} has given up the leaders that others can take, but without it {outage}")
         }
-    })
+    };
+    Ok(with_start_fault(result, &cluster))
+}
+
+/// Adds why the node would not start again. That is no refusal: its files may be meant for a newer version, or it may stop for
+/// good, and `--force` would also skip the check of the majority.
+fn with_start_fault(result: String, cluster: &Cluster) -> String {
+    match cluster.start_faults.iter().find(|fault| fault.node == cluster.node_id) {
+        Some(fault) => format!("{result}\nit could not start again as it is: {}", printable(&fault.cause)),
+        None => result,
+    }
 }
 
 /// Returns what would stop without the node afterwards.

@@ -148,5 +148,7 @@ def test_a_file_that_only_the_changed_settings_name_is_watched_too(tmp_path):
         until(lambda: not details(node, "cannot_restart"))
         os.remove(tmp_path / "acl")
         until(lambda: details(node, "cannot_restart"), lambda found: f"cannot read {tmp_path}/acl" in "".join(found))
+        printed = holdfast("hand-over", "--http", node.http, "--data-dir", tmp_path / "data")
+        assert "it could not start again as it is: " in printed and f"cannot read {tmp_path}/acl" in printed
     finally:
         node.kill()
