@@ -74,7 +74,8 @@ fn sum(steps: &[ClusterStep]) -> Activity {
 }
 
 fn cannot_restart(cluster: &Cluster, StartFault { node, cause }: &StartFault) -> Finding {
-    let detail = format!("Node {} could not start again: {cause}.", cluster.name_of(*node));
+    let end = if cause.ends_with('?') { "" } else { "." };
+    let detail = format!("Node {} could not start again: {cause}{end}", cluster.name_of(*node));
     FindingCode::CannotRestart.finding(node, detail)
 }
 

@@ -130,6 +130,7 @@ def test_each_file_that_the_next_start_would_refuse_is_a_finding_on_all_nodes(tm
         for node in nodes.values():
             found = until(lambda node=node: details(node, "cannot_restart"), names_each_once)
             assert all(detail.startswith("Node 2 could not start again: ") and "hunter2" not in detail for detail in found)
+            assert any(detail.endswith("did you mean workers?") for detail in found), found
         wait_for_reserve(nodes[1], "Node 2 would not come back after a failure.")
 
         shutil.rmtree(files)
