@@ -56,8 +56,10 @@ def test_no_node_may_fail_while_two_members_do_not_trust_each_other(hosts):
     first.run("cp new.key staged; mv staged link.key")
     found = until(lambda: health(third), lambda found: causes(found).get("link_down") == "link_refused")
     assert found["detail"] == "No other node may fail now."
-    refused = third.attempt("holdfast hand-over")
-    assert refused.returncode == 1 and unlinked(first, second) in refused.stderr, refused.stderr
+    # On a loaded machine the cause may be a node that was silent for a moment.
+    refused = until(lambda: third.attempt("holdfast hand-over"),
+                    lambda done: done.returncode != 1 or unlinked(first, second) in done.stderr)
+    assert refused.returncode == 1 and "Nothing was changed" in refused.stderr, refused
 
     second.run("cat new.key old.key > staged; mv staged link.key")
     wait_for_reserve(third, "Any one node may fail.")

@@ -153,6 +153,9 @@ def test_nodes_reconnect_and_start_while_the_first_name_server_is_silent(tmp_pat
         start(hosts, ",".join(KELP))
         wait_for_members(hosts, *KELP)
 
+        # Only a connection that exists can end.
+        for host in hosts:
+            until(lambda host=host: status(host).get("health", {}).get("detail") == "Any one node may fail.")
         ends_before = [host.log("node").count("connection ended") for host in hosts]
         for host in hosts:
             use_name_servers(host, silent, answering)
