@@ -1,4 +1,4 @@
-//! Decides from the times of its threads whether a node is short of CPU time or of its disk. Only the advice of the health uses it.
+//! Decides from the times of its threads whether a node is short of CPU time or of its disk. The advice of the health names that.
 //!
 //! Invariant: it is pure, and gets all times as arguments.
 

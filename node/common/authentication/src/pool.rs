@@ -180,6 +180,11 @@ impl PasswordPool {
         self.lock().allows_handshake(self.now())
     }
 
+    /// Number of fast checks that wait. Their clients will be at the hub in a moment.
+    pub fn fast_checks(&self) -> usize {
+        self.lock().fast.len()
+    }
+
     /// Notes the CPU time of the first step of a TLS handshake.
     pub fn charge_handshake(&self, cpu: Duration) {
         self.lock().charge_handshake(cpu, self.now());

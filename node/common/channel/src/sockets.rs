@@ -3,8 +3,8 @@
 //! Every machine can open a socket and send nothing. Such a socket is evictable: when there is no room for a new one,
 //! the oldest of them is closed. The sockets of clients that have identified themselves stay.
 //!
-//! Invariant: no more sockets than `all_max` have a permit, and no more than `evictable_max` of them are evictable or
-//! about to close.
+//! Invariant: no more sockets than `all_max` have a permit, and a new one gets its permit only while fewer than `evictable_max`
+//! are evictable or about to close.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;

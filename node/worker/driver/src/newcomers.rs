@@ -51,10 +51,10 @@ impl Driver {
     }
 
     fn room(&self, worker: &Worker) -> Room {
-        Room {
-            connects: worker.connect_room(),
-            allows_hello: self.channels.verifiers.pool.allows_handshake(),
-        }
+        let pool = &self.channels.verifiers.pool;
+        let own_fast_checks = pool.fast_checks() / self.channels.peers.len();
+        let connects = worker.connect_room().saturating_sub(own_fast_checks);
+        Room { connects, allows_hello: pool.allows_handshake() }
     }
 
     /// How far a connection without CONNECT has come.

@@ -569,6 +569,7 @@ impl Worker {
         }
         self.delivery.report_delays(&self.conns.env);
         self.waits.measure(&mut self.conns, &self.requests, &self.delivery, input);
+        self.follow_bottlenecks();
         self.close_overdue_members();
         self.delivery.members.trials.connections().for_each(|key| self.conns.schedule_catch_up(key.slot));
         check_holds(&mut self.delivery, &mut self.conns);

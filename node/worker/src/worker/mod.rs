@@ -11,7 +11,7 @@
 mod input;
 mod event;
 mod rest;
-mod departures;
+mod overload;
 mod walks;
 mod closing;
 mod integration;

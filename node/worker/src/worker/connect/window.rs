@@ -1,13 +1,13 @@
 //! Bounds the CONNECTs that a worker has at the hub, so that the excess of a storm waits unread, where it costs least.
 //!
-//! A worker may have as many as were answered in the last second, and a few more. So a CONNECT waits about a second where the
+//! A worker may have as many as were answered in the last half second, and a few more. So a CONNECT waits about that long where the
 //! hub is the limit. Elsewhere the window doubles with each commit. Times are monotonic, in ms.
 
 /// CONNECTs that may be open whatever was answered.
 const OPEN_MIN: usize = 32;
 const SLOT_MS: u64 = 250;
 /// Slots in which answers count.
-const ANSWERED_SLOTS: u64 = 4;
+const ANSWERED_SLOTS: u64 = 2;
 /// Slots in which an open CONNECT counts. A session group without a leader must not keep the clients of the others out.
 const OPEN_SLOTS: u64 = 8;
 
@@ -15,6 +15,8 @@ const OPEN_SLOTS: u64 = 8;
 #[derive(Debug, Default)]
 pub(crate) struct ConnectWindow {
     slots: [Slot; OPEN_SLOTS as usize],
+    /// Whether the disk is the limit. It takes a large write as quickly as a small one, so then answers count in all slots.
+    pub(crate) is_disk_slow: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -48,7 +50,8 @@ impl ConnectWindow {
     /// Number of further CONNECTs that may be read now.
     pub(crate) fn room(&self, now: u64) -> usize {
         let recent = |slots: u64| self.slots.iter().filter(move |slot| slot.number + slots > now / SLOT_MS);
-        let answered: usize = recent(ANSWERED_SLOTS).map(|slot| slot.answered).sum();
+        let answered_slots = if self.is_disk_slow { OPEN_SLOTS } else { ANSWERED_SLOTS };
+        let answered: usize = recent(answered_slots).map(|slot| slot.answered).sum();
         let open: usize = recent(OPEN_SLOTS).map(|slot| slot.open).sum();
         (OPEN_MIN + answered).saturating_sub(open)
     }
@@ -87,14 +90,25 @@ mod tests {
     }
 
     #[test]
-    fn a_hub_at_its_limit_is_never_idle_and_keeps_no_connect_for_two_seconds() {
+    fn the_window_also_grows_on_a_disk_that_takes_a_second_for_a_commit() {
+        let mut window = ConnectWindow { is_disk_slow: true, ..ConnectWindow::default() };
+        let mut sent = 0;
+        for now in (1_000..=5_000).step_by(1_000) {
+            (0..sent).for_each(|_| window.committed(now - 1_000, now));
+            sent = fill(&mut window, now);
+        }
+        assert_eq!(sent, 384);
+    }
+
+    #[test]
+    fn a_hub_at_its_limit_is_never_idle_and_keeps_no_connect_for_a_second() {
         let mut window = ConnectWindow::default();
         let mut at_hub = VecDeque::new();
         for now in (0..30_000).step_by(10) {
             at_hub.extend(std::iter::repeat_n(now, fill(&mut window, now)));
             for _ in 0..5 {
                 let sent_at = at_hub.pop_front().expect("the hub has work");
-                assert!(now - sent_at < 2_000, "{sent_at} {now}");
+                assert!(now - sent_at < 1_000, "{sent_at} {now}");
                 window.committed(sent_at, now);
             }
         }

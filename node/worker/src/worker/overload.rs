@@ -1,5 +1,8 @@
-//! Clients that give up before their CONNACK. Nothing more is spent on them, and the operator is told what they have waited for.
+//! An overload of connects: how many the hub can take, and clients that give up before their CONNACK.
+//!
+//! Nothing more is spent on those, and the operator is told what they have waited for.
 
+use holdfast_node_api::answer::ScarceResource;
 use holdfast_node_base::metrics::Connect;
 use holdfast_node_channel::ConnectionKey;
 
@@ -10,6 +13,12 @@ impl Worker {
     /// Number of further CONNECTs that the hub can take now.
     pub fn connect_room(&self) -> usize {
         self.connect_window.room(self.now.monotonic)
+    }
+
+    /// Lets the window of CONNECTs follow what this node is short of.
+    pub(super) fn follow_bottlenecks(&mut self) {
+        let bottlenecks = self.context().shared.bottlenecks();
+        self.connect_window.is_disk_slow = bottlenecks.iter().any(|one| one.resource == ScarceResource::Disk);
     }
 
     /// The connections that have no session yet.
