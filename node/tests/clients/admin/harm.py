@@ -271,7 +271,7 @@ def test_safe_refuses_a_node_that_cannot_tell_and_other_commands_go_on(node):
         refused, made = (run(earlier, "apply", *flags, document={"roles": ROLES}) for flags in (["--safe"], []))
         single = run(earlier, "block", "add", "user", "eve")
         server.shutdown()
-    assert refused.code == 1 and refused.harm == made.harm and "an earlier release" in made.harm[0]
+    assert refused.code == 1 and refused.harm == made.harm and "its release lacks this feature" in made.harm[0]
     assert (made.code, made.out) == (0, "created role all\n0 unchanged, 1 change made\n")
     assert (single.code, single.errors) == (0, "")
 
