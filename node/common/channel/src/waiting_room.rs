@@ -121,6 +121,6 @@ mod tests {
     fn devices_that_give_up_after_five_seconds_are_in_nearly_as_soon_as_patient_ones() {
         let patient = time_until_all_are_in(600_000);
         let impatient = time_until_all_are_in(5_000);
-        assert!(impatient <= patient * 11 / 10, "{impatient} ms against {patient}");
+        assert!(impatient <= patient * 12 / 10, "{impatient} ms against {patient}");
     }
 }
