@@ -23,7 +23,8 @@ const COUNT_MAX: Duration = Duration::from_secs(1);
 /// # Errors
 /// [`Problem`] if this node cannot read its rows. A group without a leader is no error, because it must not hold up the change.
 pub(crate) async fn events(api: &ApiState, changes: &[AccessChange]) -> Result<Vec<AuditedAction>, Problem> {
-    let losses = losses(api, changes, Instant::now() + COUNT_MAX).await?;
+    let mut losses = losses(api, changes, Instant::now() + COUNT_MAX).await?;
+    losses.retain(|loss| !loss.count.is_none());
     if losses.is_empty() {
         return Ok(Vec::new());
     }

@@ -46,7 +46,7 @@ pub(crate) struct Loss {
     pub(crate) starts: BTreeMap<u32, u64>,
 }
 
-/// The losses that these changes cause. A group without a leader makes a count unknown, and is no error.
+/// The losses that these changes cause, also those of no message. A group without a leader makes a count unknown, and is no error.
 pub(crate) async fn losses(
     api: &ApiState,
     changes: &[AccessChange],
@@ -120,7 +120,7 @@ async fn loss(
         None => backlog.count(api, deadline).await,
     };
     loss.count = count.unwrap_or(MessageCount::UNCOUNTED);
-    Ok(Some(loss).filter(|loss| !loss.count.is_none()))
+    Ok(Some(loss))
 }
 
 /// What decides whether an integration sends a message.

@@ -57,7 +57,9 @@ pub(super) async fn of_backlogs(api: &ApiState, change: &Change, report: &mut Re
     let changes: Vec<_> = change.rows.iter().map(|row| row.change.clone()).collect();
     for Loss { name, cause, count, .. } in losses(api, &changes, report.count_deadline()).await? {
         let receiver = format!("the integration {name}");
-        if let Cause::Limit(limit) = cause {
+        if let Cause::Limit(limit) = cause
+            && !count.is_none()
+        {
             let backlog = format!("the backlog of {receiver}, which has {}", count.words("waiting message"));
             report.side_effect(format!("lowers `{limit}` below {backlog}"));
         } else {

@@ -23,6 +23,8 @@ use axum::http::{Method, StatusCode};
 use axum::{Extension, Json};
 use holdfast_node_api::harm::{HARM_PATH, Harm, HarmRequest};
 use holdfast_node_api::rights::{ADMIN, OPERATOR};
+use holdfast_node_channel::query::Query;
+use holdfast_node_channel::query::harm::HarmQuery;
 
 use crate::access::grants;
 use crate::auth::admission::check_rights;
@@ -37,6 +39,8 @@ use report::Report;
 
 pub(crate) use connections::of_this_node;
 
+/// Time for the replicas of this node to get the messages that were acknowledged before the request.
+const CATCH_UP_MAX: Duration = Duration::from_secs(2);
 /// Time for the plan of an apply. The server ends a request after 30 seconds.
 const APPLY_MAX: Duration = Duration::from_secs(25);
 /// Time for one request, which waits for the answer. It covers a node that does not respond.
@@ -76,6 +80,8 @@ async fn harm(
     let time_max = if is_apply { APPLY_MAX } else { REQUEST_MAX };
     let mut report = Report::new(is_apply, time_max / COUNT_DIVISOR);
     let find = async {
+        let catch_up = |reply| Query::Harm(HarmQuery::CatchUp { reply });
+        report.is_behind = api.ask_within(CATCH_UP_MAX, catch_up).await.is_err();
         match &planned {
             Some(planned) => actions::find(&api, planned, &mut report).await,
             None => rows::find(&api, &planning::of_resources(&api, resources).await?, &mut report).await,

@@ -17,6 +17,8 @@ pub(super) struct Report {
     pub(super) harm: Harm,
     /// Whether it is about an apply. Wider permissions are then a side effect, and for a single request its purpose.
     pub(super) is_apply: bool,
+    /// Whether the replicas of this node may lack acknowledged messages, so that no count is complete.
+    pub(super) is_behind: bool,
     /// Time for all counts of messages together.
     count_time: Duration,
     /// Its end, from the first count on.
@@ -25,7 +27,7 @@ pub(super) struct Report {
 
 impl Report {
     pub(super) fn new(is_apply: bool, count_time: Duration) -> Self {
-        Self { harm: Harm::default(), is_apply, count_time, counts_until: None }
+        Self { harm: Harm::default(), is_apply, is_behind: false, count_time, counts_until: None }
     }
 
     /// The time after which counts of messages are no longer completed.
@@ -74,7 +76,8 @@ impl Report {
     }
 
     /// `receiver` is the one for whom the messages wait.
-    pub(super) fn gives_up_messages(&mut self, count: MessageCount, receiver: &str) {
+    pub(super) fn gives_up_messages(&mut self, mut count: MessageCount, receiver: &str) {
+        count.is_partial |= self.is_behind;
         if !count.is_none() {
             self.harm.messages += count.messages;
             self.harm.messages_are_more |= count.is_partial;
@@ -82,7 +85,8 @@ impl Report {
         }
     }
 
-    pub(super) fn gives_up_letters(&mut self, count: MessageCount, source: &str) {
+    pub(super) fn gives_up_letters(&mut self, mut count: MessageCount, source: &str) {
+        count.is_partial |= self.is_behind;
         if !count.is_none() {
             self.harm.dead_letters += count.messages;
             self.harm.messages_are_more |= count.is_partial;

@@ -210,6 +210,9 @@ pub(super) async fn give_up(
     backlogs: Vec<(String, Lost)>,
     report: &mut Report,
 ) -> Result<(), Problem> {
+    if sessions == 0 {
+        return Ok(());
+    }
     report.harm.sessions += sessions;
     report.counted("gives up", sessions, "session");
     let count = count_messages(api, backlogs, report.count_deadline()).await?;

@@ -180,6 +180,7 @@ fn answer(query: Query, ready: bool) {
         Query::Audit { reply, .. } => drop(reply.send(Page::default())),
         Query::Publishers { reply, .. } => drop(reply.send(Default::default())),
         Query::Harm(HarmQuery::Connections { reply, .. }) => drop(reply.send(Default::default())),
+        Query::Harm(HarmQuery::CatchUp { reply }) => reply.send(()).unwrap_or(()),
         Query::Harm(_) | Query::EndSession { .. } => {}
         Query::Policy { reply } => drop(reply.send(None)),
         Query::PublisherHash { reply, .. } => drop(reply.send(7)),

@@ -19,6 +19,7 @@ use holdfast_node_base::routing::{Cover, Partition};
 use holdfast_node_channel::query::subscription::SubscriptionRequest;
 use holdfast_node_channel::{Event, FeedReader, ReplyTo};
 use holdfast_node_state::session::op::SubscriptionOutcome;
+use tokio::sync::oneshot;
 
 use super::feeds::PartitionFeeds;
 use crate::Hub;
@@ -57,6 +58,8 @@ pub(crate) enum Waiter {
     Session(ReplyTo),
     /// An operator adds a subscription for a client that is not connected here.
     Operator(Box<SubscriptionRequest>),
+    /// The admin API is about to count waiting messages in the local replicas.
+    Count(oneshot::Sender<()>),
     /// A reader of a worker that needs no start, only feeds or routers with its filter.
     Reader { worker: u32, reader: FeedReader },
 }
@@ -85,7 +88,7 @@ impl Goal {
 impl Waiter {
     fn goal(&self) -> Goal {
         match self {
-            Self::Session(_) | Self::Operator(_) => Goal::Starts,
+            Self::Session(_) | Self::Operator(_) | Self::Count(_) => Goal::Starts,
             Self::Reader { reader: FeedReader::ShareQos0(_), .. } => Goal::Routers,
             Self::Reader { .. } => Goal::Feeds,
         }
@@ -267,7 +270,7 @@ impl BarrierRound {
                 Waiter::Reader { worker, reader: FeedReader::Share(number) } => {
                     workers.send(worker, Event::ShareFedExcept(number, open));
                 }
-                Waiter::Operator(_) | Waiter::Reader { .. } => {}
+                Waiter::Operator(_) | Waiter::Count(_) | Waiter::Reader { .. } => {}
             }
         }
     }
@@ -400,6 +403,9 @@ pub(crate) fn finish(hub: &mut Hub) -> Vec<(SubscriptionRequest, Arc<[u64]>)> {
                 }
                 (Waiter::Operator(request), Some(starts)) => of_operators.push((*request, starts)),
                 (Waiter::Operator(request), None) => request.answer(SubscriptionOutcome::Unavailable),
+                // The request may have ended.
+                (Waiter::Count(reply), Some(_)) => reply.send(()).unwrap_or(()),
+                (Waiter::Count(_), None) => {}
                 (Waiter::Reader { reader: FeedReader::Share(number), worker }, _) => {
                     workers.send(worker, Event::ShareFed(number));
                 }

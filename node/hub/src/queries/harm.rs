@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_node_api::page::Page;
+use holdfast_node_base::routing::Cover;
 use holdfast_node_channel::planned_access::{HarmedConnections, PlannedCredentials};
 use holdfast_node_channel::query::harm::{DurableSession, HarmQuery, SessionScan};
 use holdfast_node_channel::{CountClosed, Event, Tally};
@@ -10,10 +11,12 @@ use holdfast_node_state::access::AccessChange;
 use tokio::sync::oneshot::Sender;
 
 use crate::Hub;
+use crate::delivery::barriers::{self, Waiter};
 use crate::sessions::session_questions::{SessionQuestion, ask_each};
 
 pub(crate) fn answer(hub: &mut Hub, query: HarmQuery) {
     match query {
+        HarmQuery::CatchUp { reply } => barriers::request(hub, Waiter::Count(reply), vec![Cover::All]),
         HarmQuery::Policy { changes, reply } => {
             drop(reply.send(hub.access.planned_policy(&changes, hub.groups.meta())))
         }

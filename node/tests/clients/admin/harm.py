@@ -18,6 +18,7 @@ from changes import ROLES, device, harm, planned, ready, run, sleep_with, users
 from integration_api import Integration, publish_all, running, running_cluster, sized
 from kafka_clients import LISTENER, put_view
 from kafka_wire import Wire
+from slow_disk import Disk
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(300)]
 
@@ -246,6 +247,26 @@ def test_the_last_member_of_a_share_takes_its_backlog_with_it(node):
     until(lambda: len(call(node, "GET", "shared_subscriptions")[1]["items"]) == 1)
     assert harm(node, "client", "disconnect", "--forget", "second") == [
         "gives up 1 session", "gives up 7 waiting messages of $share/crew/plant/#"]
+
+
+def test_a_node_that_lags_states_no_count_that_is_too_low_as_complete(tmp_path):
+    disk = Disk(tmp_path)
+    with running_cluster(tmp_path, disk.of("node-2")) as nodes:
+        healthy, _, lagging = sorted(nodes.values(), key=lambda node: node.directory.name)
+        enter(ready(healthy), "sleeper", durable=True).subscribe("to/#", 1).send(b"\xe0\0").expect_closed()
+        question = {"request": {"method": "DELETE", "path": "clients/sleeper?forget=true"}}
+        disk.delay(3600)
+        try:
+            publisher = enter(healthy, "publisher")
+            publisher.socket.settimeout(60)
+            assert {store(publisher, f"to/{number}") for number in range(20)} == {0}
+            status, found = call(lagging, "POST", "harm", question)
+            assert status == 503 or found["messages"] == 20 or found["messages_are_more"] or found["unknown"], found
+        finally:
+            disk.delay(0)
+        found = until(lambda: call(lagging, "POST", "harm", question)[1], lambda found: (
+            found.get("unknown") == [] and not found["messages_are_more"]))
+        assert found["messages"] == 20
 
 
 def test_safe_refuses_a_node_that_cannot_tell_and_other_commands_go_on(node):

@@ -13,6 +13,11 @@ use crate::planned_access::{HarmedConnections, PlannedCredentials};
 /// A query to the hub.
 #[derive(Debug)]
 pub enum HarmQuery {
+    /// Waits until the replicas of this node have all messages that were acknowledged before.
+    CatchUp {
+        /// Channel for the reply. It is dropped if that fails.
+        reply: oneshot::Sender<()>,
+    },
     /// The policy of this node after some changes.
     Policy {
         /// The changes. That of a credential only says that credentials are in use.
