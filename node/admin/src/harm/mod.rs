@@ -31,6 +31,7 @@ use crate::auth::admission::check_rights;
 use crate::auth::requester::Requester;
 use crate::auth::routes::{DeclaredRoute, Routes};
 use crate::context::input::Shared;
+use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::http::typed::LargeJsonBody;
 use crate::openapi::{Operation, RouteHarm};
@@ -80,8 +81,10 @@ async fn harm(
     let time_max = if is_apply { APPLY_MAX } else { REQUEST_MAX };
     let mut report = Report::new(is_apply, time_max / COUNT_DIVISOR);
     let find = async {
-        let catch_up = |reply| Query::Harm(HarmQuery::CatchUp { reply });
-        report.is_behind = api.ask_within(CATCH_UP_MAX, catch_up).await.is_err();
+        let is_fixed = |planned: &Planned| matches!(planned.harm, RouteHarm::None | RouteHarm::Always(_));
+        if !planned.as_ref().is_some_and(is_fixed) {
+            catch_up(&api, &mut report).await?;
+        }
         match &planned {
             Some(planned) => actions::find(&api, planned, &mut report).await,
             None => rows::find(&api, &planning::of_resources(&api, resources).await?, &mut report).await,
@@ -99,4 +102,14 @@ async fn harm(
     let mut harm = report.finish();
     harm.needs_confirmation &= !planned.is_some_and(|planned| planned.is_deliberate());
     Ok(Json(harm))
+}
+
+/// Waits until this node has what was acknowledged before. It fails without a lease, because then even its settings may be old.
+async fn catch_up(api: &ApiState, report: &mut Report) -> Result<(), Problem> {
+    let question = |reply| Query::Harm(HarmQuery::CatchUp { reply });
+    report.is_behind = api.ask_within(CATCH_UP_MAX, question).await.is_err();
+    if report.is_behind && api.check_lease().await.is_err() {
+        return Err(Problem::unavailable("this node does not serve now, so ask another one"));
+    }
+    Ok(())
 }

@@ -249,7 +249,7 @@ def test_the_last_member_of_a_share_takes_its_backlog_with_it(node):
         "gives up 1 session", "gives up 7 waiting messages of $share/crew/plant/#"]
 
 
-def test_a_node_that_lags_states_no_count_that_is_too_low_as_complete(tmp_path):
+def test_a_node_that_lags_states_no_count_that_is_too_low_as_complete(tmp_path, closed_port):
     disk = Disk(tmp_path)
     with running_cluster(tmp_path, disk.of("node-2")) as nodes:
         healthy, _, lagging = sorted(nodes.values(), key=lambda node: node.directory.name)
@@ -262,6 +262,11 @@ def test_a_node_that_lags_states_no_count_that_is_too_low_as_complete(tmp_path):
             assert {store(publisher, f"to/{number}") for number in range(20)} == {0}
             status, found = call(lagging, "POST", "harm", question)
             assert status == 503 or found["messages"] == 20 or found["messages_are_more"] or found["unknown"], found
+            # Nor does it call the removal of an integration harmless because it has not heard of it.
+            hook = {"kind": "http", "topics": ["to/#"], "url": f"http://127.0.0.1:{closed_port}"}
+            until(lambda: call(healthy, "PUT", "integrations/hook", hook), lambda found: found[0] == 204, 30)
+            status, found = call(lagging, "POST", "harm", {"request": {"method": "DELETE", "path": "integrations/hook"}})
+            assert status == 503 or found["effects"] or found["unknown"], found
         finally:
             disk.delay(0)
         found = until(lambda: call(lagging, "POST", "harm", question)[1], lambda found: (
