@@ -4,7 +4,7 @@ import signal
 
 import pytest
 import raw as mqtt
-from access_api import enter, findings, put, refusal
+from access_api import enter, findings, put, refusal, store
 from broker import call, holdfast, until
 from http_target import Answer, HttpTarget
 from integration_api import Integration, numbers, publish, publish_all, running, running_cluster
@@ -130,8 +130,16 @@ def test_beyond_their_room_only_the_source_of_the_letters_stops(tmp_path):
         broken = target.url + "/${payload.missing}"
         out = Integration(node).to_http(target, url=broken, window=2)
         other = Integration(node, "other").to_http(target, url=broken, topics=["other"])
-        publish(node, range(120), size=1 << 16)
+        # Failures of several publishers would count as a wrong setting.
+        sensor = enter(node, "sensor")
+
+        def send(some):
+            assert {store(sensor, f"t/{number % 8}", (b"%d" % number).ljust(1 << 16)) for number in some} == {0}
+
+        # The room is for 64. Letters are counted periodically, so the rest comes only when that has happened.
+        send(range(70))
         until(lambda: "It has stopped" in counted(node, "dead_letters"))
+        send(range(70, 120))
         assert "used up their room" in out.wait_state("retrying")["reason"]
         publish_all(node, [("other", b"")])
         other.wait_counts(dead_letter=1)
