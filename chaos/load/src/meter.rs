@@ -73,6 +73,7 @@ impl Reading {
         figures.set_round("driver_cpu_seconds", self.driver_cpu_seconds);
         if self.known {
             figures.set_round("broker_cpu_seconds", self.cpu_seconds);
+            figures.set_round("broker_cores", self.cpu_seconds / self.time.as_secs_f64());
             figures.set("broker_rss_bytes", self.rss_bytes);
             figures.set("broker_written_bytes", self.written_bytes);
             for (name, usage) in self.busy_kinds() {

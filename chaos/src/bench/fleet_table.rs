@@ -12,6 +12,16 @@ const FLEET: &[Figure] = &[
     lower("ack_latency_p50_us", "PUBACK p50, us"),
     lower("lost_deliveries", "lost"),
 ];
+/// A message counts once. The first figure shows whether the broker has kept up.
+const FLEET_AT_RATE: &[Figure] = &[
+    higher("delivered_per_second", "delivered/s"),
+    lower("broker_cores", "broker cores"),
+    lower("broker_cpu_us_per_publish", "broker CPU per message, us"),
+    lower("latency_p50_us", "latency p50, us"),
+    lower("latency_p99_us", "latency p99, us"),
+    lower("ack_latency_p50_us", "PUBACK p50, us"),
+    lower("lost_deliveries", "lost"),
+];
 const WINDOWS: &[Figure] = &[
     higher("messages_per_broker_cpu_second", "messages per broker CPU second"),
     lower("window_commits_per_message", "commits of windows per message"),
@@ -44,18 +54,29 @@ pub(super) const FLEET_TABLE: &[Workload] = &[
         figures: FLEET,
     },
     Workload {
-        name: "fleet: pairs 2,000 durable",
-        kind: LoadKind::P2p,
-        setup: Setup::Default,
-        adjust: |load, _| devices(load, 2_000),
-        figures: FLEET,
-    },
-    Workload {
-        name: "fleet: trickle 500 durable",
+        name: "fleet: trickle 500 durable at 500/s",
         kind: LoadKind::P2p,
         setup: Setup::Default,
         adjust: |load, _| devices(load, 500),
-        figures: FLEET,
+        figures: FLEET_AT_RATE,
+    },
+    Workload {
+        name: "fleet: pairs 2,000 durable at 2,000/s",
+        kind: LoadKind::P2p,
+        setup: Setup::Default,
+        adjust: |load, _| devices(load, 2_000),
+        figures: FLEET_AT_RATE,
+    },
+    Workload {
+        name: "fleet: pairs 7,000 durable at 20,000/s",
+        kind: LoadKind::P2p,
+        setup: Setup::Default,
+        // The sockets of 20,000 pairs would not fit a limit of 20,000 open files.
+        adjust: |load, quick| {
+            pairs(load, quick);
+            load.rate = 20_000;
+        },
+        figures: FLEET_AT_RATE,
     },
     Workload {
         name: "fleet: PUBACK after 50 ms",

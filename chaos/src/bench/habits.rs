@@ -128,7 +128,6 @@ impl HabitsArgs {
             )));
         }
         let thousands = figure("published") / 1e3;
-        figures.set_round("cores", figure("broker_cpu_seconds") / figure("seconds"));
         for (at, name) in COUNTERS.into_iter().enumerate() {
             figures.set_round(name, (after[at] - before[at]) / thousands);
         }
@@ -162,7 +161,7 @@ fn row(samples: &Samples<'_, Point<'_>>, all: &[Samples<'_, Point<'_>>]) -> Stri
     let millis = |name| samples.median(name).map_or("-".to_owned(), |micros| format!("{:.1}", micros / 1e3));
     let cells = [
         count("delivered_per_second"),
-        format!("{:.2}", samples.median("cores").unwrap_or(0.0)),
+        format!("{:.2}", samples.median("broker_cores").unwrap_or(0.0)),
         count(CPU),
         samples.ratio_to(plain, CPU),
         count("syncs"),

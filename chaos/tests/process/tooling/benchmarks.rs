@@ -85,6 +85,23 @@ fn row(output: &Output, beginning: &str) -> Vec<String> {
 }
 
 #[test]
+fn the_cpu_time_of_a_fleet_counts_each_message_once() {
+    let (_, output) = run("bench --quick --duration 1 --only trickle", Path::new("."));
+    let figure = |label: &str| -> f64 {
+        let cells = row(&output, &format!("| fleet: trickle 500 durable at 500/s | {label} |"));
+        cells[2].parse().expect("a number")
+    };
+    assert!(figure("latency p50, us") > 0.0);
+    // The log has the figures before they are rounded for the table.
+    let log = String::from_utf8_lossy(&output.stderr);
+    let json = log.split_once("holdfast: ").expect("the round is logged").1;
+    let round: serde_json::Value = serde_json::from_str(json).expect("it is JSON");
+    let exact = |name: &str| round[name].as_f64().expect("a number");
+    let micros = 1e6 * exact("broker_cores") / exact("published_per_second");
+    assert!((figure("broker CPU per message, us") / micros - 1.0).abs() < 0.2, "{log}");
+}
+
+#[test]
 fn the_capacity_by_cores_is_derived_and_plotted() {
     let plots = tempfile::tempdir().expect("a directory");
     let (_, output) = run("scale --only cores --quick --workers 2 --duration 1 --plots .", plots.path());
