@@ -141,8 +141,8 @@ pub struct LoadArgs {
     /// Number of topics that each publisher uses in turn
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub topics: u32,
-    /// With --topics: the subscriber of a pair has a wildcard filter for each of them, as a gateway has for its devices
-    #[arg(long, conflicts_with = "fleet")]
+    /// With --topics: each has a wildcard filter, as a gateway has for its devices; at fan-in, the subscribers divide them
+    #[arg(long, conflicts_with_all = ["fleet", "shared"])]
     pub filter_per_topic: bool,
     /// Second level of all topics, so that loads on several machines share them [default: a new one for each run]
     #[arg(long, value_name = "NAME", value_parser = topic_level)]

@@ -125,14 +125,25 @@ fn participants(args: &LoadArgs) -> Participants {
         false if args.shared => format!("$share/load/load/{run}/#"),
         false => format!("load/{run}/#"),
     };
-    let filters = |index: usize| match pairs && args.filter_per_topic {
-        true => (0..args.topics).map(|topic| (format!("load/{run}/{index}/{topic}/#"), args.qos)).collect(),
-        false => vec![(filter(index), args.qos)],
+    // Each topic of each publisher is a device.
+    let devices_each = args.topics as usize;
+    let device_filter = |device: usize| {
+        (format!("load/{run}/{}/{}/#", device / devices_each, device % devices_each), args.qos)
+    };
+    let has_gateways = args.workload == Workload::FanIn && args.filter_per_topic;
+    let filters = |index: usize| {
+        if has_gateways {
+            (index..publishers * devices_each).step_by(subscribers).map(device_filter).collect()
+        } else if pairs && args.filter_per_topic {
+            (index * devices_each..(index + 1) * devices_each).map(device_filter).collect()
+        } else {
+            vec![(filter(index), args.qos)]
+        }
     };
     let subscriber =
         |index: usize| LoadClient { durable: args.durable, filters: filters(index), ..client("sub", index) };
     let topics = |publisher: usize| (0..args.topics).map(|t| format!("load/{run}/{publisher}/{t}")).collect();
-    let fan_out = if pairs || args.shared { subscribers.min(1) } else { subscribers } as u64;
+    let fan_out = if pairs || args.shared || has_gateways { subscribers.min(1) } else { subscribers } as u64;
     let window = args.window.unwrap_or(match args.qos {
         0 => WINDOW_QOS_0.min(WINDOW_DELIVERIES / fan_out.max(1)),
         _ => WINDOW_QOS_1.min(WINDOW_DELIVERIES / fan_out.max(1)),
@@ -274,4 +285,29 @@ fn describe(args: &LoadArgs, flow: &Flow, reading: &Reading, (published, deliver
     reading.per_cpu_second(&mut figures, "messages_per_broker_cpu_second", published + delivered);
     reading.amplification(&mut figures, published * u64::from(args.payload));
     figures
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn gateways_divide_the_topics_of_all_publishers() {
+        let args = LoadArgs {
+            publishers: Some(2),
+            subscribers: Some(3),
+            topics: 2,
+            filter_per_topic: true,
+            run_name: Some("r".to_owned()),
+            ..LoadArgs::new(Workload::FanIn, ([127, 0, 0, 1], 0).into(), 0)
+        };
+        let Participants { subscribers, topics, groups, .. } = participants(&args);
+        assert_eq!(topics.concat(), ["load/r/0/0", "load/r/0/1", "load/r/1/0", "load/r/1/1"]);
+        let filters =
+            |gateway: usize| Vec::from_iter(subscribers[gateway].filters.iter().map(|(filter, _)| &**filter));
+        assert_eq!(filters(0), ["load/r/0/0/#", "load/r/1/1/#"]);
+        assert_eq!(filters(1), ["load/r/0/1/#"]);
+        assert_eq!(filters(2), ["load/r/1/0/#"]);
+        assert_eq!(groups[0].fan_out, 1);
+    }
 }

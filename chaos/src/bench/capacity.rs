@@ -9,7 +9,9 @@ use std::time::Duration;
 use holdfast_chaos_load::{Figures, LoadArgs, Workload};
 
 use super::cluster::{WARMUP, spread_load, start_configured};
-use super::full_loads::{Load, check_delivered, set_dispatchers, with_window};
+use super::full_loads::{
+    Load, check_delivered, of_gateways, of_single_devices, set_dispatchers, with_window,
+};
 use super::number;
 use super::plot::{Line, Plot};
 use crate::cluster::ClusterConfig;
@@ -22,6 +24,8 @@ const DEVICES_PER_PAIR: u32 = 50;
 const SHARE_PUBLISHERS: u32 = 54;
 const SHARE_MEMBERS: usize = 18;
 const BROADCAST_SUBSCRIBERS: u32 = 576;
+/// Devices of the fleet, at most: their sockets fit a limit of 20,000 open files.
+const DEVICES_MAX: u32 = 16_000;
 /// The kinds of threads that the table has, by the first word of their names.
 const KINDS: [&str; 4] = ["worker", "hub", "link", "log"];
 
@@ -131,6 +135,10 @@ impl Capacity<'_> {
             Load::Resumes => {
                 LoadArgs { workload: Workload::Resumes, subscribers: Some(self.sessions), ..common }
             }
+            Load::Fleet => {
+                of_single_devices(LoadArgs { keeps_sessions: true, ..common }, in_flight.min(DEVICES_MAX))
+            }
+            Load::Filters => of_gateways(common, in_flight),
         }
     }
 

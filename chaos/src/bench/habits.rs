@@ -7,6 +7,7 @@ use clap::Args;
 use holdfast_chaos_load::{Figures, Habits, LoadArgs, Stage, Workload};
 
 use super::cluster::{spread_load, start_settled};
+use super::full_loads::check_delivered;
 use super::metrics::totals;
 use super::number;
 use super::rounds::{Build, Samples, builds, measure_in_rounds};
@@ -112,7 +113,7 @@ impl HabitsArgs {
         };
         let mut before = [0.0; COUNTERS.len()];
         let mut after = before;
-        let mut figures = spread_load(load, nodes).measure_observed(&mut |stage| {
+        let figures = spread_load(load, nodes).measure_observed(&mut |stage| {
             match stage {
                 Stage::WarmUp => {}
                 Stage::Measurement => before = read_counters(nodes)?,
@@ -120,14 +121,8 @@ impl HabitsArgs {
             }
             Ok(())
         })?;
-        let figure = |name| figures.get(name).unwrap_or(0.0);
-        if figure("broken_connections") > 0.0 {
-            return Err(io::Error::other(format!(
-                "the nodes ended {} connections",
-                figure("broken_connections")
-            )));
-        }
-        let thousands = figure("published") / 1e3;
+        let mut figures = check_delivered(figures)?;
+        let thousands = figures.get("published").unwrap_or(0.0) / 1e3;
         for (at, name) in COUNTERS.into_iter().enumerate() {
             figures.set_round(name, (after[at] - before[at]) / thousands);
         }

@@ -14,7 +14,7 @@ const BOTTOM: f64 = 336.0;
 /// Space between two names.
 const NAME_HEIGHT: f64 = 16.0;
 /// They differ also for people who do not see all colours.
-const COLOURS: [&str; 4] = ["#0072b2", "#d55e00", "#009e73", "#8a5a9e"];
+const COLOURS: [&str; 6] = ["#0072b2", "#d55e00", "#009e73", "#8a5a9e", "#222222", "#b58900"];
 
 /// The rates of one load.
 pub(super) struct Line {

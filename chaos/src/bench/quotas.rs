@@ -1,7 +1,7 @@
 //! Measures how the capacity grows with the nodes. Each node has the same CPU quota, so one machine stands for many slow ones.
 //!
-//! Clients and windows grow with the nodes, and the partners of a node's clients are on all nodes. The quota applies only while
-//! the load runs.
+//! Windows grow with the nodes, and so do the clients, except in the load of filters. The partners of a node's clients are on all
+//! nodes. The quota applies only while the load runs.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,9 @@ use holdfast_chaos_load::{Figures, LoadArgs, Stage, Workload};
 
 use super::cgroup::Cgroup;
 use super::cluster::{spread_load, start_settled};
-use super::full_loads::{Load, check_delivered, set_dispatchers, with_window};
+use super::full_loads::{
+    Load, check_delivered, of_gateways, of_single_devices, set_dispatchers, with_window,
+};
 use super::number;
 use super::plot::{Line, Plot};
 use super::rounds::{Build, Samples, measure_in_rounds};
@@ -24,6 +26,7 @@ const SHARE_PUBLISHERS: u32 = 18;
 const SHARE_MEMBERS: u32 = 6;
 const BROADCAST_SUBSCRIBERS: u32 = 64;
 const SESSIONS: u32 = 1_000;
+const DEVICES: u32 = 1_500;
 const RESUMING_AT_A_TIME: u32 = 500;
 const TOPICS_PER_PAIR: u32 = 50;
 /// Broadcasts in flight. Each goes to all nodes, so the deliveries in flight grow with them.
@@ -150,6 +153,8 @@ impl Quotas<'_> {
                 window: Some((RESUMING_AT_A_TIME * nodes).into()),
                 ..common
             },
+            Load::Fleet => of_single_devices(common, DEVICES * nodes),
+            Load::Filters => of_gateways(common, window),
         }
     }
 

@@ -65,7 +65,12 @@ pub struct ScaleArgs {
     #[arg(long, value_delimiter = ',', default_value = "2,8,32", value_parser = clap::value_parser!(u16).range(1..=64))]
     pub workers: Vec<u16>,
     /// Capacity: the loads
-    #[arg(long, value_enum, value_delimiter = ',', default_value = "pairs,share,broadcast,resumes")]
+    #[arg(
+        long,
+        value_enum,
+        value_delimiter = ',',
+        default_value = "pairs,share,broadcast,resumes,fleet,filters"
+    )]
     pub loads: Vec<Load>,
     /// Capacity: dispatchers of the shared subscription [default: one for each node]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=16))]
@@ -76,7 +81,7 @@ pub struct ScaleArgs {
     /// Capacity by nodes: CPU quota of each node, in cores
     #[arg(long, default_value_t = 0.15, value_name = "CORES", value_parser = cores)]
     pub quota: f64,
-    /// Capacity by nodes: messages in flight for each node, of pairs and of the shared subscription
+    /// Capacity by nodes: messages in flight for each node, of pairs, the shared subscription and the filters
     #[arg(long, default_value_t = 8_000, value_parser = clap::value_parser!(u32).range(100..=100_000))]
     pub window: u32,
     /// Capacity by nodes: another holdfast binary to compare with, such as the build before a change

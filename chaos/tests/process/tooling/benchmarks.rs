@@ -59,7 +59,8 @@ fn costs_of_a_cluster_are_measured_and_the_sessions_of_a_killed_node_return() {
     }
 }
 
-const LOADS: [&str; 4] = ["pairs", "one shared subscription", "broadcast", "resumes"];
+const LOADS: [&str; 6] =
+    ["pairs", "one shared subscription", "broadcast", "resumes", "fleet", "28,800 filters"];
 
 /// Runs a command on the binary of the tests. Returns its process id too.
 fn run(words: &str, directory: &Path) -> (u32, Output) {
