@@ -81,6 +81,7 @@ clients *args:
 test-long *args: rocksdb
     @scripts/setup/tools.sh nextest
     @scripts/setup/test-tools.sh --optional interop
+    @scripts/setup/test-tools.sh --optional rabbitmq
     {{env}} scripts/test/test-long.sh {{args}}
 
 # Simulated clusters on virtual time, one seed after the other: `./just sim seed=17 --seeds 500 --nodes 5`

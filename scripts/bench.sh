@@ -23,6 +23,7 @@ Without a name: the codec, matching, and all workloads beside mosquitto (--round
   moves      acknowledgements at half load while a node joins, is drained and dies (--rate N, --messages N)
   outage     a fleet that returns at once to a broker with little CPU time, beside mosquitto (--only tls, --rounds 1)
   postgres   the integration for PostgreSQL beside psql's \copy (the number of rows)
+  rabbitmq   durable pairs on one node and three, beside mosquitto and the quorum queues of RabbitMQ (--rounds N, --duration 4)
   retained   a million retained topics, and 10 GB of retained payloads (--only many)
   rules      the rules for messages (HOLDFAST_BASE_BIN names an earlier build to compare with)
   scale      what the same work costs on 3 and 9 nodes, and what they carry (--nodes 3,6,9, --only nodes, --quick)
@@ -51,6 +52,14 @@ workloads() {
 outage() {
     scripts/setup/test-tools.sh bench
     "$HOLDFAST_CHAOS" outage --mosquitto "$(command -v mosquitto || echo /usr/sbin/mosquitto)" "$@"
+}
+
+rabbitmq() {
+    scripts/setup/test-tools.sh rabbitmq
+    for rows in "p2p 50 durable" "durable at"; do
+        "$HOLDFAST_CHAOS" bench --only "$rows" --nodes 3 --random-payload --rabbitmq .tools/rabbitmq-server/bin/rabbitmq-server \
+            --mosquitto "$(command -v mosquitto || echo /usr/sbin/mosquitto)" "$@"
+    done
 }
 
 # The large cases of some tests. The turns of the hub are timed with the build for tests.
@@ -89,7 +98,7 @@ at-size | kafka | rules)
     ;;
 console) shift && set -- program open_pages "$@" ;;
 fleet | habits | links | moves | scale) set -- "$CARGO_TARGET_DIR/release/holdfast-chaos" "$@" ;;
-outage) ;;
+outage | rabbitmq) ;;
 postgres | sizes | sockets) set -- program "$@" ;;
 retained) shift && set -- python3 node/tests/bench/retained_topics.py "$CARGO_TARGET_DIR/release/holdfast" "$@" ;;
 workers) shift && set -- python3 node/tests/bench/large_host.py "$CARGO_TARGET_DIR/release/holdfast" "$@" ;;

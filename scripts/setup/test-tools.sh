@@ -5,6 +5,7 @@
 #   scripts/setup/test-tools.sh test           all that the tests use
 #   scripts/setup/test-tools.sh interop        the same, and Home Assistant and Zigbee2MQTT
 #   scripts/setup/test-tools.sh bench          mosquitto, to measure beside, and the servers and clients of Kafka
+#   scripts/setup/test-tools.sh rabbitmq       mosquitto and RabbitMQ, to measure beside
 #   scripts/setup/test-tools.sh differential   mosquitto and Hypothesis
 #   scripts/setup/test-tools.sh fonts          the fonts of the pictures of the console
 #
@@ -21,7 +22,7 @@ main() {
     is_optional=no
     if [ "${1:-}" = --optional ]; then is_optional=yes && shift; fi
     case ${1:-} in
-    test | interop | bench | differential | fonts) ;;
+    test | interop | bench | rabbitmq | differential | fonts) ;;
     *) sed -n '2,/^set /s/^# \{0,1\}//p' "$0" && exit 2 ;;
     esac
     "$root/scripts/setup/tools.sh" pytest
@@ -71,6 +72,11 @@ group_bench() {
     for name in librdkafka tansu consumers quix; do
         python $name "$tests/clients/requirements/$name.txt" --only-binary :all:
     done
+}
+
+group_rabbitmq() {
+    server mosquitto have mosquitto
+    conda rabbitmq-server rabbitmq-server 4.2.5
 }
 
 group_differential() {

@@ -14,7 +14,10 @@ all="sim $beside_sim soak upgrade fuzz"
 run_step() {
     case $1 in
     sim) SIM_SEED=$seed SIM_SCALE=${SIM_SCALE:-6} cargo nextest run --workspace --profile sim further_seeds replicas_move ;;
-    tooling) scripts/test/test.sh rust -E 'test(/^tooling::/)' && scripts/test/clients.sh tooling ;;
+    tooling)
+        scripts/test/test.sh rust -E 'test(/^tooling::/)' && scripts/test/clients.sh tooling &&
+            scripts/test/clients.sh rabbitmq_benchmark.py
+        ;;
     rust)
         export PROPTEST_RNG_SEED="$seed" PROPTEST_CASES="${PROPTEST_CASES:-1024}"
         export KILL_SEED="$seed" STORM_SEED="$seed" STORM_SECONDS="${STORM_SECONDS:-120}"

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::process::Command;
 
-use super::{BenchArgs, Deployment, TestedBroker, disk};
+use super::{BenchArgs, Deployment, TestedBroker, disk, rabbitmq};
 use crate::broker;
 
 /// Returns the head of the report.
@@ -43,6 +43,10 @@ pub(super) fn describe(args: &BenchArgs, brokers: &[TestedBroker]) -> io::Result
             Deployment::Single(broker::Launcher::Mosquitto(path)) => format!(
                 "mosquitto: {}, no persistence, no queue limits: acknowledged messages are only in memory.\n",
                 first_line(path, "-h")
+            ),
+            Deployment::RabbitMq(path, _) => format!(
+                "{name}: RabbitMQ {}, a quorum queue for each durable session: each message is synced on a majority.\n",
+                rabbitmq::version(path)?
             ),
             Deployment::Single(broker::Launcher::Command(words)) => format!("{}\n", words.join(" ")),
         };

@@ -37,8 +37,9 @@ mod plot;
 mod message_costs;
 mod fleet_table;
 mod topics_table;
-mod table;
 mod machine;
+mod rabbitmq;
+mod table;
 mod disk;
 mod access;
 mod integrations;
@@ -60,6 +61,9 @@ pub struct BenchArgs {
     /// Path of the mosquitto binary
     #[arg(long)]
     pub mosquitto: Option<PathBuf>,
+    /// Path of rabbitmq-server; it runs the durable pairs at QoS 1 with quorum queues, and as a cluster too with --nodes
+    #[arg(long)]
+    pub rabbitmq: Option<PathBuf>,
     /// Path of the Kafka server tansu; without it the rows for Kafka stay empty
     #[arg(long)]
     pub tansu: Option<PathBuf>,
@@ -99,6 +103,8 @@ enum Deployment {
     Single(broker::Launcher),
     /// Path of the `holdfast` binary, and the number of nodes of the cluster.
     Cluster(PathBuf, u16),
+    /// Path of `rabbitmq-server`, and the number of nodes.
+    RabbitMq(PathBuf, u16),
 }
 
 /// Results of one broker in one workload, one for each round: the figures, or the reason of the failure.
@@ -152,7 +158,29 @@ impl BenchArgs {
                 deployment: Deployment::Single(broker::Launcher::Mosquitto(path.clone())),
             });
         }
+        if let Some(path) = &self.rabbitmq {
+            let deployment = Deployment::RabbitMq(path.clone(), 1);
+            brokers.push(TestedBroker { name: "rabbitmq".to_owned(), deployment });
+            if let Some(nodes) = self.nodes {
+                let deployment = Deployment::RabbitMq(path.clone(), nodes);
+                brokers.push(TestedBroker { name: format!("rabbitmq, {nodes} nodes"), deployment });
+            }
+        }
         Ok(brokers)
+    }
+
+    /// Whether this broker takes part in a workload.
+    fn runs(&self, workload: &Workload, deployment: &Deployment) -> bool {
+        match deployment {
+            Deployment::Single(broker::Launcher::Holdfast(_)) => true,
+            Deployment::Single(_) => !workload.setup.is_for_holdfast_alone(),
+            // Rules, TLS and WebSocket cost the same there.
+            Deployment::Cluster(..) => matches!(workload.setup, Setup::Default | Setup::SlowDisk { .. }),
+            Deployment::RabbitMq(..) => {
+                let nowhere = SocketAddr::from(([127, 0, 0, 1], 0));
+                rabbitmq::is_comparable(workload, &self.load(workload, nowhere))
+            }
+        }
     }
 
     fn compare(&self, workload: &Workload, brokers: &[TestedBroker]) -> Vec<Rounds> {
@@ -167,15 +195,7 @@ impl BenchArgs {
                 turns.reverse();
             }
             for (broker, rounds) in turns {
-                let is_holdfast =
-                    matches!(&broker.deployment, Deployment::Single(broker::Launcher::Holdfast(_)));
-                if workload.setup.is_for_holdfast_alone() && !is_holdfast {
-                    continue;
-                }
-                if !matches!(workload.setup, Setup::Default | Setup::SlowDisk { .. })
-                    && matches!(broker.deployment, Deployment::Cluster(..))
-                {
-                    // Rules, TLS and WebSocket cost the same there.
+                if !self.runs(workload, &broker.deployment) {
                     continue;
                 }
                 let result = self.measure(workload, &broker.deployment).map_err(|error| error.to_string());
@@ -199,6 +219,7 @@ impl BenchArgs {
             }
             Deployment::Single(launcher) => self.measure_one(workload, launcher),
             Deployment::Cluster(path, nodes) => cluster::measure(self, workload, (path, *nodes)),
+            Deployment::RabbitMq(path, nodes) => rabbitmq::measure(self, workload, path, *nodes),
         }
     }
 

@@ -14,6 +14,7 @@ fn the_benchmarks_of_integrations_complete() {
         baseline: None,
         holdfast: Some(binary::holdfast()),
         mosquitto: None,
+        rabbitmq: None,
         tansu: None,
         nodes: None,
         rounds: 1,
