@@ -48,6 +48,7 @@ pub(super) struct SimDisk {
     faults: Mutex<DiskFaults>,
     /// Whether syncs return without syncing.
     ignores_syncs: bool,
+    state_writes: AtomicU64,
 }
 
 impl SimDisk {
@@ -55,7 +56,19 @@ impl SimDisk {
     /// synced.
     pub(super) fn new(time: Option<Arc<Time>>, ignores_syncs: bool) -> SimDisk {
         let (store, faults) = (MemoryStore::new(), Mutex::new(DiskFaults::default()));
-        SimDisk { store, time, sync_wait: AtomicU64::new(0), faults, ignores_syncs }
+        SimDisk {
+            store,
+            time,
+            sync_wait: AtomicU64::new(0),
+            faults,
+            ignores_syncs,
+            state_writes: AtomicU64::new(0),
+        }
+    }
+
+    /// Number of the writes of derived state so far.
+    pub(super) fn state_writes(&self) -> u64 {
+        self.state_writes.load(Ordering::Relaxed)
     }
 
     /// Sync time since the last call of [`SimDisk::take_sync_wait`], in microseconds.
@@ -202,6 +215,7 @@ impl Store for SimDisk {
     }
 
     fn write_state(&self, batch: &Batch) -> Result<(), StoreError> {
+        self.state_writes.fetch_add(1, Ordering::Relaxed);
         self.write(|store| store.write_state(batch))
     }
 

@@ -324,6 +324,11 @@ impl Node {
         self.writer.syncs
     }
 
+    /// Writes of derived state, which are not synced.
+    pub(super) fn state_writes(&self) -> u64 {
+        self.environment.disk.state_writes()
+    }
+
     /// Whether the hub has work.
     pub(super) fn hub_due(&mut self) -> bool {
         self.requests.fill();

@@ -1,10 +1,12 @@
-//! Counts what a fleet costs that sends at a fixed rate. Threads take no simulated time, so the machine changes no count.
+//! Counts what a fleet costs that sends at a fixed rate. Threads take no simulated time, so the machine changes no count,
+//! only the CPU time.
 
 use std::time::Duration;
 
 use holdfast_chaos_load::Habits;
 use holdfast_chaos_load::device_fleet::{DeviceFleet, FleetPlan, Pace};
 use holdfast_chaos_net::wire::Level;
+use holdfast_node_base::clock::thread_cpu_time;
 
 use super::cluster::{Cluster, ClusterPlan, PHASE_MICROS_MAX, STEP_MICROS};
 use super::device_sockets::SimSockets;
@@ -60,32 +62,41 @@ pub struct LoadCounts {
     pub raft_messages: f64,
     /// Synced writes of the log.
     pub syncs: f64,
+    /// Writes of derived state.
+    pub state_writes: f64,
     /// Operations that workers gave to session groups.
     pub session_operations: f64,
     /// Those of them that commit a window.
     pub window_commits: f64,
     /// Batches of one partition for a node without its replica.
     pub feed_pieces: f64,
+    /// Paths about which a node has asked another one.
+    pub path_questions: f64,
     /// Frames of all kinds.
     pub frames: f64,
     /// Their bytes, without those of QUIC.
     pub link_bytes: f64,
     /// Median time from a publish to its delivery. It is no sum.
     pub latency: Duration,
+    /// CPU time of the whole simulation, with its devices, network and disks.
+    pub cpu_time: Duration,
 }
 
 impl LoadCounts {
-    pub(super) const COLUMNS: [&str; 10] = [
+    pub(super) const COLUMNS: [&str; 13] = [
         "proposals",
         "entries",
         "Raft messages",
         "syncs",
+        "state writes",
         "session operations",
         "window commits",
         "feed pieces",
+        "path questions",
         "frames",
         "link bytes",
         "median ms",
+        "CPU ms",
     ];
 
     pub(super) fn cells(&self) -> Vec<String> {
@@ -94,14 +105,16 @@ impl LoadCounts {
             self.entries,
             self.raft_messages,
             self.syncs,
+            self.state_writes,
             self.session_operations,
             self.window_commits,
             self.feed_pieces,
+            self.path_questions,
             self.frames,
             self.link_bytes,
         ];
-        let latency = format!("{:.1}", self.latency.as_secs_f64() * 1e3);
-        counts.iter().map(|count| format!("{count:.0}")).chain([latency]).collect()
+        let times = [self.latency, self.cpu_time].map(|time| format!("{:.1}", time.as_secs_f64() * 1e3));
+        counts.iter().map(|count| format!("{count:.0}")).chain(times).collect()
     }
 }
 
@@ -138,19 +151,29 @@ impl OpenLoad {
         run_until(&mut sockets, &mut fleet, STEP_MICROS, SETTLE_MICROS, |_| false)?;
         fleet.start_traffic(sockets.cluster.time.micros());
         run_until(&mut sockets, &mut fleet, LOAD_STEP_MICROS, self.warmup.as_micros() as u64, |_| false)?;
-
-        let before = totals(&sockets.cluster);
-        let created_before = fleet.counts().created;
-        fleet.reset_latencies();
-        run_until(&mut sockets, &mut fleet, LOAD_STEP_MICROS, self.duration.as_micros() as u64, |_| false)?;
-        let after = totals(&sockets.cluster);
-        let thousands = (fleet.counts().created - created_before) as f64 / 1e3;
-        let latency = fleet.median_latency();
+        let counts = self.count_steady_load(&mut sockets, &mut fleet)?;
 
         fleet.stop_traffic();
         let is_finished = |fleet: &DeviceFleet| fleet.counts().unfinished == 0;
         run_until(&mut sockets, &mut fleet, DRAIN_STEP_MICROS, DRAIN_MICROS_MAX, is_finished)?;
         fleet.check_finished()?;
+        Ok(counts)
+    }
+
+    /// Runs the time that is counted.
+    fn count_steady_load(
+        &self,
+        sockets: &mut SimSockets,
+        fleet: &mut DeviceFleet,
+    ) -> Result<LoadCounts, String> {
+        let before = totals(&sockets.cluster);
+        let created_before = fleet.counts().created;
+        fleet.reset_latencies();
+        let cpu_before = thread_cpu_time();
+        run_until(sockets, fleet, LOAD_STEP_MICROS, self.duration.as_micros() as u64, |_| false)?;
+        let cpu_time = thread_cpu_time() - cpu_before;
+        let after = totals(&sockets.cluster);
+        let thousands = (fleet.counts().created - created_before) as f64 / 1e3;
         if thousands == 0.0 {
             return Err("no message was sent in the time that is counted".to_owned());
         }
@@ -159,9 +182,11 @@ impl OpenLoad {
             applied,
             raft_messages,
             syncs,
+            state_writes,
             session_operations,
             window_commits,
             feed_pieces,
+            path_questions,
             frames,
             link_bytes,
         ] = std::array::from_fn(|at| after[at].saturating_sub(before[at]) as f64 / thousands);
@@ -170,12 +195,15 @@ impl OpenLoad {
             entries: applied / REPLICAS as f64,
             raft_messages,
             syncs,
+            state_writes,
             session_operations,
             window_commits,
             feed_pieces,
+            path_questions,
             frames,
             link_bytes,
-            latency,
+            latency: fleet.median_latency(),
+            cpu_time: cpu_time.div_f64(thousands),
         })
     }
 
@@ -222,16 +250,18 @@ fn run_until(
 }
 
 /// In the order of [`LoadCounts`].
-fn totals(cluster: &Cluster) -> [u64; 9] {
+fn totals(cluster: &Cluster) -> [u64; 11] {
     let contents = cluster.network.frame_contents();
     [
         contents.proposals,
         cluster.sum(|node| node.hub.entries_and_queries().0),
         contents.raft_messages,
         cluster.sum(Node::syncs),
+        cluster.sum(Node::state_writes),
         cluster.sum(|node| node.session_operations),
         cluster.sum(|node| node.window_commits),
         contents.feed_pieces,
+        contents.path_questions,
         cluster.network.frame_counts().sent,
         contents.bytes,
     ]

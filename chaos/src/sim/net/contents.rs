@@ -13,9 +13,10 @@ pub(in crate::sim) struct FrameContents {
     pub(in crate::sim) proposals: u64,
     pub(in crate::sim) raft_messages: u64,
     pub(in crate::sim) feed_pieces: u64,
+    pub(in crate::sim) path_questions: u64,
 }
 
-/// The hub's `PeerMessage`, as far as it leads to the batches of feeds.
+/// The hub's `PeerMessage`, as far as it leads to the batches of feeds and the questions about paths.
 #[derive(Message)]
 struct PeerMessage {
     #[prost(message, optional, tag = "11")]
@@ -25,13 +26,15 @@ struct PeerMessage {
 #[derive(Message)]
 struct FeedMessage {
     #[prost(message, optional, tag = "3")]
-    batches: Option<FeedBatches>,
+    batches: Option<List>,
+    #[prost(message, optional, tag = "4")]
+    questions: Option<List>,
 }
 
 #[derive(Message)]
-struct FeedBatches {
+struct List {
     #[prost(message, repeated, tag = "1")]
-    batches: Vec<()>,
+    items: Vec<()>,
 }
 
 impl FrameContents {
@@ -40,13 +43,17 @@ impl FrameContents {
         match frame {
             Frame::Raft(messages) => self.raft_messages += messages.len() as u64,
             Frame::Propose(_) | Frame::ProposeForResult(_) => self.proposals += 1,
-            Frame::App(bytes) => self.feed_pieces += feed_pieces(bytes).unwrap_or(0) as u64,
+            Frame::App(bytes) => {
+                let Some(message) = feed_message(bytes) else { return };
+                self.feed_pieces += message.batches.map_or(0, |list| list.items.len() as u64);
+                self.path_questions += message.questions.map_or(0, |list| list.items.len() as u64);
+            }
             _ => {}
         }
     }
 }
 
-fn feed_pieces(frame: &[u8]) -> Option<usize> {
+fn feed_message(frame: &[u8]) -> Option<FeedMessage> {
     let [TO_HUB, message @ ..] = frame else { return None };
-    Some(PeerMessage::decode(message).ok()?.feed?.batches?.batches.len())
+    PeerMessage::decode(message).ok()?.feed
 }

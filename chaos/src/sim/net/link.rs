@@ -16,6 +16,8 @@ pub(super) struct Link {
     /// Frames that wait for bandwidth, if that is limited.
     pub(super) unsent: SendQueues,
     lanes: [LaneQueue; QUEUES],
+    /// Arrival time of the first frame in the lanes. Each turn of a hub asks all its links for it.
+    first_at: Option<u64>,
     /// End of the current cut.
     pub(super) cut_until: u64,
     /// Smallest delay and its variation, in microseconds.
@@ -80,6 +82,7 @@ impl Link {
         Link {
             unsent: SendQueues::default(),
             lanes: Default::default(),
+            first_at: None,
             cut_until: 0,
             delay,
             degradation: Degradation::default(),
@@ -101,6 +104,7 @@ impl Link {
     pub(super) fn clear(&mut self) {
         self.unsent = SendQueues::default();
         self.lanes = Default::default();
+        self.first_at = None;
         self.close_at = None;
     }
 
@@ -111,6 +115,7 @@ impl Link {
             lane.frames.truncate(seed.below(lane.frames.len() as u64 + 1) as usize);
             lane.bytes = lane.frames.iter().map(|(_, bytes)| bytes.len()).sum();
         }
+        self.find_first();
     }
 
     pub(super) fn send(
@@ -153,6 +158,7 @@ impl Link {
             counts.duplicated += 1;
             lane.insert(at + seed.below(RESENT_MICROS), bytes);
         }
+        self.find_first();
         Ok(())
     }
 
@@ -160,19 +166,20 @@ impl Link {
     pub(super) fn arrived(&mut self, now: u64) -> Option<(u64, Bytes)> {
         let first = |lane: &LaneQueue| lane.frames.front().map(|(at, _)| *at);
         self.next_arrival().filter(|at| *at <= now)?;
-        let at = self.first()?;
+        let at = self.first_at?;
         let lane = self.lanes.iter_mut().find(|lane| first(lane) == Some(at))?;
         let (at, bytes) = lane.frames.pop_front()?;
         lane.bytes -= bytes.len();
+        self.find_first();
         Some((at, bytes))
     }
 
     pub(super) fn next_arrival(&self) -> Option<u64> {
-        self.first().map(|at| at.max(self.cut_until))
+        self.first_at.map(|at| at.max(self.cut_until))
     }
 
-    fn first(&self) -> Option<u64> {
-        self.lanes.iter().filter_map(|lane| lane.frames.front().map(|(at, _)| *at)).min()
+    fn find_first(&mut self) {
+        self.first_at = self.lanes.iter().filter_map(|lane| lane.frames.front().map(|(at, _)| *at)).min();
     }
 
     pub(super) fn is_cut(&self, now: u64) -> bool {
