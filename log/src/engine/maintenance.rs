@@ -73,8 +73,8 @@ impl Cuts {
 
 impl Engine {
     /// Persists the changes that the node derived from a group's entries up to and including `index`. Call
-    /// this in order for everything in `effects.committed`, even if nothing changes: a restart replays the
-    /// entries after the last flushed `index`. Panics for an unknown group.
+    /// this in order for the entries in `effects.committed` that change something, and for the last one of each
+    /// group: a restart replays the entries after the last flushed `index`. Panics for an unknown group.
     ///
     /// # Errors
     ///

@@ -27,13 +27,27 @@ use crate::shared::shards;
 use crate::{Hub, clock_jumps, credentials};
 
 impl Hub {
-    /// Applies a committed entry and informs those who wait for it.
-    pub(crate) fn apply(&mut self, committed: &CommittedEntry) -> Result<(), HubError> {
+    /// Applies committed entries in their order.
+    pub(crate) fn apply_all(&mut self, entries: &[CommittedEntry]) -> Result<(), HubError> {
+        for of_group in entries.chunk_by(|one, next| one.entry().group == next.entry().group) {
+            for (number, committed) in (1..).zip(of_group) {
+                self.apply(committed, number == of_group.len())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies a committed entry and informs those who wait for it. `is_last`: no entry of its group follows at once.
+    fn apply(&mut self, committed: &CommittedEntry, is_last: bool) -> Result<(), HubError> {
         let entry = committed.entry();
         let (group, index) = (entry.group, entry.index);
         self.clock.applied(entry.stamp.get());
         let (applied, changes) = self.groups.machines.apply(committed)?;
-        self.groups.engine.persist(group, index, changes)?;
+        // The record of the applied index lists every proposing node, and a round has an entry of each. One record covers them all.
+        let changes_rows = !changes.puts.is_empty() || !changes.deletes.is_empty();
+        if is_last || changes_rows {
+            self.groups.engine.persist(group, index, changes)?;
+        }
         if group == META {
             self.clock.load_offsets(self.groups.meta().date_offsets());
         }

@@ -273,9 +273,7 @@ impl Hub {
         effects.lost.drain(..).for_each(|lost| self.groups.entry_lost(lost));
         self.install_snapshots(&mut effects)?;
         let any = !effects.committed.is_empty();
-        for committed in effects.committed.drain(..) {
-            self.apply(&committed)?;
-        }
+        self.apply_all(&effects.committed)?;
         for (group, role) in effects.roles.drain(..) {
             self.role_changed(group, role);
             replicas::update_local(self, group);
