@@ -20,9 +20,12 @@ pub(crate) struct WallClocks {
     skewed_since: BTreeMap<NodeId, u64>,
     /// Nodes whose clock was reported as wrong.
     reported: BTreeSet<NodeId>,
+    /// The median of the present readings, and the monotonic time in ms at which it was taken. Each turn of the hub asks for it,
+    /// and a round has many turns in one millisecond.
+    last_median: Option<(Median, u64)>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Reading {
     /// `None`: the clock is unset.
     base: Option<u64>,
@@ -40,7 +43,12 @@ impl WallClocks {
     /// Notes the clock of a node; `None`: it is unset.
     pub(crate) fn insert(&mut self, node: NodeId, wall: Option<u64>, monotonic_ms: u64) {
         let base = wall.map(|wall| wall.saturating_sub(monotonic_ms));
-        let before = self.readings.insert(node, Reading { base, monotonic_ms });
+        let reading = Reading { base, monotonic_ms };
+        let before = self.readings.insert(node, reading);
+        if before == Some(reading) {
+            return;
+        }
+        self.last_median = None;
         if base.is_none() && before.is_none_or(|before| before.base.is_some()) {
             let node = node.get();
             tracing::warn!(
@@ -62,6 +70,11 @@ impl WallClocks {
 
     /// The median of the clocks that are set. A clock that is far from it is logged once.
     pub(crate) fn median(&mut self, monotonic_ms: u64) -> Option<Median> {
+        if let Some((median, taken_at)) = self.last_median
+            && taken_at == monotonic_ms
+        {
+            return Some(median);
+        }
         let mut clocks: SmallVec<[(u64, NodeId); 8]> =
             self.readings.iter().filter_map(|(node, reading)| Some((reading.base?, *node))).collect();
         clocks.sort_unstable();
@@ -79,7 +92,9 @@ impl WallClocks {
                 tracing::warn!("{}", skew_text(*node, *base, low));
             }
         }
-        Some(Median { low, high })
+        let median = Median { low, high };
+        self.last_median = Some((median, monotonic_ms));
+        Some(median)
     }
 }
 
@@ -95,6 +110,16 @@ fn skew_text(node: NodeId, base: u64, median: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_median_follows_each_new_reading_within_one_millisecond() {
+        let mut clocks = WallClocks::default();
+        let medians = [(1, 1_010), (1, 1_010), (1, 1_020), (2, 1_030)].map(|(node, wall)| {
+            clocks.insert(NodeId::new(node), Some(wall), 10);
+            clocks.median(10).map(|median| (median.low, median.high))
+        });
+        assert_eq!(medians, [(1_000, 1_000), (1_000, 1_000), (1_010, 1_010), (1_010, 1_020)].map(Some));
+    }
 
     #[test]
     fn a_clock_that_is_hours_off_is_named_with_its_sign() {
