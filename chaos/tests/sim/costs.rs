@@ -50,3 +50,20 @@ fn a_message_of_the_real_fleet_costs_little_more_on_nine_nodes() {
 fn a_message_of_the_real_fleet_costs_little_more_on_27_nodes() {
     check_growth(27);
 }
+
+/// A quarter of the rate and of the partitions of `costs --rate 16000 --clients 2000`, so a round of a partition is as large.
+#[test]
+fn a_round_on_27_nodes_has_one_piece_for_each_feed_and_one_write_of_state_for_each_replica() {
+    let counts = count(OpenLoad {
+        partitions: 16,
+        session_groups: 2,
+        devices_per_node: 500,
+        warmup: Duration::from_millis(160),
+        duration: Duration::from_millis(96),
+        ..OpenLoad::new(27, 4_000, Habits::PLAIN)
+    });
+    // A round has 1,728 messages, 384 feeds and 48 replicas. That makes 222 and 28 for 1,000 messages.
+    assert!((100.0..=240.0).contains(&counts.feed_pieces), "{counts:?}");
+    assert!((10.0..=60.0).contains(&counts.state_writes), "{counts:?}");
+    assert_eq!(counts.path_questions, 0.0, "{counts:?}");
+}

@@ -32,6 +32,8 @@ const FAULTS: &[(Fault, &str, u8, u64)] = &[
     (Fault::SurveyLosesMessage, "retained_converges", 3, 2),
     (Fault::SkipReadIndex, "nothing_from_the_minority", 3, 14),
     (Fault::AcceptFormerFeed, "acked_is_delivered", 3, 13),
+    (Fault::PieceLosesEntry, "acked_is_delivered", 3, 1),
+    (Fault::ProgressPassesFeed, "order_per_connection", 3, 1),
     (Fault::DenySession, "session_present_is_honest", 3, 1),
     (Fault::IgnoreFilter, "intact", 3, 1),
     (Fault::LoseShared, "shared_loses_none", 3, 1),
@@ -93,7 +95,8 @@ const FOUND_AT_ONCE: &[(Fault, &str, u8, u64)] = &[
 /// Faults that show only in the admin API. `chaos/tests/process/storm.rs` has their tests.
 const FOUND_BY_STORMS: &[Fault] = &[Fault::StatusOmitsFlights];
 /// Faults in code that runs only without a local replica.
-const WITHOUT_REPLICAS: &[Fault] = &[Fault::SurveyLosesMessage, Fault::AcceptFormerFeed];
+const WITHOUT_REPLICAS: &[Fault] =
+    &[Fault::SurveyLosesMessage, Fault::AcceptFormerFeed, Fault::PieceLosesEntry, Fault::ProgressPassesFeed];
 /// Simulations of each fault, at most.
 const SEEDS_MAX: u64 = 200;
 
@@ -101,6 +104,7 @@ const SEEDS_MAX: u64 = 200;
 fn scenario_of(fault: Fault) -> Scenario {
     match fault {
         Fault::SkipDependency
+        | Fault::ProgressPassesFeed
         | Fault::ReorderRetained
         | Fault::Qos0Unnumbered
         | Fault::WillWithoutDependencies => Scenario::OrderCalm,

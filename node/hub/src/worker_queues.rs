@@ -404,6 +404,7 @@ mod tests {
                 through: self.next,
                 entries: Vec::new(),
                 summary,
+                passed: Vec::new(),
             });
             self
         }

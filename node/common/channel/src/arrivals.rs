@@ -41,6 +41,8 @@ pub struct SelectedRecords {
     pub entries: Vec<Arc<Entry>>,
     /// What each worker needs of all these entries.
     pub summary: EntrySummary,
+    /// The last proposals of some nodes in the range, whether or not their records match.
+    pub passed: Vec<Proposer>,
 }
 
 /// Figures of some entries. With them a worker need not look at those that have nothing for it.

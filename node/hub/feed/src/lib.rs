@@ -5,14 +5,20 @@
 
 mod sink;
 mod source;
+mod outgoing;
+mod batch_queue;
+mod selection;
 mod interest;
 pub mod message;
+mod piece;
 mod sparse;
+mod run;
 
 #[cfg(test)]
 mod tests;
 
 pub use interest::{LocalInterest, NodeRecords, PartitionLeader, RemoteInterest};
+pub use outgoing::PieceForm;
 pub use sink::FeedSink;
 pub use source::{FeedSources, PartitionLogs};
 pub use sparse::SparseExcerpt;

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
+use holdfast_log::{BootEpoch, NodeId, Proposer, Sequence};
 use holdfast_node_base::message::{Path, PathPoint, Via};
 
 use crate::sparse::SparseExcerpt;
@@ -136,9 +138,29 @@ pub struct FeedBatch {
     /// Offset from which the feed is matched with all filters of that version.
     #[prost(uint64, tag = "5")]
     pub complete_from: u64,
-    /// The records. Releases before 0.5.0 used tag 6 for them.
+    /// The records below feature level 18. Releases before 0.5.0 used tag 6 for them.
     #[prost(message, optional, tag = "7")]
     pub sparse: Option<SparseExcerpt>,
+    /// The records from that level on.
+    #[prost(bytes = "bytes", tag = "8")]
+    pub piece: Bytes,
+    /// Node, boot and sequence of the last proposal in the range, for each proposer that the receiver has lately asked about.
+    #[prost(uint64, repeated, tag = "9")]
+    pub passed: Vec<u64>,
+}
+
+impl FeedBatch {
+    pub(crate) fn add_passed(&mut self, Proposer { node, boot, sequence }: Proposer) {
+        self.passed.extend([node.get(), boot.get(), sequence.get()]);
+    }
+
+    pub(crate) fn passed_proposals(&self) -> impl Iterator<Item = Proposer> {
+        self.passed.as_chunks().0.iter().map(|&[node, boot, sequence]| Proposer {
+            node: NodeId::new(node),
+            boot: BootEpoch::new(boot),
+            sequence: Sequence::new(sequence),
+        })
+    }
 }
 
 /// Points of several paths.

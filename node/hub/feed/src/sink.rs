@@ -12,6 +12,7 @@ use holdfast_node_channel::arrivals::EntrySummary;
 
 use crate::interest::LocalInterest;
 use crate::message::{ChangeKind, FeedBatch};
+use crate::piece;
 
 /// The feed of one partition to this node.
 #[derive(Debug)]
@@ -151,8 +152,9 @@ impl FeedSink {
             return None;
         }
         let (from, through) = (batch.from.min(batch.through), batch.through);
+        let passed = batch.passed_proposals().collect();
         match self.new_entries(batch) {
-            Some(entries) => self.advance(from, through, entries),
+            Some(entries) => Some(SelectedRecords { passed, ..self.advance(from, through, entries)? }),
             None => {
                 tracing::warn!(%sender, partition = %self.partition, "skipped damaged records of a feed: sessions read them from the log");
                 self.advance(through, through, Vec::new())
@@ -165,7 +167,7 @@ impl FeedSink {
         let group = self.partition.group();
         let mut entries = match batch.sparse {
             Some(sparse) => sparse.into_entries(group)?,
-            None => Vec::new(),
+            None => piece::entries(&batch.piece, group)?,
         };
         entries.retain(|entry| entry.end().get() > self.next);
         let mut end = batch.from.max(self.next);
@@ -189,6 +191,7 @@ impl FeedSink {
         }
         let from = from.max(std::mem::replace(&mut self.next, through));
         let summary = EntrySummary::of(&entries);
-        Some(SelectedRecords { partition: self.partition, is_first, from, through, entries, summary })
+        let passed = Vec::new();
+        Some(SelectedRecords { partition: self.partition, is_first, from, through, entries, summary, passed })
     }
 }

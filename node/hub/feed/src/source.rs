@@ -2,26 +2,23 @@
 //!
 //! A feed is an offset. While it is at the end of its partition, it gets each entry when that is applied. Otherwise it
 //! reads the log: after it was resumed, and after its node had no room. No feed waits for another one.
+//!
+//! The records of a turn leave as one piece for each feed. The lockstep commits a round in one turn, so nothing waits for that.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_log::{Entry, NodeId};
-use holdfast_node_base::message::records;
+use holdfast_node_base::fault::Fault;
 use holdfast_node_base::routing::Partition;
-use prost::Message;
 
+use crate::batch_queue::BatchQueue;
 use crate::interest::RemoteInterest;
 use crate::message::{ChangeKind, FeedBatch};
-use crate::sparse::{SparseBuilder, SparseExcerpt};
+use crate::outgoing::{LastProposal, OutgoingFeed, Outlet, PieceForm};
+use crate::selection::Selection;
 
-/// Bytes of batches in one frame, about.
-const FRAME_BYTES: usize = 256 * 1024;
-/// Bytes that wait for the lane to a node. Beyond them its feeds stand still.
-pub(crate) const QUEUE_BYTES_MAX: usize = 2 << 20;
-/// Batches without records that a full queue takes until its next frame is sent. Subscriptions wait for them.
-const EXTRA_REPORTS_MAX: usize = 2_048;
 /// Bytes of the log that all feeds together read in one call.
 const READ_BYTES_MAX: u64 = 2 << 20;
 /// Time after which a feed that is behind skips to the end. The sessions of its node then read the rest at their own pace.
@@ -35,8 +32,8 @@ pub(crate) const PROGRESS_BYTES_MIN: u64 = 16 * 1024;
 const PROGRESS_INTERVAL_PER_NODE: Duration = Duration::from_secs(1);
 /// Upper limit of that interval.
 pub(crate) const PROGRESS_INTERVAL_MAX: Duration = Duration::from_secs(10);
-/// Time after which a full lane is tried again.
-const RETRY_INTERVAL: Duration = Duration::from_millis(2);
+/// Time for which a feed names the proposals of a node after a question about its path.
+pub(crate) const AWAITED_LIFE: Duration = Duration::from_secs(10);
 
 /// The applied entries of this node's replicas.
 pub trait PartitionLogs {
@@ -49,8 +46,14 @@ pub trait PartitionLogs {
 /// The feeds that nodes have opened here.
 #[derive(Debug, Default)]
 pub struct FeedSources {
-    feeds: BTreeMap<Partition, BTreeMap<NodeId, OutgoingFeed>>,
+    /// The form that all nodes know.
+    pub form: PieceForm,
+    /// A fault that is injected to test the checkers.
+    pub fault: Option<Fault>,
+    partitions: BTreeMap<Partition, FedPartition>,
     queues: BTreeMap<NodeId, BatchQueue>,
+    /// Feeds that have begun a piece in this turn.
+    begun: Vec<(Partition, NodeId)>,
     /// Feeds that have to reach the end of their partition and report it.
     due: BTreeSet<(Partition, NodeId)>,
     progress_at: Duration,
@@ -59,39 +62,12 @@ pub struct FeedSources {
     selection: Selection,
 }
 
-/// The records of the present entry that each node wants.
+/// The feeds of one partition.
 #[derive(Debug, Default)]
-struct Selection {
-    /// The nodes, sorted. The builder at the same index has their records.
-    fed: Vec<NodeId>,
-    builders: Vec<SparseBuilder>,
-}
-
-#[derive(Debug)]
-struct OutgoingFeed {
-    partition: Partition,
-    /// End of the last batch.
-    reported: u64,
-    /// Bytes of the entries between `reported` and `next`.
-    unreported_bytes: u64,
-    /// Next offset to match.
-    next: u64,
-    /// Offset from which records are matched with the newest filter.
-    complete_from: u64,
-    /// No record has matched from this offset on.
-    matches_below: u64,
-    behind_since: Option<Duration>,
-}
-
-/// Batches that wait for the lane to one node.
-#[derive(Debug, Default)]
-struct BatchQueue {
-    /// Batches of each frame, and their bytes.
-    frames: VecDeque<(Vec<FeedBatch>, usize)>,
-    bytes: usize,
-    /// Batches without records that were queued without room since the last frame was sent.
-    extra_reports: usize,
-    retry_at: Duration,
+struct FedPartition {
+    feeds: BTreeMap<NodeId, OutgoingFeed>,
+    /// By the node that has proposed them.
+    last_proposals: BTreeMap<NodeId, LastProposal>,
 }
 
 impl FeedSources {
@@ -104,20 +80,16 @@ impl FeedSources {
         logs: &impl PartitionLogs,
     ) {
         let Some(partition) = partition else {
-            let open = self.feeds.iter().filter(|(_, feeds)| feeds.contains_key(&node));
+            let open = self.partitions.iter().filter(|(_, fed)| fed.feeds.contains_key(&node));
             let open: Vec<Partition> = open.map(|(partition, _)| *partition).collect();
             return open.into_iter().for_each(|partition| self.apply(node, Some(partition), kind, logs));
         };
         match kind {
             ChangeKind::OpenFeed(()) => self.open(node, partition, logs.end(partition)),
             ChangeKind::ResumeFeed(from) => self.open(node, partition, *from),
-            ChangeKind::Clear(()) | ChangeKind::CloseFeed(()) => {
-                if let Some(feeds) = self.feeds.get_mut(&partition) {
-                    feeds.remove(&node);
-                }
-            }
+            ChangeKind::Clear(()) | ChangeKind::CloseFeed(()) => self.close(node, partition),
             ChangeKind::Add(_) => {
-                if let Some(feed) = self.feeds.get_mut(&partition).and_then(|feeds| feeds.get_mut(&node)) {
+                if let Some(feed) = self.feed_mut(partition, node) {
                     feed.complete_from = feed.next;
                     self.report_soon(partition, node);
                 }
@@ -126,16 +98,30 @@ impl FeedSources {
         }
     }
 
+    fn feed_mut(&mut self, partition: Partition, node: NodeId) -> Option<&mut OutgoingFeed> {
+        self.partitions.get_mut(&partition)?.feeds.get_mut(&node)
+    }
+
     fn open(&mut self, node: NodeId, partition: Partition, from: u64) {
-        self.feeds.entry(partition).or_default().insert(node, OutgoingFeed::at(partition, from));
+        self.close(node, partition);
+        self.partitions.entry(partition).or_default().feeds.insert(node, OutgoingFeed::at(partition, from));
         self.report_soon(partition, node);
+    }
+
+    /// Ends a feed and drops its piece. The node takes nothing of it any more.
+    fn close(&mut self, node: NodeId, partition: Partition) {
+        if let Some(feed) = self.partitions.get_mut(&partition).and_then(|fed| fed.feeds.remove(&node))
+            && let Some(queue) = self.queues.get_mut(&node)
+        {
+            queue.open_bytes -= feed.open_bytes();
+        }
     }
 
     /// Closes the feeds of a node whose connection has ended.
     pub fn remove_node(&mut self, node: NodeId) {
         self.queues.remove(&node);
-        for feeds in self.feeds.values_mut() {
-            feeds.remove(&node);
+        for fed in self.partitions.values_mut() {
+            fed.feeds.remove(&node);
         }
     }
 
@@ -144,32 +130,60 @@ impl FeedSources {
         self.due.insert((partition, node));
     }
 
+    /// A node has asked how far the proposals of `proposer` have come. For a while its feed says so with each batch.
+    ///
+    /// Most fleets never ask, because each device publishes to one partition. Their batches and workers are spared the list.
+    pub fn report_proposals(&mut self, partition: Partition, node: NodeId, proposer: NodeId, now: Duration) {
+        if self.form == PieceForm::Merged
+            && let Some(feed) = self.feed_mut(partition, node)
+        {
+            feed.awaited.insert(proposer, now);
+        }
+    }
+
     /// An offset that the feed of a node reaches with the last record that is selected for it below `end`.
     /// `None`: the node has no feed here.
     pub fn matches_below(&self, partition: Partition, node: NodeId, end: u64) -> Option<u64> {
-        let feed = self.feeds.get(&partition)?.get(&node)?;
+        let feed = self.partitions.get(&partition)?.feeds.get(&node)?;
         Some(if feed.next >= end { feed.matches_below } else { end })
     }
 
     /// Passes an applied entry to the feeds that have come up to it and have room.
     pub fn entry_applied(&mut self, partition: Partition, entry: &Entry, interest: &mut RemoteInterest) {
-        let Some(feeds) = self.feeds.get_mut(&partition).filter(|feeds| !feeds.is_empty()) else { return };
+        let Some(fed) = self.partitions.get_mut(&partition).filter(|fed| !fed.feeds.is_empty()) else {
+            return;
+        };
+        let FedPartition { feeds, last_proposals } = fed;
+        let mut last = LastProposal { proposer: entry.proposer, end: entry.end().get() };
+        if Fault::ProgressPassesFeed.is_in(self.fault) {
+            last.proposer.sequence = last.proposer.sequence.next();
+        }
+        last_proposals.insert(entry.proposer.node, last);
         self.selection.select(partition, entry, interest, feeds.keys().copied());
-        for (node, feed) in feeds {
-            let selected = self.selection.take(*node, entry);
+        for ((&node, feed), runs) in feeds.iter_mut().zip(self.selection.runs()) {
             if feed.next >= entry.end().get() {
                 continue;
             }
-            let queue = self.queues.entry(*node).or_default();
-            if feed.next >= entry.base.get() && (queue.has_room() || selected.is_none()) {
-                feed.advance(entry, selected, interest.version(*node), queue);
-            } else {
-                self.due.insert((partition, *node));
+            let is_at_entry = feed.next >= entry.base.get();
+            let loses_runs = Fault::PieceLosesEntry.is_in(self.fault) && feed.open_bytes() > 0;
+            if is_at_entry && (runs.is_empty() || loses_runs) {
+                feed.pass(entry);
+                continue;
             }
+            let queue = self.queues.entry(node).or_default();
+            if !is_at_entry || !queue.has_room() {
+                self.due.insert((partition, node));
+                continue;
+            }
+            if feed.open_bytes() == 0 {
+                self.begun.push((partition, node));
+            }
+            let version = interest.version(node);
+            feed.advance(entry, runs, &mut Outlet { queue, version, form: self.form, last_proposals });
         }
     }
 
-    /// Schedules the reports that are due in this interval.
+    /// Schedules the reports that are due in this interval, and forgets old questions about paths.
     fn begin_report_interval(&mut self, now: Duration, logs: &impl PartitionLogs) {
         self.progress_at = now + PROGRESS_INTERVAL;
         let mut bytes_min = PROGRESS_BYTES_MIN;
@@ -179,17 +193,22 @@ impl FeedSources {
             (bytes_min, self.all_reports_at) = (0, now + interval);
         }
         self.schedule_reports(bytes_min, logs);
+        for feed in self.partitions.values_mut().flat_map(|fed| fed.feeds.values_mut()) {
+            feed.awaited.retain(|_, asked_at| now < *asked_at + AWAITED_LIFE);
+        }
     }
 
     /// Lets the feeds report that have unreported offsets, and have passed at least these bytes.
     pub fn schedule_reports(&mut self, bytes_min: u64, logs: &impl PartitionLogs) {
-        let feeds = self.feeds.values().flatten();
-        let advanced = feeds.filter(|(_, feed)| feed.reported < logs.end(feed.partition));
-        let due = advanced.filter(|(_, feed)| feed.unreported_bytes >= bytes_min);
-        self.due.extend(due.map(|(node, feed)| (feed.partition, *node)));
+        for (partition, fed) in &self.partitions {
+            let advanced = fed.feeds.iter().filter(|(_, feed)| feed.reported < logs.end(*partition));
+            let due = advanced.filter(|(_, feed)| feed.unreported_bytes >= bytes_min);
+            self.due.extend(due.map(|(node, _)| (*partition, *node)));
+        }
     }
 
-    /// Reads the log for feeds that are behind, and reports offsets. Returns whether more can be read at once.
+    /// Reads the log for feeds that are behind, and queues the pieces and reports of this turn. Returns whether more can be
+    /// read at once.
     pub fn catch_up(
         &mut self,
         now: Duration,
@@ -199,150 +218,75 @@ impl FeedSources {
         if now >= self.progress_at {
             self.begin_report_interval(now, logs);
         }
+        let read_bytes = self.advance_due_feeds(now, interest, logs);
+        self.finish_pieces(interest);
+        read_bytes >= READ_BYTES_MAX
+    }
+
+    /// Brings the due feeds to the end of their partitions, as far as there is room. Returns the bytes that it has read.
+    fn advance_due_feeds(
+        &mut self,
+        now: Duration,
+        interest: &mut RemoteInterest,
+        logs: &impl PartitionLogs,
+    ) -> u64 {
         let mut read = 0;
         self.due.retain(|&(partition, node)| {
-            let Some(feed) = self.feeds.get_mut(&partition).and_then(|feeds| feeds.get_mut(&node)) else {
+            let Some(FedPartition { feeds, last_proposals }) = self.partitions.get_mut(&partition) else {
                 return false;
             };
-            let (queue, end, version) =
-                (self.queues.entry(node).or_default(), logs.end(partition), interest.version(node));
+            let Some(feed) = feeds.get_mut(&node) else { return false };
+            let queue = self.queues.entry(node).or_default();
+            let may_report = queue.takes_report();
+            let outlet =
+                &mut Outlet { queue, version: interest.version(node), form: self.form, last_proposals };
+            let end = logs.end(partition);
             let is_late = now >= *feed.behind_since.get_or_insert(now) + BEHIND_MAX;
-            let may_report = queue.has_room() || queue.extra_reports < EXTRA_REPORTS_MAX;
-            while feed.next < end && (is_late && may_report || queue.has_room() && read < READ_BYTES_MAX) {
+            while feed.next < end
+                && (is_late && may_report || outlet.queue.has_room() && read < READ_BYTES_MAX)
+            {
                 let entries = if is_late { Vec::new() } else { logs.read(partition, feed.next) };
                 if entries.is_empty() {
-                    // The node sees the gap in the offsets. Sessions read it with their own filters, so it lacks none.
-                    *feed = OutgoingFeed {
-                        complete_from: feed.complete_from,
-                        ..OutgoingFeed::at(partition, end)
-                    };
+                    feed.skip_to(end, outlet);
                 }
                 for entry in entries {
                     read += entry.bytes();
                     self.selection.select(partition, &entry, interest, std::iter::once(node));
-                    feed.advance(&entry, self.selection.take(node, &entry), version, queue);
+                    feed.advance(&entry, &self.selection.runs()[0], outlet);
                 }
             }
             let is_done = feed.next >= end && may_report;
             if is_done {
                 feed.behind_since = None;
-                queue.extra_reports += usize::from(!queue.has_room());
-                queue.push(feed.take_batch(FeedBatch::default(), version));
+                outlet.queue.count_report();
+                feed.report(outlet);
+            } else {
+                feed.finish_piece(outlet);
             }
             !is_done
         });
-        read >= READ_BYTES_MAX
+        read
+    }
+
+    /// Queues the pieces that the applied entries of this turn have begun.
+    fn finish_pieces(&mut self, interest: &RemoteInterest) {
+        for (partition, node) in self.begun.drain(..) {
+            if let Some(FedPartition { feeds, last_proposals }) = self.partitions.get_mut(&partition)
+                && let Some(feed) = feeds.get_mut(&node)
+                && let Some(queue) = self.queues.get_mut(&node)
+            {
+                let version = interest.version(node);
+                feed.finish_piece(&mut Outlet { queue, version, form: self.form, last_proposals });
+            }
+        }
     }
 
     /// Sends the queued batches. `send` returns `false` if the lane is full. Returns whether feeds have got room.
     pub fn send(&mut self, now: Duration, mut send: impl FnMut(NodeId, Vec<FeedBatch>) -> bool) -> bool {
         let mut got_room = false;
-        for (node, queue) in self.queues.iter_mut().filter(|(_, queue)| now >= queue.retry_at) {
-            let had_room = queue.has_room();
-            while let Some((batches, bytes)) = queue.frames.front() {
-                if !send(*node, batches.clone()) {
-                    queue.retry_at = now + RETRY_INTERVAL;
-                    break;
-                }
-                queue.bytes -= bytes;
-                queue.frames.pop_front();
-                queue.extra_reports = 0;
-            }
-            got_room |= !had_room && queue.has_room();
+        for (node, queue) in &mut self.queues {
+            got_room |= queue.send(now, |batches| send(*node, batches));
         }
         got_room
-    }
-}
-
-impl OutgoingFeed {
-    fn at(partition: Partition, next: u64) -> Self {
-        Self {
-            partition,
-            reported: next,
-            unreported_bytes: 0,
-            next,
-            complete_from: next,
-            matches_below: next,
-            behind_since: None,
-        }
-    }
-
-    /// Moves past an entry, and queues the records that were selected from it.
-    fn advance(&mut self, entry: &Entry, selected: Option<FeedBatch>, version: u64, queue: &mut BatchQueue) {
-        self.next = entry.end().get();
-        self.unreported_bytes += entry.bytes();
-        if let Some(records) = selected {
-            self.matches_below = self.next;
-            queue.push(self.take_batch(records, version));
-        }
-    }
-
-    /// The batch for all offsets that were matched since the last one. `records` has only those.
-    fn take_batch(&mut self, records: FeedBatch, version: u64) -> FeedBatch {
-        self.unreported_bytes = 0;
-        let (partition, from) =
-            (self.partition.get().into(), std::mem::replace(&mut self.reported, self.next));
-        FeedBatch {
-            partition,
-            from,
-            through: self.next,
-            version,
-            complete_from: self.complete_from,
-            ..records
-        }
-    }
-}
-
-impl BatchQueue {
-    fn has_room(&self) -> bool {
-        self.bytes < QUEUE_BYTES_MAX
-    }
-
-    fn push(&mut self, batch: FeedBatch) {
-        let size = batch.encoded_len();
-        self.bytes += size;
-        match self.frames.back_mut().filter(|(_, bytes)| *bytes + size <= FRAME_BYTES) {
-            Some((batches, bytes)) => {
-                batches.push(batch);
-                *bytes += size;
-            }
-            None => self.frames.push_back((vec![batch], size)),
-        }
-    }
-}
-
-impl Selection {
-    /// Selects the records of an entry for the `fed` nodes, which are sorted. Each record is matched once.
-    ///
-    /// The caller has to take the records of each of these nodes.
-    fn select(
-        &mut self,
-        partition: Partition,
-        entry: &Entry,
-        interest: &mut RemoteInterest,
-        fed: impl Iterator<Item = NodeId>,
-    ) {
-        self.fed.clear();
-        self.fed.extend(fed);
-        if self.builders.len() < self.fed.len() {
-            self.builders.resize_with(self.fed.len(), SparseBuilder::default);
-        }
-        let mut walk = records(&entry.payload);
-        for number in 0.. {
-            let rest = walk.rest();
-            let Some(record) = walk.next() else { return };
-            let bytes = &rest[..rest.len() - walk.rest().len()];
-            for node in interest.interested_nodes(partition, record.topic) {
-                if let Ok(at) = self.fed.binary_search(node) {
-                    self.builders[at].push(entry, number, &record, bytes);
-                }
-            }
-        }
-    }
-
-    /// A batch that has only the selected records of a node. `None`: there are none.
-    fn take(&mut self, node: NodeId, entry: &Entry) -> Option<FeedBatch> {
-        let sparse: SparseExcerpt = self.builders[self.fed.binary_search(&node).ok()?].take(entry)?;
-        Some(FeedBatch { sparse: Some(sparse), ..FeedBatch::default() })
     }
 }

@@ -1,6 +1,6 @@
-//! The records of one entry that a node wants, as they travel: in one piece, however scattered they are.
+//! The records of one entry that a node wants, as they travel below feature level 18.
 //!
-//! Consecutive records are a run. The bytes of a run, little endian:
+//! The bytes of a run, little endian:
 //!
 //! | bytes | field |
 //! |---|---|
@@ -12,7 +12,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_log::{BootEpoch, Entry, GroupId, NodeId, Proposer, Sequence};
-use holdfast_node_base::message::{Awaits, EntryFlags, Excerpt, Record, append_dependencies, dependencies};
+use holdfast_node_base::message::Excerpt;
+
+use crate::run::{self, Run};
 
 /// Some records of one entry.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -34,69 +36,28 @@ pub struct SparseExcerpt {
     pub(crate) runs: Bytes,
 }
 
-/// Collects the records of one entry after the other. It keeps its memory between them.
-#[derive(Debug, Default)]
-pub(crate) struct SparseBuilder {
-    runs: Vec<u8>,
-    /// The payload of the last run. Empty: there is none.
-    payload: Vec<u8>,
-    /// The numbers of its records in the entry.
-    numbers: std::ops::Range<u32>,
-    needs_dependencies: bool,
-}
-
-/// Memory that a builder keeps. Unit: bytes.
-const KEPT_BYTES_MAX: usize = 64 << 10;
-
-impl SparseBuilder {
-    /// Adds the record with a number in its entry. `bytes` are its encoding.
-    pub(crate) fn push(&mut self, entry: &Entry, number: u32, record: &Record<'_>, bytes: &[u8]) {
-        if self.payload.is_empty() || number != self.numbers.end {
-            self.end_run(entry);
-            self.payload.push(EntryFlags::default().get());
-            self.numbers.start = number;
+impl SparseExcerpt {
+    /// These runs of an entry.
+    pub(crate) fn of(entry: &Entry, runs: &[Run]) -> Self {
+        let mut bytes = Vec::new();
+        for run in runs {
+            let payload = run.payload(entry);
+            let length = u32::try_from(payload.len()).expect("an entry is below 4 GiB");
+            bytes.extend_from_slice(&run.numbers.start.to_le_bytes());
+            bytes.extend_from_slice(&length.to_le_bytes());
+            bytes.extend_from_slice(&payload);
         }
-        self.numbers.end = number + 1;
-        self.needs_dependencies |= record.order.awaits() != Awaits::Nothing;
-        self.payload.extend_from_slice(bytes);
-    }
-
-    fn end_run(&mut self, entry: &Entry) {
-        if self.payload.is_empty() {
-            return;
-        }
-        if std::mem::take(&mut self.needs_dependencies) {
-            append_dependencies(&mut self.payload, dependencies(&entry.payload));
-        }
-        let length = u32::try_from(self.payload.len()).expect("an entry is below 4 GiB");
-        self.runs.extend_from_slice(&self.numbers.start.to_le_bytes());
-        self.runs.extend_from_slice(&length.to_le_bytes());
-        self.runs.append(&mut self.payload);
-    }
-
-    /// Takes the records of this entry. `None`: there are none.
-    pub(crate) fn take(&mut self, entry: &Entry) -> Option<SparseExcerpt> {
-        self.end_run(entry);
-        if self.runs.is_empty() {
-            return None;
-        }
-        let runs = Bytes::copy_from_slice(&self.runs);
-        self.runs.clear();
-        self.runs.shrink_to(KEPT_BYTES_MAX);
-        self.payload.shrink_to(KEPT_BYTES_MAX);
         let Proposer { node, boot, sequence } = entry.proposer;
-        Some(SparseExcerpt {
+        Self {
             base: entry.base.get(),
             stamp: entry.stamp.get(),
             node: node.get(),
             boot: boot.get(),
             sequence: sequence.get(),
-            runs,
-        })
+            runs: bytes.into(),
+        }
     }
-}
 
-impl SparseExcerpt {
     /// Takes the first run, without its proposer. `None`: there is none, or it is damaged.
     fn take_run(&mut self) -> Option<Excerpt> {
         let (number, rest) = self.runs.split_first_chunk()?;
@@ -116,46 +77,8 @@ impl SparseExcerpt {
         };
         let mut entries = Vec::new();
         while !self.runs.is_empty() {
-            let mut entry = self.take_run()?.into_entry(group)?;
-            Arc::make_mut(&mut entry).proposer = proposer;
-            entries.push(entry);
+            entries.push(run::into_entry(self.take_run()?, group, proposer)?);
         }
         Some(entries)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use holdfast_node_base::message::{Dependencies, Order, records};
-
-    use super::*;
-
-    #[test]
-    fn a_sparse_excerpt_gives_the_entries_that_single_excerpts_give() {
-        let mut payload = vec![EntryFlags::default().get()];
-        for number in 0..8 {
-            let order = Order::new(number + 1, if number == 4 { Awaits::Routers } else { Awaits::Nothing });
-            Record { order, ..Record::sample("a", &[number as u8]) }.encode(&mut payload);
-        }
-        append_dependencies(&mut payload, Dependencies(&[1; 8]));
-        let group = GroupId::new(1);
-        let whole = Excerpt { base: 100, stamp: 9, payload: payload.into(), proposer: vec![2, 3, 4] };
-        let entry = whole.into_entry(group).unwrap();
-        let wanted = [0, 1, 3, 4, 7];
-        let mut builder = SparseBuilder::default();
-        for (number, record) in
-            (0..).zip(records(&entry.payload)).filter(|(number, _)| wanted.contains(number))
-        {
-            let mut bytes = Vec::new();
-            record.encode(&mut bytes);
-            builder.push(&entry, number, &record, &bytes);
-        }
-        let sparse = builder.take(&entry).unwrap();
-        let mut single = Vec::new();
-        Excerpt::select(&entry, |offset, _| wanted.contains(&(offset as u32 - 100)), &mut single);
-        assert_eq!(single.len(), 3);
-        let entries: Option<Vec<_>> = single.into_iter().map(|excerpt| excerpt.into_entry(group)).collect();
-        assert_eq!(sparse.into_entries(group).unwrap(), entries.unwrap());
-        assert!(builder.take(&entry).is_none());
     }
 }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_log::{Entry, NodeId};
-use holdfast_node_base::message::{Excerpt, Record};
+use holdfast_node_base::message::{Awaits, Dependencies, Excerpt, Order, Record, append_dependencies};
 use holdfast_node_base::routing::{Cover, Partition};
 use holdfast_node_channel::{FilterChange, SelectedRecords};
 
-use super::source::{
-    BEHIND_MAX, PROGRESS_BYTES_MIN, PROGRESS_INTERVAL, PROGRESS_INTERVAL_MAX, QUEUE_BYTES_MAX,
-};
+use super::batch_queue::QUEUE_BYTES_MAX;
+use super::outgoing::PIECE_BYTES_MAX;
+use super::source::{AWAITED_LIFE, BEHIND_MAX, PROGRESS_BYTES_MIN, PROGRESS_INTERVAL, PROGRESS_INTERVAL_MAX};
 use super::*;
 use crate::message::{ChangeKind, FeedBatch};
 
@@ -45,6 +45,8 @@ struct Scenario {
     delivered: Vec<u64>,
     gaps: Vec<Range<u64>>,
     next: u64,
+    /// Node and sequence of each proposal that a batch has named, with the next offset of the workers after that batch.
+    passed: Vec<(u64, u64, u64)>,
 }
 
 impl Scenario {
@@ -52,12 +54,18 @@ impl Scenario {
     fn new() -> Self {
         let (log, replicas, now, delivered, gaps) = Default::default();
         let (local, sink) = (LocalInterest::new(1, 100), FeedSink::new(PARTITION));
-        let mut scenario = Self { log, replicas, local, sink, now, delivered, gaps, next: 0 };
+        let mut scenario =
+            Self { log, replicas, local, sink, now, delivered, gaps, next: 0, passed: Vec::new() };
+        scenario.set_form(PieceForm::Merged);
         scenario.publish(&["a"], 1);
         scenario.lead(0);
         scenario.change("a", true);
         scenario.feed(0);
         scenario
+    }
+
+    fn set_form(&mut self, form: PieceForm) {
+        self.replicas.iter_mut().for_each(|(_, sources)| sources.form = form);
     }
 
     fn lead(&mut self, node: u64) {
@@ -74,12 +82,23 @@ impl Scenario {
     fn publish(&mut self, topics: &[&str], bytes: usize) -> Arc<Entry> {
         let mut payload = vec![0];
         topics.iter().for_each(|topic| Record::sample(topic, &vec![7; bytes]).encode(&mut payload));
-        let excerpt = Excerpt {
-            base: self.log.end(PARTITION),
-            stamp: 0,
-            payload: payload.into(),
-            proposer: Vec::new(),
-        };
+        self.append(payload, 0, Vec::new())
+    }
+
+    /// An entry with one record, which is the proposal of a node with this sequence.
+    fn propose(&mut self, (node, sequence): (u64, u64), topic: &str, bytes: usize) {
+        let mut payload = vec![0];
+        Record::sample(topic, &vec![7; bytes]).encode(&mut payload);
+        self.append(payload, 0, vec![node, 1, sequence]);
+    }
+
+    /// This node asks a replica about the path of a proposer.
+    fn ask(&mut self, replica: usize, proposer: u64) {
+        self.replicas[replica].1.report_proposals(PARTITION, HERE, NodeId::new(proposer), self.now);
+    }
+
+    fn append(&mut self, payload: Vec<u8>, stamp: u64, proposer: Vec<u64>) -> Arc<Entry> {
+        let excerpt = Excerpt { base: self.log.end(PARTITION), stamp, payload: payload.into(), proposer };
         let entry = excerpt.into_entry(PARTITION.group()).unwrap();
         self.log.entries.push(Arc::clone(&entry));
         for (interest, sources) in &mut self.replicas {
@@ -129,6 +148,8 @@ impl Scenario {
         self.gaps.extend((!records.is_first && records.from > self.next).then_some(self.next..records.from));
         self.delivered.extend(records.entries.iter().flat_map(|entry| entry.base.get()..entry.end().get()));
         self.next = records.through;
+        self.passed
+            .extend(records.passed.iter().map(|by| (by.node.get(), by.sequence.get(), records.through)));
     }
 
     fn start(&self) -> Option<u64> {
@@ -305,11 +326,13 @@ fn a_full_lane_to_one_node_delays_no_other() {
 #[test]
 fn records_that_are_lost_damaged_or_truncated_are_a_gap() {
     let mut scenario = Scenario::new();
+    let mut batches = Vec::new();
     for _ in 0..3 {
         scenario.publish(&["a"], 1);
+        batches.extend(scenario.batches(0));
     }
-    let mut batches = scenario.batches(0).split_off(1);
-    batches[1].sparse.as_mut().unwrap().runs.truncate(11);
+    batches.remove(0);
+    batches[1].piece.truncate(11);
     scenario.receive(0, batches);
     scenario.publish(&["a"], 1);
     scenario.log.truncated = 5;
@@ -331,4 +354,163 @@ fn a_feed_reports_its_offset_while_its_queue_is_full() {
         true
     });
     assert_eq!(through, Some(3));
+}
+
+#[test]
+fn the_entries_of_a_turn_are_one_piece_unless_a_node_may_not_know_that_form() {
+    for (form, ranges) in [(PieceForm::Merged, &[(1, 7)][..]), (PieceForm::OfEntry, &[(1, 3), (3, 6)])] {
+        let mut scenario = Scenario::new();
+        scenario.set_form(form);
+        scenario.ask(0, 0);
+        for topics in [&["a", "b"][..], &["b"], &["b", "a"], &["b"]] {
+            scenario.publish(topics, 1);
+        }
+        let batches = scenario.batches(0);
+        assert_eq!(Vec::from_iter(batches.iter().map(|batch| (batch.from, batch.through))), ranges);
+        let has_new_fields = |batch: &FeedBatch| !batch.piece.is_empty() || !batch.passed.is_empty();
+        assert_eq!(batches.iter().any(has_new_fields), form == PieceForm::Merged);
+        scenario.receive(0, batches);
+        scenario.expect(&[1, 5], None);
+    }
+}
+
+#[test]
+fn a_piece_ends_before_it_gets_large_and_when_the_form_changes() {
+    let mut scenario = Scenario::new();
+    for bytes in [PIECE_BYTES_MAX / 3, PIECE_BYTES_MAX / 3, PIECE_BYTES_MAX, 1] {
+        scenario.publish(&["a"], bytes);
+    }
+    scenario.set_form(PieceForm::OfEntry);
+    scenario.publish(&["a"], 1);
+    let batches = scenario.batches(0);
+    assert_eq!(Vec::from_iter(batches.iter().map(|batch| batch.through)), [3, 4, 5, 6]);
+    scenario.receive(0, batches);
+    scenario.expect(&[1, 2, 3, 4, 5], None);
+}
+
+/// The dependencies of [`scattered_entries`] begin with these bytes.
+const DEPENDENCIES: [u8; 8] = [0x55; 8];
+
+/// Three entries with stamps, proposers and dependencies of their own. In each, three of five runs on `a` need those.
+fn scattered_entries(scenario: &mut Scenario) -> Vec<Arc<Entry>> {
+    let records = ["a", "b", "a", "a waits", "b waits", "a waits", "b", "a", "b", "a waits"];
+    let entry = |node: u8| {
+        let mut payload = vec![0];
+        for (number, text) in (1..).zip(records) {
+            let awaits = if text.ends_with("waits") { Awaits::Committed } else { Awaits::Nothing };
+            Record { order: Order::new(number, awaits), ..Record::sample(&text[..1], &[node]) }
+                .encode(&mut payload);
+        }
+        append_dependencies(&mut payload, Dependencies(&[&DEPENDENCIES[..], &[node]].concat()));
+        scenario.append(payload, 1_000 * u64::from(node), vec![node.into(), 3, 400 - u64::from(node)])
+    };
+    (1..=3).map(entry).collect()
+}
+
+#[test]
+fn each_run_arrives_with_the_stamp_proposer_and_dependencies_of_its_entry_which_a_piece_has_once() {
+    for (form, copies) in [(PieceForm::Merged, 3), (PieceForm::OfEntry, 9)] {
+        let mut scenario = Scenario::new();
+        scenario.set_form(form);
+        let mut runs = Vec::new();
+        for entry in scattered_entries(&mut scenario) {
+            Excerpt::select(&entry, |_, record| record.topic == "a", &mut runs);
+        }
+        let expected = Vec::from_iter(runs.into_iter().filter_map(|run| run.into_entry(PARTITION.group())));
+        assert_eq!(expected.len(), 15);
+
+        let batches = scenario.batches(0);
+        let bytes = Vec::from_iter(batches.iter().flat_map(prost::Message::encode_to_vec));
+        assert_eq!(bytes.windows(DEPENDENCIES.len()).filter(|part| *part == DEPENDENCIES).count(), copies);
+        let accept = |batch| scenario.sink.accept_batch(NodeId::new(0), batch, &scenario.local).unwrap();
+        let arrived = Vec::from_iter(batches.into_iter().map(accept).flat_map(|records| records.entries));
+        assert_eq!(arrived, expected);
+    }
+}
+
+#[test]
+fn a_piece_has_the_bytes_of_its_table() {
+    let mut scenario = Scenario::new();
+    let mut record = vec![0];
+    Record::sample("a", b"x").encode(&mut record);
+    let length = u8::try_from(record.len()).unwrap();
+    scenario.append(record.clone(), 100, vec![2, 3, 4]);
+    scenario.publish(&["b"], 1);
+    scenario.append(record.clone(), 105, vec![6, 7, 300]);
+    let expected = [&[1, 1, 100, 2, 3, 4, length][..], &record, &[1, 2, 5, 6, 7, 0xac, 2, length], &record];
+    assert_eq!(scenario.batches(0)[0].piece, expected.concat());
+}
+
+#[test]
+fn no_damage_of_a_piece_panics_and_one_that_is_cut_within_a_run_is_refused() {
+    let mut scenario = Scenario::new();
+    scattered_entries(&mut scenario);
+    let whole = scenario.batches(0).remove(0).piece;
+    let decode = |bytes: Vec<u8>| piece::entries(&bytes.into(), PARTITION.group());
+    let cuts = (0..whole.len()).filter_map(|length| decode(whole[..length].to_vec()));
+    assert!(cuts.map(|entries| entries.len()).eq(0..15), "only a cut between two runs can be read");
+    for (at, byte) in (0..whole.len()).flat_map(|at| [0, 1, 2, 3, 0x7f, 0xff].map(|byte| (at, byte))) {
+        let mut bytes = whole.to_vec();
+        bytes[at] = byte;
+        decode(bytes);
+    }
+}
+
+#[test]
+fn after_a_question_the_batches_name_the_last_proposal_of_that_node_for_a_while() {
+    let mut scenario = Scenario::new();
+    let mut sequence = 0;
+    let mut round = |scenario: &mut Scenario| {
+        sequence += 2;
+        for (by, topic) in [((1, sequence - 1), "b"), ((2, sequence), "a"), ((1, sequence), "b")] {
+            scenario.propose(by, topic, 1);
+        }
+        scenario.feed(0);
+        std::mem::take(&mut scenario.passed)
+    };
+    assert_eq!(round(&mut scenario), []);
+    scenario.ask(0, 1);
+    assert_eq!([round(&mut scenario), round(&mut scenario)], [[(1, 4, 7)], [(1, 6, 10)]]);
+    scenario.now += AWAITED_LIFE;
+    assert_eq!(round(&mut scenario), []);
+}
+
+#[test]
+fn a_feed_that_is_behind_names_no_proposal_ahead_of_it_or_in_a_gap() {
+    for (pause, passed, gap) in [(BEHIND_MAX / 2, &[(1, 4, 5)][..], None), (BEHIND_MAX, &[], Some(3..5))] {
+        let mut scenario = Scenario::new();
+        scenario.ask(0, 1);
+        for sequence in 1..=4 {
+            scenario.propose((1, sequence), "a", QUEUE_BYTES_MAX / 2);
+        }
+        let (interest, sources) = &mut scenario.replicas[0];
+        sources.catch_up(scenario.now, interest, &scenario.log);
+        scenario.now += pause;
+        scenario.feed(0);
+        assert_eq!((&scenario.passed[..], &scenario.gaps[..]), (passed, gap.as_slice()));
+    }
+}
+
+#[test]
+fn a_damaged_piece_names_no_proposal() {
+    let mut scenario = Scenario::new();
+    scenario.ask(0, 1);
+    scenario.propose((1, 1), "a", 1);
+    let mut batches = scenario.batches(0);
+    assert_eq!(batches[0].passed, [1, 1, 1]);
+    batches[0].piece.truncate(11);
+    scenario.receive(0, batches);
+    assert_eq!(scenario.passed, []);
+    scenario.expect(&[], Some(1..2));
+}
+
+#[test]
+fn a_feed_that_is_opened_anew_drops_its_piece_and_leaves_the_room_of_it() {
+    let mut scenario = Scenario::new();
+    scenario.publish(&["a"], QUEUE_BYTES_MAX);
+    scenario.replicas[0].1.apply(HERE, Some(PARTITION), &ChangeKind::ResumeFeed(1), &scenario.log);
+    let batches = scenario.batches(0);
+    assert_eq!(batches.len(), 1);
+    scenario.receive(0, batches);
+    scenario.expect(&[1], None);
 }

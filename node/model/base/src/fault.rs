@@ -29,6 +29,10 @@ pub enum Fault {
     SkipReadIndex,
     /// A former leader continues to feed, and its frames are accepted.
     AcceptFormerFeed,
+    /// A piece of a feed lacks the records of all entries but its first.
+    PieceLosesEntry,
+    /// A feed names a proposal that it has not come to.
+    ProgressPassesFeed,
     /// Session Present is sometimes 0 although there is a session.
     DenySession,
     /// A session that reads the log gets messages that match none of its filters.
@@ -139,7 +143,7 @@ pub enum Fault {
 
 impl Fault {
     /// All faults with their names.
-    pub const ALL: [(&str, Fault); 65] = [
+    pub const ALL: [(&str, Fault); 67] = [
         ("ack-before-sync", Fault::AckBeforeSync),
         ("never-sync", Fault::NeverSync),
         ("forget-cursor", Fault::ForgetCursor),
@@ -152,6 +156,8 @@ impl Fault {
         ("keep-retained", Fault::KeepRetained),
         ("skip-read-index", Fault::SkipReadIndex),
         ("accept-former-feed", Fault::AcceptFormerFeed),
+        ("piece-loses-entry", Fault::PieceLosesEntry),
+        ("progress-passes-feed", Fault::ProgressPassesFeed),
         ("deny-session", Fault::DenySession),
         ("ignore-filter", Fault::IgnoreFilter),
         ("lose-shared", Fault::LoseShared),

@@ -30,6 +30,8 @@ pub enum Feature {
     LateWills,
     /// A flight has its Subscription Identifier, so a session can get a copy of a message for each one.
     CopyPerIdentifier,
+    /// A batch of a feed has the records of several entries, and names the proposals that it has passed.
+    MergedPieces,
 }
 
 impl Feature {
@@ -40,7 +42,11 @@ impl Feature {
             Self::LastServingMember => 5,
             Self::OffsetGaps => 16,
             Self::AnyNodeNumber => 17,
-            Self::ClosedDefaults | Self::OwedMessages | Self::LateWills | Self::CopyPerIdentifier => 18,
+            Self::ClosedDefaults
+            | Self::OwedMessages
+            | Self::LateWills
+            | Self::CopyPerIdentifier
+            | Self::MergedPieces => 18,
         }
     }
 
@@ -70,7 +76,7 @@ mod tests {
             5: LastServingMember;
             16: OffsetGaps;
             17: AnyNodeNumber;
-            18: ClosedDefaults OwedMessages LateWills CopyPerIdentifier;
+            18: ClosedDefaults OwedMessages LateWills CopyPerIdentifier MergedPieces;
         };
         for (feature, level) in pinned {
             assert_eq!(feature.level(), level, "{feature:?}");

@@ -240,8 +240,15 @@ mod tests {
         let mut tails = Tails::new(1, u64::MAX);
         let entries = [3, 5, 8].map(entry).to_vec();
         let summary = EntrySummary::of(&entries);
-        let records =
-            SelectedRecords { partition: PARTITION, is_first: true, from: 0, through: 10, entries, summary };
+        let records = SelectedRecords {
+            partition: PARTITION,
+            is_first: true,
+            from: 0,
+            through: 10,
+            entries,
+            summary,
+            passed: Vec::new(),
+        };
         tails.push_selected(&Arc::new(records));
         assert_eq!((tails.tail(0).pieces.len(), tails.next(0)), (1, 10));
         assert_eq!([4, 5, 9].map(|offset| tails.entry(0, offset)), [None, Some(&entry(5)), None]);

@@ -22,6 +22,7 @@ use std::time::Duration;
 use holdfast_cluster::link::Lane;
 use holdfast_log::{Entry, GroupId, NodeId, Offset};
 use holdfast_node_base::fault::Fault;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::records;
 use holdfast_node_base::message::{Path, Via};
 use holdfast_node_base::metrics::{Direction, Dropped};
@@ -32,7 +33,7 @@ use holdfast_node_feed::message::{
     ChangeKind, FeedBatch, FeedBatches, FeedMessage, FeedMessageKind, InterestUpdate,
 };
 use holdfast_node_feed::{
-    FeedSink, FeedSources, LocalInterest, PartitionLeader, PartitionLogs, RemoteInterest,
+    FeedSink, FeedSources, LocalInterest, PartitionLeader, PartitionLogs, PieceForm, RemoteInterest,
 };
 
 use super::pauses::{PauseRequests, PausedGroups};
@@ -253,6 +254,7 @@ impl PartitionFeeds {
             let Some(sink) = self.sinks.get_mut(batch.partition as usize) else { continue };
             let Some(records) = sink.accept_batch(from, batch, &self.local) else { continue };
             let partition = records.partition;
+            self.paths.feed_passed(partition, &records.passed);
             workers.send_selected(records);
             self.qos0.release(partition, |after| sink.expects_records_below(after), workers);
         }
@@ -312,7 +314,9 @@ pub(crate) fn receive(
         }
         Some(FeedMessageKind::Acknowledged(version)) => feeds.local.acknowledged(from, version),
         Some(FeedMessageKind::Batches(frame)) => feeds.receive_batches(from, frame.batches, workers),
-        Some(FeedMessageKind::Await(frame)) => feeds.paths.receive_questions(from, &frame.marks, now),
+        Some(FeedMessageKind::Await(frame)) => {
+            path_progress::receive_questions(feeds, groups, from, &frame.marks, now)
+        }
         Some(FeedMessageKind::Applied(frame)) => {
             path_progress::receive_answers(feeds, groups, workers, &frame.marks)
         }
@@ -394,6 +398,9 @@ pub(crate) fn exchange_interest(hub: &mut Hub) {
         feeds.changed.extend(groups.route.open_partitions());
     }
     feeds.local.keeps_former_leaders = Fault::AcceptFormerFeed.is_in(groups.fault);
+    feeds.sources.fault = groups.fault;
+    feeds.sources.form =
+        if groups.meta().allows(Feature::MergedPieces) { PieceForm::Merged } else { PieceForm::OfEntry };
     while let Some(partition) = feeds.changed.pop_first() {
         feeds.choose_source(partition, groups, peers, workers);
     }

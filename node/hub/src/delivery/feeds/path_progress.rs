@@ -1,13 +1,14 @@
 //! How far the workers of this node have got each path, where they cannot see that from its records.
 //!
 //! A worker names the points that its records wait for. The hub knows them from a replica, or asks the leader or router, which reports
-//! each step until the point is passed. Invariant: a point reaches the workers behind all records before it.
+//! each step until the point is passed. After such a question the batches of a feed name the points of that path for a while, so a steady load
+//! asks rarely. Invariant: a point reaches the workers behind all records before it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use holdfast_cluster::link::Lane;
-use holdfast_log::{BootEpoch, NodeId};
+use holdfast_log::{BootEpoch, NodeId, Proposer};
 use holdfast_node_base::message::{Path, PathPoint, Via};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::Event;
@@ -106,10 +107,11 @@ impl PathProgress {
         }
     }
 
-    /// Another node waits for points.
-    pub(super) fn receive_questions(&mut self, from: NodeId, marks: &[PathMark], now: Duration) {
-        for (path, wanted) in marks.iter().filter_map(|mark| Some((mark.path()?, mark.point()))) {
-            self.of_nodes.insert((from, path), Question { wanted, since: now, ..Question::default() });
+    /// The workers get a batch of a feed that has passed these proposals.
+    pub(super) fn feed_passed(&mut self, partition: Partition, proposals: &[Proposer]) {
+        for Proposer { node, boot, sequence } in proposals {
+            let path = Path { sender: node.get(), via: Via::Log(partition.get()) };
+            raise(&mut self.reached, path, PathPoint { boot: boot.get(), sequence: sequence.get() });
         }
     }
 }
@@ -157,6 +159,22 @@ pub(crate) fn await_paths(
         } else if point <= question.answered {
             // The worker may not have got the feeds at that time.
             question.answered = PathPoint::default();
+        }
+    }
+}
+
+/// Another node waits for points.
+pub(super) fn receive_questions(
+    feeds: &mut PartitionFeeds,
+    groups: &Groups,
+    from: NodeId,
+    marks: &[PathMark],
+    now: Duration,
+) {
+    for (path, wanted) in marks.iter().filter_map(|mark| Some((mark.path()?, mark.point()))) {
+        feeds.paths.of_nodes.insert((from, path), Question { wanted, since: now, ..Question::default() });
+        if let Some(partition) = partition_of(path, groups) {
+            feeds.sources.report_proposals(partition, from, NodeId::new(path.sender), now);
         }
     }
 }

@@ -55,11 +55,9 @@ pub(crate) fn receive_piece(
             follow_gap(conns, delivery, dispatcher, records);
             deliver_entries(conns, delivery, dispatcher, partition, piece.entries(), passed);
             delivery.tails.push_selected(records);
-            records
-                .summary
-                .proposers
-                .iter()
-                .for_each(|proposer| delivery.order.entry_arrived(partition.get(), *proposer));
+            for proposer in records.summary.proposers.iter().chain(&records.passed) {
+                delivery.order.entry_arrived(partition.get(), *proposer);
+            }
         }
     }
     delivery.backlogs.wake_blocked(conns);
