@@ -151,7 +151,7 @@ finding_codes! {
     SharedMemberSlow = "shared_member_slow", Warn, Acceptable, [],
         "Restart it, or set a deadline with `holdfast shared set NAME --ack-timeout`.";
     SharedMessageFailing = "shared_message_failing", Warn, Acceptable, [],
-        "Check the logs of the members. A QoS 1 message is tried until it succeeds or reaches the attempts_max of a policy. QoS 2 stays until its session is deleted.";
+        "Check the logs of the members. Attempts count only while other messages succeed, so make a QoS 1 message a dead letter with `holdfast shared give-up`. QoS 2 stays until its session is deleted.";
     SharedDeadLetters = "shared_dead_letters", Warn, Threat, [], "";
     DeadLetters = "dead_letters", Warn, Threat, [], "";
     IntegrationFailing = "integration_failing", Warn, Threat, [], "";

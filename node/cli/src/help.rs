@@ -68,6 +68,7 @@ const EXAMPLES: &[&str] = &[
     "shared set workers --ack-timeout 5m --attempts-max 5 --strategy hash_topic",
     "shared policies",
     "shared unset workers",
+    "shared give-up '$share/workers/jobs/#'",
     "shared dead-letters workers",
     "shared retry workers --from 1h",
     "shared discard workers --to 1h",

@@ -220,6 +220,9 @@ impl Hub {
             Query::DeadLetters(query) => crate::dead_letters::answer(self, query),
             Query::Integration(query) => crate::integrations::answer(self, query),
             Query::ResetShare { share, next, reply } => lookups::reset_share(self, share, next, reply),
+            Query::GiveUpShared { share, partition, offset, reply } => {
+                crate::shared::give_up::begin(self, share, partition, offset, reply)
+            }
             Query::Delayed(query) => crate::delayed::answer(self, query),
             Query::Publishers { hashes, reply } => lookups::publishers(self, hashes, reply),
             Query::Status(query) => lookups::answer_status(self, query),

@@ -43,7 +43,7 @@ struct Record {
 #[schema(as = AuditedChange)]
 struct Change {
     #[schema(
-        pattern = "^(setting|provider|role|certificate|block|admin|token|login|credential|publish|reset|subscribe|unsubscribe|disconnect|forget|capture|capture_stop|integration|backlog_given_up|view|topic_rule|topic_rule_retry|topic_rule_discard|shared_policy|shared_retry|shared_discard|group_reset|group_release|group_remove|cancel_delayed|reshape|export|apply|backup|backup_failed|mute|unmute)$"
+        pattern = "^(setting|provider|role|certificate|block|admin|token|login|credential|publish|reset|subscribe|unsubscribe|disconnect|forget|capture|capture_stop|integration|backlog_given_up|view|topic_rule|topic_rule_retry|topic_rule_discard|shared_policy|shared_retry|shared_discard|shared_give_up|group_reset|group_release|group_remove|cancel_delayed|reshape|export|apply|backup|backup_failed|mute|unmute)$"
     )]
     kind: String,
     /// Name of the row. For an action the filter, client id or topic, cut after 256 bytes. For `backlog_given_up` the

@@ -191,6 +191,7 @@ fn answer(query: Query, ready: bool) {
         Query::Append(append) => drop(append.reply.send(PublishOutcome::Stored)),
         Query::SharedSubscriptions { reply, .. } => drop(reply.send(shared_subscriptions())),
         Query::ChangeSubscription(request) => request.answer(SubscriptionOutcome::NoSession),
+        Query::GiveUpShared { reply, .. } => reply.send(()).unwrap_or(()),
         Query::ResetShare { reply, .. } => drop(reply.send(ResetOutcome::Unknown)),
         Query::Delayed(DelayedQuery::List(queries, reply)) => {
             drop(reply.send(queries.iter().map(|_| DelayedList::default()).collect()));
@@ -715,6 +716,7 @@ fn the_openapi_description_matches_the_answers() {
                 ("post", "/harm", 400),
                 ("post", "/move-clients", 400),
                 ("post", "/reshape", 400),
+                ("post", "/give_up", 400),
                 ("put", "/mutes/{code}", 400),
                 ("put", "/shared_policies/{name}", 409),
                 ("get", "/mqtt", 426),

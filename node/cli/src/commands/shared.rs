@@ -4,7 +4,7 @@ use std::num::NonZeroUsize;
 
 use clap::Subcommand;
 use holdfast_node_base::strategy::SharedStrategy;
-use serde_json::json;
+use serde_json::{Value, json};
 use ureq::http::Method;
 
 use super::access::{encode, pending, table, with_waiting};
@@ -45,6 +45,11 @@ pub enum SharedCommand {
         #[arg(allow_hyphen_values = true, value_parser = past)]
         to: String,
     },
+    /// Makes a dead letter of the message that fails most often in a shared subscription
+    GiveUp {
+        /// Its name: $share/GROUP/FILTER
+        share: String,
+    },
     /// Replaces the policy of a share name; with any policy, refused messages become dead letters
     Set {
         /// The NAME of $share/NAME/FILTER
@@ -53,7 +58,8 @@ pub enum SharedCommand {
         /// Disconnect a member whose oldest message stays unacknowledged for this long [default: never]
         #[arg(long, value_name = "DURATION")]
         ack_timeout: Option<String>,
-        /// Make a dead letter of a message after this many failed attempts [default: never]
+        /// Make a dead letter of a message after this many failed attempts; one counts only if another message has succeeded
+        /// since the last [default: never]
         #[arg(long, value_name = "N")]
         attempts_max: Option<u32>,
         /// How a member is chosen [default: as in the settings of the nodes]
@@ -135,6 +141,7 @@ impl SharedCommand {
                 api.send(Method::POST, &path, Some(&json!({ "to": to })))?;
                 format!("{share} continues at {to}")
             }
+            Self::GiveUp { share } => give_up(api, share)?,
             Self::Set { name, ack_timeout, attempts_max, strategy, warn_after, dispatchers } => {
                 let policy = json!({ "ack_timeout": ack_timeout, "attempts_max": attempts_max, "strategy": strategy, "warn_after": warn_after, "dispatchers": dispatchers });
                 let mut done = format!("the policy of {name} is set");
@@ -160,4 +167,24 @@ impl SharedCommand {
             }
         })
     }
+}
+
+fn give_up(api: &ApiClient, share: &str) -> Result<String, CallError> {
+    let all = api.pages("/api/v1/shared_subscriptions", usize::MAX)?;
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let is_named = |one: &&Value| format!("$share/{}/{}", text(&one["share"]), text(&one["filter"])) == share;
+    let found = all["items"].as_array().into_iter().flatten().find(is_named);
+    // The node says what is wrong if there is no such subscription or message.
+    let place =
+        |field: &str| found.and_then(|one| one["failing_message"][field].as_u64()).unwrap_or_default();
+    let message = json!({ "partition": place("partition"), "offset": place("offset") });
+    api.send(
+        Method::POST,
+        &format!("/api/v1/shared_subscriptions/{}/give_up", encode(share)),
+        Some(&message),
+    )?;
+    Ok(format!(
+        "the message at offset {} of partition {} becomes a dead letter",
+        message["offset"], message["partition"]
+    ))
 }

@@ -212,6 +212,13 @@ pub enum Event {
     ShareRemoved(String),
     /// A shared subscription continues elsewhere.
     ShareReset(Box<ShareReset>),
+    /// An operator gives up a message of a shared subscription.
+    ShareGiveUp {
+        /// Name of the shard.
+        share: String,
+        /// Partition and offset.
+        position: (u16, u64),
+    },
     /// The window of a shared subscription with this tag is committed.
     ShareWindowCommitted(u64),
     /// A message of a shared subscription for a connection of this worker.

@@ -223,6 +223,21 @@ impl DispatcherTerms {
                     workers.send(dispatcher, Event::ShareMemberLeft { share, client_id });
                 }
             }
+            DispatcherTask::GiveUp { share, partition, offset } => {
+                let is_open = |one: &Assignment| {
+                    let is_tried = one.failure.as_ref().is_some_and(|failure| !failure.is_given_up);
+                    one.partition == partition && one.offset == offset && one.client_id.is_empty() && is_tried
+                };
+                if !committed.window.assignments.iter().any(is_open) {
+                    return TaskState::Done;
+                }
+                if let Some(term) = self.terms.get(&group).map(|current| current.term) {
+                    self.start_share(&share, term, groups, workers);
+                    let dispatcher = dispatcher(&share, workers.len());
+                    let position = (u16::try_from(partition).unwrap_or(u16::MAX), offset);
+                    workers.send(dispatcher, Event::ShareGiveUp { share, position });
+                }
+            }
             DispatcherTask::Reset { share, id, next, at_log_start, known_term } => {
                 let Some(term) = self.terms.get_mut(&group) else { return TaskState::Running };
                 if let Err(state) = term.begin_reset(id, known_term) {

@@ -2,6 +2,7 @@
 
 pub(crate) mod dispatcher_terms;
 pub(crate) mod exchange;
+pub(crate) mod give_up;
 pub(crate) mod orphans;
 pub(crate) mod leaves;
 pub(crate) mod resets;

@@ -18,6 +18,7 @@ import { Allowed, Notice } from 'ui/states.js';
 import { List, Table } from 'ui/table.js';
 import { Title } from 'ui/title.js';
 import { DeadLetters } from './integrations/dead-letters.js';
+import { FailingMessage } from './shared/failing-message.js';
 import { Policies, PolicySummary } from './shared/policies.js';
 
 const UNACKNOWLEDGED = {
@@ -117,6 +118,7 @@ function Subscriptions({ query }) {
 
 function Members({ name, share, onReset }) {
   const [stage, setStage] = useState(null);
+  const failing = share.failing_message;
   const unlisted = share.member_count - share.members.length;
   async function reset(to) {
     await sendConfirmed('POST', path`shared_subscriptions/${name}/reset`, { to });
@@ -127,6 +129,8 @@ function Members({ name, share, onReset }) {
     <div class="row"><h2 class="mono">${name}</h2><${Close} onClick=${() => setQuery({ name: '' })} /></div>
     ${share.slow_member &&
     html`<${Notice} level="warn" title="Held up.">Messages wait for <${ClientLink} id=${share.slow_member} />.<//>`}
+    ${failing &&
+    html`<${FailingMessage} key="${failing.partition}:${failing.offset}" name=${name} message=${failing} onGivenUp=${onReset} />`}
     <${Facts}
       facts=${[
         ['Waiting', `${share.waiting_is_more ? 'at least ' : ''}${count(share.waiting, 'message')}`],

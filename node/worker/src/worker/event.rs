@@ -200,6 +200,7 @@ impl Worker {
             Event::ShareNodeLost { node, boot } => dispatcher.node_lost(env, node, boot),
             Event::ShareRemoved(share) => dispatcher.remove(env, subscriptions, &share),
             Event::ShareReset(reset) => dispatcher.reset(env, tails, &reset),
+            Event::ShareGiveUp { share, position } => dispatcher.give_up(&share, position),
             Event::ShareWindowCommitted(tag) => dispatcher.window_committed(env, tag),
             Event::Assign(assign) => self.catch_up.receive_assignment(conns, delivery, assign),
             Event::AssignRun(run) => {

@@ -210,6 +210,17 @@ pub enum Query {
         /// Channel for the reply.
         reply: oneshot::Sender<ResetOutcome>,
     },
+    /// Make a dead letter of a message that has failed in a shared subscription.
+    GiveUpShared {
+        /// `$share/name/filter`.
+        share: String,
+        /// Partition of the message.
+        partition: u32,
+        /// Its offset.
+        offset: u64,
+        /// Channel for the reply, which follows the commit.
+        reply: oneshot::Sender<()>,
+    },
     /// Retained messages in the order of their topics.
     Retained {
         /// Only topics that this filter matches.

@@ -30,6 +30,8 @@ pub(crate) struct MemberSession {
 pub(crate) enum DispatcherTask {
     /// Store the dead letters of a member whose session has ended. `epoch` and `number` name the request of its leave.
     StoreDeadLetters { share: String, client_id: String, epoch: u64, number: u64 },
+    /// Make a dead letter of a message that has failed. From feature level 18 on.
+    GiveUp { share: String, partition: u32, offset: u64 },
     /// Continue at these offsets by partition, once for each `id`.
     Reset {
         share: String,
@@ -45,7 +47,8 @@ pub(crate) enum DispatcherTask {
 impl DispatcherTask {
     /// The name of the shared subscription, or of its shard.
     pub(crate) fn share(&self) -> &str {
-        let (Self::StoreDeadLetters { share, .. } | Self::Reset { share, .. }) = self;
+        let (Self::StoreDeadLetters { share, .. } | Self::GiveUp { share, .. } | Self::Reset { share, .. }) =
+            self;
         share
     }
 }
@@ -140,6 +143,7 @@ pub(super) fn progress(share: &Share, groups: &Groups, ends: &[u64]) -> SharedSu
             partition: assignment.partition,
             offset: assignment.offset,
             returns,
+            is_bound: !assignment.client_id.is_empty(),
         })
     });
     let unread = window.next.iter().filter_map(|at| {

@@ -544,6 +544,9 @@ pub struct FailingMessage {
     pub offset: u64,
     /// Connections that have ended while they held it.
     pub returns: u32,
+    /// Whether it is a delivery at QoS 2, which only the session that has it may complete.
+    #[serde(default)]
+    pub is_bound: bool,
 }
 
 /// A member of a shared subscription.

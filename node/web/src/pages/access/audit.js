@@ -66,6 +66,7 @@ const ACTIONS = {
   topic_rule_discard: ({ name }) => `discarded dead letters of the topic rule ${name}`,
   shared_retry: ({ name }) => `retried dead letters of the shared subscription ${name}`,
   shared_discard: ({ name }) => `discarded dead letters of the shared subscription ${name}`,
+  shared_give_up: ({ name }) => `made a dead letter of the message ${name}`,
   provider: ({ name }) => `tested the provider ${name.replace(/\/test$/, '')}`,
   integration: integrationCommand,
 };

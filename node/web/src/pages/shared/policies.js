@@ -58,6 +58,7 @@ function Editor(props) {
     <${Field}
       label="Deadline"
       name="deadline"
+      data-path="ack_timeout"
       initial=${stored.ack_timeout}
       hint="Such as 5m. A member that takes longer to acknowledge its oldest message is disconnected."
     />
@@ -73,16 +74,18 @@ function Editor(props) {
     <${Field}
       label="Attempts"
       name="attempts"
+      data-path="attempts_max"
       type="number"
       min="1"
       max="1000"
       initial=${stored.attempts_max}
-      hint="A message that fails this often becomes a dead letter. So does one that a member refuses."
+      hint="A message becomes a dead letter after this many failures. A failure counts only if another message has succeeded since the last one. On an idle queue, make the message a dead letter on the page of its subscription."
     />
     <${Field} label="Strategy" name="strategy" options=${STRATEGIES} initial=${stored.strategy ?? ''} />
     <${Field}
       label="Warn after"
       name="warning"
+      data-path="warn_after"
       initial=${stored.warn_after}
       hint="How long a message may wait. The default is 10m, or 30s while no member is connected."
     />

@@ -85,6 +85,7 @@ impl DeadLetters {
             FailureCause::Refused => {
                 ("refused", format!("the member refused the message with 0x{:02X}", failed.reason_code))
             }
+            FailureCause::Operator => ("operator", "an operator gave the message up".to_owned()),
             FailureCause::SessionEnded => {
                 ("session_ended", "the session of the member ended during a QoS 2 delivery".to_owned())
             }

@@ -272,6 +272,13 @@ impl Dispatcher {
         self.schedule_read(at);
     }
 
+    /// An operator gives up a message, which is named by partition and offset.
+    pub(crate) fn give_up(&mut self, name: &str, (partition, offset): (u16, u64)) {
+        let Some((at, share)) = self.find(name) else { return };
+        share.give_up(LogPosition::new(partition, offset));
+        self.schedule_read(at);
+    }
+
     /// A member has joined, has joined again, or was asked to report itself.
     pub(crate) fn member_joined(&mut self, env: &mut Environment, tails: &Tails, joined: &ShareMember) {
         let group = env.context.route.share_group(&joined.share);

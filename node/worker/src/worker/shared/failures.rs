@@ -73,6 +73,13 @@ impl Failure {
         (now < until).then_some(until)
     }
 
+    /// Makes it a dead letter without another attempt.
+    pub(super) fn give_up_by_operator(&mut self) {
+        self.retry_at = 0;
+        self.committed.set_cause(FailureCause::Operator);
+        self.committed.is_given_up = true;
+    }
+
     /// Makes it a dead letter after this one attempt, whatever its count.
     pub(super) fn give_up(&mut self, member: &str, cause: FailureCause, reason_code: u8) {
         self.retry_at = 0;
@@ -103,6 +110,10 @@ impl Outcomes {
         policy: Option<&SharePolicy>,
     ) {
         let committed = &mut failure.committed;
+        // An operator has given it up while the member held it.
+        if committed.is_given_up {
+            return;
+        }
         let others_succeed =
             if committed.returns == 0 { !self.is_failing } else { self.successes > failure.successes };
         self.is_failing = true;

@@ -227,6 +227,23 @@ impl SharedSubscription {
         }
     }
 
+    /// Makes a dead letter of a message that has failed. One that a member holds becomes one if it comes back again.
+    pub(super) fn give_up(&mut self, position: LogPosition) {
+        // QoS 2 has to be completed by its session [MQTT-4.8.2-4].
+        let held = self.held.get_mut(position).filter(|by| !by.bound).map(|by| &mut by.message);
+        let message = held.or(self
+            .free
+            .get_mut(position)
+            .filter(|free| free.to.is_none())
+            .map(|free| &mut free.message));
+        let Some(failure) = message.and_then(|message| message.failure.as_mut()) else { return };
+        if !failure.committed.is_given_up {
+            failure.give_up_by_operator();
+            self.free.checked_for = None;
+            self.dirty = true;
+        }
+    }
+
     /// The end of a membership is committed: the member has unsubscribed, or its session has ended.
     pub(super) fn member_left(&mut self, env: &mut Environment, client_id: &str) {
         match self.members.named(client_id) {

@@ -101,6 +101,8 @@ pub enum FailureCause {
     Refused = 2,
     /// Its session ended during a QoS 2 delivery.
     SessionEnded = 3,
+    /// An operator has given it up. From feature level 18 on.
+    Operator = 4,
 }
 
 /// What a dispatcher tells the operator. Times are group time, ms.
