@@ -252,7 +252,7 @@ async fn write(api: Arc<ApiState>, author: Author, line: CheckedLine) -> Result<
         return Ok(existing);
     }
     let change = users::change(&id, &credential, Some(version)).map_err(failed)?;
-    let op = AccessOp { changes: vec![change], author: Some(author), actions: Vec::new() };
+    let op = AccessOp { changes: vec![change], author: Some(author), ..AccessOp::default() };
     let answer = api.ask(|reply| Query::ChangeAccess { op, confirm: false, reply }).await;
     answer.map_err(failed)?.map_err(|error| failed(error.into()))?;
     Ok(existing)

@@ -9,11 +9,11 @@ use holdfast_node_api::page::{Page, PageAnswer};
 use holdfast_node_api::rights::ADMIN;
 use holdfast_node_channel::query::{AuditEntry, Query};
 use holdfast_node_state::access::{AccessKind, AuditedAction, AuditedChange};
-use serde::Serialize;
-use utoipa::ToSchema;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
 
 use crate::auth::routes::Routes;
-use crate::context::input::{OnlyPageQuery, Shared, Url, checked_page};
+use crate::context::input::{Shared, Url, checked, page_query};
 use crate::http::problem::Problem;
 use crate::openapi::Operation;
 
@@ -58,6 +58,12 @@ struct Change {
     /// Version after; null: it was deleted.
     #[schema(required)]
     after: Option<u64>,
+    /// The fields that were changed, such as `password` or `roles`. A switch is `disabled` or `enabled`. Older records have none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    fields: Vec<String>,
+    /// The name of the token whose id is in `name`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    token_name: Option<String>,
 }
 
 impl From<AuditedChange> for Change {
@@ -77,18 +83,18 @@ impl From<AuditedChange> for Change {
             AccessKind::Login => "login",
             AccessKind::Credential => "credential",
         };
-        let AuditedChange { name, before, after, .. } = change;
+        let AuditedChange { name, before, after, fields, token_name, .. } = change;
         let (name, client_id) = match CredentialId::from_row_name(&name).filter(|_| kind == "credential") {
             Some(id) => (id.user.unwrap_or_default().into(), id.client_id.map(Into::into)),
             None => (name, None),
         };
-        Self { kind: kind.to_owned(), name, client_id, before, after }
+        Self { kind: kind.to_owned(), name, client_id, before, after, fields, token_name }
     }
 }
 
 impl From<AuditedAction> for Change {
     fn from(AuditedAction { kind, name, client_id }: AuditedAction) -> Self {
-        Self { kind, name, client_id, before: None, after: None }
+        Self { kind, name, client_id, before: None, after: None, fields: Vec::new(), token_name: None }
     }
 }
 
@@ -100,8 +106,44 @@ impl From<AuditEntry> for Record {
     }
 }
 
-async fn list(State(api): Shared, url: Url<OnlyPageQuery>) -> Result<Json<PageAnswer<Record>>, Problem> {
-    let query = |page, reply| Query::Audit { page, reply };
-    let Page { items, next } = api.page(checked_page(url)?, query).await?.unwrap_or_default();
-    Ok(Json(Page { items: items.into_iter().map(Record::from).collect(), next }.into()))
+/// Query of the audit log.
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct AuditQuery {
+    /// Maximum number of items. A page can have fewer although next_cursor is set.
+    #[param(minimum = 1, maximum = 1000, default = 100)]
+    limit: Option<usize>,
+    /// The next_cursor of the previous page.
+    cursor: Option<String>,
+    /// Only records with a change of this kind.
+    kind: Option<String>,
+    /// Only records whose author or address, or a name or field of a change, contains this string.
+    #[serde(default)]
+    contains: String,
+}
+
+impl AuditQuery {
+    fn selects(&self, record: &Record) -> bool {
+        let has_text = |text: &String| text.contains(&self.contains);
+        let is_by_match = has_text(&record.author) || has_text(&record.address);
+        let is_wanted = |change: &Change| {
+            let mut names =
+                change.fields.iter().chain([&change.name]).chain(&change.client_id).chain(&change.token_name);
+            self.kind.as_ref().is_none_or(|kind| *kind == change.kind) && (is_by_match || names.any(has_text))
+        };
+        self.kind.is_none() && is_by_match || record.changes.iter().any(is_wanted)
+    }
+}
+
+async fn list(State(api): Shared, url: Url<AuditQuery>) -> Result<Json<PageAnswer<Record>>, Problem> {
+    let query = &checked(url)?;
+    let api = &api;
+    let fetch = |page| async move {
+        let Page { items, next } = api.ask(|reply| Query::Audit { page, reply }).await?;
+        let records = items.into_iter().map(Record::from).filter(|record| query.selects(record));
+        Ok(Some(Page { items: records.collect(), next }))
+    };
+    let found = api.collect_page(page_query(query.limit, query.cursor.as_deref())?, |_| 0, fetch).await?;
+    Ok(Json(found.unwrap_or_default().into()))
 }

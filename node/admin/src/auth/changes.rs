@@ -26,7 +26,7 @@ impl ApiState {
     /// # Errors
     /// [`Problem`] if the record is not committed. The caller does not carry out the actions.
     pub(crate) async fn audit(&self, author: &Author, actions: Vec<AuditedAction>) -> Result<(), Problem> {
-        let op = AccessOp { changes: Vec::new(), author: Some(author.clone()), actions };
+        let op = AccessOp { author: Some(author.clone()), actions, ..AccessOp::default() };
         self.ask(|reply| Query::ChangeAccess { op, confirm: false, reply }).await??;
         Ok(())
     }
@@ -40,7 +40,7 @@ impl ApiState {
         author: Option<&Author>,
         changes: Vec<AccessChange>,
     ) -> Result<AccessAnswer, Problem> {
-        self.propose(AccessOp { changes, author: author.cloned(), actions: Vec::new() }).await
+        self.propose(AccessOp { changes, author: author.cloned(), ..AccessOp::default() }).await
     }
 
     /// Like [`ApiState::change`], but leaves out what is stored already: a new version of a row may disconnect its clients.

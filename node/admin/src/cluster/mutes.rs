@@ -130,7 +130,12 @@ async fn store(
         let changes =
             vec![document_change(AccessKind::Setting, MUTED_FINDINGS, &ends).expecting(Some(version))];
         match api
-            .propose(AccessOp { changes, author: Some(author.clone()), actions: vec![action.clone()] })
+            .propose(AccessOp {
+                changes,
+                author: Some(author.clone()),
+                actions: vec![action.clone()],
+                ..AccessOp::default()
+            })
             .await
         {
             Err(problem)

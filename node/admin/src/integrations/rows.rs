@@ -257,6 +257,7 @@ pub(super) async fn update(
             changes: vec![row],
             author: Some(author.clone()),
             actions: vec![audited(name, action)],
+            ..AccessOp::default()
         };
         match api.propose(op).await {
             Err(problem)

@@ -128,7 +128,7 @@ async fn change_users(api: &ApiState, author: &Author, plans: &mut [Plan]) -> Re
         let change = change.take()?;
         // No client has the rights of a new user yet, so no node has to confirm it.
         let confirm = result.action != ApplyAction::Create;
-        let op = AccessOp { changes: vec![change], author: Some(author.clone()), actions: Vec::new() };
+        let op = AccessOp { changes: vec![change], author: Some(author.clone()), ..AccessOp::default() };
         let answer = api.ask_within(CHANGE_MAX, |reply| Query::ChangeAccess { op, confirm, reply }).await;
         answer.and_then(|answer| Ok(answer?)).inspect_err(|problem| refuse(result, problem.detail())).ok()
     });

@@ -178,6 +178,12 @@ pub enum ResourceCommand {
     },
     /// Lists the audit log of administrators' actions, newest first
     Audit {
+        /// Only records with a change of this kind, such as credential, role or token
+        #[arg(long, value_name = "KIND")]
+        kind: Option<String>,
+        /// Only records whose author or address, or a name or field of a change, contains this string
+        #[arg(long, value_name = "TEXT")]
+        contains: Option<String>,
         /// How many
         #[command(flatten)]
         list: ListArgs,
@@ -390,8 +396,12 @@ impl ResourceCommand {
             Self::Refusals { contains, list, .. } => {
                 refusals(pages("access/refusals", &[("contains", contains.as_deref())], list)?)
             }
-            Self::Audit { list, .. } => table(
-                &with_list(pages("audit", &[], list)?, "changes", audited_change),
+            Self::Audit { kind, contains, list, .. } => table(
+                &with_list(
+                    pages("audit", &[("kind", kind.as_deref()), ("contains", contains.as_deref())], list)?,
+                    "changes",
+                    audited_change,
+                ),
                 &["time", "author", "address", "changes"],
             ),
             Self::Events { since, list, .. } => table(
@@ -515,7 +525,13 @@ fn audited_change(change: &Value) -> String {
         (Some(_), None) => " removed",
         (Some(_), Some(_)) => " changed",
     };
-    format!("{}: {}{verb}", cell(&change["kind"]), cell(&change["name"]))
+    let name = match change.get("token_name") {
+        Some(name) => format!("{} ({})", cell(name), cell(&change["name"])),
+        None => cell(&change["name"]),
+    };
+    let fields: Vec<_> = change["fields"].as_array().into_iter().flatten().map(cell).collect();
+    let fields = if fields.is_empty() { String::new() } else { format!(" ({})", fields.join(", ")) };
+    format!("{}: {name}{verb}{fields}", cell(&change["kind"]))
 }
 
 fn refusals(page: Value) -> String {

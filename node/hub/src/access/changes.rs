@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use holdfast_log::{GroupId, NodeId};
 use holdfast_node_access::CredentialId;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::routing::META;
 use holdfast_node_channel::query::access_answer::AccessAnswer;
 use holdfast_node_channel::query::{AccessError, AccessScope, ChangeResult};
@@ -20,7 +21,8 @@ use crate::{Hub, credentials};
 
 impl Hub {
     /// Proposes a change of access control. The reply follows when it is in force.
-    pub(crate) fn change_access(&mut self, op: AccessOp, answer: ChangeAnswer) {
+    pub(crate) fn change_access(&mut self, mut op: AccessOp, answer: ChangeAnswer) {
+        op.audits_fields = self.groups.meta().allows(Feature::AuditedFields);
         let group = queries::session_group(&op, &self.groups);
         let is_change = op.actions.is_empty() || !op.changes.is_empty();
         let missing = queries::required_feature(&op).filter(|feature| !self.groups.meta().allows(*feature));

@@ -110,7 +110,7 @@ pub(crate) fn delete_ended_blocks(now: u64, groups: &Groups) -> Option<AccessOp>
         AccessChange::new(AccessKind::Block, name, None).expecting(Some(row.version))
     };
     let changes: Vec<AccessChange> = ended.take(ITEMS_MAX).map(delete).collect();
-    (!changes.is_empty()).then_some(AccessOp { changes, author: None, actions: Vec::new() })
+    (!changes.is_empty()).then_some(AccessOp { changes, ..AccessOp::default() })
 }
 
 fn has_ended(block: &AccessRow, date: u64) -> bool {
@@ -371,7 +371,7 @@ mod tests {
             (AccessKind::Provider, r#"{"public":["path"]}"#, true),
         ] {
             let changes = vec![AccessChange::new(kind, "name", Some(document.to_owned()))];
-            let feature = required_feature(&AccessOp { changes, author: None, actions: Vec::new() });
+            let feature = required_feature(&AccessOp { changes, ..AccessOp::default() });
             assert_eq!(feature == Some(Feature::ClosedDefaults), is_new, "{document}");
         }
     }
@@ -388,7 +388,7 @@ mod tests {
             (AccessKind::Provider, r#"{"http":{"url":"http://x","body":{"identity":"${user}"}}}"#, false),
         ] {
             let changes = vec![AccessChange::new(kind, "name", Some(document.to_owned()))];
-            let feature = required_feature(&AccessOp { changes, author: None, actions: Vec::new() });
+            let feature = required_feature(&AccessOp { changes, ..AccessOp::default() });
             assert_eq!(feature == Some(Feature::ClosedDefaults), is_new, "{document}");
         }
     }
@@ -401,7 +401,7 @@ mod tests {
             (AccessKind::Role, r#"{"refused_3x":"acknowledge"}"#, Some(Feature::OwedMessages)),
         ] {
             let changes = vec![AccessChange::new(kind, "name", Some(document.to_owned()))];
-            let feature = required_feature(&AccessOp { changes, author: None, actions: Vec::new() });
+            let feature = required_feature(&AccessOp { changes, ..AccessOp::default() });
             assert_eq!(feature, expected, "{document}");
         }
     }

@@ -32,6 +32,10 @@ pub enum Feature {
     CopyPerIdentifier,
     /// A batch of a feed has the records of several entries, and names the proposals that it has passed.
     MergedPieces,
+    /// An audit record names the fields that a change has changed.
+    AuditedFields,
+    /// A node tests an integration for another node.
+    RemoteTests,
 }
 
 impl Feature {
@@ -46,7 +50,9 @@ impl Feature {
             | Self::OwedMessages
             | Self::LateWills
             | Self::CopyPerIdentifier
-            | Self::MergedPieces => 18,
+            | Self::MergedPieces
+            | Self::AuditedFields
+            | Self::RemoteTests => 18,
         }
     }
 
@@ -76,7 +82,7 @@ mod tests {
             5: LastServingMember;
             16: OffsetGaps;
             17: AnyNodeNumber;
-            18: ClosedDefaults OwedMessages LateWills CopyPerIdentifier MergedPieces;
+            18: ClosedDefaults OwedMessages LateWills CopyPerIdentifier MergedPieces AuditedFields RemoteTests;
         };
         for (feature, level) in pinned {
             assert_eq!(feature.level(), level, "{feature:?}");

@@ -135,7 +135,7 @@ pub(super) async fn update(api: &ApiState, change: impl Fn(&mut Attempts)) -> Re
         let (version, mut attempts) = read(api, &cluster_id).await?;
         change(&mut attempts);
         let row = document_change(AccessKind::Setting, BACKUP_ATTEMPTS, &attempts).expecting(Some(version));
-        let op = AccessOp { changes: vec![row], author: None, actions: Vec::new() };
+        let op = AccessOp { changes: vec![row], ..AccessOp::default() };
         // A renewal must not wait for a node that is down.
         let answer = api.ask(|reply| Query::ChangeAccess { op, confirm: false, reply }).await?;
         match answer.map_err(Problem::from) {

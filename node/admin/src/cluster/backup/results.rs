@@ -98,7 +98,7 @@ async fn record(
     end_attempt(&api, attempt.as_deref(), true).await?;
     let changes = vec![document_change(AccessKind::Setting, LAST_BACKUP, &LastBackup { date: date() })];
     let actions = vec![AuditedAction::new("backup", &destination, None)];
-    api.propose(AccessOp { changes, author: Some(author), actions }).await?;
+    api.propose(AccessOp { changes, author: Some(author), actions, ..AccessOp::default() }).await?;
     api.monitor.state().events.observe(Subject::Backup { time, bytes: Some(bytes) }, time, time);
     export_last(api).await?;
     Ok(StatusCode::NO_CONTENT)

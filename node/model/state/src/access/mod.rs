@@ -16,6 +16,7 @@ use op::StoredRow;
 use packed::PackedRows;
 use replaced::ReplacedCredentials;
 
+mod changed_fields;
 mod op;
 mod packed;
 mod replaced;
@@ -122,6 +123,7 @@ impl AccessTable {
         for change in &op.changes {
             let kind = change.kind();
             let before = self.versions(kind, &change.name);
+            let described = if op.audits_fields { self.describe(change) } else { AuditedChange::default() };
             if kind == AccessKind::Credential && before.is_some() {
                 self.replaced.push(at.version, &change.name);
             }
@@ -144,6 +146,7 @@ impl AccessTable {
                 name: change.name.clone(),
                 before: before.map(|(version, _)| version),
                 after: change.document.as_ref().map(|_| at.version),
+                ..described
             });
         }
         // The newest audit record of a session group has the version of its credentials.
@@ -157,6 +160,24 @@ impl AccessTable {
             self.add_audit(at.version, record, changes);
         }
         AccessOutcome::Applied(at.version)
+    }
+
+    /// What the audit record says about the content of a change that is not applied yet.
+    fn describe(&self, change: &AccessChange) -> AuditedChange {
+        let kind = change.kind();
+        let old = match kind {
+            AccessKind::Credential => self.credential(&change.name),
+            _ => self.get(kind, &change.name).cloned(),
+        };
+        let before = old.as_ref().map(|row| &*row.document);
+        let after = change.document.as_deref();
+        let fields = before.zip(after).map(|(before, after)| changed_fields::between(kind, before, after));
+        let token = after.or(before).filter(|_| kind == AccessKind::Token);
+        AuditedChange {
+            fields: fields.unwrap_or_default(),
+            token_name: token.and_then(changed_fields::token_name),
+            ..AuditedChange::default()
+        }
     }
 
     /// Checks that the whole operation can be applied.

@@ -105,6 +105,9 @@ pub struct AccessOp {
     /// Actions of the author that change no row. They only go into the audit record.
     #[prost(message, repeated, tag = "10")]
     pub actions: Vec<AuditedAction>,
+    /// Whether the audit record names the changed fields. The hub sets it from feature level 18 on, so that all replicas store the same.
+    #[prost(bool, tag = "11")]
+    pub audits_fields: bool,
 }
 
 /// An action of an operator that changes no row.
@@ -189,6 +192,12 @@ pub struct AuditedChange {
     /// Version after; `None`: it was deleted.
     #[prost(uint64, optional, tag = "4")]
     pub after: Option<u64>,
+    /// The fields that differ, if the row existed before and after.
+    #[prost(string, repeated, tag = "5")]
+    pub fields: Vec<String>,
+    /// The name of a token, whose row has only an id.
+    #[prost(string, optional, tag = "6")]
+    pub token_name: Option<String>,
 }
 
 /// A row on disk. Its key has kind and name.

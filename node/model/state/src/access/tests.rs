@@ -10,6 +10,7 @@ fn op(changes: Vec<AccessChange>) -> AccessOp {
     AccessOp {
         changes,
         actions: Vec::new(),
+        audits_fields: true,
         author: Some(Author { name: "ann".into(), address: "10.0.0.1:7".into() }),
     }
 }

@@ -4,9 +4,10 @@ import { count } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { useList } from 'lib/list.js';
 import { useLoad } from 'lib/load.js';
+import { Filter, FilterMenu } from 'ui/controls.js';
 import { Time } from 'ui/marks.js';
 import { Loaded, State } from 'ui/states.js';
-import { List } from 'ui/table.js';
+import { List, NoMatch } from 'ui/table.js';
 import { WithPermissionTest } from './permission.js';
 
 const NOUNS = {
@@ -18,6 +19,11 @@ const NOUNS = {
   topic_rule: 'topic rule',
   shared_policy: 'shared policy',
 };
+/** The kinds that the log can be filtered by. */
+const KINDS = ['credential', 'role', 'block', 'provider', 'certificate', 'topic_rule', 'integration', 'view', 'shared_policy', 'admin', 'token'];
+/** Fields whose names in the API are not their words. */
+const FIELDS = { password_hash: 'strength of the password hash', client_ids: 'allowed client ids', require: 'condition', when: 'condition' };
+const SWITCHES = ['enabled', 'disabled'];
 /** Stored settings, whose names mean nothing to an operator. */
 const SETTINGS = {
   limits: 'changed the rate limits',
@@ -71,10 +77,14 @@ const ACTIONS = {
   integration: integrationCommand,
 };
 
-function describeChange({ kind, name, client_id: id, before, after }) {
+function describeChange({ kind, name, token_name: tokenName, client_id: id, before, after, fields = [] }) {
   if (kind === 'setting' && Object.hasOwn(SETTINGS, name)) return SETTINGS[name];
-  const verb = after ? (before ? 'changed' : 'added') : 'removed';
-  return `${verb} ${NOUNS[kind] ?? kind} ${name}${id ? ` for client id ${id}` : ''}`;
+  const object = `${NOUNS[kind] ?? kind} ${tokenName ?? name}${id ? ` for client id ${id}` : ''}`;
+  if (!before || !after) return `${after ? 'added' : 'removed'} ${object}`;
+  const switched = fields.find((field) => SWITCHES.includes(field));
+  const parts = fields.filter((field) => field !== switched).map((field) => FIELDS[field] ?? field.replaceAll('_', ' ')).join(', ');
+  if (switched) return `${switched} ${object}${parts && `, and changed its ${parts}`}`;
+  return `changed ${parts && `the ${parts} of `}${object}`;
 }
 
 const describeAction = (action) => ACTIONS[action.kind]?.(action) ?? `${action.kind.replaceAll('_', ' ')}: ${action.name}`;
@@ -103,12 +113,20 @@ const COLUMNS = [
   { title: 'Change', cell: describe },
 ];
 
-export function Audit() {
-  const empty = html`<${State}
-    title="The audit log is empty"
-    text="Every change to users, roles and blocks is listed here with its author."
-  />`;
-  return html`<${WithPermissionTest}><${List} label="Audit log" list=${useList('audit')} columns=${COLUMNS} empty=${empty} /><//>`;
+export function Audit({ query: { contains, kind } }) {
+  const noun = (one) => NOUNS[one] ?? one;
+  const list = useList('audit', { contains, kind: KINDS.find((one) => noun(one) === kind) });
+  const empty =
+    contains || kind
+      ? html`<${NoMatch} title="No record matches the filter" names=${['contains', 'kind']} />`
+      : html`<${State} title="The audit log is empty" text="Every change to users, roles and blocks is listed here with its author." />`;
+  return html`<${WithPermissionTest}>
+    <div class="toolbar">
+      <${Filter} name="contains" label="Author, address, name or field" data-key="f" />
+      <${FilterMenu} name="kind" label="Kind" options=${KINDS.map(noun)} />
+    </div>
+    <${List} label="Audit log" list=${list} columns=${COLUMNS} empty=${empty} />
+  <//>`;
 }
 
 /** The last three changes, for an admin. It loads again when `changed` changes. */
