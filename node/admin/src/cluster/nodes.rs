@@ -68,7 +68,7 @@ fn add_node_actions(routes: &mut Routes) {
     routes.add(
         remove,
         node_action(Method::DELETE, "/api/v1/cluster/nodes/{node}")
-            .harm(RouteHarm::Always("removes a node with its replicas, and disconnects its clients"))
+            .harm(RouteHarm::NodeRemoval)
             .named("removeNode", "Removes a node permanently. It must be drained or dead."),
     );
     routes.add(

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_node_api::answer::{SessionState, SharedSubscription};
+use holdfast_node_api::answer::{NodeState, SessionState, SharedSubscription};
+use holdfast_node_api::format::counted;
 use holdfast_node_base::topic::expand_queue;
 use holdfast_node_channel::query::status::SessionStatus;
 use holdfast_node_state::access::AccessKind;
@@ -37,6 +38,7 @@ pub(super) async fn find(api: &ApiState, planned: &Planned, report: &mut Report)
             rows::find(api, &planning::of_request(api, planned).await?, report).await?
         }
         RouteHarm::Disconnect => of_disconnect(api, planned, report).await?,
+        RouteHarm::NodeRemoval => of_node_removal(api, &name, report).await?,
         RouteHarm::Unsubscribe => of_unsubscribe(api, planned, report).await?,
         RouteHarm::IntegrationSeek => {
             let target = seek_offsets(api, body["to"].clone()).await?;
@@ -82,6 +84,26 @@ pub(super) async fn find(api: &ApiState, planned: &Planned, report: &mut Report)
 /// The new offset in each partition. `None`: the end of the log.
 fn reset_to(target: &Option<Vec<u64>>) -> impl Fn(u16) -> Option<u64> + Copy {
     move |partition| target.as_ref().map_or(Some(u64::MAX), |all| all.get(usize::from(partition)).copied())
+}
+
+async fn of_node_removal(api: &ApiState, node: &str, report: &mut Report) -> Result<(), Problem> {
+    report.effect("removes a node with its replicas, and disconnects its clients".to_owned());
+    let cluster = api.cluster().await?;
+    let members = || cluster.nodes.iter().filter(|member| member.state != NodeState::Removed);
+    let left = members().filter(|member| member.id.to_string() != node).count() as u64;
+    if left < members().count() as u64 && left < u64::from(cluster.replicas) {
+        // A group needs a majority of its replicas.
+        let spare = match left.saturating_sub(1) / 2 {
+            0 => "no node".to_owned(),
+            nodes => format!("only {}", counted(nodes, "node")),
+        };
+        report.effect(format!(
+            "shrinks the cluster to {}, too few for {} replicas, so {spare} may fail until another one joins",
+            counted(left, "node"),
+            cluster.replicas
+        ));
+    }
+    Ok(())
 }
 
 async fn of_disconnect(api: &ApiState, planned: &Planned, report: &mut Report) -> Result<(), Problem> {

@@ -81,7 +81,9 @@ async fn harm(
     let time_max = if is_apply { APPLY_MAX } else { REQUEST_MAX };
     let mut report = Report::new(is_apply, time_max / COUNT_DIVISOR);
     let find = async {
-        let is_fixed = |planned: &Planned| matches!(planned.harm, RouteHarm::None | RouteHarm::Always(_));
+        let is_fixed = |planned: &Planned| {
+            matches!(planned.harm, RouteHarm::None | RouteHarm::Always(_) | RouteHarm::NodeRemoval)
+        };
         if !planned.as_ref().is_some_and(is_fixed) {
             catch_up(&api, &mut report).await?;
         }

@@ -28,4 +28,6 @@ pub(crate) enum RouteHarm {
     /// It resets or removes the offsets of a Kafka group.
     GroupReset,
     Reshape,
+    /// It removes the node that its path names.
+    NodeRemoval,
 }

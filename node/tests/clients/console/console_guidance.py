@@ -266,7 +266,7 @@ def test_without_a_majority_no_client_is_called_connected(tab_of, tmp_path):
 def test_adding_and_removing_a_node_name_the_link_key_only_if_there_is_one(tab_of, node, tmp_path):
     tab = tab_of(node).open("cluster")
     tab.click("Add a node")
-    tab.sees("needs the cluster certificates")
+    tab.sees("need a link key or the cluster certificates")
     expect(tab.main).not_to_contain_text("link-key")
 
     holdfast("cert", "key", "--out", tmp_path / "link.key")
@@ -278,8 +278,9 @@ def test_adding_and_removing_a_node_name_the_link_key_only_if_there_is_one(tab_o
         cluster.nodes[2].kill()
         tab = tab_of(cluster.nodes[0]).open("cluster")
         tab.click("Add a node")
-        tab.sees(" --link-key-file link.key ")
+        tab.sees(f"{tmp_path}/link.key cluster.link_key_file")
         tab.click("Remove")
+        tab.sees("Shrinks the cluster to 2 nodes")
         tab.sees("can join as a new node until you replace the link key")
         tab.page.close()
     finally:

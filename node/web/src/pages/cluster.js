@@ -1,19 +1,19 @@
 /** Who leads what, and who is behind? */
 import { useState } from 'preact/hooks';
-import { shellWord } from 'lib/addresses.js';
 import { send } from 'lib/api.js';
 import { diskUse } from 'lib/disk.js';
 import { bytes, count, number } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { cluster, connectionsUnknown, health, isOutdated } from 'lib/live.js';
 import { CatchUpMeter, remainder } from 'ui/catch-up.js';
-import { Copy, needs } from 'ui/controls.js';
+import { needs } from 'ui/controls.js';
 import { Age } from 'ui/details.js';
 import { Confirm } from 'ui/forms.js';
 import { Meter, NodeName } from 'ui/marks.js';
 import { Loading, Notice } from 'ui/states.js';
 import { Table } from 'ui/table.js';
 import { Title } from 'ui/title.js';
+import { AddNode } from './cluster/add-node.js';
 import { Leaders } from './cluster/leaders.js';
 import { Links } from './cluster/links.js';
 import { Legend, replicaColumn } from './cluster/replicas.js';
@@ -73,23 +73,6 @@ export default function Cluster() {
 
 const hasLinkKey = (view) => view.link_trust?.some(({ keys }) => keys.length > 0);
 
-function AddNode({ view }) {
-  const seeds = view.nodes.filter(({ state }) => state === 'alive').map(({ address }) => address);
-  const keyFlag = hasLinkKey(view) ? ' --link-key-file link.key' : '';
-  const command = `holdfast start --seeds ${shellWord(seeds.join(','))}${keyFlag} --cluster NEW_ADDRESS:7883 --data-dir EMPTY_DIRECTORY`;
-  return html`<div class="panel stack spaced">
-    <div class="row">
-      <p>Start the new node with the existing nodes as seeds. It joins the cluster and takes its share of the replicas and leaders.</p>
-      <${Copy} text=${command} />
-    </div>
-    <pre>${command}</pre>
-    <small>
-      On another machine, the node needs ${keyFlag ? 'a copy of the link key' : 'the cluster certificates'}. On the same machine, it needs
-      its own --mqtt and --http ports.
-    </small>
-  </div>`;
-}
-
 function Nodes({ view }) {
   const [asked, setAsked] = useState(null);
   const newest = newestVersion(view.nodes);
@@ -131,6 +114,7 @@ function Nodes({ view }) {
     return html`<${Confirm}
       key=${asked.action}
       action="${asked.action} node ${node.id}"
+      request=${asked.action === 'Remove' && { method, path: `cluster/nodes/${node.id}` }}
       onClose=${setAsked}
       onConfirm=${() => send(method, `cluster/nodes/${node.id}${suffix}`)}
     >
