@@ -18,7 +18,7 @@ use crate::context::files::FileReader;
 use crate::context::nodes::NodeQuestion;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
-use crate::integrations::local_files;
+use crate::integrations::{RemoteTests, local_files, test_here};
 
 /// Time between two attempts to reach a hub that does not run yet.
 const RETRY: Duration = Duration::from_millis(100);
@@ -26,14 +26,16 @@ const RETRY: Duration = Duration::from_millis(100);
 /// Answers questions. It never returns.
 pub(crate) async fn serve(api: Arc<ApiState>) {
     let sources = Arc::new(Sources::default());
+    let tests = Arc::new(RemoteTests::default());
     loop {
         if let Ok(mut questions) = api.ask(|reply| Query::Nodes(NodesQuery::Listen { reply })).await {
             while let Some((to, question)) = questions.recv().await {
                 let api = Arc::clone(&api);
                 let sources = Arc::clone(&sources);
+                let tests = Arc::clone(&tests);
                 tokio::spawn(async move {
                     let answer = match serde_json::from_slice(&question) {
-                        Ok(question) => answer(&api, &sources, question).await.unwrap_or_default(),
+                        Ok(question) => answer(&api, &sources, &tests, question).await.unwrap_or_default(),
                         Err(_) => Bytes::new(),
                     };
                     (api.broker.send)(Query::Nodes(NodesQuery::Answer { to, answer }));
@@ -44,7 +46,12 @@ pub(crate) async fn serve(api: Arc<ApiState>) {
     }
 }
 
-async fn answer(api: &ApiState, sources: &Arc<Sources>, question: NodeQuestion) -> Result<Bytes, Problem> {
+async fn answer(
+    api: &Arc<ApiState>,
+    sources: &Arc<Sources>,
+    tests: &Arc<RemoteTests>,
+    question: NodeQuestion,
+) -> Result<Bytes, Problem> {
     Ok(match question {
         NodeQuestion::Arriving(filters) => {
             json(&api.read(|reply| HistoryRequest::Arriving(filters, reply)).await?)
@@ -100,6 +107,10 @@ async fn answer(api: &ApiState, sources: &Arc<Sources>, question: NodeQuestion) 
             json(&READER.read(api, move || find(&sources)).await?)
         }
         NodeQuestion::BackupPiece(question) => sources.answer(api, question).await,
+        NodeQuestion::TestIntegration { id, test } => {
+            let api = Arc::clone(api);
+            json(&tests.answer(id, async move { test_here(&api, test).await }).await)
+        }
         NodeQuestion::IntegrationFiles => json(&local_files(api)),
         NodeQuestion::Subscribers(topics) => {
             json(&api.ask(|reply| Query::Subscribers { topics, reply }).await?)

@@ -11,7 +11,7 @@ pub(crate) mod import;
 pub(crate) mod limits;
 mod warnings;
 pub(crate) mod topic_rules;
-mod role_warnings;
+pub(crate) mod role_warnings;
 pub(crate) mod unusable_providers;
 pub(crate) mod preview;
 pub(crate) mod providers;

@@ -16,6 +16,8 @@ use crate::http::problem::Problem;
 /// Time for the search for those who have a role. There may be millions of users, and no index by role.
 const SEARCH_MAX: Duration = Duration::from_secs(3);
 
+const ONE_FILTER: &str = "is one filter, and matches only topics with that comma; give each filter by itself";
+
 /// The rows that name roles, each with its noun. Credentials come last, because their search may not end.
 const HOLDERS: [(AccessKind, &str); 5] = [
     (AccessKind::Provider, "provider"),
@@ -41,12 +43,23 @@ pub(super) fn of_filter(filter: &str) -> Option<String> {
     Some(format!("the filter {filter:?} {}", likely_slip(filter)?))
 }
 
+/// The warning about one Topic Filter that looks like a list of them.
+pub(crate) fn of_list(filter: &str) -> Option<String> {
+    is_list(filter).then(|| format!("the filter {filter:?} {ONE_FILTER}"))
+}
+
+fn is_list(filter: &str) -> bool {
+    filter.contains(", ") || filter.contains(',') && filter.split(',').all(|part| part.contains('/'))
+}
+
 fn likely_slip(filter: &str) -> Option<&'static str> {
     // A leading slash alone is a common style.
     if filter.contains("//") || filter.ends_with('/') || filter == "/#" {
         Some("has an empty level; a shell removes ${user} unless it stands in single quotes")
     } else if filter.contains('*') || filter.ends_with('>') {
         Some("matches * and > only as text; the wildcards of MQTT are + and #")
+    } else if is_list(filter) {
+        Some(ONE_FILTER)
     } else if filter.trim() != filter {
         Some("begins or ends with white space, which a topic must then have too")
     } else {

@@ -45,6 +45,8 @@ pub(crate) enum NodeQuestion {
     Subscriptions(UnrecordedSearch),
     /// Its status of one integration, or of all.
     IntegrationStatus(Option<String>),
+    /// The result of a test of an integration. It begins once for each `id`.
+    TestIntegration { id: u64, test: TestQuestion },
     /// Its files in `integrations.dir`, and its addresses.
     IntegrationFiles,
     /// The number of its connections that a change of access would close.
@@ -75,6 +77,16 @@ pub(crate) enum NodeQuestion {
     MoveClients(ClientMove),
     /// Its recording of a client id, after an action.
     Capture { client_id: String, action: CaptureAction },
+}
+
+/// The test of an integration.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct TestQuestion {
+    pub(crate) name: String,
+    /// `None`: the saved ones.
+    pub(crate) settings: Option<serde_json::Map<String, serde_json::Value>>,
+    /// Whether it also sends a message.
+    pub(crate) send: bool,
 }
 
 /// Asks for one piece of the groups that another node relays.

@@ -5,6 +5,7 @@
 mod documents;
 mod commands;
 mod trials;
+mod remote_tests;
 mod files;
 mod status;
 mod restored;
@@ -18,7 +19,9 @@ pub(crate) use commands::seek_offsets;
 pub(crate) use documents::stored_form;
 pub(crate) use files::{differing_files, local_files, watch};
 pub(crate) use pauses::pause_findings;
+pub(crate) use remote_tests::RemoteTests;
 pub(crate) use status::count_waiting;
+pub(crate) use trials::test_here;
 
 /// Adds the routes of this folder.
 pub(crate) fn add(routes: &mut Routes) {

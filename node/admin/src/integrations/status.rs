@@ -183,6 +183,15 @@ async fn get(
     Ok(Json(merge(&api, &stored, &found.answers, &requester).await))
 }
 
+/// The node that runs an integration now.
+pub(super) async fn running_node(api: &ApiState, name: &str) -> Result<Option<u64>, Problem> {
+    let found = api.ask_nodes(&NodeQuestion::IntegrationStatus(Some(name.to_owned()))).await?;
+    let answers: &Answers = &found.answers;
+    let runs =
+        answers.iter().filter_map(|(node, all)| Some((all.get(name)?.progress.as_ref()?.epoch, *node)));
+    Ok(runs.max().map(|(_, node)| node))
+}
+
 async fn merge(
     api: &ApiState,
     stored: &StoredIntegration,

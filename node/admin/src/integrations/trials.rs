@@ -1,4 +1,4 @@
-//! `test`, `preview` and `warnings`, for saved or unsaved settings. They run on the asked node, and do not touch the session.
+//! `test`, `preview` and `warnings`, for saved or unsaved settings. They do not touch the session.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,6 +12,7 @@ use holdfast_codec::{Property, RawProperties};
 use holdfast_node_access::{Action, SecurityContext};
 use holdfast_node_api::rights::ADMIN;
 use holdfast_node_base::cluster_time;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage};
 use holdfast_node_base::message::Record;
 use holdfast_node_base::offsets::{RECOVERY_GAP, messages_between};
@@ -34,10 +35,14 @@ use serde_json::{Map, Value};
 use tokio::sync::mpsc;
 use utoipa::ToSchema;
 
+use super::remote_tests::test_at;
 use super::rows::{NewSettings, audited, check_name, existing, facts, find, log_bounds, outbound};
 use super::schemas::Integration;
+use super::status::running_node;
+use crate::access::role_warnings;
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Id, Shared, checked_body, checked_id};
+use crate::context::nodes::TestQuestion;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::openapi::{Operation, RouteHarm};
@@ -57,7 +62,7 @@ pub(super) fn add(routes: &mut Routes) {
         test,
         Operation::new(Method::POST, "/api/v1/integrations/{name}/test", ADMIN)
             .harm(RouteHarm::None)
-            .named("testIntegration", "Connects from this node with saved or unsaved settings.")
+            .named("testIntegration", "Connects with saved or unsaved settings, from the node that runs the integration or else from this one.")
             .fails(404, "No such integration."),
     );
     routes.add(
@@ -94,11 +99,13 @@ pub(super) struct PreviewRequest {
 }
 
 /// The steps of a connection to the target.
-#[derive(Serialize, ToSchema)]
-pub(super) struct IntegrationTest {
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
+pub(crate) struct IntegrationTest {
     ok: bool,
+    /// The node that has made the test.
     node: u64,
-    steps: Vec<Step>,
+    #[schema(value_type = Vec<Step>)]
+    steps: Value,
 }
 
 /// The newest matching messages, as they would be sent.
@@ -135,10 +142,9 @@ struct MatchingRates {
 /// The settings of the request, else the saved ones, and the context of a target that has no epoch.
 async fn prepare(
     api: &ApiState,
-    id: Id,
+    name: String,
     unsaved: Option<Map<String, Value>>,
 ) -> Result<(IntegrationSettings, TargetContext), Problem> {
-    let name = checked_id(id)?;
     check_name(&name)?;
     let settings = match unsaved {
         Some(body) => NewSettings::of_request(api, body, find(api, &name).await?.as_ref())?.parsed,
@@ -167,23 +173,40 @@ async fn test(
     body: Body<TestRequest>,
 ) -> Result<Json<IntegrationTest>, Problem> {
     let TestRequest { settings, send } = checked_body(body)?;
-    let (settings, context) = prepare(&api, id, settings).await?;
+    let name = checked_id(id)?;
+    let (_, context) = prepare(&api, name.clone(), settings.clone()).await?;
     // A test shows secrets to the server that its settings name.
-    api.audit(&author, vec![audited(&context.integration, "test")]).await?;
+    api.audit(&author, vec![audited(&name, "test")]).await?;
+    // Another node has other files, other settings and another way to the target.
+    let runner = running_node(&api, &name).await?.filter(|node| *node != context.node);
+    // A node of an earlier release does not know the question.
+    let is_known = api.shared().await?.allows(Feature::RemoteTests);
+    let question = TestQuestion { name, settings, send };
+    Ok(Json(match runner.filter(|_| is_known) {
+        Some(node) => test_at(&api, node, question).await?,
+        None => test_here(&api, question).await?,
+    }))
+}
+
+/// Connects from this node.
+pub(crate) async fn test_here(api: &ApiState, question: TestQuestion) -> Result<IntegrationTest, Problem> {
+    let TestQuestion { name, settings, send } = question;
+    let (settings, context) = prepare(api, name, settings).await?;
     let (node, sample) = (context.node, test_message(&settings));
     let name = Some("test");
     let message = Message { client_id: name, user: name, common_name: name, ..for_target(&sample) };
     let steps = match &settings.kind {
-        KindSettings::Mqtt(bridge) => probe::test(bridge, outbound(&api)?, send).await,
+        KindSettings::Mqtt(bridge) => probe::test(bridge, outbound(api)?, send).await,
         KindSettings::Republish(_) => {
             let reason = "`republish` has no connection to test; `preview` shows what it would publish";
             return Err(InvalidSetting::new("kind", reason).into());
         }
         KindSettings::Target(target) => {
-            Target::new(target, context, outbound(&api)?)?.test(send.then_some(message)).await
+            Target::new(target, context, outbound(api)?)?.test(send.then_some(message)).await
         }
     };
-    Ok(Json(IntegrationTest { ok: steps.iter().all(|step| step.error.is_none()), node, steps }))
+    let ok = steps.iter().all(|step| step.error.is_none());
+    Ok(IntegrationTest { ok, node, steps: serde_json::to_value(steps).expect("a step is plain data") })
 }
 
 /// The likely mistakes in settings.
@@ -197,8 +220,9 @@ async fn warnings(
     id: Id,
     body: Body<PreviewRequest>,
 ) -> Result<Json<IntegrationWarnings>, Problem> {
-    let (settings, _) = prepare(&api, id, checked_body(body)?.settings).await?;
-    Ok(Json(IntegrationWarnings { warnings: settings.warnings() }))
+    let (settings, _) = prepare(&api, checked_id(id)?, checked_body(body)?.settings).await?;
+    let lists = settings.subscriptions().filter_map(|(filter, _)| role_warnings::of_list(filter));
+    Ok(Json(IntegrationWarnings { warnings: lists.chain(settings.warnings()).collect() }))
 }
 
 /// A message that the first filter matches.
@@ -227,7 +251,7 @@ async fn preview(
     id: Id,
     body: Body<PreviewRequest>,
 ) -> Result<Json<IntegrationPreview>, Problem> {
-    let (settings, context) = prepare(&api, id, checked_body(body)?.settings).await?;
+    let (settings, context) = prepare(&api, checked_id(id)?, checked_body(body)?.settings).await?;
     let policy = facts(&api).await?.policy;
     let role = IntegrationRole::of(&context.integration, &settings, policy);
     let role = role.map_err(|reason| InvalidSetting::new("role", reason))?;

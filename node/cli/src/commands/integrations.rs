@@ -324,7 +324,8 @@ fn test_text(answer: &Value) -> Result<String, IntegrationCommandError> {
             result,
         ]
     });
-    let text = columns(&["step", "ms", "result"], rows.collect());
+    let steps = columns(&["step", "ms", "result"], rows.collect());
+    let text = format!("{steps}tested from node {}\n", cell(&answer["node"]));
     if answer["ok"] == true { Ok(text) } else { Err(IntegrationCommandError::Test(text)) }
 }
 
