@@ -194,9 +194,9 @@ pub enum AccessCommand {
         /// User name of the client
         #[arg(long, value_name = "NAME")]
         user: Option<String>,
-        /// Client id of the client
-        #[arg(long, value_name = "ID", default_value = "client")]
-        client_id: String,
+        /// Client id of the client [default: one that the user may use]
+        #[arg(long, value_name = "ID")]
+        client_id: Option<String>,
         /// Topic that it publishes to
         #[arg(
             long,

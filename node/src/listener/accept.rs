@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use holdfast_node_access::RefusalCause;
 use holdfast_node_access::logins::{ProviderReason, RefusedClient};
 use holdfast_node_base::clock::Clock;
 use holdfast_node_base::cluster_time::group_time;
@@ -163,12 +164,20 @@ impl Acceptor {
         // A listener for IPv6 may get connections over IPv4.
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
         if !self.rules.proxy_from.is_empty() && !self.rules.proxy_from.contains(peer.ip()) {
-            let reason = ProviderReason::failure("proxy", "its address is not in listener.*.proxy_from");
+            let reason = ProviderReason::failure(
+                "proxy",
+                RefusalCause::setting("listener.*.proxy_from"),
+                "its address is not in listener.*.proxy_from",
+            );
             return self.rules.refuse(peer, Connect::Transport, reason);
         }
         let Some(permit) = self.permit() else {
             let reason = "all sockets for clients are in use (mqtt.connections_max, ulimit -n)";
-            return self.rules.refuse(peer, Connect::Quota, ProviderReason::failure("limits", reason));
+            return self.rules.refuse(
+                peer,
+                Connect::Quota,
+                ProviderReason::limit("mqtt.connections_max", reason),
+            );
         };
         // A worker only reads, writes and closes its socket, and that is the same for all stream sockets.
         let mut arrival = Arrival { stream: stream.into(), is_tcp, peer, permit };
@@ -205,7 +214,11 @@ impl Acceptor {
     fn evict_oldest(&mut self) -> bool {
         let Some(oldest) = self.waiting.pop_oldest() else { return false };
         let reason = "too many connections wait for their turn (limits.connects.node, ulimit -n)";
-        self.rules.refuse(oldest.item.peer, Connect::Evicted, ProviderReason::failure("limits", reason));
+        self.rules.refuse(
+            oldest.item.peer,
+            Connect::Evicted,
+            ProviderReason::limit("limits.connects.node", reason),
+        );
         self.rules.rate.shared.connect_waits.note_left(oldest.since, self.rules.rate.now());
         true
     }
@@ -232,10 +245,13 @@ impl Acceptor {
             return false;
         }
         let reason = match self.hold {
-            Hold::Workers => "it gave up before this node had time to answer it",
-            Hold::Rate(_) => "it gave up while it waited for its turn (limits.connects.node)",
+            Hold::Workers => ProviderReason::busy("it gave up before this node had time to answer it"),
+            Hold::Rate(_) => ProviderReason::limit(
+                "limits.connects.node",
+                "it gave up while it waited for its turn (limits.connects.node)",
+            ),
         };
-        self.rules.refuse(waiting.item.peer, Connect::Abandoned, ProviderReason::failure("limits", reason));
+        self.rules.refuse(waiting.item.peer, Connect::Abandoned, reason);
         self.rules.rate.shared.connect_waits.note_left(waiting.since, now);
         true
     }

@@ -26,10 +26,10 @@ use crate::openapi::{Operation, RouteHarm};
 
 const KIND: AccessKind = AccessKind::Block;
 
-type Place = Result<Path<(String, String)>, PathRejection>;
+pub(super) type Place = Result<Path<(String, String)>, PathRejection>;
 
 /// The values of `{kind}` in a path.
-const KINDS: [&str; 4] = ["client_id", "user", "address", "pattern"];
+pub(super) const KINDS: [&str; 4] = ["client_id", "user", "address", "pattern"];
 
 /// Adds the routes of this module.
 pub(super) fn add(routes: &mut Routes) {
@@ -140,7 +140,7 @@ async fn delete(
     api.change(Some(&author), vec![AccessChange::new(KIND, name, None)]).await
 }
 
-fn row_name(place: Place) -> Result<String, Problem> {
+pub(super) fn row_name(place: Place) -> Result<String, Problem> {
     let Path((kind, value)) = place.map_err(|rejection| Problem::bad_request(rejection.body_text()))?;
     checked_name(&kind, &value)
 }

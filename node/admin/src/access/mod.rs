@@ -6,6 +6,7 @@
 use crate::auth::routes::Routes;
 
 mod provider_test;
+mod block_matches;
 pub(crate) mod blocks;
 pub(crate) mod import;
 pub(crate) mod limits;
@@ -17,6 +18,7 @@ pub(crate) mod preview;
 pub(crate) mod providers;
 pub(crate) mod roles;
 mod test;
+mod connect_test;
 pub(crate) mod users;
 pub(crate) mod grants;
 mod credential_answers;
@@ -28,6 +30,7 @@ pub(crate) mod rows;
 pub(crate) fn add(routes: &mut Routes) {
     provider_test::add(routes);
     blocks::add(routes);
+    block_matches::add(routes);
     import::add(routes);
     limits::add(routes);
     preview::add(routes);

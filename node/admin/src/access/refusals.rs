@@ -1,12 +1,14 @@
 //! Clients that the nodes have refused. Each node has its own list.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use axum::Json;
 use axum::extract::State;
 use axum::http::{Method, StatusCode};
-use holdfast_node_access::logins::Refusal;
+use holdfast_node_access::logins::{Refusal, RefusedClient};
+use holdfast_node_access::{RefusalCause, RefusalCode};
 use holdfast_node_api::answer::Time;
 use holdfast_node_api::rights::OPERATOR;
 use holdfast_node_channel::query::Query;
@@ -20,7 +22,7 @@ use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::openapi::{Operation, RouteHarm};
 
-/// Bytes of the answer of one node, at most: some 1,000 clients.
+/// Bytes of the answer of one node, at most: some 600 clients.
 const ANSWER_BYTES_MAX: usize = 256 * 1024;
 
 /// Adds the routes of this module.
@@ -45,7 +47,7 @@ pub(super) fn add(routes: &mut Routes) {
 struct RefusalsQuery {
     /// Maximum number of refusals. The default is all.
     limit: Option<usize>,
-    /// Only refusals whose client id, user name, address or reason contains this string.
+    /// Only refusals whose client id, user name, address, code, subject or reason contains this string.
     #[serde(default)]
     contains: String,
 }
@@ -82,7 +84,38 @@ pub(crate) struct ShownRefusal {
     count: u64,
     first: Time,
     last: Time,
+    #[serde(flatten)]
+    cause: ShownCause,
     reasons: Vec<ShownReason>,
+}
+
+/// Why a client is refused. A release before 0.7.0 does not say it.
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[schema(as = RefusalCause)]
+pub(super) struct ShownCause {
+    /// The kind of the cause.
+    // A string, because a node of a later release may know more codes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<RefusalCode>)]
+    code: Option<String>,
+    /// What the cause is about, by kind: `user`, `client_id`, `provider`, `block`, `role`, `topic`, `topic_rule`, `share`, `view`,
+    /// `group` or `setting`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    subject: Option<BTreeMap<String, String>>,
+    /// What lets the client in.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    remedy: Option<String>,
+}
+
+impl From<RefusalCause> for ShownCause {
+    fn from(RefusalCause { code, subject }: RefusalCause) -> Self {
+        Self {
+            code: Some(code.name().to_owned()),
+            subject: Some(subject),
+            remedy: Some(code.remedy().to_owned()),
+        }
+    }
 }
 
 /// The decision of one provider.
@@ -92,6 +125,9 @@ struct ShownReason {
     provider: String,
     result: String,
     reason: String,
+    /// Whether the code of the refusal is that of this reason.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    decides: bool,
 }
 
 /// The answer of one node.
@@ -109,14 +145,26 @@ pub(crate) enum NodeRefusals {
 impl ShownRefusal {
     fn contains(&self, text: &str) -> bool {
         let reasons = self.reasons.iter().map(|said| &said.reason);
-        reasons.chain([&self.client_id]).chain(&self.user).any(|part| part.contains(text))
+        let cause = self.cause.code.iter().chain(self.cause.subject.iter().flat_map(BTreeMap::values));
+        reasons.chain(cause).chain([&self.client_id]).chain(&self.user).any(|part| part.contains(text))
             || self.address.to_string().contains(text)
     }
 }
 
 /// Answers with the refusals of all nodes, the last one first.
 async fn list(State(api): Shared, url: Url<RefusalsQuery>) -> Result<Json<Refusals>, Problem> {
-    let RefusalsQuery { limit, contains } = checked(url)?;
+    Ok(Json(of_all_nodes(&api, checked(url)?).await?))
+}
+
+/// The names of the clients that the nodes have refused.
+pub(super) async fn clients(api: &ApiState) -> Result<impl Iterator<Item = RefusedClient>, Problem> {
+    let all = of_all_nodes(api, RefusalsQuery { limit: None, contains: String::new() }).await?;
+    let names = |ShownRefusal { client_id, user, address, .. }| RefusedClient { client_id, user, address };
+    Ok(all.items.into_iter().map(move |item| names(item.refusal)))
+}
+
+async fn of_all_nodes(api: &ApiState, query: RefusalsQuery) -> Result<Refusals, Problem> {
+    let RefusalsQuery { limit, contains } = query;
     let found =
         api.ask_nodes(&NodeQuestion::Refusals { forget: false, contains: Some(contains.clone()) }).await?;
     let (mut items, mut more) = (Vec::new(), 0);
@@ -133,7 +181,7 @@ async fn list(State(api): Shared, url: Url<RefusalsQuery>) -> Result<Json<Refusa
     let limit = limit.unwrap_or(usize::MAX);
     more += items.len().saturating_sub(limit);
     items.truncate(limit);
-    Ok(Json(Refusals { items, more, missing_nodes: found.missing }))
+    Ok(Refusals { items, more, missing_nodes: found.missing })
 }
 
 /// Empties the lists of all nodes that answer.
@@ -168,8 +216,12 @@ pub(crate) async fn of_this_node(
     Ok(NodeRefusals::Filtered { more: count - items.len(), items })
 }
 
-fn refusal(Refusal { client, reasons, count, first, last }: Refusal) -> ShownRefusal {
-    let reasons = reasons.into_iter().map(|reason| ShownReason {
+fn refusal(refusal: Refusal) -> ShownRefusal {
+    let deciding = refusal.deciding();
+    let Refusal { client, mut reasons, count, first, last } = refusal;
+    let cause = deciding.and_then(|index| reasons[index].cause.take());
+    let reasons = reasons.into_iter().enumerate().map(|(index, reason)| ShownReason {
+        decides: Some(index) == deciding,
         provider: reason.provider,
         result: reason.result.to_owned(),
         reason: reason.reason,
@@ -181,6 +233,7 @@ fn refusal(Refusal { client, reasons, count, first, last }: Refusal) -> ShownRef
         count,
         first: Time(first),
         last: Time(last),
+        cause: cause.map(|cause| ShownCause::from(*cause)).unwrap_or_default(),
         reasons: reasons.collect(),
     }
 }

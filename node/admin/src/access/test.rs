@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
-use axum::http::{Method, StatusCode};
+use axum::http::Method;
 use holdfast_codec::Qos;
 use holdfast_node_access::first_match::FirstMatchRule;
 use holdfast_node_access::{
-    Action, Admission, Credential, CredentialId, Grant, Names, PacketFlags, Policy, Principal, Proof, Rights,
+    Action, Admission, Credential, Grant, Names, PacketFlags, Policy, Principal, Proof, RefusalCause, Rights,
     RoleDocument, RuleDocument, SecurityContext, Stored, StoredRole,
 };
 use holdfast_node_api::rights::OPERATOR;
@@ -21,9 +21,10 @@ use holdfast_node_state::access::AccessKind;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::connect_test::TestedClient;
+use super::refusals::ShownCause;
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Shared, checked_body};
-use crate::context::state::ApiState;
 use crate::http::local_node::message_limits;
 use crate::http::problem::Problem;
 use crate::openapi::{Operation, RouteHarm};
@@ -47,6 +48,8 @@ pub(super) fn add(routes: &mut Routes) {
 #[serde(deny_unknown_fields)]
 pub(super) struct Question {
     user: Option<String>,
+    /// If it is empty or omitted, the client uses an id that its user may use.
+    #[serde(default)]
     client_id: String,
     common_name: Option<String>,
     /// The client's address. Without it, a rule with addresses applies only if it denies.
@@ -87,9 +90,11 @@ pub(super) struct Decision {
     /// Whether the password file has the user, so that `access.acl_file` decides.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     by_file: bool,
-    /// Why the message is refused whatever the rules allow.
+    /// Why the action is refused whatever the rules allow.
     #[serde(skip_serializing_if = "Option::is_none")]
     refusal: Option<String>,
+    #[serde(flatten)]
+    cause: ShownCause,
 }
 
 async fn test(State(api): Shared, question: Body<Question>) -> Result<Json<Decision>, Problem> {
@@ -109,13 +114,21 @@ async fn test(State(api): Shared, question: Body<Question>) -> Result<Json<Decis
     }
     let policy = api.ask(|reply| Query::Policy { reply }).await?;
     let policy = policy.unwrap_or_else(|| Arc::new(Policy::new(Arc::default(), Stored::default())));
+    let is_about_roles = question.roles.is_some() || question.role.is_some();
+    let client =
+        TestedClient::find(&api, question.user.as_deref(), &question.client_id, is_about_roles).await?;
+    if let Some((cause, reason)) = client.refusal(&policy, question.address).filter(|_| !is_about_roles) {
+        let refusal = Some(format!("the client may not connect: {reason}"));
+        return Ok(Json(Decision { refusal, cause: cause.into(), ..Decision::default() }));
+    }
+    question.client_id = client.client_id().to_owned();
     if let Some(decision) = decide_by_file(&policy, &api.node.get()?.config, &question) {
         return Ok(Json(decision));
     }
     let Credential { roles: names, rules, .. } = match question.roles.clone() {
         Some(roles) => Credential { roles, ..Credential::default() },
         None if question.role.is_some() => Credential::default(),
-        None => credential_of(&api, question.user.as_deref(), &question.client_id).await?,
+        None => client.into_credential()?,
     };
     if names.len() > ROLES_MAX {
         return Err(Problem::bad_request(format!("a request may have at most {ROLES_MAX} roles")));
@@ -180,10 +193,10 @@ fn decide_by_roles(
     let context = match SecurityContext::new(policy, principal) {
         Ok(context) => context,
         Err(refusal) => {
-            let refusal = Some(format!("the client may not connect: {refusal}"));
             return Ok(Decision {
                 allowed: false,
-                refusal,
+                refusal: Some(format!("the client may not connect: {refusal}")),
+                cause: RefusalCause::from(refusal.code()).into(),
                 ..explain(Action::Publish, &question.topic, None)?
             });
         }
@@ -234,21 +247,6 @@ impl Decision {
             result.as_ref().err().filter(|rejected| !is_explained(rejected)).map(Rejected::to_string);
         Self { allowed: result.is_ok(), refusal, ..self }
     }
-}
-
-/// The credential that a client would authenticate by.
-async fn credential_of(api: &ApiState, user: Option<&str>, client_id: &str) -> Result<Credential, Problem> {
-    for id in CredentialId::candidates(user, client_id) {
-        let row = api.row(AccessKind::Credential, &id.row_name()).await?.filter(|row| row.version > 0);
-        if let Some(credential) = row.and_then(|row| serde_json::from_str::<Credential>(&row.document).ok()) {
-            return Ok(credential);
-        }
-    }
-    let cause = match user {
-        Some(user) => format!("there is no user {user:?}"),
-        None => format!("the client id {client_id:?} has no credential"),
-    };
-    Err(Problem::new(StatusCode::NOT_FOUND, format!("{cause}; check the name, or name the roles to test")))
 }
 
 /// `None`: the question names roles, or no user of the password file.

@@ -73,7 +73,28 @@ async fn of_block(api: &ApiState, name: &str, body: &Value) -> Result<Vec<String
     let old: Option<Block> = api.document(AccessKind::Block, name).await?;
     let end = body["until"].as_str().and_then(parse_rfc_3339);
     let is_shortened = old.zip(end).is_some_and(|(old, end)| old.is_valid(end));
-    Ok(Vec::from_iter(is_shortened.then(|| "this replaces a block that would have lasted longer".to_owned())))
+    let shortened = is_shortened.then(|| "this replaces a block that would have lasted longer".to_owned());
+    Ok(slip_in_block(name).into_iter().chain(shortened).collect())
+}
+
+/// Why a block probably misses its client.
+fn slip_in_block(name: &str) -> Option<String> {
+    let (kind, value) = name.split_once('/')?;
+    // A star after a dot, a class, a group or an escape is what a regular expression needs.
+    let repeats_a_letter = |(at, _): (usize, &str)| {
+        let mut before = value[..at].chars().rev();
+        !matches!(before.next(), Some('.' | ']' | ')' | '\\')) && before.next() != Some('\\')
+    };
+    let slip = if value.trim() != value {
+        "begins or ends with white space, which the name of the client must then have too"
+    } else if kind == "pattern" && value.match_indices('*').any(repeats_a_letter) {
+        "is a regular expression, in which * only repeats the character before it; write .* for any characters"
+    } else if kind != "pattern" && value.contains('*') {
+        "matches * only as text; a block of the kind pattern takes a regular expression"
+    } else {
+        return None;
+    };
+    Some(format!("the value {value:?} {slip}"))
 }
 
 async fn of_role(api: &ApiState, name: &str, text: &str) -> Result<Vec<String>, Problem> {
@@ -119,4 +140,26 @@ async fn of_named_roles(api: &ApiState, roles: &[Box<str>]) -> Result<Vec<String
         }
     }
     Ok(Vec::from_iter((!missing.is_empty()).then(|| format!("there is no role {}", listed(&missing)))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_block_that_would_miss_its_client_gets_a_warning() {
+        for name in ["client_id/b1 ", "user/ ann", "pattern/pump-*", "pattern/a.*b*", "client_id/pump-*"] {
+            assert!(slip_in_block(name).is_some(), "{name}");
+        }
+        for name in [
+            "client_id/b 1",
+            "pattern/pump-.*",
+            "pattern/[a-z]*",
+            r"pattern/p\d*",
+            r"pattern/a\*",
+            "address/::1/128",
+        ] {
+            assert_eq!(slip_in_block(name), None, "{name}");
+        }
+    }
 }

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use holdfast_node_access::RefusalCause;
 use holdfast_node_access::logins::{DROPPED, ProviderReason, Refusal, RefusedClient};
 use holdfast_node_channel::client_log::{ClientLogEvent, DroppedMessage};
 use holdfast_node_channel::shared_state::SharedState;
@@ -54,6 +55,9 @@ struct SavedRefusal {
     address: IpAddr,
     /// Provider, result and reason.
     reasons: Vec<[String; 3]>,
+    /// The cause of each reason. Releases before 0.7.0 have saved none.
+    #[serde(default)]
+    causes: Vec<Option<Box<RefusalCause>>>,
     count: u64,
     first: u64,
     last: u64,
@@ -187,23 +191,31 @@ impl From<Refusal> for SavedRefusal {
     fn from(
         Refusal { client: RefusedClient { client_id, user, address }, reasons, count, first, last }: Refusal,
     ) -> Self {
-        let reasons =
-            reasons.into_iter().map(|said| [said.provider, said.result.to_owned(), said.reason]).collect();
-        Self { client_id, user, address, reasons, count, first, last }
+        let saved = |said: ProviderReason| ([said.provider, said.result.to_owned(), said.reason], said.cause);
+        let (reasons, causes) = reasons.into_iter().map(saved).unzip();
+        Self { client_id, user, address, reasons, causes, count, first, last }
     }
 }
 
 impl From<SavedRefusal> for Refusal {
-    fn from(SavedRefusal { client_id, user, address, reasons, count, first, last }: SavedRefusal) -> Self {
+    fn from(
+        SavedRefusal { client_id, user, address, reasons, causes, count, first, last }: SavedRefusal,
+    ) -> Self {
         let known = |result: String| {
             ["success", "skipped", "unavailable", DROPPED]
                 .into_iter()
                 .find(|known| *known == result)
                 .unwrap_or("failure")
         };
+        let mut causes = causes.into_iter();
         let reasons = reasons
             .into_iter()
-            .map(|[provider, result, reason]| ProviderReason { provider, result: known(result), reason })
+            .map(|[provider, result, reason]| ProviderReason {
+                provider,
+                result: known(result),
+                reason,
+                cause: causes.next().flatten(),
+            })
             .collect();
         Self { client: RefusedClient { client_id, user, address }, reasons, count, first, last }
     }

@@ -358,6 +358,9 @@ pub(crate) fn test_access(api: &ApiClient, question: &Value) -> Result<String, A
         (role, Value::Null) => write!(text, " by a pattern of the role {role}").expect("a string takes it"),
         (role, rule) => write!(text, " by the role {role}: {rule}").expect("a string takes it"),
     }
+    if let Some(remedy) = answer["remedy"].as_str() {
+        text.extend([". ", remedy]);
+    }
     Ok(text)
 }
 

@@ -1,5 +1,6 @@
 //! Commands that each show or change one resource of the API.
 
+use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
@@ -166,7 +167,7 @@ pub enum ResourceCommand {
         /// Clear the list instead
         #[arg(long)]
         clear: bool,
-        /// Only refusals whose client id, user name, address or reason contains this string
+        /// Only refusals whose client id, user name, address, code, subject or reason contains this string
         #[arg(long, value_name = "TEXT", conflicts_with = "clear")]
         contains: Option<String>,
         /// How many
@@ -537,11 +538,26 @@ fn audited_change(change: &Value) -> String {
 fn refusals(page: Value) -> String {
     let page =
         with_list(page, "reasons", |said| format!("{}: {}", cell(&said["provider"]), cell(&said["reason"])));
-    let text = table(&page, &["last", "count", "client_id", "user", "address", "node", "reasons"]);
-    match page["more"].as_u64() {
-        Some(more @ 1..) => format!("{text}{more} more: raise --limit, or search with --contains\n"),
-        _ => text,
+    let page = with_column(page, "cause", cause_of_refusal);
+    let mut text =
+        table(&page, &["last", "count", "client_id", "user", "address", "node", "reasons", "cause"]);
+    if let Some(more @ 1..) = page["more"].as_u64() {
+        text += &format!("{more} more: raise --limit, or search with --contains\n");
     }
+    let with_code = page["items"].as_array().into_iter().flatten().filter(|item| item["code"].is_string());
+    let remedies: BTreeSet<_> =
+        with_code.map(|item| format!("{}: {}\n", cell(&item["code"]), cell(&item["remedy"]))).collect();
+    if !remedies.is_empty() {
+        text.push('\n');
+        text.extend(remedies);
+    }
+    text
+}
+
+/// The code and its subject, as `wrong_password user=ann`.
+fn cause_of_refusal(refusal: &Value) -> String {
+    let subject = refusal["subject"].as_object().into_iter().flatten();
+    subject.fold(cell(&refusal["code"]), |text, (kind, name)| format!("{text} {kind}={}", cell(name)))
 }
 
 fn rates(answer: &Value) -> String {

@@ -88,7 +88,7 @@ fn access(api: &ApiClient, command: AccessCommand) -> Result<String, AccessComma
             let action = if publish.is_some() { "publish" } else { "subscribe" };
             let topic = publish.or(subscribe);
             let question = json!({
-                "user": user, "client_id": client_id, "action": action, "topic": topic, "qos": qos, "retain": retain,
+                "user": user, "client_id": client_id.unwrap_or_default(), "action": action, "topic": topic, "qos": qos, "retain": retain,
             });
             test_access(api, &question)
         }

@@ -10,27 +10,21 @@ use std::sync::{Arc, Weak};
 use holdfast_node_access::logins::{Digest, ProviderReason, RefusedClient, ScramNames};
 use holdfast_node_access::{
     Admission, CredentialId, CredentialProof, FoundCredential, Identity, Method, PASSWORD_FILE, Policy,
-    Principal, Proof, Provider, ProviderAnswer, ScramExchange, Shown, is_jwt,
+    Principal, Proof, Provider, ProviderAnswer, RefusalCause, RefusalCode, ScramExchange, ScramFault, Shown,
+    is_jwt,
 };
 use holdfast_node_base::metrics::count_provider_answer;
 use holdfast_node_channel::{Secret, SecretResult, TokenCheck};
 
 use crate::candidate::{Candidate, secret_digest};
 use crate::disabled::DisabledCredentials;
+use crate::mismatch::{Mismatch, NO_PASSWORD, absent_provider, cause_of_answer};
 use crate::step::{AttemptStep, Login, Recalled};
-
-/// Reason why a password is refused. It does not say which part is wrong: operators may pass it on.
-const UNKNOWN: &str = "unknown name or wrong password";
-
-const NO_PASSWORD: &str = "the client has sent no password";
 
 const NO_COMMON_NAME: &str = "listener.*.user_from_certificate needs a certificate with exactly one Common Name, and does not work with SCRAM; \
     a load balancer that terminates TLS must verify the certificate and send the name in a PROXY v2 header";
 
 const UNREADABLE: &str = "this node cannot read the credentials of the client now";
-
-const DISABLED: &str =
-    "a stored user with its name or client id is disabled; enable or remove that user to let the client in";
 
 /// Reason why a secret is not looked at.
 pub(crate) const HELD_UP: &str = "too many failed logins came from the client's address";
@@ -42,6 +36,8 @@ struct Answered {
     provider: Arc<str>,
     /// Its answer.
     answer: ProviderAnswer,
+    /// What that answer means if the client is refused.
+    cause: RefusalCause,
 }
 
 /// The authentication of one client.
@@ -56,6 +52,8 @@ pub struct Attempt {
     current: usize,
     /// What the pool compares the password with, in the order of its hashes.
     candidates: Vec<Candidate>,
+    /// What it means if the stored credentials that the current provider has found do not admit the client.
+    mismatch: Option<Mismatch>,
     /// Who the client is if its password fits the hash that a database has returned.
     unverified: Option<Box<Identity>>,
     /// `None`: the cluster stores no credentials.
@@ -99,6 +97,7 @@ impl Attempt {
             providers: Arc::default(),
             current: 0,
             candidates: Vec::new(),
+            mismatch: None,
             unverified: None,
             disabled: policy.has_credentials().then(DisabledCredentials::default),
             identified: None,
@@ -114,7 +113,10 @@ impl Attempt {
         let step = match admission {
             _ if policy.has_certificate_users() => match attempt.login.certificate_user() {
                 Some(principal) => attempt.accept(principal.into()),
-                None => attempt.refuse(ProviderAnswer::Failure(NO_COMMON_NAME.into())),
+                None => attempt.fail(Mismatch::new(
+                    RefusalCause::setting("listener.*.user_from_certificate"),
+                    NO_COMMON_NAME,
+                )),
             },
             Admission::Anonymous => attempt.accept_anonymous(),
             Admission::Refused => AttemptStep::Refuse,
@@ -135,14 +137,17 @@ impl Attempt {
         Arc::downgrade(&self.presence)
     }
 
-    /// What the providers have said so far, for operators.
-    pub fn reasons(&self) -> Vec<ProviderReason> {
-        let answers = self.answers.iter().map(|Answered { provider, answer }| ProviderReason {
+    /// Why the client is refused, for operators: what the providers have said, and which one was not there to be asked.
+    pub fn reasons(&self, policy: &Policy) -> Vec<ProviderReason> {
+        let answers = self.answers.iter().map(|Answered { provider, answer, cause }| ProviderReason {
             provider: provider.to_string(),
             result: answer.result(),
             reason: answer.reason().to_owned(),
+            cause: Some(cause.clone().into()),
         });
-        answers.collect()
+        let mut reasons: Vec<_> = answers.collect();
+        reasons.extend(absent_provider(policy, &self.login, &reasons));
+        reasons
     }
 
     /// The client from this address, for operators.
@@ -234,7 +239,7 @@ impl Attempt {
 
     /// The name that the client claims.
     fn user(&self) -> Option<&str> {
-        self.login.scram.as_ref().map(|scram| scram.user()).or(self.login.user.as_deref())
+        self.login.claimed_user()
     }
 
     /// The SCRAM exchange, if the client authenticates by one.
@@ -257,8 +262,8 @@ impl Attempt {
         let Some(found) = found else {
             let answer = ProviderAnswer::Unavailable(UNREADABLE.into());
             return match self.identified.take() {
-                Some(_) => self.refuse_identified(answer),
-                None => self.provider_answered(policy, answer),
+                Some(_) => self.refuse_identified(answer, RefusalCode::NodeBusy.into()),
+                None => self.continue_after(policy, answer, RefusalCode::NodeBusy.into()),
             };
         };
         let (user, client_id) = self.names();
@@ -269,6 +274,9 @@ impl Attempt {
             return self.accept(principal);
         }
         let provider = self.providers.get(self.current).map(Arc::clone);
+        self.mismatch =
+            provider.as_ref().map(|provider| Mismatch::of_credentials(provider, &self.login, &found));
+        let needs_password = !found.iter().any(|found| found.credential.no_password);
         let client_id = &self.login.client_id;
         let usable = found.into_iter().filter(|found| found.admits(client_id));
         match provider.as_ref().map(|provider| provider.method()) {
@@ -282,7 +290,8 @@ impl Attempt {
                     self.candidates.push(Candidate::Credential(Box::new(found), None));
                     return self.accept_candidate(0);
                 } else if self.login.password.is_none() {
-                    return self.provider_answered(policy, ProviderAnswer::Skipped(NO_PASSWORD.into()));
+                    let mismatch = if needs_password { Mismatch::no_password() } else { self.wrong_secret() };
+                    return self.skip(policy, mismatch);
                 }
                 let has_client_id = self.credentials().any(|id| id.client_id.is_some());
                 self.is_for_client_id |= has_client_id;
@@ -313,9 +322,10 @@ impl Attempt {
                 self.awaits_client = true;
                 AttemptStep::Challenge(message)
             }
-            Err(_) => self.refuse(ProviderAnswer::Unavailable(
-                "the operating system could not provide random numbers".into(),
-            )),
+            Err(_) => self.refuse(
+                ProviderAnswer::Unavailable("the operating system could not provide random numbers".into()),
+                RefusalCode::NodeBusy.into(),
+            ),
         }
     }
 
@@ -328,8 +338,11 @@ impl Attempt {
                 self.proof = Some(proof);
                 self.accept_candidate(0)
             }
-            Some(Err(reason)) => self.refuse(ProviderAnswer::Failure(reason)),
-            _ => self.refuse(ProviderAnswer::Failure(UNKNOWN.into())),
+            Some(Ok(_)) => self.fail(withdrawn()),
+            Some(Err(ScramFault::WrongProof)) => self.fail(self.wrong_secret()),
+            Some(Err(ScramFault::Violation)) | None => {
+                self.fail(Mismatch::new(RefusalCode::Protocol, "the client violates the SCRAM protocol"))
+            }
         }
     }
 
@@ -343,11 +356,61 @@ impl Attempt {
                 password: self.login.password.clone(),
             });
         }
-        self.unverified = None;
         if matches!(answer, ProviderAnswer::Success(_)) {
             self.digest = self.digest(policy, 0);
         }
-        self.answered(answer).unwrap_or_else(|| self.ask(policy))
+        let cause = match self.providers.get(self.current) {
+            // The thread that asks a service holds up those who guess too.
+            _ if answer.reason() == HELD_UP => RefusalCode::TooManyFailures.into(),
+            Some(provider) => cause_of_answer(provider, &answer),
+            None => RefusalCode::ProviderMissing.into(),
+        };
+        self.continue_after(policy, answer, cause)
+    }
+
+    /// Notes the answer of the current provider, and asks the next one unless the answer decides.
+    fn continue_after(
+        &mut self,
+        policy: &Policy,
+        answer: ProviderAnswer,
+        cause: RefusalCause,
+    ) -> AttemptStep {
+        self.unverified = None;
+        self.candidates.clear();
+        self.answered(answer, cause).unwrap_or_else(|| self.ask(policy))
+    }
+
+    /// The current provider does not admit the client. A later one may.
+    fn skip(&mut self, policy: &Policy, Mismatch { cause, reason }: Mismatch) -> AttemptStep {
+        self.continue_after(policy, ProviderAnswer::Skipped(reason.into()), cause)
+    }
+
+    /// The current provider refuses the client, whatever later ones would say.
+    fn fail(&mut self, Mismatch { cause, reason }: Mismatch) -> AttemptStep {
+        self.refuse(ProviderAnswer::Failure(reason.into()), cause)
+    }
+
+    /// What it means that the secret of the client fits nothing that the current provider has.
+    fn wrong_secret(&self) -> Mismatch {
+        let unknown = || Mismatch::unknown_user(self.user());
+        let Some(provider) = self.providers.get(self.current) else {
+            return match self.user().filter(|_| !self.candidates.is_empty()) {
+                _ if self.login.password.is_none() => Mismatch::no_password(),
+                Some(user) => {
+                    Mismatch::new(RefusalCode::WrongFilePassword.about("user", user), "wrong password")
+                }
+                None => unknown(),
+            };
+        };
+        let of_row =
+            |reason| Mismatch::new(RefusalCode::ProviderRefused.about("provider", provider.name()), reason);
+        match provider.method() {
+            Method::Database(_) if self.unverified.is_some() => {
+                of_row("the password does not match the hash in its row")
+            }
+            Method::Database(_) => of_row("the query returns no row"),
+            _ => self.mismatch.clone().unwrap_or_else(unknown),
+        }
     }
 
     /// The pool has verified the secret, or not.
@@ -363,9 +426,13 @@ impl Attempt {
                 self.digest = self.digest(policy, index);
                 return self.accept_candidate(index);
             }
-            SecretResult::Correct(_) | SecretResult::Wrong | SecretResult::Rehashed(_) => {
+            SecretResult::Correct(_) => {
                 self.is_wrong = true;
-                ProviderAnswer::Skipped(UNKNOWN.into())
+                return self.skip(policy, withdrawn());
+            }
+            SecretResult::Wrong | SecretResult::Rehashed(_) => {
+                self.is_wrong = true;
+                return self.skip(policy, self.wrong_secret());
             }
         };
         self.candidates.clear();
@@ -375,8 +442,7 @@ impl Attempt {
     /// The current provider does not look at the secret, because others from the address of the client guess. A later one may
     /// know the client.
     pub(crate) fn hold_up(&mut self, policy: &Policy) -> AttemptStep {
-        self.candidates.clear();
-        self.provider_answered(policy, ProviderAnswer::Skipped(HELD_UP.into()))
+        self.skip(policy, Mismatch::new(RefusalCode::TooManyFailures, HELD_UP))
     }
 
     /// Whether a provider has not looked at the secret.
@@ -415,19 +481,24 @@ impl Attempt {
     fn ask(&mut self, policy: &Policy) -> AttemptStep {
         while let Some(provider) = self.providers.get(self.current).map(Arc::clone) {
             let Login { client_id, user, password, certificate, scram } = &self.login;
-            let answer = match provider.method() {
+            let lacks = |reason: &'static str| {
+                (ProviderAnswer::Skipped(reason.into()), RefusalCause::from(RefusalCode::NoCredentials))
+            };
+            let own = |answer| {
+                let cause = cause_of_answer(&provider, &answer);
+                (answer, cause)
+            };
+            let (answer, cause) = match provider.method() {
                 Method::Scram(settings) => match scram {
                     Some(scram) if settings.offers(scram.mechanism()) => return AttemptStep::FindCredentials,
-                    _ => ProviderAnswer::Skipped("the client does not use this mechanism".into()),
+                    _ => lacks("the client does not use this mechanism"),
                 },
-                _ if scram.is_some() => ProviderAnswer::Skipped("the client authenticates by SCRAM".into()),
-                Method::Basic(_) if password.is_none() && !policy.has_passwordless() => {
-                    ProviderAnswer::Skipped(NO_PASSWORD.into())
-                }
+                _ if scram.is_some() => lacks("the client authenticates by SCRAM"),
+                Method::Basic(_) if password.is_none() && !policy.has_passwordless() => lacks(NO_PASSWORD),
                 Method::Basic(_) => return AttemptStep::FindCredentials,
                 Method::Certificate => match certificate {
-                    Some(certificate) => policy.admit_certificate(certificate, client_id),
-                    None => ProviderAnswer::Skipped("the client has presented no certificate".into()),
+                    Some(certificate) => own(policy.admit_certificate(certificate, client_id)),
+                    None => lacks("the client has presented no certificate"),
                 },
                 Method::Token(tokens) => match tokens.find(user.as_deref(), password.as_deref()) {
                     Some(token) => {
@@ -442,24 +513,24 @@ impl Attempt {
                         };
                         return AttemptStep::Check(Secret::Token(Box::new(check)));
                     }
-                    None => ProviderAnswer::Skipped("the client has sent no token".into()),
+                    None => lacks("the client has sent no token"),
                 },
                 Method::Service(service) => {
                     let common_name = certificate.as_ref().and_then(|shown| shown.names.first()?.as_deref());
                     let (user, password) = (user.as_deref(), password.as_deref());
                     match service.body(Shown { client_id, user, password, common_name }) {
                         Some(body) => return self.login.ask(&provider, body),
-                        None => ProviderAnswer::Skipped("the password is not valid UTF-8".into()),
+                        None => own(ProviderAnswer::Skipped("the password is not valid UTF-8".into())),
                     }
                 }
-                Method::Database(_) if password.is_none() => ProviderAnswer::Skipped(NO_PASSWORD.into()),
+                Method::Database(_) if password.is_none() => lacks(NO_PASSWORD),
                 Method::Database(database) => {
                     self.is_for_client_id |= database.checks_client_id;
                     return self.login.ask(&provider, Vec::new());
                 }
-                Method::Unusable(reason) => ProviderAnswer::Unavailable(reason.clone()),
+                Method::Unusable(reason) => own(ProviderAnswer::Unavailable(reason.clone())),
             };
-            if let Some(step) = self.answered(answer) {
+            if let Some(step) = self.answered(answer, cause) {
                 return step;
             }
         }
@@ -471,7 +542,7 @@ impl Attempt {
     }
 
     /// Notes the answer of the current provider. `None`: the next one is to be asked.
-    fn answered(&mut self, mut answer: ProviderAnswer) -> Option<AttemptStep> {
+    fn answered(&mut self, mut answer: ProviderAnswer, cause: RefusalCause) -> Option<AttemptStep> {
         let provider = self.providers.get(self.current).map(Arc::clone);
         let mut step = None;
         match (&provider, &answer) {
@@ -479,7 +550,7 @@ impl Attempt {
                 let client_id = Arc::clone(&self.login.client_id);
                 match Principal::of_provider(provider, (**identity).clone(), client_id) {
                     Ok(principal) => {
-                        self.note(answer);
+                        self.note(answer, cause);
                         return Some(self.accept(principal.into()));
                     }
                     Err(fault) => {
@@ -493,22 +564,22 @@ impl Attempt {
             // The password file is the only provider that is asked about its users.
             _ => step = Some(AttemptStep::Refuse),
         }
-        self.note(answer);
+        self.note(answer, cause);
         self.current += usize::from(step.is_none());
         step
     }
 
     /// Notes the answer of the current provider, which ends the attempt.
-    pub(crate) fn refuse(&mut self, answer: ProviderAnswer) -> AttemptStep {
-        self.note(answer);
+    pub(crate) fn refuse(&mut self, answer: ProviderAnswer, cause: RefusalCause) -> AttemptStep {
+        self.note(answer, cause);
         AttemptStep::Refuse
     }
 
-    fn note(&mut self, answer: ProviderAnswer) {
+    fn note(&mut self, answer: ProviderAnswer, cause: RefusalCause) {
         let provider = self.providers.get(self.current);
         let provider = provider.map_or_else(|| PASSWORD_FILE.into(), |provider| Arc::clone(provider.name()));
         count_provider_answer(&provider, answer.result());
-        self.answers.push(Answered { provider, answer });
+        self.answers.push(Answered { provider, answer, cause });
     }
 
     fn check_password(&self) -> AttemptStep {
@@ -532,25 +603,32 @@ impl Attempt {
     /// Accepts a client that has shown who it is, unless a stored credential with its names is disabled.
     fn accept(&mut self, principal: Box<Principal>) -> AttemptStep {
         let Some(disabled) = &self.disabled else { return AttemptStep::Accept(principal) };
-        match disabled.has_any(&CredentialId::candidates(principal.user.as_deref(), &self.login.client_id)) {
-            Some(false) => AttemptStep::Accept(principal),
-            Some(true) => self.refuse_identified(ProviderAnswer::Failure(DISABLED.into())),
-            None => {
-                self.identified = Some(principal);
-                AttemptStep::FindCredentials
+        let ids = CredentialId::candidates(principal.user.as_deref(), &self.login.client_id);
+        if !disabled.knows(&ids) {
+            self.identified = Some(principal);
+            return AttemptStep::FindCredentials;
+        }
+        match disabled.first_of(&ids).map(Mismatch::disabled) {
+            Some(Mismatch { cause, reason }) => {
+                self.refuse_identified(ProviderAnswer::Failure(reason.into()), cause)
             }
+            None => AttemptStep::Accept(principal),
         }
     }
 
     /// Refuses a client whom a provider has accepted, so the answer is not that of the provider.
-    fn refuse_identified(&mut self, answer: ProviderAnswer) -> AttemptStep {
+    fn refuse_identified(&mut self, answer: ProviderAnswer, cause: RefusalCause) -> AttemptStep {
         // A success has no reason, and operators would take it for the answer that has decided.
         self.answers.retain(|said| !matches!(said.answer, ProviderAnswer::Success(_)));
-        self.answers.push(Answered { provider: "access".into(), answer });
+        self.answers.push(Answered { provider: "access".into(), answer, cause });
         AttemptStep::Refuse
     }
 
     fn accept_anonymous(&self) -> AttemptStep {
         AttemptStep::Accept(Box::new(Principal::anonymous(Arc::clone(&self.login.client_id))))
     }
+}
+
+fn withdrawn() -> Mismatch {
+    Mismatch::new(RefusalCode::AccessWithdrawn, "the user was changed while its password was checked")
 }

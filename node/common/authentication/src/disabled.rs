@@ -24,10 +24,14 @@ impl DisabledCredentials {
         }
     }
 
-    /// Whether one of these credentials is disabled. `None`: they have to be looked up first.
-    pub(crate) fn has_any(&self, ids: &[CredentialId]) -> Option<bool> {
-        let are_known = ids.iter().all(|id| self.looked_up.contains(id));
-        are_known.then(|| ids.iter().any(|id| self.disabled.contains(id)))
+    /// Whether all of these credentials have been looked up.
+    pub(crate) fn knows(&self, ids: &[CredentialId]) -> bool {
+        ids.iter().all(|id| self.looked_up.contains(id))
+    }
+
+    /// The first of these credentials that is disabled.
+    pub(crate) fn first_of<'a>(&self, ids: &'a [CredentialId]) -> Option<&'a CredentialId> {
+        ids.iter().find(|id| self.disabled.contains(id))
     }
 }
 
@@ -37,6 +41,10 @@ mod tests {
 
     use super::*;
 
+    fn has_any(known: &DisabledCredentials, ids: &[CredentialId]) -> Option<bool> {
+        known.knows(ids).then(|| known.first_of(ids).is_some())
+    }
+
     #[test]
     fn a_user_that_is_disabled_during_the_attempt_counts_and_another_name_needs_a_look_up() {
         let ann = CredentialId::candidates(Some("ann"), "pump");
@@ -44,14 +52,14 @@ mod tests {
         let disabled =
             FoundCredential { id: CredentialId::of_user("ann"), version: 2, created: 1, credential };
         let mut known = DisabledCredentials::default();
-        assert_eq!(known.has_any(&ann), None);
+        assert_eq!(has_any(&known, &ann), None);
         known.note(ann.clone(), &[]);
-        assert_eq!(known.has_any(&ann), Some(false));
+        assert_eq!(has_any(&known, &ann), Some(false));
         known.follow(&disabled.id, Some(&disabled));
-        assert_eq!(known.has_any(&ann), Some(true));
-        assert_eq!(known.has_any(&CredentialId::candidates(None, "pump")), Some(false));
-        assert_eq!(known.has_any(&CredentialId::candidates(Some("bob"), "pump")), None);
+        assert_eq!(has_any(&known, &ann), Some(true));
+        assert_eq!(has_any(&known, &CredentialId::candidates(None, "pump")), Some(false));
+        assert_eq!(has_any(&known, &CredentialId::candidates(Some("bob"), "pump")), None);
         known.follow(&disabled.id, None);
-        assert_eq!(known.has_any(&ann), Some(false));
+        assert_eq!(has_any(&known, &ann), Some(false));
     }
 }

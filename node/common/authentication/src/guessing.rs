@@ -1,7 +1,7 @@
 //! What the secrets that a node has seen before mean for an attempt: known ones pass, and guesses slow their address down.
 
 use holdfast_node_access::logins::{Logins, Stranger};
-use holdfast_node_access::{Policy, ProviderAnswer};
+use holdfast_node_access::{Policy, ProviderAnswer, RefusalCode};
 use holdfast_node_channel::SecretResult;
 
 use crate::attempt::{Attempt, HELD_UP};
@@ -56,7 +56,8 @@ impl GuessLimit<'_> {
     /// Verifies a SCRAM proof. The limit is checked again, because a client may collect many challenges before it answers one.
     pub fn challenge_answered(self, attempt: &mut Attempt, message: &[u8]) -> AttemptStep {
         if self.must_wait(attempt) {
-            return attempt.refuse(ProviderAnswer::Skipped(HELD_UP.into()));
+            return attempt
+                .refuse(ProviderAnswer::Skipped(HELD_UP.into()), RefusalCode::TooManyFailures.into());
         }
         attempt.challenge_answered(message)
     }

@@ -10,6 +10,7 @@ mod http_client;
 mod attempt;
 mod candidate;
 mod disabled;
+mod mismatch;
 mod step;
 
 pub use attempt::Attempt;

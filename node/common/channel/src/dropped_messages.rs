@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use holdfast_node_access::RefusalCause;
 use holdfast_node_access::logins::{DROPPED, ProviderReason, RefusedClient};
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_ingress::Rejected;
@@ -25,14 +26,20 @@ impl SharedState {
         client: RefusedClient,
         why: Dropped,
         topic: &str,
-        rule: Option<&str>,
+        rule: Option<(RefusalCause, &str)>,
         time: u64,
     ) {
         let topic = noted_topic(topic);
-        if let Some(rule) = rule {
+        let event = DroppedMessage { cause: why.label(), topic, rule: rule.as_ref().map(|(_, text)| *text) }
+            .to_event(time);
+        if let Some((cause, rule)) = rule {
             let reason = match why {
-                Dropped::TopicRule => ProviderReason::failure("topic rules", format!("on {topic}, {rule}")),
-                _ => ProviderReason::failure("roles", format!("it may not publish to {topic}: {rule}")),
+                Dropped::TopicRule => {
+                    ProviderReason::failure("topic rules", cause, format!("on {topic}, {rule}"))
+                }
+                _ => {
+                    ProviderReason::failure("roles", cause, format!("it may not publish to {topic}: {rule}"))
+                }
             };
             self.logins.report(
                 listener,
@@ -41,7 +48,6 @@ impl SharedState {
                 time,
             );
         }
-        let event = DroppedMessage { cause: why.label(), topic, rule }.to_event(time);
         self.client_log.add(&client.client_id, event);
         self.logins.dropped(client, why.label(), topic, time);
     }
@@ -64,6 +70,7 @@ impl SharedState {
             user: sender.user.map(str::to_owned),
             address: address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
         };
-        self.note_drop("", client, rejected.dropped(), topic, Some(&rejected.to_string()), time);
+        let cause = rejected.cause(noted_topic(topic));
+        self.note_drop("", client, rejected.dropped(), topic, Some((cause, &rejected.to_string())), time);
     }
 }

@@ -21,6 +21,8 @@ const METHOD: &[u8] = b"GET ";
 const HEAD_END: &[u8] = b"\r\n\r\n";
 /// RFC 6455, section 1.3.
 const ACCEPT_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
+const FOREIGN_ORIGIN: &str =
+    "web pages of this site may not connect; if it is one of yours, add it to listener.*.origins";
 
 /// An accepted request.
 #[derive(Debug, PartialEq, Eq)]
@@ -50,6 +52,11 @@ const fn bad_request(reason: &'static str) -> Refusal {
 }
 
 impl Refusal {
+    /// Whether the request is refused for the site of the page that has sent it.
+    pub fn is_about_origin(self) -> bool {
+        self.reason == FOREIGN_ORIGIN
+    }
+
     /// The answer, after which the connection is closed.
     pub(super) fn response(self) -> String {
         let Self { status, reason } = self;
@@ -125,10 +132,7 @@ pub(super) fn accept(head: &[u8], peer: SocketAddr, rules: &WebSocketRules) -> R
     let key = key.ok_or(bad_request("no valid Sec-WebSocket-Key"))?;
     let is_foreign = headers.one("origin")?.is_some_and(|origin| !rules.allows_page(origin, host));
     if is_foreign && !rules.upgrades_any_origin {
-        return Err(refusal(
-            "403 Forbidden",
-            "web pages of this site may not connect; if it is one of yours, add it to listener.*.origins",
-        ));
+        return Err(refusal("403 Forbidden", FOREIGN_ORIGIN));
     }
     // [MQTT-6.0.0-3], [MQTT-6.0.0-4]
     let protocol = headers.list("sec-websocket-protocol").find(|name| PROTOCOLS.contains(name));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_node_access::RefusalCode;
 use holdfast_node_api::kafka::ConsumerGroupState;
 use holdfast_node_channel::kafka::GroupChange;
 use holdfast_node_state::session::consumer_groups::Generation;
@@ -30,12 +31,14 @@ impl GroupClient<'_> {
         let answer = self.broker.groups.ask(self.id, self.client.caller(only_reads)?, question).await;
         match answer {
             Err(ErrorCode::GroupIdNotFound) if is_member => return Err(ErrorCode::UnknownMemberId),
-            Err(ErrorCode::GroupAuthorizationFailed) => self
-                .client
-                .report(format!("the group {} belongs to another user (holdfast group release)", self.id)),
-            Err(ErrorCode::PolicyViolation) => self
-                .client
-                .report("a user may have at most 100 groups, and a cluster 1,000 (holdfast group remove)"),
+            Err(ErrorCode::GroupAuthorizationFailed) => self.client.report(
+                RefusalCode::KafkaGroup.about("group", self.id),
+                format!("the group {} belongs to another user (holdfast group release)", self.id),
+            ),
+            Err(ErrorCode::PolicyViolation) => self.client.report(
+                RefusalCode::KafkaGroup,
+                "a user may have at most 100 groups, and a cluster 1,000 (holdfast group remove)",
+            ),
             _ => {}
         }
         // Its rights may have changed during the wait.

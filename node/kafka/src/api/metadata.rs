@@ -1,5 +1,7 @@
 //! Requests that describe the cluster and its views, and the refusal of Produce.
 
+use holdfast_node_access::RefusalCode;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::broker::Broker;
@@ -50,7 +52,7 @@ pub(super) fn metadata(broker: &Broker, client: &Client, names: Option<BTreeSet<
     out.array(names, |out, name| {
         let error = client.view(&name).err();
         if let Some(reason) = error.and_then(|_| client.refusal(&*context.view(&name)?)) {
-            client.report(format!("the view {name} {reason}"));
+            client.report(RefusalCode::KafkaView.about("view", &name), format!("the view {name} {reason}"));
         }
         out.error(error).string(&name).since(1).i8(0); // is_internal
         out.array(context.config.route.all_partitions().take_while(|_| error.is_none()), |out, partition| {
@@ -74,9 +76,9 @@ pub(super) fn metadata(broker: &Broker, client: &Client, names: Option<BTreeSet<
 /// Any node passes the requests of a group on, so the answer only saves a hop.
 pub(super) fn find_coordinator(broker: &Broker, client: &Client, group: Option<String>, out: &mut Encoder) {
     out.since(1).no_throttle();
-    let (error, message) = match (group, client.caller(true)) {
-        (None, _) => (ErrorCode::TransactionalIdAuthorizationFailed, READ_ONLY),
-        (_, Err(error)) => (error, "there is no view that this client may read"),
+    let (error, code, message) = match (group, client.caller(true)) {
+        (None, _) => (ErrorCode::TransactionalIdAuthorizationFailed, RefusalCode::Protocol, READ_ONLY),
+        (_, Err(error)) => (error, RefusalCode::KafkaView, "there is no view that this client may read"),
         (Some(id), Ok(_)) => {
             let endpoints = broker.endpoints(client);
             let node = broker.node_for(broker.context.session_group(&id), &endpoints);
@@ -89,7 +91,7 @@ pub(super) fn find_coordinator(broker: &Broker, client: &Client, group: Option<S
             return;
         }
     };
-    client.report(message);
+    client.report(code, message);
     out.error(Some(error)).since(1).string(message).i32(-1).string("").i32(-1);
 }
 
@@ -128,7 +130,7 @@ pub(super) fn describe_configs(
 pub(super) fn init_producer_id(client: &Client, is_transactional: bool, out: &mut Encoder) {
     out.no_throttle();
     if is_transactional {
-        client.report(READ_ONLY);
+        client.report(RefusalCode::Protocol, READ_ONLY);
         out.error(Some(ErrorCode::TransactionalIdAuthorizationFailed)).i64(-1).i16(-1);
     } else {
         out.error(None).i64(0).i16(0); // producer_id, producer_epoch

@@ -13,6 +13,7 @@ mod gaps;
 use std::net::IpAddr;
 use std::rc::Rc;
 
+use holdfast_node_access::RefusalCode;
 use holdfast_node_base::metrics::kafka::count_error;
 
 use crate::clients::{Client, ListenerConfig, Verdict};
@@ -69,9 +70,9 @@ impl Connection {
     }
 
     /// Reports why the connection closes.
-    pub(crate) fn close_malformed<T>(&self, reason: impl Into<String>) -> Option<T> {
+    pub(crate) fn close_malformed<T>(&self, code: RefusalCode, reason: impl Into<String>) -> Option<T> {
         count_error("malformed");
-        self.client.report(reason);
+        self.client.report(code, reason);
         None
     }
 
@@ -88,12 +89,13 @@ impl Connection {
             Ok((header, _))
                 if header.client_id.len() > CLIENT_ID_BYTES_MAX || header.client_id.contains('\0') =>
             {
-                return self.close_malformed(format!(
-                    "its client.id has U+0000, or more than {CLIENT_ID_BYTES_MAX} bytes"
-                ));
+                return self.close_malformed(
+                    RefusalCode::Protocol,
+                    format!("its client.id has U+0000, or more than {CLIENT_ID_BYTES_MAX} bytes"),
+                );
             }
             Ok(decoded) => decoded,
-            Err(malformed) => return self.close_malformed(malformed.to_string()),
+            Err(malformed) => return self.close_malformed(RefusalCode::Protocol, malformed.to_string()),
         };
         self.client.id.get_or_init(|| header.client_id.into());
         let mut out = Encoder::new(header.correlation, header.version);
@@ -127,7 +129,7 @@ impl Connection {
                 metadata::init_producer_id(client, is_transactional, out)
             }
             Request::Produce { acks, topics } => {
-                client.report(metadata::READ_ONLY);
+                client.report(RefusalCode::Protocol, metadata::READ_ONLY);
                 // Without acknowledgements only the end of the connection tells the client.
                 (acks != 0).then(|| metadata::refuse_produce(topics, out))?;
             }

@@ -1,6 +1,6 @@
 //! SASL on a connection: PLAIN (RFC 4616) and SCRAM.
 
-use holdfast_node_access::{Mechanism, ScramExchange};
+use holdfast_node_access::{Mechanism, RefusalCode, ScramExchange};
 use holdfast_node_authentication::Login;
 
 use crate::clients::{Client, Clients, Verdict};
@@ -37,12 +37,10 @@ pub(super) fn handshake(client: &Client, mechanism: &str, out: &mut Encoder) -> 
     let expected = offered
         .contains(&mechanism)
         .then(|| Mechanism::named(mechanism).map_or(Expected::Plain, Expected::ScramFirst));
-    if expected.is_none() {
-        client.report(if mechanism == PLAIN {
-            "PLAIN needs TLS or loopback (listeners.kafkas)"
-        } else {
-            "no provider offers its SASL mechanism"
-        });
+    if expected.is_none() && mechanism == PLAIN {
+        client.report(RefusalCode::WrongListener, "PLAIN needs TLS or loopback (listeners.kafkas)");
+    } else if expected.is_none() {
+        client.report(RefusalCode::ProviderMissing, "no provider offers its SASL mechanism");
     }
     out.error(expected.is_none().then_some(ErrorCode::UnsupportedSaslMechanism))
         .array(offered, Encoder::string);
@@ -68,7 +66,10 @@ pub(super) async fn take_token(
     let Some(login) =
         login.filter(|login| login.scram.as_ref().is_none_or(|scram| !scram.user().contains('\0')))
     else {
-        client.report("its SASL token is invalid, or has an authorization identity other than its user");
+        client.report(
+            RefusalCode::Protocol,
+            "its SASL token is invalid, or has an authorization identity other than its user",
+        );
         return Verdict::Refused;
     };
     clients.authenticate(client, login).await

@@ -6,7 +6,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use holdfast_node_access::logins::{ProviderReason, RefusedClient};
-use holdfast_node_access::{ClientCertificate, ClientNames, Grant, Policy, Principal, SecurityContext};
+use holdfast_node_access::{
+    ClientCertificate, ClientNames, Grant, Policy, Principal, RefusalCause, RefusalCode, SecurityContext,
+};
 use holdfast_node_base::limits::Rates;
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_channel::kafka::Endpoint;
@@ -83,17 +85,17 @@ impl Client {
     }
 
     pub(super) fn is_blocked(&self, policy: &Policy, user: Option<&str>) -> bool {
-        policy
-            .blocks()
-            .find(
-                ClientNames { client_id: &self.id(), user, address: self.address.get() },
-                self.context.date(),
-            )
-            .is_some()
+        self.block(policy, user).is_some()
+    }
+
+    /// The block that refuses it under this name.
+    pub(super) fn block(&self, policy: &Policy, user: Option<&str>) -> Option<RefusalCause> {
+        let names = ClientNames { client_id: &self.id(), user, address: self.address.get() };
+        policy.blocks().refusal(names, self.context.date())
     }
 
     /// Gives it the rights of a principal.
-    pub(super) fn admit(&self, policy: &Arc<Policy>, principal: Principal) -> Result<(), String> {
+    pub(super) fn admit(&self, policy: &Arc<Policy>, principal: Principal) -> Result<(), ProviderReason> {
         let expires_at = principal
             .expires_at
             .into_iter()
@@ -103,19 +105,20 @@ impl Client {
             policy,
             Principal { expires_at, address: Some(self.address.get()), ..principal },
         )
-        .map_err(|refusal| refusal.to_string())?;
+        .map_err(|refusal| ProviderReason::failure("roles", refusal.code(), refusal.to_string()))?;
         self.check_rights(policy, &rights)?;
         self.access.replace(Access::Admitted(Some(rights.into())));
         Ok(())
     }
 
-    fn check_rights(&self, policy: &Policy, rights: &SecurityContext) -> Result<(), &'static str> {
+    fn check_rights(&self, policy: &Policy, rights: &SecurityContext) -> Result<(), ProviderReason> {
+        let by_roles = |code, reason| Err(ProviderReason::failure("roles", code, reason));
         if rights.mount_point().is_some() {
-            Err("a user with a mount point cannot use a Kafka listener")
-        } else if self.is_blocked(policy, rights.principal().user.as_deref()) {
-            Err("it is blocked")
+            by_roles(RefusalCode::RoleMismatch, "a user with a mount point cannot use a Kafka listener")
+        } else if let Some(block) = self.block(policy, rights.principal().user.as_deref()) {
+            Err(ProviderReason::blocked(block))
         } else if rights.principal().expires_at.is_some_and(|end| self.context.date() >= end) {
-            Err("its token or certificate has expired")
+            by_roles(RefusalCode::AccessWithdrawn, "its token or certificate has expired")
         } else {
             Ok(())
         }
@@ -237,10 +240,10 @@ impl Client {
     }
 
     /// Tells operators why a request is refused.
-    pub(crate) fn report(&self, reason: impl Into<String>) {
+    pub(crate) fn report(&self, cause: impl Into<RefusalCause>, reason: impl Into<String>) {
         let user =
             self.with_rights(|rights| rights?.principal().user.as_deref().map(str::to_owned)).flatten();
-        self.report_as(user, vec![ProviderReason::failure("kafka", reason)]);
+        self.report_as(user, vec![ProviderReason::failure("kafka", cause, reason)]);
     }
 
     pub(super) fn report_as(&self, user: Option<String>, reasons: Vec<ProviderReason>) {

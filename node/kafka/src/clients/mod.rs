@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use holdfast_node_access::logins::{ProviderReason, Stranger};
-use holdfast_node_access::{CredentialId, Policy};
+use holdfast_node_access::{CredentialId, Policy, is_jwt};
 use holdfast_node_authentication::{
     Attempt, AttemptStep, GUESSER_INTERVAL, GuessLimit, Login, REFUSAL_INTERVAL, Verifiers,
 };
@@ -121,7 +121,13 @@ impl Clients {
     pub(crate) async fn authenticate(&self, client: &Client, login: Login) -> Verdict {
         let context = &self.context;
         if !context.config.log.shared.limits().admits_address(client.address.get(), context.timers.now()) {
-            return self.refuse_by_limit(client, "it connects too often (limits.connects.address)");
+            return self.refuse_by_limit(
+                client,
+                ProviderReason::limit(
+                    "limits.connects.address",
+                    "it connects too often (limits.connects.address)",
+                ),
+            );
         }
         let Some(policy) = client.policy() else {
             return self.check_room(client).unwrap_or_else(|| {
@@ -130,10 +136,10 @@ impl Clients {
             });
         };
         let user = login.scram.as_ref().map(|scram| scram.user()).or(login.user.as_deref());
-        if client.is_blocked(&policy, user) {
-            // A name that no block has may be a token.
-            let user = user.filter(|_| !client.is_blocked(&policy, None)).map(str::to_owned);
-            return self.refuse(client, user, vec![ProviderReason::failure("access", "it is blocked")]);
+        if let Some(block) = client.block(&policy, user) {
+            // An operator could log in with a token.
+            let user = user.filter(|user| !is_jwt(user.as_bytes())).map(str::to_owned);
+            return self.refuse(client, user, vec![ProviderReason::blocked(block)]);
         }
         let level = context.config.log.shared.feature_level();
         let (attempt, step) = Attempt::begin(&policy, login, context.date(), level);
@@ -223,18 +229,14 @@ impl Clients {
             }]),
             AttemptStep::Challenge(message) => return Some(Verdict::Challenge(message)),
             AttemptStep::RefuseBusy => {
-                return Some(self.refuse_by_limit(client, "too many clients are waiting for authentication"));
+                return Some(self.refuse_by_limit(
+                    client,
+                    ProviderReason::busy("too many clients are waiting for authentication"),
+                ));
             }
             AttemptStep::Refuse => {
                 limit.count_refusal(attempt);
-                let mut reasons = attempt.reasons();
-                if reasons.is_empty() {
-                    reasons.push(ProviderReason::failure(
-                        "access",
-                        "clients without a known user name may not connect (allow_anonymous)",
-                    ));
-                }
-                let refused = self.refuse(client, user, reasons);
+                let refused = self.refuse(client, user, attempt.reasons(policy));
                 return Some(if attempt.is_undecided() { Verdict::Unavailable } else { refused });
             }
             AttemptStep::Accept(principal) => {
@@ -251,9 +253,7 @@ impl Clients {
                 return Some(self.check_room(client).unwrap_or_else(
                     || match client.admit(policy, *principal) {
                         Ok(()) => Verdict::Admitted(attempt.take_proof().unwrap_or_default()),
-                        Err(reason) => {
-                            self.refuse(client, user, vec![ProviderReason::failure("roles", reason)])
-                        }
+                        Err(reason) => self.refuse(client, user, vec![reason]),
                     },
                 ));
             }
@@ -266,13 +266,17 @@ impl Clients {
         let all = self.all.borrow();
         let admitted = || all.values().filter(|other| other.is_admitted());
         if admitted().count() >= CLIENTS_MAX {
-            return Some(
-                self.refuse_by_limit(client, "the node has 1,000 Kafka connections; this limit is fixed"),
-            );
+            return Some(self.refuse_by_limit(
+                client,
+                ProviderReason::busy("the node has 1,000 Kafka connections; this limit is fixed"),
+            ));
         }
         let is_full = admitted().filter(|other| other.listener.number == client.listener.number).count()
             >= client.listener.connections_max?;
-        is_full.then(|| self.refuse_by_limit(client, "the listener is full (listener.*.connections_max)"))
+        let reason = "the listener is full (listener.*.connections_max)";
+        is_full.then(|| {
+            self.refuse_by_limit(client, ProviderReason::limit("listener.*.connections_max", reason))
+        })
     }
 
     fn refuse(&self, client: &Client, user: Option<String>, reasons: Vec<ProviderReason>) -> Verdict {
@@ -281,9 +285,9 @@ impl Clients {
         Verdict::Refused
     }
 
-    fn refuse_by_limit(&self, client: &Client, reason: &str) -> Verdict {
+    fn refuse_by_limit(&self, client: &Client, reason: ProviderReason) -> Verdict {
         self.context.config.log.shared.totals().add_refused(Connect::Quota);
-        client.report_as(None, vec![ProviderReason::failure("limits", reason)]);
+        client.report_as(None, vec![reason]);
         Verdict::Unavailable
     }
 }

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use holdfast_node_access::RefusalCode;
 use holdfast_node_channel::Accepted;
 use holdfast_node_channel::sockets::Permit;
 use holdfast_node_transport::{Buffers, TransportConfig, TransportError, TransportLayers};
@@ -65,7 +66,7 @@ impl Socket {
             let length =
                 unless(timers.sleep(IDLE_TIMEOUT), self.receive_request(REQUEST_BYTES_MAX)).await??;
             if length > REQUEST_BYTES_MAX {
-                return connection.close_malformed("a request is larger than 1 MiB");
+                return connection.close_malformed(RefusalCode::Protocol, "a request is larger than 1 MiB");
             }
             self.exchange(connection, length).await?;
         }
@@ -84,7 +85,10 @@ impl Socket {
                 Some(Some(length @ ..=SMALL_BYTES)) => self.exchange(connection, length).await?,
                 // A client without SASL may only have asked for the versions so far.
                 _ if connection.admit().await => {}
-                Some(_) => return connection.close_malformed(oversize_reason(&self.input)),
+                Some(_) => {
+                    let (code, reason) = oversize_reason(&self.input);
+                    return connection.close_malformed(code, reason);
+                }
                 None => return None,
             }
         }
@@ -152,7 +156,12 @@ impl Socket {
         if let Err(error) = &decoded
             && !matches!(error, TransportError::Closed)
         {
-            self.client.report(error.to_string());
+            let code = if matches!(error, TransportError::Tls(_)) {
+                RefusalCode::Tls
+            } else {
+                RefusalCode::WrongListener
+            };
+            self.client.report(code, error.to_string());
             self.flush().await?;
         }
         decoded.ok()
@@ -175,13 +184,14 @@ async fn write(broker: &Broker, stream: &mut TcpStream, bytes: &[u8]) -> Option<
 }
 
 /// Other protocols look like a very long request.
-fn oversize_reason(input: &[u8]) -> &'static str {
-    match input {
+fn oversize_reason(input: &[u8]) -> (RefusalCode, &'static str) {
+    let reason = match input {
         [22, 3, ..] => "it speaks TLS, and the listener does not (listeners.kafkas)",
         [0x10, ..] => "it speaks MQTT, and the listener is for Kafka clients",
         _ if input.starts_with(b"PROXY ") || input.starts_with(b"\r\n\r\n\0") => {
             "it sends a PROXY header (listener.*.proxy_from)"
         }
-        _ => "a request before authentication is larger than 16 KiB",
-    }
+        _ => return (RefusalCode::Protocol, "a request before authentication is larger than 16 KiB"),
+    };
+    (RefusalCode::WrongListener, reason)
 }

@@ -9,6 +9,7 @@ use regex::Regex;
 use serde::{Deserialize, Serialize};
 
 use crate::document::StoredDocument;
+use crate::refusal_cause::{RefusalCause, RefusalCode};
 
 /// Bytes of a pattern.
 const PATTERN_BYTES_MAX: usize = 1024;
@@ -152,6 +153,11 @@ impl Blocks {
         blocks
     }
 
+    /// The one block with this [`BlockKind::row_name`], without an end.
+    pub fn only(name: &str) -> Self {
+        Self::new([StoredDocument { name, version: 0, document: "{}" }].into_iter(), &Self::default())
+    }
+
     /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.client_ids.is_empty()
@@ -205,9 +211,22 @@ impl Blocks {
             .map(|(kind, value, _)| (kind, value))
     }
 
-    /// Whether no client of this address may connect at this time, ms since 1970.
-    pub fn is_address_blocked(&self, address: IpAddr, now: u64) -> bool {
-        self.by_address(address).any(|block| block.is_valid(now))
+    /// The block in force for a client as the cause of its refusal.
+    pub fn refusal(&self, client: ClientNames<'_>, now: u64) -> Option<RefusalCause> {
+        // Few clients are blocked, and this search copies nothing.
+        self.find(client, now)?;
+        let (kind, value) = self.name_for(client.client_id, client.user, Some(client.address), now)?;
+        Some(RefusalCode::Blocked.about("block", &format!("{kind}/{value}")))
+    }
+
+    /// The same for a block by which no client of this address may connect.
+    pub fn refusal_of_address(&self, address: IpAddr, now: u64) -> Option<RefusalCause> {
+        let address = address.to_canonical();
+        let (network, _) = self
+            .networks
+            .iter()
+            .find(|(network, block)| network.contains(&address) && block.is_valid(now))?;
+        Some(RefusalCode::Blocked.about("block", &format!("address/{network}")))
     }
 
     fn by_address(&self, address: IpAddr) -> impl Iterator<Item = &Block> {
@@ -270,7 +289,8 @@ mod tests {
         assert!(find("spam\n1", None, "192.0.2.1", 0), "a line feed does not help");
         assert!(find("x", None, "192.0.2.65", 0) && !find("x", None, "192.0.2.1", 0));
         assert!(blocks.has_ended(100) && !blocks.has_ended(99));
-        assert!(blocks.is_address_blocked("10.0.0.1".parse().expect("an address"), 0));
+        let cause = blocks.refusal_of_address("10.0.0.1".parse().expect("an address"), 0);
+        assert_eq!(cause, Some(RefusalCode::Blocked.about("block", "address/10.0.0.0/8")));
         for (kind, value) in [
             (BlockKind::Address, "10.0.0"),
             (BlockKind::Address, "::ffff:0.0.0.0/90"),

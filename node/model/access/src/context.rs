@@ -14,6 +14,7 @@ use crate::mount_point::{MountFault, MountPoint};
 use crate::ordered::{OrderedRules, PacketFlags};
 use crate::policy::Policy;
 use crate::principal::{CredentialProof, Principal, Proof, Rights};
+use crate::refusal_cause::{RefusalCause, RefusalCode};
 use crate::role::{Role, Rule, Verdict, decide, decide_filter};
 use crate::stored::ANONYMOUS_ROLE;
 use crate::stored_role::ClientRoles;
@@ -46,6 +47,16 @@ pub enum AccessRefusal {
     /// A rule denies `connect`.
     #[error("a rule of its roles denies `connect`")]
     Denied,
+}
+
+impl AccessRefusal {
+    /// Its code for operators.
+    pub fn code(self) -> RefusalCode {
+        match self {
+            Self::Withdrawn => RefusalCode::AccessWithdrawn,
+            Self::UnusableName(_) | Self::MountPoint(_) | Self::Denied => RefusalCode::RoleMismatch,
+        }
+    }
 }
 
 /// Proof that a client may receive a message. Only this module creates it, so that no delivery can skip the check.
@@ -325,17 +336,62 @@ impl SecurityContext {
     }
 
     /// What a client lacks that may not replay, for operators.
-    pub fn replay_refusal(&self) -> &'static str {
+    pub fn replay_refusal(&self) -> (RefusalCause, String) {
         let listener = self.policy.listener();
         let has_own_list =
             listener.is_some_and(|own| own.has_own_users() || own.rules.replay_users.is_some());
-        match &self.rules {
-            ClientRules::Roles(_) => r#"a replay (holdfast-from) needs `"replay": true` in one of its roles"#,
-            _ if has_own_list => {
-                r#"a replay (holdfast-from) needs its user name, or "*", in listener.*.replay_users"#
-            }
-            _ => r#"a replay (holdfast-from) needs its user name, or "*", in access.replay_users"#,
+        if matches!(self.rules, ClientRules::Roles(_)) {
+            let reason = r#"a replay (holdfast-from) needs `"replay": true` in one of its roles"#;
+            return (self.about_its_role(RefusalCode::ReplayNotAllowed), reason.to_owned());
         }
+        let key = if has_own_list { "listener.*.replay_users" } else { "access.replay_users" };
+        (
+            RefusalCause::setting(key),
+            format!(r#"a replay (holdfast-from) needs its user name, or "*", in {key}"#),
+        )
+    }
+
+    /// A cause whose remedy is a change of a role. It names the first role of the client, if it has one.
+    pub fn about_its_role(&self, code: RefusalCode) -> RefusalCause {
+        RefusalCause::from(code).and("role", self.role_names().next())
+    }
+
+    /// The names of its roles that exist.
+    fn role_names(&self) -> impl Iterator<Item = &str> {
+        let (named, anonymous) = match &self.principal.rights {
+            Rights::Roles(names) | Rights::Own { roles: names, .. } => (&names[..], None),
+            Rights::File => (&[][..], Some(ANONYMOUS_ROLE)),
+        };
+        named.iter().map(|name| &**name).chain(anonymous).filter(|name| self.policy.has_role(name))
+    }
+
+    /// The cause that goes with [`SecurityContext::publish_refusal`].
+    pub fn publish_cause(&self, topic: &str) -> RefusalCause {
+        let denies = |roles: &ClientRoles| roles.decide(Action::Publish, topic) == Verdict::Denied;
+        let cause = match (&self.rules, &self.principal.rights) {
+            _ if is_reserved(topic) || self.is_outside_mount_point(topic) => {
+                RefusalCode::ReservedTopic.into()
+            }
+            (ClientRules::Roles(roles), _) if denies(roles) => {
+                let alone = |name: &str| self.policy.roles(&[name.into()], None, &self.principal);
+                let denying = self.role_names().find(|name| alone(name).is_ok_and(|role| denies(&role)));
+                RefusalCause::from(RefusalCode::TopicDenied).and("role", denying)
+            }
+            (ClientRules::Roles(_), _) if self.role_names().next().is_some() => {
+                self.about_its_role(RefusalCode::TopicNotAllowed)
+            }
+            (ClientRules::Roles(_), Rights::File) => RefusalCode::NoRole.about("role", ANONYMOUS_ROLE),
+            (ClientRules::Roles(_), _) => match &self.principal.proof {
+                Proof::Credential { id, .. } => RefusalCode::NoRole.about_credential(id),
+                Proof::Provider { name, .. } => RefusalCode::NoRole.about("provider", name),
+                _ => RefusalCode::NoRole.into(),
+            },
+            _ if self.policy.listener().is_some_and(|listener| listener.acl.is_some()) => {
+                RefusalCode::AclFile.about("setting", "listener.*.acl_file")
+            }
+            _ => RefusalCode::AclFile.about("setting", "access.acl_file"),
+        };
+        cause.and("topic", Some(topic))
     }
 
     /// Whether the client may describe the consumer groups of others.

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::password::PasswordHash;
+use crate::refusal_cause::{RefusalCause, RefusalCode};
 use crate::role_document::RoleDocument;
 use crate::subject::{Subject, SubjectUser};
 
@@ -103,6 +104,13 @@ impl FoundCredential {
     /// The hash of its password, if it has one.
     pub fn password(&self) -> Option<PasswordHash> {
         PasswordHash::parse(self.credential.password.as_deref()?).ok()
+    }
+}
+
+impl RefusalCode {
+    /// This code with a credential as its subject.
+    pub fn about_credential(self, id: &CredentialId) -> RefusalCause {
+        RefusalCause::from(self).and("user", id.user.as_deref()).and("client_id", id.client_id.as_deref())
     }
 }
 

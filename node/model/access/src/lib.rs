@@ -26,6 +26,7 @@ mod mount_point;
 mod session_id;
 mod subject;
 mod blocks;
+mod refusal_cause;
 mod document;
 mod template;
 mod placeholders;
@@ -61,12 +62,13 @@ pub use provider::PublicPart;
 pub use provider::{
     BasicSettings, CertificateRuleDocument, CertificateSettings, ClientCertificate, ClusterSecret,
     Connection, CredentialKind, Identity, KeySet, Mechanism, Method, OnError, Provider, ProviderAnswer,
-    ProviderDocument, ProviderFault, Reason, RuleVersion, ScramExchange, ScramSettings, Secrets, Service,
-    ServiceSettings, Shown, TokenPlace, TokenSettings, Tokens, check_secret_name, is_jwt, is_private_key,
-    mark_named_claims, name_implied_claims,
+    ProviderDocument, ProviderFault, Reason, RuleVersion, ScramExchange, ScramFault, ScramSettings, Secrets,
+    Service, ServiceSettings, Shown, TokenPlace, TokenSettings, Tokens, check_secret_name, is_jwt,
+    is_private_key, mark_named_claims, name_implied_claims,
 };
 pub use provider::{DEFAULT_PROVIDER, Database, DatabaseUrl, is_claim_verified, is_self_asserted, parse_jwk};
 pub use quotas::{Quotas, subscription_bytes};
+pub use refusal_cause::{RefusalCause, RefusalCode};
 pub use role::{Role, Rule, Verdict};
 pub use role_document::{
     KafkaGroups, Partial, PatternsDocument, RoleDocument, RoleFault, RoleRefused3x, RuleDocument,

@@ -15,6 +15,7 @@ use crate::provider::{
     ClientCertificate, ClusterSecret, Mechanism, Method, Provider, ProviderAnswer, RuleVersion, Secrets,
     admit_certificate,
 };
+use crate::refusal_cause::{RefusalCause, RefusalCode};
 use crate::stored::{ANONYMOUS_ROLE, Stored};
 use crate::stored_role::{ClientRoles, StoredRole};
 use crate::template::UnusableName;
@@ -291,6 +292,23 @@ impl Policy {
         names.find(|name| {
             *name != PASSWORD_FILE && !self.providers.iter().any(|provider| provider.is_called(name))
         })
+    }
+
+    /// The providers that would be asked if they were not switched off.
+    pub fn disabled_providers(&self) -> impl Iterator<Item = &Arc<Provider>> {
+        let named = self.listener().and_then(|listener| listener.rules.providers.as_ref());
+        let disabled = self.stored.disabled_providers();
+        disabled.filter(move |provider| {
+            named.is_none_or(|names| names.iter().any(|name| provider.is_called(name)))
+        })
+    }
+
+    /// Why no provider has a method that `is_wanted`: one is switched off, or there is none.
+    pub fn lack_of_provider(&self, is_wanted: impl Fn(&Method) -> bool) -> RefusalCause {
+        match self.disabled_providers().find(|provider| is_wanted(provider.method())) {
+            Some(provider) => RefusalCode::ProviderDisabled.about("provider", provider.name()),
+            None => RefusalCode::ProviderMissing.into(),
+        }
     }
 
     /// The authentication providers that are asked, in their order.

@@ -99,6 +99,10 @@ impl Stored {
         self.providers.iter().filter(|provider| provider.is_enabled()).map(Arc::clone).collect()
     }
 
+    pub(crate) fn disabled_providers(&self) -> impl Iterator<Item = &Arc<Provider>> {
+        self.providers.iter().filter(|provider| !provider.is_enabled())
+    }
+
     /// The certificate rules in their order.
     pub(crate) fn certificate_rules(&self) -> &[Arc<CertificateRule>] {
         &self.certificate_rules

@@ -1,5 +1,6 @@
 //! Why a message is not admitted.
 
+use holdfast_node_access::{RefusalCause, RefusalCode};
 use holdfast_node_base::characters;
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_integration::topic_rules::RuleRefusal;
@@ -41,6 +42,21 @@ pub enum Rejected {
 }
 
 impl Rejected {
+    /// Its cause for operators, as far as that is known without the rules of the publisher.
+    pub fn cause(&self, topic: &str) -> RefusalCause {
+        let cause = match self {
+            Self::Topic { .. } => RefusalCause::setting("mqtt.topic_levels_max"),
+            Self::PacketTooLarge(_) => RefusalCause::setting("mqtt.packet_bytes_max"),
+            Self::Characters => RefusalCause::setting("mqtt.allow_control_characters"),
+            Self::RetainUnavailable => RefusalCause::setting("mqtt.retained_available"),
+            Self::PayloadTooLarge(_) => RefusalCause::setting("mqtt.payload_bytes_max"),
+            Self::Reserved => RefusalCode::ReservedTopic.into(),
+            Self::Forbidden => RefusalCode::TopicNotAllowed.into(),
+            Self::Rule(refusal) => RefusalCode::TopicRule.about("topic_rule", &refusal.rule),
+        };
+        cause.and("topic", Some(topic))
+    }
+
     /// The reason under which a message counts that nobody can be refused.
     pub fn dropped(&self) -> Dropped {
         match self {

@@ -251,7 +251,7 @@ def test_the_console_asks_before_it_saves_a_role_with_a_warning(tab, node):
     expect(dialog).to_contain_text('The filter "<b>plant/*" matches')
     assert not tab.violations()
     dialog.get_by_role("button", name="Cancel").click()
-    tab.sees("cancelled")
+    expect(tab.button("Save")).to_have_attribute("aria-disabled", "false")
     assert call(node, "GET", "access/roles/slip")[0] == 404
     tab.click("Save", "Apply anyway")
     until(lambda: call(node, "GET", "access/roles/slip")[0] == 200)

@@ -333,7 +333,7 @@ def test_the_console_asks_before_it_closes_many_connections(tab, farm, name):
     tab.click("Remove", "Remove it")
     question = tab.page.get_by_role("dialog", name="Close 12 connections?")
     question.get_by_role("button", name="Cancel").click()
-    tab.sees("You cancelled the change")
+    expect(tab.button("Remove it")).to_have_attribute("aria-disabled", "false")
     clients[0].nothing()
     tab.click("Remove it")
     question.get_by_role("button", name="Close them").click()
@@ -353,7 +353,7 @@ def test_the_console_states_the_harm_of_a_removal_and_asks_about_that_of_a_form(
     question = tab.page.get_by_role("dialog", name="Apply this change?")
     expect(question).to_contain_text(f"the permission to publish to {name}/#")
     question.get_by_role("button", name="Cancel").click()
-    tab.sees("You cancelled the change")
+    expect(tab.button("Save")).to_have_attribute("aria-disabled", "false")
     client.publish(f"{name}/a")
 
 

@@ -15,6 +15,8 @@ export const needsLogin = signal(false);
 export const lacksAdministrator = signal(false);
 /** A change that waits until the first administrator is created. */
 export const awaitedAdministrator = signal(/** @type {{resolve: Function, reject: Function} | null} */ (null));
+/** Whether the user's login has ended because the user has changed its password. */
+export const hasChangedPassword = signal(false);
 let clockOffset = 0;
 
 /** The time of the node, ms since 1970. The clock of the browser may be wrong. */
@@ -34,6 +36,9 @@ export class Problem extends Error {
     Object.assign(this, { status, code, isTemporary: !status || status === 429 || status >= 500 });
   }
 }
+
+/** The user has answered a question with no. That ends an action, and is no failure. */
+export class Cancelled extends Error {}
 
 /** Tag for paths, which encodes each value. */
 export const path = (parts, ...values) => String.raw(parts, ...values.map(encodeURIComponent));
@@ -70,6 +75,13 @@ export async function send(method, target, body, version) {
   const headers = { 'content-type': 'application/json' };
   if (version) headers['if-match'] = `"${version}"`;
   if (version === null) headers['if-none-match'] = '*';
-  const text = await (await request(target, { method, headers, body: JSON.stringify(body) })).text();
+  // The node ends the login before it answers, so another request may notice that first.
+  const endsLogin = method === 'PUT' && (target === 'password' || (target === path`admins/${identity.value?.name}` && body.password));
+  if (endsLogin) hasChangedPassword.value = true;
+  const response = await request(target, { method, headers, body: JSON.stringify(body) }).catch((error) => {
+    if (endsLogin) hasChangedPassword.value = false;
+    throw error;
+  });
+  const text = await response.text();
   return text ? JSON.parse(text) : null;
 }

@@ -34,11 +34,17 @@ function parseMoment(text) {
   return month && MONTHS[date.getMonth()] !== month ? NaN : date.setHours(hours, minutes, seconds, 0);
 }
 
-/** The words between commas. */
-export function parseList(text) {
+/** The lines that are not empty. */
+export const parseLines = (text) => text.split('\n').map((line) => line.trim()).filter(Boolean);
+
+/** The words between commas. A word may contain a comma, so the untouched text of a `stored` list is not split again. */
+export function parseList(text, stored) {
+  if (text === stored?.join(', ')) return stored;
   const words = text.split(',').map((word) => word.trim());
   return words.filter(Boolean);
 }
+
+const isObject = (value) => typeof value === 'object' && value !== null && !Array.isArray(value);
 
 /** A JSON object. Empty text is an empty object. */
 export function parseObject(text, label) {
@@ -48,6 +54,20 @@ export function parseObject(text, label) {
   } catch (error) {
     throw new Error(`${label}: ${error.message}`);
   }
-  if (typeof value !== 'object' || !value || Array.isArray(value)) throw new Error(`${label}: expected a JSON object`);
+  if (!isObject(value)) throw new Error(`${label}: expected a JSON object`);
   return value;
+}
+
+/**
+ * The values of a form's fields, together with the further ones of its JSON field.
+ * A name that is set in both is an error, because one of the two would be shown and not saved.
+ */
+export function withFurther(fields, further, label, above = '') {
+  const merged = { ...fields };
+  for (const [name, value] of Object.entries(further)) {
+    if (fields[name] === undefined) merged[name] = value;
+    else if (isObject(fields[name]) && isObject(value)) merged[name] = withFurther(fields[name], value, label, `${above}${name}.`);
+    else throw new Error(`${label}: \`${above}${name}\` is set in the form above. Remove it here`);
+  }
+  return merged;
 }

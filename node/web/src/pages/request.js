@@ -51,9 +51,9 @@ export default function DeviceRequest() {
           <h2>Request</h2>
           <${Field} label="Topic" name="topic" class="mono" placeholder="plant/7/command" data-key="f" required />
           <${Field} label="Payload" name="payload" rows="6" />
-          <${Field} label="Response topic" name="responseTopic" class="mono" hint="Only a device with MQTT 3.1.1 needs it." />
-          <${Field} label="Mount point" name="mountPoint" class="mono" hint="If the device has one, both topics begin with it." />
-          <${Field} label="Timeout in seconds" name="seconds" type="number" min="1" max="20" initial="5" required />
+          <${Field} label="Response topic" name="responseTopic" data-path="response_topic" class="mono" hint="Only a device with MQTT 3.1.1 needs it." />
+          <${Field} label="Mount point" name="mountPoint" data-path="mount_point" class="mono" hint="If the device has one, both topics begin with it." />
+          <${Field} label="Timeout in seconds" name="seconds" data-path="timeout_seconds" type="number" min="1" max="20" initial="5" required />
         <//>
         <div class="stack" aria-live="polite"><h2>Answer</h2><${Result} ...${outcome} /></div>
       </div>

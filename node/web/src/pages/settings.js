@@ -130,7 +130,7 @@ function LimitForm({ setting: { key, values }, onChanged, onClose }) {
       html`<button type="button" onClick=${() => reset.run(() => store(null))}>Back to each node's setting</button>`}
   >
     <div class="narrow">
-      <${Field} label="New value" name="limit" class="mono" initial=${values[0].value?.replace(/["[\]]/g, '')} ...${field} />
+      <${Field} label="New value" name="limit" data-path=${limitPath(key).join('.')} class="mono" initial=${values[0].value?.replace(/["[\]]/g, '')} ...${field} />
     </div>
     <${ActionError} error=${reset.error} />
   <//>`;

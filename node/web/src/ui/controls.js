@@ -15,10 +15,10 @@ export const needs = (least) => (may(least) ? {} : { disabled: true, title: `Thi
 /** Properties of a field for names, which a browser must not correct. */
 export const LITERAL = { type: 'text', autocomplete: 'off', autocapitalize: 'off', spellcheck: false };
 
-/** One of a few options. */
-export function Choice({ label, options, value, onChange }) {
+/** One of a few options. A click on the chosen one changes nothing, and only calls `onRepeat`. */
+export function Choice({ label, options, value, onChange, onRepeat }) {
   const button = ([own, text]) =>
-    html`<button type="button" aria-pressed=${own === value} onClick=${() => onChange(own)}>${text}</button>`;
+    html`<button type="button" aria-pressed=${own === value} onClick=${() => (own === value ? onRepeat?.() : onChange(own))}>${text}</button>`;
   return html`<div class="choice" role="group" aria-label=${label}>${pairs(options).map(button)}</div>`;
 }
 
@@ -97,7 +97,7 @@ export function FilterMenu({ name, label, prompt, options, clears }) {
     ${isOpen &&
       html`<div class="popup stack" ref=${popup}>
         ${options
-          ? html`<${Choice} label=${label} options=${[['', 'Any'], ...options]} value=${value} onChange=${choose} />`
+          ? html`<${Choice} label=${label} options=${[['', 'Any'], ...options]} value=${value} onChange=${choose} onRepeat=${close} />`
           : html`<${Filter} name=${name} label=${prompt} clears=${clears} />`}
       </div>`}
   </div>`;

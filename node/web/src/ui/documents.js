@@ -78,7 +78,7 @@ export function DocumentEditor({ target, noun, stored, onDone, read, removal, ch
       buttons=${name && html`<button type="button" class="bad end" onClick=${() => setAsked(true)}>Remove</button>`}
     >
       <h2 class="name">${name ?? `New ${noun}`}</h2>
-      ${!name && html`<${Field} label="Name" name="name" required />`}
+      ${!name && html`<${Field} label="Name" name="name" initial=${route.value.query.called} required />`}
       ${children}
     <//>
     ${isAsked && html`<${Confirm} action="Remove it" request=${deletion} onConfirm=${remove} onClose=${setAsked}>${removal}<//>`}

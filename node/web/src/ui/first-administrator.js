@@ -1,6 +1,6 @@
 /** Creates the first administrator and logs in, before a change after which the console would ask for a login that nobody has. */
 import { batch } from '@preact/signals';
-import { awaitedAdministrator, identity, needsLogin, path, send } from 'lib/api.js';
+import { Cancelled, awaitedAdministrator, identity, needsLogin, path, send } from 'lib/api.js';
 import { html } from 'lib/html.js';
 import { Dialog, Field, Form } from './forms.js';
 
@@ -14,7 +14,7 @@ function finish(error) {
   else waiting?.resolve();
 }
 
-const cancel = () => finish(new Error('you cancelled the change'));
+const cancel = () => finish(new Cancelled());
 
 /** @param {{name: string, password: string}} login */
 async function create({ name, password }) {

@@ -1,10 +1,11 @@
 /** Forms, and questions before an action. The fields keep what was typed, whatever the node answers. */
 import { render } from 'preact';
 import { useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
-import { get, send } from 'lib/api.js';
+import { Cancelled, get, send } from 'lib/api.js';
 import { capital, number } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { Copy, LITERAL, pairs, useFocusInside } from './controls.js';
+import { withLabels } from './field-names.js';
 import { HarmNotices, PlannedHarm, findHarm } from './harm.js';
 import { Notice } from './states.js';
 
@@ -18,16 +19,16 @@ export function useAction() {
       await action();
       setState({});
     } catch (error) {
-      setState({ error });
+      setState(error instanceof Cancelled ? {} : { error });
     }
   }
   return { ...state, run };
 }
 
-/** The error of an action, if there is one. */
-export function ActionError({ error }) {
+/** The error of an action, if there is one. It names fields by their labels in `form`, by default the first one of the page. */
+export function ActionError({ error, form = document.querySelector('main form') }) {
   if (!error) return null;
-  const text = error.status === 401 ? 'Your login had expired. Try again' : capital(error.message);
+  const text = error.status === 401 ? 'Your login had expired. Try again' : capital(withLabels(error.message, form));
   // Without an answer, the node may have done it all the same.
   const title = error.isTemporary ? 'Not confirmed.' : 'Failed.';
   return html`<${Notice} level="bad" role="alert" title=${title}>${text.replace(/\.?$/, '.')}<//>`;
@@ -39,7 +40,17 @@ export const submitted = (action) => (event) => {
   action(Object.fromEntries(new FormData(event.currentTarget)), event.currentTarget);
 };
 
-/** A labelled field: a list if it has `options`, several lines if it has `rows`, or else one line. */
+/** Takes the white space from the ends of a line that was typed or pasted, so that the field shows what is saved. */
+function trimLine({ target }) {
+  if (target.type !== 'text' || 'verbatim' in target.dataset || target.value === target.value.trim()) return;
+  target.value = target.value.trim();
+  target.dispatchEvent(new Event('input', { bubbles: true }));
+}
+
+/**
+ * A labelled field: a list if it has `options`, several lines if it has `rows`, or else one line.
+ * `data-path` is its name in the API, if that is not its `name`. With `data-verbatim`, a line keeps the spaces at its ends.
+ */
 export function Field({ label, hint, options, initial, ...rest }) {
   const id = useId();
   const props = { id, 'aria-describedby': hint ? `${id}-hint` : null, ...rest };
@@ -64,11 +75,11 @@ export const Check = ({ label, initial, ...rest }) =>
 export function Form({ action, onSubmit, onCancel, buttons, kind = '', children }) {
   const { run, error, isBusy } = useAction();
   const form = useFocusInside(Boolean(onCancel));
-  return html`<form class="stack ${kind}" ref=${form} onSubmit=${submitted((...all) => run(() => onSubmit(...all)))}>
+  return html`<form class="stack ${kind}" ref=${form} onChange=${trimLine} onSubmit=${submitted((...all) => run(() => onSubmit(...all)))}>
     ${children}
-    <${ActionError} error=${error} />
+    <${ActionError} error=${error} form=${form.current} />
     <div class="actions">
-      <button class="primary" aria-disabled=${isBusy}>${action}</button>
+      <button class="primary" aria-disabled=${Boolean(isBusy)}>${action}</button>
       ${onCancel && html`<button type="button" data-key="Escape" onClick=${onCancel}>Cancel</button>`} ${buttons}
     </div>
   </form>`;
@@ -125,7 +136,7 @@ export function Confirm({ action, onConfirm, onClose, kind = '', request, childr
     <div class="confirm">
       <p id=${id}>${children}</p>
       <button type="button" data-key="Escape" onClick=${() => onClose()}>Cancel</button>
-      <button type="button" class="primary bad" aria-disabled=${isBusy} onClick=${confirm}>${action}</button>
+      <button type="button" class="primary bad" aria-disabled=${Boolean(isBusy)} onClick=${confirm}>${action}</button>
     </div>
     ${request && html`<div class="stack" role="status"><${PlannedHarm} request=${request} /></div>`}
     <${ActionError} error=${error} />
@@ -161,7 +172,7 @@ export async function sendConfirmed(method, target, body, version) {
   const needsQuestion = warnings.length > 0 || harm.many || isUnexpected || hasSideEffect;
   // The node refuses a change of another version than the edited one, and that is what the user has to see first.
   const isRefused = needsQuestion && harm.effects.length > 0 && (await hasOtherVersion(target, version));
-  if (needsQuestion && !isRefused && !(await confirmChange(harm, warnings))) throw new Error('you cancelled the change');
+  if (needsQuestion && !isRefused && !(await confirmChange(harm, warnings))) throw new Cancelled();
   return send(method, target, body, version);
 }
 
@@ -172,11 +183,15 @@ async function hasOtherVersion(target, version) {
   return stored?.version > 0 && stored.version !== version;
 }
 
+/** The node has this rule for the routes that have warnings. */
+const isList = (filter) => filter.includes(', ') || (filter.includes(',') && filter.split(',').every((part) => part.includes('/')));
+const oneFilter = (filter) => `the filter "${filter}" is one filter, and matches only topics with that comma; give each filter by itself`;
+
 /** Without an answer the request itself gets the error. */
 async function findWarnings(method, target, body) {
   const [, path] = /^access\/(.*)/.exec(target) ?? [];
   const isIntegration = method === 'PUT' && target.startsWith('integrations/');
-  if (!path && !isIntegration) return [];
+  if (!path && !isIntegration) return [body?.topics ?? body?.filter ?? []].flat().filter(isList).map(oneFilter);
   const asked = isIntegration ? send('POST', `${target}/warnings`, { settings: body }) : send('POST', 'access/warnings', { path, body });
   return (await asked.catch(() => null))?.warnings ?? [];
 }

@@ -1,6 +1,6 @@
 /** The login form. It lies over the page, so what was typed there stays. */
 import { batch } from '@preact/signals';
-import { identity, lacksAdministrator, needsLogin, send } from 'lib/api.js';
+import { hasChangedPassword, identity, lacksAdministrator, needsLogin, send } from 'lib/api.js';
 import { html } from 'lib/html.js';
 import { Dialog, Field, Form } from './forms.js';
 import { SingleSignOn } from './sso.js';
@@ -12,6 +12,7 @@ async function logIn(values) {
   batch(() => {
     identity.value = user;
     needsLogin.value = false;
+    hasChangedPassword.value = false;
   });
 }
 
@@ -22,11 +23,14 @@ const WhichAccount = () =>
 
 export default function Login() {
   const name = identity.value?.name;
-  const title = name ? 'Your login has expired' : 'Log in to Holdfast';
+  const [ended, advice] = hasChangedPassword.value
+    ? ['Your password was changed', 'Log in with the new password.']
+    : ['Your login has expired', 'Log in again. What you have typed is kept.'];
+  const title = name ? ended : 'Log in to Holdfast';
   return html`<${Dialog} label=${title}>
     <${Form} action="Log in" onSubmit=${logIn}>
       <h1>${title}</h1>
-      <p class="soft">${name ? 'Log in again. What you have typed is kept.' : html`<${WhichAccount} />`}</p>
+      <p class="soft">${name ? advice : html`<${WhichAccount} />`}</p>
       <${SingleSignOn} />
       <${Field} label="Name" name="name" initial=${name} autocomplete="username" required />
       <${Field}

@@ -1,6 +1,7 @@
 /** Fields for a nested document. What they do not show stays as it is. */
 import { useState } from 'preact/hooks';
 import { html } from 'lib/html.js';
+import { parseLines } from 'lib/parse.js';
 import { LITERAL } from './controls.js';
 import { Check, Field } from './forms.js';
 
@@ -42,7 +43,7 @@ export function SettingFields({ fields, settings, onChange }) {
   function field({ path, when, half, ...rest }) {
     if (when && !when(settings)) return null;
     const set = (/** @type {unknown} */ value) => onChange((old) => changed(old, path, value));
-    return html`<div key=${path} class=${half && 'half'}><${Control} stored=${valueAt(settings, path)} set=${set} ...${rest} /></div>`;
+    return html`<div key=${path} class=${half && 'half'}><${Control} stored=${valueAt(settings, path)} set=${set} data-path=${path} ...${rest} /></div>`;
   }
   return html`<div class="setting-fields">${fields.map(field)}</div>`;
 }
@@ -70,16 +71,16 @@ function Control({ as, stored, set, format = (value) => value, ...rest }) {
   /** @param {Input} event */
   function onInput({ currentTarget: { value } }) {
     if (!value) set(undefined);
-    else set(as === 'lines' ? value.split(/\s*\n/).filter(Boolean) : as === 'number' ? Number(value) : value);
+    else set(as === 'lines' ? parseLines(value) : as === 'number' ? Number(value) : value);
   }
   return html`<${Field} class=${options.length ? '' : 'mono'} initial=${initial} onInput=${onInput} ...${rest} />`;
 }
 
 /**
  * Names with values. There is always an empty row for one more.
- * @param {{label: string, hint?: string, options: [string, string][], initial?: Settings, set: (value: unknown) => void}} props
+ * @param {{label: string, hint?: string, options: [string, string][], initial?: Settings, set: (value: unknown) => void} & Settings} props
  */
-function Pairs({ label, hint, options: [example], initial, set }) {
+function Pairs({ label, hint, options: [example], initial, set, 'data-path': path }) {
   const [rows, setRows] = useState(/** @type {any[][]} */ (Object.entries(initial ?? {})));
   const shown = rows.at(-1)?.join('') === '' ? rows : [...rows, ['', '']];
   /** @type {(at: number, part: number) => unknown} */
@@ -92,16 +93,20 @@ function Pairs({ label, hint, options: [example], initial, set }) {
       set(named.length ? Object.fromEntries(named) : undefined);
     }
     const value = shown[at][part];
+    // A row without a name, or with that of an earlier row, would be shown and not saved.
+    const isRepeated = part === 0 && value !== '' && shown.findIndex(([name]) => name === value) < at;
     return html`<input
       ...${LITERAL}
       class="mono"
       aria-label="${label} ${at + 1}: ${part ? 'value' : 'name'}"
       placeholder="such as ${example[part]}"
       value=${typeof value === 'string' ? value : JSON.stringify(value)}
+      required=${part === 0 && shown[at][1] !== ''}
+      ref=${(/** @type {?HTMLInputElement} */ field) => field?.setCustomValidity(isRepeated ? 'An earlier row has this name.' : '')}
       onInput=${onInput}
     />`;
   }
-  return html`<fieldset>
+  return html`<fieldset data-path=${path}>
     <legend class="small soft">${label}</legend>
     ${shown.map((_, at) => html`<div class="pair">${input(at, 0)}${input(at, 1)}</div>`)} ${hint && html`<small>${hint}</small>`}
   </fieldset>`;

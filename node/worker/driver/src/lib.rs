@@ -362,7 +362,7 @@ impl Driver {
                 worker.close_because(
                     key,
                     Close::ByBroker(ReasonCode::QuotaExceeded),
-                    ProviderReason::failure("limits", reason),
+                    ProviderReason::limit("mqtt.incoming_node_bytes", reason),
                 );
             }
         }
@@ -372,7 +372,7 @@ impl Driver {
     fn close_revoked(&self) {
         let sockets = self.sockets.borrow();
         for key in self.revocation.borrow_mut().step(&self.channels.transports, &sockets) {
-            let reason = ProviderReason::failure("tls", reasons::REVOKED);
+            let reason = reasons::revoked();
             self.worker.borrow_mut().close_because(key, Close::ByBroker(ReasonCode::NotAuthorized), reason);
         }
     }

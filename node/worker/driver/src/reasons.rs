@@ -1,22 +1,43 @@
 //! Errors of the transport layers in words for operators, with the setting that would change them.
 
 use holdfast_node_access::logins::ProviderReason;
+use holdfast_node_access::{RefusalCause, RefusalCode};
 use holdfast_node_transport::TransportError;
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
 
-pub(crate) const REVOKED: &str = "its certificate is revoked (listener.*.client_crl)";
+const REVOKED: &str = "its certificate is revoked (listener.*.client_crl)";
+
+pub(crate) fn revoked() -> ProviderReason {
+    ProviderReason::failure("tls", RefusalCode::Tls, REVOKED)
+}
 
 /// `None`: the client has closed the connection.
 pub(crate) fn of_transport(error: &TransportError) -> Option<ProviderReason> {
     Some(match error {
         TransportError::Closed => return None,
-        TransportError::Proxy(error) => {
-            ProviderReason::failure("proxy", format!("{error} (listener.*.proxy_from)"))
+        TransportError::Proxy(error) => ProviderReason::failure(
+            "proxy",
+            RefusalCause::setting("listener.*.proxy_from"),
+            format!("{error} (listener.*.proxy_from)"),
+        ),
+        TransportError::Tls(error @ Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
+            ProviderReason::failure("tls", RefusalCode::WrongListener, of_tls(error))
         }
-        TransportError::Tls(error) => ProviderReason::failure("tls", of_tls(error)),
-        TransportError::TooLong => ProviderReason::failure("tls", format!("{error}; this limit is fixed")),
-        TransportError::Refused(error) => ProviderReason::failure("websocket", error.to_string()),
-        TransportError::Frame(error) => ProviderReason::failure("websocket", error.to_string()),
+        TransportError::Tls(error) => ProviderReason::failure("tls", RefusalCode::Tls, of_tls(error)),
+        TransportError::TooLong => {
+            ProviderReason::failure("tls", RefusalCode::Protocol, format!("{error}; this limit is fixed"))
+        }
+        TransportError::Refused(error) if error.is_about_origin() => ProviderReason::failure(
+            "websocket",
+            RefusalCause::setting("listener.*.origins"),
+            error.to_string(),
+        ),
+        TransportError::Refused(error) => {
+            ProviderReason::failure("websocket", RefusalCode::WrongListener, error.to_string())
+        }
+        TransportError::Frame(error) => {
+            ProviderReason::failure("websocket", RefusalCode::Protocol, error.to_string())
+        }
     })
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use holdfast_codec::PacketKind;
 use holdfast_node_access::{
     AccessRefusal, AuthorizedDelivery, CredentialId, FoundCredential, Mechanism, MountFault, Policy,
-    Principal, Quotas, SecurityContext, authorize,
+    Principal, Quotas, RefusalCause, RefusalCode, SecurityContext, authorize,
 };
 use holdfast_node_base::limits::{ClientLimiter, ClientLimits, Limits};
 use holdfast_node_base::metrics::Limited;
@@ -96,6 +96,12 @@ impl SessionClient {
         self.access
             .as_ref()
             .map_or_else(|| "the topic is reserved".to_owned(), |access| access.publish_refusal(topic))
+    }
+
+    /// The cause that goes with [`SessionClient::publish_refusal`].
+    pub fn publish_cause(&self, topic: &str) -> RefusalCause {
+        let reserved = || RefusalCode::ReservedTopic.about("topic", topic);
+        self.access.as_ref().map_or_else(reserved, |access| access.publish_cause(topic))
     }
 
     /// Its feed, if it is an integration without a socket.

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use holdfast_codec::{ReasonCode, Version};
 use holdfast_log::GroupId;
+use holdfast_node_access::RefusalCode;
+use holdfast_node_access::logins::ProviderReason;
 use holdfast_node_base::metrics::{Connect, count_ack_timeouts};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_base::share_shard::subscription_of;
@@ -565,7 +567,7 @@ impl Worker {
         }
         for key in self.delivery.check_budgets(&mut self.conns) {
             let reason = "it is not reading a large message, and other clients need the buffer space (mqtt.outgoing_node_bytes, memory_max)";
-            refusals::limit(&mut self.conns, key, reason);
+            refusals::limit(&mut self.conns, key, "mqtt.outgoing_node_bytes", reason);
             self.close(key, Close::ByBroker(ReasonCode::QuotaExceeded));
         }
         self.delivery.report_delays(&self.conns.env);
@@ -601,7 +603,13 @@ impl Worker {
         for (key, share) in self.ack_deadlines.overdue(&self.conns) {
             let reason =
                 format!("it has not acknowledged a message of {share} in time (ack_timeout of the policy)");
-            refusals::limit(&mut self.conns, key, &reason);
+            let cause = RefusalCode::AckTimeout.about("share", &share);
+            refusals::report(
+                &mut self.conns,
+                key,
+                None,
+                vec![ProviderReason::failure("limits", cause, reason)],
+            );
             count_ack_timeouts(1);
             self.delivery.members.leave(&mut self.conns, key, &share, Departure::TimedOut);
             self.close(key, Close::ByBroker(ReasonCode::QuotaExceeded));
@@ -644,6 +652,7 @@ impl Worker {
         refusals::limit(
             &mut self.conns,
             key,
+            "mqtt.connect_timeout",
             "the handshake, CONNECT and CONNACK took too long (mqtt.connect_timeout)",
         );
         self.close(key, Close::Lost);

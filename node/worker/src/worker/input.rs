@@ -305,6 +305,7 @@ impl Worker {
             handshake::check(env, policy, connect)
         };
         if let Err(reason) = checked {
+            refusals::unacceptable_connect(&mut self.conns, key, reason, connect.username);
             return self.refuse_connect(key, connect.version, reason);
         }
         let Some(conn) = self.conns.get(key) else { return Ok(()) };
@@ -312,6 +313,12 @@ impl Worker {
         conn.peer.must_postpone_probes = connect.keep_alive > 0;
         let peer = conn.peer.address();
         if !self.conns.env.admits_address(peer.ip()) {
+            refusals::connect_by_code(
+                &mut self.conns,
+                key,
+                ReasonCode::ConnectionRateExceeded,
+                connect.username,
+            );
             return self.refuse_connect(key, connect.version, ReasonCode::ConnectionRateExceeded);
         }
         let accepted = handshake::attach(&mut self.conns.env, key, peer, connect);
@@ -329,6 +336,8 @@ impl Worker {
         };
         // Only after authentication: strangers could use up the limits of others.
         let Some(wait_ms) = rate_limit::reserve(&mut self.conns.env, &pending, &attach) else {
+            let user = pending.access.as_ref().and_then(|access| access.principal().user.as_deref());
+            refusals::connect_by_code(&mut self.conns, key, ReasonCode::ConnectionRateExceeded, user);
             return self.refuse_connect(key, pending.version, ReasonCode::ConnectionRateExceeded);
         };
         pending.waits_since += wait_ms;
@@ -364,7 +373,7 @@ impl Worker {
         reason: ReasonCode,
     ) -> Result<(), Close> {
         self.conns.env.counters.refused(reason);
-        refusals::connect_by_code(&mut self.conns, key, reason);
+        refusals::connect_by_code(&mut self.conns, key, reason, None);
         // Before 5.0 a malformed CONNECT gets no CONNACK [MQTT-3.1.4-1 of 3.1.1].
         if version == Version::V5 || reason != ReasonCode::MalformedPacket {
             self.conns.write(key, |out| ConnAck::new(false, reason).encode(version, out));

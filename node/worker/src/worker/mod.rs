@@ -353,8 +353,12 @@ impl Worker {
         self.conns.get(key).expect("just inserted").postpone_connect_timeout(seconds);
         let policy = self.conns.env.context.shared.policy();
         let date = self.conns.env.date();
-        if policy.is_some_and(|policy| policy.blocks().is_address_blocked(peer.ip(), date)) {
-            self.close_because(key, Close::Lost, ProviderReason::failure("access", "its address is blocked"));
+        if let Some(block) = policy.and_then(|policy| policy.blocks().refusal_of_address(peer.ip(), date)) {
+            self.close_because(
+                key,
+                Close::Lost,
+                ProviderReason::failure("access", block, "its address is blocked"),
+            );
         }
         key
     }
@@ -372,6 +376,7 @@ impl Worker {
             refusals::limit(
                 &mut self.conns,
                 key,
+                "mqtt.connections_max",
                 "it had sent no CONNECT when a newer connection needed its place (mqtt.connections_max, ulimit -n)",
             );
         }

@@ -2,6 +2,7 @@
 //!
 //! Nothing more is spent on those, and the operator is told what they have waited for.
 
+use holdfast_node_access::logins::ProviderReason;
 use holdfast_node_api::answer::ScarceResource;
 use holdfast_node_base::metrics::Connect;
 use holdfast_node_channel::ConnectionKey;
@@ -50,6 +51,6 @@ impl Worker {
 
     fn count_abandoned(&mut self, key: ConnectionKey, reason: &str) {
         self.conns.env.counters.connect(Connect::Abandoned);
-        refusals::limit(&mut self.conns, key, reason);
+        refusals::report(&mut self.conns, key, None, vec![ProviderReason::busy(reason)]);
     }
 }

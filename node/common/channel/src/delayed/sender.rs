@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use holdfast_node_access::logins::{Logins, ProviderReason, RefusedClient};
 use holdfast_node_access::{
-    ClientNames, CredentialId, FoundCredential, Policy, Principal, Proof, Rights, SecurityContext,
-    StoredRole, Subject, SubjectUser,
+    ClientNames, CredentialId, FoundCredential, Policy, Principal, Proof, RefusalCode, Rights,
+    SecurityContext, StoredRole, Subject, SubjectUser,
 };
 use holdfast_node_integration::topic_rules::Sender;
 use holdfast_node_state::access::{AccessKind, AccessTable};
@@ -209,6 +209,7 @@ impl DelayedSender {
             address: self.ip_address().unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
         };
         let reason = format!("{cause}, so its delayed message to {topic} was dropped");
-        logins.report("", client, vec![ProviderReason::failure("roles", reason)], now);
+        let cause = RefusalCode::AccessWithdrawn.about("topic", topic);
+        logins.report("", client, vec![ProviderReason::failure("roles", cause, reason)], now);
     }
 }

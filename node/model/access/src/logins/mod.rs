@@ -97,7 +97,12 @@ impl Logins {
     pub fn dropped(&self, client: RefusedClient, cause: &str, topic: &str, now: u64) {
         lock(&self.drops).add(
             client,
-            vec![ProviderReason { provider: cause.to_owned(), result: DROPPED, reason: topic.to_owned() }],
+            vec![ProviderReason {
+                provider: cause.to_owned(),
+                result: DROPPED,
+                reason: topic.to_owned(),
+                cause: None,
+            }],
             now,
         );
     }

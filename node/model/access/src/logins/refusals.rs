@@ -5,6 +5,8 @@ use std::net::IpAddr;
 
 use foldhash::fast::RandomState;
 
+use crate::refusal_cause::{RefusalCause, RefusalCode};
+
 /// Clients that are remembered.
 const CLIENTS_MAX: usize = 10_000;
 /// Bytes of a name that are kept. Names of strangers can be long.
@@ -33,12 +35,40 @@ pub struct ProviderReason {
     pub result: &'static str,
     /// The reason.
     pub reason: String,
+    /// Its code. `None`: the row is a note of a drop, or an earlier release has saved it.
+    pub cause: Option<Box<RefusalCause>>,
 }
 
 impl ProviderReason {
     /// A refusal by a part of the node that is no provider, such as `tls` or `limits`.
-    pub fn failure(part: &str, reason: impl Into<String>) -> Self {
-        Self { provider: part.to_owned(), result: "failure", reason: reason.into() }
+    pub fn failure(part: &str, cause: impl Into<RefusalCause>, reason: impl Into<String>) -> Self {
+        let cause = Some(Box::new(cause.into()));
+        Self { provider: part.to_owned(), result: "failure", reason: reason.into(), cause }
+    }
+
+    /// The same for what explains a refusal only if no provider has a better reason.
+    pub fn skipped(part: &str, cause: impl Into<RefusalCause>, reason: impl Into<String>) -> Self {
+        Self { result: "skipped", ..Self::failure(part, cause, reason) }
+    }
+
+    /// A refusal by a limit, which the setting with this key changes.
+    pub fn limit(key: &str, reason: impl Into<String>) -> Self {
+        Self::failure("limits", RefusalCause::setting(key), reason)
+    }
+
+    /// A refusal because the node has no time or no room for the client now.
+    pub fn busy(reason: impl Into<String>) -> Self {
+        Self::failure("limits", RefusalCode::NodeBusy, reason)
+    }
+
+    /// A refusal by a block.
+    pub fn blocked(block: RefusalCause) -> Self {
+        Self::failure("access", block, "it is blocked")
+    }
+
+    /// The code of its cause.
+    pub fn code(&self) -> Option<RefusalCode> {
+        self.cause.as_ref().map(|cause| cause.code)
     }
 }
 
@@ -55,6 +85,14 @@ pub struct Refusal {
     pub first: u64,
     /// Wall time of the last refusal, ms since 1970.
     pub last: u64,
+}
+
+impl Refusal {
+    /// Index of the reason that explains it best: one that has ended the attempt, or else the most specific one.
+    pub fn deciding(&self) -> Option<usize> {
+        let with_cause = self.reasons.iter().enumerate().filter(|(_, said)| said.cause.is_some());
+        with_cause.min_by_key(|(_, said)| (said.result != "failure", said.code())).map(|(index, _)| index)
+    }
 }
 
 /// The refused clients of a node.
@@ -140,11 +178,26 @@ mod tests {
     }
 
     #[test]
+    fn a_failure_decides_and_otherwise_the_most_specific_reason() {
+        let deciding =
+            |reasons| Refusal { client: client("pump"), reasons, count: 1, first: 0, last: 0 }.deciding();
+        let skipped = |code| ProviderReason::skipped("any", code, "");
+        let denied = ProviderReason::failure("service", RefusalCode::ProviderRefused, "");
+        assert_eq!(
+            deciding(vec![skipped(RefusalCode::NoCredentials), skipped(RefusalCode::UnknownUser)]),
+            Some(1)
+        );
+        assert_eq!(
+            deciding(vec![skipped(RefusalCode::TokenRefused), skipped(RefusalCode::WrongPassword)]),
+            Some(0)
+        );
+        assert_eq!(deciding(vec![skipped(RefusalCode::WrongPassword), denied]), Some(1));
+    }
+
+    #[test]
     fn refusals_of_a_client_are_counted_and_the_oldest_client_gives_way() {
         let mut refusals = Refusals::default();
-        let reason = |text: &str| {
-            vec![ProviderReason { provider: "basic".to_owned(), result: "skipped", reason: text.to_owned() }]
-        };
+        let reason = |text: &str| vec![ProviderReason::skipped("basic", RefusalCode::WrongPassword, text)];
         refusals.add(client("pump"), reason("early"), 5);
         refusals.add(client("valve"), Vec::new(), 6);
         refusals.add(client("pump"), reason("late"), 7);

@@ -37,7 +37,7 @@ pub use jwt::{TokenPlace, TokenSettings, Tokens, is_jwt, is_private_key};
 pub use key_set::KeySet;
 pub use public_part::PublicPart;
 pub use request_body::Shown;
-pub use scram::{Mechanism, ScramExchange};
+pub use scram::{Mechanism, ScramExchange, ScramFault};
 pub use secrets::{ClusterSecret, Secrets};
 pub use service::{Service, ServiceSettings};
 pub use settings::{

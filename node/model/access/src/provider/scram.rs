@@ -16,7 +16,6 @@ use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::Reason;
 use crate::credential::ScramKeys;
 
 /// Iterations for new keys. The client does this work with each CONNECT, so a small device must be able to.
@@ -259,9 +258,8 @@ impl ScramExchange {
     ///
     /// # Errors
     /// The reason, for operators, why the client must be refused.
-    pub fn verify(&self, last: &[u8]) -> Result<Vec<u8>, Reason> {
-        let wrong = || Reason::Borrowed("unknown name or wrong password");
-        let broken = || Reason::Borrowed("the client violates the SCRAM protocol");
+    pub fn verify(&self, last: &[u8]) -> Result<Vec<u8>, ScramFault> {
+        let broken = || ScramFault::Violation;
         let (keys, challenge) = self.challenge.as_ref().ok_or_else(broken)?;
         let last = std::str::from_utf8(last).map_err(|_| broken())?;
         let (unproved, proof) = last.rsplit_once(",p=").ok_or_else(broken)?;
@@ -287,10 +285,19 @@ impl ScramExchange {
         };
         // A wrong proof always costs two checks, so the time says nothing about the user.
         let forms = [keys, self.prepared.as_ref().unwrap_or(keys)];
-        let keys = forms.into_iter().find(is_proved).ok_or_else(wrong)?;
+        let keys = forms.into_iter().find(is_proved).ok_or(ScramFault::WrongProof)?;
         let signature = self.mechanism.hmac(&keys.server_key, message.as_bytes());
         Ok(format!("v={}", BASE64_STANDARD.encode(signature)).into_bytes())
     }
+}
+
+/// Reason why the last message of a client is refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ScramFault {
+    /// The password is wrong, or the challenge was one for an unknown user.
+    WrongProof,
+    /// The message is not one of this exchange.
+    Violation,
 }
 
 /// A name without its escapes. `None`: an escape is invalid.

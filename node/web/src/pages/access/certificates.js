@@ -36,7 +36,7 @@ function RuleEditor(props) {
     position: Number(values.position),
     common_name: values.common_name,
     client_id: values.client_id || undefined,
-    roles: parseList(values.roles),
+    roles: parseList(values.roles, rule.roles),
   });
   return html`<${DocumentEditor} ...${props} read=${read} removal="Clients that only this rule admits are refused.">
     <${Field}

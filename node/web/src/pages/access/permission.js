@@ -7,10 +7,8 @@ import { useLoad } from 'lib/load.js';
 import { Choice, useDebounced } from 'ui/controls.js';
 import { Field } from 'ui/forms.js';
 import { Notice } from 'ui/states.js';
+import { RemedyLink } from './remedies.js';
 import { readFirstMatch, readRule, roleLink } from './rules.js';
-
-/** The client id of a question that names none. */
-const ANY_CLIENT = 'any';
 
 /** The allowing rule whose first levels agree longest with the topic. */
 function nearest(roles, { action, topic }) {
@@ -33,14 +31,10 @@ async function rolesOf(user) {
 async function decide(question) {
   const { user, topic, role } = question;
   if (!topic || !(user || question.client_id || role)) return null;
-  const decision = await send('POST', 'access/test', {
-    ...question,
-    user: user || null,
-    client_id: question.client_id || ANY_CLIENT,
-  });
+  const decision = await send('POST', 'access/test', { ...question, user: user || null });
   const ordered = decision.first_match && readFirstMatch(decision.first_match);
   if (ordered) decision.rule = { [ordered.effect]: ordered.action, topic: ordered.topic };
-  const isUnmatched = !decision.allowed && !decision.rule && !decision.by_file;
+  const isUnmatched = !decision.allowed && !decision.rule && !decision.by_file && !decision.refusal;
   const roles = role ? [role] : isUnmatched && user ? await rolesOf(user) : [];
   return { ...decision, question, nearest: nearest(roles, question), names: role ? [] : roles.map(({ name }) => name) };
 }
@@ -58,7 +52,7 @@ export function PermissionTest({ user = '', clientId = '', role, changed }) {
     <div class="stack">
       <div class="fields">
         <${Field} label="User" ...${bind('user')} />
-        <${Field} label="Client id" placeholder=${ANY_CLIENT} ...${bind('client_id')} />
+        <${Field} label="Client id" placeholder="any that it may use" ...${bind('client_id')} />
       </div>
       <div class="fields question">
         <${Choice}
@@ -70,11 +64,20 @@ export function PermissionTest({ user = '', clientId = '', role, changed }) {
         <${Field} label="Topic" class="mono" ...${bind('topic')} />
       </div>
       <div class="stack" role="status">
-        ${problem ? html`<${Notice} level="plain" title="Cannot test.">${problem}.<//>` : data && html`<${Decision} ...${data} />`}
+        ${problem ? html`<${Notice} level="plain" title="Cannot test.">${problem}.<//>` : data && html`<${data.refusal ? Refusal : Decision} ...${data} />`}
       </div>
     </div>
   </section>`;
 }
+
+/** No rule decides: the client could not connect, or no client may send this message. */
+const Refusal = ({ refusal, remedy, code, subject }) => html`
+  <div class="notice entry bad">
+    <b class="fixed">No</b>
+    <p class="ink">${capital(refusal)}. ${remedy}</p>
+  </div>
+  ${code && html`<div class="actions"><${RemedyLink} code=${code} subject=${subject} kind="button small" /></div>`}
+`;
 
 function Decision({ allowed, by_file: byFile, role, rule, nearest: near, names, question: { action, topic, role: unsaved } }) {
   const owner = unsaved ? 'this role' : 'the user';

@@ -5,7 +5,7 @@ import { parseList } from 'lib/parse.js';
 import { DocumentEditor, Documents } from 'ui/documents.js';
 import { Check, Field } from 'ui/forms.js';
 import { Dot } from 'ui/marks.js';
-import { SettingFields } from 'ui/setting-fields.js';
+import { SettingFields, withoutHidden } from 'ui/setting-fields.js';
 import { Notice, State } from 'ui/states.js';
 import { PermissionTest } from './permission.js';
 import { KINDS } from './provider-kinds.js';
@@ -45,8 +45,9 @@ function ProviderEditor(props) {
   const [settings, setSettings] = useState(stored[kind] ?? {});
   const [identity, setIdentity] = useState(stored.identity === 'client_id' ? 'client_id' : '');
   const { fields, note, hasRoles } = KINDS[kind];
-  const method = { [kind]: settings, identity: (kind === 'http' && identity) || undefined };
+  const method = { [kind]: withoutHidden(fields, settings), identity: (kind === 'http' && identity) || undefined };
   function choose(chosen) {
+    if (chosen === kind) return;
     setKind(chosen);
     setSettings(stored[chosen] ?? {});
   }
@@ -54,7 +55,9 @@ function ProviderEditor(props) {
     position: Number(values.position),
     enabled: Boolean(values.enabled),
     on_error: values.on_error,
-    roles: parseList(values.roles ?? ''),
+    roles: parseList(values.roles ?? '', stored.roles),
+    // It has no field, and says which parts of this kind's settings an export may show.
+    public: stored[kind] && stored.public,
     ...method,
   });
   return html`<${DocumentEditor} ...${props} read=${read} removal="The clients that this provider authenticated are disconnected.">
@@ -73,6 +76,7 @@ function ProviderEditor(props) {
     ${kind === 'http' &&
       html`<${Field}
         label="A session belongs to"
+        data-path="identity"
         options=${Object.entries(IDENTITIES)}
         value=${identity}
         onInput=${({ target }) => setIdentity(target.value)}

@@ -6,7 +6,6 @@ import { html } from 'lib/html.js';
 import { groupBy, sum, useList } from 'lib/list.js';
 import { latest, rates } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
-import { link } from 'lib/router.js';
 import { Filter } from 'ui/controls.js';
 import { Age, ClientLink, MissingNodes, Steps } from 'ui/details.js';
 import { Loaded, Notice, State } from 'ui/states.js';
@@ -14,6 +13,7 @@ import { Table } from 'ui/table.js';
 import { Chart, Timeline, series } from 'ui/timeline.js';
 import { BlockForm, BlockList } from './blocks.js';
 import { WithPermissionTest } from './permission.js';
+import { RemedyLink } from './remedies.js';
 
 const GROUPS_SHOWN = 50;
 const CLIENTS_SHOWN = 5;
@@ -26,19 +26,20 @@ function network(address) {
   return `${groups.slice(0, 4).join(':')}::/64`;
 }
 
-/** The answer that explains a refusal best: one that decided, or else one that found a secret wrong. */
-const deciding = (reasons) =>
-  reasons.find(({ result }) => result !== 'skipped') ??
-  reasons.findLast(({ reason }) => /wrong|expired/.test(reason)) ??
-  reasons.at(-1);
+/** A node of an earlier release marks no reason. */
+const deciding = (reasons) => reasons.find(({ decides }) => decides) ?? reasons.at(-1);
 
 function group(refusals) {
-  const keyOf = ({ user, reasons, address }) => JSON.stringify([user, deciding(reasons)?.reason, network(address)]);
+  const keyOf = ({ user, code, subject, reasons, address }) =>
+    JSON.stringify([user, code, subject, deciding(reasons)?.reason, network(address)]);
   const groups = groupBy(refusals, keyOf).map(([key, members]) => {
-    const { user, reasons, address } = members[0];
+    const { user, code, subject, remedy, reasons, address } = members[0];
     return {
       key,
       user,
+      code,
+      subject,
+      remedy,
       reasons,
       cause: deciding(reasons),
       address: members.every((one) => one.address === address) ? address : network(address),
@@ -50,20 +51,12 @@ function group(refusals) {
   return groups.sort((one, other) => other.last - one.last);
 }
 
-const isAboutPassword = ({ user, cause }) => user && /password|secret/.test(cause?.reason);
+/** Before its CONNECT, a client has not said who it is. */
+const userOf = ({ user, clients }) => user ?? html`<span class="soft">${clients.some(Boolean) ? 'none' : 'unknown'}</span>`;
 
-/** A link to the page that can mend it. */
-function remedy(refusal) {
-  const { user, cause } = refusal;
-  const [key] = /\b(mqtt|listeners?|limits|storage|retention|tls|access)\.[a-z*][\w.]*|allow_anonymous/.exec(cause?.reason) ?? [];
-  if (cause?.result === 'dropped' && /\brole/.test(cause.reason)) return html`<a href="#/access/roles">Open roles</a>`;
-  if (key) return html`<a href=${link('settings', '', { key: key.replace(/\.\*.*/, '') })}>Open settings</a>`;
-  if (['tls', 'websocket', 'mqtt', 'limits', 'session'].includes(cause?.provider)) return null;
-  if (isAboutPassword(refusal)) return html`<a href=${link('access', 'users', { user })}>Open user</a>`;
-  if (/block/.test(cause?.reason)) return html`<a href="#/access/blocks">Open blocks</a>`;
-  if (/certificate rule/.test(cause?.reason)) return html`<a href="#/access/certificates">Open rules</a>`;
-  return html`<a href="#/access/providers">Open providers</a>`;
-}
+/** The names that a refusal is about. */
+const subjectOf = ({ subject = {} }) =>
+  Object.entries(subject).map(([kind, name]) => [`, ${kind.replace('_', ' ')} `, html`<code>${name}</code>`]);
 
 export function Refusals({ query: { contains } }) {
   const load = () => get('access/refusals', { contains }).then((all) => ({ ...all, groups: group(all.items) }));
@@ -83,12 +76,12 @@ export function Refusals({ query: { contains } }) {
     </button>`;
   const columns = [
     { title: 'Client', width: 170, cell: who },
-    { title: 'User', width: 90, cell: ({ user }) => user ?? html`<span class="soft">none</span>` },
+    { title: 'User', width: 90, cell: userOf },
     { title: 'Address', width: 132, kind: 'mono soft optional', cell: (one) => one.address },
     { title: 'Reason', kind: 'wraps essential', cell: ({ cause }) => capital(cause?.reason ?? 'not authenticated') },
     { title: 'Count', width: 68, kind: 'right', cell: (one) => number(one.times) },
     { title: 'Last', width: 88, kind: 'right soft', cell: (one) => html`<${Age} at=${one.last} />` },
-    { width: 112, kind: 'right secondary', cell: remedy },
+    { width: 112, kind: 'right secondary', cell: ({ code, subject }) => html`<${RemedyLink} code=${code} subject=${subject} />` },
   ];
   const content = ({ groups, more, missing_nodes: missing }) => html`
     <${MissingNodes} nodes=${missing} />
@@ -120,7 +113,7 @@ export function Refusals({ query: { contains } }) {
 }
 
 function Reasons({ refusal, onBlocked }) {
-  const { user, address, reasons, cause, clients } = refusal;
+  const { code, subject, remedy, address, reasons, cause, clients } = refusal;
   const [isBlocking, setBlocking] = useState(false);
   const steps = reasons.map((one) => ({ level: one === cause ? 'bad' : 'off', name: one.provider, text: one.reason }));
   const names = clients.filter(Boolean).slice(0, CLIENTS_SHOWN);
@@ -130,11 +123,11 @@ function Reasons({ refusal, onBlocked }) {
   }
   return html`<div class="field">
     <${Steps} steps=${steps} />
+    ${code && html`<${Notice} level="plain" title="Remedy.">${remedy} <small>Code <code>${code}</code>${subjectOf(refusal)}</small><//>`}
     ${isBlocking
       ? html`<${BlockForm} kind="address" value=${address} onSaved=${blocked} onCancel=${() => setBlocking(false)} />`
       : html`<div class="actions">
-          ${isAboutPassword(refusal) &&
-            html`<a class="button small" href=${link('access', 'users', { user, edit: 'password' })}>Set a new password</a>`}
+          <${RemedyLink} code=${code} subject=${subject} kind="button small" />
           <button class="small" onClick=${() => setBlocking(true)}>Block ${address}</button>
           <div class="end actions">${names.map((id) => html`<${ClientLink} id=${id} class="mono soft" />`)}</div>
         </div>`}

@@ -2,7 +2,7 @@
 import { useState } from 'preact/hooks';
 import { may } from 'lib/api.js';
 import { html } from 'lib/html.js';
-import { parseList, parseObject } from 'lib/parse.js';
+import { parseList, parseObject, withFurther } from 'lib/parse.js';
 import { route } from 'lib/router.js';
 import { LITERAL } from 'ui/controls.js';
 import { DocumentEditor, Documents } from 'ui/documents.js';
@@ -33,6 +33,7 @@ const PARTIAL = [
 ];
 /** The keys that have a field of their own, or belong to the row. The JSON field has all others, so that saving loses none. */
 const NOT_IN_JSON = new Set(['name', 'version', 'changed', 'rules', 'partial', 'replay', 'replaceable_sessions']);
+const FURTHER = 'Mount point, limits and patterns';
 
 export const Roles = () =>
   html`<${Documents}
@@ -65,10 +66,8 @@ function RoleEditor(props) {
   };
   const { replaceable_sessions: replacing = [] } = props.stored;
   function read(values) {
-    // The name of a role may contain a comma, so an untouched list is not split again.
-    const names = values.replacing === replacing.join(', ') ? replacing : parseList(values.replacing);
-    const others = parseObject(values.more, 'Mount point, limits and patterns');
-    return { replaceable_sessions: names, replay: Boolean(values.replay), ...others, ...role };
+    const own = { replaceable_sessions: parseList(values.replacing, replacing), replay: Boolean(values.replay), ...role };
+    return withFurther(own, parseObject(values.more, FURTHER), FURTHER);
   }
 
   function line(rule, at) {
@@ -114,6 +113,7 @@ function RoleEditor(props) {
       <${Field}
         label="Roles that may replace its offline sessions"
         name="replacing"
+        data-path="replaceable_sessions"
         initial=${replacing.join(', ')}
         hint="Their users delete such a session, with its messages, by connecting with its client id. Separate roles with commas."
       />

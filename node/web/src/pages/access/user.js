@@ -54,10 +54,10 @@ const RightsFields = ({ roles, stored = {} }) => html`
 `;
 
 /** The roles that a user `had` keep their order, which counts for imported rules. */
-function readRights(values, had = []) {
+function readRights(values, { roles: had = [], client_ids: ids } = {}) {
   const chosen = Object.keys(values).flatMap((name) => (name.startsWith('role:') ? [name.slice('role:'.length)] : []));
   const roles = [...new Set([...had.filter((name) => chosen.includes(name)), ...chosen])];
-  return { roles, client_ids: parseList(values.client_ids), note: values.note };
+  return { roles, client_ids: parseList(values.client_ids, ids), note: values.note };
 }
 
 export function NewUser({ query, roles, isFirst, onSaved }) {
@@ -152,7 +152,7 @@ function Actions({ stored, roles, part, onSaved, onRemoved }) {
         version=${version}
         onSaved=${onSaved}
         onCancel=${cancel}
-        read=${(values) => ({ target, body: { ...readRights(values, stored.roles), disabled, ...readOwnRules(values) } })}
+        read=${(values) => ({ target, body: { ...readRights(values, stored), disabled, ...readOwnRules(values) } })}
       >
         <${RightsFields} roles=${roles} stored=${stored} />
       <//>`;

@@ -6,7 +6,7 @@ import { html } from 'lib/html.js';
 import { useList } from 'lib/list.js';
 import { fullFilter } from 'lib/topic.js';
 import { needs } from 'ui/controls.js';
-import { Confirm, Field, Form } from 'ui/forms.js';
+import { Confirm, Field, Form, sendConfirmed } from 'ui/forms.js';
 import { Amount } from 'ui/marks.js';
 import { List } from 'ui/table.js';
 
@@ -34,7 +34,7 @@ export function Subscriptions({ id, rates, tick }) {
     },
   ];
   async function add({ filter, qos }) {
-    await send('POST', target, { filter, qos: Number(qos) });
+    await sendConfirmed('POST', target, { filter, qos: Number(qos) });
     setAdding(false);
     list.reload();
   }

@@ -3,6 +3,7 @@ import { useState } from 'preact/hooks';
 import { send } from 'lib/api.js';
 import { duration } from 'lib/format.js';
 import { html } from 'lib/html.js';
+import { parseList } from 'lib/parse.js';
 import { Confirm, Field, Form } from 'ui/forms.js';
 import { Notice } from 'ui/states.js';
 
@@ -13,12 +14,13 @@ import { Notice } from 'ui/states.js';
 
 /**
  * @param {Record<string, string>} values The fields of the form.
+ * @param {string[]} rules The present routing rules.
  * @returns {Shape}
  */
-const shapeOf = (values) => ({
+const shapeOf = (values, rules) => ({
   partitions: Number(values.partitions),
   session_groups: Number(values.session_groups),
-  routing_rules: values.routing_rules.split(',').map((rule) => rule.trim()).filter(Boolean),
+  routing_rules: parseList(values.routing_rules, rules),
 });
 
 /** @param {{plan: Plan, onClose: () => void}} props */
@@ -51,7 +53,7 @@ export function Reshape({ view, onClose }) {
   const partitions = view.partitions.length - view.sealed_partitions;
   const groups = view.session_groups.length;
   /** @param {Record<string, string>} values */
-  const check = async (values) => setPlan(await send('POST', 'cluster/reshape', { ...shapeOf(values), dry_run: true }));
+  const check = async (values) => setPlan(await send('POST', 'cluster/reshape', { ...shapeOf(values, view.routing_rules), dry_run: true }));
   return html`<div class="panel stack spaced" onInput=${() => setPlan(null)}>
     <${Form} action="Show the effects" onSubmit=${check} onCancel=${onClose}>
       <div class="fields">

@@ -3,7 +3,7 @@ import { useRef, useState } from 'preact/hooks';
 import { get, path } from 'lib/api.js';
 import { html } from 'lib/html.js';
 import { useLoad } from 'lib/load.js';
-import { parseObject } from 'lib/parse.js';
+import { parseObject, withFurther } from 'lib/parse.js';
 import { link } from 'lib/router.js';
 import { Choice } from 'ui/controls.js';
 import { DocumentForm, Field } from 'ui/forms.js';
@@ -15,6 +15,7 @@ import { Trials } from './trials.js';
 
 /** Fields of an answer that are not edited as JSON. */
 const FIXED = ['kind', 'name', 'source', 'paused', 'version', 'changed'];
+const FURTHER = 'Advanced settings';
 
 /** Without a `name` it makes a new integration. */
 export function Editor({ name }) {
@@ -45,7 +46,7 @@ function Settings({ stored }) {
     if (!own.sasl?.mechanism) delete own.sasl;
     return {
       name: stored.name ?? (values.name || 'new'),
-      settings: { ...parseObject(values.further, 'Advanced settings'), ...own, kind },
+      settings: withFurther({ ...own, kind }, parseObject(values.further, FURTHER), FURTHER),
     };
   }
   const request = () => ({ target: path`integrations/${read().name}`, body: read().settings });
@@ -71,7 +72,7 @@ function Settings({ stored }) {
       <${SettingFields} key="fields ${kind}" fields=${fields} settings=${draft} onChange=${setDraft} />
       <${Field}
         key=${kind}
-        label="Advanced settings"
+        label=${FURTHER}
         name="further"
         rows="5"
         initial=${JSON.stringify(initial, null, 2)}

@@ -3,6 +3,7 @@ import { shellWord } from 'lib/addresses.js';
 import { get } from 'lib/api.js';
 import { html } from 'lib/html.js';
 import { useLoad } from 'lib/load.js';
+import { parseLines } from 'lib/parse.js';
 import { Copy } from 'ui/controls.js';
 import { DocumentEditor, Documents } from 'ui/documents.js';
 import { Check, Field } from 'ui/forms.js';
@@ -18,9 +19,6 @@ const COLUMNS = [
   { title: 'Topic filters', kind: 'mono', cell: ({ topics }) => topics.join(', ') },
   { title: 'Readers', kind: 'soft', cell: ({ readers }) => (readers ? readers.join(', ') || 'nobody' : 'not set') },
 ];
-
-/** @param {string} text */
-const lines = (text) => text.split('\n').map((line) => line.trim()).filter(Boolean);
 
 export const Views = () =>
   html`<${Documents}
@@ -39,8 +37,8 @@ function Editor(props) {
   const { name, topics, readers, qos0, headers = true, markers = true, backlog_max: size = '10GiB', backlog_age: age = '7d' } = props.stored;
   /** @param {Record<string, string>} values */
   const read = (values) => ({
-    topics: topics ?? lines(values.topics),
-    readers: values.readers.trim() || readers ? lines(values.readers) : undefined,
+    topics: topics ?? parseLines(values.topics),
+    readers: values.readers.trim() || readers ? parseLines(values.readers) : undefined,
     qos0: qos0 ?? (values.qos0 ? 'forward' : 'skip'),
     headers: Boolean(values.headers),
     markers: values.markers ? undefined : false,
@@ -66,8 +64,8 @@ function Editor(props) {
         hint="One per line: user:NAME, role:NAME or *. Not needed on loopback without access control."
       />
       <div class="fields">
-        <${Field} label="Maximum backlog size per group" name="size" initial=${size} required />
-        <${Field} label="Maximum backlog age" name="age" initial=${age} required />
+        <${Field} label="Maximum backlog size per group" name="size" data-path="backlog_max" initial=${size} required />
+        <${Field} label="Maximum backlog age" name="age" data-path="backlog_age" initial=${age} required />
       </div>
       <${Check} label="Store QoS 0 messages for this view" name="qos0" initial=${qos0 !== 'skip'} disabled=${Boolean(name)} />
       <${Check} label="Add MQTT properties as record headers" name="headers" initial=${headers} />

@@ -106,7 +106,7 @@ function Editor(props) {
       initial=${stored.expiry}
       hint="Such as 10m. It applies where the publisher sets none, also to retained messages."
     />
-    ${properties}
+    <fieldset data-path="add"><legend class="small soft">Added properties</legend>${properties}</fieldset>
     <${Field}
       label="Condition"
       name="require"

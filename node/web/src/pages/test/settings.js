@@ -86,7 +86,7 @@ export function ConnectForm({ onConnected, onCancel }) {
       <summary>Will</summary>
       <div class="fields">
         <${Field} label="Will topic" name="will_topic" class="mono" initial=${will?.topic} />
-        <${Field} label="Will payload" name="will_payload" class="mono" initial=${will?.payload} />
+        <${Field} label="Will payload" name="will_payload" data-verbatim class="mono" initial=${will?.payload} />
         <${Field} label="Will QoS" name="will_qos" options=${[0, 1, 2]} initial=${will?.qos} />
         <${Check} label="Retain the will" name="will_retain" initial=${will?.retain} />
       </div>

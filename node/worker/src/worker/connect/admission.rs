@@ -4,12 +4,15 @@ use std::sync::Arc;
 
 use holdfast_codec::{Qos, ReasonCode};
 use holdfast_node_access::logins::ProviderReason;
-use holdfast_node_access::{AccessRefusal, Policy, Principal, Proof, Quotas, Rights, SecurityContext};
+use holdfast_node_access::{
+    AccessRefusal, Policy, Principal, Proof, Quotas, RefusalCause, RefusalCode, Rights, SecurityContext,
+};
 use holdfast_node_base::characters;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::{Dropped, Limited};
 use holdfast_node_base::topic::is_reserved;
 use holdfast_node_channel::ConnectionKey;
+use holdfast_node_channel::dropped_messages::noted_topic;
 use holdfast_node_ingress::{self as ingress, Entrance, Origin, Rejected, new_record};
 use holdfast_node_state::session::op::{AttachQuotas, AttachRoles};
 use holdfast_node_state::session::record::{Will, WillClient};
@@ -22,8 +25,8 @@ use crate::worker::reports::client_events::will_refused;
 /// A refusal: its code for the client, and its reason for operators.
 pub(crate) type Refused = (ReasonCode, ProviderReason);
 
-fn by_roles(code: ReasonCode, reason: impl Into<String>) -> Refused {
-    (code, ProviderReason::failure("roles", reason))
+fn by_roles(code: ReasonCode, cause: impl Into<RefusalCause>, reason: impl Into<String>) -> Refused {
+    (code, ProviderReason::failure("roles", cause, reason))
 }
 
 /// Completes a CONNECT with what follows from the rules for its client.
@@ -37,11 +40,15 @@ pub(crate) fn admit(
     let AcceptedConnect { pending, attach } = connect;
     let sent_client_id = session_id::apply(conns, key, policy, attach, &mut principal)?;
     let context = SecurityContext::new(policy, principal).map_err(|refusal| match refusal {
-        AccessRefusal::UnusableName(_) => by_roles(ReasonCode::ClientIdentifierNotValid, refusal.to_string()),
-        AccessRefusal::Denied | AccessRefusal::MountPoint(_) => {
-            by_roles(ReasonCode::NotAuthorized, refusal.to_string())
+        AccessRefusal::UnusableName(_) => {
+            by_roles(ReasonCode::ClientIdentifierNotValid, refusal.code(), refusal.to_string())
         }
-        AccessRefusal::Withdrawn => by_roles(ReasonCode::NotAuthorized, "its access was just revoked"),
+        AccessRefusal::Denied | AccessRefusal::MountPoint(_) => {
+            by_roles(ReasonCode::NotAuthorized, refusal.code(), refusal.to_string())
+        }
+        AccessRefusal::Withdrawn => {
+            by_roles(ReasonCode::NotAuthorized, refusal.code(), "its access was just revoked")
+        }
     })?;
     // The mount point may contain the user name, and other clients see it in each topic.
     if !conns.env.settings.allow_control_characters
@@ -49,6 +56,7 @@ pub(crate) fn admit(
     {
         return Err(by_roles(
             ReasonCode::NotAuthorized,
+            RefusalCode::RoleMismatch,
             format!("its `mount_point` {}", characters::REFUSAL),
         ));
     }
@@ -105,6 +113,7 @@ fn admit_will(
     if matches!(rejected, Some(Rejected::Topic { .. } | Rejected::PacketTooLarge(_))) {
         return Err(by_roles(
             ReasonCode::TopicNameInvalid,
+            RefusalCode::RoleMismatch,
             "its will topic is too long with its `mount_point`",
         ));
     }
@@ -112,14 +121,20 @@ fn admit_will(
     if rejected.is_some() {
         will_refused(conns, key, &client.client_id, client.user.as_deref(), &will.topic);
         if !is_bridge_state && !context.follows_acl_file() && !context.has_first_match() {
-            return Err(by_roles(ReasonCode::NotAuthorized, "it may not publish to its will topic"));
+            let rule = context.publish_refusal(&will.topic);
+            let reason = format!("it may not publish to its will topic {}: {rule}", noted_topic(&will.topic));
+            return Err(by_roles(ReasonCode::NotAuthorized, context.publish_cause(&will.topic), reason));
         }
         conns.env.counters.dropped(Dropped::NotAuthorized);
         return Ok(None);
     }
     if context.quotas().will_bytes.is_some_and(|max| will.bytes() > max) {
         conns.env.counters.limited(Limited::Quota);
-        return Err(by_roles(ReasonCode::QuotaExceeded, "its will is larger than quotas.will_bytes"));
+        return Err(by_roles(
+            ReasonCode::QuotaExceeded,
+            context.about_its_role(RefusalCode::Quota),
+            "its will is larger than quotas.will_bytes",
+        ));
     }
     will.is_owned = will.retain && context.quotas().limits_retained();
     will.address =

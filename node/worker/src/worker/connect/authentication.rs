@@ -11,7 +11,8 @@ use std::time::Duration;
 use holdfast_codec::{Auth, Connect, ReasonCode, Version};
 use holdfast_node_access::logins::{ProviderReason, Stranger};
 use holdfast_node_access::{
-    ClientNames, FoundCredential, Mechanism, Policy, Principal, ProviderAnswer, ScramExchange,
+    ClientNames, FoundCredential, Mechanism, Policy, Principal, ProviderAnswer, RefusalCause, RefusalCode,
+    ScramExchange,
 };
 use holdfast_node_authentication::{GUESSER_INTERVAL, GuessLimit, REFUSAL_INTERVAL};
 use holdfast_node_base::metrics::record_authentication;
@@ -70,7 +71,7 @@ impl Authentication {
     ) -> ConnectStep {
         let Some(policy) = conns.policy(key) else {
             if is_foreign_page(conns, key) {
-                refusals::connect(conns, key, ReasonCode::NotAuthorized, None, &[foreign_page()]);
+                refusals::connect(conns, key, ReasonCode::NotAuthorized, packet.username, &[foreign_page()]);
                 return ConnectStep::Refuse(packet.version, ReasonCode::NotAuthorized);
             }
             return ConnectStep::Attach(Box::new(connect));
@@ -86,18 +87,20 @@ impl Authentication {
                 conns,
                 key,
                 ReasonCode::NotAuthorized,
-                None,
-                &[ProviderReason::failure("access", "its first SCRAM message is invalid")],
+                packet.username,
+                &[ProviderReason::failure(
+                    "access",
+                    RefusalCode::Protocol,
+                    "its first SCRAM message is invalid",
+                )],
             );
             return ConnectStep::Refuse(packet.version, ReasonCode::NotAuthorized);
         }
         let scram = scram.flatten();
         let user = scram.as_ref().map(|scram| scram.user()).or(packet.username);
-        if is_blocked(conns, key, &policy, &connect.attach.client_id, user) {
+        if let Some(block) = block_of(conns, key, &policy, &connect.attach.client_id, user) {
             authentication_failed(conns, key, &connect.attach.client_id, user, "blocked");
-            // A name that no block has may be a token.
-            let user = user.filter(|_| !is_blocked(conns, key, &policy, &connect.attach.client_id, None));
-            refusals::blocked(conns, key, user);
+            refusals::blocked(conns, key, user, block);
             return ConnectStep::Refuse(connect.pending.version, ReasonCode::Banned);
         }
         let login = Login {
@@ -227,7 +230,7 @@ impl Authentication {
             }
             AttemptStep::Refuse => {
                 limit.count_refusal(&pending.attempt);
-                self.refuse_later(conns, key, &pending);
+                self.refuse_later(conns, key, &policy, &pending);
                 return ConnectStep::Wait;
             }
             AttemptStep::FindCredentials => {
@@ -265,11 +268,16 @@ impl Authentication {
     }
 
     /// Refuses a client after a multiple of its interval.
-    fn refuse_later(&mut self, conns: &mut Connections, key: ConnectionKey, pending: &PendingAuthentication) {
+    fn refuse_later(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        policy: &Policy,
+        pending: &PendingAuthentication,
+    ) {
         let now = conns.env.now;
         let intervals = (now.monotonic - pending.since) / pending.refusal_interval + 1;
         let due = pending.since + intervals * pending.refusal_interval;
-        let missing = conns.policy(key).and_then(|policy| policy.missing_provider().cloned());
         let Some(conn) = conns.get(key) else { return };
         conn.phase = Phase::Authenticating(None);
         // A client may give up for good after "not authorized".
@@ -279,24 +287,16 @@ impl Authentication {
             ReasonCode::NotAuthorized
         };
         self.refusals.push(Refusal { key, version: pending.connect.pending.version, code, due });
-        let (client, mut reasons) =
-            (pending.attempt.client(conn.peer.address().ip()), pending.attempt.reasons());
+        let client = pending.attempt.client(conn.peer.address().ip());
+        let mut reasons = pending.attempt.reasons(policy);
         if conn.peer.is_foreign_page && conn.peer.certificate().is_some() {
             reasons.push(foreign_page());
-        } else if let Some(name) = missing {
-            reasons.push(ProviderReason::failure(
-                "access",
-                format!("no provider `{name}` is enabled (listener.*.providers)"),
-            ));
-        } else if reasons.is_empty() {
-            reasons.push(ProviderReason::failure(
-                "access",
-                "clients without a known user name may not connect (allow_anonymous)",
-            ));
         }
         record_authentication(Duration::from_millis(due - pending.since));
         let (peer, client_id) = (conn.peer.address(), &client.client_id);
-        tracing::debug!(%peer, client_id, ?reasons, "refused: wrong user name or password, or none");
+        // The subject of a cause may have the user name, which may be a password.
+        let said: Vec<_> = reasons.iter().map(|said| (&said.provider, &said.reason)).collect();
+        tracing::debug!(%peer, client_id, reasons = ?said, "refused: wrong user name or password, or none");
         authentication_failed(conns, key, client_id, client.user.as_deref(), "credentials");
         refusals::connect(conns, key, code, client.user.as_deref(), &reasons);
     }
@@ -320,6 +320,7 @@ fn is_foreign_page(conns: &mut Connections, key: ConnectionKey) -> bool {
 fn foreign_page() -> ProviderReason {
     ProviderReason::failure(
         "websocket",
+        RefusalCause::setting("listener.*.origins"),
         "a web page from another origin needs a verified password or token, or an entry in listener.*.origins",
     )
 }
@@ -338,17 +339,17 @@ fn guess_limit(conns: &mut Connections, key: ConnectionKey) -> Option<GuessLimit
     Some(GuessLimit { logins: &conns.env.context.shared.logins, client, now: conns.env.now.group })
 }
 
-/// Whether a client with these names is blocked.
-fn is_blocked(
+/// The block that refuses a client with these names.
+fn block_of(
     conns: &mut Connections,
     key: ConnectionKey,
     policy: &Policy,
     client_id: &str,
     user: Option<&str>,
-) -> bool {
+) -> Option<RefusalCause> {
     let now = conns.env.date();
-    let Some(address) = conns.get(key).map(|conn| conn.peer.address().ip()) else { return false };
-    policy.blocks().find(ClientNames { client_id, user, address }, now).is_some()
+    let address = conns.get(key)?.peer.address().ip();
+    policy.blocks().refusal(ClientNames { client_id, user, address }, now)
 }
 
 /// Accepts a client whose providers have said who it is, unless it is blocked under that name.
@@ -364,9 +365,9 @@ fn accept(
         conns.env.context.shared.logins.verified(digest, now.group);
     }
     record_authentication(Duration::from_millis(now.monotonic - pending.since));
-    if is_blocked(conns, key, &policy, &principal.client_id, principal.user.as_deref()) {
+    if let Some(block) = block_of(conns, key, &policy, &principal.client_id, principal.user.as_deref()) {
         authentication_failed(conns, key, &principal.client_id, principal.user.as_deref(), "blocked");
-        refusals::blocked(conns, key, principal.user.as_deref());
+        refusals::blocked(conns, key, principal.user.as_deref(), block);
         return ConnectStep::Refuse(pending.connect.pending.version, ReasonCode::Banned);
     }
     if let Some(certificate) = conns.get(key).and_then(|conn| conn.peer.certificate()) {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use holdfast_codec::ReasonCode;
 use holdfast_node_access::logins::ProviderReason;
-use holdfast_node_access::{ClientIds, ClientNames, Names, Policy, Principal, Proof};
+use holdfast_node_access::{ClientIds, ClientNames, Names, Policy, Principal, Proof, RefusalCause};
 use holdfast_node_base::characters;
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_context::environment::Environment;
@@ -25,7 +25,14 @@ pub(super) fn apply(
         return Ok(None);
     };
     let refused = |code, reason: &str| {
-        (code, ProviderReason::failure("session", format!("{reason} (listener.*.session_id)")))
+        (
+            code,
+            ProviderReason::failure(
+                "session",
+                RefusalCause::setting("listener.*.session_id"),
+                format!("{reason} (listener.*.session_id)"),
+            ),
+        )
     };
     // All anonymous clients are one owner, so one without the certificate could take the session on another listener.
     let is_anonymous = matches!(principal.proof, Proof::Nothing);
@@ -44,8 +51,8 @@ pub(super) fn apply(
         conn.peer.claimed_id = Some(session.as_str().into());
     }
     let names = principal.address.map(|address| ClientNames { client_id: &session, user, address });
-    if names.is_some_and(|names| policy.blocks().find(names, conns.env.date()).is_some()) {
-        return Err((ReasonCode::Banned, ProviderReason::failure("access", "it is blocked")));
+    if let Some(block) = names.and_then(|names| policy.blocks().refusal(names, conns.env.date())) {
+        return Err((ReasonCode::Banned, ProviderReason::blocked(block)));
     }
     attach.client_id = session;
     let in_rules = in_rules.into();

@@ -1,6 +1,7 @@
 //! Publishes to `$delayed/SECONDS/TOPIC`. Such a message takes the way of any other to the log, as a record that no subscriber gets.
 
 use holdfast_codec::{Publish, ReasonCode};
+use holdfast_node_access::RefusalCode;
 use holdfast_node_access::logins::ProviderReason;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::{Dropped, Limited};
@@ -58,7 +59,11 @@ impl Publisher {
         fault: DelayFault,
     ) -> Result<(), Close> {
         conns.env.counters.dropped(Dropped::ReservedTopic);
-        let reason = ProviderReason::failure("mqtt", fault.to_string());
+        let reason = ProviderReason::failure(
+            "mqtt",
+            RefusalCode::ReservedTopic.about("topic", publish.topic),
+            fault.to_string(),
+        );
         if disconnects(conns, key, publish) {
             return self.disconnect_3x(conns, key, publish.topic, reason, ReasonCode::NotAuthorized);
         }

@@ -53,10 +53,19 @@ impl Publisher {
         }
         let topic = noted_topic(topic);
         let reason = if is_forbidden {
-            let rule = conns.open_session(key).client.publish_refusal(topic);
-            ProviderReason::failure("roles", format!("it may not publish to {topic}: {rule}. {ALTERNATIVE}"))
+            let client = &conns.open_session(key).client;
+            let rule = client.publish_refusal(topic);
+            ProviderReason::failure(
+                "roles",
+                client.publish_cause(topic),
+                format!("it may not publish to {topic}: {rule}. {ALTERNATIVE}"),
+            )
         } else {
-            ProviderReason::failure("limits", format!("on {topic}, {rejected}. {ALTERNATIVE}"))
+            ProviderReason::failure(
+                "limits",
+                rejected.cause(topic),
+                format!("on {topic}, {rejected}. {ALTERNATIVE}"),
+            )
         };
         self.disconnect_3x(conns, key, topic, reason, ReasonCode::NotAuthorized)
     }

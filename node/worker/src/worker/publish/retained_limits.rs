@@ -125,6 +125,7 @@ pub(crate) fn found_missing(conns: &mut Connections, key: ConnectionKey, missing
         refusals::limit(
             conns,
             key,
+            "storage.retained_index_bytes",
             "there is no room for another retained topic (storage.retained_index_bytes)",
         );
     }

@@ -2,6 +2,7 @@
 
 use holdfast_codec::{Publish, ReasonCode, Version};
 use holdfast_node_access::logins::ProviderReason;
+use holdfast_node_access::{RefusalCause, RefusalCode};
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::Dropped;
@@ -69,7 +70,11 @@ impl Publisher {
         report(conns, key, message.topic, refusal);
         if conns.open_session(key).version < Version::V5 && conns.env.settings.refused_3x == Refused3x::Close
         {
-            let reason = ProviderReason::failure("topic rules", format!("{refusal} (access.refused_3x)"));
+            let reason = ProviderReason::failure(
+                "topic rules",
+                cause_of(refusal, message.topic),
+                format!("{refusal} (access.refused_3x)"),
+            );
             return self.disconnect_3x(conns, key, message.topic, reason, ReasonCode::PayloadFormatInvalid);
         }
         let keeps_letter =
@@ -105,7 +110,7 @@ impl Publisher {
             return self.refuse_with(conns, key, publish, ReasonCode::QuotaExceeded);
         }
         let cause = format!("{refusal}; its dead letters have used up their room, so retry or discard them");
-        let reason = ProviderReason::failure("topic rules", cause);
+        let reason = ProviderReason::failure("topic rules", cause_of(refusal, topic), cause);
         self.disconnect_3x(conns, key, topic, reason, ReasonCode::PayloadFormatInvalid)
     }
 }
@@ -127,12 +132,18 @@ pub(super) fn sender(session: &Session) -> Sender<'_> {
     Sender { client_id: Some(&session.client_id), user, common_name: client.common_name() }
 }
 
+fn cause_of(refusal: &RuleRefusal, topic: &str) -> RefusalCause {
+    RefusalCode::TopicRule.about("topic_rule", &refusal.rule).and("topic", Some(topic))
+}
+
 /// Counts and notes a refused message.
 fn report(conns: &mut Connections, key: ConnectionKey, topic: &str, refusal: &RuleRefusal) {
     conns.env.counters.dropped(Dropped::TopicRule);
     conns.env.context.shared.topic_rules.count_refusal(refusal, conns.env.now.group);
     if let Some(mut open) = conns.open_at(key.slot) {
-        drop_samples::note_with_rule(&mut open, Dropped::TopicRule, topic, |_| Some(refusal.to_string()));
+        drop_samples::note_with_rule(&mut open, Dropped::TopicRule, topic, |_| {
+            Some((cause_of(refusal, topic), refusal.to_string()))
+        });
         client_events::add_drops(&mut open, Dropped::TopicRule, 1);
     }
 }

@@ -1,6 +1,7 @@
 //! Tells operators whose messages are dropped. A flood costs a worker a bounded number of notes.
 
 use holdfast_codec::{ReasonCode, Subscribe};
+use holdfast_node_access::RefusalCause;
 use holdfast_node_access::logins::{ProviderReason, REFUSED_PUBLISH, REFUSED_SUBSCRIPTION, RefusedClient};
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::ConnectionKey;
@@ -19,7 +20,9 @@ const FILTER_BYTES_MAX: usize = 256;
 /// Notes a dropped message. A forbidden PUBLISH is also a refusal.
 #[cold]
 pub(crate) fn note(open: &mut OpenConnection<'_>, why: Dropped, topic: &str, is_forbidden: bool) {
-    note_with_rule(open, why, topic, |session| is_forbidden.then(|| session.client.publish_refusal(topic)));
+    note_with_rule(open, why, topic, |Session { client, .. }| {
+        is_forbidden.then(|| (client.publish_cause(topic), client.publish_refusal(topic)))
+    });
 }
 
 /// The same. `rule` describes what has refused the message, and is called only if there is a note.
@@ -27,14 +30,15 @@ pub(crate) fn note_with_rule(
     open: &mut OpenConnection<'_>,
     why: Dropped,
     topic: &str,
-    rule: impl FnOnce(&Session) -> Option<String>,
+    rule: impl FnOnce(&Session) -> Option<(RefusalCause, String)>,
 ) {
     let Some(client) = sampled_client(open, why as u8) else { return };
     let listener = open.peer.listener();
     let session = &open.session;
     let env = &open.env;
     let listener = env.settings.listeners.get(listener).map_or("", String::as_str);
-    env.context.shared.note_drop(listener, client, why, topic, rule(session).as_deref(), env.now.group);
+    let (cause, text) = rule(session).unzip();
+    env.context.shared.note_drop(listener, client, why, topic, cause.zip(text.as_deref()), env.now.group);
 }
 
 /// Notes the first forbidden filter of a SUBSCRIBE. It explains why a request to that client gets no answer.
@@ -57,14 +61,15 @@ pub(crate) fn note_refused_filter(
 /// Lists a client that may not replay among the refusals, with what it lacks.
 #[cold]
 pub(crate) fn note_refused_replay(open: &mut OpenConnection<'_>) {
-    let Some(reason) = open.session.client.security_context().map(|rights| rights.replay_refusal()) else {
+    let Some((cause, reason)) = open.session.client.security_context().map(|rights| rights.replay_refusal())
+    else {
         return;
     };
     // No cause of a drop has this number either.
     let Some(client) = sampled_client(open, u8::MAX - 1) else { return };
     let env = &open.env;
     let listener = env.settings.listeners.get(open.peer.listener()).map_or("", String::as_str);
-    let reasons = vec![ProviderReason::failure("access", reason)];
+    let reasons = vec![ProviderReason::failure("access", cause, reason)];
     env.context.shared.logins.report(listener, client, reasons, env.now.group);
 }
 
