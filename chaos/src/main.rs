@@ -15,10 +15,11 @@ use holdfast_chaos::sim::CostsArgs;
 use holdfast_chaos::sim::SimArgs;
 use holdfast_chaos::storm::StormArgs;
 use holdfast_chaos_load::LoadArgs;
+use mimalloc as _;
 
-/// The allocator of a node, because `fleet` runs nodes.
+/// The allocator of a node, because `fleet` runs nodes. It calls the `malloc` of mimalloc.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: std::alloc::System = std::alloc::System;
 
 #[derive(Parser)]
 #[command(name = "holdfast-chaos", about = "Load, faults and checks for MQTT brokers", version)]

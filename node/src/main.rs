@@ -1,5 +1,6 @@
 //! The `holdfast` command.
 
+use std::alloc::System;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use holdfast_node_cli::output::{
     self, FAILED, MISUSED, SUCCESS, print, print_error, print_line, print_misuse,
 };
 use holdfast_node_cli::{Cli, Command, RecoverArgs, version_text, with_suggestion};
+use mimalloc as _;
 use serde_json::json;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag::register_conditional_shutdown;
@@ -27,8 +29,12 @@ mod start;
 mod settings_check;
 mod log_output;
 
+/// This calls `malloc`, which mimalloc replaces in the whole process.
+///
+/// The type `MiMalloc` asks for an aligned block instead. That takes the next size class unless the size is a power of two, so a
+/// session of 320 bytes would take 384.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: System = System;
 
 fn main() -> ExitCode {
     disable_huge_pages();

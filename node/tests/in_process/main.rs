@@ -12,6 +12,5 @@ mod clock;
 #[path = "../common/wire.rs"]
 mod wire;
 
-/// The allocator of a node. The system's one merges freed blocks in bursts, which no node sees.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+// It replaces `malloc`, as in a node. That of the C library merges freed blocks in bursts, which no node sees.
+use mimalloc as _;

@@ -18,6 +18,15 @@ fn receive(socket: &UnixDatagram) -> String {
     String::from_utf8_lossy(&bytes[..size]).into_owned()
 }
 
+/// Nothing in the source calls mimalloc, so only the linker decides that.
+#[test]
+fn the_program_allocates_with_mimalloc() {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast"));
+    let output = command.arg("--version").env("MIMALLOC_VERBOSE", "1").output().expect("it runs");
+    let log = String::from_utf8_lossy(&output.stderr);
+    assert!(log.contains("mimalloc: reserved"), "its first allocation reserves an arena: {log}");
+}
+
 #[test]
 fn a_service_manager_learns_when_the_node_serves_and_when_it_stops() {
     let dir = tempfile::tempdir().expect("a folder");
