@@ -301,6 +301,10 @@ pub(super) fn put_replay(
     match replays.binary_search_by_key(&replay.number, |other| other.number) {
         Ok(at) => Some(std::mem::replace(&mut replays[at], replay)),
         Err(at) => {
+            if replays.is_empty() {
+                // Each SUBSCRIBE adds one, and a vector would begin with room for four.
+                replays.reserve_exact(1);
+            }
             replays.insert(at, replay);
             None
         }

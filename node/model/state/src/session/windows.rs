@@ -30,6 +30,9 @@ pub(super) fn replace_window(
     for changed in new.retained_replays {
         add_replay(id, stored, changed, vectors, changes);
     }
+    if stored.retained_replays.is_empty() {
+        stored.retained_replays = Vec::new();
+    }
     *stored =
         Window { retained_replays: std::mem::take(&mut stored.retained_replays), replays_from: 0, ..new };
     put_window(id, stored, changes);
