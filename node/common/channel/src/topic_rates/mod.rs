@@ -1,29 +1,26 @@
 //! Messages and bytes of each topic. Workers count what their clients publish, in intervals; one thread of the node adds that up,
 //! and nodes ask each other when somebody wants to know.
 
+mod batch;
+
 use std::cmp::Reverse;
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, HashMap, VecDeque, hash_map};
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 
-use foldhash::fast::RandomState;
 use holdfast_node_base::topic::matches_filter;
 use serde::{Deserialize, Serialize};
 use siphasher::sip::SipHasher13;
 use utoipa::ToSchema;
 
+pub use batch::TopicBatch;
+use batch::{BatchTopics, NAMES_MAX, TOPICS_MAX, TopicCount, VALUE_BYTES};
+
 /// Length of an interval of group time. Unit: ms.
 pub const INTERVAL: u64 = 10_000;
-/// Topics that are counted. What comes to others is counted as a whole.
-const TOPICS_MAX: usize = 100_000;
-/// Bytes of their names.
-const NAMES_MAX: usize = 16 << 20;
 /// Intervals without a message after which a topic is forgotten: an hour. If there is no room for others, one interval is enough.
 const IDLE_MAX: u64 = 360;
 /// Topics of one step of work. The thread answers questions between two steps.
 const STEP_TOPICS: usize = 1_024;
-/// Bytes of a payload that are kept.
-const VALUE_BYTES: usize = 128;
 /// Memory of a topic beside its name: an entry of a tree whose nodes are two thirds full, and the longest value.
 const TOPIC_BYTES: usize = size_of::<(Box<str>, TopicRate)>() * 3 / 2 + VALUE_BYTES;
 /// Levels of an answer that is ordered by rate.
@@ -40,61 +37,6 @@ pub const UNCOUNTED: u64 = 1 << 48;
 pub fn per_second(count: u64) -> f64 {
     // The numbers of ten seconds fit a float.
     count as f64 * 1_000.0 / INTERVAL as f64
-}
-
-/// What came to a topic in an interval.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct TopicCount {
-    /// Messages.
-    messages: u64,
-    /// Bytes of their payloads.
-    bytes: u64,
-    /// Group time of the last one, ms since 1970.
-    time: u64,
-    /// The beginning of its payload.
-    value: Vec<u8>,
-}
-
-/// What came to all topics of a worker in a second.
-#[derive(Clone, Debug, Default)]
-pub struct TopicBatch {
-    topics: HashMap<Box<str>, TopicCount, RandomState>,
-    /// Bytes of their names.
-    names: usize,
-    /// Topics beyond the limit.
-    others: TopicCount,
-    /// Number of the second, since 1970.
-    second: u64,
-}
-
-impl TopicBatch {
-    /// An empty batch for the second of this group time.
-    pub fn new(time: u64) -> Self {
-        Self { second: time / 1_000, ..Self::default() }
-    }
-
-    /// Whether its second is over at this group time.
-    pub fn is_over(&self, time: u64) -> bool {
-        time / 1_000 > self.second
-    }
-
-    /// Counts a message as `weight` messages. `time` is group time in ms.
-    pub fn add(&mut self, topic: &str, payload: &[u8], time: u64, weight: u64) {
-        let is_full = self.topics.len() >= TOPICS_MAX || self.names >= NAMES_MAX;
-        let count = match self.topics.get_mut(topic) {
-            Some(count) => count,
-            None if is_full => &mut self.others,
-            None => {
-                self.names += topic.len();
-                self.topics.entry(topic.into()).or_default()
-            }
-        };
-        count.messages += weight;
-        count.bytes += weight * payload.len() as u64;
-        count.time = time;
-        count.value.clear();
-        count.value.extend_from_slice(&payload[..payload.len().min(VALUE_BYTES)]);
-    }
 }
 
 /// Sort order of the topic levels in a response.
@@ -213,7 +155,7 @@ pub struct TopicRates {
     /// Number of the interval that is being added up.
     interval: u64,
     /// Counts of workers that are not added yet, with the numbers of their intervals.
-    pending: VecDeque<(u64, hash_map::IntoIter<Box<str>, TopicCount>)>,
+    pending: VecDeque<(u64, BatchTopics)>,
     sweep: Option<Sweep>,
     /// Memory from which on further topics count as others. `None`: only the fixed limits apply.
     bytes_max: Option<usize>,
@@ -233,13 +175,15 @@ struct TopicRate {
     /// The interval with the last message, and its number.
     newest: TopicCount,
     interval: u64,
+    /// The beginning of the last payload.
+    value: Vec<u8>,
     /// Messages and bytes of the interval before it.
     previous: (u64, u64),
     hash: u32,
 }
 
 impl TopicRate {
-    fn add(&mut self, count: TopicCount, interval: u64) {
+    fn add(&mut self, count: TopicCount, value: &[u8], interval: u64) {
         let newest = &mut self.newest;
         if interval > self.interval {
             let ended = (std::mem::take(&mut newest.messages), std::mem::take(&mut newest.bytes));
@@ -249,7 +193,10 @@ impl TopicRate {
         newest.messages += count.messages;
         newest.bytes += count.bytes;
         if count.time >= newest.time {
-            (newest.time, newest.value) = (count.time, count.value);
+            newest.time = count.time;
+            self.value.clear();
+            self.value.reserve_exact(value.len());
+            self.value.extend_from_slice(value);
         }
     }
 
@@ -277,7 +224,7 @@ struct LevelSum<'a> {
 impl<'a> LevelSum<'a> {
     fn of(name: &'a str, rate: &'a TopicRate, interval: u64, is_topic: bool) -> Self {
         let (messages, bytes) = rate.shown(interval);
-        let value = is_topic.then_some(&*rate.newest.value);
+        let value = is_topic.then_some(&*rate.value);
         Self { name, messages, bytes, topics: 1, time: rate.newest.time, value }
     }
 
@@ -373,8 +320,9 @@ impl TopicRates {
             self.sweep =
                 Some(Sweep { from: Box::default(), interval_min: interval.saturating_sub(idle_max) });
         }
-        self.others.add(batch.others, self.interval);
-        self.pending.push_back((self.interval, batch.topics.into_iter()));
+        let (count, value) = batch.others();
+        self.others.add(count, value, self.interval);
+        self.pending.push_back((self.interval, batch.into_topics()));
         let topics_max = self.bytes_max.map_or(TOPICS_MAX, |bytes| TOPICS_MAX.min(bytes / TOPIC_BYTES));
         while self.apply_pending()
             && self.pending.iter().map(|(_, counts)| counts.len()).sum::<usize>() > 2 * topics_max
@@ -387,8 +335,8 @@ impl TopicRates {
         if self.sweep.is_none()
             && let Some((interval, mut counts)) = self.pending.pop_front()
         {
-            for (topic, count) in counts.by_ref().take(STEP_TOPICS) {
-                self.rate_of(topic).add(count, interval);
+            for (topic, count, value) in counts.take(STEP_TOPICS) {
+                self.add_count(topic, count, value, interval);
             }
             if counts.len() > 0 {
                 self.pending.push_front((interval, counts));
@@ -397,17 +345,18 @@ impl TopicRates {
         self.sweep.is_some() || !self.pending.is_empty()
     }
 
-    fn rate_of(&mut self, topic: Box<str>) -> &mut TopicRate {
+    fn add_count(&mut self, topic: &str, count: TopicCount, value: &[u8], interval: u64) {
         let is_full = self.is_full();
-        match self.topics.entry(topic) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(_) if is_full => &mut self.others,
-            Entry::Vacant(new) => {
-                self.names += new.key().len();
-                let hash = hash(new.key());
-                new.insert(TopicRate { hash, ..TopicRate::default() })
+        let rate = match self.topics.get_mut(topic) {
+            Some(known) => known,
+            None if is_full => &mut self.others,
+            None => {
+                self.names += topic.len();
+                let new = TopicRate { hash: hash(topic), ..TopicRate::default() };
+                self.topics.entry(topic.into()).or_insert(new)
             }
-        }
+        };
+        rate.add(count, value, interval);
     }
 
     fn is_full(&self) -> bool {
