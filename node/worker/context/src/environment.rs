@@ -28,6 +28,7 @@ use super::event_queue::EventQueue;
 use super::local_demand::LocalDemand;
 use super::settings::Settings;
 use super::settle_times::SettleTimes;
+use super::spare_buffers::SpareBuffers;
 use super::topic_counts::TopicCounts;
 
 /// Time as a worker sees it. The driver sets it before each call.
@@ -106,6 +107,8 @@ pub struct Environment {
     pub events: EventQueue,
     /// Times of the batches that are not settled.
     pub settle_times: SettleTimes,
+    /// Buffers for the outputs of connections.
+    pub spare_buffers: SpareBuffers,
     last_request: u64,
     /// Sessions that one turn handles of work that may concern all.
     pub step: usize,
@@ -136,6 +139,7 @@ impl Environment {
             demand: LocalDemand::default(),
             events: EventQueue::default(),
             settle_times: SettleTimes::default(),
+            spare_buffers: SpareBuffers::default(),
             last_request: 0,
             step: 1_024,
             receivers_max: 8_192,

@@ -7,6 +7,7 @@ pub mod event_queue;
 pub mod local_demand;
 pub mod topic_counts;
 pub mod settle_times;
+pub mod spare_buffers;
 pub mod counters;
 pub mod close;
 pub mod awaited;

@@ -4,29 +4,46 @@ use std::collections::HashMap;
 use std::num::NonZeroU16;
 use std::rc::Rc;
 
-/// Topic aliases of one connection in both directions.
+/// Topic aliases of one connection in both directions. Most connections have none, and no memory for them.
 #[derive(Debug, Default)]
-pub struct TopicAliases {
-    /// Aliases that the client set.
-    pub incoming: AliasesIn,
-    /// Aliases that the broker set; `None`: the client accepts none.
-    pub outgoing: Option<Box<AliasesOut>>,
+pub struct TopicAliases(Option<Box<BothDirections>>);
+
+#[derive(Debug, Default)]
+struct BothDirections {
+    incoming: AliasesIn,
+    outgoing: Option<AliasesOut>,
 }
 
 impl TopicAliases {
     /// No alias is set yet; the client accepts up to `maximum`.
     pub fn new(maximum: u16) -> Self {
-        Self { incoming: AliasesIn::default(), outgoing: AliasesOut::new(maximum) }
+        let both = |out| Box::new(BothDirections { incoming: AliasesIn::default(), outgoing: Some(out) });
+        Self(AliasesOut::new(maximum).map(both))
+    }
+
+    /// Aliases that the client set.
+    pub fn incoming(&mut self) -> &mut AliasesIn {
+        &mut self.0.get_or_insert_default().incoming
+    }
+
+    /// Aliases that the broker set; `None`: the client accepts none.
+    #[inline]
+    pub fn outgoing(&mut self) -> Option<&mut AliasesOut> {
+        self.0.as_mut()?.outgoing.as_mut()
+    }
+
+    /// Whether the client accepts aliases.
+    #[inline]
+    pub(super) fn has_outgoing(&self) -> bool {
+        self.0.as_ref().is_some_and(|both| both.outgoing.is_some())
     }
 }
 
 /// Aliases that the client set. The table grows only up to the highest alias in use, within our Topic Alias Maximum.
 #[derive(Debug, Default)]
 pub struct AliasesIn {
-    topics: Option<Box<TopicsByAlias>>,
+    topics: Vec<Option<Rc<str>>>,
 }
-
-type TopicsByAlias = Vec<Option<Rc<str>>>;
 
 impl AliasesIn {
     /// Sets or replaces an alias. `false`: beyond `maximum` [MQTT-3.3.2-9].
@@ -36,7 +53,7 @@ impl AliasesIn {
             return false;
         }
         let at = usize::from(alias.get()) - 1;
-        let topics = self.topics.get_or_insert_default();
+        let topics = &mut self.topics;
         if topics.len() <= at {
             topics.resize(at + 1, None);
         }
@@ -48,7 +65,7 @@ impl AliasesIn {
 
     /// The topic of an alias that was set.
     pub fn get(&self, alias: NonZeroU16) -> Option<Rc<str>> {
-        self.topics.as_ref()?.get(usize::from(alias.get()) - 1)?.clone()
+        self.topics.get(usize::from(alias.get()) - 1)?.clone()
     }
 }
 
@@ -61,8 +78,8 @@ pub struct AliasesOut {
 
 impl AliasesOut {
     /// For a client that accepts up to `maximum` aliases; `None` if it accepts none.
-    pub fn new(maximum: u16) -> Option<Box<Self>> {
-        (maximum > 0).then(|| Box::new(Self { maximum, aliases: HashMap::default() }))
+    pub fn new(maximum: u16) -> Option<Self> {
+        (maximum > 0).then(|| Self { maximum, aliases: HashMap::default() })
     }
 
     /// The alias for `topic`, and whether the client knows it already; `None`: send the topic. The client must get a new one.

@@ -17,7 +17,7 @@ use holdfast_node_integration::settings::KindSettings;
 use super::{Feed, IntegrationClient, Subscription};
 
 /// The client of a session.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct SessionClient {
     /// Whether it is another broker's bridge. It does not get its own messages back, and it sees the RETAIN flag.
     pub bridge: bool,
@@ -43,6 +43,8 @@ pub struct SessionClient {
     pub retained_usage: Option<SharedUsage>,
     /// Its Receive Maximum. MQTT 5.0, 3.1.2.11.3.
     pub receive_maximum: u16,
+    /// Largest packet that it accepts, bytes.
+    pub packet_max: u32,
     /// The integration that it is. Its rules are fixed for the connection, and it has no rate limits.
     pub integration: Option<Box<IntegrationClient>>,
 }
@@ -66,10 +68,31 @@ pub enum RetainedCheck {
     },
 }
 
+impl Default for SessionClient {
+    fn default() -> Self {
+        Self::new(false, None)
+    }
+}
+
 impl SessionClient {
     /// A client that was accepted.
     pub fn new(bridge: bool, access: Option<Box<SecurityContext>>) -> Self {
-        Self { bridge, access, ..Self::default() }
+        Self {
+            bridge,
+            reads_copies: false,
+            skips_repeats: false,
+            declines_reasons: false,
+            access,
+            mechanism: None,
+            limiter: None,
+            awaits_turn: false,
+            awaits_total: false,
+            retained_check: RetainedCheck::None,
+            retained_usage: None,
+            receive_maximum: 0,
+            packet_max: u32::MAX,
+            integration: None,
+        }
     }
 
     /// The same client, which has authenticated by this mechanism.

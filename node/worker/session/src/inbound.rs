@@ -15,6 +15,7 @@ use holdfast_node_base::message::{EntryFlags, Record, Token};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_state::session::record::{Core, Intent};
 
+use super::ack_queue::AckQueue;
 use super::paths::ConnectionPaths;
 
 /// Ten commit intervals of the default length: a client that is slower loses a tenth of its rate at most.
@@ -26,33 +27,50 @@ const REPEATS_MAX: usize = 1_024;
 /// Publishes that are not acknowledged.
 #[derive(Debug, Default)]
 pub struct Inbound {
-    queue: VecDeque<Queued>,
+    queue: AckQueue<Queued>,
     /// Number of the first in `queue`.
     base: u64,
     /// Most sessions never need it.
     qos2: Option<Box<Qos2Messages>>,
-    /// Publishes that wait behind an intent.
-    pub deferred: VecDeque<DeferredPublish>,
-    /// Number of `deferred` publishes that continue after the commit that is under way.
-    pub committing: Option<usize>,
-    /// Packet Identifiers of QoS 2 messages whose refusal is not committed yet. Later publishes of the client wait for
-    /// it.
-    pub refusals: Vec<u32>,
+    /// `None`: no publish waits.
+    deferred: Option<Box<Deferred>>,
     /// Number of retained QoS 0 publishes that are proposed and not settled. Only retained ones go through the log.
     pub logged_qos0: u32,
     /// Time of the last publish to the log: monotonic ms, wrapping.
     published_at: u16,
     /// Whether a retained message has come since all publishes were settled.
     has_retained: bool,
-    next_token: u64,
     /// The paths on which the connection has published.
     pub paths: ConnectionPaths,
     /// Whether a will may follow the publishes.
     pub has_will: bool,
 }
 
+/// Publishes that wait before they go to their partitions, and the commits that they wait for.
+#[derive(Debug, Default)]
+pub struct Deferred {
+    /// Publishes that wait behind an intent.
+    pub publishes: VecDeque<DeferredPublish>,
+    /// Number of `publishes` that continue after the commit that is under way.
+    pub committing: Option<usize>,
+    /// Packet Identifiers of QoS 2 messages whose refusal is not committed yet. Later publishes of the client wait for
+    /// it.
+    pub refusals: Vec<u32>,
+}
+
+impl Deferred {
+    const NOTHING: &Self = &Self { publishes: VecDeque::new(), committing: None, refusals: Vec::new() };
+
+    #[inline]
+    fn is_empty(&self) -> bool {
+        self.publishes.is_empty() && self.committing.is_none() && self.refusals.is_empty()
+    }
+}
+
 #[derive(Debug, Default)]
 struct Qos2Messages {
+    /// The last token that the session has given to a message. The first one is 1.
+    last_token: u64,
     /// Between PUBLISH and PUBREL, by Packet Identifier.
     open: HashMap<u16, InboundQos2, foldhash::fast::RandomState>,
     /// The tokens of those that are not known to be stored.
@@ -200,14 +218,28 @@ pub struct ReadyAck {
 }
 
 impl Inbound {
+    /// The publishes that wait.
+    #[inline]
+    pub fn deferred(&self) -> &Deferred {
+        self.deferred.as_deref().unwrap_or(Deferred::NOTHING)
+    }
+
+    /// The same, to change them.
+    #[inline]
+    pub fn deferred_mut(&mut self) -> &mut Deferred {
+        self.deferred.get_or_insert_default()
+    }
+
+    /// Whether it has memory that stays until [`Inbound::free_memory`].
+    #[inline]
+    pub(super) fn has_spare_memory(&self) -> bool {
+        self.queue.has_grown() || self.deferred.is_some()
+    }
+
     /// Frees the memory of publishes that are all acknowledged.
-    pub fn free_memory(&mut self) {
-        if self.queue.is_empty() {
-            self.queue = VecDeque::new();
-        }
-        if self.deferred.is_empty() {
-            self.deferred = VecDeque::new();
-        }
+    pub(super) fn free_memory(&mut self) {
+        self.queue.free_memory();
+        self.deferred.take_if(|deferred| deferred.is_empty());
     }
 
     /// Notes a PUBLISH with RETAIN.
@@ -217,7 +249,7 @@ impl Inbound {
 
     /// Whether a retained message may be on its way to the log.
     pub fn is_retaining(&self) -> bool {
-        self.has_retained && !(self.queue.is_empty() && self.deferred.is_empty())
+        self.has_retained && !(self.queue.is_empty() && self.deferred().publishes.is_empty())
     }
 
     /// Notes a publish to the log at `now`, monotonic ms. Returns whether it follows the last one so soon that the client may be
@@ -237,7 +269,10 @@ impl Inbound {
 
     /// Continues from the record of a resumed session. `can_refuse`: the client can be told of refusals.
     pub fn resume(core: &Core, can_refuse: bool) -> Self {
-        let mut inbound = Self { next_token: core.next_token.max(1), ..Self::default() };
+        let mut inbound = Self::default();
+        if core.next_token > 1 {
+            inbound.qos2().last_token = core.next_token - 1;
+        }
         let short = |packet_id| u16::try_from(packet_id).expect("a packet identifier");
         if can_refuse && !core.refused.is_empty() {
             inbound.qos2().refused =
@@ -268,37 +303,40 @@ impl Inbound {
     }
 
     /// Whether a publish that comes now waits behind an intent or a refusal.
+    #[inline]
     pub fn must_defer(&self) -> bool {
-        !self.deferred.is_empty() || self.committing.is_some() || !self.refusals.is_empty()
+        self.deferred.as_ref().is_some_and(|deferred| !deferred.is_empty())
     }
 
     /// Defers a publish. It keeps its place in the order of acknowledgements [MQTT-4.6.0-2], [MQTT-4.6.0-3].
     pub fn defer(&mut self, publish: DeferredPublish) {
         let number = (publish.ack != Ack::None).then(|| self.push(publish.packet_id, publish.ack));
-        self.deferred.push_back(DeferredPublish { number, ..publish });
+        self.deferred_mut().publishes.push_back(DeferredPublish { number, ..publish });
     }
 
     /// Drops the deferred publishes of QoS 1 and 2, at the end of the connection. Returns them.
     pub fn keep_only_qos0(&mut self) -> Vec<DeferredPublish> {
         let mut dropped = Vec::new();
-        for deferred in std::mem::take(&mut self.deferred) {
+        for deferred in std::mem::take(&mut self.deferred_mut().publishes) {
             match deferred.number {
                 Some(number) => {
                     self.settle(number, ReasonCode::UnspecifiedError);
                     dropped.push(deferred);
                 }
-                None => self.deferred.push_back(deferred),
+                None => self.deferred_mut().publishes.push_back(deferred),
             }
         }
-        self.refusals.clear();
-        self.committing = self.committing.map(|_| 0);
+        let deferred = self.deferred_mut();
+        deferred.refusals.clear();
+        deferred.committing = deferred.committing.map(|_| 0);
         dropped
     }
 
     /// Whether a QoS 0 publish without RETAIN has to wait behind an earlier one of QoS 0.
     #[inline]
     pub fn must_defer_qos0(&self) -> bool {
-        self.logged_qos0 > 0 || self.deferred.iter().rev().any(|deferred| deferred.ack == Ack::None)
+        self.logged_qos0 > 0
+            || self.deferred().publishes.iter().rev().any(|deferred| deferred.ack == Ack::None)
     }
 
     /// Number of deferred publishes before the first QoS 0 message without RETAIN that follows an unsettled retained one.
@@ -309,12 +347,12 @@ impl Inbound {
             follows_logged |= is_logged && deferred.ack == Ack::None;
             is_logged || !follows_logged
         };
-        self.deferred.iter().take_while(is_ready).count()
+        self.deferred().publishes.iter().take_while(is_ready).count()
     }
 
     /// Number of publishes that were proposed, or are about to be, and are not settled. Deferred ones do not count.
     pub fn unsettled(&self) -> usize {
-        let deferred = self.deferred.iter().filter(|deferred| deferred.number.is_some()).count();
+        let deferred = self.deferred().publishes.iter().filter(|deferred| deferred.number.is_some()).count();
         self.queue.iter().filter(|queued| queued.done.is_none()).count() - deferred
     }
 
@@ -374,8 +412,8 @@ impl Inbound {
             }
             old => {
                 let superseded = old.map_or(0, |old| old.superseded + u32::from(old.proposed));
-                let token = self.next_token;
-                self.next_token += 1;
+                self.qos2().last_token += 1;
+                let token = self.qos2().last_token;
                 let once = InboundQos2 { proposed: true, superseded, ..InboundQos2::new(hash, token) };
                 self.qos2().insert(packet_id, once);
                 Qos2Arrival::Propose(token)
@@ -437,7 +475,7 @@ impl Inbound {
     /// A publish is settled. Returns the Packet Identifier of a refused QoS 2 message, whose intent is to be deleted.
     pub fn settle(&mut self, number: u64, reason: ReasonCode) -> Option<u16> {
         let at = usize::try_from(number - self.base).expect("a queue fits memory");
-        let queued = &mut self.queue[at];
+        let queued = self.queue.get_mut(at).expect("only a queued publish is settled");
         queued.done = Some(reason);
         match queued.ack {
             Ack::PubRec => {
@@ -463,7 +501,7 @@ impl Inbound {
             return;
         }
         // The repeats behind the next message with this identifier belong to that message.
-        let next_message = (self.base..).zip(&self.queue).find(|(other, queued)| {
+        let next_message = (self.base..).zip(self.queue.iter()).find(|(other, queued)| {
             *other > number && queued.ack == Ack::PubRec && queued.packet_id == packet_id
         });
         let end = next_message.map_or(u64::MAX, |(other, _)| other);
@@ -497,8 +535,8 @@ impl Inbound {
             {
                 return Some(extra.ready);
             }
-            let reason = self.queue.front()?.done?;
-            let queued = self.queue.pop_front().expect("just seen");
+            let queued = self.queue.pop_front_if(|queued| queued.done.is_some())?;
+            let reason = queued.done.expect("just seen");
             self.base += 1;
             self.has_retained = self.is_retaining();
             if queued.ack != Ack::None {

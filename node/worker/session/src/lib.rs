@@ -2,7 +2,9 @@
 //! and subscriptions. It does no IO and reads neither clock nor random numbers.
 
 mod inbound;
+mod ack_queue;
 mod outbound;
+mod waiting;
 mod replay;
 mod flights;
 mod flight;
@@ -38,7 +40,7 @@ pub use client::SessionClient;
 pub use delivery_window::DeliveryWindow;
 pub use flight::{Flight, Source, Step};
 pub use inbound::RequestCounts;
-pub use inbound::{Ack, DeferredPublish, Inbound, Qos2Arrival, ReadyAck};
+pub use inbound::{Ack, Deferred, DeferredPublish, Inbound, Qos2Arrival, ReadyAck};
 pub use integration::{Feed, IntegrationClient};
 pub use lag::Head;
 pub use lag::Lag;
@@ -48,6 +50,7 @@ pub use outbound::Outbound;
 pub use paths::UsedPath;
 pub use replay::{LogReplay, RetainedReplay};
 pub use subscriptions::{Matching, Subscriptions};
+pub use waiting::Waiting;
 pub use window_commit::WindowCommit;
 
 /// A session that a connection owns.
@@ -67,8 +70,6 @@ pub struct Session {
     pub version: Version,
     /// The client, and what it may do.
     pub client: SessionClient,
-    /// Largest packet that the client accepts, bytes.
-    pub packet_max: u32,
     /// Lifetime of the session.
     pub lifetime: Lifetime,
     /// Subscriptions.
@@ -83,8 +84,9 @@ pub struct Session {
     pub aliases: TopicAliases,
 }
 
-// The next size class of the allocator would cost each connection 128 bytes more.
-const _: () = assert!(size_of::<Session>() <= 640);
+// The next size class of the allocator would cost each connection 64 bytes more. Put what few sessions need behind a pointer.
+const _: () = assert!(size_of::<Session>() <= 320);
+const _: () = assert!(size_of::<Option<Subscription>>() <= 64);
 
 /// Lifetime of a session, and whether its session group has a record of it.
 #[derive(Clone, Copy, Debug)]
@@ -109,15 +111,15 @@ pub struct Subscription {
     /// Topic Filter as the client wrote it, with `$share/name/` when shared.
     pub filter: Arc<str>,
     /// Index in `filter` at which the filter itself begins: behind `$share/name/`, else 0.
-    pub filter_at: usize,
+    pub filter_at: u32,
     /// Options.
     pub options: SubscribeOptions,
     /// Subscription Identifier.
     pub id: Option<u32>,
     /// Nothing below these offsets of the covered partitions is delivered. `None`: its SUBSCRIBE waits for them.
     pub starts: Option<Positions>,
-    /// Value of `holdfast-from` for which the log was replayed last.
-    pub replayed_from: Option<Box<str>>,
+    /// Value of `holdfast-from` for which the log was replayed last. Few have one, so the pointer is a thin one.
+    pub replayed_from: Option<Arc<String>>,
 }
 
 impl Subscription {
@@ -125,7 +127,7 @@ impl Subscription {
     pub fn new(filter: &TopicFilter<'_>, options: SubscribeOptions, id: Option<u32>) -> Self {
         Self {
             filter: filter.as_str().into(),
-            filter_at: filter.as_str().len() - filter.filter().len(),
+            filter_at: (filter.as_str().len() - filter.filter().len()) as u32,
             options,
             id,
             starts: None,
@@ -147,7 +149,7 @@ impl Subscription {
             options: u32::from(self.options.to_u8()),
             id: self.id.unwrap_or(0),
             starts,
-            replayed_from: self.replayed_from.as_deref().unwrap_or_default().to_owned(),
+            replayed_from: self.replayed_from.as_deref().cloned().unwrap_or_default(),
         }
     }
 
@@ -173,7 +175,7 @@ impl Subscription {
     /// The filter without `$share/name/`.
     #[inline]
     pub fn plain(&self) -> &str {
-        &self.filter[self.filter_at..]
+        &self.filter[self.filter_at as usize..]
     }
 
     /// Whether its filter matches a topic. Backlogs ask for each record, and most filters are a prefix with `#`.
@@ -211,6 +213,7 @@ impl Session {
     pub fn has_claim(&self, partition: u16) -> bool {
         let is_resumed = || {
             self.outbound
+                .waiting()
                 .lags
                 .iter()
                 .any(|lag| lag.partition == partition && lag.is_resumed && lag.next < lag.fed_from)
@@ -221,8 +224,21 @@ impl Session {
     /// The end of a partition when the client returned, as long as the session lags there since then. The records below it were
     /// stored in its absence.
     pub fn returned_at(&self, partition: u16) -> Option<u64> {
-        let lag = self.outbound.lags.iter().find(|lag| lag.partition == partition && lag.is_resumed)?;
+        let lag =
+            self.outbound.waiting().lags.iter().find(|lag| lag.partition == partition && lag.is_resumed)?;
         self.client.integration.is_none().then_some(lag.fed_from)
+    }
+
+    /// Whether a burst or a wait has left memory that stays until [`Session::free_memory`].
+    #[inline]
+    pub fn has_spare_memory(&self) -> bool {
+        self.inbound.has_spare_memory() || self.outbound.has_spare_memory()
+    }
+
+    /// Frees that memory, as far as it is unused.
+    pub fn free_memory(&mut self) {
+        self.inbound.free_memory();
+        self.outbound.free_memory();
     }
 
     /// Whether the session group keeps subscriptions, cursor and QoS 2 states.
@@ -278,7 +294,7 @@ impl Session {
 
     /// Replays behind which newer messages wait: those of the log, and all of an integration.
     pub fn ordered_replays(&self) -> impl Iterator<Item = &RetainedReplay> {
-        let retained = self.client.integration.iter().flat_map(|_| &self.outbound.retained_replays);
+        let retained = self.client.integration.iter().flat_map(|_| &self.outbound.waiting().retained_replays);
         self.outbound.log_replays().chain(retained)
     }
 
@@ -287,7 +303,7 @@ impl Session {
     pub fn holding_replay(&self) -> Option<&RetainedReplay> {
         self.outbound
             .first_retained()
-            .filter(|_| !self.outbound.is_overtaken && self.client.integration.is_none())
+            .filter(|_| !self.outbound.waiting().is_overtaken && self.client.integration.is_none())
     }
 
     /// Whether live messages wait for a replay.
@@ -319,6 +335,6 @@ impl Session {
             && self.client.limiter.is_none()
             && self.client.mount_point().is_none()
             && self.client.integration.is_none()
-            && (self.version != Version::V5 || self.aliases.outgoing.is_none())
+            && (self.version != Version::V5 || !self.aliases.has_outgoing())
     }
 }

@@ -9,19 +9,18 @@
 //! ```
 //! Only a durable session has Committing and Releasing. Each ends when the session group has committed it.
 
-use std::collections::{BTreeSet, VecDeque};
-use std::num::NonZeroU16;
+use std::collections::BTreeSet;
+use std::num::{NonZeroU16, NonZeroU64};
 
 use holdfast_codec::PacketId;
 use holdfast_node_base::topic::matches_filter;
-use holdfast_node_channel::Assign;
 use holdfast_node_state::session::record::{Position, Stage, Window};
 
 use super::ack_pace::AckPace;
 use super::flight::{Flight, Step};
 use super::flights::Flights;
 use super::replay::{RetainedReplay, topic_of};
-use super::{DeliveryWindow, Lag, WindowCommit};
+use super::{DeliveryWindow, Lag, Waiting, WindowCommit};
 
 /// Packet Identifiers that one commit reserves at least. A crash makes them unusable for a while.
 const BLOCK: u64 = 4_096;
@@ -44,22 +43,10 @@ pub struct Outbound {
     counter: u64,
     /// Committed limit of `counter`. Sessions that end with their connection have none.
     pub reserved: u64,
-    /// Partitions in which the session lags behind its worker's tail.
-    pub lags: Vec<Lag>,
-    /// Numbers of the flights whose PUBLISH waits for the window: those of a resumed session, and further copies of a message.
-    pub resend: VecDeque<u64>,
-    /// Retained messages that new subscriptions have still to get.
-    pub retained_replays: VecDeque<RetainedReplay>,
-    /// The same for SUBSCRIBEs that are not answered, with their numbers. SUBACK comes first.
-    pub replays_after_suback: Vec<(u64, RetainedReplay)>,
     /// Number of the last replay.
     pub last_replay: u64,
-    /// Whether live messages no longer wait for the retained ones, because those took too long.
-    pub is_overtaken: bool,
-    /// Whether QoS 0 messages wait for earlier stored ones.
-    pub holds_qos0: bool,
-    /// Messages of shared subscriptions that wait for room.
-    pub assigned: VecDeque<Box<Assign>>,
+    /// `None`: nothing waits.
+    waiting: Option<Box<Waiting>>,
     /// Commits of all this.
     pub commit: WindowCommit,
 }
@@ -97,7 +84,7 @@ impl Outbound {
                 subscription_id: flight.subscription_id,
             });
             if flight.stage() == Stage::Published {
-                outbound.resend.push_back(number);
+                outbound.waiting_mut().resend.push_back(number);
             }
         }
         let mut later_filters = BTreeSet::new();
@@ -105,10 +92,43 @@ impl Outbound {
             outbound.last_replay = outbound.last_replay.max(owed.number);
             // The record keeps a replaced round until the rounds before it are finished.
             if !owed.log.is_empty() || later_filters.insert(&owed.filter) {
-                outbound.retained_replays.push_front(RetainedReplay::from_record(owed));
+                outbound.waiting_mut().retained_replays.push_front(RetainedReplay::from_record(owed));
             }
         }
         outbound
+    }
+
+    /// What waits to be sent.
+    #[inline]
+    pub fn waiting(&self) -> &Waiting {
+        self.waiting.as_deref().unwrap_or(Waiting::NOTHING)
+    }
+
+    /// The same, to add to it. It takes memory until [`Outbound::free_waiting`].
+    #[inline]
+    pub fn waiting_mut(&mut self) -> &mut Waiting {
+        self.waiting.get_or_insert_default()
+    }
+
+    /// The same, to change or remove what is there. `None`: nothing waits.
+    #[inline]
+    pub fn waiting_if_any(&mut self) -> Option<&mut Waiting> {
+        self.waiting.as_deref_mut()
+    }
+
+    /// Frees the memory for what waits, if nothing does.
+    pub fn free_waiting(&mut self) {
+        self.waiting.take_if(|waiting| waiting.is_empty());
+    }
+
+    /// The lags, to change them.
+    pub fn lags_mut(&mut self) -> &mut [Lag] {
+        self.waiting_if_any().map_or(&mut [], |waiting| &mut waiting.lags)
+    }
+
+    /// The replay that is being sent.
+    pub fn first_replay_mut(&mut self) -> Option<&mut RetainedReplay> {
+        self.waiting_if_any()?.retained_replays.front_mut()
     }
 
     /// Number of the next replay.
@@ -126,7 +146,7 @@ impl Outbound {
     #[inline]
     pub fn has_room(&mut self) -> bool {
         self.window.has_room(self.flights.len(), self.flights.bytes())
-            && self.resend.is_empty()
+            && self.waiting().resend.is_empty()
             && self.next_reserved()
     }
 
@@ -138,7 +158,7 @@ impl Outbound {
 
     /// Whether another flight may be sent again. The client may accept fewer at a time than it did before [MQTT-3.3.4-9].
     pub fn has_room_for_resend(&self) -> bool {
-        self.in_flight() - self.resend.len() < usize::from(self.window.size())
+        self.in_flight() - self.waiting().resend.len() < usize::from(self.window.size())
     }
 
     /// Number of Packet Identifiers that one commit reserves.
@@ -170,7 +190,7 @@ impl Outbound {
     /// Whether half of the reserved identifiers are used, so that more are to be reserved.
     #[inline]
     pub fn needs_reservation(&self) -> bool {
-        let asked = self.commit.reserving.map_or(self.reserved, |(_, reserved)| reserved);
+        let asked = self.commit.reserving.map_or(self.reserved, NonZeroU64::get);
         self.reserved != u64::MAX && self.counter + self.block() / 2 > asked
     }
 
@@ -222,14 +242,13 @@ impl Outbound {
 
     /// Whether the message of a flight that is sent again has still to be read.
     pub fn awaits_resend_read(&mut self) -> bool {
-        self.resend
-            .iter()
-            .any(|number| self.flights.get(*number).is_some_and(|flight| flight.source.is_none()))
+        let mut numbers = self.waiting.iter().flat_map(|waiting| &waiting.resend);
+        numbers.any(|number| self.flights.get(*number).is_some_and(|flight| flight.source.is_none()))
     }
 
     /// Whether the PUBLISH of a flight has still to be written.
     pub fn has_unwritten_flight(&self) -> bool {
-        !self.resend.is_empty() || self.last_flight_waits()
+        !self.waiting().resend.is_empty() || self.last_flight_waits()
     }
 
     /// The flight with this Packet Identifier. Its PUBLISH is not sent again from now on.
@@ -241,10 +260,10 @@ impl Outbound {
 
     #[inline]
     fn forget_resend(&mut self, number: u64) {
-        if !self.resend.is_empty()
-            && let Ok(place) = self.resend.binary_search(&number)
+        if let Some(waiting) = &mut self.waiting
+            && let Ok(place) = waiting.resend.binary_search(&number)
         {
-            self.resend.remove(place);
+            waiting.resend.remove(place);
         }
     }
 
@@ -329,17 +348,21 @@ impl Outbound {
     #[inline]
     pub fn compact(&mut self) {
         // The flights get other numbers, and `resend` has the old ones.
-        if self.resend.is_empty() {
+        if self.waiting().resend.is_empty() {
             self.flights.compact();
         }
     }
 
-    /// Frees the memory of a large window once all messages are finished. Returns whether it is still in use.
-    pub fn free_memory(&mut self) -> bool {
-        if self.lags.is_empty() {
-            self.lags = Vec::new();
-        }
-        self.flights.free_memory()
+    /// Whether it has memory that stays until [`Outbound::free_memory`].
+    #[inline]
+    pub(super) fn has_spare_memory(&self) -> bool {
+        self.waiting.is_some() || self.flights.has_large_queue()
+    }
+
+    /// Frees the memory of a large window and of what has waited, as far as it is unused.
+    pub(super) fn free_memory(&mut self) {
+        self.free_waiting();
+        self.flights.free_memory();
     }
 
     /// Unfinished flights in the order they were sent.
@@ -354,41 +377,39 @@ impl Outbound {
 
     /// The lag in a partition.
     pub fn lag(&mut self, partition: u16) -> Option<&mut Lag> {
-        self.lags.iter_mut().find(|lag| lag.partition == partition)
+        self.lags_mut().iter_mut().find(|lag| lag.partition == partition)
     }
 
     /// Whether the session lags in this partition.
+    #[inline]
     pub fn is_lagging(&self, partition: u16) -> bool {
-        self.lags.iter().any(|lag| lag.partition == partition)
+        self.waiting().lags.iter().any(|lag| lag.partition == partition)
     }
 
     /// A SUBSCRIBE is answered: its retained messages may follow.
     pub fn suback_sent(&mut self, number: u64) {
-        let jobs = self.replays_after_suback.extract_if(.., |(of, _)| *of == number);
-        for (_, job) in jobs {
-            let place = self.retained_replays.partition_point(|earlier| earlier.number <= job.number);
-            self.retained_replays.insert(place, job);
+        let Some(waiting) = self.waiting_if_any() else { return };
+        for (_, job) in waiting.replays_after_suback.extract_if(.., |(of, _)| *of == number) {
+            let place = waiting.retained_replays.partition_point(|earlier| earlier.number <= job.number);
+            waiting.retained_replays.insert(place, job);
         }
-        if self.replays_after_suback.is_empty() {
-            // Most clients are idle, and an empty list of these would cost more than all the rest of their session.
-            self.replays_after_suback = Vec::new();
-        }
+        self.free_waiting();
     }
 
     /// All messages of the first replay are sent.
     pub fn replay_done(&mut self) {
-        self.retained_replays.pop_front();
-        if self.retained_replays.is_empty() {
-            self.retained_replays = VecDeque::new();
-        }
+        self.waiting_mut().retained_replays.pop_front();
+        self.free_waiting();
     }
 
     /// The oldest replay of retained messages that is not finished.
     #[inline]
     pub fn first_retained(&self) -> Option<&RetainedReplay> {
+        let waiting = self.waiting.as_ref()?;
         let is_retained = |replay: &&RetainedReplay| replay.log.is_none();
-        let unanswered = self.replays_after_suback.iter().map(|(_, replay)| replay).find(is_retained);
-        self.retained_replays
+        let unanswered = waiting.replays_after_suback.iter().map(|(_, replay)| replay).find(is_retained);
+        waiting
+            .retained_replays
             .iter()
             .find(is_retained)
             .into_iter()
@@ -398,7 +419,7 @@ impl Outbound {
 
     /// Whether the first replay waits for the SUBACK of an earlier one. They run in the order of their barriers.
     pub fn awaits_suback(&self) -> bool {
-        let firsts = self.replays_after_suback.first().zip(self.retained_replays.front());
+        let firsts = self.waiting().replays_after_suback.first().zip(self.waiting().retained_replays.front());
         firsts.is_some_and(|((_, unanswered), answered)| unanswered.number < answered.number)
     }
 
@@ -411,41 +432,45 @@ impl Outbound {
 
     /// Replays of the log that are not finished. Newer messages of their partitions come behind them.
     pub fn log_replays(&self) -> impl Iterator<Item = &RetainedReplay> {
-        let waiting = self.replays_after_suback.iter().map(|(_, replay)| replay);
-        self.retained_replays.iter().chain(waiting).filter(|replay| replay.log.is_some())
+        let unanswered = self.waiting().replays_after_suback.iter().map(|(_, replay)| replay);
+        self.waiting().retained_replays.iter().chain(unanswered).filter(|replay| replay.log.is_some())
     }
 
     /// Ends the replays of the log for a filter.
     pub fn drop_log_replays(&mut self, filter: &str) {
+        let Some(waiting) = self.waiting_if_any() else { return };
         let stays = |replay: &RetainedReplay| replay.log.is_none() || *replay.filter != *filter;
-        self.retained_replays.retain(stays);
-        self.replays_after_suback.retain(|(_, replay)| stays(replay));
+        waiting.retained_replays.retain(stays);
+        waiting.replays_after_suback.retain(|(_, replay)| stays(replay));
     }
 
     /// New rounds of retained messages replace the unsent rest of those that earlier connections have begun for their filters.
     pub fn drop_resumed_rounds(&mut self, new: &[RetainedReplay]) {
+        let Some(waiting) = self.waiting_if_any() else { return };
         let is_resumed = |replay: &RetainedReplay| replay.log.is_none() && replay.barrier.is_none();
-        if self.retained_replays.iter().any(is_resumed) {
+        if waiting.retained_replays.iter().any(is_resumed) {
             let filters: BTreeSet<_> =
                 new.iter().filter(|new| new.log.is_none()).map(|new| &new.filter).collect();
-            self.retained_replays.retain(|old| !(is_resumed(old) && filters.contains(&old.filter)));
+            waiting.retained_replays.retain(|old| !(is_resumed(old) && filters.contains(&old.filter)));
         }
     }
 
     /// These subscriptions, which are sorted, get no more retained messages.
     pub fn drop_replays(&mut self, gone: &[String]) {
+        let Some(waiting) = self.waiting_if_any() else { return };
         let stays = |job: &RetainedReplay| gone.binary_search_by(|gone| (**gone).cmp(&job.filter)).is_err();
-        self.retained_replays.retain(stays);
-        self.replays_after_suback.retain(|(_, job)| stays(job));
+        waiting.retained_replays.retain(stays);
+        waiting.replays_after_suback.retain(|(_, job)| stays(job));
     }
 
     /// A newer message of the topic is sent. Older ones that wait for room are dropped, because they must not
     /// come after it [MQTT-4.6.0-5]. So are those of later pages.
     pub fn replace_retained(&mut self, topic: &str, offset: u64) {
-        let unanswered = self.replays_after_suback.iter_mut().map(|(_, replay)| replay);
-        for job in self.retained_replays.iter_mut().chain(unanswered).filter(|job| job.log.is_none()) {
+        let Some(waiting) = self.waiting_if_any() else { return };
+        let is_overtaken = waiting.is_overtaken;
+        for job in waiting.replays_mut().filter(|job| job.log.is_none()) {
             job.hits.retain(|hit| hit.offset >= offset || topic_of(hit) != topic);
-            if job.requested.is_some() || job.barrier.is_some() || self.is_overtaken {
+            if job.requested.is_some() || job.barrier.is_some() || is_overtaken {
                 job.newer.add(&job.filter, topic, offset);
             }
         }
@@ -453,8 +478,8 @@ impl Outbound {
 
     /// A live QoS 0 message is sent before the replays up to the number `last`, which then leave out its topic.
     pub fn pass_replays(&mut self, topic: &str, last: u64) {
-        let unanswered = self.replays_after_suback.iter_mut().map(|(_, replay)| replay);
-        for replay in self.retained_replays.iter_mut().chain(unanswered) {
+        let Some(waiting) = self.waiting_if_any() else { return };
+        for replay in waiting.replays_mut() {
             if replay.log.is_none() && replay.number <= last && matches_filter(&replay.filter, topic) {
                 replay.hits.retain(|hit| topic_of(hit) != topic);
                 replay.newer.add(&replay.filter, topic, u64::MAX);
@@ -464,16 +489,14 @@ impl Outbound {
     }
 
     /// Whether messages wait for room: behind the tail, retained, assigned, or to be sent again.
+    #[inline]
     pub fn has_waiting(&self) -> bool {
-        self.holds_qos0
-            || !(self.lags.is_empty()
-                && self.retained_replays.is_empty()
-                && self.assigned.is_empty()
-                && self.resend.is_empty())
+        self.waiting.as_deref().is_some_and(Waiting::has_messages)
     }
 
     fn has_sent_all(&self) -> bool {
-        self.lags.is_empty() && self.retained_replays.is_empty() && self.replays_after_suback.is_empty()
+        let Waiting { lags, retained_replays, replays_after_suback, .. } = self.waiting();
+        lags.is_empty() && retained_replays.is_empty() && replays_after_suback.is_empty()
     }
 
     /// Whether the position of the session is the tail and no message is unfinished.
@@ -492,11 +515,12 @@ impl Outbound {
     /// partitions that the session reads. With `own` the window does not follow the watermark.
     pub fn record(&self, read: impl Iterator<Item = u16>, tail: impl Fn(u16) -> u64, own: bool) -> Window {
         let reserved = self.reserved.max(self.counter + self.block());
-        let waiting = self.replays_after_suback.iter().map(|(_, replay)| replay);
-        let owed = self.retained_replays.front().into_iter().chain(waiting).map(|replay| replay.number);
+        let unanswered = self.waiting().replays_after_suback.iter().map(|(_, replay)| replay);
+        let owed =
+            self.waiting().retained_replays.front().into_iter().chain(unanswered).map(|replay| replay.number);
         let replays_from = owed.min().unwrap_or(self.last_replay + 1);
         let next = read.map(|partition| {
-            let lag = self.lags.iter().find(|lag| lag.partition == partition);
+            let lag = self.waiting().lags.iter().find(|lag| lag.partition == partition);
             let next = lag.map_or_else(|| tail(partition), |lag| lag.next);
             Position { partition: u32::from(partition), next }
         });
@@ -506,7 +530,13 @@ impl Outbound {
             next: next.collect(),
             flights: self.flights().filter_map(Flight::record).collect(),
             // Only the first one has begun. The others are stored as they were when their SUBSCRIBE was committed.
-            retained_replays: self.retained_replays.front().map(RetainedReplay::record).into_iter().collect(),
+            retained_replays: self
+                .waiting()
+                .retained_replays
+                .front()
+                .map(RetainedReplay::record)
+                .into_iter()
+                .collect(),
             reserved,
             replays_from,
         }

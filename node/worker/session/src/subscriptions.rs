@@ -186,7 +186,8 @@ mod tests {
     #[test]
     fn the_same_subscriptions_match_with_and_without_the_trie() {
         let mut all = Subscriptions::default();
-        let shared = Subscription { filter_at: "$share/g/".len(), ..subscription("$share/g/kelp/#", 0) };
+        let shared =
+            Subscription { filter_at: "$share/g/".len() as u32, ..subscription("$share/g/kelp/#", 0) };
         all.add(shared);
         for number in 0..3 * TABLE_FROM {
             let filter = [

@@ -1,5 +1,7 @@
 //! Commits of a session's cursor and window: which was sent last, and what it reserves.
 
+use std::num::NonZeroU64;
+
 use holdfast_node_state::session::record::Window;
 
 /// State of the commits of one session.
@@ -7,8 +9,8 @@ use holdfast_node_state::session::record::Window;
 pub struct WindowCommit {
     /// Number of the last commit that was sent.
     pub sent: u64,
-    /// Number of PUBRECs that wait for the next commit.
-    pub pubrecs: u32,
+    /// Number of PUBRECs that wait for the next commit. Each has a Packet Identifier of its own.
+    pub pubrecs: u16,
     /// Whether something has changed since.
     pub changed: bool,
     /// Whether that can only be its place in partitions that have nothing for it, because it has no room. Such a commit may wait.
@@ -21,8 +23,8 @@ pub struct WindowCommit {
     pub follows_tail: bool,
     /// Whether the subscriptions of a resumed session are not in place yet. Its positions are those of its record then.
     pub restoring: bool,
-    /// Number of the commit that reserves Packet Identifiers, and the count that it reserves up to.
-    pub reserving: Option<(u64, u64)>,
+    /// The count up to which the last commit reserves Packet Identifiers, until that commit is done.
+    pub reserving: Option<NonZeroU64>,
 }
 
 impl WindowCommit {
@@ -39,15 +41,14 @@ impl WindowCommit {
         self.is_stalled = false;
         self.urgent = false;
         self.follows_tail = window.follows_tail;
-        self.reserving = Some((self.sent, window.reserved));
+        self.reserving = NonZeroU64::new(window.reserved);
         self.sent
     }
 
     /// The commit with this number is done. Returns the count up to which Packet Identifiers are reserved, if this
     /// commit or an earlier one has reserved more.
     pub fn finish(&mut self, number: u64) -> Option<u64> {
-        let (_, reserved) = self.reserving.take_if(|(sent, _)| *sent <= number)?;
-        Some(reserved)
+        self.reserving.take_if(|_| self.sent <= number).map(NonZeroU64::get)
     }
 }
 

@@ -23,7 +23,6 @@ impl Connections {
             incarnation: 1,
             version,
             client: Default::default(),
-            packet_max: u32::MAX,
             lifetime: Lifetime { expiry, resumed: false },
             subscriptions: Default::default(),
             requests: Default::default(),

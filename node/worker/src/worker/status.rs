@@ -98,6 +98,7 @@ pub(crate) fn find_slow_consumers(conns: &mut Connections, tails: &Tails, search
 fn behind(session: &Session, tails: &Tails) -> u64 {
     session
         .outbound
+        .waiting()
         .lags
         .iter()
         .map(|lag| {
@@ -129,7 +130,7 @@ fn status(conns: &mut Connections, tails: &Tails, key: ConnectionKey) -> Option<
             inflight_window: outbound.window.size(),
             inflight_max: outbound.window.max(),
             receive_maximum: client.receive_maximum,
-            packet_bytes_max: Some(session.packet_max).filter(|bytes| *bytes < u32::MAX),
+            packet_bytes_max: Some(session.client.packet_max).filter(|bytes| *bytes < u32::MAX),
             outgoing_bytes,
             outgoing_bytes_max: settings.out_bytes_max,
             subscriptions_max: settings.subscriptions_max,
@@ -147,7 +148,7 @@ fn status(conns: &mut Connections, tails: &Tails, key: ConnectionKey) -> Option<
 fn cursor(session: &Session, tails: &Tails, route: Routing, topic: Option<&str>) -> SessionCursor {
     let outbound = &session.outbound;
     let mut next = tails.all_next();
-    for lag in &outbound.lags {
+    for lag in &outbound.waiting().lags {
         next[usize::from(lag.partition)] = lag.next;
     }
     let wanted =
@@ -158,7 +159,7 @@ fn cursor(session: &Session, tails: &Tails, route: Routing, topic: Option<&str>)
             filter: one.filter.to_string(),
             options: one.options.to_u8(),
             starts: one.starts.as_ref()?.to_dense_in(route),
-            replayed_from: one.replayed_from.as_deref().map(str::to_owned),
+            replayed_from: one.replayed_from.as_deref().cloned(),
             replayed_to: replay.and_then(|replay| Some(replay.log.as_ref()?.sent)),
         })
     });

@@ -1,32 +1,33 @@
 //! The filters without wildcards: one hash table keyed by the whole filter, one probe for each publish.
 
 use std::hash::Hash;
+use std::ops::Deref;
 
 use super::sharded::ShardedTable;
 use super::values::Values;
 
 /// One filter. Its hash is stored so that the table can grow without reading the strings again.
 #[derive(Debug)]
-struct Slot<T> {
+struct Slot<T, F> {
     hash: u64,
-    filter: Box<str>,
+    filter: F,
     values: Values<T>,
 }
 
 /// Filters without wildcards. Invariant: no slot is without a value.
 #[derive(Debug)]
-pub(super) struct Exact<T> {
-    table: ShardedTable<Slot<T>>,
+pub(super) struct Exact<T, F> {
+    table: ShardedTable<Slot<T, F>>,
 }
 
-impl<T: Copy + Eq + Hash> Exact<T> {
+impl<T: Copy + Eq + Hash, F: Deref<Target = str>> Exact<T, F> {
     pub(super) fn new() -> Self {
         Self { table: ShardedTable::default() }
     }
 
     /// Adds `value` to `filter`, whose hash is `hash`; false if it was there.
-    pub(super) fn insert(&mut self, hash: u64, filter: &str, value: T) -> bool {
-        if let Some(slot) = self.table.find_mut(hash, |slot| &*slot.filter == filter) {
+    pub(super) fn insert(&mut self, hash: u64, filter: impl AsRef<str> + Into<F>, value: T) -> bool {
+        if let Some(slot) = self.table.find_mut(hash, |slot| &*slot.filter == filter.as_ref()) {
             return slot.values.insert(value);
         }
         let slot = Slot { hash, filter: filter.into(), values: Values::One(value) };
@@ -36,7 +37,7 @@ impl<T: Copy + Eq + Hash> Exact<T> {
 
     /// Removes `value` from `filter`; false if it was not there.
     pub(super) fn remove(&mut self, hash: u64, filter: &str, value: &T) -> bool {
-        let is_it = |slot: &Slot<T>| &*slot.filter == filter;
+        let is_it = |slot: &Slot<T, F>| &*slot.filter == filter;
         let Some(slot) = self.table.find_mut(hash, is_it) else { return false };
         let removed = slot.values.remove(value);
         if slot.values.is_empty() {

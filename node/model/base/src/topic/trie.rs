@@ -5,6 +5,7 @@
 //! there are. Nodes and level texts are freed with the last filter that needs them.
 
 use std::hash::{BuildHasher, Hash};
+use std::ops::Deref;
 
 use foldhash::fast::RandomState;
 use smallvec::SmallVec;
@@ -30,13 +31,14 @@ struct Node<T> {
     rest: Values<T>,
 }
 
-/// Filters and their subscribers. `T` is a small key, which the trie does not interpret.
+/// Filters and their subscribers. `T` is a small key, which the trie does not interpret. `F` holds the text of a
+/// filter without wildcards.
 ///
 /// Single-threaded. Filters must be without Share Name. Invariant: every node but the root has a value or a child.
 #[derive(Debug)]
-pub struct Trie<T> {
+pub struct Trie<T, F = Box<str>> {
     hasher: RandomState,
-    exact: Exact<T>,
+    exact: Exact<T, F>,
     nodes: Vec<Node<T>>,
     free: Vec<u32>,
     edges: Edges,
@@ -45,15 +47,8 @@ pub struct Trie<T> {
     version: u64,
 }
 
-impl<T: Copy + Eq + Hash> Default for Trie<T> {
+impl<T: Copy + Eq + Hash, F: Deref<Target = str>> Default for Trie<T, F> {
     fn default() -> Self {
-        Self::new()
-    }
-}
-
-impl<T: Copy + Eq + Hash> Trie<T> {
-    /// A trie without filters.
-    pub fn new() -> Self {
         let hasher = RandomState::default();
         Self {
             edges: Edges::new([hasher.hash_one(1), hasher.hash_one(2)]),
@@ -66,14 +61,28 @@ impl<T: Copy + Eq + Hash> Trie<T> {
             version: 0,
         }
     }
+}
+
+impl<T: Copy + Eq + Hash> Trie<T> {
+    /// A trie without filters.
+    pub fn new() -> Self {
+        Self::default()
+    }
 
     /// Subscribes `value` to `filter`; false if it was subscribed.
     pub fn insert(&mut self, filter: &str, value: T) -> bool {
-        let added = if is_wildcard(filter) {
-            let (node, tail) = self.grow(filter);
+        self.insert_text(filter, value)
+    }
+}
+
+impl<T: Copy + Eq + Hash, F: Deref<Target = str>> Trie<T, F> {
+    /// As [`Trie::insert`]. If the text is an `Arc`, the trie shares it with the caller.
+    pub fn insert_text(&mut self, filter: impl AsRef<str> + Into<F>, value: T) -> bool {
+        let added = if is_wildcard(filter.as_ref()) {
+            let (node, tail) = self.grow(filter.as_ref());
             self.values(node, tail).insert(value)
         } else {
-            self.exact.insert(self.hasher.hash_one(filter), filter, value)
+            self.exact.insert(self.hasher.hash_one(filter.as_ref()), filter, value)
         };
         self.len += usize::from(added);
         self.version += u64::from(added);

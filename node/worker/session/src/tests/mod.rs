@@ -25,7 +25,7 @@ fn proposed(inbound: &mut Inbound, packet_id: u16, hash: u64, token: u64) -> u64
 fn mqtt_4_6_0_2_acknowledgements_leave_in_the_order_in_which_the_publishes_came() {
     let mut inbound = Inbound::default();
     let first = inbound.push(1, Ack::PubAck);
-    let second = proposed(&mut inbound, 2, 0, 0);
+    let second = proposed(&mut inbound, 2, 0, 1);
     let third = inbound.push(3, Ack::PubAck);
     inbound.settle(third, ReasonCode::Success);
     inbound.settle(second, ReasonCode::Success);
@@ -277,7 +277,7 @@ fn a_token_says_which_are_still_open() {
 fn mqtt_3_3_4_7_publishes_count_until_they_are_acknowledged() {
     let mut inbound = Inbound::default();
     let number = inbound.push(1, Ack::PubAck);
-    let once = proposed(&mut inbound, 2, 0, 0);
+    let once = proposed(&mut inbound, 2, 0, 1);
     inbound.push(0, Ack::None);
     assert_eq!((inbound.outstanding(), inbound.is_below(2), inbound.is_below(9)), (2, false, true));
     inbound.settle(number, ReasonCode::Success);

@@ -133,7 +133,7 @@ fn a_durable_session_stops_where_its_reserved_identifiers_end() {
     assert!(!outbound.has_room(), "all are used, though none is in flight");
     let asked = outbound.record(std::iter::empty(), |_| 0, false).reserved;
     assert_eq!(asked, 8_192);
-    outbound.commit.reserving = Some((1, asked));
+    outbound.commit.reserving = std::num::NonZeroU64::new(asked);
     assert!(!outbound.needs_reservation() && !outbound.has_room(), "asked once, and not committed yet");
     outbound.reserved = asked;
     assert!(outbound.has_room());
@@ -183,7 +183,7 @@ fn mqtt_4_4_0_1_a_resumed_session_sends_again_in_order_what_was_not_received_bef
     ];
     let mut outbound = Outbound::resume(10, &Window { flights, ..window(8_192) });
     assert!(!outbound.has_room(), "what is new waits");
-    let again: Vec<u64> = outbound.resend.iter().copied().collect();
+    let again: Vec<u64> = outbound.waiting().resend.iter().copied().collect();
     let ids: Vec<u16> = again.iter().map(|number| outbound.get(*number).unwrap().packet_id).collect();
     assert_eq!(ids, [9, 5]);
     assert_eq!(outbound.by_id(3).unwrap().step, Step::Released, "only its PUBREL is sent again");
@@ -192,7 +192,7 @@ fn mqtt_4_4_0_1_a_resumed_session_sends_again_in_order_what_was_not_received_bef
     outbound.finish(9, 0);
     assert!(outbound.get(again[0]).is_none());
     assert_eq!(outbound.get(again[1]).unwrap().packet_id, 5);
-    assert_eq!(outbound.resend, [again[1]]);
+    assert_eq!(outbound.waiting().resend, [again[1]]);
     outbound.finish(5, 0);
     assert!(outbound.has_room(), "nobody waits any more");
 }
@@ -216,7 +216,7 @@ fn a_session_that_keeps_up_follows_the_watermark_from_the_offsets_that_it_has_re
     send(&mut outbound, 3);
     assert!(!outbound.record([0].into_iter(), |_| 7, false).follows_tail, "something is in flight");
     outbound.finish(1, 0);
-    outbound.lags.push(Lag { reading: true, ..Lag::new(1, 4) });
+    outbound.waiting_mut().lags.push(Lag { reading: true, ..Lag::new(1, 4) });
     let lagging = outbound.record([0, 1].into_iter(), |_| 7, false);
     assert!(
         outbound.is_lagging(1)
@@ -254,7 +254,7 @@ fn resuming_from_what_was_recorded_comes_to_the_same_flights() {
     let resumed = Outbound::resume(10, &window);
     let again = resumed.record(std::iter::empty(), |_| 0, false);
     assert_eq!(again.flights, window.flights);
-    assert_eq!(resumed.resend.len(), 1);
+    assert_eq!(resumed.waiting().resend.len(), 1);
 }
 
 fn hit(topic: &str) -> RetainedHit {
@@ -268,9 +268,9 @@ fn hit(topic: &str) -> RetainedHit {
 fn a_retained_message_that_overtakes_a_page_removes_the_older_one() {
     let new = PendingRetained { filter: "a/#".into(), ..PendingRetained::default() };
     let mut outbound = Outbound::resume(10, &Window { retained_replays: vec![new], ..window(4_096) });
-    outbound.retained_replays[0].requested = Some(1);
+    outbound.waiting_mut().retained_replays[0].requested = Some(1);
     outbound.replace_retained("a/1", 7);
-    let mut newer = std::mem::take(&mut outbound.retained_replays[0].newer);
+    let mut newer = std::mem::take(&mut outbound.waiting_mut().retained_replays[0].newer);
     let left = newer.remove_older(vec![hit("a/1"), hit("a/2")]).unwrap();
     assert!(matches!(&left[..], [only] if only.record == hit("a/2").record));
 }
@@ -284,7 +284,7 @@ fn retained_messages_that_are_owed_go_on_from_the_first_that_waits() {
         let record = Window { retained_replays: vec![job.record()], ..window(4_096) };
         let mut outbound = Outbound::resume(10, &record);
         assert!(!outbound.is_caught_up());
-        let again = outbound.retained_replays.pop_front().unwrap();
+        let again = outbound.waiting_mut().retained_replays.pop_front().unwrap();
         assert_eq!((&*again.filter, &again.below), ("a/#", &record::Positions::from_dense(&[5, 6])));
         again.next
     };
@@ -301,7 +301,10 @@ fn retained_messages_that_are_owed_go_on_from_the_first_that_waits() {
     assert_eq!(resumed(&job).map(|after| after.partition), Some(u16::MAX), "nothing is walked again");
     let new = PendingRetained { filter: "a".into(), ..PendingRetained::default() };
     let record = Window { retained_replays: vec![new], ..window(4_096) };
-    assert_eq!(Outbound::resume(10, &record).retained_replays[0].next, Some(RetainedPosition::default()));
+    assert_eq!(
+        Outbound::resume(10, &record).waiting().retained_replays[0].next,
+        Some(RetainedPosition::default())
+    );
 }
 
 #[test]
@@ -310,9 +313,9 @@ fn what_is_finished_is_not_sent_again() {
     let mut outbound = Outbound::resume(10, &Window { flights, ..window(4_096) });
     outbound.finish(2, 0).expect("it is in flight");
     outbound.finish(3, 0).expect("it is in flight");
-    assert_eq!((outbound.in_flight(), outbound.resend.len()), (1, 1));
+    assert_eq!((outbound.in_flight(), outbound.waiting().resend.len()), (1, 1));
     outbound.finish(1, 0).expect("it is in flight");
-    assert!(outbound.resend.is_empty());
+    assert!(outbound.waiting().resend.is_empty());
 }
 
 #[test]
@@ -346,8 +349,9 @@ fn a_new_round_of_retained_messages_replaces_those_of_earlier_connections() {
     let owed = |filter: &str, number| PendingRetained { filter: filter.into(), number, ..Default::default() };
     let retained_replays = vec![owed("a/#", 1), owed("b/#", 2), owed("c/#", 3), owed("b/#", 4)];
     let mut outbound = Outbound::resume(10, &Window { retained_replays, ..Window::default() });
-    let numbers =
-        |outbound: &Outbound| Vec::from_iter(outbound.retained_replays.iter().map(|round| round.number));
+    let numbers = |outbound: &Outbound| {
+        Vec::from_iter(outbound.waiting().retained_replays.iter().map(|round| round.number))
+    };
     assert_eq!(numbers(&outbound), [1, 3, 4]);
 
     let round = |number| RetainedReplay {
@@ -356,7 +360,7 @@ fn a_new_round_of_retained_messages_replaces_those_of_earlier_connections() {
     };
     for number in [5, 6] {
         outbound.drop_resumed_rounds(&[round(number)]);
-        outbound.retained_replays.push_back(round(number));
+        outbound.waiting_mut().retained_replays.push_back(round(number));
     }
     assert_eq!(
         numbers(&outbound),

@@ -227,6 +227,7 @@ pub(crate) fn session(env: &Environment, pending: &mut PendingConnack, attached:
         .with_integration(pending.integration.take())
         .with_mechanism(pending.scram.as_ref().map(|proof| proof.mechanism));
     client.declines_reasons = pending.declines_reasons;
+    client.packet_max = pending.packet_max;
     Session {
         client_id: core.client_id.as_str().into(),
         publisher: attached.publisher,
@@ -235,7 +236,6 @@ pub(crate) fn session(env: &Environment, pending: &mut PendingConnack, attached:
         incarnation: core.incarnation,
         version: pending.version,
         client,
-        packet_max: pending.packet_max,
         lifetime: Lifetime { expiry: core.expiry, resumed: attached.session_present },
         subscriptions: Default::default(),
         requests: Default::default(),

@@ -48,7 +48,7 @@ pub(super) fn apply(
     check(&conns.env, &session).map_err(|fault| refused(ReasonCode::ClientIdentifierNotValid, fault))?;
     // A refusal from here on is shown on the page of the session.
     if let Some(conn) = conns.get(key) {
-        conn.peer.claimed_id = Some(session.as_str().into());
+        conn.peer.claim_id(&session);
     }
     let names = principal.address.map(|address| ClientNames { client_id: &session, user, address });
     if let Some(block) = names.and_then(|names| policy.blocks().refusal(names, conns.env.date())) {

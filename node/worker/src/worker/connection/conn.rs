@@ -28,11 +28,8 @@ const OPEN_REQUESTS_MAX: u16 = 32;
 #[derive(Debug)]
 pub struct Peer {
     address: SocketAddr,
-    certificate: Option<Arc<ClientCertificate>>,
-    /// Connected clients of its listener, if that has a limit of its own.
-    clients: Option<Arc<Sockets>>,
-    /// Counts this client among them until the connection ends.
-    permit: Option<Permit>,
+    /// `None`: all of it is unset.
+    details: Option<Box<PeerDetails>>,
     /// Number of its listener.
     listener: u16,
     /// Whether it is a web page of another site, which must show a password or token.
@@ -41,22 +38,28 @@ pub struct Peer {
     pub must_postpone_probes: bool,
     /// Whether it has closed its socket while it waited for its CONNACK. Then the socket is read although the connection is paused.
     pub has_hung_up: bool,
-    /// Client id of a CONNECT that is not answered yet.
-    pub(crate) claimed_id: Option<Arc<str>>,
+}
+
+/// What most connections lack once they have a session.
+#[derive(Debug, Default)]
+struct PeerDetails {
+    certificate: Option<Arc<ClientCertificate>>,
+    /// Connected clients of its listener, if that has a limit of its own.
+    clients: Option<Arc<Sockets>>,
+    /// Counts this client among them until the connection ends.
+    permit: Option<Permit>,
+    claimed_id: Option<Arc<str>>,
 }
 
 impl Peer {
     fn new(address: SocketAddr) -> Self {
         Self {
             address,
-            certificate: None,
-            clients: None,
-            permit: None,
+            details: None,
             listener: 0,
             is_foreign_page: false,
             must_postpone_probes: false,
             has_hung_up: false,
-            claimed_id: None,
         }
     }
 
@@ -72,18 +75,20 @@ impl Peer {
 
     /// Verified certificate of the client; `None`: it has shown none.
     pub(crate) fn certificate(&self) -> Option<&Arc<ClientCertificate>> {
-        self.certificate.as_ref()
+        self.details.as_ref()?.certificate.as_ref()
     }
 
     /// Sets the certificate that the TLS layer has verified.
     pub fn set_certificate(&mut self, certificate: ClientCertificate) {
-        self.certificate = Some(Arc::new(certificate));
+        self.details.get_or_insert_default().certificate = Some(Arc::new(certificate));
     }
 
     /// Sets the listener and its limit.
     pub fn set_listener(&mut self, number: u16, clients: Option<Arc<Sockets>>) {
         self.listener = number;
-        self.clients = clients;
+        if clients.is_some() {
+            self.details.get_or_insert_default().clients = clients;
+        }
     }
 
     /// Number of its listener.
@@ -93,22 +98,44 @@ impl Peer {
 
     /// Counts this client for its listener. `false`: the listener has no room for it.
     pub(crate) fn admit(&mut self) -> bool {
-        let Some(clients) = self.clients.as_ref().filter(|_| self.permit.is_none()) else { return true };
-        self.permit = clients.try_admit().ok().map(|mut permit| {
+        let Some(details) = &mut self.details else { return true };
+        let Some(clients) = details.clients.as_ref().filter(|_| details.permit.is_none()) else {
+            return true;
+        };
+        details.permit = clients.try_admit().ok().map(|mut permit| {
             permit.identified();
             permit
         });
-        self.permit.is_some()
+        details.permit.is_some()
     }
 
     /// Whether its listener had no room for it.
     pub(crate) fn lacks_permit(&self) -> bool {
-        self.clients.is_some() && self.permit.is_none()
+        self.details.as_ref().is_some_and(|details| details.clients.is_some() && details.permit.is_none())
     }
 
     /// Stops counting this client for its listener.
     pub(crate) fn release_permit(&mut self) {
-        self.permit = None;
+        if let Some(details) = &mut self.details {
+            details.permit = None;
+        }
+    }
+
+    /// Client id of a CONNECT that is not answered yet.
+    pub(crate) fn claimed_id(&self) -> Option<&str> {
+        self.details.as_ref()?.claimed_id.as_deref()
+    }
+
+    pub(crate) fn claim_id(&mut self, client_id: &str) {
+        self.details.get_or_insert_default().claimed_id = Some(client_id.into());
+    }
+
+    /// Forgets [`Peer::claimed_id`], and returns it.
+    pub(crate) fn take_claimed_id(&mut self) -> Option<Arc<str>> {
+        let claimed_id = self.details.as_mut()?.claimed_id.take();
+        // Only a listener with a limit gives a permit.
+        self.details.take_if(|details| details.certificate.is_none() && details.clients.is_none());
+        claimed_id
     }
 }
 
@@ -394,10 +421,10 @@ impl Conn {
 
     /// Sets `direct` after a change of the session or of its limits.
     pub(crate) fn find_direct(&mut self) {
-        self.direct = self
-            .session()
-            .filter(|session| session.is_direct())
-            .map(|session| DirectReceiver { version: session.version, packet_max: session.packet_max });
+        self.direct = self.session().filter(|session| session.is_direct()).map(|session| DirectReceiver {
+            version: session.version,
+            packet_max: session.client.packet_max,
+        });
     }
 
     /// Bytes that wait for the socket.

@@ -9,6 +9,7 @@ use holdfast_node_access::Policy;
 use holdfast_node_base::metrics::Limited;
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_context::environment::Environment;
+use holdfast_node_context::spare_buffers::SMALL_BUFFER_BYTES;
 use holdfast_node_session::{Lag, Session};
 
 use super::conn::Phase;
@@ -205,12 +206,13 @@ impl Connections {
 
     /// Appends a packet to a connection's output.
     pub(crate) fn write(&mut self, key: ConnectionKey, encode: impl FnOnce(&mut Vec<u8>)) {
-        let Some(conn) = self.get(key) else { return };
+        let Some((conn, env)) = self.get_with_env(key) else { return };
+        env.spare_buffers.lend(&mut conn.output);
         let before = conn.output.len();
         encode(&mut conn.output);
         if let Some(first) = conn.output.get(before).copied() {
             let bytes = conn.output.len() - before;
-            self.env.counters.packet_out(first, bytes);
+            env.counters.packet_out(first, bytes);
         }
         self.mark_output(key.slot);
     }
@@ -219,7 +221,7 @@ impl Connections {
     /// [MQTT-3.1.2-24].
     pub(crate) fn write_fitting(&mut self, key: ConnectionKey, encode: impl FnOnce(&mut Vec<u8>)) -> bool {
         let Some(session) = self.session(key) else { return true };
-        let packet_max = session.packet_max as usize;
+        let packet_max = session.client.packet_max as usize;
         let mut packet = Vec::new();
         encode(&mut packet);
         if packet.len() > packet_max {
@@ -258,12 +260,21 @@ impl Connections {
         std::mem::swap(&mut self.lists.with_output, into);
     }
 
-    /// The output of a connection is written. Its buffer is kept until the next second, in case more comes.
+    /// The output of a connection is written. After a burst it keeps its memory until the next second, in case more comes.
     pub(crate) fn written(&mut self, slot: u32) {
         let Some(conn) = self.slots.get_mut(slot as usize) else { return };
         conn.consume_output(conn.output.len(), self.env.now.group);
-        if conn.listed.enter(List::Buffered) {
+        if conn.listed.has(List::Buffered) {
+            return;
+        }
+        let had_burst = conn.output.capacity() > SMALL_BUFFER_BYTES
+            || conn.memory.has_grown()
+            || conn.session().is_some_and(|session| session.has_spare_memory());
+        if had_burst {
+            conn.listed.enter(List::Buffered);
             self.buffered.slots.push_back(slot);
+        } else {
+            self.env.spare_buffers.take_back(&mut conn.output);
         }
     }
 
@@ -456,7 +467,7 @@ impl Connections {
     /// A session leaves the tail of a partition at `offset`.
     pub(crate) fn start_lag(&mut self, slot: u32, partition: u16, offset: u64) {
         let Some(session) = self.session_at(slot) else { return };
-        session.outbound.lags.push(Lag::new(partition, offset));
+        session.outbound.waiting_mut().lags.push(Lag::new(partition, offset));
         self.window_changed(slot);
     }
 
@@ -539,10 +550,22 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_output_buffer_is_freed_in_the_next_second() {
+    fn a_small_output_buffer_goes_empty_to_the_next_connection_once_it_is_written() {
+        let (mut conns, key) = connections();
+        let other = conns.insert(([127, 0, 0, 1], 9).into());
+        conns.write(key, |out| out.extend([0xd0; SMALL_BUFFER_BYTES]));
+        conns.written(key.slot);
+        assert!(conns.get(key).is_some_and(|conn| conn.output.capacity() == 0));
+        conns.write(other, |out| out.extend([0xd0, 0]));
+        let output = &conns.get(other).expect("it is open").output;
+        assert_eq!((&output[..], output.capacity()), (&[0xd0, 0][..], SMALL_BUFFER_BYTES));
+    }
+
+    #[test]
+    fn a_large_output_buffer_is_freed_in_the_next_second() {
         let (mut conns, key) = connections();
         conns.free_buffers();
-        conns.write(key, |out| out.extend([0xd0, 0]));
+        conns.write(key, |out| out.extend([0xd0; SMALL_BUFFER_BYTES + 1]));
         conns.written(key.slot);
         conns.free_buffers();
         assert!(conns.get(key).is_some_and(|conn| conn.output.capacity() > 0));

@@ -1,4 +1,4 @@
-//! Frees the buffers of connections about a second after their last output.
+//! Frees the buffers and queues that a burst has left in a connection, about a second later.
 
 use std::collections::VecDeque;
 
@@ -29,8 +29,8 @@ impl IdleBuffers {
             if conn.output.is_empty() && !conn.has_shared_output() {
                 conn.output = Vec::new();
                 conn.memory = Default::default();
-                conn.session().into_iter().for_each(|session| session.inbound.free_memory());
-                if !conn.session().is_some_and(|session| session.outbound.free_memory()) {
+                conn.session().into_iter().for_each(|session| session.free_memory());
+                if !conn.session().is_some_and(|session| session.has_spare_memory()) {
                     conn.listed.leave(List::Buffered);
                     continue;
                 }

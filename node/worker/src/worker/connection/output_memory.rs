@@ -59,6 +59,12 @@ impl OutputMemory {
         self.held.as_ref().map_or(0, |held| held.shared_bytes)
     }
 
+    /// Whether it has had a shared payload, or a part of the node's budget.
+    #[inline]
+    pub(crate) fn has_grown(&self) -> bool {
+        self.held.is_some()
+    }
+
     /// The payloads that are not written.
     pub(crate) fn payloads(&self) -> impl Iterator<Item = &SharedPayload> {
         self.parts().map(|part| &*part.payload)

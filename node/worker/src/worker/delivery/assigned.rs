@@ -64,13 +64,13 @@ impl CatchUp {
             return;
         }
         if let AssignedMessage::Log { entry, .. } = &mut assign.body
-            && session.outbound.assigned.len() >= IN_MEMORY_MAX
+            && session.outbound.waiting().assigned.len() >= IN_MEMORY_MAX
         {
             *entry = None;
         }
         delivery.members.trials.add(&assign, now);
-        session.outbound.assigned.push_back(assign);
-        if session.outbound.assigned.len() == 1 {
+        session.outbound.waiting_mut().assigned.push_back(assign);
+        if session.outbound.waiting().assigned.len() == 1 {
             self.send_assigned(conns, delivery, key.slot);
         } else {
             conns.schedule_catch_up(key.slot);
@@ -103,6 +103,7 @@ impl CatchUp {
             let Some(session) = conns.session_at(slot) else { break };
             let outbound = &session.outbound;
             if outbound
+                .waiting()
                 .assigned
                 .get(at)
                 .is_some_and(|assign| delivery.members.trials.holds_back(assign, outbound))
@@ -110,7 +111,8 @@ impl CatchUp {
                 at += 1;
                 continue;
             }
-            let Some(mut assign) = session.outbound.assigned.remove(at) else { break };
+            let Some(waiting) = session.outbound.waiting_if_any() else { break };
+            let Some(mut assign) = waiting.assigned.remove(at) else { break };
             let position = position_of_assigned(&assign);
             let available = match position {
                 Some(position) if blocked.contains(&position.partition) => {
@@ -142,7 +144,7 @@ impl CatchUp {
                 }
             }
             if let Some(session) = conns.session_at(slot) {
-                session.outbound.assigned.insert(at, assign);
+                session.outbound.waiting_mut().assigned.insert(at, assign);
                 at += 1;
             }
         }
@@ -203,7 +205,7 @@ pub(crate) fn assigned_read(
     let partition = answer.partition;
     let Some(mut open) = conns.open_at(key.slot) else { return };
     let mut lost = Vec::new();
-    open.session.outbound.assigned.retain_mut(|assign| {
+    open.session.outbound.waiting_mut().assigned.retain_mut(|assign| {
         let AssignedMessage::Log { partition: of, offset, entry, reading } = &mut assign.body else {
             return true;
         };

@@ -136,7 +136,7 @@ impl Backlogs {
     pub(crate) fn rewind(&mut self, conns: &mut Connections, key: ConnectionKey) {
         if let Some(session) = conns.session(key).filter(|_| self.all.contains_key(&key.slot)) {
             let mut own = self.take(key.slot);
-            own.backlog.rewind(&mut session.outbound.lags);
+            own.backlog.rewind(&mut session.outbound.waiting_mut().lags);
             self.put(key.slot, own);
         }
     }
@@ -233,12 +233,12 @@ fn with_backlog<T>(
     let mut own = delivery.backlogs.take(slot);
     let result = act(&mut own, &mut SessionReader::new(conns, delivery, slot));
     let outbound = &mut conns.session_at(slot).expect("a backlog ends with its session").outbound;
-    outbound.holds_qos0 = own.backlog.has_qos0();
-    if outbound.lags.is_empty() {
-        outbound.lags = Vec::new();
-    }
-    if outbound.holds_qos0 || !outbound.lags.is_empty() {
+    let waiting = outbound.waiting_mut();
+    waiting.holds_qos0 = own.backlog.has_qos0();
+    if waiting.holds_qos0 || !waiting.lags.is_empty() {
         delivery.backlogs.put(slot, own);
+    } else {
+        outbound.free_waiting();
     }
     result
 }
@@ -246,9 +246,9 @@ fn with_backlog<T>(
 /// Reads on in the partitions in which a session lags. Returns whether it may get more in this turn.
 pub(super) fn read_lags(conns: &mut Connections, delivery: &mut Delivery, slot: u32) -> bool {
     let now = conns.env.now.monotonic;
-    let session = conns
-        .session_at(slot)
-        .filter(|session| session.outbound.holds_qos0 || !session.outbound.lags.is_empty());
+    let session = conns.session_at(slot).filter(|session| {
+        session.outbound.waiting().holds_qos0 || !session.outbound.waiting().lags.is_empty()
+    });
     let Some(merge) = session.map(|session| merge_of(session, slot)) else { return true };
     if awaits_room(conns, slot) {
         return false;
@@ -298,16 +298,16 @@ pub(super) fn hold_qos0(
 ) -> bool {
     let Some(session) = conns.session_at(slot) else { return false };
     let is_behind = record.order.awaits() >= Awaits::Committed
-        && (!session.outbound.lags.is_empty() || session.outbound.has_unwritten_flight())
+        && (!session.outbound.waiting().lags.is_empty() || session.outbound.has_unwritten_flight())
         && session.outbound.log_replays().next().is_none();
-    if !(is_behind || session.outbound.holds_qos0)
+    if !(is_behind || session.outbound.waiting().holds_qos0)
         || session.client.integration.is_some()
         || session.matches_only_unstarted(record.topic)
         || !delivery.backlogs.of(slot).must_hold(record, is_behind, &mut delivery.order)
     {
         return false;
     }
-    let tails = delivery.tails.ends_of(&session.outbound.lags, delivery.unconfirmed.of(slot));
+    let tails = delivery.tails.ends_of(&session.outbound.waiting().lags, delivery.unconfirmed.of(slot));
     let is_short = delivery.backlogs.bytes > BYTES_MAX;
     with_backlog(conns, delivery, slot, |own, reader| {
         own.backlog.hold(reader, record, stamp, tails);
@@ -398,7 +398,7 @@ mod tests {
             truncated: 0,
             missing,
         };
-        let lags = &mut conns.open_session(key).outbound.lags;
+        let lags = &mut conns.open_session(key).outbound.waiting_mut().lags;
         delivery.backlogs.add_page(key.slot, lags, &delivery.tails, &answer);
         assert!(!read_lags(&mut conns, &mut delivery, key.slot), "the page outlasts the turn");
         conns.env.out.reads.iter().map(|read| read.from).collect()

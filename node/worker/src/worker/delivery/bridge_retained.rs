@@ -19,7 +19,7 @@ pub(super) fn mark_backlog(session: &mut Session, ends: &Positions) -> Option<()
     feed.connected_at = ends.clone();
     feed.owes_retained = resends;
     if resends {
-        session.outbound.retained_replays.clear();
+        session.outbound.waiting_mut().retained_replays.clear();
     }
     Some(())
 }
@@ -37,8 +37,8 @@ pub(crate) fn resend_after_backlog(
     let is_unsent = |flight: &Flight| {
         matches!(flight.step, Step::Committing(_)) && feed.has_missed(flight.partition, flight.offset)
     };
-    let lags = outbound.lags.iter().any(|lag| feed.has_missed(lag.partition, lag.next));
-    if lags || !outbound.resend.is_empty() || outbound.flights().any(is_unsent) {
+    let lags = outbound.waiting().lags.iter().any(|lag| feed.has_missed(lag.partition, lag.next));
+    if lags || !outbound.waiting().resend.is_empty() || outbound.flights().any(is_unsent) {
         return None;
     }
     feed.owes_retained = false;
@@ -47,7 +47,7 @@ pub(crate) fn resend_after_backlog(
     for filter in Vec::from_iter(session.plain_subscriptions().map(|one| Arc::clone(&one.filter))) {
         let below = ends.covered(route.covers(&filter));
         let replay = RetainedReplay::new(filter, below, session.outbound.next_replay());
-        session.outbound.retained_replays.push_back(replay);
+        session.outbound.waiting_mut().retained_replays.push_back(replay);
     }
     hold_newer_messages(conns, delivery, key.slot);
     replays_changed(delivery, conns, key.slot);

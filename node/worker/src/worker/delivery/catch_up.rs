@@ -138,7 +138,12 @@ fn log_read(
             ..*answer
         });
     let answer = with_gap.as_ref().unwrap_or(answer);
-    let lost = delivery.backlogs.add_page(key.slot, &mut session.outbound.lags, &delivery.tails, answer);
+    let lost = delivery.backlogs.add_page(
+        key.slot,
+        &mut session.outbound.waiting_mut().lags,
+        &delivery.tails,
+        answer,
+    );
     if with_gap.is_none() {
         delivery.shared_reads.note_gap(partition, lost.clone());
     }

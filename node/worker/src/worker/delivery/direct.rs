@@ -35,6 +35,7 @@ pub(super) fn write_direct(
     };
     let client =
         ClientForm { version: client.version, topic: None, alias: None, packet_max: client.packet_max };
+    env.spare_buffers.lend(&mut conn.output);
     let before = conn.output.len();
     if !message.write(&mut conn.output, form, client) {
         return false;

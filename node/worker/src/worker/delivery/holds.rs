@@ -63,13 +63,20 @@ pub(crate) fn replays_changed(delivery: &mut Delivery, conns: &mut Connections, 
     let (now, fault) = (conns.env.now.monotonic, conns.env.settings.fault);
     let Some(session) = conns.session_at(slot) else { return };
     if delivery.holds.0.contains_key(&slot) {
-        session.outbound.lags.iter_mut().for_each(|lag| lag.held_to = delivery.tails.next(lag.partition));
+        session
+            .outbound
+            .lags_mut()
+            .iter_mut()
+            .for_each(|lag| lag.held_to = delivery.tails.next(lag.partition));
     }
     if session.outbound.first_retained().is_some() {
-        session.outbound.is_overtaken |= Fault::LiveBeforeRetained.is_in(fault);
+        session.outbound.waiting_mut().is_overtaken |= Fault::LiveBeforeRetained.is_in(fault);
         delivery.holds.0.entry(slot).or_insert(now);
     } else {
-        session.outbound.is_overtaken = false;
+        if let Some(waiting) = session.outbound.waiting_if_any() {
+            waiting.is_overtaken = false;
+        }
+        session.outbound.free_waiting();
         delivery.holds.remove(slot);
     }
     delivery.queues.admit_early(conns, slot);
@@ -91,17 +98,17 @@ pub(crate) fn check_holds(delivery: &mut Delivery, conns: &mut Connections) {
         };
         delivery.queues.release_overdue(*slot, clocks);
         let outbound = &mut session.outbound;
-        let first = outbound.retained_replays.front();
+        let first = outbound.waiting().retained_replays.front();
         let has_page = first.is_some_and(|replay| !replay.hits.is_empty() || replay.paused_for.is_some());
-        let resend = outbound.resend.front().copied().and_then(|number| outbound.get(number));
+        let resend = outbound.waiting().resend.front().copied().and_then(|number| outbound.get(number));
         if has_page
             && resend.is_none_or(|flight| flight.source.is_some())
             && !outbound.last_flight_waits()
-            && !outbound.lags.iter().any(|lag| lag.reading)
+            && !outbound.waiting().lags.iter().any(|lag| lag.reading)
         {
             *since = now;
         } else if now >= *since + WAIT_MAX {
-            outbound.is_overtaken = true;
+            outbound.waiting_mut().is_overtaken = true;
             late.push(*slot);
         }
     }
@@ -122,7 +129,7 @@ pub(super) fn held_from(conns: &mut Connections, slot: u32, partition: u16) -> u
 pub(super) fn follows_sealed(conns: &mut Connections, slot: u32, partition: u16) -> bool {
     let (route, fault) = (conns.env.context.route, conns.env.settings.fault);
     conns.session_at(slot).is_some_and(|session| {
-        partition >= first_waiting_partition(route, fault, &session.outbound.lags)
+        partition >= first_waiting_partition(route, fault, &session.outbound.waiting().lags)
             || awaits_sealed_flight(session, route, partition)
     })
 }
@@ -151,7 +158,7 @@ pub(super) fn drop_older_retained(
 ) {
     // A session that is held gets only what comes before its replays, and the messages of shared subscriptions.
     let is_newer_value = record.retain && (!session.is_held() || receiver.share.is_some());
-    if session.outbound.is_overtaken || is_newer_value {
+    if session.outbound.waiting().is_overtaken || is_newer_value {
         let offset = origin.position().map_or(u64::MAX, |position| position.offset);
         session.outbound.replace_retained(record.topic, offset);
     }

@@ -148,7 +148,7 @@ impl LargeOutputs {
         source: Option<&Bytes>,
     ) -> bool {
         let bytes = content_bytes(message.record());
-        if bytes > open.session.packet_max as usize {
+        if bytes > open.session.client.packet_max as usize {
             // The message will be dropped.
             return true;
         }

@@ -38,12 +38,12 @@ pub(crate) fn may_replay(session: &Session, shared: &SharedState) -> bool {
 
 /// Ends the first replay if it is one of the log, and its client has lost the permission.
 pub(super) fn end_forbidden_replay(open: &mut OpenConnection<'_>) {
-    let first = open.session.outbound.retained_replays.front();
+    let first = open.session.outbound.waiting().retained_replays.front();
     let is_running = first.is_some_and(|replay| replay.log.is_some() && !replay.is_done());
     if !is_running || may_replay(open.session, &open.env.context.shared) {
         return;
     }
-    if let Some(replay) = open.session.outbound.retained_replays.front_mut() {
+    if let Some(replay) = open.session.outbound.first_replay_mut() {
         replay.hits.clear();
         replay.requested = None;
         replay.next = None;
@@ -79,9 +79,9 @@ pub(super) fn request_log_page(conns: &mut Connections, slot: u32) {
         // Its subscriptions are not in place yet.
         return;
     }
-    let Some(replay) = session.outbound.retained_replays.front() else { return };
+    let Some(replay) = session.outbound.waiting().retained_replays.front() else { return };
     let topics = session.subscription(&replay.filter).map(|subscription| subscription.plain().to_owned());
-    let Some(replay) = session.outbound.retained_replays.front_mut() else { return };
+    let Some(replay) = session.outbound.first_replay_mut() else { return };
     let (Some(log), None) = (&replay.log, replay.requested) else { return };
     let Some(topics) = topics else {
         replay.next = None;
@@ -114,7 +114,7 @@ pub(crate) fn log_page(
     let ReplayPage { connection, tag, page } = answer;
     let Some(session) = conns.session(connection) else { return Ok(()) };
     // The subscription may be gone, and its replay with it.
-    let replay = session.outbound.retained_replays.front_mut().filter(|replay| replay.requested == Some(tag));
+    let replay = session.outbound.first_replay_mut().filter(|replay| replay.requested == Some(tag));
     let Some(replay) = replay else { return Ok(()) };
     replay.requested = None;
     let Some(page) = page else { return Err(Close::ByBroker(ReasonCode::ServerBusy)) };
@@ -150,7 +150,7 @@ pub(super) fn with_position(message: &LoggedMessage) -> RetainedHit {
 pub(crate) fn positions(conns: &mut Connections, delivery: &Delivery, key: ConnectionKey) -> Positions {
     let outbound = &conns.open_session(key).outbound;
     let mut next = delivery.tails.all_next();
-    for lag in &outbound.lags {
+    for lag in &outbound.waiting().lags {
         next[usize::from(lag.partition)] = lag.next;
     }
     Positions::from_dense(&next)

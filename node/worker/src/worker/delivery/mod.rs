@@ -328,11 +328,11 @@ impl Delivery {
             && match backlogs::merge_of(session, receiver.slot) {
                 Merge::Partitions => false,
                 Merge::Topics | Merge::Connections => true,
-                Merge::Session(_) => !session.outbound.lags.is_empty(),
+                Merge::Session(_) => !session.outbound.waiting().lags.is_empty(),
             };
         let is_behind = needs_merge
             || follows_sealed
-            || session.outbound.holds_qos0
+            || session.outbound.waiting().holds_qos0
             || session_reader::follows_unwritten(session, receiver, record);
         let offer = if is_behind || session.may_match_unstarted(record.topic) {
             Offer::Full

@@ -99,7 +99,7 @@ fn send_from_queue(sender: &mut SessionSender<'_>, queued: &QueuedMessage) -> Re
     match sender.send(&mut message, options) {
         // It was too large for the client, so it replaces no retained message.
         Ok(SendOutcome::Discarded) => {}
-        Ok(SendOutcome::Sent) if sender.open.session.outbound.is_overtaken => {
+        Ok(SendOutcome::Sent) if sender.open.session.outbound.waiting().is_overtaken => {
             sender.open.session.outbound.replace_retained(record.topic, u64::MAX)
         }
         Ok(SendOutcome::Sent) if passes_replay => {

@@ -149,9 +149,9 @@ pub(super) fn resend_retained(
 /// Sends messages again as far as they were read and the client accepts them. Returns whether none is left.
 pub(super) fn send_resends(conns: &mut Connections, delivery: &mut Delivery, slot: u32) -> bool {
     let Some(mut sender) = delivery.sender(conns, slot) else { return false };
-    while let Some(number) = sender.open.session.outbound.resend.front().copied() {
+    while let Some(number) = sender.open.session.outbound.waiting().resend.front().copied() {
         let Some(flight) = sender.open.session.outbound.get(number) else {
-            sender.open.session.outbound.resend.pop_front();
+            sender.open.session.outbound.waiting_mut().resend.pop_front();
             continue;
         };
         let Some(source) = flight.source.take() else { return false };
@@ -162,7 +162,7 @@ pub(super) fn send_resends(conns: &mut Connections, delivery: &mut Delivery, slo
         if !has_room {
             return false;
         }
-        sender.open.session.outbound.resend.pop_front();
+        sender.open.session.outbound.waiting_mut().resend.pop_front();
         let awaits_commit =
             sender.open.session.durable() && sender.open.session.outbound.commit_before_first_publish(number);
         if !awaits_commit {

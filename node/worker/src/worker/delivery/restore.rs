@@ -40,7 +40,8 @@ pub(crate) fn begin_restore(
     let route = conns.env.context.route;
     let session = conns.open_session(key);
     delivery.has_integrations |= session.client.integration.is_some();
-    let unfinished = !session.outbound.retained_replays.is_empty() || session.outbound.in_flight() > 0;
+    let unfinished =
+        !session.outbound.waiting().retained_replays.is_empty() || session.outbound.in_flight() > 0;
     if subscriptions.is_empty() && !unfinished {
         return;
     }
@@ -66,7 +67,8 @@ fn subscriptions(env: &Environment, attached: &Attached) -> Vec<Subscription> {
         let filter = TopicFilter::parse(&recorded.filter, &env.settings.limits)?;
         let options = SubscribeOptions::from_u8(u8::try_from(recorded.options).ok()?).ok()?;
         let id = (recorded.id > 0).then_some(recorded.id);
-        let replayed_from = Some(&*recorded.replayed_from).filter(|value| !value.is_empty()).map(Box::from);
+        let replayed_from =
+            Some(&recorded.replayed_from).filter(|value| !value.is_empty()).cloned().map(Arc::new);
         let new = Subscription::new(&filter, options, id);
         Some(Subscription { starts: Some(recorded.starts.clone()), replayed_from, ..new })
     });
@@ -181,7 +183,7 @@ fn start_lags(
         let next =
             delivery.shared_reads.after_gap(partition, next).min(delivery.tails.next(partition)).max(next);
         if open.contains(&Partition::new(partition)) {
-            conns.open_session(key).outbound.lags.push(Lag::stalled(partition, next));
+            conns.open_session(key).outbound.waiting_mut().lags.push(Lag::stalled(partition, next));
             delivery.unconfirmed.insert(key.slot, Partition::new(partition));
         } else if !forget && next < delivery.tails.next(partition) {
             conns.start_lag(key.slot, partition, next);
@@ -192,7 +194,7 @@ fn start_lags(
             delivery.backlogs.of(key.slot).set_ahead(partition, ahead.ranges().collect());
         }
     }
-    for lag in &mut conns.open_session(key).outbound.lags {
+    for lag in conns.open_session(key).outbound.lags_mut() {
         lag.fed_from = delivery.tails.next(lag.partition);
         lag.is_resumed = true;
     }
@@ -229,7 +231,8 @@ pub(crate) fn confirm_partitions(
     if !passed.is_empty() {
         skip_backlogs(env, session, barrier, &passed);
     }
-    for lag in session.outbound.lags.iter_mut().filter(|lag| passed.contains(&Partition::new(lag.partition)))
+    for lag in
+        session.outbound.lags_mut().iter_mut().filter(|lag| passed.contains(&Partition::new(lag.partition)))
     {
         lag.reading = false;
         lag.fed_from = delivery.tails.next(lag.partition);

@@ -32,7 +32,7 @@ pub(super) fn replay_retained(conns: &mut Connections, delivery: &mut Delivery, 
     while let Some(mut sender) = delivery.sender(conns, slot) {
         end_forbidden_replay(&mut sender.open);
         let session = &mut *sender.open.session;
-        let Some(replay) = session.outbound.retained_replays.front() else { return };
+        let Some(replay) = session.outbound.waiting().retained_replays.front() else { return };
         if session.requests.restoring.is_some() || session.outbound.awaits_suback() {
             // The subscription is not in place yet, so its messages would be skipped.
             return;
@@ -41,7 +41,7 @@ pub(super) fn replay_retained(conns: &mut Connections, delivery: &mut Delivery, 
             if awaits_earlier(session, route, &hit) || send_hit(&mut sender, &hit).is_err() {
                 return unload_large(sender.open.session, route, page.bytes);
             }
-            if let Some(replay) = sender.open.session.outbound.retained_replays.front_mut() {
+            if let Some(replay) = sender.open.session.outbound.first_replay_mut() {
                 replay.hits.pop_front();
                 if let Some(log) = &mut replay.log {
                     let (partition, offset) = (hit.partition.get(), hit.offset);
@@ -76,14 +76,14 @@ struct PageSize {
 /// Drops a message that is larger than a page, while the session has to wait. It would be in memory outside all budgets.
 fn unload_large(session: &mut Session, route: Routing, page_bytes: usize) {
     let is_waiting_for_earlier = |hit: &RetainedHit| awaits_earlier(session, route, hit);
-    let Some(replay) = session.outbound.retained_replays.front() else { return };
+    let Some(replay) = session.outbound.waiting().retained_replays.front() else { return };
     let Some(last) = replay.hits.back().filter(|last| last.record.len() > page_bytes) else { return };
     if replay.log.is_some() || session.client.integration.is_some() || is_waiting_for_earlier(last) {
         return;
     }
     let granted = session.subscription(&replay.filter).map_or(Qos::AtMostOnce, Subscription::qos);
     let qos = Record::decode(&last.record).map_or(granted, |(record, _)| record.qos.min(granted));
-    let replay = session.outbound.retained_replays.front_mut().expect("just seen");
+    let replay = session.outbound.first_replay_mut().expect("just seen");
     replay.unload_last();
     replay.paused_for = Some(qos);
 }
@@ -91,7 +91,7 @@ fn unload_large(session: &mut Session, route: Routing, page_bytes: usize) {
 /// Whether the next page of the first replay has to wait for room. The session is woken when it has some.
 fn stays_paused(sender: &mut SessionSender<'_>) -> bool {
     let paused_for =
-        sender.open.session.outbound.retained_replays.front().and_then(|replay| replay.paused_for);
+        sender.open.session.outbound.waiting().retained_replays.front().and_then(|replay| replay.paused_for);
     let stays = match paused_for {
         Some(qos) => {
             sender.open.listed.has(List::AwaitsRoom)
@@ -99,7 +99,7 @@ fn stays_paused(sender: &mut SessionSender<'_>) -> bool {
         }
         None => sender.open.output.is_full(sender.open.env),
     };
-    if let Some(replay) = sender.open.session.outbound.retained_replays.front_mut() {
+    if let Some(replay) = sender.open.session.outbound.first_replay_mut() {
         replay.paused_for = stays.then(|| paused_for.unwrap_or(Qos::AtMostOnce));
     }
     stays
@@ -117,8 +117,8 @@ fn awaits_earlier(session: &Session, route: Routing, hit: &RetainedHit) -> bool 
         (is_earlier || lag.partition == partition.get())
             && (lag.loaded > 0 || is_unread && outbound.first_retained().is_some_and(is_free))
     };
-    !outbound.resend.is_empty()
-        || outbound.lags.iter().any(is_behind) && session.ordered_replays().next().is_none()
+    !outbound.waiting().resend.is_empty()
+        || outbound.waiting().lags.iter().any(is_behind) && session.ordered_replays().next().is_none()
 }
 
 /// Asks for the next page of the first replay, and for a small first page of those behind it. So a SUBSCRIBE with many filters
@@ -127,7 +127,7 @@ fn request_pages(conns: &mut Connections, slot: u32, page: PageSize) {
     request_page(conns, slot, 0, page);
     for place in 1..=page.hits / PREFETCH_HITS {
         let Some(session) = conns.session_at(slot) else { return };
-        let Some(replay) = session.outbound.retained_replays.get(place) else { return };
+        let Some(replay) = session.outbound.waiting().retained_replays.get(place) else { return };
         if replay.may_prefetch() {
             request_page(conns, slot, place, PageSize { hits: PREFETCH_HITS, ..page });
         }
@@ -139,7 +139,7 @@ fn request_page(conns: &mut Connections, slot: u32, place: usize, page: PageSize
     let from = conns.env.reply_to(conns.key_at(slot), tag);
     let partitions = conns.env.context.route.partitions();
     let Some(session) = conns.session_at(slot) else { return };
-    let Some(replay) = session.outbound.retained_replays.get_mut(place) else { return };
+    let Some(replay) = session.outbound.waiting_mut().retained_replays.get_mut(place) else { return };
     let (None, Some(after)) = (replay.requested, replay.next.clone()) else { return };
     replay.requested = Some(tag);
     let scan = RetainedScan {
@@ -150,7 +150,9 @@ fn request_page(conns: &mut Connections, slot: u32, place: usize, page: PageSize
         hits_max: page.hits,
         bytes_max: page.bytes,
         // A value that was replaced since the barrier must not follow its successor.
-        includes_replaced: replay.barrier.is_some() && !replay.is_passed && !session.outbound.is_overtaken,
+        includes_replaced: replay.barrier.is_some()
+            && !replay.is_passed
+            && !session.outbound.waiting().is_overtaken,
         is_prefetch: place > 0,
     };
     conns.env.out.requests.push(Request::Retained(Box::new(scan)));
@@ -163,8 +165,12 @@ pub(super) fn retained_page(conns: &mut Connections, delivery: &mut Delivery, pa
     }
     let Some(session) = conns.session(page.connection) else { return };
     // The subscription may be gone, and its replay with it.
-    let Some(replay) =
-        session.outbound.retained_replays.iter_mut().find(|replay| replay.requested == Some(page.tag))
+    let Some(replay) = session
+        .outbound
+        .waiting_mut()
+        .retained_replays
+        .iter_mut()
+        .find(|replay| replay.requested == Some(page.tag))
     else {
         return;
     };
@@ -180,7 +186,7 @@ pub(super) fn retained_page(conns: &mut Connections, delivery: &mut Delivery, pa
 /// Sends or skips one message of the first replay.
 fn send_hit(sender: &mut SessionSender<'_>, hit: &RetainedHit) -> Result<(), Blocked> {
     let session = &*sender.open.session;
-    let mut replays = session.outbound.retained_replays.iter();
+    let mut replays = session.outbound.waiting().retained_replays.iter();
     let Some(replay) = replays.next() else { return Ok(()) };
     let Some(subscription) = session.subscription(&replay.filter) else { return Ok(()) };
     let (record, _) = Record::decode(&hit.record).expect("the partition encoded it");

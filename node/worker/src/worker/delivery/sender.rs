@@ -299,7 +299,7 @@ impl SessionSender<'_> {
         });
         outbound.commit.urgent |= awaits_commit;
         if is_unsent {
-            outbound.resend.push_back(number);
+            outbound.waiting_mut().resend.push_back(number);
             self.open.schedule_catch_up();
         }
         self.open.window_changed();
@@ -405,6 +405,7 @@ impl SessionSender<'_> {
             );
             return SendOutcome::Sent;
         }
+        open.env.spare_buffers.lend(open.output.bytes);
         let before = open.output.bytes.len();
         let shared_bytes = if is_shared(message.record(), open.env) {
             write_shared(&mut open.reborrow(), self.large, message, form, source)
@@ -512,11 +513,12 @@ impl SessionSender<'_> {
     pub(super) fn release_flight(&mut self, packet_id: u16) {
         let is_durable = self.open.session.durable();
         let outbound = &mut self.open.session.outbound;
-        let releasing = Step::Releasing { commit: outbound.commit.next(), order: outbound.commit.pubrecs };
+        let releasing =
+            Step::Releasing { commit: outbound.commit.next(), order: outbound.commit.pubrecs.into() };
         let Some(flight) = outbound.stop_resend(packet_id) else { return };
         if is_durable {
             flight.step = releasing;
-            outbound.commit.pubrecs += 1;
+            outbound.commit.pubrecs = outbound.commit.pubrecs.saturating_add(1);
             outbound.commit.urgent = true;
             self.open.window_changed();
         } else {
@@ -528,6 +530,7 @@ impl SessionSender<'_> {
     pub(super) fn send_pubrel(&mut self, packet_id: u16, reason: ReasonCode) {
         let packet_id = PacketId::new(packet_id).expect("no flight or acknowledgement has identifier 0");
         let output = &mut *self.open.output.bytes;
+        self.open.env.spare_buffers.lend(output);
         let before = output.len();
         encode_ack(output, self.open.session.version, AckKind::PubRel, packet_id, reason);
         self.open.env.counters.packet_out(output[before], output.len() - before);
@@ -544,7 +547,7 @@ fn write_shared(
     form: PublishForm<'_>,
     source: Option<&Bytes>,
 ) -> Option<usize> {
-    if message.record().payload.len() > open.session.packet_max as usize {
+    if message.record().payload.len() > open.session.client.packet_max as usize {
         return None;
     }
     let payload = large.payload(open, message, source);
@@ -572,9 +575,9 @@ fn write_publish(
         version: session.version,
         topic: unmounted,
         alias: None,
-        packet_max: session.packet_max,
+        packet_max: session.client.packet_max,
     };
-    if let Some(aliases) = &mut session.aliases.outgoing
+    if let Some(aliases) = session.aliases.outgoing()
         && write_with_alias(aliases, topic, client, |client| write(message, &mut open.output, client))
     {
         return true;

@@ -60,7 +60,13 @@ impl BacklogReader for SessionReader<'_> {
     #[inline]
     fn state(&mut self) -> (&mut Vec<Lag>, &LiveOrder) {
         (
-            &mut self.conns.session_at(self.slot).expect("a backlog ends with its session").outbound.lags,
+            &mut self
+                .conns
+                .session_at(self.slot)
+                .expect("a backlog ends with its session")
+                .outbound
+                .waiting_mut()
+                .lags,
             &self.delivery.order,
         )
     }
@@ -160,7 +166,7 @@ pub(super) fn follows_unwritten(session: &Session, receiver: &Receiver, record: 
 /// Moves the lag at an index of a session on, or lets it wait for a read.
 fn request_log_read(conns: &mut Connections, delivery: &mut Delivery, slot: u32, at: usize) {
     let (key, route) = (conns.key_at(slot), conns.env.context.route);
-    let Lag { partition, next: from, .. } = conns.open_session(key).outbound.lags[at];
+    let Lag { partition, next: from, .. } = conns.open_session(key).outbound.waiting().lags[at];
     let request = read_request(conns, slot, LogPosition::new(partition, from));
     let tail = delivery.tails.next(partition);
     let is_shared = from < tail
@@ -179,7 +185,7 @@ fn request_log_read(conns: &mut Connections, delivery: &mut Delivery, slot: u32,
     } else {
         Plan::Read(Awaited::Backlog)
     };
-    let lag = &mut conns.open_session(key).outbound.lags[at];
+    let lag = &mut conns.open_session(key).outbound.lags_mut()[at];
     match plan {
         Plan::Skip(end) => lag.next = end.min(tail),
         Plan::Wait | Plan::Read(_) => (lag.reading, lag.requested_to) = (true, u64::MAX),

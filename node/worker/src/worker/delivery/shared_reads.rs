@@ -232,7 +232,7 @@ mod tests {
         };
         reads.answered(&mut conns, &tails, &answer);
         assert_eq!(
-            [within.0, before.0].map(|session| conns.open_session(session).outbound.lags[0].next),
+            [within.0, before.0].map(|session| conns.open_session(session).outbound.waiting().lags[0].next),
             [90, 15]
         );
         assert_eq!(

@@ -123,7 +123,7 @@ impl Fixture {
                 self.retained = replay.hits.front().cloned();
                 replay.log = (path == Path::Replay)
                     .then(|| HistoryPosition { time: 0, partition: 0, offset: 0 }.into());
-                self.session().outbound.retained_replays.push_back(replay);
+                self.session().outbound.waiting_mut().retained_replays.push_back(replay);
             }
             Path::Resend => {
                 let flights = vec![Flight { packet_id: 1, qos: 1, ..Flight::default() }];
@@ -148,7 +148,7 @@ impl Fixture {
                     alone_ms: 0,
                     body,
                 };
-                self.session().outbound.assigned.push_back(Box::new(assign));
+                self.session().outbound.waiting_mut().assigned.push_back(Box::new(assign));
             }
             Path::Queued => {
                 self.settings().queued_qos0_bytes_max = usize::MAX;
@@ -172,7 +172,7 @@ impl Fixture {
             }
             Obstacle::LargeBudget => self.settings().large_outputs_bytes_max = 0,
             Obstacle::Expired => self.conns.env.now.group += 9_000,
-            Obstacle::TooLarge => self.session().packet_max = 10,
+            Obstacle::TooLarge => self.session().client.packet_max = 10,
             Obstacle::Forbidden => {
                 let files = FileAccess {
                     acl: Some(parse_acl_file("topic read other\n").unwrap()),
@@ -289,7 +289,7 @@ fn each_source_meets_each_obstacle_alike() {
 #[test]
 fn qos0_passes_a_replay_after_three_seconds_and_then_leaves_it_half_of_the_time() {
     let mut fixture = Fixture::new("t");
-    fixture.session().outbound.retained_replays.push_back(RetainedReplay::new(
+    fixture.session().outbound.waiting_mut().retained_replays.push_back(RetainedReplay::new(
         "t".into(),
         Positions::default(),
         0,

@@ -48,7 +48,8 @@ impl UnconfirmedPartitions {
         let route = conns.env.context.route;
         let Some(partitions) = self.0.get(&slot) else { return false };
         let Some(session) = conns.session_at(slot) else { return false };
-        let mut covers = session.outbound.retained_replays.iter().map(|replay| route.covers(&replay.filter));
+        let mut covers =
+            session.outbound.waiting().retained_replays.iter().map(|replay| route.covers(&replay.filter));
         covers.any(|cover| partitions.iter().any(|partition| cover.contains(*partition)))
     }
 

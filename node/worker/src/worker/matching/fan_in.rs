@@ -3,6 +3,7 @@
 //! A cache with an entry for each of these topics does not stay in the processor's cache.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use holdfast_node_backlog::receiver::{Matches, Target};
 use holdfast_node_base::topic::{Trie, is_same};
@@ -32,7 +33,7 @@ impl FanIn {
     /// Notes a topic that was not in the cache, with the number of subscriptions that match it.
     pub(crate) fn note_miss(
         &mut self,
-        trie: &Trie<u64>,
+        trie: &Trie<u64, Arc<str>>,
         topic: &str,
         subscriptions: usize,
         matches: &Matches,
@@ -54,7 +55,7 @@ impl FanIn {
     #[inline]
     pub(crate) fn receivers(
         &mut self,
-        trie: &Trie<u64>,
+        trie: &Trie<u64, Arc<str>>,
         version: u64,
         topic: &str,
         conns: &mut Connections,
@@ -77,8 +78,6 @@ impl FanIn {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use holdfast_codec::{SubscribeOptions, TopicFilter, Version};
     use holdfast_node_access::{FileAccess, Policy, Principal, SecurityContext, Stored, parse_acl_file};
 

@@ -26,13 +26,13 @@ struct FilterCount {
 }
 
 impl FilterCounts {
-    pub(crate) fn add(&mut self, filter: &str) {
-        let hash = self.hasher.hash_one(filter);
+    pub(crate) fn add(&mut self, filter: impl Into<Arc<str>>) {
+        let filter = filter.into();
+        let hash = self.hasher.hash_one(&*filter);
         if let Some(count) = self.filters.find_mut(hash, |one| *one.filter == *filter) {
             count.subscriptions += 1;
             return;
         }
-        let filter: Arc<str> = filter.into();
         self.filters
             .insert_unique(FilterCount { hash, filter: Arc::clone(&filter), subscriptions: 1 }, |one| {
                 one.hash

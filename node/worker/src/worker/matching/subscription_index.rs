@@ -65,7 +65,8 @@ impl Subscriber {
 /// Subscriptions of a worker by topic filter.
 #[derive(Default)]
 pub(crate) struct SubscriptionIndex {
-    trie: Trie<u64>,
+    /// It shares the text of a filter with the first subscription that has it.
+    trie: Trie<u64, Arc<str>>,
     /// Has the sieve of the filters, which the hub reads too.
     pub(super) interest: Arc<WorkerInterest>,
     /// Subscriptions that can match `$SYS` topics.
@@ -75,6 +76,10 @@ pub(crate) struct SubscriptionIndex {
     last: usize,
     fan_in: FanIn,
     found: Vec<u64>,
+    /// The receivers of `found`.
+    merged: Vec<Target>,
+    /// The list of all topics without a receiver.
+    nobody: Rc<[Target]>,
     /// Number of changes of rights.
     forgotten: u64,
 }
@@ -82,7 +87,7 @@ pub(crate) struct SubscriptionIndex {
 struct Cached {
     /// Of the topic. It tells most others apart without a look at their text.
     hash: usize,
-    topic: Box<str>,
+    topic: String,
     version: u64,
     receivers: Rc<[Target]>,
 }
@@ -101,11 +106,12 @@ impl SubscriptionIndex {
         self.sys_topics > 0
     }
 
-    pub(crate) fn insert(&mut self, filter: &str, subscriber: Subscriber) {
-        let added = self.trie.insert(filter, subscriber.pack());
-        self.sys_topics += usize::from(added && reads_sys_topics(filter));
+    pub(crate) fn insert(&mut self, filter: impl Into<Arc<str>>, subscriber: Subscriber) {
+        let filter = filter.into();
+        let added = self.trie.insert_text(Arc::clone(&filter), subscriber.pack());
+        self.sys_topics += usize::from(added && reads_sys_topics(&filter));
         if added {
-            self.interest.sieve().insert(filter);
+            self.interest.sieve().insert(&filter);
         }
     }
 
@@ -118,8 +124,8 @@ impl SubscriptionIndex {
     }
 
     /// The options of a subscription have changed: receivers that were cached are no longer right.
-    pub(crate) fn replace(&mut self, filter: &str, subscriber: Subscriber) {
-        self.remove(filter, subscriber);
+    pub(crate) fn replace(&mut self, filter: Arc<str>, subscriber: Subscriber) {
+        self.remove(&filter, subscriber);
         self.insert(filter, subscriber);
     }
 
@@ -187,7 +193,6 @@ impl SubscriptionIndex {
 
     #[inline]
     fn find_receivers(&mut self, topic: &str, conns: &mut Connections) -> Matches {
-        let version = self.trie.version();
         let code = hash(topic.as_bytes()) as usize;
         let [small, large] = [CACHE_ENTRIES + code % SMALL_ENTRIES, code % CACHE_ENTRIES];
         for at in [small, large] {
@@ -210,28 +215,45 @@ impl SubscriptionIndex {
                 )
             };
             self.found.retain(|value| Subscriber::unpack(*value).slot().is_none());
+            merge(&self.found, topic, conns, &mut self.merged);
             return Matches {
-                receivers: merge(&self.found, topic, conns).into(),
+                receivers: self.merged.drain(..).collect(),
                 broadcast: Some(slots),
                 version: self.version(),
             };
         }
         self.found.sort_unstable();
-        let merged = merge(&self.found, topic, conns);
-        // The topics of a fan-in share one list, which stays in the processor's cache.
-        let receivers = match self.cache.get(self.last) {
-            Some(Some(last)) if *last.receivers == *merged => Rc::clone(&last.receivers),
-            _ => merged.into(),
-        };
-        if self.cache.is_empty() {
-            self.cache.resize_with(CACHE_ENTRIES + SMALL_ENTRIES, || None);
-        }
-        self.last = if topic.len() + size_of_val(&*receivers) <= SMALL_BYTES { small } else { large };
-        self.cache[self.last] =
-            Some(Cached { hash: code, topic: topic.into(), version, receivers: Rc::clone(&receivers) });
+        merge(&self.found, topic, conns, &mut self.merged);
+        let at = if topic.len() + size_of_val(&*self.merged) <= SMALL_BYTES { small } else { large };
+        let receivers = self.cache_merged(at, code, topic);
         let matches = Matches { receivers, broadcast: None, version: self.version() };
         self.fan_in.note_miss(&self.trie, topic, self.found.len(), &matches);
         matches
+    }
+
+    /// Makes `merged` the entry of a topic, and returns its list.
+    ///
+    /// A fleet has more topics than the cache, so most of its messages replace an entry. The new one takes over its memory.
+    fn cache_merged(&mut self, at: usize, hash: usize, topic: &str) -> Rc<[Target]> {
+        if self.cache.is_empty() {
+            self.cache.resize_with(CACHE_ENTRIES + SMALL_ENTRIES, || None);
+        }
+        let shared = match &self.cache[self.last] {
+            _ if self.merged.is_empty() => Some(Rc::clone(&self.nobody)),
+            // The topics of a fan-in share one list, which stays in the processor's cache.
+            Some(last) if *last.receivers == *self.merged => Some(Rc::clone(&last.receivers)),
+            _ => None,
+        };
+        let (text, list) = self.cache[at].take().map(|old| (old.topic, old.receivers)).unzip();
+        let receivers = shared.unwrap_or_else(|| refill(list, &mut self.merged));
+        let mut text = text.unwrap_or_default();
+        text.clear();
+        text.reserve_exact(topic.len());
+        text.push_str(topic);
+        let version = self.trie.version();
+        self.cache[at] = Some(Cached { hash, topic: text, version, receivers: Rc::clone(&receivers) });
+        self.last = at;
+        receivers
     }
 
     #[cfg(test)]
@@ -240,9 +262,20 @@ impl SubscriptionIndex {
     }
 }
 
-/// The receivers of sorted values: those of one session follow each other.
-fn merge(found: &[u64], topic: &str, conns: &mut Connections) -> Vec<Target> {
-    let mut targets = Vec::with_capacity(found.len());
+/// Moves `targets` into a list. That is `old`, if it has their length and nobody else uses it.
+fn refill(old: Option<Rc<[Target]>>, targets: &mut Vec<Target>) -> Rc<[Target]> {
+    if let Some(mut old) = old
+        && let Some(list) = Rc::get_mut(&mut old).filter(|list| list.len() == targets.len())
+    {
+        list.swap_with_slice(targets);
+        return old;
+    }
+    targets.drain(..).collect()
+}
+
+/// Sets `targets` to the receivers of sorted values: those of one session follow each other.
+fn merge(found: &[u64], topic: &str, conns: &mut Connections, targets: &mut Vec<Target>) {
+    targets.clear();
     for value in found {
         match Subscriber::unpack(*value) {
             Subscriber::Share(at) => targets.push(Target::Share(at as u32)),
@@ -260,5 +293,4 @@ fn merge(found: &[u64], topic: &str, conns: &mut Connections) -> Vec<Target> {
             }
         }
     }
-    targets
 }

@@ -78,7 +78,7 @@ impl LocalSubscriptions {
     /// Announces the filter of a subscription. That of a shared subscription is announced by its dispatcher.
     pub(crate) fn announce(&mut self, env: &Environment, subscription: &Subscription) {
         if !subscription.is_shared() && reports_filters(env) {
-            self.filters.add(subscription.plain());
+            self.filters.add(Arc::clone(&subscription.filter));
         }
     }
 
@@ -99,13 +99,13 @@ impl LocalSubscriptions {
 
     /// Adds a subscription, which is announced already, to its session. The session has none with this filter.
     pub(crate) fn add(&mut self, conns: &mut Connections, key: ConnectionKey, subscription: Subscription) {
-        let (filter, plain_at) = (Arc::clone(&subscription.filter), subscription.filter_at);
+        let filter = Arc::clone(&subscription.filter);
         let shared = subscription.is_shared();
         let at = conns.open_session(key).subscriptions.add(subscription);
         if shared {
             conns.index.members.insert(key.slot);
         } else {
-            self.index.insert(&filter[plain_at..], Subscriber::Session { slot: key.slot, at });
+            self.index.insert(Arc::clone(&filter), Subscriber::Session { slot: key.slot, at });
             if conns.open_session(key).client.integration.is_some() {
                 self.of_integrations.insert((key.slot, at));
             }
@@ -132,11 +132,11 @@ impl LocalSubscriptions {
         let changed = (old.options, old.id) != (subscription.options, subscription.id);
         // The old starts stay: messages that the old subscription has still to receive are not lost.
         let starts = old.starts.clone().or_else(|| subscription.starts.clone());
-        let (filter, plain_at) = (Arc::clone(&subscription.filter), subscription.filter_at);
+        let filter = Arc::clone(&subscription.filter);
         let shared = subscription.is_shared();
         session.subscriptions.replace(at, Subscription { starts, ..subscription });
         if changed && !shared {
-            self.index.replace(&filter[plain_at..], Subscriber::Session { slot: key.slot, at });
+            self.index.replace(filter, Subscriber::Session { slot: key.slot, at });
         }
         existed
     }

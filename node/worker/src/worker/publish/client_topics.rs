@@ -143,7 +143,7 @@ fn topic_by_alias(
         publish.topic.is_empty() || topic_name_valid(publish.topic, &conns.env.settings.limits),
         "the codec has checked it"
     );
-    let aliases = &mut conns.open_session(key).aliases.incoming;
+    let aliases = conns.open_session(key).aliases.incoming();
     if publish.topic.is_empty() {
         // An alias that was never set is a protocol error. MQTT 5.0, 3.3.2.3.4.
         return aliases.get(alias).map(Some).ok_or(Close::ByBroker(ReasonCode::ProtocolError));

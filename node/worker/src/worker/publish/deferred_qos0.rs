@@ -13,13 +13,13 @@ use super::recent_retained::RecentRetained;
 /// Number of the deferred publishes of a connection that may continue. None of its retained messages is being refused.
 pub(super) fn ready_count(inbound: &Inbound, recent: &RecentRetained, shared: &SharedState) -> usize {
     let without_wait = inbound.ready_deferred();
-    if without_wait == inbound.deferred.len() {
+    if without_wait == inbound.deferred().publishes.len() {
         return without_wait;
     }
     let mut ready = without_wait;
     // A refused message is routed when it is settled, so no dependency can name it yet.
     let mut follows_refused = false;
-    for (at, deferred) in inbound.deferred.iter().enumerate() {
+    for (at, deferred) in inbound.deferred().publishes.iter().enumerate() {
         match deferred.partition {
             Some(partition) => {
                 ready = ready.max(at + 1);

@@ -18,7 +18,7 @@ pub(crate) fn keep_ended(
     if !publisher.has_unsent(key, &session.inbound) {
         return;
     }
-    if !session.inbound.refusals.is_empty() {
+    if !session.inbound.deferred().refusals.is_empty() {
         publisher.budget.remove_deferred(session.inbound.keep_only_qos0());
     }
     session.outbound = Outbound::default();
@@ -30,13 +30,13 @@ pub(crate) fn keep_ended(
 pub(crate) fn intents_stale(publisher: &mut Publisher, conns: &mut Connections, key: ConnectionKey) {
     let Some(session) = conns.ended.get_mut(&key) else { return };
     publisher.budget.remove_deferred(session.inbound.keep_only_qos0());
-    session.inbound.committing = None;
+    session.inbound.deferred_mut().committing = None;
     publisher.deferring.push(key);
 }
 
 pub(crate) fn release_if_settled(publisher: &mut Publisher, conns: &mut Connections, key: ConnectionKey) {
     let inbound = conns.ended.get(&key).map(|session| &session.inbound);
-    if inbound.is_some_and(|inbound| inbound.deferred.is_empty() && inbound.unsettled() == 0) {
+    if inbound.is_some_and(|inbound| inbound.deferred().publishes.is_empty() && inbound.unsettled() == 0) {
         conns.ended.remove(&key);
         publisher.released.push(key);
     }
@@ -44,6 +44,9 @@ pub(crate) fn release_if_settled(publisher: &mut Publisher, conns: &mut Connecti
 
 /// The boot epoch has ended, so nothing continues.
 pub(crate) fn drop_ended(publisher: &mut Publisher, conns: &mut Connections) {
-    let deferred = conns.ended.drain().flat_map(|(_, session)| session.inbound.deferred);
+    let deferred = conns
+        .ended
+        .drain()
+        .flat_map(|(_, mut session)| std::mem::take(&mut session.inbound.deferred_mut().publishes));
     publisher.budget.remove_deferred(deferred);
 }

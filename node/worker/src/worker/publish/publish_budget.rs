@@ -151,7 +151,7 @@ impl PublishBudget {
     pub(crate) fn tick(&mut self, conns: &Connections) {
         let env = &conns.env;
         self.partitions.iter_mut().for_each(|load| load.stranded_bytes = 0);
-        for deferred in conns.ended.values().flat_map(|session| &session.inbound.deferred) {
+        for deferred in conns.ended.values().flat_map(|session| &session.inbound.deferred().publishes) {
             if let Some(partition) = deferred.partition {
                 self.partitions[partition.index()].stranded_bytes += deferred.record.len();
             }

@@ -497,7 +497,7 @@ impl Publisher {
 
     /// Whether the first deferred publish of a connection has to wait for that. It continues when they are settled.
     pub(crate) fn waits_for_refusals(&mut self, conns: &mut Connections, key: ConnectionKey) -> bool {
-        let first = conns.known_publisher(key).inbound.deferred.front();
+        let first = conns.known_publisher(key).inbound.deferred().publishes.front();
         let Some(partition) = first.and_then(|first| first.partition) else { return false };
         let must_wait = self.follows_refusals(&conns.env, key, partition);
         let batch = &mut self.batches[partition.index()];
@@ -510,7 +510,7 @@ impl Publisher {
 
     /// Whether a connection has publishes that are still to be routed or sent to their partitions.
     pub(crate) fn has_unsent(&self, key: ConnectionKey, inbound: &Inbound) -> bool {
-        !inbound.deferred.is_empty() || self.retained_qos0.has(key)
+        !inbound.deferred().publishes.is_empty() || self.retained_qos0.has(key)
     }
 
     /// Adds a record to the batch of its partition, after [`Publisher::admit`].
@@ -659,7 +659,8 @@ impl Publisher {
             }
             acks.push(ready);
         }
-        if session.inbound.committing.is_none() && !session.inbound.deferred.is_empty() {
+        if session.inbound.deferred().committing.is_none() && !session.inbound.deferred().publishes.is_empty()
+        {
             self.deferring.push(key);
         }
         for ready in acks.iter().filter(|ready| !ready.reason.is_error() || version == Version::V5) {
@@ -763,7 +764,8 @@ mod tests {
         publisher.settle_at_once(&mut conns, key, forbidden, ReasonCode::NotAuthorized).expect("it stays");
         refuse(&mut publisher, &mut conns);
         assert!(!publisher.waits_for_refusals(&mut conns, key) && publisher.deferring.contains(&key));
-        let deferred = conns.open_session(key).inbound.deferred.pop_front().expect("message 3");
+        let deferred =
+            conns.open_session(key).inbound.deferred_mut().publishes.pop_front().expect("message 3");
         publisher.send_deferred_record(&mut conns, key, partition, &deferred);
         publisher.send_batches(&mut conns.env);
         let [_, Request::Publish(batch)] = &conns.env.out.requests[..] else { panic!("two batches") };

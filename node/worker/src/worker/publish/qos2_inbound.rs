@@ -106,11 +106,12 @@ impl Publisher {
         self.budget.add(deferred.partition, deferred.record.len());
         // Later ones continue with the first, but a stored one ends the wait of the QoS 0 before it.
         let is_news = inbound
-            .deferred
+            .deferred()
+            .publishes
             .back()
             .is_none_or(|last| last.partition.is_none() && deferred.partition.is_some());
         inbound.defer(deferred);
-        if is_news && inbound.committing.is_none() && self.deferring.last() != Some(&key) {
+        if is_news && inbound.deferred().committing.is_none() && self.deferring.last() != Some(&key) {
             self.deferring.push(key);
         }
     }
@@ -142,15 +143,15 @@ impl Publisher {
         let (route, shared) = (conns.env.context.route, Arc::clone(&conns.env.context.shared));
         while let Some(key) = self.deferring.pop() {
             let Some(session) = conns.publisher(key) else { continue };
-            if session.inbound.committing.is_some() {
+            if session.inbound.deferred().committing.is_some() {
                 continue;
             }
-            if session.inbound.refusals.is_empty() && self.waits_for_refusals(conns, key) {
+            if session.inbound.deferred().refusals.is_empty() && self.waits_for_refusals(conns, key) {
                 continue;
             }
             let inbound = &conns.known_publisher(key).inbound;
-            if inbound.refusals.is_empty()
-                && qos0.router.waits_for_pause(route, key, inbound.deferred.front())
+            if inbound.deferred().refusals.is_empty()
+                && qos0.router.waits_for_pause(route, key, inbound.deferred().publishes.front())
             {
                 continue;
             }
@@ -159,9 +160,14 @@ impl Publisher {
             } else {
                 deferred_qos0::ready_count(inbound, &self.recent_retained, &shared)
             };
-            let intents: Vec<Intent> =
-                inbound.deferred.iter().take(ready).filter_map(|deferred| deferred.intent).collect();
-            if intents.is_empty() && inbound.refusals.is_empty() {
+            let intents: Vec<Intent> = inbound
+                .deferred()
+                .publishes
+                .iter()
+                .take(ready)
+                .filter_map(|deferred| deferred.intent)
+                .collect();
+            if intents.is_empty() && inbound.deferred().refusals.is_empty() {
                 self.send_deferred(conns, qos0, key, ready);
                 release_if_settled(self, conns, key);
             } else {
@@ -178,10 +184,16 @@ impl Publisher {
         key: ConnectionKey,
     ) {
         let Some(session) = conns.publisher(key) else { return };
-        let count = session.inbound.committing.take().unwrap_or_default();
+        let count = session.inbound.deferred_mut().committing.take().unwrap_or_default();
         // They may have to wait for their partition. Their intents are not committed again then.
-        session.inbound.deferred.iter_mut().take(count).for_each(|deferred| deferred.intent = None);
-        if !session.inbound.refusals.is_empty() {
+        session
+            .inbound
+            .deferred_mut()
+            .publishes
+            .iter_mut()
+            .take(count)
+            .for_each(|deferred| deferred.intent = None);
+        if !session.inbound.deferred().refusals.is_empty() {
             // A message was refused meanwhile. That is committed before the deferred publishes are stored.
             return commit_intents(conns, key, count, Vec::new());
         }
@@ -203,12 +215,15 @@ impl Publisher {
             }
             let inbound = &mut conns.known_publisher(key).inbound;
             // A partition may have become full since the count. Its refused message has to be routed first.
-            let follows_refused = inbound.deferred.front().is_some_and(|first| first.partition.is_none())
-                && self.retained_qos0.has(key);
-            if follows_refused || qos0.router.waits_for_pause(route, key, inbound.deferred.front()) {
+            let follows_refused =
+                inbound.deferred().publishes.front().is_some_and(|first| first.partition.is_none())
+                    && self.retained_qos0.has(key);
+            if follows_refused
+                || qos0.router.waits_for_pause(route, key, inbound.deferred().publishes.front())
+            {
                 return;
             }
-            let Some(deferred) = inbound.deferred.pop_front() else { break };
+            let Some(deferred) = inbound.deferred_mut().publishes.pop_front() else { break };
             let mark = (inbound.logged_qos0 > 0).then_some(Extension::BEHIND_RETAINED);
             self.budget.remove(deferred.partition, deferred.record.len());
             if let Some(partition) = deferred.partition {
@@ -227,8 +242,8 @@ impl Publisher {
         let session = conns.open_session(key);
         let packet_id = u32::from(packet_id);
         if session.version == Version::V5 {
-            session.inbound.refusals.push(packet_id);
-            if session.inbound.committing.is_none() {
+            session.inbound.deferred_mut().refusals.push(packet_id);
+            if session.inbound.deferred().committing.is_none() {
                 self.deferring.push(key);
             }
             return;
@@ -243,8 +258,8 @@ impl Publisher {
 /// Commits intents, with the refusals before them. The first `ready` deferred publishes continue then.
 fn commit_intents(conns: &mut Connections, key: ConnectionKey, ready: usize, intents: Vec<Intent>) {
     let session = conns.known_publisher(key);
-    session.inbound.committing = Some(ready);
-    let refused = std::mem::take(&mut session.inbound.refusals);
+    session.inbound.deferred_mut().committing = Some(ready);
+    let refused = std::mem::take(&mut session.inbound.deferred_mut().refusals);
     let (client_id, epoch, group) = (session.client_id.to_string(), session.epoch, session.group);
     let core_intents_max = conns.env.step.div_ceil(STEP_PER_CORE_INTENT) as u32;
     let op = Kind::Intents(Intents { client_id, epoch, intents, refused, core_intents_max });

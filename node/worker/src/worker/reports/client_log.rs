@@ -15,7 +15,7 @@ const FILTERS_MAX: usize = 10;
 
 fn add(conns: &mut Connections, key: ConnectionKey, kind: ClientLogKind, event: ClientLogEvent) {
     let Some(conn) = conns.get(key) else { return };
-    let claimed = conn.peer.claimed_id.take();
+    let claimed = conn.peer.take_claimed_id();
     let Some(client_id) = conn.session().map(|session| Arc::clone(&session.client_id)).or(claimed) else {
         return;
     };
@@ -42,7 +42,7 @@ fn of_connect(conns: &mut Connections, key: ConnectionKey) -> ClientLogEvent {
 /// A CONNECT has come. Its client id is kept until it is answered.
 pub(crate) fn connect_received(conns: &mut Connections, key: ConnectionKey, client_id: &str) {
     if let Some(conn) = conns.get(key) {
-        conn.peer.claimed_id = Some(client_id.into());
+        conn.peer.claim_id(client_id);
     }
 }
 

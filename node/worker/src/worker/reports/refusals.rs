@@ -26,7 +26,7 @@ pub(crate) fn report(
     let user = user.filter(|user| !is_jwt(user.as_bytes()));
     let (client_id, user) = match conn.session() {
         Some(session) => (session.client_id.to_string(), session.client.user().map(str::to_owned)),
-        None => (conn.peer.claimed_id.as_deref().unwrap_or_default().to_owned(), user.map(str::to_owned)),
+        None => (conn.peer.claimed_id().unwrap_or_default().to_owned(), user.map(str::to_owned)),
     };
     let env = &conns.env;
     let listener = env.settings.listeners.get(listener).map_or("", String::as_str);
@@ -78,7 +78,7 @@ pub(crate) fn connect(
     user: Option<&str>,
     reasons: &[ProviderReason],
 ) {
-    if !reasons.is_empty() && conns.get(key).is_some_and(|conn| conn.peer.claimed_id.is_some()) {
+    if !reasons.is_empty() && conns.get(key).is_some_and(|conn| conn.peer.claimed_id().is_some()) {
         report(conns, key, user, reasons.to_vec());
     }
     client_log::refused(conns, key, code, reasons);
@@ -191,7 +191,7 @@ fn lack_of_method(conns: &mut Connections, key: ConnectionKey) -> ProviderReason
 }
 
 fn foreign_session(conns: &mut Connections, key: ConnectionKey) -> ProviderReason {
-    let client_id = conns.get(key).and_then(|conn| conn.peer.claimed_id.clone());
+    let client_id = conns.get(key).and_then(|conn| conn.peer.claimed_id().map(str::to_owned));
     let cause = RefusalCause::from(RefusalCode::ForeignSession).and("client_id", client_id.as_deref());
     if has_service(conns, key) {
         ProviderReason::failure("session", cause, format!("{FOREIGN_SESSION}; {CHANGING_USER}"))

@@ -186,7 +186,7 @@ impl Requests {
         };
         request.stage = Stage::Refused { left, accepted, withdrawn: added.clone(), shares };
         let Some(session) = conns.session(key.connection) else { return };
-        session.outbound.replays_after_suback.retain(|(of, _)| *of != key.number);
+        session.outbound.waiting_mut().replays_after_suback.retain(|(of, _)| *of != key.number);
         for filter in added {
             if !self.is_requested(key.connection, &filter) {
                 self.remove_subscription(conns, delivery, key.connection, &filter);

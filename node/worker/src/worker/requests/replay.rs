@@ -1,5 +1,7 @@
 //! The User Property `holdfast-from` of SUBSCRIBE: the log is replayed from there on before newer messages come.
 
+use std::sync::Arc;
+
 use holdfast_codec::{Property, ReasonCode, Subscribe};
 use holdfast_node_base::logged_message::HistoryPosition;
 use holdfast_node_channel::ConnectionKey;
@@ -24,7 +26,7 @@ pub(super) fn allowed_start(
     conns: &mut Connections,
     key: ConnectionKey,
     packet: &Subscribe<'_>,
-) -> Result<Option<Box<str>>, ReasonCode> {
+) -> Result<Option<Arc<String>>, ReasonCode> {
     let Some(start) = requested_start(packet, conns.env.now.group)? else { return Ok(None) };
     if !conns.env.settings.replay {
         return Err(ReasonCode::ImplementationSpecificError);
@@ -34,7 +36,7 @@ pub(super) fn allowed_start(
         drop_samples::note_refused_replay(&mut open);
         return Err(ReasonCode::NotAuthorized);
     }
-    Ok(Some(start))
+    Ok(Some(Arc::new(start.into())))
 }
 
 /// The value of the property; `None` without one.

@@ -282,7 +282,7 @@ fn add_unstarted(
         }
         true
     });
-    for lag in &mut conns.open_session(key).outbound.lags {
+    for lag in conns.open_session(key).outbound.lags_mut() {
         // The log reader may have been asked without these filters.
         lag.requested_to = lag.requested_to.min(delivery.tails.next(lag.partition));
     }
@@ -345,7 +345,10 @@ fn put_in_place(
     let left = commit(conns, key, records, &replays);
     let outbound = &mut conns.open_session(key.connection).outbound;
     outbound.drop_resumed_rounds(&replays);
-    outbound.replays_after_suback.extend(replays.into_iter().map(|replay| (key.number, replay)));
+    outbound
+        .waiting_mut()
+        .replays_after_suback
+        .extend(replays.into_iter().map(|replay| (key.number, replay)));
     hold_newer_messages(conns, delivery, key.connection.slot);
     Stage::Commits { left, accepted: false, added, joining }
 }
@@ -353,7 +356,7 @@ fn put_in_place(
 /// Adds the offsets of a barrier in the partitions in which the session lags. The record of a replay has no barrier, so the next
 /// connection would otherwise send only a part of the backlog before the retained messages, and break its order.
 fn with_lagging_partitions(below: Positions, barrier: &Positions, outbound: &Outbound) -> Positions {
-    if outbound.lags.is_empty() {
+    if outbound.waiting().lags.is_empty() {
         return below;
     }
     let is_missing =
@@ -370,7 +373,7 @@ fn not_before_session(
     key: ConnectionKey,
     starts: &Positions,
 ) -> Positions {
-    let lags = &conns.open_session(key).outbound.lags;
+    let lags = &conns.open_session(key).outbound.waiting().lags;
     let reached = |start: Position| {
         let partition = u16::try_from(start.partition).expect("a partition number");
         let lag = lags.iter().find(|lag| lag.partition == partition);

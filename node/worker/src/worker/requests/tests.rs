@@ -88,7 +88,7 @@ impl Client {
     fn gets_held(&mut self) -> bool {
         self.delivery.send_queued(&mut self.conns);
         assert_eq!(self.answers().len(), 1, "only the SUBACK");
-        self.conns.open_session(self.key).outbound.retained_replays.clear();
+        self.conns.open_session(self.key).outbound.waiting_mut().retained_replays.clear();
         crate::worker::delivery::replays_changed(&mut self.delivery, &mut self.conns, self.key.slot);
         self.delivery.send_queued(&mut self.conns);
         !self.answers().is_empty()

@@ -34,13 +34,13 @@ impl MemberSide {
 
     pub(super) fn deny_in_shard(&self, conns: &mut Connections, key: ConnectionKey, share: &Arc<str>) {
         let Some(mut open) = conns.open_at(key.slot) else { return };
-        let assigned = std::mem::take(&mut open.session.outbound.assigned);
+        let assigned = std::mem::take(&mut open.session.outbound.waiting_mut().assigned);
         let mut unsent = Vec::new();
         for assign in assigned {
             if assign.share == *share {
                 unsent.extend(self.unsent_or_dropped(open.env, &assign));
             } else {
-                open.session.outbound.assigned.push_back(assign);
+                open.session.outbound.waiting_mut().assigned.push_back(assign);
             }
         }
         unsent.extend(flights_of(open.session, share).filter(|flight| !flight.exactly_once).map(held));

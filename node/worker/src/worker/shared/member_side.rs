@@ -270,10 +270,10 @@ impl MemberSide {
         self.registering.remove(&(key, Arc::clone(share)));
         let owner = conns.env.owner(key);
         let Some(session) = conns.session(key) else { return };
-        let assigned = session.outbound.assigned.iter().filter(|assign| assign.share == *share);
+        let assigned = session.outbound.waiting().assigned.iter().filter(|assign| assign.share == *share);
         let at_most_once = assigned.clone().filter(|assign| is_at_most_once(assign)).count();
         let unsent = assigned.filter_map(|assign| unsent(&assign.body)).collect();
-        session.outbound.assigned.retain(|assign| assign.share != *share);
+        session.outbound.waiting_mut().assigned.retain(|assign| assign.share != *share);
         let flights = session.outbound.flights().filter(|flight| flight.share.as_ref() == Some(share));
         let sent = flights.filter(|flight| flight.awaits_client()).map(held).collect();
         let is_other_shard =
@@ -436,7 +436,7 @@ fn shares_of(session: &Session) -> impl Iterator<Item = &Arc<str>> {
 /// The shard of each unfinished message of a shared subscription.
 fn shares_of_messages(outbound: &Outbound) -> impl Iterator<Item = &Arc<str>> {
     let of_flights = outbound.flights().filter_map(|flight| flight.share.as_ref());
-    of_flights.chain(outbound.assigned.iter().map(|assign| &assign.share))
+    of_flights.chain(outbound.waiting().assigned.iter().map(|assign| &assign.share))
 }
 
 /// Whether any partition is not local. The replicas of such a node learn late of commits that match none of its filters.
@@ -461,7 +461,7 @@ fn unrecorded(session: &Session) -> impl Iterator<Item = Finished> {
 /// Messages of a shared subscription that a session has not finished.
 fn held_messages(outbound: &Outbound, share: &str) -> Vec<ShareHeld> {
     let flights = outbound.flights().filter(|flight| flight.share.as_deref() == Some(share));
-    let assigned = outbound.assigned.iter().filter(|assign| *assign.share == *share);
+    let assigned = outbound.waiting().assigned.iter().filter(|assign| *assign.share == *share);
     flights.map(held).chain(assigned.filter_map(|assign| unsent(&assign.body))).collect()
 }
 
@@ -513,7 +513,7 @@ mod tests {
         let key = conns.add_client("diver", Version::V5, 0);
         let share: Arc<str> = SHARE.into();
         let starts = Some(Positions::from_dense(&[0; 4]));
-        let (filter, filter_at) = (Arc::clone(&share), SHARE.len() - 1);
+        let (filter, filter_at) = (Arc::clone(&share), SHARE.len() as u32 - 1);
         let subscription = Subscription {
             filter,
             filter_at,

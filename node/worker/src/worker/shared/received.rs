@@ -23,7 +23,7 @@ impl ReceivedAssignments {
     pub(crate) fn is_repeat(&mut self, key: ConnectionKey, session: &Session, assign: &Assign) -> bool {
         let Some(new) = position_of_assigned(assign) else { return false };
         let outbound = &session.outbound;
-        let count = outbound.in_flight() + outbound.assigned.len();
+        let count = outbound.in_flight() + outbound.waiting().assigned.len();
         if count <= COMPARED_MAX {
             self.positions.remove(&key);
         } else {
@@ -55,8 +55,11 @@ pub(crate) fn position_of_assigned(assign: &Assign) -> Option<LogPosition> {
 
 /// The stored messages of shared subscriptions that a session has not finished, each with its subscription.
 pub(super) fn unfinished(outbound: &Outbound) -> impl Iterator<Item = (LogPosition, &str)> {
-    let waiting =
-        outbound.assigned.iter().filter_map(|assign| Some((position_of_assigned(assign)?, &*assign.share)));
+    let waiting = outbound
+        .waiting()
+        .assigned
+        .iter()
+        .filter_map(|assign| Some((position_of_assigned(assign)?, &*assign.share)));
     waiting.chain(outbound.flights().filter_map(|flight| {
         Some((LogPosition::new(flight.partition, flight.offset), flight.share.as_deref()?))
     }))
@@ -90,8 +93,8 @@ mod tests {
         let mut received = ReceivedAssignments::default();
         for offset in 0..20_000 {
             assert!(!received.is_repeat(key, session, &assign("a", offset)));
-            session.outbound.assigned.push_back(Box::new(assign("a", offset)));
-            session.outbound.assigned.drain(..usize::from(offset >= 2_000));
+            session.outbound.waiting_mut().assigned.push_back(Box::new(assign("a", offset)));
+            session.outbound.waiting_mut().assigned.drain(..usize::from(offset >= 2_000));
         }
         assert!(received.looked < 20_000, "{}", received.looked);
         let repeats = [("a", 18_000), ("a", 19_999), ("b", 19_999), ("a", 17_999)];

@@ -153,8 +153,9 @@ impl BackPressure {
         let has_turn = conn.listed.has(List::HasTurn);
         let Some(inbound) = conn.session().map(|session| &session.inbound) else { return Some(0) };
         // The size of this message stands for that of the earlier ones, which saves a count in each session.
-        let earlier_bytes = inbound.unacknowledged().max(inbound.deferred.len()).saturating_mul(bytes);
-        let deferred_bytes = inbound.deferred.len().saturating_mul(bytes);
+        let earlier_bytes =
+            inbound.unacknowledged().max(inbound.deferred().publishes.len()).saturating_mul(bytes);
+        let deferred_bytes = inbound.deferred().publishes.len().saturating_mul(bytes);
         let partition = if is_logged(publish) || is_delayed(conns, key, publish) {
             let Ok(resolved) = resolve_target(conns, key, publish) else { return Some(0) };
             Some(conns.env.context.route.partition(resolved.topic.as_deref().unwrap_or(publish.topic)))
@@ -327,7 +328,8 @@ impl BackPressure {
     /// Ends the pauses of the connections whose deferred publishes have all continued.
     pub(crate) fn resume_undeferred(&mut self, conns: &mut Connections) {
         self.behind_deferred.retain(|key| {
-            let waits = conns.session(*key).is_some_and(|session| !session.inbound.deferred.is_empty());
+            let waits =
+                conns.session(*key).is_some_and(|session| !session.inbound.deferred().publishes.is_empty());
             if !waits && let Some(conn) = conns.get(*key) {
                 conn.listed.leave(List::Paused);
                 conns.resume_reading(*key);
