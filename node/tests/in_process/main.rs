@@ -3,6 +3,7 @@
 mod bootstrapping;
 mod full_disk;
 mod many_sessions;
+mod memory;
 mod owner;
 mod scram;
 mod subscribing;

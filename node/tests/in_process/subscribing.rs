@@ -48,6 +48,11 @@ pub(crate) struct Fixture {
 impl Fixture {
     /// Starts the node. `start` counts its starts.
     pub(crate) fn open(store: &Arc<MemoryStore>, start: u64) -> Self {
+        Self::open_with(store, start, Settings::default())
+    }
+
+    /// The same with other settings of the worker.
+    pub(crate) fn open_with(store: &Arc<MemoryStore>, start: u64, settings: Settings) -> Self {
         let (clock, events) = (Arc::new(TestClock::default()), Arc::new(Mailbox::blocking()));
         let opened =
             hub::open(HubConfig { seed: start, ..plan(store, &clock, &events) }).expect("a sound store");
@@ -60,8 +65,7 @@ impl Fixture {
             shared: Arc::clone(&opened.shared),
             connected_clients: Arc::new(AtomicUsize::new(0)),
         };
-        let worker =
-            Worker::new(context, Arc::new(Settings::default()), WorkerCounters::new(Counters::new()));
+        let worker = Worker::new(context, Arc::new(settings), WorkerCounters::new(Counters::new()));
         let (reads, stop) = (Arc::new(Mailbox::blocking()), Arc::new(AtomicBool::new(false)));
         let catchup = LogReader::new(opened.log_access(), reads, vec![Arc::clone(&events)], 1, stop);
         Self { opened, worker, catchup, clock, events, reads: Vec::new(), held: None }
@@ -113,11 +117,17 @@ impl Fixture {
         self.pass();
     }
 
+    /// Lets so many milliseconds pass without a turn. Returns the new time.
+    pub(crate) fn advance_clock(&mut self, milliseconds: u64) -> u64 {
+        let now = self.clock.0.fetch_add(milliseconds, Ordering::Relaxed) + milliseconds;
+        self.worker.now = Now { monotonic: now, group: 1_700_000_000_000 + now };
+        now
+    }
+
     /// Advances the clock to this time, in milliseconds.
     pub(crate) fn wait_until(&mut self, until: u64) {
         loop {
-            let now = self.clock.0.fetch_add(50, Ordering::Relaxed) + 50;
-            self.worker.now = Now { monotonic: now, group: 1_700_000_000_000 + now };
+            let now = self.advance_clock(50);
             self.worker.tick(|_| false, &UnreadInput::NONE);
             self.pass();
             if now >= until {
