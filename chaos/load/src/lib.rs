@@ -174,6 +174,9 @@ pub struct LoadArgs {
     /// Number of messages of the smaller log that is measured for comparison (resume); 0: none
     #[arg(long, default_value_t = 100_000)]
     pub compare: u64,
+    /// First create so many offline sessions, which fill the caches of the broker, and read its memory only after --warmup (idle)
+    #[arg(long, default_value_t = 0, value_name = "SESSIONS")]
+    pub fill_caches: usize,
     /// Print no progress to stderr
     #[arg(long)]
     pub quiet: bool,
@@ -216,6 +219,7 @@ impl LoadArgs {
             messages: None,
             matching: 1000,
             compare: 100_000,
+            fill_caches: 0,
             quiet: true,
         }
     }

@@ -239,6 +239,12 @@ impl BenchArgs {
         match workload.setup {
             Setup::Default | Setup::Credentials | Setup::ChangedRoles | Setup::SlowDisk { .. } => {}
             Setup::Integration(setup) => return integrations::measure(self, workload, setup, launcher),
+            Setup::SmallCaches => {
+                instance.set_variable("HOLDFAST_MEMORY_MAX", "256MiB");
+                instance.set_variable("HOLDFAST_STORAGE_TAIL_CACHE_AGE", "1s");
+                // Otherwise the timing decides how much freed memory is still resident.
+                instance.set_variable("MIMALLOC_PURGE_DELAY", "0");
+            }
             Setup::Acl(acl) => instance.set_acl(acl)?,
             Setup::Listener(transport) => {
                 load.port = instance.add_listener(transport)?.port();

@@ -28,6 +28,8 @@ pub(super) enum Setup {
     ChangedRoles,
     /// With integrations or events. Only `holdfast` has them.
     Integration(IntegrationSetup),
+    /// The caches of `holdfast` are small and expire soon, so that a short load finds them at their bounds.
+    SmallCaches,
     /// Each sync takes this much longer. Other brokers do not sync.
     SlowDisk { sync_micros: u32 },
 }
@@ -128,6 +130,8 @@ const IDLE: &[Figure] = &[
     higher("opened_per_second", "opened/s"),
     lower("broker_cpu_seconds", "broker CPU seconds while idle"),
 ];
+const LASTING: &[Figure] =
+    &[lower("rss_growth_bytes_per_connection", "lasting bytes per further connection")];
 const CREDENTIALS: &[Figure] = &[
     lower("rss_growth_bytes_per_credential", "resident bytes per credential"),
     higher("imported_per_second", "stored/s"),
@@ -299,6 +303,13 @@ pub(super) const TABLE: &[Workload] = &[
         figures: IDLE,
     },
     Workload {
+        name: "idle durable 18,000, caches full",
+        kind: LoadKind::Idle,
+        setup: Setup::SmallCaches,
+        adjust: idle_with_full_caches,
+        figures: LASTING,
+    },
+    Workload {
         name: "backlog 100,000",
         kind: LoadKind::Backlog,
         setup: Setup::Default,
@@ -440,6 +451,22 @@ fn qos1(load: &mut LoadArgs, _quick: bool) {
 /// With so few messages on their way that their latency means something.
 pub(super) fn windowed(load: &mut LoadArgs, _quick: bool) {
     (load.qos, load.inflight, load.window) = (1, 100, Some(5_000));
+}
+
+/// Seconds in which a node with [`Setup::SmallCaches`] finds that it is idle, flushes its memtables, and frees them.
+const CACHE_EXPIRY_SECONDS: f64 = 5.0;
+
+fn idle_with_full_caches(load: &mut LoadArgs, quick: bool) {
+    load.qos = 1;
+    load.durable = true;
+    load.keeps_sessions = true;
+    load.subscribers = Some(if quick { 2_000 } else { 18_000 });
+    // More than a node keeps decoded, and with more events than it keeps of clients.
+    load.fill_caches = if quick { 2_000 } else { 30_000 };
+    if !quick {
+        load.warmup = CACHE_EXPIRY_SECONDS;
+        load.duration = CACHE_EXPIRY_SECONDS;
+    }
 }
 
 fn idle(load: &mut LoadArgs, quick: bool) {

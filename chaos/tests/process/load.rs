@@ -67,7 +67,8 @@ fn qos_1_and_2_lose_nothing() {
 #[test]
 fn connects_and_idle_connections_are_measured() {
     assert!(run(Workload::Connect, |_| {}).get("connects") > Some(0.0));
-    assert_eq!(run(Workload::Idle, |load| load.subscribers = Some(200)).get("connections"), Some(200.0));
+    let idle = run(Workload::Idle, |load| (load.subscribers, load.fill_caches) = (Some(200), 300));
+    assert_eq!(idle.get("connections"), Some(200.0));
 }
 
 #[test]
