@@ -27,7 +27,6 @@ pub(super) fn send(command: Command) {
 
 /// Runs until the process ends.
 pub(super) fn run(mut worker: Worker, channels: Channels) -> io::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
     let workers = channels.peers.len();
     let at = channels.peers.iter().take_while(|peer| !Arc::ptr_eq(peer, &channels.inbox)).count() as u32;
     let (mut devices, mut outgoing) = (Devices::new(workers), Outgoing::new(workers));
@@ -56,7 +55,7 @@ pub(super) fn run(mut worker: Worker, channels: Channels) -> io::Result<()> {
             } else {
                 tick_at - worker.now.monotonic
             });
-            runtime.block_on(async { tokio::time::timeout(wait, channels.wakeup.notified()).await.ok() });
+            channels.wakeup.park(wait);
         }
     }
 }

@@ -43,7 +43,7 @@ impl Hub {
             let _ = reply.send(PublishOutcome::Full);
             return;
         }
-        self.workers.interval.count_quick_records(records.count());
+        self.workers.rounds.count_quick_records(records.count());
         let must_exist =
             memory.is_index_full().then(|| retained.map(|record| record.topic.to_owned()).collect());
         find_missing(self, must_exist.unwrap_or_default(), move |hub, missing| {

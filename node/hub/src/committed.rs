@@ -62,7 +62,6 @@ impl Hub {
                 self.feeds.entry_applied(partition, entry, &mut self.workers);
                 kafka::wake_fetches(&self.shared, &self.workers);
                 self.maintenance.space.written(entry.payload.len());
-                self.workers.interval.work.applied += u64::from(entry.count);
                 if let (Some(OnCommit::Publishes(runs)), Some(serving)) = (tag, &mut self.serving) {
                     serving.proposals.settle(partition, runs, &mut self.workers);
                 }

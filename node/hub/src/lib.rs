@@ -36,11 +36,7 @@ mod peers;
 mod groups;
 mod worker_queues;
 mod wakeups;
-mod commit_interval;
-mod request_order;
-mod fleet_rate;
-mod adaptive_interval;
-mod lockstep;
+mod rounds;
 mod stop_phase;
 
 use std::collections::VecDeque;
@@ -69,7 +65,6 @@ use groups::table::Groups;
 use idle::IdleTimer;
 use integrations::Integrations;
 use kafka::KafkaRelay;
-use lockstep::Lockstep;
 use membership::leadership;
 use membership::lease::BootLease;
 use membership::members::ClusterNodes;
@@ -126,7 +121,6 @@ pub struct Hub {
     integrations: Integrations,
     new_sessions: NewSessions,
     reshape: reshape::Reshape,
-    lockstep: Lockstep,
     agenda: Agenda,
     /// What the other threads of this node read without a message.
     shared: Arc<SharedState>,
@@ -237,15 +231,15 @@ impl Hub {
         writes
     }
 
-    /// Lets the commit interval follow the load, up to [`HubConfig::commit_interval`].
+    /// Lets publishes wait for [`HubConfig::commit_interval`] only beside a fleet, and for longer on a congested node.
     pub fn adapt_commit_interval(&mut self) {
-        self.workers.interval.make_adaptive(&mut self.lockstep);
-        set_commit_interval(self.workers.interval.wait_max());
+        self.workers.rounds.follows_load = true;
+        set_commit_interval(self.workers.rounds.wait_max());
     }
 
     /// Paces the rounds as if a fleet put so many records into each, for a simulation.
     pub fn assume_fleet(&mut self, round_records: u64) {
-        self.workers.interval.round_records_min = round_records;
+        self.workers.rounds.fleet_records_min = round_records;
     }
 
     /// Lets a sweep change so few sessions that a simulation needs several.

@@ -22,7 +22,6 @@ use holdfast_node_time::HubClock;
 
 use crate::Hub;
 use crate::access::control::AccessControl;
-use crate::commit_interval::CommitInterval;
 use crate::delivery::feeds::PartitionFeeds;
 use crate::delivery::fetches::Fetches;
 use crate::delivery::retained_reads::RetainedReads;
@@ -34,7 +33,6 @@ use crate::groups::state_machines::{StateMachineError, StateMachines};
 use crate::groups::table::Groups;
 use crate::integrations::Integrations;
 use crate::kafka::KafkaRelay;
-use crate::lockstep::Lockstep;
 use crate::membership::feature_level::{KnownLevel, full_stop_advice};
 use crate::membership::lease::BootLease;
 use crate::membership::members::{ClusterNodes, LocalNode};
@@ -42,6 +40,7 @@ use crate::membership::placement::{PlacementPlanner, PlacementSettings};
 use crate::membership::replicas::should_be_local;
 use crate::peers::link::{NonMemberAnswer, Peers};
 use crate::queries::node_questions::NodeQuestions;
+use crate::rounds::Rounds;
 use crate::sessions::session_limit::NewSessions;
 use crate::shared::exchange::ShareExchange;
 use crate::stop_phase::StopPhase;
@@ -237,10 +236,9 @@ pub fn open(config: HubConfig) -> Result<OpenedHub, OpenError> {
         integrations: Integrations::default(),
         new_sessions: NewSessions::default(),
         reshape: Default::default(),
-        lockstep: Lockstep::new(config.commit_interval),
         shared: Arc::clone(&shared),
     };
-    hub.workers.interval = CommitInterval::new(config.commit_interval);
+    hub.workers.rounds = Rounds::new(config.commit_interval);
     begin(&mut hub, single_node)?;
     Ok(OpenedHub {
         reader: hub.groups.reader.clone(),

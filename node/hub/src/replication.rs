@@ -7,8 +7,8 @@ use crate::delivery::commit_waiters::send_raft_messages;
 use crate::delivery::feeds::PartitionFeeds;
 use crate::groups::error::HubError;
 use crate::groups::table::Groups;
-use crate::lockstep::Lockstep;
 use crate::peers::link::Peers;
+use crate::rounds::lockstep::Lockstep;
 use crate::storage::maintenance::Maintenance;
 
 /// The parts of the hub that the output passes through.

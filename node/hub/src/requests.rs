@@ -32,7 +32,7 @@ use crate::proposals::on_commit::{OnApplied, OnCommit};
 use crate::proposals::{publishes, results};
 use crate::queries::list::find_missing;
 use crate::queries::{lookups, subscription_changes};
-use crate::request_order::Treatment;
+use crate::rounds::request_order::Treatment;
 use crate::sessions::{role_quotas, takeover_driver as takeover};
 use crate::shared::exchange::member_event;
 use crate::stop_phase::StopPhase;
@@ -42,12 +42,12 @@ impl Hub {
     /// Handles or holds the requests of a turn, and handles the round that is due.
     pub(crate) fn handle_requests(&mut self, requests: &mut Vec<Request>) -> Result<(), HubError> {
         for request in requests.drain(..) {
-            match self.workers.interval.treatment(&request) {
-                Treatment::Hold => self.workers.interval.hold(request),
+            match self.workers.rounds.treatment(&request) {
+                Treatment::Hold => self.workers.rounds.hold(request),
                 Treatment::Pass => self.handle_request(request)?,
                 Treatment::Release => {
-                    if !self.workers.interval.is_empty() {
-                        let round = self.workers.interval.release(&mut self.lockstep, self.clock.monotonic());
+                    if !self.workers.rounds.is_empty() {
+                        let round = self.workers.rounds.release(self.clock.monotonic());
                         round.into_iter().try_for_each(|held| self.handle_request(held))?;
                     }
                     self.handle_request(request)?;
@@ -55,7 +55,7 @@ impl Hub {
             }
         }
         let is_writing = self.groups.engine.is_writing();
-        let round = self.workers.interval.release_due(&mut self.lockstep, self.clock.monotonic(), is_writing);
+        let round = self.workers.rounds.release_due(self.clock.monotonic(), is_writing);
         round.into_iter().try_for_each(|held| self.handle_request(held))
     }
 
@@ -117,8 +117,6 @@ impl Hub {
             Request::Written(write, time) => {
                 self.groups.engine.written(*write)?;
                 self.maintenance.log_written(time, &self.groups);
-                self.workers.interval.work.busy += time;
-                self.workers.interval.work.writes += 1;
             }
             Request::Flushed(flushed) => {
                 self.groups.engine.flush_end(flushed.0?);
@@ -342,8 +340,7 @@ impl Hub {
                         Ok(message) => {
                             self.peers.traffic.raft(message.kind(), Direction::In, size);
                             if message.has_entries() {
-                                self.workers.interval.append_arrived(
-                                    &mut self.lockstep,
+                                self.workers.rounds.append_arrived(
                                     from,
                                     message.group(),
                                     self.peers.received_at,
@@ -478,7 +475,7 @@ impl Hub {
             kafka: self.kafka.endpoints.clone(),
             stopping: self.stop.is_leaving(),
             has_shares: self.shares.exist_locally,
-            fleet_rate: self.workers.interval.fleet.local(),
+            fleet_rate: self.workers.rounds.fleet.local(),
             report: Some(self.sys_topics.report(boot, now, &mut self.groups)),
             verified_secrets: self.shared.logins.take_new_digests(),
             ticket_keys: self.shared.ticket_keys.get().map(|keys| keys.all(now.group)).unwrap_or_default(),

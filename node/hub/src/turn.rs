@@ -33,10 +33,10 @@ use crate::storage::maintenance::{MaintenanceAction, propose_expired};
 use crate::storage::retention;
 use crate::{Hub, TICK, clock_jumps, credentials, delayed, integrations, query_kinds, reshape};
 
-/// Rounds of proposing and applying in one turn. The progress of one group may lead to proposals for others.
-const ROUNDS_MAX: usize = 64;
-/// Time that the rounds after the first may take.
-const ROUNDS_TIME_MAX: Duration = Duration::from_millis(5);
+/// Passes of proposing and applying in one turn. The progress of one group may lead to proposals for others.
+const PASSES_MAX: usize = 64;
+/// Time that the passes after the first may take.
+const PASSES_TIME_MAX: Duration = Duration::from_millis(5);
 
 impl Hub {
     /// Time until the next turn, if nothing arrives.
@@ -201,29 +201,27 @@ impl Hub {
         }
         self.agenda.set(Timer::RetainedScans, self.retained_scans.due_at(now));
         self.agenda.set(Timer::Surveys, self.serving.as_ref().and_then(|serving| serving.surveys.due_at()));
-        self.agenda.set(Timer::CommitInterval, self.workers.interval.due_at());
-        self.agenda.set(Timer::Lockstep, self.lockstep.due_at(now));
+        self.agenda.set(Timer::CommitInterval, self.workers.rounds.due_at());
+        self.agenda.set(Timer::Lockstep, self.workers.rounds.lockstep.due_at(now));
     }
 
-    /// Counts the time of the turn that began at `start`.
+    /// Counts the time of the turn that began at `start`, and sets the pace of the next rounds.
     fn count_turn(&mut self, start: Duration) {
         let now = self.clock.monotonic();
         self.maintenance.busy.hub += now - start;
-        self.workers.interval.work.busy += now - start;
-        self.workers.interval.fleet.update(now, || self.peers.fleet_rate());
         let may_pace = self.lease.serving() && !self.stop.is_leaving();
-        let link = || self.peers.net().busy_time().unwrap_or_default();
-        self.workers.interval.follow_load(&mut self.lockstep, now, may_pace, link);
-        let proposals = self.serving.as_mut().filter(|_| may_pace).map(|serving| &mut serving.proposals);
-        self.workers
-            .interval
-            .follow_queue(proposals.map_or(Duration::ZERO, |queue| queue.queueing_delay(now)));
+        let serving = self.serving.as_mut().filter(|_| may_pace);
+        let workers = self.workers.len();
+        let rounds = &mut self.workers.rounds;
+        rounds.fleet.update(now, || self.peers.fleet_rate());
+        rounds.end_turn(serving.map(|serving| serving.proposals.queueing_delay(now)));
+        self.shared.next_round.set(rounds.time_for_steps(workers));
     }
 
     /// Proposes and applies until all that is left waits for the disk or for another node.
     fn run_until_idle(&mut self) -> Result<(), HubError> {
         let mut deadline = None;
-        for round in 0..ROUNDS_MAX {
+        for pass in 0..PASSES_MAX {
             let new = match self.propose() {
                 Err(Refusal::Closed) => {
                     self.stop_serving(membership::lease::LEASE_REVOKED);
@@ -231,12 +229,12 @@ impl Hub {
                 }
                 other => other.map_err(HubError::Refused)?,
             };
-            if round > 0 && !new && !replication::is_busy(&self.groups, &self.lockstep) {
+            if pass > 0 && !new && !replication::is_busy(&self.groups, &self.workers.rounds.lockstep) {
                 return Ok(());
             }
             self.commit_and_apply()?;
             let now = self.clock.monotonic();
-            if now > *deadline.get_or_insert(now + ROUNDS_TIME_MAX) {
+            if now > *deadline.get_or_insert(now + PASSES_TIME_MAX) {
                 break;
             }
         }
@@ -256,13 +254,14 @@ impl Hub {
             return Ok(false);
         };
         let (now, gate) = (self.clock.now(), serving.takeovers.gate());
-        serving.proposals.send(now, gate, &mut self.workers.interval, &mut self.groups, &mut self.peers)
+        serving.proposals.send(now, gate, &mut self.workers.rounds, &mut self.groups, &mut self.peers)
     }
 
     /// Writes the log and applies committed entries. They may lead to new proposals.
     fn commit_and_apply(&mut self) -> Result<(), HubError> {
         let mut effects = std::mem::take(&mut self.groups.effects);
-        let Self { groups, peers, feeds, lockstep, maintenance, clock, .. } = self;
+        let Self { groups, peers, feeds, workers, maintenance, clock, .. } = self;
+        let lockstep = &mut workers.rounds.lockstep;
         let parts = Replication { groups, peers, feeds, lockstep, maintenance };
         replication::send_and_write(parts, clock, &mut effects)?;
         self.agenda.note_effects(&effects);
@@ -334,7 +333,7 @@ impl Hub {
                 (MaintenanceAction::UpdateGauges, serving) => {
                     let resent = serving.as_mut().map_or(0, |serving| serving.proposals.take_resent());
                     self.peers.traffic.resent(resent);
-                    set_commit_interval(self.workers.interval.wait_max());
+                    set_commit_interval(self.workers.rounds.wait_max());
                     set_retained_index_bytes(self.groups.machines.retained_memory.index_bytes());
                     self.maintenance.busy.publish(now.monotonic, self.peers.net().busy_time());
                     self.maintenance.meters.sample(

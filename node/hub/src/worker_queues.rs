@@ -19,8 +19,8 @@ use holdfast_node_state::session::Outcome;
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
-use crate::commit_interval::CommitInterval;
-use crate::request_order::weight;
+use crate::rounds::Rounds;
+use crate::rounds::request_order::weight;
 use crate::wakeups::{QuietSender, TurnRecords, TurnSummary, may_be_quiet};
 
 /// Weight of the new requests that one turn takes.
@@ -32,7 +32,7 @@ const ARRIVALS_RECORDS: usize = 1_024;
 #[derive(Debug)]
 pub(crate) struct WorkerQueues {
     inbox: Arc<Mailbox<Request>>,
-    pub(crate) interval: CommitInterval,
+    pub(crate) rounds: Rounds,
     queues: Vec<WorkerQueue>,
     /// Requests that earlier turns have left, as they were taken from the inbox.
     backlog: VecDeque<std::vec::IntoIter<Request>>,
@@ -99,7 +99,7 @@ impl WorkerQueues {
         };
         Self {
             inbox,
-            interval: CommitInterval::default(),
+            rounds: Rounds::default(),
             backlog: VecDeque::new(),
             arrivals: Arrivals::default(),
             turn_records: TurnRecords::default(),
@@ -127,8 +127,9 @@ impl WorkerQueues {
 
     /// Waits for requests, for at most `timeout`. During a commit interval, those that can wait for its end do so.
     pub(crate) fn wait(&self, now: Duration, timeout: Duration, requests: &mut Vec<Request>) {
-        let left = self.interval.next_round_at().saturating_sub(now).min(timeout);
-        if !self.inbox.poll(left, requests) && self.interval.is_empty() {
+        let Some(round_at) = self.rounds.gathers_until() else { return self.inbox.wait(timeout, requests) };
+        let left = round_at.saturating_sub(now).min(timeout);
+        if !self.inbox.poll(left, requests) && self.rounds.is_empty() {
             self.inbox.wait(timeout - left, requests);
         }
     }

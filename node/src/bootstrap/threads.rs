@@ -19,11 +19,11 @@ use holdfast_node_channel::history::HistoryRequest;
 use holdfast_node_channel::query::backup::BackupReader;
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::thread_progress::ThreadKind;
-use holdfast_node_channel::{Event, Mailbox, ReadRequest, Request};
+use holdfast_node_channel::{Event, Mailbox, ReadRequest, Request, Wake};
 use holdfast_node_config::Config;
 use holdfast_node_context::counters::WorkerCounters;
 use holdfast_node_context::environment::WorkerContext;
-use holdfast_node_driver::{self as driver, Channels, NotifyWake};
+use holdfast_node_driver::{self as driver, Channels, Wakeup};
 use holdfast_node_hub::{self as hub, HubConfig, HubError, OpenError, OpenedHub};
 use holdfast_node_reader::{HistoryReader, LogReader};
 use holdfast_node_state::meta::ClusterKey;
@@ -74,7 +74,7 @@ impl Threads {
 /// Channels and clock that several threads use.
 pub(super) struct NodeChannels {
     pub(super) clock: Arc<dyn Clock>,
-    pub(super) wakeups: Vec<Arc<Notify>>,
+    pub(super) wakeups: Vec<Wakeup>,
     pub(super) workers: Vec<Arc<Mailbox<Event>>>,
     pub(super) inbox: Arc<Mailbox<Request>>,
     pub(super) history: Arc<Mailbox<HistoryRequest>>,
@@ -84,6 +84,15 @@ pub(super) struct NodeChannels {
     hooks: ThreadHooks,
     pub(super) kafka: Arc<Mailbox<Event>>,
     pub(super) kafka_wakeup: Arc<Notify>,
+}
+
+/// Wakes a task of tokio.
+struct NotifyWake(Arc<Notify>);
+
+impl Wake for NotifyWake {
+    fn wake(&self) {
+        self.0.notify_one();
+    }
 }
 
 /// Lets a benchmark take the place of the sockets, and time the turns of the hub.
@@ -124,11 +133,9 @@ impl NodeChannels {
         transports: Arc<[TransportConfig]>,
         hooks: ThreadHooks,
     ) -> Self {
-        let wakeups: Vec<Arc<Notify>> = (0..config.workers).map(|_| Arc::new(Notify::new())).collect();
-        let workers = wakeups
-            .iter()
-            .map(|wakeup| Arc::new(Mailbox::waking(Box::new(NotifyWake(Arc::clone(wakeup))))))
-            .collect();
+        let wakeups: Vec<Wakeup> = (0..config.workers).map(|_| Wakeup::default()).collect();
+        let workers =
+            wakeups.iter().map(|wakeup| Arc::new(Mailbox::waking(Box::new(wakeup.clone())))).collect();
         let kafka_wakeup = Arc::new(Notify::new());
         Self {
             clock,
@@ -285,7 +292,7 @@ impl NodeChannels {
             };
             let channels = Channels {
                 inbox: Arc::clone(&self.workers[number as usize]),
-                wakeup: Arc::clone(wakeup),
+                wakeup: wakeup.clone(),
                 hub: Arc::clone(&self.inbox),
                 reads: Arc::clone(&reads),
                 history: Arc::clone(&self.history),

@@ -35,6 +35,7 @@ pub mod read_thresholds;
 pub mod shared_payloads;
 pub mod byte_count;
 pub mod publish_load;
+mod next_round;
 pub mod delays;
 pub mod connect_waits;
 pub mod ticket_keys;

@@ -76,7 +76,7 @@ impl<T> Mailbox<T> {
         }
     }
 
-    /// Adds items that need no wake-up. The reader gets them with the next item that has one, or by [`Mailbox::take_quiet`].
+    /// Adds items that need no wake-up. The reader gets them when it next takes the mailbox.
     /// Returns whether the mailbox was empty.
     pub fn append_quietly(&self, batch: &mut Vec<T>) -> bool {
         let mut queue = self.lock();
@@ -94,12 +94,6 @@ impl<T> Mailbox<T> {
         if wakes {
             self.notify();
         }
-    }
-
-    /// As [`Mailbox::take`], but only items for which no wake-up is on the way.
-    pub fn take_quiet(&self) -> Vec<T> {
-        let mut queue = self.lock();
-        if queue.is_quiet && !queue.items.is_empty() { std::mem::take(&mut queue.items) } else { Vec::new() }
     }
 
     /// Whether the reader has to be woken for items that are added now.
@@ -253,7 +247,7 @@ mod tests {
         mailbox.append_quietly(&mut vec![4]);
         mailbox.announce();
         mailbox.send_one(5);
-        assert_eq!((wakeups(), mailbox.take_quiet()), (1, vec![]));
+        assert_eq!(wakeups(), 1);
         let mut items = Vec::new();
         mailbox.take(&mut items);
         assert_eq!(items, [1, 2, 3, 4, 5]);
@@ -263,7 +257,7 @@ mod tests {
     fn an_announcement_wakes_once_even_a_reader_that_has_taken_the_quiet_items() {
         let (mailbox, wakeups) = counting();
         mailbox.append_quietly(&mut vec![1]);
-        assert_eq!(mailbox.take_quiet(), [1]);
+        mailbox.take(&mut Vec::new());
         mailbox.announce();
         mailbox.announce();
         assert_eq!(wakeups(), 1);

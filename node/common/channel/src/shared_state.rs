@@ -30,6 +30,7 @@ use crate::demand::SharedDemand;
 use crate::dropped_deliveries::DroppedDeliveries;
 use crate::liveness::Liveness;
 use crate::memory_pressure::MemoryPressure;
+use crate::next_round::NextRound;
 use crate::publish_load::PublishLoad;
 use crate::read_thresholds::ReadThresholds;
 use crate::reconnects::Reconnects;
@@ -195,6 +196,8 @@ pub struct SharedState {
     start_faults: RwLock<Vec<StartFault>>,
     /// Unsettled publishes of the workers.
     pub publish_load: PublishLoad,
+    /// Until when the workers may leave their sockets unread.
+    pub next_round: NextRound,
     /// The cleaned part of each partition.
     pub cleaned: Arc<[CleanedLog]>,
     /// The routing of the cluster.
@@ -272,6 +275,7 @@ impl SharedState {
             threads: WatchedThreads::default(),
             bottlenecks: RwLock::default(),
             start_faults: RwLock::default(),
+            next_round: NextRound::default(),
             publish_load: PublishLoad::new(workers),
         }
     }

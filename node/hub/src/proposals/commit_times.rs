@@ -7,7 +7,7 @@ use holdfast_cluster::Proposals;
 use holdfast_log::GroupId;
 use holdfast_node_base::metrics::Latencies;
 
-use super::queueing_delay::QueueingDelay;
+use crate::rounds::queueing_delay::QueueingDelay;
 
 /// Sequence and time of the measured proposals that are pending, by group.
 #[derive(Debug)]

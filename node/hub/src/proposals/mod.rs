@@ -6,5 +6,4 @@ pub(crate) mod confirmations;
 pub(crate) mod queue;
 pub(crate) mod sent_paths;
 mod commit_times;
-mod queueing_delay;
 pub(crate) mod on_commit;

@@ -23,9 +23,9 @@ use prost::Message;
 use super::commit_times::CommitTimes;
 use super::on_commit::{OnApplied, OnCommit, RecordRun, runs};
 use super::sent_paths::SentPaths;
-use crate::commit_interval::CommitInterval;
 use crate::groups::table::Groups;
 use crate::peers::link::Peers;
+use crate::rounds::Rounds;
 use crate::worker_queues::WorkerQueues;
 use holdfast_node_takeover::producer_gate::ProducerGate;
 
@@ -408,7 +408,7 @@ impl ProposalQueue {
         &mut self,
         now: Now,
         gate: ProducerGate<'_>,
-        interval: &mut CommitInterval,
+        rounds: &mut Rounds,
         groups: &mut Groups,
         peers: &mut Peers,
     ) -> Result<bool, Refusal> {
@@ -425,7 +425,7 @@ impl ProposalQueue {
             }
             self.times.begin(group, &self.pending, now.monotonic);
         }
-        if interval.is_open() {
+        if rounds.is_open() {
             for group in groups.route.all_session_groups().filter(|group| self.pending.pending(*group) > 0) {
                 self.released.insert(group, self.completed_entries(group) + self.pending(group) as u64);
             }
@@ -435,7 +435,7 @@ impl ProposalQueue {
             // The proposal has its sequence already, so to all that depends on it the wait is only a slower network.
             let was_released =
                 self.released.get(&proposal.group).is_some_and(|last| proposal.seq.get() <= *last);
-            if !was_released && !is_probe(proposal.seq) && !interval.admit_proposal(proposal.group) {
+            if !was_released && !is_probe(proposal.seq) && !rounds.admit_proposal(proposal.group) {
                 return Err(Refusal::NotReady);
             }
             peers.route(groups, gate.pass(proposal)?)

@@ -19,7 +19,7 @@ use holdfast_node_takeover::producer_gate::producer_of;
 
 /// Appends a proposal of another node. It gets the group time of this node, if that is settled.
 pub(crate) fn receive_proposal(hub: &mut Hub, from: NodeId, mut proposal: Proposal, wants_result: bool) {
-    hub.workers.interval.proposal_arrived(&mut hub.lockstep, from, proposal.group, hub.peers.received_at);
+    hub.workers.rounds.proposal_arrived(from, proposal.group, hub.peers.received_at);
     let has_boot = producer_of(&proposal).boot > 0;
     proposal.stamp = Stamp::new(hub.clock.stamp_for(proposal.stamp.get(), has_boot));
     let Proposal { group, node, seq, .. } = proposal;

@@ -464,7 +464,7 @@ pub struct Storage {
     pub tail_cache_age: Duration,
     /// Time for which publishes wait for others to share their sync; zero: they do not.
     pub commit_interval: Duration,
-    /// Whether `storage.commit_interval` is given. If not, the interval follows the load, up to that time.
+    /// Whether `storage.commit_interval` is given. If not, messages wait for that time only beside a fleet.
     pub is_commit_interval_set: bool,
     /// Bytes that a flush of the log gives the disk at once.
     pub flush_step_bytes: u64,

@@ -554,7 +554,7 @@ fn the_manual_has_every_key_with_its_default_and_range() {
 fn the_commit_interval_is_longer_in_a_cluster_unless_it_is_set() {
     let seeds = ("HOLDFAST_CLUSTER_SEEDS", "127.0.0.1:7881,127.0.0.1:7882,127.0.0.1:7883");
     let set = ("HOLDFAST_STORAGE_COMMIT_INTERVAL", "8ms");
-    for (variables, ms) in [(&[][..], 8), (&[seeds], 16), (&[seeds, set], 8)] {
+    for (variables, ms) in [(&[][..], 7), (&[seeds], 16), (&[seeds, set], 8)] {
         let environment = variables.iter().map(|&(name, text)| (name.into(), text.into())).collect();
         let config = Config::load(&Sources { flags: Vec::new(), environment, file: None }).unwrap();
         assert_eq!(config.storage.commit_interval.as_millis(), ms);

@@ -8,30 +8,29 @@ import pytest
 import raw as mqtt
 from access_api import enter, metric
 from broker import Broker, until
-from slow_disk import Disk
 
 pytestmark = pytest.mark.usefixtures("holdfast_only")
 INTERVAL = "holdfast_commit_interval_seconds"
 WILL_DELAY = b"\x18"
 
 
-def interval_after_a_burst(node, client):
-    numbers = range(1, 21)
-    client.send(b"".join(mqtt.publish("load", b"", 1, number, version=5) for number in numbers))
-    for number in numbers:
-        client.expect(mqtt.PUBACK, number)
+def interval_after_a_message_of_each(node, clients):
+    # With a shorter pause they would count as quick clients.
+    time.sleep(0.05)
+    for client in clients:
+        client.send(mqtt.publish("load", b"", 1, 1, version=5))
+    for client in clients:
+        client.expect(mqtt.PUBACK, 1)
     return metric(node, INTERVAL)
 
 
-def test_the_commit_interval_grows_under_load_and_returns_to_zero(tmp_path):
-    disk, node = Disk(tmp_path), Broker(tmp_path)
-    node.environment = disk.environment
+def test_a_fleet_gets_the_commit_interval_and_it_returns_to_zero(tmp_path):
+    node = Broker(tmp_path)
     node.start()
     try:
-        client = enter(node, "busy")
+        devices = [enter(node, f"device-{number}") for number in range(300)]
         assert metric(node, INTERVAL) == 0
-        disk.delay(0.2)
-        until(lambda: 0.002 < interval_after_a_burst(node, client) <= 0.008)
+        until(lambda: interval_after_a_message_of_each(node, devices) == 0.007)
         until(lambda: metric(node, INTERVAL) == 0)
     finally:
         node.kill()

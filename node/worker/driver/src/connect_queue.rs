@@ -45,7 +45,7 @@ impl Room {
 pub(crate) struct ConnectQueue {
     /// By [`Stage`].
     rooms: [WaitingRoom<ConnectionKey>; 3],
-    /// Connections whose turn has come. They take their step when their reader runs.
+    /// Connections whose turn has come. They take their step in the next turn.
     called: Vec<Waiting<ConnectionKey>>,
     /// New connections of each stage that the next turn calls. It follows the number that fit into the last one.
     new_calls: usize,
@@ -79,7 +79,7 @@ impl ConnectQueue {
         self.spent += cpu;
     }
 
-    /// Begins the next turn, and returns the connections to wake. `exists` tells whether one is still open.
+    /// Begins the next turn, and returns the connections that are called. `exists` tells whether one is still open.
     pub(crate) fn next_turn(
         &mut self,
         room: Room,

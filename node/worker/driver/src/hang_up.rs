@@ -11,7 +11,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 pub const LEFT_AFTER_MS: u64 = 1_000;
 
 /// Whether the client will send nothing more, or the connection is broken.
-pub(crate) fn has_hung_up(socket: impl AsFd) -> bool {
+fn has_hung_up(socket: impl AsFd) -> bool {
     let mut polled = [PollFd::new(&socket, PollFlags::RDHUP)];
     poll(&mut polled, Some(&Timespec::default())).is_ok_and(|ready| ready > 0)
 }

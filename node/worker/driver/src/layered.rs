@@ -2,41 +2,14 @@
 
 use holdfast_node_transport::{Buffers, ENCODED_BYTES_MAX, TransportLayers};
 
-use std::cell::RefCell;
-use std::io;
+use std::io::{self, Write};
 use std::net::SocketAddr;
-use std::rc::Rc;
 
-use socket2::SockRef;
-use tokio::net::tcp::OwnedWriteHalf;
+use mio::net::TcpStream;
 
 /// Maximum number of unsent encoded bytes. Beyond it, the connection is not read. Only answers of the layers, such as
 /// pongs, can exceed one encoded piece.
 const UNSENT_BYTES_MAX: usize = 2 * ENCODED_BYTES_MAX;
-
-/// A socket to write to.
-#[derive(Clone, Copy)]
-pub(crate) struct Sink<'a> {
-    pub(crate) socket: &'a OwnedWriteHalf,
-    /// Whether it is tried although the kernel has not reported room, which takes minutes with a slow reader.
-    pub(crate) asks_kernel: bool,
-}
-
-impl Sink<'_> {
-    /// Returns how many bytes were accepted.
-    #[inline]
-    pub(crate) fn try_write(self, bytes: &[u8]) -> io::Result<usize> {
-        match self.socket.try_write(bytes) {
-            Err(error) if self.asks_kernel && error.kind() == io::ErrorKind::WouldBlock => {
-                SockRef::from(self.socket.as_ref()).send(bytes)
-            }
-            written => written,
-        }
-    }
-}
-
-/// The layers of a connection, shared by its reader and its writer.
-pub(crate) type Shared = Rc<RefCell<Layered>>;
 
 /// The layers of a connection, and their unsent bytes.
 pub(crate) struct Layered {
@@ -48,8 +21,8 @@ pub(crate) struct Layered {
 }
 
 impl Layered {
-    pub(crate) fn new(layers: TransportLayers) -> Shared {
-        Rc::new(RefCell::new(Self { layers, unsent: Vec::new(), has_ended: false }))
+    pub(crate) fn new(layers: TransportLayers) -> Box<Self> {
+        Box::new(Self { layers, unsent: Vec::new(), has_ended: false })
     }
 
     /// Address of the client, if it has ended the connection.
@@ -72,12 +45,12 @@ impl Layered {
     /// `WouldBlock` if the socket accepts nothing now. After any other error the caller must close the connection.
     pub(crate) fn try_write(
         &mut self,
-        socket: Sink<'_>,
+        mut socket: &TcpStream,
         plain: &[u8],
         shared: &mut Encoder,
     ) -> io::Result<usize> {
         if self.has_unsent() {
-            let sent = socket.try_write(&self.unsent)?;
+            let sent = socket.write(&self.unsent)?;
             self.unsent.drain(..sent);
             if self.has_unsent() {
                 return Ok(0);
@@ -90,7 +63,7 @@ impl Layered {
         let Encoder { buffers, out } = shared;
         out.clear();
         let taken = self.layers.encode(plain, buffers, out).map_err(io::Error::other)?;
-        let sent = match socket.try_write(out) {
+        let sent = match socket.write(out) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => 0,
             sent => sent?,
         };
@@ -99,10 +72,10 @@ impl Layered {
     }
 
     /// Ends all layers. Their last messages are sent if the socket accepts them at once.
-    pub(crate) fn finish(&mut self, socket: &OwnedWriteHalf) {
+    pub(crate) fn finish(&mut self, mut socket: &TcpStream) {
         self.layers.finish(&mut self.unsent);
         // The socket is closed next, so a client that does not read misses them.
-        let _ = socket.try_write(&self.unsent);
+        let _ = socket.write(&self.unsent);
     }
 }
 

@@ -8,8 +8,8 @@ use holdfast_node_worker::worker::Conn;
 use std::io;
 use std::time::Duration;
 
+use mio::net::TcpStream;
 use socket2::{SockRef, TcpKeepalive};
-use tokio::net::TcpStream;
 
 /// The longest idle time before the first probe that Linux accepts.
 const IDLE_MAX: Duration = Duration::from_secs(32_767);

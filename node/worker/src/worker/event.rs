@@ -338,9 +338,7 @@ impl Worker {
         // A client that has taken the place of its former connection is counted now.
         conn.peer.admit();
         conn.keep_alive.start(second, pending.keep_alive);
-        if let Some(waker) = conn.waker.take() {
-            waker.wake();
-        }
+        self.conns.resume_reading(key);
         self.set_timer(key);
         self.conns.env.counters.connect(Connect::Accepted);
         client_log::connected(&mut self.conns, key, attached.session_present);

@@ -68,6 +68,11 @@ impl Worker {
         &self.publisher.back_pressure.resumed
     }
 
+    /// Takes the connections with [`Conn::reports_resume`](super::Conn::reports_resume) that may be read again.
+    pub fn take_resumed_readers(&mut self) -> impl Iterator<Item = ConnectionKey> {
+        self.conns.take_resumed_readers()
+    }
+
     /// Bytes that the next read of a socket should take at most, so that many paused connections need little memory.
     pub fn read_bytes_max(&mut self, key: ConnectionKey) -> usize {
         if self.publisher.back_pressure.buffered_bytes() <= self.conns.env.settings.outstanding_bytes_max {

@@ -429,9 +429,6 @@ impl Worker {
         let phase = std::mem::replace(&mut conn.phase, Phase::Closing);
         conn.direct = None;
         conn.input = Vec::new();
-        if let Some(waker) = conn.waker.take() {
-            waker.wake();
-        }
         match phase {
             Phase::Open(session) => {
                 self.conns.index.closed(key.slot, &session);

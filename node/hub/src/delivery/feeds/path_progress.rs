@@ -201,7 +201,7 @@ pub(super) fn receive_answers(
         }
     }
     // On a congested node the replica is only slow, and a read would wait in the same queue as the appends.
-    if !lagging.is_empty() && !workers.interval.is_congested() {
+    if !lagging.is_empty() && !workers.rounds.is_congested() {
         // The leader has left the commit notice out. Its answer to a read brings the commit index.
         groups.read_index(&Vec::from_iter(lagging));
         workers.wake_hub();

@@ -278,17 +278,17 @@ fn storage(layers: &Layers, workers: usize, sizes: &MemorySettings, memory_max: 
         retained_index_bytes: sizes.retained_index_bytes(memory_max),
         tail_cache_age: layers.time("storage.tail_cache_age")?,
         flush_step_bytes: layers.number("storage.flush_step_bytes")?,
-        commit_interval: commit_interval.unwrap_or_else(|| adaptive_commit_interval_max(layers)),
+        commit_interval: commit_interval.unwrap_or_else(|| default_commit_interval(layers)),
         is_commit_interval_set: commit_interval.is_some(),
         stall_timeout: layers.time("storage.stall_timeout")?,
         fsync: if always { Fsync::Always } else { Fsync::UnsafeNone },
     })
 }
 
-/// The limit of a commit interval that follows the load. In a cluster each entry also costs packets, and a sync on each replica.
-fn adaptive_commit_interval_max(layers: &Layers) -> Duration {
+/// The commit interval of a fleet, unless it is set. In a cluster each entry also costs packets, and a sync on each replica.
+fn default_commit_interval(layers: &Layers) -> Duration {
     let has_seeds = layers.list("cluster.seeds").is_some_and(|seeds| !seeds.is_empty());
-    Duration::from_millis(if has_seeds { 16 } else { 8 })
+    Duration::from_millis(if has_seeds { 16 } else { 7 })
 }
 
 /// Refuses listeners that other machines can reach without authentication, unless that is configured.

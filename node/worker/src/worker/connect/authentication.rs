@@ -258,10 +258,8 @@ impl Authentication {
         }
         if let Some(conn) = conns.get(key) {
             conn.phase = Phase::Authenticating(Some(pending));
-            if !conn.reads_paused()
-                && let Some(waker) = conn.waker.take()
-            {
-                waker.wake();
+            if !conn.reads_paused() {
+                conns.resume_reading(key);
             }
         }
         ConnectStep::Wait

@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::task::Waker;
 
 use holdfast_codec::{Limits, Version, decode_fixed_header};
 use holdfast_node_access::{ClientCertificate, Mechanism, SecurityContext};
@@ -362,8 +361,8 @@ pub struct Conn {
     pub listed: Listed,
     /// Whether the socket accepts no more bytes. The driver waits until it does.
     pub blocked: bool,
-    /// Waker of the task that reads the socket.
-    pub waker: Option<Waker>,
+    /// Whether the driver wants to be told the next time that a pause of its reads may have ended.
+    pub reports_resume: bool,
     /// Keep Alive timer.
     pub keep_alive: KeepAlive,
     /// Time of its CONNECT: earlier QoS 0 messages are not for its session.
@@ -395,7 +394,7 @@ impl Conn {
             input_waits: false,
             listed: Listed::default(),
             blocked: false,
-            waker: None,
+            reports_resume: false,
             keep_alive: KeepAlive { last_packet_at: second, limit: 0 },
             qos0_cutoff: DeliveryCutoff::default(),
             held_connack: None,

@@ -283,13 +283,16 @@ impl Connections {
         self.buffered.free(&mut self.slots, self.env.second());
     }
 
-    /// Wakes the reader of a connection, because its pause may have ended. A reader can pause while no packet waits.
+    /// Lets the driver read a connection, because its pause may have ended. Reads can pause while no packet waits.
     pub(crate) fn resume_reading(&mut self, key: ConnectionKey) {
-        if let Some(conn) = self.get(key)
-            && let Some(waker) = &conn.waker
-        {
-            waker.wake_by_ref();
+        if self.get(key).is_some_and(|conn| std::mem::take(&mut conn.reports_resume)) {
+            self.lists.resumed_readers.push(key);
         }
+    }
+
+    /// Takes the connections of [`Connections::resume_reading`].
+    pub(crate) fn take_resumed_readers(&mut self) -> impl Iterator<Item = ConnectionKey> {
+        self.lists.resumed_readers.drain(..)
     }
 
     /// As [`Conn::find_direct`].

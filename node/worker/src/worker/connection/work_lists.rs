@@ -17,6 +17,8 @@ pub(super) struct WorkLists {
     pub(super) urgent_windows: Vec<ConnectionKey>,
     /// Connections to close, because an answer was larger than their client accepts.
     pub(super) unanswerable: Vec<ConnectionKey>,
+    /// Connections whose reads may go on.
+    pub(super) resumed_readers: Vec<ConnectionKey>,
     /// Connections that wait for a rate limit, with the time at which they are looked at again.
     pub(super) limited: Vec<(u64, ConnectionKey)>,
 }

@@ -18,7 +18,7 @@ const FORGETTING: u32 = 4_096;
 
 /// The commits of one node. Times are monotonic.
 #[derive(Debug, Default)]
-pub(super) struct QueueingDelay {
+pub(crate) struct QueueingDelay {
     shortest: BTreeMap<GroupId, Duration>,
     /// Delays of the current period.
     samples: Vec<Duration>,
@@ -27,7 +27,7 @@ pub(super) struct QueueingDelay {
 }
 
 impl QueueingDelay {
-    pub(super) fn record(&mut self, group: GroupId, commit_time: Duration) {
+    pub(crate) fn record(&mut self, group: GroupId, commit_time: Duration) {
         let shortest = self.shortest.entry(group).or_insert(commit_time);
         let delay = commit_time.saturating_sub(*shortest);
         *shortest = commit_time.min(*shortest + delay / FORGETTING);
@@ -37,7 +37,7 @@ impl QueueingDelay {
     }
 
     /// The delay of the last whole period.
-    pub(super) fn current(&mut self, now: Duration) -> Duration {
+    pub(crate) fn current(&mut self, now: Duration) -> Duration {
         if now >= self.period_ends_at {
             self.samples.sort_unstable();
             let count = self.samples.len();

@@ -1,7 +1,7 @@
 //! Keeps the nodes in step after a commit interval, so that each sends one round of appends and syncs once.
 //!
 //! The intervals of all nodes end together. A leader then holds its appends until the other nodes have proposed, and its write until
-//! they have appended. It waits only for those that did so in the last interval. To Raft that is a slower network and disk.
+//! they have appended. It waits only for those that did so in the last interval, and briefly unless they do so in each. To Raft that is a slower network and disk.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,6 +11,10 @@ use holdfast_node_base::routing::{META, Partition};
 
 /// Proposals of one node in quick succession, from which on a client there is taken to wait for each commit.
 const URGENT_STREAK: u32 = 2;
+/// Intervals in a row with entries of a node, after which it gets the whole wait. A small fleet leaves many intervals out.
+const REGULAR_INTERVALS: u32 = 8;
+/// Any other node gets one of so many parts of it, which is enough in a local network.
+const IRREGULAR_DIVISOR: u32 = 4;
 
 /// The waits of one node. Times are monotonic.
 #[derive(Debug, Default)]
@@ -32,10 +36,39 @@ pub(crate) struct Lockstep {
 /// When another node last sent entries that wait for intervals.
 #[derive(Debug, Default)]
 struct Arrivals {
-    proposed_at: Option<Duration>,
-    appended_at: Option<Duration>,
+    proposals: Participation,
+    appends: Participation,
     /// Turns in a row whose proposals came within half an interval of the last.
     streak: u32,
+}
+
+/// The entries of one kind from one node.
+#[derive(Clone, Copy, Debug, Default)]
+struct Participation {
+    last_at: Option<Duration>,
+    intervals_in_a_row: u32,
+}
+
+impl Participation {
+    /// Returns the time of the entry before.
+    fn note(&mut self, now: Duration, interval: Duration) -> Option<Duration> {
+        let before = self.last_at.replace(now);
+        match before.map(|at| now.saturating_sub(at)) {
+            Some(age) if age < interval / 4 => {}
+            Some(age) if age < interval * 3 / 2 => {
+                self.intervals_in_a_row = self.intervals_in_a_row.saturating_add(1)
+            }
+            _ => self.intervals_in_a_row = 1,
+        }
+        before
+    }
+
+    /// Its part of a wait of `length` that begins at `began_at`. `None`: it has taken part in this interval, or did not in the last.
+    fn wait(self, began_at: Duration, interval: Duration, length: Duration) -> Option<Duration> {
+        let is_expected = (interval / 4..interval * 3 / 2).contains(&began_at.saturating_sub(self.last_at?));
+        let is_regular = self.intervals_in_a_row >= REGULAR_INTERVALS;
+        is_expected.then(|| if is_regular { length } else { length / IRREGULAR_DIVISOR })
+    }
 }
 
 impl Lockstep {
@@ -43,11 +76,9 @@ impl Lockstep {
         Self { interval, ..Self::default() }
     }
 
-    pub(crate) fn set_interval(&mut self, interval: Duration) {
+    /// With an interval of zero, nothing waits.
+    pub(super) fn set_pace(&mut self, interval: Duration, is_paced: bool) {
         self.interval = interval;
-    }
-
-    pub(crate) fn set_paced(&mut self, is_paced: bool) {
         self.is_paced = is_paced;
     }
 
@@ -75,7 +106,7 @@ impl Lockstep {
     /// `now` is the same for all proposals of a turn.
     pub(crate) fn proposal_arrived(&mut self, from: NodeId, now: Duration) {
         let peer = self.peers.entry(from).or_default();
-        if let Some(last) = peer.proposed_at.replace(now).filter(|last| *last < now) {
+        if let Some(last) = peer.proposals.note(now, self.interval).filter(|last| *last < now) {
             peer.streak = if now < last + self.interval / 2 { peer.streak.saturating_add(1) } else { 0 };
             if peer.streak >= URGENT_STREAK {
                 self.suspend(now);
@@ -84,32 +115,28 @@ impl Lockstep {
     }
 
     pub(crate) fn append_arrived(&mut self, from: NodeId, now: Duration) {
-        self.peers.entry(from).or_default().appended_at = Some(now);
+        self.peers.entry(from).or_default().appends.note(now, self.interval);
     }
 
-    /// The end of a wait of `length`, if it is ahead and a node that took part in the last interval has not in this one.
+    /// The end of a wait of up to `length` for the nodes that are still expected, if it is ahead.
     fn wait_until(
         &self,
         now: Duration,
         length: Duration,
-        last: fn(&Arrivals) -> Option<Duration>,
+        kind: fn(&Arrivals) -> Participation,
     ) -> Option<Duration> {
-        let began_at = self.began_at.filter(|at| now < *at + length)?;
-        let ages = self.interval / 4..self.interval * 3 / 2;
-        self.peers
-            .values()
-            .filter_map(last)
-            .any(|at| ages.contains(&began_at.saturating_sub(at)))
-            .then_some(began_at + length)
+        let began_at = self.began_at?;
+        let longest =
+            self.peers.values().filter_map(|peer| kind(peer).wait(began_at, self.interval, length)).max()?;
+        Some(began_at + longest).filter(|until| now < *until)
     }
 
     fn appends_wait_until(&self, now: Duration) -> Option<Duration> {
-        self.wait_until(now, self.interval / 8, |peer| peer.proposed_at)
+        self.wait_until(now, self.interval / 8, |peer| peer.proposals)
     }
 
     fn write_waits_until(&self, now: Duration) -> Option<Duration> {
-        self.appends_wait_until(now)
-            .or_else(|| self.wait_until(now, self.interval / 4, |peer| peer.appended_at))
+        self.appends_wait_until(now).or_else(|| self.wait_until(now, self.interval / 4, |peer| peer.appends))
     }
 
     /// Takes the appends out of `messages` while they have to wait, and puts them back in front afterwards.
@@ -153,15 +180,22 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    /// An interval has ended at 116 ms. Nodes 2 and 3 took part in the one before.
-    fn begun() -> Lockstep {
+    /// An interval has ended at 116 ms. Nodes 2 and 3 took part in so many before it.
+    fn begun_after(intervals: u32) -> Lockstep {
         let mut lockstep = Lockstep::new(16 * MS);
         for node in [2, 3].map(NodeId::new) {
-            lockstep.proposal_arrived(node, 100 * MS);
-            lockstep.append_arrived(node, 101 * MS);
+            // They are closer together than usual, so that enough fit before that time.
+            for at in (0..intervals).rev().map(|back| (100 - 10 * back) * MS) {
+                lockstep.proposal_arrived(node, at);
+                lockstep.append_arrived(node, at + MS);
+            }
         }
         lockstep.begin(116 * MS);
         lockstep
+    }
+
+    fn begun() -> Lockstep {
+        begun_after(REGULAR_INTERVALS)
     }
 
     /// Whether appends and the write wait in a turn.
@@ -220,6 +254,16 @@ mod tests {
         assert_eq!((waits(&mut lockstep, 120), lockstep.due_at(120 * MS)), ((false, false), None));
         lockstep.begin(132 * MS);
         assert_eq!(waits(&mut lockstep, 132), (false, false));
+    }
+
+    #[test]
+    fn a_node_that_leaves_intervals_out_is_awaited_only_briefly() {
+        let mut lockstep = begun_after(REGULAR_INTERVALS - 1);
+        assert_eq!(
+            (waits(&mut lockstep, 116), lockstep.due_at(116 * MS)),
+            ((true, true), Some(116 * MS + MS / 2))
+        );
+        assert_eq!(waits(&mut lockstep, 117), (false, false));
     }
 
     #[test]

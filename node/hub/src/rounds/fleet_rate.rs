@@ -41,9 +41,9 @@ impl FleetRate {
         self.local as u64
     }
 
-    /// Records that all nodes collect in this time.
-    pub(crate) fn records_in(&self, interval: Duration) -> u64 {
-        ((self.local + self.peers as f64) * interval.as_secs_f64()) as u64
+    /// Records a second of all nodes.
+    pub(crate) fn of_cluster(&self) -> u64 {
+        self.local().saturating_add(self.peers)
     }
 }
 
@@ -59,10 +59,10 @@ mod tests {
                 rate.count(records);
                 rate.update(period * PERIOD, || peers);
             }
-            (rate.local(), rate.records_in(Duration::from_millis(10)))
+            (rate.local(), rate.of_cluster())
         };
-        assert_eq!(run(1..=1, 100, 0), (250, 2));
-        assert_eq!(run(2..=30, 100, 2_000), (999, 29));
+        assert_eq!(run(1..=1, 100, 0), (250, 250));
+        assert_eq!(run(2..=30, 100, 2_000), (999, 2_999));
         assert_eq!(run(31..=60, 0, 0), (0, 0));
     }
 }
