@@ -124,7 +124,7 @@ fn a_node_that_is_refused_before_it_has_stored_its_drain_names_the_drain() {
     drop(publisher.send(&packets));
 
     let began = Instant::now();
-    while !slow.why_not_serving().contains("drained") {
+    while !slow.why_not_serving().contains("set to drain") {
         assert!(began.elapsed() < TIMEOUT, "{}", slow.why_not_serving());
         std::thread::sleep(Duration::from_millis(50));
     }

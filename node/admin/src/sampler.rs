@@ -18,6 +18,7 @@ use holdfast_node_channel::query::status::{NodeSample, SlowConsumerSearch, Statu
 use holdfast_node_state::access::AccessKind;
 use x509_parser::parse_x509_certificate;
 
+use crate::backlog::MessageCount;
 use crate::clients::findings::{sample_backlogs, sample_reconnects};
 use crate::cluster::backup;
 use crate::context::files::FileReader;
@@ -154,7 +155,8 @@ async fn sample_integrations(api: Arc<ApiState>, node: u64) -> Result<(), Proble
         if let Some(progress) = status.progress.as_ref().filter(|_| series.len() < SERIES_MAX) {
             let row = api.document(AccessKind::Integration, name).await?.unwrap_or_default();
             let lag = count_waiting(&api, name, &row, progress.lag).await;
-            series.push((name.clone(), [("rate", progress.mean_rate), ("lag", lag.messages as f64)]));
+            let lag = (lag != MessageCount::UNCOUNTED).then_some(lag.messages as f64);
+            series.push((name.clone(), [("rate", Some(progress.mean_rate)), ("lag", lag)]));
         }
     }
     let mut state = api.monitor.state();
@@ -262,15 +264,16 @@ async fn sample_clients(api: Arc<ApiState>, sample: Arc<NodeSample>) -> Result<(
     Ok(())
 }
 
-/// Replaces the series of one kind.
-fn set_series<'a, const FIGURES: usize>(
+/// Replaces the series of one kind. A figure that is not known leaves a gap.
+fn set_series<'a, Figure: Into<Option<f64>>, const FIGURES: usize>(
     state: &mut MonitorState,
     kind: &str,
-    all: impl Iterator<Item = (String, [(&'a str, f64); FIGURES])>,
+    all: impl Iterator<Item = (String, [(&'a str, Figure); FIGURES])>,
 ) {
     state.rates.series.retain(|name, _| !name.starts_with(kind));
     for (name, figures) in all.filter(|(name, _)| name.len() <= SERIES_NAME_MAX).take(SERIES_MAX) {
-        state.rates.series.extend(figures.map(|(figure, value)| (format!("{kind}/{name}/{figure}"), value)));
+        let known = figures.into_iter().filter_map(|(figure, value)| Some((figure, value.into()?)));
+        state.rates.series.extend(known.map(|(figure, value)| (format!("{kind}/{name}/{figure}"), value)));
     }
 }
 

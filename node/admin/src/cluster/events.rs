@@ -217,7 +217,7 @@ impl ShownEvent {
                 of_node("node_joining", Level::Plain, node, &format!("{is} joining"))
             }
             Subject::NodeDraining(node) => {
-                of_node("node_draining", Level::Plain, node, &format!("{is} drained"))
+                of_node("node_draining", Level::Plain, node, &format!("{is} set to drain"))
             }
             Subject::NoMajority { node, silent } => {
                 let rest = format!(

@@ -10,7 +10,7 @@ use holdfast_node_api::answer::{
     Time,
 };
 use holdfast_node_api::findings::{Finding, Health, Level};
-use holdfast_node_api::format::{listed, size};
+use holdfast_node_api::format::{counted, listed, size};
 use holdfast_node_api::rights::VIEWER;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::thread_progress::{STUCK_AFTER, ThreadKind};
@@ -194,10 +194,22 @@ fn assess(
     summarize(cluster, outage, findings)
 }
 
-/// Says that a node is drained, and what it keeps.
+/// Says what a draining node still has, or that it is drained and what it keeps.
 fn drain_sentence(cluster: &Cluster, node: &Node) -> String {
     let name = cluster.name_of(node.id);
-    match Drain::of(node, cluster).and_then(|drain| drain.kept()) {
+    let drain = Drain::of(node, cluster);
+    let clients = node.load.clients.filter(|clients| *clients > 0);
+    if clients.is_some() || drain.is_some_and(|drain| !drain.complete) {
+        let groups = |count: usize| (count > 0).then(|| counted(count as u64, "group"));
+        let left = [
+            clients.map(|clients| format!("has {}", counted(clients, "client"))),
+            groups(node.leads).map(|groups| format!("leads {groups}")),
+            groups(node.votes).map(|groups| format!("votes in {groups}")),
+        ];
+        let left: Vec<String> = left.into_iter().flatten().collect();
+        return format!("Node {name} is draining: it still {}.", listed(&left));
+    }
+    match drain.and_then(|drain| drain.kept()) {
         Some(kept) => format!("Node {name} is drained, but keeps {kept}."),
         None => format!("Node {name} is drained."),
     }
@@ -415,6 +427,22 @@ mod tests {
     }
 
     #[test]
+    fn a_node_is_called_drained_only_when_its_clients_and_leaders_have_left() {
+        let mut cluster = cluster(&[(2, NodeState::Draining)]);
+        let mut sentence = |clients, leads| {
+            cluster.nodes[1].load.clients = Some(clients);
+            cluster.nodes[1].leads = leads;
+            assess(&cluster, &[], &[], Vec::new()).sentence
+        };
+        assert_eq!(
+            sentence(3, 2),
+            "Node 2 is draining: it still has 3 clients, leads 2 groups and votes in 1 group."
+        );
+        assert_eq!(sentence(1, 0), "Node 2 is draining: it still has 1 client and votes in 1 group.");
+        assert_eq!(sentence(0, 0), "Node 2 is drained, but keeps 1 replica.");
+    }
+
+    #[test]
     fn a_node_that_has_handed_over_is_no_reserve() {
         let mut cluster = cluster(&[]);
         cluster.nodes[1].placement.stopping = true;
@@ -515,9 +543,9 @@ mod tests {
         let health = assess(&cluster(&[]), &[], &[], vec![slow.clone()]);
         assert_eq!((health.level, health.findings.len()), (Level::Warn, 1));
         assert_ne!(health.sentence, "All is well.");
-        let reason = Reason { code: "no_lease".into(), detail: "this node is drained".into() };
+        let reason = Reason { code: "no_lease".into(), detail: "it is set to drain".into() };
         let health = assess(&cluster(&[]), &[reason], &[], vec![slow]);
-        assert_eq!(health.sentence, "Node 1 does not serve clients: this node is drained.");
+        assert_eq!(health.sentence, "Node 1 does not serve clients: it is set to drain.");
     }
 
     #[test]

@@ -6,7 +6,7 @@ use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use axum::http::{Method, StatusCode};
-use holdfast_node_api::answer::{Cluster, Drain};
+use holdfast_node_api::answer::{Cluster, Drain, Node};
 use holdfast_node_api::rights::{OPERATOR, VIEWER};
 use holdfast_node_channel::query::{NodeAction, NodeRefusal, Query};
 use serde::{Deserialize, Serialize};
@@ -114,13 +114,15 @@ struct ClusterQuery {
     partitions: Option<bool>,
 }
 
-/// The cluster, and the commits and drains of its nodes.
+/// The cluster, and the hosts, commits and drains of its nodes.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Cluster)]
 pub(super) struct ClusterResponse {
     #[serde(flatten)]
     #[schema(inline)]
     cluster: Cluster,
+    /// The host by which sentences name each node, by the number of the node. A node is missing if its host tells nothing, as on loopback.
+    hosts: BTreeMap<String, String>,
     /// The commit from which each node was built, by the number of the node. A node is missing if its commit is unknown: it
     /// runs a release before 0.4.0, it was built without git, or it has started in the last seconds.
     commits: BTreeMap<String, String>,
@@ -135,7 +137,16 @@ impl ClusterResponse {
         let drain_of = |node| Drain::of(node, &cluster);
         let drains = cluster.nodes.iter().filter_map(|node| Some((node.id.to_string(), drain_of(node)?)));
         let balancers = api.monitor.balancers.sending(std::time::Instant::now());
-        Self { commits: api.monitor.commits.of_nodes(&cluster), drains: drains.collect(), balancers, cluster }
+        let names = cluster.names();
+        let host_of = |node: &Node| Some((node.id.to_string(), names.shown_host(node.id)?.to_owned()));
+        let hosts = cluster.nodes.iter().filter_map(host_of).collect();
+        Self {
+            hosts,
+            commits: api.monitor.commits.of_nodes(&cluster),
+            drains: drains.collect(),
+            balancers,
+            cluster,
+        }
     }
 }
 

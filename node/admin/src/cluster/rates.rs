@@ -94,6 +94,8 @@ struct Step {
     delivered: f64,
     /// Messages that a subscriber did not get per second.
     dropped: f64,
+    /// Messages from clients that were refused per second: by a permission, a topic rule, a limit or a full disk.
+    publishes_refused: f64,
     /// CONNECT packets per second.
     connects: f64,
     /// Bytes from clients per second.
@@ -132,6 +134,7 @@ impl From<ClusterStep> for Step {
             published: rate(Count::PublishReceived),
             delivered: rate(Count::PublishSent),
             dropped: rate(Count::PublishDropped),
+            publishes_refused: rate(Count::PublishRefused),
             connects: rate(Count::ConnectReceived),
             bytes_in: rate(Count::BytesReceived),
             bytes_out: rate(Count::BytesSent),

@@ -11,7 +11,12 @@ use futures_util::future::join_all;
 use holdfast_node_api::answer::Time;
 use holdfast_node_api::page::{Page, PageAnswer};
 use holdfast_node_api::rights::{Least, VIEWER};
+use holdfast_node_base::cluster_time;
+use holdfast_node_base::feature::Feature;
 use holdfast_node_base::metrics::{IntegrationState, MessageResult};
+use holdfast_node_base::topic::DEAD_LETTERS;
+use holdfast_node_channel::query::nodes::NodeAnswers;
+use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_integration::row::{IntegrationRow, MessagePosition, PauseCause};
 use holdfast_node_integration::settings::IntegrationSettings;
 use holdfast_node_integration::status::{ERRORS_MAX, GAPS_MAX, IntegrationLag, RecentError, Status};
@@ -36,7 +41,7 @@ use crate::openapi::Operation;
 const COUNT_MAX: Duration = Duration::from_millis(400);
 
 /// The answers of the nodes: the status of each integration by its name.
-type Answers = [(u64, BTreeMap<String, Status>)];
+type Answers = NodeAnswers<BTreeMap<String, Status>>;
 
 /// Adds the routes of this module.
 pub(super) fn add(routes: &mut Routes) {
@@ -71,6 +76,9 @@ pub(super) struct IntegrationStatus {
     /// Why messages wait.
     #[schema(required)]
     reason: Option<String>,
+    /// Why it delivers nothing although it runs: its last ten messages or more have become dead letters.
+    #[schema(required)]
+    refusal: Option<String>,
     /// Why it is paused. It is omitted if an operator has paused it.
     #[serde(skip_serializing_if = "Option::is_none")]
     paused_by: Option<PauseCause>,
@@ -90,11 +98,16 @@ pub(super) struct IntegrationStatus {
     #[schema(required)]
     oldest: Option<MessagePosition>,
     messages: MessageCounts,
+    /// Dead letters that nobody has retried, discarded or taken. They outlast a restart. Null until all nodes are upgraded.
+    #[schema(required)]
+    owed_dead_letters: Option<u64>,
     /// Messages for which `when` has failed with an error. They also count as skipped or as dead letters.
     when_errors: u64,
     gaps: Vec<ShownGap>,
     /// The newest first.
     errors: Vec<ShownError>,
+    /// Nodes that did not respond, so that their counts, gaps and errors are missing.
+    missing_nodes: Vec<u64>,
 }
 
 /// The messages that wait for an integration.
@@ -111,7 +124,7 @@ struct ShownLag {
     seconds: u64,
 }
 
-/// Finished messages by their result.
+/// Finished messages by their result, since each node has started.
 #[derive(Serialize, ToSchema)]
 struct MessageCounts {
     delivered: u64,
@@ -154,11 +167,14 @@ async fn list(
 ) -> Result<Json<PageAnswer<IntegrationSummary>>, Problem> {
     wait_until_paused(&api).await?;
     let rows = all(&api).await?;
-    let question = NodeQuestion::IntegrationStatus(None);
-    let answers = if rows.is_empty() { Vec::new() } else { api.ask_nodes(&question).await?.answers };
+    if rows.is_empty() {
+        return Ok(Json(Page::default().into()));
+    }
+    let answers = api.ask_nodes(&NodeQuestion::IntegrationStatus(None)).await?;
+    let shared = api.shared().await?;
     let mut statuses = Vec::new();
     for stored in &rows {
-        statuses.push(merge(&api, stored, &answers, &requester));
+        statuses.push(merge(&api, &shared, stored, &answers, &requester));
     }
     let statuses = join_all(statuses).await;
     let items = rows.iter().zip(statuses).map(|(stored, status)| {
@@ -180,13 +196,14 @@ async fn get(
 ) -> Result<Json<IntegrationStatus>, Problem> {
     let stored = existing(&api, &checked_id(id)?).await?;
     let found = api.ask_nodes(&NodeQuestion::IntegrationStatus(Some(stored.name.clone()))).await?;
-    Ok(Json(merge(&api, &stored, &found.answers, &requester).await))
+    let shared = api.shared().await?;
+    Ok(Json(merge(&api, &shared, &stored, &found, &requester).await))
 }
 
 /// The node that runs an integration now.
 pub(super) async fn running_node(api: &ApiState, name: &str) -> Result<Option<u64>, Problem> {
-    let found = api.ask_nodes(&NodeQuestion::IntegrationStatus(Some(name.to_owned()))).await?;
-    let answers: &Answers = &found.answers;
+    let Answers { answers, .. } =
+        api.ask_nodes(&NodeQuestion::IntegrationStatus(Some(name.to_owned()))).await?;
     let runs =
         answers.iter().filter_map(|(node, all)| Some((all.get(name)?.progress.as_ref()?.epoch, *node)));
     Ok(runs.max().map(|(_, node)| node))
@@ -194,8 +211,9 @@ pub(super) async fn running_node(api: &ApiState, name: &str) -> Result<Option<u6
 
 async fn merge(
     api: &ApiState,
+    shared: &SharedState,
     stored: &StoredIntegration,
-    answers: &Answers,
+    NodeAnswers { answers, missing }: &Answers,
     requester: &Requester,
 ) -> IntegrationStatus {
     let nodes = || answers.iter().filter_map(|(node, all)| Some((*node, all.get(&stored.name)?)));
@@ -219,8 +237,10 @@ async fn merge(
         time: Time(gap.time),
     });
     let pause_reason = stored.row.paused_by.map(|cause| pauses::reason(cause).to_owned());
+    let running = leader.filter(|_| state == IntegrationState::Running);
     IntegrationStatus {
         state,
+        refusal: running.and_then(|(_, status, _)| status.refusal_of_all(cluster_time::group_time())),
         reason: waiting.map(|waiting| waiting.reason.clone()).or(pause_reason),
         paused_by: stored.row.paused_by,
         node: leader.map(|(node, ..)| node),
@@ -237,10 +257,18 @@ async fn merge(
             expired: total(MessageResult::Expired),
             lost: total(MessageResult::Lost),
         },
+        owed_dead_letters: owed_dead_letters(shared, &stored.name),
         when_errors: nodes().map(|(_, status)| status.condition_errors.count).sum(),
         gaps: gaps.collect(),
         errors: errors(nodes(), Least::Payloads.is_met_by(requester.rights)),
+        missing_nodes: missing.clone(),
     }
+}
+
+fn owed_dead_letters(shared: &SharedState, name: &str) -> Option<u64> {
+    let usage = shared.dead_letters.get();
+    let owed = usage.sources.get(&format!("{DEAD_LETTERS}{name}"));
+    shared.allows(Feature::OwedMessages).then(|| owed.map_or(0, |count| count.letters))
 }
 
 /// `distance` is that of the cursor from the end of the log; `None`: no node runs the integration.

@@ -9,6 +9,7 @@ mod live;
 mod topic_rule_test;
 mod publish;
 mod topics;
+mod retained_topics;
 mod trace;
 mod delivery_end;
 mod delayed;

@@ -1,4 +1,5 @@
 //! Topics by rate, level by level. All nodes are asked, because each one counts what its own clients publish.
+//! Topics with a retained message are listed even if no node has counted a message to them.
 
 use std::collections::BTreeMap;
 
@@ -16,6 +17,7 @@ use holdfast_node_channel::topic_rates::{
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
+use super::retained_topics::RetainedLevels;
 use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
 use crate::context::input::{Shared, Url, checked, page_query};
@@ -74,6 +76,8 @@ struct TopicPage {
     others: Option<Rate>,
     /// Nodes that did not respond, so that their clients are not counted.
     missing_nodes: Vec<u64>,
+    /// Whether topics that have only a retained message may be missing: there are too many to search, or a leader does not respond.
+    lacks_retained: bool,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -99,6 +103,8 @@ struct Topic {
     rate: Rate,
     /// Topics at and below this level.
     topics: u64,
+    /// Whether there are more, because not all retained messages of the level were counted.
+    topics_are_more: bool,
     /// Time of the last message.
     time: Time,
     /// Beginning of the last payload to this very topic. `None`: there are only topics below, or the requester may not read payloads.
@@ -127,31 +133,55 @@ async fn topics(
         prefix,
         contains: contains.clone(),
     };
-    let NodeAnswers { answers, missing } =
-        api.ask_nodes::<TopicsAnswer>(&NodeQuestion::Topics(question)).await?;
+    let of_nodes = NodeQuestion::Topics(question.clone());
+    let (counted, retained) =
+        tokio::join!(api.ask_nodes::<TopicsAnswer>(&of_nodes), RetainedLevels::read(&api, &question));
+    let NodeAnswers { answers, missing } = counted?;
     let count = answers.iter().map(|(_, answer)| answer.count).max().unwrap_or(0);
     let mut others = TopicLevel::default();
     answers.iter().for_each(|(_, answer)| others.add(answer.others.clone()));
+    let mut levels = merge(answers.into_iter().flat_map(|(_, answer)| answer.levels), &retained);
+    // A node may have a version without this filter.
+    levels.retain(|level| level.name.contains(&contains));
+    sort(&mut levels, order);
+    let count = count.max(levels.len());
+    // A list by name continues where the retained messages were left, if that is any further.
+    let is_paged = order == TopicOrder::Name && contains.is_empty() && !retained.levels.is_empty();
+    let end = retained.end.as_ref().filter(|_| is_paged);
+    levels.retain(|level| end.is_none_or(|end| level.name < *end));
+    levels.truncate(page.limit);
+    let more = (count - levels.len()).max(end.is_some().into());
+    let continues = order == TopicOrder::Name && more > 0;
+    let lacks_retained = retained.end.is_some() && !is_paged && retained.levels.len() < page.limit;
+    let subscribers = api.subscribers(&under, &levels).await?;
+    let next_cursor = levels.last().filter(|_| continues).map(|last| cursor(&last.name));
+    let shows_values = Least::Payloads.is_met_by(requester.rights);
+    let items = levels.into_iter().map(|level| Topic::of(level, &subscribers, &retained, shows_values));
+    let others = (others.messages > 0).then(|| Rate::of(&others));
+    Ok(Json(TopicPage {
+        items: items.collect(),
+        next_cursor,
+        more,
+        others,
+        missing_nodes: missing,
+        lacks_retained,
+    }))
+}
+
+/// One level for each name, of those that the nodes have counted and those with retained messages.
+fn merge(counted: impl Iterator<Item = TopicLevel>, retained: &RetainedLevels) -> Vec<TopicLevel> {
     let mut levels: BTreeMap<String, TopicLevel> = BTreeMap::new();
-    for level in answers.into_iter().flat_map(|(_, answer)| answer.levels) {
+    for level in counted {
         match levels.get_mut(&level.name) {
             Some(known) => known.add(level),
             None => drop(levels.insert(level.name.clone(), level)),
         }
     }
-    let mut levels: Vec<TopicLevel> = levels.into_values().collect();
-    // A node may have a version without this filter.
-    levels.retain(|level| level.name.contains(&contains));
-    sort(&mut levels, order);
-    let more = count.max(levels.len()).saturating_sub(page.limit);
-    let continues = order == TopicOrder::Name && more > 0;
-    levels.truncate(page.limit);
-    let subscribers = api.subscribers(&under, &levels).await?;
-    let next_cursor = levels.last().filter(|_| continues).map(|last| cursor(&last.name));
-    let shows_values = Least::Payloads.is_met_by(requester.rights);
-    let items = levels.into_iter().map(|level| Topic::of(level, &subscribers, shows_values));
-    let others = (others.messages > 0).then(|| Rate::of(&others));
-    Ok(Json(TopicPage { items: items.collect(), next_cursor, more, others, missing_nodes: missing }))
+    for (name, level) in &retained.levels {
+        let empty = || TopicLevel { name: name.clone(), ..TopicLevel::default() };
+        level.add_to(levels.entry(name.clone()).or_insert_with(empty));
+    }
+    levels.into_values().collect()
 }
 
 impl ApiState {
@@ -177,10 +207,16 @@ impl ApiState {
 }
 
 impl Topic {
-    fn of(level: TopicLevel, subscribers: &BTreeMap<String, u64>, shows_value: bool) -> Self {
+    fn of(
+        level: TopicLevel,
+        subscribers: &BTreeMap<String, u64>,
+        retained: &RetainedLevels,
+        shows_value: bool,
+    ) -> Self {
         Self {
             rate: Rate::of(&level),
             topics: level.topics,
+            topics_are_more: retained.levels.get(&level.name).is_some_and(|level| level.has_more_topics),
             time: Time(level.time),
             value: level.value.filter(|_| shows_value).map(|value| Payload(Bytes::from(value))),
             subscribers: subscribers.get(&level.name).copied(),

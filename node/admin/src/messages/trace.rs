@@ -52,8 +52,61 @@ pub(super) fn add(routes: &mut Routes) {
 pub(crate) struct TraceQuery {
     /// Name of the topic.
     topic: String,
-    /// The last message up to this time: `-1h` or a time as in RFC 3339. Default: now.
+    /// The last message up to this time: `-1h` or a time as in RFC 3339. Default: now. The position of a message names exactly
+    /// that one, also among several of one millisecond.
     at: Option<String>,
+}
+
+/// The message of a topic that a trace is about.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WantedMessage {
+    Last,
+    /// The last one up to this group time.
+    LastUntil(u64),
+    At(HistoryPosition),
+}
+
+impl WantedMessage {
+    fn of(TraceQuery { topic, at }: &TraceQuery) -> Result<Self, Problem> {
+        let parse = |at: &str| {
+            let time = || parse_time(at, cluster_time::group_time()).map(Self::LastUntil);
+            at.parse().ok().map(Self::At).or_else(time)
+        };
+        let wanted = at.as_deref().map_or(Some(Self::Last), parse);
+        let detail = "`topic` must be a topic name, and `at` a time such as -1h or 2026-12-31T12:00:00Z, or the position of a message";
+        wanted
+            .filter(|_| !topic.is_empty() && !is_wildcard(topic))
+            .ok_or_else(|| Problem::bad_request(detail.to_owned()))
+    }
+
+    /// The latest group time that it can have.
+    fn until(self) -> u64 {
+        match self {
+            // The clocks of nodes and operators differ a little.
+            Self::Last => u64::MAX,
+            Self::LastUntil(time) | Self::At(HistoryPosition { time, .. }) => time,
+        }
+    }
+
+    /// The message, and whether the search was complete.
+    async fn find(self, api: &ApiState, topic: &str) -> Result<(Option<LoggedMessage>, bool), Problem> {
+        let Self::At(HistoryPosition { partition, offset, .. }) = self else {
+            return api
+                .read(|reply| HistoryRequest::Last { topic: topic.to_owned(), until: self.until(), reply })
+                .await;
+        };
+        let found =
+            api.read(|reply| HistoryRequest::Message(Partition::new(partition), offset, reply)).await?;
+        Ok((found.filter(|found| found.record().topic == topic), true))
+    }
+
+    fn words(self, topic: &str) -> String {
+        match self {
+            Self::Last => format!("the last stored message on {topic}"),
+            Self::LastUntil(_) => format!("the last stored message on {topic} up to that time"),
+            Self::At(_) => format!("one message on {topic}"),
+        }
+    }
 }
 
 /// The steps of a message on its way to a client.
@@ -290,10 +343,10 @@ fn removed_sentence(client_id: &str, has_time: bool, has_lost: bool) -> String {
 async fn trace(State(api): Shared, id: Id, url: Url<TraceQuery>) -> Result<Json<Trace>, Problem> {
     let client_id = checked_id(id)?;
     let query = checked(url)?;
-    let topic = query.at.is_none().then(|| query.topic.clone());
-    let Json(mut trace) = trace_stored(&api, client_id, query).await?;
-    if let Some(topic) = topic
-        && let Some(due) = next_due(&api, &topic).await?
+    let wanted = WantedMessage::of(&query)?;
+    let mut trace = trace_stored(&api, &client_id, &query.topic, wanted).await?;
+    if wanted == WantedMessage::Last
+        && let Some(due) = next_due(&api, &query.topic).await?
     {
         let sentence = format!(" A delayed message to this topic waits, and is due at {due}.");
         if let (None, Some(step)) = (&trace.position, trace.steps.last_mut()) {
@@ -306,37 +359,37 @@ async fn trace(State(api): Shared, id: Id, url: Url<TraceQuery>) -> Result<Json<
     Ok(Json(trace))
 }
 
-/// Traces the last message that was published to the topic.
+/// Traces a message that was published to the topic.
 async fn trace_stored(
     api: &ApiState,
-    client_id: String,
-    TraceQuery { topic, at }: TraceQuery,
-) -> Result<Json<Trace>, Problem> {
-    let now = cluster_time::group_time();
-    let until = at.as_deref().map_or(Some(now), |at| parse_time(at, now));
-    let Some(until) = until.filter(|_| !topic.is_empty() && !is_wildcard(&topic)) else {
-        let detail = "`topic` must be a topic name, and `at` a time such as -1h or 2026-12-31T12:00:00Z";
-        return Err(Problem::bad_request(detail.to_owned()));
-    };
-    // The clocks of nodes and operators differ a little, and the last message is meant.
-    let until = if at.is_some() { until } else { u64::MAX };
-    let (found, complete) =
-        api.read(|reply| HistoryRequest::Last { topic: topic.clone(), until, reply }).await?;
-    let session = api.session(&client_id, Some(&topic)).await?;
-    let rules = api.describe_topic_rules(&topic, until).await?;
+    client_id: &str,
+    topic: &str,
+    wanted: WantedMessage,
+) -> Result<Trace, Problem> {
+    let (found, complete) = wanted.find(api, topic).await?;
+    let session = api.session(client_id, Some(topic)).await?;
+    let rules = api.describe_topic_rules(topic, wanted.until()).await?;
     let mut trace = Trace { scope: rules.trim_start().to_owned(), ..Trace::default() };
     let shared = api.shared().await?;
     // The partition of the topic in each generation, with the offset at which it has begun.
     let homes =
-        || shared.route.generations().map(|route| (route.partition(&topic).index(), route.first_offset()));
+        || shared.route.generations().map(|route| (route.partition(topic).index(), route.first_offset()));
     let has_lost =
         homes().any(|(at, _)| has_lost_messages(&session.cursor, at, shared.cleaned[at].counted_below()));
     let Some(found) = found else {
         let logs = api.cluster().await?.partitions;
         let is_cut =
             homes().any(|(at, began_at)| logs.get(at).is_some_and(|log| log.first_offset > began_at));
-        if complete && is_cut {
-            trace.add("published", Some(false), removed_sentence(&client_id, at.is_some(), has_lost));
+        if matches!(wanted, WantedMessage::At(_)) {
+            let detail =
+                "The log has no message on this topic at that position. Retention may have removed it.";
+            trace.add("published", Some(false), detail);
+        } else if complete && is_cut {
+            trace.add(
+                "published",
+                Some(false),
+                removed_sentence(client_id, wanted != WantedMessage::Last, has_lost),
+            );
         } else if complete {
             let detail =
                 "No message is stored for this topic. Only QoS 1, QoS 2 and retained messages are stored.";
@@ -345,7 +398,7 @@ async fn trace_stored(
             let detail = "No message on this topic is among the newest stored messages. To trace an older one, give its time.";
             trace.add("published", None, detail);
         }
-        return Ok(Json(trace));
+        return Ok(trace);
     };
     let time = Time(found.stamp);
     let away = if session.client.node.is_none() {
@@ -354,8 +407,8 @@ async fn trace_stored(
         String::new()
     };
     trace.scope = format!(
-        "This is the last stored message on {topic}{}, published at {time}. QoS 0 is not stored, so it cannot be traced.{away}{rules}",
-        if at.is_some() { " up to that time" } else { "" }
+        "This is {}, published at {time}. QoS 0 is not stored, so it cannot be traced.{away}{rules}",
+        wanted.words(topic)
     );
     (trace.position, trace.time) = (Some(found.position().to_string()), Some(time));
     let (publisher, qos) = (found.record().publisher, found.record().qos.get());
@@ -374,12 +427,12 @@ async fn trace_stored(
         };
         trace.add("delivered", passed, detail + earlier);
         if passed != Some(false)
-            && let Some((has_outputs, detail)) = republished(api, &client_id, &found).await?
+            && let Some((has_outputs, detail)) = republished(api, client_id, &found).await?
         {
             trace.add("republished", if has_outputs { passed } else { Some(false) }, detail);
         }
     }
-    Ok(Json(trace))
+    Ok(trace)
 }
 
 impl ApiState {

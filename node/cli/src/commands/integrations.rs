@@ -291,7 +291,7 @@ fn list_text(page: &Value) -> String {
 }
 
 fn status_text(status: &Value) -> String {
-    let present = ["state", "reason", "next_attempt", "node", "epoch"]
+    let present = ["state", "reason", "refusal", "next_attempt", "node", "epoch"]
         .into_iter()
         .filter(|name| !status[name].is_null());
     let mut lines: Vec<_> = present.map(|name| (name, cell(&status[name]))).collect();

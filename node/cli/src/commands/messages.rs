@@ -245,13 +245,17 @@ impl TopicsArgs {
             let subscribers =
                 item["subscribers"].as_u64().map_or_else(|| "-".to_owned(), |count| count.to_string());
             let name = item["name"].as_str().unwrap_or_default().to_owned();
-            let topics = item["topics"].to_string();
+            let topics =
+                format!("{}{}", item["topics"], if item["topics_are_more"] == true { "+" } else { "" });
             vec![name, rate("messages_per_second"), rate("bytes_per_second"), topics, subscribers, value]
         });
         let head = ["topic", "messages/s", "bytes/s", "topics", "subscribers", "last value"];
         let mut text = columns(&head, rows.collect());
         if items(&page).is_empty() {
-            text += "no topics: a topic shows a second after a message to it, and for an hour\n";
+            text += "no topics: a topic shows a second after a message to it, and for an hour or while it is retained\n";
+        }
+        if page["lacks_retained"] == true {
+            text += "topics that have only a retained message may be missing\n";
         }
         if let Some(rate) = page["others"]["messages_per_second"].as_f64() {
             text += &format!("{rate:.1} messages/s go to more topics than a node counts\n");

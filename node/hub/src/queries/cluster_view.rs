@@ -216,7 +216,7 @@ impl ClusterView<'_> {
             return Some("the cluster is closing the leases of earlier runs of this node".to_owned());
         };
         Some(if self.groups.meta().is_draining(self.groups.node.get()) {
-            "this node is drained".to_owned()
+            "it is set to drain".to_owned()
         } else if !self.groups.has_meta() {
             "this node is still copying data from the other nodes".to_owned()
         } else {

@@ -97,7 +97,7 @@ impl NodeNames {
     }
 
     /// The shortest form of the host that tells it from the other hosts.
-    fn shown_host(&self, node: u64) -> Option<&str> {
+    pub fn shown_host(&self, node: u64) -> Option<&str> {
         let host = host_of(self.0.get(&node)?);
         let mut others =
             self.0.values().map(|address| host_of(address)).filter(|other| *other != host).peekable();

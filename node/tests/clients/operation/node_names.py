@@ -14,10 +14,14 @@ NAMES = ["kelp-0", "kelp-1", "kelp-2"]
 START = "holdfast start --seeds kelp-0,kelp-1,kelp-2 --link-key-file link.key --partitions 2"
 
 
-def events(host):
-    request = "GET /api/v1/cluster/events HTTP/1.0\r\nHost: localhost\r\n\r\n"
+def get(host, path):
+    request = f"GET /api/v1/{path} HTTP/1.0\r\nHost: localhost\r\n\r\n"
     listed = host.run("exec 3<>/dev/tcp/127.0.0.1/8083; cat >&3; cat <&3", stdin=request)
-    return [event["detail"] for event in json.loads(listed.partition("\n\n")[2])["items"]]
+    return json.loads(listed.partition("\n\n")[2])
+
+
+def events(host):
+    return [event["detail"] for event in get(host, "cluster/events")["items"]]
 
 
 def test_a_host_with_several_nodes_names_none_of_them(tmp_path):
@@ -40,6 +44,7 @@ def test_a_node_is_reported_and_removed_by_its_host(tmp_path):
 
         assert first.run("holdfast maintenance kelp-2 --for 1h").startswith("node 3 (kelp-2) may be stopped for")
         assert first.run("holdfast maintenance 3 --end") == "the maintenance of node 3 (kelp-2) has ended\n"
+        assert get(first, "cluster")["hosts"] == {"1": "kelp-0", "2": "kelp-1", "3": "kelp-2"}
         assert json.loads(first.run("holdfast clients --node kelp-2 --json"))["items"] == []
         for command, cause in [
             ("remove kelp-1", "node 2 (kelp-1) is alive"),

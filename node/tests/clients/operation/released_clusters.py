@@ -123,7 +123,7 @@ def test_a_majority_serves_without_a_drained_and_a_dead_member_and_both_can_retu
 
     drained.spawn()
     dead.start()
-    until(drained.readiness, lambda answer: "drained" in str(answer))
+    until(drained.readiness, lambda answer: "set to drain" in str(answer))
     holdfast("drain", DRAINED, "--undo", "--http", dead.http)
     until(lambda: states(nodes[0]), lambda found: found == ["alive"] * 5)
     until(drained.readiness, lambda answer: answer["ready"])

@@ -55,6 +55,11 @@ impl WorkerCounters {
         self.counters.drop_messages(why, u64::from(messages));
     }
 
+    /// A message from a client was refused, whether or not the client can be told.
+    pub fn publish_refused(&mut self) {
+        self.counters.publishes_refused += 1;
+    }
+
     /// A limit has applied.
     pub fn limited(&mut self, limit: Limited) {
         self.counters.limit(limit);

@@ -13,7 +13,7 @@ pub(super) const TOPICS_MAX: usize = 100_000;
 /// Bytes of their names.
 pub(super) const NAMES_MAX: usize = 16 << 20;
 /// Bytes of a payload that are kept.
-pub(super) const VALUE_BYTES: usize = 128;
+pub const VALUE_BYTES: usize = 128;
 
 /// Messages and bytes published to a topic in one interval.
 #[derive(Clone, Copy, Debug, Default)]

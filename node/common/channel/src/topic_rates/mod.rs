@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use siphasher::sip::SipHasher13;
 use utoipa::ToSchema;
 
-pub use batch::TopicBatch;
-use batch::{BatchTopics, NAMES_MAX, TOPICS_MAX, TopicCount, VALUE_BYTES};
+use batch::{BatchTopics, NAMES_MAX, TOPICS_MAX, TopicCount};
+pub use batch::{TopicBatch, VALUE_BYTES};
 
 /// Length of an interval of group time. Unit: ms.
 pub const INTERVAL: u64 = 10_000;
@@ -101,6 +101,14 @@ pub struct TopicLevel {
 }
 
 impl TopicLevel {
+    /// Counts a topic that it does not have yet, whose last message has this group time.
+    pub fn add_topic(&mut self, topic: &str, time: u64) {
+        self.topics += 1;
+        self.time = self.time.max(time);
+        self.hashes.push(hash(topic));
+        keep_lowest(&mut self.hashes);
+    }
+
     /// Adds what another node has counted for the same level.
     pub fn add(&mut self, other: Self) {
         self.messages += other.messages;

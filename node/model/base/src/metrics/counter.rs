@@ -260,6 +260,8 @@ pub struct Counters {
     pub messages_out: [u64; 3],
     /// Opened connections.
     pub opened: u64,
+    /// Refused messages from clients. Only the totals have this sum; the metrics have the reasons.
+    pub publishes_refused: u64,
     pub(super) dropped: [u64; Dropped::LABELS.len()],
     pub(super) connects: [u64; Connect::LABELS.len()],
     limited: [u64; Limited::LABELS.len()],
@@ -292,6 +294,7 @@ impl Counters {
             messages_in: [0; 3],
             messages_out: [0; 3],
             opened: 0,
+            publishes_refused: 0,
             dropped: [0; Dropped::LABELS.len()],
             connects: [0; Connect::LABELS.len()],
             limited: [0; Limited::LABELS.len()],
@@ -335,6 +338,7 @@ impl Counters {
             self.handles.connections.increment(change);
         }
         self.opened = 0;
+        self.publishes_refused = 0;
         let handles = &*self.handles;
         flush(&mut self.packets_in, &handles.packets_in);
         flush(&mut self.packets_out, &handles.packets_out);

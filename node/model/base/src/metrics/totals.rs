@@ -31,10 +31,12 @@ pub enum Count {
     Sockets,
     /// Sessions whose expiry interval has passed, in session groups that this node led.
     SessionsExpired,
+    /// PUBLISH packets from clients that were refused, for any reason.
+    PublishRefused,
 }
 
 /// Number of counts.
-pub const COUNTS: usize = 10;
+pub const COUNTS: usize = 11;
 
 /// A value for each [`Count`], in their order.
 pub type Counts = [u64; COUNTS];
@@ -122,6 +124,7 @@ impl Counters {
             (Count::PublishSent, self.packets_out[PUBLISH]),
             (Count::PublishDropped, sum(&self.dropped)),
             (Count::ConnectReceived, self.packets_in[CONNECT]),
+            (Count::PublishRefused, self.publishes_refused),
         ] {
             if number > 0 {
                 totals.add(count, number);
@@ -154,6 +157,7 @@ mod tests {
             (counters.packets_out[3], counters.bytes_out[3]) = (3, 70);
             counters.drop_message(Dropped::OutgoingFull);
             counters.opened = 1;
+            counters.publishes_refused = 1;
             counters.add_to(&totals);
             counters.publish();
             if worker == 1 {
@@ -162,7 +166,7 @@ mod tests {
             }
         }
         totals.add(Count::PublishDropped, 5);
-        assert_eq!(totals.counts(), [140, 140, 6, 6, 4, 6, 7, 2, 0, 0]);
+        assert_eq!(totals.counts(), [140, 140, 6, 6, 4, 6, 7, 2, 0, 0, 2]);
         assert_eq!(totals.clients(), 1);
     }
 

@@ -331,6 +331,7 @@ impl Publisher {
         publish: &Publish<'_>,
         reason: ReasonCode,
     ) -> Result<(), Close> {
+        conns.env.counters.publish_refused();
         let Some(packet_id) = publish.packet_id else { return Ok(()) };
         let session = conns.open_session(key);
         let ack = if publish.qos == Qos::ExactlyOnce { Ack::PubRec } else { Ack::PubAck };
@@ -375,6 +376,7 @@ impl Publisher {
         limit: Limited,
     ) -> Result<(), Close> {
         conns.env.counters.limited(limit);
+        conns.env.counters.publish_refused();
         let Some(packet_id) = publish.packet_id else {
             client_events::message_dropped(conns, key.slot, Dropped::Limited, publish.topic);
             return Ok(());
@@ -591,6 +593,9 @@ impl Publisher {
                 Waiter::Client { key, number, is_retained_qos0 } => {
                     if is_retained_qos0 && !self.retained_qos0.settle(key, number, run.refused.is_some()) {
                         conns.env.counters.dropped(Dropped::QueueFull);
+                    }
+                    if run.refused.is_some() && !is_retained_qos0 {
+                        conns.env.counters.publish_refused();
                     }
                     (key, number, is_retained_qos0)
                 }

@@ -81,6 +81,7 @@ impl Publisher {
         reason: ProviderReason,
         code: ReasonCode,
     ) -> Result<(), Close> {
+        conns.env.counters.publish_refused();
         refusals::report(conns, key, None, vec![reason]);
         drop_samples::note_refused_publish(conns, key, topic);
         conns.open_session(key).inbound.await_disconnect();

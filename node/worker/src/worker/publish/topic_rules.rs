@@ -90,6 +90,7 @@ impl Publisher {
         if conns.env.context.shared.dead_letters.is_stopped(&dead_letter_topic(&refusal.rule)) {
             return self.refuse_without_room(conns, key, message.topic, publish, refusal);
         }
+        conns.env.counters.publish_refused();
         // The letter takes the way of the message, so the acknowledgement follows its commit, and QoS 2 stores it once.
         let mut letter = RuleLetter::new(&message, delay, refusal, date);
         let record = letter.record(message, sender(conns.open_session(key)));
