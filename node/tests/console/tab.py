@@ -74,6 +74,7 @@ class Tab:
         self.base, self.faults = base, []
         # Statuses of failed requests that the test causes; 0 is a request without a response.
         self.expected = set()
+        self._found = set()
         self.context = browser.new_context(**{"viewport": {"width": 1440, "height": 900}, **options})
         self.context.set_default_timeout(WAIT_SECONDS * 1000)
         if user:
@@ -83,7 +84,7 @@ class Tab:
         page.on("pageerror", lambda error: self.faults.append(f"{error} {error.stack}"))
         page.on("console", self._logged)
         page.on("request", lambda request: request.url.startswith(base.rstrip("/")) or self.faults.append(request.url))
-        page.on("response", lambda response: response.status < 400 or self._failed(response.status, response.url))
+        page.on("response", self._answered)
         # The page itself aborts a stream that it needs no longer.
         page.on("requestfailed", lambda request: "ERR_ABORTED" in request.failure or self._failed(0, request.url))
 
@@ -95,6 +96,14 @@ class Tab:
     def _logged(self, message):
         if message.type == "error" and not message.text.startswith("Failed to load resource"):
             self.faults.append(message.text)
+
+    def _answered(self, response):
+        # A page loads its data again by itself, and may do so just after the test has removed it.
+        was_removed = response.status == 404 and response.request.method == "GET" and response.url in self._found
+        if response.status < 400:
+            self._found.add(response.url)
+        elif not was_removed:
+            self._failed(response.status, response.url)
 
     def _failed(self, status, url):
         if status not in self.expected:

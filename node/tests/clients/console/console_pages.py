@@ -91,7 +91,7 @@ def test_on_a_phone_the_header_is_low_and_shows_the_open_page_and_lists_keep_the
         for link in header.locator("[aria-current]").all():
             expect(link).to_be_in_viewport(ratio=0.99)
             assert link.evaluate("(link) => link.scrollWidth <= link.clientWidth"), route
-    expect(tab.open("shared", "graphs").page.get_by_role("columnheader", name="Waiting")).to_be_visible()
+    expect(tab.open("shared").row("graphs").get_by_role("cell", name=re.compile(r"^Waiting ?\d"))).to_be_visible()
 
 
 def test_the_first_view_is_below_40_kib(tab):

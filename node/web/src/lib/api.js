@@ -17,6 +17,9 @@ export const lacksAdministrator = signal(false);
 export const awaitedAdministrator = signal(/** @type {{resolve: Function, reject: Function} | null} */ (null));
 /** Whether the user's login has ended because the user has changed its password. */
 export const hasChangedPassword = signal(false);
+/** Tells the other tabs of a logout. A hidden one asks the node for nothing, so it would keep its data. */
+export const logouts = new BroadcastChannel(`logout ${location.pathname}`);
+logouts.addEventListener('message', () => location.reload());
 let clockOffset = 0;
 
 /** The time of the node, ms since 1970. The clock of the browser may be wrong. */

@@ -1,35 +1,50 @@
 /** Lists that the API gives page by page. */
-import { useMemo, useState } from 'preact/hooks';
-import { get } from './api.js';
-import { useLoad } from './load.js';
+import { useMemo, useRef, useState } from 'preact/hooks';
+import { get, now } from './api.js';
+import { beat } from './live.js';
+import { ONCE, useLoad } from './load.js';
 import { withQuery } from './router.js';
 
 const PAGE_ROWS = 100;
 /** Empty pages in a row after which the user must ask for more. A filter without matches must not read everything. */
 const EMPTY_PAGES_MAX = 100;
+/** Pages that are loaded again at each beat. A longer list stays as it is, and shows its time. */
+const RENEWED_PAGES_MAX = 5;
 
 /**
  * Loads the first page of a list, and the next one at each call of `more`.
  * @param {string} target
  * @param {object} [query]
- * @param {any} [tick] A change of it loads the last page again.
- * @returns The result of `useLoad`. Its data is the last answer, with the `items` of all pages.
+ * @param {any} [tick] As for `useLoad`.
+ * @returns The result of `useLoad`. Its data is the last answer, with the `items` of all pages. A list that is not renewed has `asOf`.
  */
-export function useList(target, query, tick) {
+export function useList(target, query, tick = beat.value) {
   const [generation, setGeneration] = useState(0);
-  const start = useMemo(() => ({ items: [], emptyPages: 0 }), [withQuery(target, query), generation]);
+  const start = useMemo(() => ({ items: [], pages: 0, emptyPages: 0 }), [withQuery(target, query), generation]);
   const [loaded, setLoaded] = useState(null);
   const before = loaded?.start === start ? loaded : start;
+  const extended = useRef();
 
-  async function loadPage() {
-    const page = await get(target, { ...query, limit: PAGE_ROWS, cursor: before.next_cursor });
-    const emptyPages = page.items.length ? 0 : (before.emptyPages % EMPTY_PAGES_MAX) + 1;
-    return { ...page, start, emptyPages, items: before.items.concat(page.items) };
+  async function withNextPage({ items, pages, emptyPages, next_cursor: cursor, began = now() }) {
+    const page = await get(target, { ...query, limit: PAGE_ROWS, cursor });
+    const empty = page.items.length ? 0 : (emptyPages % EMPTY_PAGES_MAX) + 1;
+    return { ...page, start, began, pages: pages + 1, emptyPages: empty, items: items.concat(page.items) };
   }
 
-  const result = useLoad(loadPage, [before], tick);
+  const isRenewed = tick !== ONCE && before.pages < RENEWED_PAGES_MAX;
+  /** Adds a page. Each further call reads all pages again. */
+  async function load() {
+    let list = isRenewed && extended.current === before ? start : before;
+    do list = await withNextPage(list);
+    while (list.next_cursor && list.pages <= before.pages);
+    extended.current = before;
+    return list;
+  }
+
+  const result = useLoad(load, [before], isRenewed ? tick : ONCE);
   return {
     ...result,
+    asOf: !isRenewed && result.data?.began,
     isPaused: result.data?.emptyPages === EMPTY_PAGES_MAX,
     more: () => result.data?.next_cursor && setLoaded(result.data),
     reload: () => setGeneration((count) => count + 1),

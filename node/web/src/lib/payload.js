@@ -71,12 +71,18 @@ export function layOutJson(source) {
   });
 }
 
-/** The numbers of a JSON payload by the names of their fields, three levels deep. A bare number is named `value`. */
+/**
+ * The numbers of a JSON payload by the names of their fields, three levels deep. A bare number is named `value`.
+ * They are texts as they were published, because a parser rounds large ones.
+ */
 export function numericFields(bytes) {
-  function collect(value, names) {
-    if (Number.isFinite(value)) return [[names.join('.') || 'value', value]];
+  function collect(value, quoted, names) {
+    if (Number.isFinite(value)) return [[names.join('.') || 'value', quoted]];
     if (typeof value !== 'object' || !value || names.length === 3) return [];
-    return Object.entries(value).flatMap(([name, inner]) => collect(inner, [...names, name]));
+    return Object.entries(value).flatMap(([name, inner]) => collect(inner, quoted[name], [...names, name]));
   }
-  return new Map(collect(parse(toText(bytes)), []).slice(0, FIELDS_MAX));
+  const text = toText(bytes);
+  const value = parse(text);
+  const quoted = value !== undefined && parse(text.replace(TOKENS, (token) => (/^[-\d]/.test(token) ? `"${token}"` : token)));
+  return new Map(collect(value, quoted, []).slice(0, FIELDS_MAX));
 }

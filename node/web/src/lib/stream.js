@@ -11,9 +11,9 @@ document.addEventListener('visibilitychange', () => (isVisible.value = !document
 /**
  * Reads a stream while the tab is in view, and opens it again when it ends. Returns a function that closes it.
  * @param {string} target
- * @param {{silenceMs: number, onEvent: (name: string, data: any) => void, onState: (error: ?Error) => void}} reader
+ * @param {{silenceMs: number, onEvent: (name: string, data: any) => void, onState: (error: ?Error) => void, onOpen?: () => void}} reader
  */
-export function follow(target, { silenceMs, onEvent, onState }) {
+export function follow(target, { silenceMs, onEvent, onState, onOpen }) {
   const headers = {};
 
   function dispatch(block) {
@@ -28,6 +28,7 @@ export function follow(target, { silenceMs, onEvent, onState }) {
       return promise.finally(() => clearTimeout(timer));
     }
     const response = await inTime(request(target, { headers, signal: connection.signal }));
+    onOpen?.();
     const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
     for (let rest = ''; ;) {
       const { done, value } = await inTime(reader.read());

@@ -1,5 +1,5 @@
 /** The user's own account: password, keys, logout. */
-import { identity, may, needsLogin, send } from 'lib/api.js';
+import { identity, logouts, may, needsLogin, send } from 'lib/api.js';
 import { html } from 'lib/html.js';
 import { hasSingleKeys, setSingleKeys } from 'lib/keys.js';
 import { Facts } from 'ui/details.js';
@@ -37,9 +37,14 @@ const NoLogin = () =>
     <div><a class="button" href="#/admins?new=1">Create the first administrator</a></div>
   </div>`;
 
+async function logOut() {
+  await send('POST', 'logout');
+  logouts.postMessage(null);
+  location.reload();
+}
+
 function Login({ name, role }) {
   const { run, error } = useAction();
-  const logOut = () => send('POST', 'logout').then(() => location.reload());
   return html`
     <div class="stack">
       <div class="row"><h2 class="name">${name}</h2><button class="end" onClick=${() => run(logOut)}>Log out</button></div>

@@ -4,6 +4,7 @@ import { get, path, send } from 'lib/api.js';
 import { html } from 'lib/html.js';
 import { connectionsUnknown } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
+import { isSilent } from 'lib/nodes.js';
 import { link } from 'lib/router.js';
 import { isVisible } from 'lib/stream.js';
 import { needs } from 'ui/controls.js';
@@ -48,7 +49,7 @@ function Client({ id, query }) {
   const main = (client) => html`
     <${ClientCharts} client=${client} rates=${rates.data} events=${events.data?.items ?? []} />
     <${Published} id=${id} />
-    <${Trace} id=${id} query=${query} />
+    <${Trace} id=${id} query=${query} tick=${tick} />
     <${Subscriptions} id=${id} rates=${rates.data} tick=${tick} />
   `;
   return html`
@@ -77,7 +78,10 @@ function Sentence({ data, error }) {
 function Heading({ id, client, block, finding, onChanged, children }) {
   const [asked, setAsked] = useState(null);
   const isConnected = client?.state === 'connected';
-  const [level, state] = !isConnected ? ['plain', 'offline'] : connectionsUnknown.value ? ['plain', 'unknown'] : ['good', 'connected'];
+  // The question was about an offline session.
+  if (asked === 'Remove' && isConnected) setAsked(null);
+  const isUnknown = connectionsUnknown.value || isSilent(client?.node);
+  const [level, state] = !isConnected ? ['plain', 'offline'] : isUnknown ? ['plain', 'unknown'] : ['good', 'connected'];
   const ask = (action, kind) =>
     html`<button class=${kind} ...${needs('operator')} onClick=${() => setAsked(action)}>${action}</button>`;
   const closing = { method: 'DELETE', path: path`clients/${id}` };

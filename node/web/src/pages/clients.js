@@ -5,6 +5,7 @@ import { count, number } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { useList } from 'lib/list.js';
 import { cluster, connectionsUnknown } from 'lib/live.js';
+import { isSilent, nodeName } from 'lib/nodes.js';
 import { setQuery } from 'lib/router.js';
 import { Choice, Filter, FilterMenu } from 'ui/controls.js';
 import { Age, Bar, ClientLink } from 'ui/details.js';
@@ -28,18 +29,20 @@ const SELECTED_MAX = 1000;
 const UNORDERED = { order: '' };
 
 const isConnected = (client) => client.state === 'connected';
-const isKnownConnected = (client) => isConnected(client) && !connectionsUnknown.value;
+const isKnownConnected = (client) => isConnected(client) && !connectionsUnknown.value && !isSilent(client.node);
+/** Only its node knows the figures of a session that ends with its connection. */
+const figure = (client, value) => html`<${Amount} value=${value} isMore=${client.session_expiry_seconds === 0 && isSilent(client.node)} />`;
 
 const COLUMNS = [
   {
     title: 'Client id',
-    kind: 'mono essential',
+    kind: 'mono',
     cell: (client) =>
-      html`<${Dot} level=${isKnownConnected(client) ? 'good' : 'off'} /><${ClientLink} id=${client.client_id} class="ink" data-row />`,
+      html`<div class="entry"><${Dot} level=${isKnownConnected(client) ? 'good' : 'off'} /><${ClientLink} id=${client.client_id} class="ink" data-row /></div>`,
   },
   {
     title: 'Connected for',
-    width: 140,
+    width: 132,
     cell: (client) =>
       client.blocked
         ? html`<span class="bad">blocked</span>`
@@ -50,19 +53,19 @@ const COLUMNS = [
         : html`<span class="soft">offline <${Age} at=${client.since} /></span>`,
   },
   { title: 'User', width: 112, cell: (client) => client.user },
-  { title: 'Address', width: 182, kind: 'mono soft optional', cell: (client) => client.address },
-  { title: 'Node', width: 102, cell: (client) => html`<${NodeName} id=${client.node} />` },
-  { title: 'Protocol', width: 90, kind: 'soft optional', cell: (client) => client.protocol },
+  { title: 'Address', width: 168, kind: 'mono soft optional', cell: (client) => client.address },
+  { title: 'Node', width: 84, fit: (client) => nodeName(client.node), cell: (client) => html`<${NodeName} id=${client.node} />` },
+  { title: 'Protocol', width: 72, kind: 'soft optional', cell: (client) => client.protocol },
   {
     title: 'Subscriptions',
-    width: 120,
+    width: 104,
     kind: 'right optional',
-    cell: (client) => html`<${Amount} value=${client.subscriptions} />`,
+    cell: (client) => figure(client, client.subscriptions),
   },
-  { title: 'In flight', width: 102, kind: 'right optional', cell: (client) => html`<${Amount} value=${client.inflight} />` },
+  { title: 'In flight', width: 72, kind: 'right optional', cell: (client) => figure(client, client.inflight) },
   {
     title: 'Waiting',
-    width: 140,
+    width: 128,
     kind: 'right',
     // The bar begins at a hundred messages, and is full at a million.
     cell: ({ waiting, waiting_is_estimate: isEstimate }) =>
@@ -72,24 +75,31 @@ const COLUMNS = [
   },
 ];
 
-function summary() {
+/** `all` is the list, if it has every session. The counts of the cluster are of another moment than its rows. */
+function summary(all) {
   if (connectionsUnknown.value) return `The number of connected clients is unknown, because ${connectionsUnknown.value}.`;
-  const sessions = cluster.value?.sessions;
+  const connected = all?.filter(isConnected).length;
+  const sessions = all ? { connected, disconnected: all.length - connected } : cluster.value?.sessions;
   return sessions && `${number(sessions.connected)} connected, ${number(sessions.disconnected)} offline`;
 }
 
 export default function Clients({ query }) {
   const filter = Object.fromEntries([...FILTERS, 'order'].map((name) => [name, query[name]]));
   const list = useList('clients', { ...filter, waiting: true });
-  const [selected, setSelected] = useState([]);
-  // An action must not reach clients that a new filter hides.
+  const items = list.data?.items ?? [];
+  const isWhole = list.data && !list.data.next_cursor && !list.asOf && !Object.values(filter).some(Boolean);
+  const [chosen, setSelected] = useState([]);
+  // An action must not reach clients that a new filter hides, or that have left the list, as an offline one that has returned.
+  const listed = new Set(chosen.length ? items.map((client) => client.client_id) : []);
+  const selected = chosen.filter((id) => listed.has(id));
+  if (selected.length < chosen.length) setSelected(selected);
   useLayoutEffect(() => setSelected([]), Object.values(filter));
-  const columns = [may('operator') && selectColumn(list.data?.items ?? [], selected, setSelected), ...COLUMNS];
+  const columns = [may('operator') && selectColumn(items, selected, setSelected), ...COLUMNS];
   const keys = { move: ['j', 'k'], open: ['Enter'], ...(may('operator') && { select: ['x'] }), filter: ['f'] };
   return html`
     <div class="title">
       <${Title}>Clients<//>
-      <p class="soft">${summary()}</p>
+      <p class="soft">${summary(isWhole ? items : null)}</p>
     </div>
     ${selected.length
       ? html`<${Selection} ids=${selected} onSelect=${setSelected} onChanged=${list.reload} />`
@@ -109,7 +119,7 @@ export default function Clients({ query }) {
 }
 
 function Filters({ query }) {
-  const nodes = (cluster.value?.nodes ?? []).map(({ id }) => [String(id), `node ${id}`]);
+  const nodes = (cluster.value?.nodes ?? []).map(({ id }) => [String(id), nodeName(id)]);
   const unfiltered = Object.fromEntries(FILTERS.map((name) => [name, '']));
   const show = (view) => setQuery(view === 'backlog' ? { ...unfiltered, order: view } : { ...UNORDERED, state: view });
   return html`<div class="toolbar">

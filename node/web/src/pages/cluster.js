@@ -2,14 +2,15 @@
 import { useState } from 'preact/hooks';
 import { send } from 'lib/api.js';
 import { diskUse } from 'lib/disk.js';
-import { bytes, count, number } from 'lib/format.js';
+import { bytes, capital, count, number } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { cluster, connectionsUnknown, health, isOutdated } from 'lib/live.js';
+import { isSilent, nodeName } from 'lib/nodes.js';
 import { CatchUpMeter, remainder } from 'ui/catch-up.js';
 import { needs } from 'ui/controls.js';
 import { Age } from 'ui/details.js';
 import { Confirm } from 'ui/forms.js';
-import { Meter, NodeName } from 'ui/marks.js';
+import { Amount, Meter, NodeName } from 'ui/marks.js';
 import { Loading, Notice } from 'ui/states.js';
 import { Table } from 'ui/table.js';
 import { Title } from 'ui/title.js';
@@ -39,7 +40,7 @@ function sentence({ nodes, partitions, commits = {} }) {
   if (health.value?.level !== 'good') return health.value?.sentence;
   const copies = Math.min(...partitions.map(({ replicas }) => replicas.length));
   const older = nodes.filter(({ version }) => version && version !== newestVersion(nodes));
-  const versions = older.map(({ id, version }) => ` Node ${id} still runs ${version}.`);
+  const versions = older.map(({ id, version }) => ` ${capital(nodeName(id))} still runs ${version}.`);
   if (!older.length && new Set(Object.values(commits)).size > 1) versions.push(' The nodes run different commits.');
   return `Every partition has a leader and ${count(copies, 'replica')}.${versions.join('')}`;
 }
@@ -73,6 +74,11 @@ export default function Cluster() {
 
 const hasLinkKey = (view) => view.link_trust?.some(({ keys }) => keys.length > 0);
 
+function clientsOf({ id, state, clients }) {
+  const isKnown = clients !== null && !isSilent(id) && !connectionsUnknown.value;
+  return state !== 'dead' && html`<${Amount} value=${isKnown ? clients : 0} isMore=${!isKnown} />`;
+}
+
 function Nodes({ view }) {
   const [asked, setAsked] = useState(null);
   const newest = newestVersion(view.nodes);
@@ -85,6 +91,7 @@ function Nodes({ view }) {
     );
   const disk = (node) =>
     node.disk_bytes > 0 &&
+    !isSilent(node.id) &&
     html`
       <${Meter} share=${diskUse(node).share} />
       <small class=${node.disk_full ? 'bad' : ''}>${node.disk_full ? 'full' : `${bytes(diskUse(node).free)} free`}</small>
@@ -93,7 +100,8 @@ function Nodes({ view }) {
     {
       title: 'Node',
       width: 172,
-      cell: ({ id, address }) => html`<b><${NodeName} id=${id} /></b><code class="soft cut">${address}</code>`,
+      fit: ({ id }) => nodeName(id),
+      cell: ({ id, address }) => html`<b><${NodeName} id=${id} /></b><code class="soft">${address}</code>`,
     },
     {
       title: 'Version',
@@ -102,7 +110,7 @@ function Nodes({ view }) {
       cell: ({ id, version }) =>
         html`<span class=${version === newest ? '' : 'warn'}>${version}</span><code class="soft">${view.commits?.[id]}</code>`,
     },
-    { title: 'Clients', width: 72, kind: 'essential right', cell: ({ clients }) => !connectionsUnknown.value && number(clients) },
+    { title: 'Clients', width: 80, kind: 'right', cell: clientsOf },
     { title: 'Disk', width: 132, kind: 'optional', cell: disk },
     replicaColumn(view),
     { width: view.nodes.some((node) => actionsOf(node).length > 1) ? 150 : 80, kind: 'right', cell: buttons },
@@ -113,7 +121,7 @@ function Nodes({ view }) {
     const keepsKey = asked.action === 'Remove' && hasLinkKey(view);
     return html`<${Confirm}
       key=${asked.action}
-      action="${asked.action} node ${node.id}"
+      action="${asked.action} ${nodeName(node.id)}"
       request=${asked.action === 'Remove' && { method, path: `cluster/nodes/${node.id}` }}
       onClose=${setAsked}
       onConfirm=${() => send(method, `cluster/nodes/${node.id}${suffix}`)}
@@ -138,7 +146,7 @@ function kept(drain) {
 }
 
 /** What a node that does not serve is doing, or what to do about it. */
-function progress({ state, since, clients, leads, votes, replicas, catching_up: catchUp }, drain) {
+function progress({ state, unreachable, since, clients, leads, votes, replicas, catching_up: catchUp }, drain) {
   if (catchUp) {
     return html`<div class="catch-up">
       <${Notice} level="warn" title="Catching up: ${remainder(catchUp)}.">
@@ -147,7 +155,9 @@ function progress({ state, since, clients, leads, votes, replicas, catching_up: 
       <${CatchUpMeter} ...${catchUp} />
     </div>`;
   }
-  const left = `The node has ${count(clients ?? 0, 'client')}, leads ${count(leads, 'group')} and votes in ${number(votes)}.`;
+  if (unreachable && state === 'alive') return html`<${Notice} level="warn" title="No response.">Its replicas are shown as lagging until it responds.<//>`;
+  const own = clients === null || unreachable ? '' : `has ${count(clients, 'client')}, `;
+  const left = `The node ${own}leads ${count(leads, 'group')} and votes in ${number(votes)}.`;
   switch (state) {
     case 'dead':
       return html`<${Notice} level="bad" title=${html`Down${since && html` for <${Age} at=${since} />`}.`}>

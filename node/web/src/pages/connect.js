@@ -4,6 +4,7 @@ import { loadAnonymousAccess } from 'lib/anonymous.js';
 import { get } from 'lib/api.js';
 import { html } from 'lib/html.js';
 import { useLoad } from 'lib/load.js';
+import { nodeName } from 'lib/nodes.js';
 import { linkHere, setQuery } from 'lib/router.js';
 import { Choice, Copy, Filter } from 'ui/controls.js';
 import { MissingNodes } from 'ui/details.js';
@@ -37,7 +38,7 @@ const COLUMNS = [
     cell: (one) => html`<a class="ink" href=${linkHere({ listener: keyOf(one) })} data-row>${endpointUrl(one)}</a>`,
   },
   { title: 'Transport', kind: 'soft', cell: transport },
-  { title: 'Node', width: 72, cell: (one) => html`<${NodeName} id=${one.node} />` },
+  { title: 'Node', width: 72, fit: (one) => nodeName(one.node), cell: (one) => html`<${NodeName} id=${one.node} />` },
 ];
 
 export default function Connect({ query }) {

@@ -16,7 +16,7 @@ import { Title } from 'ui/title.js';
 /** @type {import('ui/table.js').Column[]} */
 const COLUMNS = [
   { title: 'Topic', kind: 'mono', cell: (message) => message.topic },
-  { title: 'Due', width: 170, kind: 'essential', cell: (message) => moment(message.due, 8) },
+  { title: 'Due', width: 170, cell: (message) => moment(message.due, 8) },
   { title: 'Publisher', kind: 'mono', cell: (message) => message.client_id ?? html`<span class="soft">admin API</span>` },
   { title: 'Payload', kind: 'mono', cell: (message) => preview(fromBase64(message.payload)) },
   { title: 'Size', width: 90, kind: 'right', cell: (message) => bytes(message.payload_bytes) },
@@ -51,7 +51,6 @@ function Waiting({ filter }) {
   return html`
     <div class="toolbar">
       <${Filter} name="filter" label="Topic filter" class="long mono" data-key="f" />
-      <button class="end" onClick=${list.reload}>Refresh</button>
     </div>
     <${List} label="Delayed messages" list=${list} columns=${columns} keyOf=${idOf} detail=${question} empty=${empty} />
   `;

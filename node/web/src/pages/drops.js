@@ -2,8 +2,8 @@
 import { get } from 'lib/api.js';
 import { capital } from 'lib/format.js';
 import { html } from 'lib/html.js';
-import { latest } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
+import { lacksActivity } from 'lib/nodes.js';
 import { link } from 'lib/router.js';
 import { Age, ClientLink, MissingNodes } from 'ui/details.js';
 import { Time } from 'ui/marks.js';
@@ -15,9 +15,9 @@ import { Title } from 'ui/title.js';
 /** @type {import('ui/table.js').Column[]} */
 const COLUMNS = [
   { title: 'Client id', kind: 'mono', cell: (drop) => html`<${ClientLink} id=${drop.client_id} data-row />` },
-  { title: 'Last topic', kind: 'mono essential', cell: (drop) => drop.topic },
+  { title: 'Last topic', kind: 'mono', cell: (drop) => drop.topic },
   { title: 'First', width: 140, kind: 'right soft', cell: (drop) => html`<${Time} at=${drop.first} />` },
-  { title: 'Last', width: 100, kind: 'right soft secondary', cell: (drop) => html`<${Age} at=${drop.last} />` },
+  { title: 'Last', width: 100, kind: 'right soft', cell: (drop) => html`<${Age} at=${drop.last} />` },
 ];
 
 /** @param {{items: object[], missing_nodes: number[]}} answer */
@@ -30,10 +30,10 @@ const clients = ({ items, missing_nodes: missing }) => html`
 
 /** @param {{item: string, query: Record<string, string>}} props */
 export default function Drops({ item: reason, query }) {
-  const answer = useLoad(() => get('drops', { reason }), [reason], latest.value);
-  /** @type {{time: string, dropped_by_reason: Record<string, number>}[]} */
+  const answer = useLoad(() => get('drops', { reason }), [reason]);
+  /** @type {{time: string, dropped_by_reason: Record<string, number>, missing_nodes: number[]}[]} */
   const steps = useSteps();
-  const points = steps.map((step) => [Date.parse(step.time), Number(step.dropped_by_reason[reason]) || 0]);
+  const points = steps.map((step) => [Date.parse(step.time), Number(step.dropped_by_reason[reason]) || 0, lacksActivity(step.missing_nodes)]);
   return html`
     <a class="crumb" href=${link('overview', '', query)}>Overview</a>
     <div class="title"><${Title}>${`Dropped: ${reason.replaceAll('_', ' ')}`}<//></div>

@@ -4,7 +4,6 @@ import { get } from 'lib/api.js';
 import { BURST_GAP_MS, foldEvents } from 'lib/events.js';
 import { duration, timeOfDay } from 'lib/format.js';
 import { html } from 'lib/html.js';
-import { latest } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
 import { setQuery } from 'lib/router.js';
 import { Choice, Filter } from 'ui/controls.js';
@@ -62,8 +61,8 @@ function EventTable({ groups }) {
   /** @type {import('ui/table.js').Column[]} */
   const columns = [
     { title: 'Time', width: 130, kind: 'soft', cell: ({ from }) => html`<${Time} at=${from} />` },
-    { title: 'Event', kind: 'wraps essential', cell: sentence },
-    { title: 'Duration', width: 110, kind: 'right soft secondary', cell: lasted },
+    { title: 'Event', kind: 'head', cell: sentence },
+    { title: 'Duration', width: 110, kind: 'right soft', cell: lasted },
   ];
   /** @param {EventGroup} group */
   const members = (group) => keyOf(group) === opened && html`<ul class="members">${group.members.toReversed().map(member)}</ul>`;
@@ -73,7 +72,7 @@ function EventTable({ groups }) {
 /** @param {{query: Record<string, string>}} props */
 export default function Events({ query: { show = '', contains = '' } }) {
   const { since, until } = range();
-  const answer = useLoad(() => get('cluster/events', { since }), [since], latest.value);
+  const answer = useLoad(() => get('cluster/events', { since }), [since]);
   const [view, , isInView] = VIEWS.find(([name]) => name === show) ?? VIEWS[0];
   /** @param {{items: ClusterEvent[], missing_nodes: number[]}} all */
   function content({ items, missing_nodes: missing }) {

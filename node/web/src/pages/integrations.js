@@ -2,7 +2,7 @@
 import { count, duration } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { useList } from 'lib/list.js';
-import { latest } from 'lib/live.js';
+import { nodeName } from 'lib/nodes.js';
 import { link } from 'lib/router.js';
 import { needs } from 'ui/controls.js';
 import { Amount, Dot, NodeName } from 'ui/marks.js';
@@ -10,7 +10,7 @@ import { State } from 'ui/states.js';
 import { List } from 'ui/table.js';
 import { Title } from 'ui/title.js';
 import { Editor } from './integrations/editor.js';
-import { KINDS, stateOf } from './integrations/kinds.js';
+import { KINDS, owedLetters, stateOf } from './integrations/kinds.js';
 import { Integration } from './integrations/status.js';
 
 const COLUMNS = [
@@ -23,18 +23,17 @@ const COLUMNS = [
   {
     title: 'State',
     width: 136,
-    kind: 'essential',
     cell: ({ status }) => html`<${Dot} level=${stateOf(status).level} />${stateOf(status).label}`,
   },
   { title: 'Kind', width: 110, kind: 'soft', cell: ({ kind }) => KINDS[kind]?.label ?? kind },
   { title: 'Topics', kind: 'mono', cell: ({ topics }) => topics.join(', ') },
-  { title: 'Runs on', width: 90, kind: 'optional', cell: ({ status }) => html`<${NodeName} id=${status.node} />` },
-  { title: 'Messages/s', width: 100, kind: 'right optional', cell: ({ status }) => html`<${Amount} value=${status.mean_rate} />` },
+  { title: 'Runs on', width: 90, fit: ({ status }) => nodeName(status.node), kind: 'optional', cell: ({ status }) => html`<${NodeName} id=${status.node} />` },
+  { title: 'Messages/s', width: 100, kind: 'right optional', cell: ({ status }) => html`<${Amount} value=${status.mean_rate} isMore=${!status.node} />` },
   {
     title: 'Dead letters',
     width: 110,
     kind: 'right optional',
-    cell: ({ status }) => html`<${Amount} value=${status.messages.dead_letter} />`,
+    cell: ({ status }) => html`<${Amount} ...${owedLetters(status)} />`,
   },
   {
     title: 'Oldest',
@@ -57,13 +56,19 @@ export default function Integrations({ item: name, query }) {
 
 function sentence(items) {
   const failing = items.filter(({ status }) => !['running', 'paused'].includes(status.state));
-  if (failing.length) return `${failing.map(({ name }) => name).join(', ')} cannot deliver. The messages wait in the log.`;
+  const refused = items.filter(({ status }) => status.refusal);
+  const names = (some) => some.map(({ name }) => name).join(', ');
+  const problems = [
+    failing.length && `${names(failing)} cannot deliver. The messages wait in the log.`,
+    refused.length && `The messages of ${names(refused)} become dead letters.`,
+  ];
+  if (problems.some(Boolean)) return problems.filter(Boolean).join(' ');
   const paused = items.filter((one) => one.paused).length;
   return items.length > 0 && `${count(items.length - paused, 'integration is running', 'integrations are running')}${paused ? `, ${paused} paused` : ''}.`;
 }
 
 function All() {
-  const list = useList('integrations', {}, latest.value);
+  const list = useList('integrations');
   const text =
     'An integration sends messages to an HTTP service, a database, Kafka or another broker. Messages that cannot be sent yet wait in the log.';
   return html`

@@ -1,18 +1,17 @@
 /** What was sent? Live messages and those of the log are one list with one time slider. */
 import { useLayoutEffect, useMemo, useState } from 'preact/hooks';
 import { get, now } from 'lib/api.js';
-import { duration, moment, number, timeOfDay } from 'lib/format.js';
+import { capital, count, duration, moment, number, timeOfDay } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { useList } from 'lib/list.js';
-import { latest } from 'lib/live.js';
-import { useLoad } from 'lib/load.js';
+import { ONCE, useLoad } from 'lib/load.js';
 import { parseTime } from 'lib/parse.js';
 import { fromBase64, preview } from 'lib/payload.js';
-import { setQuery } from 'lib/router.js';
+import { linkHere, setQuery } from 'lib/router.js';
 import { Filter, LITERAL } from 'ui/controls.js';
 import { Time } from 'ui/marks.js';
 import { TryPublish } from 'ui/shell.js';
-import { Allowed, Loaded, State } from 'ui/states.js';
+import { Allowed, Loaded, Notice, State } from 'ui/states.js';
 import { List, NoMatch, Table } from 'ui/table.js';
 import { Title } from 'ui/title.js';
 import { MessageDetail } from './messages/detail.js';
@@ -20,7 +19,7 @@ import { useLiveMessages } from './messages/live.js';
 import { Slider } from './messages/slider.js';
 
 export default function Messages({ query }) {
-  const density = useLoad(() => get('messages/density', { step: 'auto' }), [], latest.value);
+  const density = useLoad(() => get('messages/density', { step: 'auto' }), []);
   const { retention, complete_since: since } = density.data ?? {};
   const extent = since ? `since ${moment(since)}` : retention && `for ${duration(retention.age_seconds * 1000)}`;
   const keeps = `keeps QoS 1, QoS 2 and retained messages ${extent ?? ''}`;
@@ -58,7 +57,8 @@ function Browser({ query: { from, filter, contains, client_id }, density }) {
   const table = { label: 'Messages', rowHeight: 32, columns: columns(setSelected), isSelected: (one) => one === selected };
   const empty = html`<${NoMessages} filters=${filters} isLive=${!from} />`;
   const liveTable = (items) =>
-    items.length ? html`<${Table} ...${table} items=${items} keyOf=${(one) => one.number} />` : empty;
+    html`${live.error && html`<${Notice} level="warn" title="New messages do not arrive.">${capital(live.error.message)}.<//>`}
+      ${items.length ? html`<${Table} ...${table} items=${items} keyOf=${(one) => one.number} note=${gapNote} />` : empty}`;
   return html`
     <div class="toolbar">
       <${Filter} name="filter" label="Topic filter" class="long mono" data-key="f" />
@@ -67,7 +67,7 @@ function Browser({ query: { from, filter, contains, client_id }, density }) {
       <div class="end row">
         ${!from &&
           html`<span class="soft right">
-            ${isHeld ? 'paused' : `${number(live.shown)} of ${number(live.shown + live.skipped)}/s shown`}
+            ${isHeld ? 'paused' : live.error ? 'interrupted' : `${number(live.shown)} of ${number(live.shown + live.skipped)}/s shown`}
           </span>`}
         <${TimeField} start=${start} />
         ${from
@@ -98,24 +98,31 @@ function Browser({ query: { from, filter, contains, client_id }, density }) {
 
 const goTo = (time) => setQuery({ from: time !== null && time < now() ? new Date(time).toISOString() : '' });
 
+function gapNote({ gap }) {
+  if (!gap) return null;
+  const { from, to, skipped } = gap;
+  const text = skipped ? `${count(skipped, 'message')} came too fast to show.` : `Not watched from ${timeOfDay(from, 8)} to ${timeOfDay(to, 8)}.`;
+  return html`${text} <a href=${linkHere({ from: new Date(from).toISOString() })}>Read the log from there</a>`;
+}
+
 function columns(onSelect) {
   function topic(message) {
     function select(event) {
       event.preventDefault();
       onSelect(message);
     }
-    return html`<a class="ink" href=${location.hash} title=${message.topic} data-row onClick=${select}>${message.topic}</a>`;
+    return html`<a class="ink" href=${location.hash} data-row onClick=${select}>${message.topic}</a>`;
   }
   return [
-    { title: 'Time', width: 98, kind: 'soft', cell: ({ time }) => html`<${Time} at=${time}>${timeOfDay(time, 12)}<//>` },
-    { title: 'Topic', kind: 'mono essential topic', cell: topic },
-    { title: 'Payload', kind: 'essential mono', cell: ({ payload }) => preview(fromBase64(payload.slice(0, 256))) },
-    { title: 'QoS', width: 40, kind: 'secondary right soft', cell: ({ qos }) => qos },
+    { title: 'Time', width: 104, kind: 'soft', cell: ({ time }) => html`<${Time} at=${time}>${timeOfDay(time, 12)}<//>` },
+    { title: 'Topic', kind: 'mono topic head', cell: topic },
+    { title: 'Payload', kind: 'mono cut', cell: ({ payload }) => preview(fromBase64(payload.slice(0, 256))) },
+    { title: 'QoS', width: 44, kind: 'right soft', cell: ({ qos }) => qos },
   ];
 }
 
 function History({ query, ...table }) {
-  const list = useList('messages', query);
+  const list = useList('messages', query, ONCE);
   const until = list.data?.looked_until;
   return html`<${List} list=${list} progress=${until && `Searched up to ${moment(until, 8)}.`} ...${table} />`;
 }

@@ -1,13 +1,14 @@
 /** Is it well, and what needs me? */
+import { useState } from 'preact/hooks';
 import { get } from 'lib/api.js';
 import { diskUse } from 'lib/disk.js';
 import { BURST_GAP_MS, foldEvents } from 'lib/events.js';
 import { count, duration, number, percent } from 'lib/format.js';
 import { html } from 'lib/html.js';
-import { clock, cluster, connectionsUnknown, health, isOutdated, latest, level as worst } from 'lib/live.js';
+import { clock, cluster, connectionsUnknown, health, isOutdated, level as worst } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
+import { isSilent, nodeName } from 'lib/nodes.js';
 import { link } from 'lib/router.js';
-import { CatchUpMeter, remainder } from 'ui/catch-up.js';
 import { consumerPage } from 'ui/consumers.js';
 import { lazy } from 'ui/lazy.js';
 import { Dot, Meter, NodeName, Time, nodeColor } from 'ui/marks.js';
@@ -17,7 +18,11 @@ import { Title } from 'ui/title.js';
 
 /** Its form needs the styles that the first page loads without. */
 const RemoveConsumer = lazy('ui/remove-consumer');
+const CatchingUp = lazy('ui/catch-up');
 const EVENTS_MAX = 4;
+const FINDINGS_SHOWN = 5;
+/** Height of the charts that are usually flat. */
+const LOW_PX = 60;
 /** All changes of access share one row, so that they leave room for the other events. */
 const EVENT_GAPS_MS = { leader_changed: BURST_GAP_MS, node_started: BURST_GAP_MS, access_changed: Infinity };
 const UNKNOWN = { sentence: 'The state of the cluster is unknown.', detail: 'This page updates as soon as the node responds again.' };
@@ -48,6 +53,7 @@ const FINDING_PAGES = {
 const RULE_PREFIX = 'rule:';
 const INTEGRATION_PREFIX = '$integration/';
 
+const withCode = (text) => text.split('`').map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
 const latency = (ms) => (ms < 1000 ? `${number(ms)} ms` : `${number(ms / 1000)} s`);
 
 export default function Overview({ query }) {
@@ -56,7 +62,7 @@ export default function Overview({ query }) {
   const steps = useSteps();
   const points = (field) => series(steps, field);
   const reasons = new Set(steps.flatMap((step) => Object.keys(step.dropped_by_reason)));
-  const missing = [...new Set(steps.flatMap((step) => (place(Date.parse(step.time)) ? step.missing_nodes : [])))].join(', ');
+  const missing = [...new Set(steps.flatMap((step) => (place(Date.parse(step.time)) ? step.missing_nodes : [])))].map(nodeName).join(', ');
   return html`
     <div class="headline entry">
       <${Dot} level=${worst.value} />
@@ -75,12 +81,13 @@ export default function Overview({ query }) {
             points=${points('clients')}
           />
           <${Chart} label="Publish latency, p99" unit="ms" scale=${latency} points=${points('acknowledge_p99_ms')} />
-          <${Chart} label="Dropped" unit="messages/s" color="warn" points=${points('dropped')} />
-          <${Chart} label="Refused connections" unit="/s" color="bad" points=${points('refused')} />
+          <${Chart} label="Dropped" unit="messages/s" color="warn" height=${LOW_PX} points=${points('dropped')} />
+          <${Chart} label="Refused publishes" unit="messages/s" color="bad" height=${LOW_PX} points=${points('publishes_refused')} />
+          <${Chart} label="Refused connections" unit="/s" color="bad" height=${LOW_PX} points=${points('refused')} />
           <${Events} />
         <//>
         <p class="reasons small">
-          ${missing && html`<span class="soft">Some data from node ${missing} is missing.</span>`}
+          ${missing && html`<span class="soft">Some data from ${missing} is missing.</span>`}
           ${[...reasons].map((reason) => html`<a href=${link('drops', reason, query)}>Dropped: ${reason.replaceAll('_', ' ')}</a>`)}
           <a class="end" href=${link('load', '', query)}>CPU and memory</a>
         </p>
@@ -106,7 +113,7 @@ function FirstDevice() {
 
 function Events() {
   const { since } = range();
-  const { data, error } = useLoad(() => get('cluster/events', { since }), [since, health.value?.sentence], latest.value);
+  const { data, error } = useLoad(() => get('cluster/events', { since }), [since, health.value?.sentence]);
   const isInRange = ({ from, to }) => !(Date.parse(to) <= axis.value.from || Date.parse(from) > Date.parse(range().until));
   const all = foldEvents((data?.items ?? []).filter(isInRange), EVENT_GAPS_MS);
   // Where there are too many, the warnings stay, and then the changes of access.
@@ -154,13 +161,15 @@ function pageOf(code, subject, consumers) {
 }
 
 function Findings({ findings, muted = [], last_finding: last }) {
+  const [shown, setShown] = useState(FINDINGS_SHOWN);
+  const causes = findings.filter(({ cause }) => !cause);
   function entry({ code, level, subject, detail, advice, consumers = [] }) {
     const href = pageOf(code, subject, consumers);
     const effects = findings.filter(({ cause }) => cause === code).map((effect) => html`<small>${effect.detail}</small>`);
     return html`<li class="entry">
       <${Dot} level=${level} />
       <div>
-        <a class="ink" href=${href}><b>${detail.replace(/\.( The others .*)?$/, '')}</b></a><small>${advice}</small>
+        <a class="ink" href=${href}><b>${detail.replace(/\.( The others .*)?$/, '')}</b></a><small>${withCode(advice)}</small>
         ${effects[0] && html`<details class="small"><summary>${count(effects.length, 'effect')}</summary>${effects}</details>`}
         ${consumers.map((consumer) => html`<${RemoveConsumer} key=${`${consumer.kind} ${consumer.name}`} ...${consumer} />`)}
       </div>
@@ -169,7 +178,8 @@ function Findings({ findings, muted = [], last_finding: last }) {
   return html`<section>
     <h2>Needs attention</h2>
     <ul class="lines">
-      ${findings.filter(({ cause }) => !cause).slice(0, 5).map(entry)}
+      ${causes.slice(0, shown).map(entry)}
+      ${causes.length > shown && html`<li><button onClick=${() => setShown(Infinity)}>Show ${causes.length - shown} more</button></li>`}
       ${!findings.length && html`<li class="soft">Nothing. ${last && html`Last problem: <${Time} at=${last} />.`}</li>`}
       ${muted.map(
         (mute) => html`<li class="entry">
@@ -184,7 +194,7 @@ function Findings({ findings, muted = [], last_finding: last }) {
   </section>`;
 }
 
-function Nodes({ nodes, partitions }) {
+function Nodes({ nodes, partitions, drains }) {
   function entry(node) {
     const { id, state, since, address, clients, disk_bytes: size, catching_up: catchUp } = node;
     const disk = diskUse(node);
@@ -192,19 +202,20 @@ function Nodes({ nodes, partitions }) {
     if (catchUp) {
       return html`<li>
         <p class="row">${name}<b class="end warn">catching up</b></p>
-        <p class="row small soft">${remainder(catchUp)}<span class="end" /><${CatchUpMeter} ...${catchUp} /></p>
+        <${CatchingUp} ...${catchUp} />
       </li>`;
     }
-    if (state === 'dead') {
+    if (isSilent(id)) {
+      const down = `down ${since ? `for ${duration(clock.value - Date.parse(since))}` : ''}`;
       return html`<li>
-        <p class="row">${name}<b class="end bad">down ${since && `for ${duration(clock.value - Date.parse(since))}`}</b></p>
+        <p class="row">${name}<b class="end bad">${state === 'dead' ? down : 'no response'}</b></p>
         <div class="row small soft">${address}<a class="end" href="#/cluster">What to do</a></div>
       </li>`;
     }
     return html`<li>
       <p class="row">
         ${name}
-        ${state !== 'alive' && state}
+        ${drains?.[id]?.complete && !clients ? 'drained' : state !== 'alive' && state}
         ${clients != null &&
           !connectionsUnknown.value &&
           html`<span class="end">${number(clients)} <span class="soft">client${clients !== 1 && 's'}</span></span>`}
@@ -219,7 +230,7 @@ function Nodes({ nodes, partitions }) {
   const cell = ({ id, leader }) =>
     html`<i
       role="img"
-      title="partition ${id}: ${leader ? `node ${leader}` : 'no leader'}"
+      title="partition ${id}: ${leader ? nodeName(leader) : 'no leader'}"
       class=${leader ? '' : 'bad'}
       style=${{ color: leader && nodeColor(leader) }}
     />`;

@@ -47,7 +47,7 @@ export default function DeviceRequest() {
     </div>
     <${Allowed} least="operator">
       <div class="columns halves">
-        <${Form} action="Ask" onSubmit=${submit}>
+        <${Form} action="Ask" least="payloads" onSubmit=${submit}>
           <h2>Request</h2>
           <${Field} label="Topic" name="topic" class="mono" placeholder="plant/7/command" data-key="f" required />
           <${Field} label="Payload" name="payload" rows="6" />

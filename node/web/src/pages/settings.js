@@ -4,6 +4,7 @@ import { get, send } from 'lib/api.js';
 import { count } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { useLoad } from 'lib/load.js';
+import { nodeName } from 'lib/nodes.js';
 import { parseList } from 'lib/parse.js';
 import { linkHere, setQuery } from 'lib/router.js';
 import { Choice, Filter, needs } from 'ui/controls.js';
@@ -34,10 +35,10 @@ const VIEWS = [
   ['all', 'All', () => true],
 ];
 
-function sentence({ nodes, items }) {
+function sentence({ nodes, items, missing_nodes: missing }) {
   const different = items.filter(differs).length;
   if (different) return `${count(different, 'setting differs', 'settings differ')} between the nodes.`;
-  return nodes.length > 1 ? 'The nodes agree, apart from their own addresses and paths.' : 'Each value is shown with its source.';
+  return nodes.length > 1 && !missing.length ? 'The nodes agree, apart from their own addresses and paths.' : 'Each value is shown with its source.';
 }
 
 export default function Settings({ query: { key: text = '', show = '' } }) {
@@ -58,9 +59,9 @@ export default function Settings({ query: { key: text = '', show = '' } }) {
         kind: 'described',
         width: 440,
       },
-      ...nodes.map((id, at) => ({
+      ...nodes.map((id) => ({
         title: html`<${NodeName} id=${id} />`,
-        kind: at ? '' : 'essential',
+        label: nodeName(id),
         cell: (one) => value(one, id),
       })),
       { width: 64, kind: 'right', cell: change },
@@ -71,7 +72,7 @@ export default function Settings({ query: { key: text = '', show = '' } }) {
       return html`<${NoMatch} title="No setting matches the filter" text="" names=${['key', 'show']} />`;
     return html`
       <${MissingNodes} nodes=${missing} />
-      <${Table} label="Settings" kind="wraps settings" columns=${columns} items=${shown} keyOf=${({ key }) => key} detail=${editor} />
+      <${Table} label="Settings" kind="settings" columns=${columns} items=${shown} keyOf=${({ key }) => key} detail=${editor} />
       ${view === 'set' &&
         !text &&
         html`<p class="foot soft">

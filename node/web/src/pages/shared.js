@@ -4,7 +4,8 @@ import { path } from 'lib/api.js';
 import { count, duration, number } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { useList } from 'lib/list.js';
-import { health, latest } from 'lib/live.js';
+import { health } from 'lib/live.js';
+import { isSilent, nodeName } from 'lib/nodes.js';
 import { linkHere, setQuery } from 'lib/router.js';
 import { fullFilter } from 'lib/topic.js';
 import { Close, needs } from 'ui/controls.js';
@@ -35,16 +36,16 @@ const COLUMNS = [
     cell: (one) => html`<a class="ink" href=${linkHere({ name: fullFilter(one) })} data-row><b>${one.share}</b></a>`,
   },
   { title: 'Topic filter', kind: 'mono', cell: (one) => one.filter },
-  { title: 'State', width: 130, kind: 'essential', cell: (one) => html`<${ShareState} share=${one} />` },
+  { title: 'State', width: 130, cell: (one) => html`<${ShareState} share=${one} />` },
   { title: 'Members', width: 140, cell: (one) => connected(one) },
   {
     title: 'Waiting',
     width: 80,
-    kind: 'right essential',
+    kind: 'right',
     cell: (one) => html`<${Amount} value=${one.waiting} isMore=${one.waiting_is_more} />`,
   },
-  { title: 'Oldest', width: 80, kind: 'right secondary', cell: (one) => oldest(one) },
-  { title: 'Dead letters', width: 100, kind: 'right secondary', cell: (one) => html`<${Amount} value=${one.dead_letters} />` },
+  { title: 'Oldest', width: 80, kind: 'right', cell: (one) => oldest(one) },
+  { title: 'Dead letters', width: 100, kind: 'right', cell: (one) => html`<${Amount} value=${one.dead_letters} />` },
 ];
 const CHARTS = [
   { name: 'waiting', label: 'Waiting', unit: 'messages', color: 'warn' },
@@ -54,11 +55,12 @@ const MEMBER_COLUMNS = [
   {
     title: 'Member',
     kind: 'mono',
-    cell: (one) => html`<${Dot} level=${one.node ? 'good' : 'off'} /><${ClientLink} id=${one.client_id} />`,
+    cell: (one) => html`<div class="entry"><${Dot} level=${one.node && !isSilent(one.node) ? 'good' : 'off'} /><${ClientLink} id=${one.client_id} /></div>`,
   },
   {
     title: 'Node',
     width: 80,
+    fit: ({ node }) => nodeName(node),
     cell: ({ node }) => (node ? html`<${NodeName} id=${node} />` : html`<span class="soft">offline</span>`),
   },
   UNACKNOWLEDGED,
@@ -68,7 +70,8 @@ function connected({ connected_count: here, member_count: all, members }) {
   return `${number(here)}${members.length < all ? '+' : ''} of ${number(all)} connected`;
 }
 
-const oldest = ({ oldest_waiting_seconds: age }) => (age ? duration(age * 1000) : html`<span class="soft">none</span>`);
+const oldest = ({ oldest_waiting_seconds: age, waiting_is_more: isMore }) =>
+  age ? duration(age * 1000) : html`<span class="soft">${isMore ? 'unknown' : 'none'}</span>`;
 
 function ShareState({ share }) {
   const has = (code) => health.value?.findings.some((finding) => finding.code === code && finding.subject === fullFilter(share));
@@ -85,7 +88,7 @@ function ShareState({ share }) {
 export default ({ item, query }) => (item === 'policies' ? html`<${Policies} />` : html`<${Subscriptions} query=${query} />`);
 
 function Subscriptions({ query }) {
-  const list = useList('shared_subscriptions', {}, latest.value);
+  const list = useList('shared_subscriptions');
   const selected = list.data?.items.find((one) => fullFilter(one) === query.name);
   return html`
     <div class="title">
@@ -133,7 +136,7 @@ function Members({ name, share, onReset }) {
     html`<${FailingMessage} key="${failing.partition}:${failing.offset}" name=${name} message=${failing} onGivenUp=${onReset} />`}
     <${Facts}
       facts=${[
-        ['Waiting', `${share.waiting_is_more ? 'at least ' : ''}${count(share.waiting, 'message')}`],
+        ['Waiting', share.waiting_is_more ? html`<${Amount} value=${share.waiting} isMore />` : count(share.waiting, 'message')],
         ['Unacknowledged', count(share.unacknowledged, 'message')],
         ['Retrying', count(share.failing, 'message')],
         ['Oldest message', oldest(share)],

@@ -19,7 +19,7 @@ function options(one) {
 
 const COLUMNS = [
   { title: 'Client id', kind: 'mono', cell: (one) => html`<${ClientLink} id=${one.client_id} class="ink" data-row />` },
-  { title: 'Topic filter', kind: 'mono essential', cell: fullFilter },
+  { title: 'Topic filter', kind: 'mono', cell: fullFilter },
   { title: 'Options', kind: 'soft', cell: options },
   { title: 'QoS', width: 56, kind: 'right', cell: (one) => one.qos },
 ];

@@ -4,6 +4,7 @@ import { mosquittoArguments, shellWord } from 'lib/addresses.js';
 import { number, timeOfDay } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { cluster } from 'lib/live.js';
+import { nodeName } from 'lib/nodes.js';
 import { Choice } from 'ui/controls.js';
 import { ActionError, Field, submitted, useAction } from 'ui/forms.js';
 import { Badge, Time } from 'ui/marks.js';
@@ -26,7 +27,7 @@ export default function TestClient() {
   const [hasSettings, showSettings] = useState(false);
   const hide = () => showSettings(false);
   const { clientId, username, protocolVersion } = settings.value ?? {};
-  const way = `${VERSIONS.get(protocolVersion)} over WebSocket to node ${cluster.value?.node_id}`;
+  const way = `${VERSIONS.get(protocolVersion)} over WebSocket to ${nodeName(cluster.value?.node_id)}`;
   return html`
     <div class="title">
       <${Title}>Test client<//>
@@ -97,8 +98,8 @@ function Message({ message: { topic, text, time, note, isSent } }) {
     () => html`<li class=${isSent ? 'sent' : ''}>
       <div class="row">
         ${isSent && html`<b class="small fixed">sent</b>`}
-        <b class="mono cut">${topic}</b>
-        <small class="cut">${note}</small>
+        <b class="mono whole">${topic}</b>
+        <small>${note}</small>
         <small class="end"><${Time} at=${time}>${timeOfDay(time, 12)}<//></small>
       </div>
       <code class="soft">${text}</code>

@@ -74,9 +74,9 @@ function Retained({ selected, query }) {
       kind: 'mono',
       cell: ({ topic }) => html`<a class="ink" href=${link('topics', topic, query)} data-row>${topic}</a>`,
     },
-    { title: 'Retained value', kind: 'mono essential', cell: ({ payload }) => preview(fromBase64(payload.slice(0, 256))) },
+    { title: 'Retained value', kind: 'mono cut', cell: ({ payload }) => preview(fromBase64(payload.slice(0, 256))) },
     { title: 'Published', width: 130, kind: 'soft', cell: ({ published }) => html`<${Time} at=${published} />` },
-    { title: 'Size', width: 80, kind: 'right soft secondary', cell: ({ payload }) => bytes(base64Size(payload)) },
+    { title: 'Size', width: 80, kind: 'right soft', cell: ({ payload }) => bytes(base64Size(payload)) },
   ];
   return html`<${List}
     label="Retained messages"

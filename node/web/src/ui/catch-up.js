@@ -17,3 +17,6 @@ export function remainder({ bytes: left, left_seconds: seconds }) {
 /** @param {Progress} progress */
 export const CatchUpMeter = ({ bytes: left, bytes_max: whole }) =>
   html`<i class="meter warn"><i style=${{ width: percent(1 - left / whole) }} /></i>`;
+
+/** @param {Progress} progress */
+export default (progress) => html`<p class="row small soft">${remainder(progress)}<span class="end" /><${CatchUpMeter} ...${progress} /></p>`;

@@ -9,8 +9,11 @@ const TYPING_PAUSE_MS = 250;
 /** Options as `[value, label]`. An option may also be a value that is its own label. */
 export const pairs = (options) => options.map((option) => (Array.isArray(option) ? option : [option, option]));
 
-/** Properties of a button that needs a role. Without the role it is disabled, and says why. */
-export const needs = (least) => (may(least) ? {} : { disabled: true, title: `This requires the ${least} role.` });
+/** Properties of a button that needs a role, or the permission `payloads`. Without it the button is disabled, and says why. */
+export function needs(least) {
+  const title = least === 'payloads' ? 'This requires the permission "payloads".' : `This requires the ${least} role.`;
+  return may(least) ? {} : { disabled: true, title };
+}
 
 /** Properties of a field for names, which a browser must not correct. */
 export const LITERAL = { type: 'text', autocomplete: 'off', autocapitalize: 'off', spellcheck: false };

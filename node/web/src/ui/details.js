@@ -1,8 +1,9 @@
 /** Pieces that describe one item: facts, steps, links, a payload. */
 import { useMemo, useState } from 'preact/hooks';
-import { duration } from 'lib/format.js';
+import { duration, timeOfDay } from 'lib/format.js';
 import { classes, html } from 'lib/html.js';
 import { clock } from 'lib/live.js';
+import { nodeName } from 'lib/nodes.js';
 import { isText, layOutJson, toHex, toText } from 'lib/payload.js';
 import { link } from 'lib/router.js';
 import { Choice, Copy } from './controls.js';
@@ -36,6 +37,10 @@ export function Age({ at, suffix = '' }) {
   return html`<${Time} at=${at}>${ms < 1000 ? 'now' : duration(ms) + suffix}<//>`;
 }
 
+/** The time of data that is not loaded again by itself. */
+export const AsOf = ({ time, reload }) =>
+  html`<span class="as-of small soft">As of ${timeOfDay(time, 8)}. <button class="link" onClick=${reload}>Refresh</button></span>`;
+
 /** A bar for a share from 0 to 1 of `width` px. A tiny share has none. */
 export function Bar({ share, width, color }) {
   const style = { width: `${Math.max(4, Math.min(share, 1) * width)}px`, color: `var(--${color})` };
@@ -44,7 +49,7 @@ export function Bar({ share, width, color }) {
 
 /** Names the nodes that an answer leaves out. */
 export const MissingNodes = ({ nodes }) =>
-  nodes?.length > 0 && html`<${Notice} level="warn" title="Incomplete.">No response from node ${nodes.join(', ')}.<//>`;
+  nodes?.length > 0 && html`<${Notice} level="warn" title="Incomplete.">No response from ${nodes.map(nodeName).join(', ')}.<//>`;
 
 /** A payload as JSON, text or hexadecimal digits. */
 export function Payload({ bytes }) {

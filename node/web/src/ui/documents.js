@@ -4,12 +4,11 @@ import { get, path } from 'lib/api.js';
 import { capital } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { useList } from 'lib/list.js';
-import { useLoad } from 'lib/load.js';
 import { link, route } from 'lib/router.js';
 import { needs } from './controls.js';
+import { Edited } from './edited.js';
 import { Confirm, DocumentForm, Field, sendConfirmed } from './forms.js';
 import { Time } from './marks.js';
-import { Loaded } from './states.js';
 import { List } from './table.js';
 
 const address = (query) => link(route.value.page, route.value.item, query);
@@ -35,12 +34,12 @@ export function Documents({ target, noun, plural = `${noun}s`, sentence, columns
   const all = [
     {
       title: capital(noun),
-      width: 150,
+      width: 104,
       fit: (one) => one.name,
       cell: (one) => html`<a class="ink" href=${address({ name: one.name })} data-row><b>${one.name}</b></a>`,
     },
     ...columns,
-    { title: 'Changed', width: 116, kind: 'right soft secondary', cell: (one) => html`<${Time} at=${one.changed} />` },
+    { title: 'Changed', width: 112, kind: 'right soft', cell: (one) => html`<${Time} at=${one.changed} />` },
   ];
   return html`<div class="columns editor">
     <div>
@@ -58,8 +57,8 @@ export function Documents({ target, noun, plural = `${noun}s`, sentence, columns
 }
 
 function Selected({ name, Editor, ...rest }) {
-  const answer = useLoad(() => (name ? get(rest.target + path`/${name}`) : {}), []);
-  return html`<${Loaded} from=${answer}>${(stored) => html`<${Editor} stored=${stored} ...${rest} />`}<//>`;
+  const load = () => (name ? get(rest.target + path`/${name}`) : {});
+  return html`<${Edited} load=${load}>${(stored) => html`<${Editor} stored=${stored} ...${rest} />`}<//>`;
 }
 
 /** The form of a document. `read` makes the document from the fields; `removal` says what its removal does. */
@@ -71,11 +70,12 @@ export function DocumentEditor({ target, noun, stored, onDone, read, removal, ch
   const remove = () => sendConfirmed('DELETE', deletion.path, undefined, version).then(onDone);
   return html`<div class="stack">
     <${DocumentForm}
+      least="admin"
       version=${version}
       read=${request}
       onSaved=${onDone}
       onCancel=${close}
-      buttons=${name && html`<button type="button" class="bad end" onClick=${() => setAsked(true)}>Remove</button>`}
+      buttons=${name && html`<button type="button" class="bad end" ...${needs('admin')} onClick=${() => setAsked(true)}>Remove</button>`}
     >
       <h2 class="name">${name ?? `New ${noun}`}</h2>
       ${!name && html`<${Field} label="Name" name="name" initial=${route.value.query.called} required />`}

@@ -1,10 +1,10 @@
 /** Forms, and questions before an action. The fields keep what was typed, whatever the node answers. */
 import { render } from 'preact';
 import { useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
-import { Cancelled, get, send } from 'lib/api.js';
+import { Cancelled, get, needsLogin, send } from 'lib/api.js';
 import { capital, number } from 'lib/format.js';
 import { html } from 'lib/html.js';
-import { Copy, LITERAL, pairs, useFocusInside } from './controls.js';
+import { Copy, LITERAL, needs, pairs, useFocusInside } from './controls.js';
 import { withLabels } from './field-names.js';
 import { HarmNotices, PlannedHarm, findHarm } from './harm.js';
 import { Notice } from './states.js';
@@ -69,17 +69,17 @@ export const Check = ({ label, initial, ...rest }) =>
   html`<label class="check"><input type="checkbox" defaultChecked=${initial} ...${rest} />${label}</label>`;
 
 /**
- * Fields with a button named `action`. A form that can be cancelled takes the focus.
+ * Fields with a button named `action`. A form that can be cancelled takes the focus. `least` is the role that the action needs.
  * @param {{action: string, onSubmit: (values: object, form: HTMLFormElement) => any, onCancel?: () => void}} props
  */
-export function Form({ action, onSubmit, onCancel, buttons, kind = '', children }) {
+export function Form({ action, onSubmit, onCancel, buttons, least, kind = '', children }) {
   const { run, error, isBusy } = useAction();
   const form = useFocusInside(Boolean(onCancel));
   return html`<form class="stack ${kind}" ref=${form} onChange=${trimLine} onSubmit=${submitted((...all) => run(() => onSubmit(...all)))}>
     ${children}
     <${ActionError} error=${error} form=${form.current} />
     <div class="actions">
-      <button class="primary" aria-disabled=${Boolean(isBusy)}>${action}</button>
+      <button class="primary" aria-disabled=${Boolean(isBusy)} ...${least && needs(least)}>${action}</button>
       ${onCancel && html`<button type="button" data-key="Escape" onClick=${onCancel}>Cancel</button>`} ${buttons}
     </div>
   </form>`;
@@ -143,12 +143,16 @@ export function Confirm({ action, onConfirm, onClose, kind = '', request, childr
   </div>`;
 }
 
-/** A secret that the node has made. */
-export const Secret = ({ label, value }) =>
-  html`<div class="notice good stack" role="status">
+/** A secret that the node has made. It goes for good when the login ends. */
+export function Secret({ label, value }) {
+  const forgotten = useRef();
+  if (needsLogin.value) forgotten.current = value;
+  if (forgotten.current === value) return null;
+  return html`<div class="notice good stack" role="status">
     <div class="row"><p><b>${label}.</b> <span class="ink">It is shown only once.</span></p><${Copy} text=${value} /></div>
     <pre class="ink">${value}</pre>
   </div>`;
+}
 
 /** A dialog over the page. Without `onClose` the user cannot close it. */
 export function Dialog({ label, onClose, children }) {

@@ -6,8 +6,8 @@ import { level } from 'lib/live.js';
 import { lazy } from './lazy.js';
 import { useLinkRow } from './link-row.js';
 import { Dot } from './marks.js';
-import { SectionTabs } from './section-tabs.js';
 
+const SectionTabs = lazy('ui/section-tabs');
 const Hits = lazy('ui/search');
 const Help = lazy('ui/help');
 
@@ -60,7 +60,7 @@ export function Header({ page, item }) {
       <a class="row" href="#/overview"><${Dot} level=${level.value} />${STATES[level.value]}</a>
       <a class="cut" href="#/account">${identity.value.display_name || identity.value.name || 'Account'}</a>
     </div>
-    <${SectionTabs} page=${page} item=${item} />
+    ${page !== 'overview' && html`<${SectionTabs} page=${page} item=${item} />`}
     <button hidden data-key="?" onClick=${() => setHelp(true)} />
     ${hasHelp && html`<${Help} onClose=${() => setHelp(false)} />`}
   </header>`;

@@ -1,15 +1,19 @@
 /** Small marks for states, nodes, shares and times. A level is `good`, `plain`, `warn` or `bad`. */
 import { moment, number, percent } from 'lib/format.js';
 import { html } from 'lib/html.js';
+import { hostOf, nodeColorName } from 'lib/nodes.js';
 
-export const nodeColor = (id) => `var(--node-${((id - 1) % 6) + 1})`;
+export const nodeColor = (id) => `var(--${nodeColorName(id)})`;
 
 /** A state. The words beside it say the same. The level `off` is a ring. */
 export const Dot = ({ level }) => html`<i class="dot ${level}" />`;
 
 export const Badge = ({ level, children }) => html`<span class="badge ${level}">${children}</span>`;
 
-export const NodeName = ({ id }) => id && html`<i class="swatch" style=${{ color: nodeColor(id) }} />node ${id}`;
+export function NodeName({ id }) {
+  const host = hostOf(id) && html` <span class="host">(${hostOf(id)})</span>`;
+  return id && html`<span><i class="swatch" style=${{ color: nodeColor(id) }} />node ${id}${host}</span>`;
+}
 
 /** A share from 0 to 1. It warns from 0.9 on. */
 export const Meter = ({ share }) =>
@@ -17,10 +21,11 @@ export const Meter = ({ share }) =>
 
 /**
  * A number. Zero is soft.
- * @param {{value: number, isMore?: boolean}} props With `isMore`, the count has ended early.
+ * @param {{value: number, isMore?: boolean}} props With `isMore`, a part could not be counted.
  */
 export function Amount({ value, isMore = false }) {
-  if (isMore) return html`<span title="There may be more.">${value ? `${number(value)}+` : 'unknown'}</span>`;
+  if (isMore && !value) return html`<span class="soft">unknown</span>`;
+  if (isMore) return html`<span title="There may be more.">${number(value)}+</span>`;
   return html`<span class=${value ? '' : 'soft'}>${number(value)}</span>`;
 }
 

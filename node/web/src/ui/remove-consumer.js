@@ -13,7 +13,7 @@ export default function RemoveConsumer({ kind, name }) {
   const removal = { method: 'DELETE', path: target(name) };
   const remove = () => send('DELETE', removal.path);
   if (!isAsked) {
-    return html`<button class="bad removal" ...${needs(role)} onClick=${() => setAsked(true)}><span class="cut">Remove ${noun} ${name}</span></button>`;
+    return html`<button class="bad removal" ...${needs(role)} onClick=${() => setAsked(true)}>Remove ${noun} ${name}</button>`;
   }
   return html`<${Confirm} kind="removal" action="Remove it" request=${removal} onConfirm=${remove} onClose=${() => setAsked(false)}>
     The ${noun} ${name} is deleted permanently, and never gets the messages that wait for it.

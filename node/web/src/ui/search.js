@@ -35,7 +35,8 @@ async function topics(text) {
   const names = levels.items.map(({ name }) => under + name);
   // A level stands for the topics below it.
   const others = whole.items.map(({ name }) => name).filter((name) => !name.startsWith(text));
-  return { hits: [...names, ...others].map((name) => ({ kind: 'topic', name, href: link('topics', name) })) };
+  const hits = [...names, ...others].map((name) => ({ kind: 'topic', name, href: link('topics', name) }));
+  return { hits, hasMore: whole.lacks_retained };
 }
 
 const KINDS = [clients, users, topics];
@@ -45,14 +46,14 @@ export default function Hits({ text, onClose }) {
   const results = useLoad(() => Promise.all(KINDS.map((search) => search(prefix))), [prefix]);
   const hit = ({ kind, name, href }) =>
     html`<a key=${href} class="row" href=${href} data-row onClick=${onClose}>
-      <code class="cut">${name}</code>
+      <code class="whole">${name}</code>
       <small class="end">${kind}</small>
     </a>`;
   function content(all) {
     const current = all.flatMap(distinct).filter(({ name }) => name.includes(text));
     if (current.length) return current.map(hit);
-    if (!all.some(({ hasMore }) => hasMore)) return html`<p class="soft cut">Nothing was found for "${text}".</p>`;
-    return html`<p class="soft cut">There are too many names to search here.</p>
+    if (!all.some(({ hasMore }) => hasMore)) return html`<p class="soft whole">Nothing was found for "${text}".</p>`;
+    return html`<p class="soft">There are too many names to search here.</p>
       <a class="row" href=${link('clients', '', { contains: text })} data-row onClick=${onClose}>Search all clients</a>`;
   }
   return html`<div class="popup" tabindex="-1">

@@ -32,7 +32,7 @@ const SECTIONS = {
 };
 
 /** @param {{page: string, item: string}} props */
-export function SectionTabs({ page, item }) {
+export default function SectionTabs({ page, item }) {
   const row = useLinkRow(`${page}/${item}`);
   const section = Object.entries(SECTIONS).find(([, tabs]) => Object.hasOwn(tabs, page));
   if (!section) return null;

@@ -11,8 +11,9 @@ export function SeriesCharts({ prefix, charts }) {
   const names = new Set(steps.flatMap((step) => Object.keys(step.series ?? {}).map((name) => name.slice(prefix.length))));
   /** @param {SeriesChart} chart */
   function row({ name, factor = 1, ...rest }) {
-    const all = steps.map(({ time, series }) => [Date.parse(time), Number(series?.[prefix + name]) * factor]);
-    return html`<${Chart} key=${name} points=${all.filter(([, value]) => value >= 0)} ...${rest} />`;
+    const scaled = (/** @type {number | undefined} */ value) => value && value * factor;
+    const points = steps.map(({ time, series }) => [Date.parse(time), scaled(series?.[prefix + name])]);
+    return html`<${Chart} key=${name} points=${points} ...${rest} />`;
   }
   const rows = charts([...names].sort((one, other) => one.localeCompare(other, 'en', { numeric: true }))).map(row);
   return html`<div class="spaced">

@@ -2,7 +2,7 @@
 import { identity, may } from 'lib/api.js';
 import { capital, duration } from 'lib/format.js';
 import { html } from 'lib/html.js';
-import { clock, outage } from 'lib/live.js';
+import { clock } from 'lib/live.js';
 
 /** Nothing for 300 ms, then grey rows of `height` px. */
 export const Loading = ({ rows = 5, height = 32 }) =>
@@ -30,8 +30,7 @@ export function Failure({ error, retryAt, reload }) {
 export function Loaded({ from, rows, children }) {
   const { data, error } = from;
   if (data === undefined) return error ? html`<${Failure} ...${from} />` : html`<${Loading} rows=${rows} />`;
-  const notice = error && html`<${Notice} level="warn" title="Not up to date:">${error.message}.<//>`;
-  return [!outage.value && notice, children(data)];
+  return children(data);
 }
 
 /** Shows its children if the user has the `least` role or right. Otherwise it says who can give it. */

@@ -1,4 +1,4 @@
-/** Rows above one time axis. Pointing at a moment shows it in every row. A point is `[ms since 1970, value]`. */
+/** Rows above one time axis. Pointing at a moment shows it in every row. A point is `[ms since 1970, value, isPartial]`. */
 import { computed, signal } from '@preact/signals';
 import { useEffect, useRef, useState } from 'preact/hooks';
 import { get } from 'lib/api.js';
@@ -6,10 +6,13 @@ import { DAY, HOUR, MINUTE, day, duration, number, percent, short, timeOfDay } f
 import { html } from 'lib/html.js';
 import { clock, latest, rates } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
+import { lacksActivity } from 'lib/nodes.js';
 import { linkHere, route } from 'lib/router.js';
 
 const STEP_MS = 10_000;
 const RANGES = { '-1h': HOUR, '-6h': 6 * HOUR, '-1d': DAY, '-7d': 7 * DAY };
+/** Steps after which the last point of a chart is no longer its present figure. */
+const CURRENT_STEPS = 3;
 const TICKS = [1, 2, 5, 10, 15, 30, 60, 120, 240, 360, 720, 1440].map((minutes) => minutes * MINUTE);
 const pointed = signal(null);
 
@@ -48,7 +51,8 @@ export function Ranges({ hint = 'Drag over a chart to zoom' }) {
 export const place = (time) => Math.max(0, Math.min(1, (time - axis.value.from) / axis.value.length));
 
 /** The points of one field of steps. */
-export const series = (steps, field) => steps.map((step) => [Date.parse(step.time), step.series?.[field] ?? step[field]]);
+export const series = (steps, field) =>
+  steps.map((step) => [Date.parse(step.time), step.series?.[field] ?? step[field], lacksActivity(step.missing_nodes)]);
 
 /** The style of a bar between two times. */
 export const spanStyle = (from, to) => ({ left: percent(place(from)), width: percent(place(to) - place(from)) });
@@ -129,7 +133,7 @@ export function Plot({ label, points, low, high, color = 'node-1', gapMs = 2.5 *
   });
   const values = points.map(([, value]) => value);
   const [last, lowest, highest] = [values.at(-1), Math.min(...values), Math.max(...values)].map(number);
-  const words = last ? `now ${last}, lowest ${lowest}, highest ${highest}` : 'no data';
+  const words = last ? `last ${last}, lowest ${lowest}, highest ${highest}` : 'no data';
   return html`<div class="plot" style=${{ color: `var(--${color})` }}>
     <svg viewBox="0 0 1000 100" preserveAspectRatio="none" role="img" aria-label="${label}: ${words}">
       ${low == null && html`<path class="area" d=${runs.map((run) => `M${run}V100H${run[0][0]}Z`).join('')} />`}
@@ -138,16 +142,30 @@ export function Plot({ label, points, low, high, color = 'node-1', gapMs = 2.5 *
   </div>`;
 }
 
+/** The figure of a chart at the moment that is pointed at, or else now. An old value is never shown as the present one. */
+function Figure({ points, unit }) {
+  const { to, step } = axis.value;
+  const index = points.findLastIndex(([time]) =>
+    pointed.value ? Math.abs(time - pointed.value) <= step / 2 : to - time <= CURRENT_STEPS * step,
+  );
+  const [, value, isPartial] = points[index] ?? [];
+  const isTooLow = isPartial && !pointed.value;
+  const unitAt = (at) => (unit.call ? unit(at) : unit);
+  if (isTooLow && !value) return html`<p class="no-figure">unknown</p>`;
+  if (value != null) return html`<p>${isTooLow && html`<small>at least </small>`}<b class="figure">${number(value)}</b> <small>${unitAt(index)}</small></p>`;
+  const last = pointed.value ? -1 : points.findLastIndex(([, known]) => known != null);
+  return html`<p class="no-figure">no data</p>
+    ${last >= 0 && html`<small>${number(points[last][1])} ${unitAt(last)}, ${duration(clock.value - points[last][0])} ago</small>`}`;
+}
+
 /** One row: the present figure, a plot, and its scale. `unit` may be a function of the index of the point. */
 export function Chart({ label, unit, points, color, scale = short, height = 92 }) {
   const shown = points.filter(([time, value]) => value != null && time >= axis.value.from);
   const high = useScale(Math.max(0, ...shown.map(([, value]) => value)));
-  const index = points.findLastIndex(([time]) => !pointed.value || Math.abs(time - pointed.value) <= axis.value.step / 2);
-  const value = points[index]?.[1];
   return html`<div class="track" style=${{ minHeight: `${height}px` }}>
     <div>
       <small>${label}</small>
-      ${value != null && html`<p><b class="figure">${number(value)}</b> <small>${unit.call ? unit(index) : unit}</small></p>`}
+      <${Figure} points=${points} unit=${unit} />
     </div>
     <${Plot} label=${label} points=${shown} high=${high} color=${color} />
     <div>${scale(high)}</div>

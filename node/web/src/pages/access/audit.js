@@ -108,9 +108,9 @@ const author = (record) => html`<b>${record.author || 'local user'}</b>`;
 
 const COLUMNS = [
   { title: 'Time', width: 130, kind: 'soft', cell: ({ time }) => html`<${Time} at=${time} />` },
-  { title: 'Author', width: 150, kind: 'essential', cell: author },
+  { title: 'Author', width: 150, cell: author },
   { title: 'Address', width: 170, kind: 'mono soft', cell: ({ address }) => address },
-  { title: 'Change', cell: describe },
+  { title: 'Change', kind: 'head', cell: describe },
 ];
 
 export function Audit({ query: { contains, kind } }) {

@@ -55,11 +55,11 @@ export function BlockList({ list, empty }) {
     html`<button class="link" aria-expanded=${nameOf(block) === opened} onClick=${toggle(block)}>Matches</button>${' \u00b7 '}
       <button class="link" onClick=${() => setAsked(block)}>Unblock</button>`;
   const columns = [
-    { title: 'Kind', width: 100, cell: ({ kind }) => KINDS[kind] },
-    { title: 'Value', kind: 'mono essential', cell: ({ value }) => value },
+    { title: 'Kind', width: 84, cell: ({ kind }) => KINDS[kind] },
+    { title: 'Value', kind: 'mono head', cell: ({ value }) => value },
     { title: 'Reason', cell: ({ reason }) => reason },
-    { title: 'Expires', width: 160, cell: ({ until }) => (until ? html`<${Time} at=${until} />` : 'never') },
-    { title: 'Changed', width: 130, kind: 'soft', cell: ({ changed }) => html`<${Time} at=${changed} />` },
+    { title: 'Expires', width: 124, cell: ({ until }) => (until ? html`<${Time} at=${until} />` : 'never') },
+    { title: 'Changed', width: 124, kind: 'soft', cell: ({ changed }) => html`<${Time} at=${changed} />` },
     { width: 144, kind: 'right', cell: actions },
   ];
   const question = (block) =>

@@ -1,10 +1,10 @@
 /** Asks a provider about a client before it is saved. */
-import { useState } from 'preact/hooks';
 import { path, send } from 'lib/api.js';
 import { capital } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { Field, Form } from 'ui/forms.js';
 import { Notice } from 'ui/states.js';
+import { TestedAt, useTrial } from 'ui/trial.js';
 
 const TITLES = { success: 'Accepted.', failure: 'Refused.', skipped: 'Not recognized.', unavailable: 'The provider is unavailable.' };
 
@@ -16,13 +16,12 @@ function Answer({ result, reason, user, roles }) {
 
 /** @param {{name: string, provider: object}} props */
 export function ProviderTest({ name, provider }) {
-  const [answer, setAnswer] = useState(null);
+  const [answer, runTrial] = useTrial();
   /** @param {Record<string, string>} values */
   async function ask({ client_id, user, password, subject, issuer }) {
-    setAnswer(null);
     const common_names = [subject, issuer].filter(Boolean);
     const body = { provider, client_id, user: user || null, password: password || null, common_names };
-    setAnswer(await send('POST', path`access/providers/${name}/test`, body));
+    await runTrial(() => send('POST', path`access/providers/${name}/test`, body));
   }
   return html`<section>
     <h2>Test a login <small>with the settings above, saved or not</small></h2>
@@ -33,7 +32,7 @@ export function ProviderTest({ name, provider }) {
           ? html`<${Field} label="Common Name" name="subject" required /><${Field} label="Common Name of the CA" name="issuer" />`
           : html`<${Field} label="User" name="user" /><${Field} label="Password or token" name="password" type="password" />`}
       </div>
-      ${answer && html`<${Answer} ...${answer} />`}
+      ${answer && html`<${Answer} ...${answer} /><${TestedAt} ...${answer} />`}
     <//>
   </section>`;
 }

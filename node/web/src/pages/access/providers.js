@@ -18,7 +18,7 @@ const kindOf = (provider) => Object.keys(KINDS).find((kind) => provider[kind]) ?
 
 const COLUMNS = [
   { title: 'Position', width: 76, cell: (one) => one.position ?? 0 },
-  { title: 'Kind', kind: 'essential', width: 140, cell: (one) => KINDS[kindOf(one)].label },
+  { title: 'Kind', width: 140, cell: (one) => KINDS[kindOf(one)].label },
   { title: 'If unavailable', kind: 'soft', cell: (one) => ON_ERROR[one.on_error ?? 'refuse'] },
   {
     title: 'State',

@@ -4,7 +4,7 @@ import { get } from 'lib/api.js';
 import { capital, count, number } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { groupBy, sum, useList } from 'lib/list.js';
-import { latest, rates } from 'lib/live.js';
+import { rates } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
 import { Filter } from 'ui/controls.js';
 import { Age, ClientLink, MissingNodes, Steps } from 'ui/details.js';
@@ -60,7 +60,7 @@ const subjectOf = ({ subject = {} }) =>
 
 export function Refusals({ query: { contains } }) {
   const load = () => get('access/refusals', { contains }).then((all) => ({ ...all, groups: group(all.items) }));
-  const answer = useLoad(load, [contains], latest.value);
+  const answer = useLoad(load, [contains]);
   const blocks = useList('access/blocks');
   const [opened, setOpened] = useState(null);
   const [shown, setShown] = useState(GROUPS_SHOWN);
@@ -75,13 +75,13 @@ export function Refusals({ query: { contains } }) {
       <b>${clients.length > 1 ? count(clients.length, 'client') : clients[0] || 'no client id'}</b>
     </button>`;
   const columns = [
-    { title: 'Client', width: 170, cell: who },
+    { title: 'Client', cell: who },
     { title: 'User', width: 90, cell: userOf },
     { title: 'Address', width: 132, kind: 'mono soft optional', cell: (one) => one.address },
-    { title: 'Reason', kind: 'wraps essential', cell: ({ cause }) => capital(cause?.reason ?? 'not authenticated') },
-    { title: 'Count', width: 68, kind: 'right', cell: (one) => number(one.times) },
+    { title: 'Reason', cell: ({ cause }) => capital(cause?.reason ?? 'not authenticated') },
+    { title: 'Count', width: 60, kind: 'right', cell: (one) => number(one.times) },
     { title: 'Last', width: 88, kind: 'right soft', cell: (one) => html`<${Age} at=${one.last} />` },
-    { width: 112, kind: 'right secondary', cell: ({ code, subject }) => html`<${RemedyLink} code=${code} subject=${subject} />` },
+    { width: 112, kind: 'right', cell: ({ code, subject }) => html`<${RemedyLink} code=${code} subject=${subject} />` },
   ];
   const content = ({ groups, more, missing_nodes: missing }) => html`
     <${MissingNodes} nodes=${missing} />

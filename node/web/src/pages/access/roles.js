@@ -18,8 +18,8 @@ function allowed(role, wanted) {
 }
 
 const COLUMNS = [
-  { title: 'May subscribe', kind: 'mono essential', cell: (role) => allowed(role, /\bsubscribe|receive/) },
-  { title: 'May publish', kind: 'mono essential', cell: (role) => allowed(role, /publish/) },
+  { title: 'May subscribe', kind: 'mono', cell: (role) => allowed(role, /\bsubscribe|receive/) },
+  { title: 'May publish', kind: 'mono', cell: (role) => allowed(role, /publish/) },
   {
     title: 'Denies',
     width: 70,

@@ -3,6 +3,7 @@ import { get, may, path } from 'lib/api.js';
 import { count } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { getFirst } from 'lib/list.js';
+import { connectionsUnknown } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
 import { parseList } from 'lib/parse.js';
 import { link, setQuery } from 'lib/router.js';
@@ -109,7 +110,7 @@ export function User({ query, roles, onSaved, children }) {
     <div class="entry">
       <h2 class="name">${credentialName(query)}</h2>
       ${answer.data?.disabled && html`<${Badge} level="warn">disabled<//>`}
-      <${Connected} user=${query.user} prefix=${query.client_id} />
+      <${Connected} version=${answer.data?.version} user=${query.user} prefix=${query.client_id} />
       <${Close} onClick=${() => setQuery({ user: '', client_id: '', edit: '' })} />
     </div>
     ${answer.error?.status === 404
@@ -121,11 +122,11 @@ export function User({ query, roles, onSaved, children }) {
 }
 
 /** A link to the connected clients of a user. It counts up to 100 of them. */
-function Connected({ user, prefix }) {
+function Connected({ user, prefix, version }) {
   const filter = { user, prefix, state: 'connected' };
-  const { data } = useLoad(() => getFirst('clients', { ...filter, limit: 100 }), []);
+  const { data } = useLoad(() => getFirst('clients', { ...filter, limit: 100 }), [version]);
   const text = data && `${data.next_cursor ? 'at least ' : ''}${count(data.items.length, 'client')} connected`;
-  return data && html`<a class="soft fixed" href=${link('clients', '', filter)}>${text}</a>`;
+  return data && !connectionsUnknown.value && html`<a class="soft fixed" href=${link('clients', '', filter)}>${text}</a>`;
 }
 
 /** The buttons of a user, or the form of the `part` that is being edited. */

@@ -23,7 +23,7 @@ const COLUMNS = [
         <b>${credentialName(one)}</b>
       </a>`,
   },
-  { title: 'Roles', kind: 'essential', cell: (one) => html`<${RoleNames} roles=${one.rules ? ['own rules', ...one.roles] : one.roles} />` },
+  { title: 'Roles', cell: (one) => html`<${RoleNames} roles=${one.rules ? ['own rules', ...one.roles] : one.roles} />` },
   {
     title: 'Authenticated by',
     kind: 'soft',
@@ -32,7 +32,7 @@ const COLUMNS = [
         .filter(Boolean)
         .join(', '),
   },
-  { title: 'Changed', width: 124, kind: 'secondary right soft', cell: (one) => html`<${Time} at=${one.changed} />` },
+  { title: 'Changed', width: 124, kind: 'right soft', cell: (one) => html`<${Time} at=${one.changed} />` },
 ];
 
 export function Users({ query }) {

@@ -14,9 +14,10 @@ export const ROLES = {
 };
 
 export const RIGHTS_COLUMNS = [
-  { title: 'Role', cell: ({ role }) => role },
+  { title: 'Role', width: 84, cell: ({ role }) => role },
   {
     title: 'Reads payloads',
+    width: 116,
     kind: 'soft',
     cell: ({ role, payloads }) => (role === 'admin' || (payloads && role !== 'metrics') ? 'yes' : 'no'),
   },

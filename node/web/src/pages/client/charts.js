@@ -2,6 +2,7 @@
 import { now } from 'lib/api.js';
 import { duration, percent, timeOfDay } from 'lib/format.js';
 import { html } from 'lib/html.js';
+import { nodeName } from 'lib/nodes.js';
 import { nodeColor } from 'ui/marks.js';
 import { Chart, Timeline, axis, place, series, spanStyle } from 'ui/timeline.js';
 
@@ -24,8 +25,8 @@ function Period({ from, to, node, reason }) {
   if (to < axis.value.from) return null;
   const share = place(to) - place(from);
   if (node) {
-    return html`<span class="span named small" title="node ${node}" style=${{ ...spanStyle(from, to), color: nodeColor(node) }}>
-      ${share > 0.02 && html`<b>${share > 0.1 && 'node '}${node}</b>`}
+    return html`<span class="span named small" title=${nodeName(node)} style=${{ ...spanStyle(from, to), color: nodeColor(node) }}>
+      ${share > 0.02 && html`<b>${share > 0.1 ? nodeName(node) : node}</b>`}
     </span>`;
   }
   const text = `offline for ${duration(to - from)}${reason ? `: ${reason}` : ''}`;

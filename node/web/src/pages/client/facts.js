@@ -2,6 +2,7 @@
 import { useState } from 'preact/hooks';
 import { bytes, duration, moment, number } from 'lib/format.js';
 import { html } from 'lib/html.js';
+import { isSilent } from 'lib/nodes.js';
 import { link } from 'lib/router.js';
 import { Age, Facts, MissingNodes } from 'ui/details.js';
 import { Dot, Meter, NodeName, Time } from 'ui/marks.js';
@@ -24,10 +25,12 @@ export function ClientFacts({ client, rates: progress }) {
     connection.limited_by.includes(name) ? html`<span class="warn">${rates.join(', ')}, reached</span>` : rates.join(', '),
   ];
   const oldest = progress?.oldest_waiting_seconds;
+  // Only its node knows the figures of a session that ends with its connection.
+  const unknown = expiry === 0 && isSilent(node) && 'unknown';
   const session = [
-    ['In flight', ofMaximum(client.inflight, connection.inflight_max)],
+    ['In flight', unknown || ofMaximum(client.inflight, connection.inflight_max)],
     ['Oldest waiting', oldest ? duration(oldest * 1000) : null],
-    ['Subscriptions', ofMaximum(client.subscriptions, connection.subscriptions_max)],
+    ['Subscriptions', unknown || ofMaximum(client.subscriptions, connection.subscriptions_max)],
     ['Session expiry', expiry === null ? 'never' : expiry ? duration(expiry * 1000) : 'on disconnect'],
     ['Will', will ? html`<code>${will}</code>` : html`<span class="soft">none</span>`],
   ];

@@ -3,10 +3,10 @@ import { useState } from 'preact/hooks';
 import { get, may, now } from 'lib/api.js';
 import { timeOfDay } from 'lib/format.js';
 import { html } from 'lib/html.js';
-import { useLoad } from 'lib/load.js';
+import { ONCE, useLoad } from 'lib/load.js';
 import { fromBase64, preview } from 'lib/payload.js';
 import { link } from 'lib/router.js';
-import { Age } from 'ui/details.js';
+import { Age, AsOf } from 'ui/details.js';
 import { Loaded } from 'ui/states.js';
 import { Table } from 'ui/table.js';
 import { useLiveMessages } from '../messages/live.js';
@@ -21,9 +21,9 @@ const PAGES_MAX = 200;
 /** @type {import('ui/table.js').Column[]} */
 const COLUMNS = [
   { title: 'Topic', kind: 'mono', cell: ({ topic }) => html`<a href=${link('topics', topic)} data-row>${topic}</a>` },
-  { title: 'Payload', kind: 'mono essential', cell: ({ payload }) => preview(fromBase64(payload)) },
+  { title: 'Payload', kind: 'mono cut', cell: ({ payload }) => preview(fromBase64(payload)) },
   { title: 'QoS', width: 50, kind: 'right', cell: ({ qos }) => qos },
-  { title: 'Age', width: 100, kind: 'right soft secondary', cell: ({ time }) => html`<${Age} at=${time} />` },
+  { title: 'Age', width: 100, kind: 'right soft', cell: ({ time }) => html`<${Age} at=${time} />` },
 ];
 
 /**
@@ -75,11 +75,11 @@ async function lastStored(id) {
 /** @param {{id: string}} props */
 export function Published({ id }) {
   const [isLive, setLive] = useState(false);
-  const stored = useLoad(() => may('payloads') && lastStored(id), []);
+  const stored = useLoad(() => may('payloads') && lastStored(id), [], ONCE);
   const live = useLiveMessages(isLive ? { client_id: id } : null, false);
   /** @param {Search} search */
   function content({ messages, stoppedAt }) {
-    const newest = onePerTopic([...(live.data ?? []), ...messages]);
+    const newest = onePerTopic([...(live.data ?? []).filter((item) => !('gap' in item)), ...messages]);
     const unfinished =
       stoppedAt &&
       html`<p class="soft">
@@ -91,11 +91,16 @@ export function Published({ id }) {
     const text = isLive ? 'Waiting for the next message from this client.' : 'The log has no message from this client in the last hour. QoS 0 messages are not stored.';
     return html`<p class="soft">${live.error?.message ?? text}</p>`;
   }
+  function toggle() {
+    setLive(!isLive);
+    stored.reload();
+  }
   if (!may('payloads')) return null;
   return html`<section>
-    <div class="row">
+    <div class="actions">
       <h2>Recently published</h2>
-      <button class="small end" onClick=${() => setLive(!isLive)}>${isLive ? 'Stop watching' : 'Watch live, including QoS 0'}</button>
+      ${stored.loadedAt && !isLive && html`<${AsOf} time=${stored.loadedAt} reload=${stored.reload} />`}
+      <button class="small end" onClick=${toggle}>${isLive ? 'Stop watching' : 'Watch live, including QoS 0'}</button>
     </div>
     <${Loaded} from=${stored} rows=${1}>${content}<//>
   </section>`;

@@ -4,6 +4,7 @@ import { may, path, send } from 'lib/api.js';
 import { number } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { useList } from 'lib/list.js';
+import { lacksActivity } from 'lib/nodes.js';
 import { fullFilter } from 'lib/topic.js';
 import { needs } from 'ui/controls.js';
 import { Confirm, Field, Form, sendConfirmed } from 'ui/forms.js';
@@ -16,7 +17,8 @@ export function Subscriptions({ id, rates, tick }) {
   const [isAdding, setAdding] = useState(false);
   const [removed, setRemoved] = useState(null);
   const figures = (one) => rates?.subscriptions.find(({ filter }) => filter === fullFilter(one)) ?? {};
-  const arrives = ({ arriving_per_second: rate }) => rate != null && `${number(rate)}/s`;
+  const arrives = ({ arriving_per_second: rate }) =>
+    rate != null && (lacksActivity(rates.missing_nodes) ? html`<${Amount} value=${rate} isMore />` : `${number(rate)}/s`);
   const columns = [
     { title: 'Topic filter', kind: 'mono', cell: fullFilter },
     { title: 'QoS', width: 80, cell: (one) => one.qos },
@@ -24,8 +26,8 @@ export function Subscriptions({ id, rates, tick }) {
     {
       title: 'Waiting',
       width: 120,
-      kind: 'right essential',
-      cell: (one) => html`<${Amount} value=${figures(one).waiting} />`,
+      kind: 'right',
+      cell: (one) => html`<${Amount} value=${figures(one).waiting} isMore=${rates?.waiting_is_more && !one.share} />`,
     },
     may('operator') && {
       width: 96,

@@ -1,4 +1,5 @@
 /** Did a message arrive? The first step that fails is the answer. */
+import { useMemo, useState } from 'preact/hooks';
 import { get, path } from 'lib/api.js';
 import { capital, moment } from 'lib/format.js';
 import { html } from 'lib/html.js';
@@ -14,10 +15,11 @@ import { Loaded } from 'ui/states.js';
 /** Names of the steps when they fail. */
 const FAILED = { published: 'Not found', matches: 'No match', allowed: 'Not allowed', delivered: 'Waiting' };
 
-/** The end of the minute or second that was typed: "17:13" also means a message of 17:13:42. */
+/** The end of the minute or second that was typed: "17:13" also means a message of 17:13:42. "-30 s" is exact. */
 function endOf(typed) {
   const time = Date.parse(parseTime(typed));
-  const rest = typed.includes('.') ? 0 : /:\d\d:/.test(typed) ? 999 : 59_999;
+  const isExact = typed.includes('.') || typed.trim().startsWith('-');
+  const rest = isExact ? 0 : /:\d\d:/.test(typed) ? 999 : 59_999;
   return new Date(time + rest).toISOString();
 }
 
@@ -38,11 +40,22 @@ function steps({ steps: all, time, client_id: publisher, qos }) {
   });
 }
 
-export function Trace({ id, query: { topic, at } }) {
-  const trace = useLoad(() => topic && get(path`clients/${id}/trace`, { topic, at: at && endOf(at) }), [topic, at]);
+/** `position` names one message, where `at` could mean several. */
+export function Trace({ id, query: { topic, at, position }, tick }) {
+  const [attempt, setAttempt] = useState(0);
+  // Each update is about the message that was found first, however many have followed it.
+  const traced = useMemo(() => ({ position }), [topic, at, position, attempt]);
+  async function load() {
+    traced.until ??= at && endOf(at);
+    const answer = await get(path`clients/${id}/trace`, { topic, at: traced.position ?? traced.until });
+    traced.position ??= answer.position;
+    return answer;
+  }
+  const trace = useLoad(() => topic && load(), [traced], tick);
   function ask(values) {
-    setQuery(values);
-    trace.reload();
+    const isSame = values.topic === topic && values.at === at;
+    setQuery({ ...values, position: isSame ? position : '' });
+    setAttempt(attempt + 1);
   }
   return html`<section>
     <h2>Did a message arrive?</h2>

@@ -3,6 +3,7 @@ import { shellWord } from 'lib/addresses.js';
 import { get } from 'lib/api.js';
 import { html } from 'lib/html.js';
 import { useLoad } from 'lib/load.js';
+import { nodeName } from 'lib/nodes.js';
 import { Copy } from 'ui/controls.js';
 import { Loaded } from 'ui/states.js';
 
@@ -55,7 +56,7 @@ function Steps({ view, settings }) {
   const copied = [...(file ? [{ key: 'the configuration', value: file }] : []), ...files];
   return html`
     ${copied.length > 0 &&
-    html`<p>Copy these from node ${view.node_id} to the same paths on the new machine. Without them, logins and integrations fail there.</p>
+    html`<p>Copy these from ${nodeName(view.node_id)} to the same paths on the new machine. Without them, logins and integrations fail there.</p>
       <ul class="lines">${copied.map(({ key, value }) => html`<li><code>${value}</code> <small>${key}</small></li>`)}</ul>`}
     ${own.length > 0 && html`<p>Give the new node its own ${own.map(({ key }, at) => [at ? ', ' : '', html`<code>${key}</code>`])}.</p>`}
     <div class="row">
@@ -65,7 +66,7 @@ function Steps({ view, settings }) {
     <pre tabindex="0">${command}</pre>
     <small>
       ${isLocal && 'For a node on another machine, all nodes first need a link key or the cluster certificates. '}Change the addresses that
-      belong to node ${view.node_id}. On the same machine, the new node needs its own ports.
+      belong to ${nodeName(view.node_id)}. On the same machine, the new node needs its own ports.
     </small>
   `;
 }

@@ -1,10 +1,10 @@
 /** Who led each partition in the last hour: pale for the usual leader, strong for another one. */
 import { get } from 'lib/api.js';
-import { number } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { rates } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
-import { nodeColor } from 'ui/marks.js';
+import { nodeName } from 'lib/nodes.js';
+import { Amount, nodeColor } from 'ui/marks.js';
 import { Loaded } from 'ui/states.js';
 import { Timeline, axis, spanStyle } from 'ui/timeline.js';
 
@@ -30,15 +30,15 @@ export function Leaders({ view }) {
     const bar = ({ node, from, to }) =>
       html`<i
         class="span ${node === usual ? 'usual' : ''}"
-        title="node ${node}"
+        title=${nodeName(node)}
         style=${{ ...spanStyle(from, to), color: nodeColor(node) }}
       />`;
     return html`<div class="track">
       <div class="soft">${partition.id < view.sealed_partitions ? 'sealed' : 'partition'} ${partition.id}</div>
-      <div class="plot" role="img" aria-label="Led by ${all.map(({ node }) => `node ${node}`).join(', before by ') || 'nobody'}">
+      <div class="plot" role="img" aria-label="Led by ${all.map(({ node }) => nodeName(node)).join(', before by ') || 'nobody'}">
         ${all.map(bar)}
       </div>
-      <div class="right">${number(partition.messages)}</div>
+      <div class="right"><${Amount} value=${partition.messages} isMore=${!partition.leader} /></div>
     </div>`;
   }
   return html`<section>

@@ -25,24 +25,23 @@ function bitRate(bytesPerSecond) {
 const COLUMNS = [
   {
     title: 'Link',
-    width: 188,
     cell: ({ from, to }) => html`<${NodeName} id=${from} /> <span class="soft link-to">to</span> <${NodeName} id=${to} />`,
   },
   {
     title: 'Rate',
     width: 100,
-    kind: 'essential right',
+    kind: 'right',
     cell: ({ bytes_per_second: rate }) => bitRate(rate),
   },
   {
     title: 'Loss',
     width: 68,
-    kind: 'essential right',
+    kind: 'right',
     cell: ({ lossy, lost_per_thousand: lost }) => html`<span class=${lossy ? '' : 'soft'}>${number(lost / 10)} %</span>`,
   },
   {
     title: 'State',
-    kind: 'secondary',
+    width: 180,
     cell: ({ saturated, lossy }) =>
       html`${saturated && html`<${Badge} level="warn">saturated<//>`} ${lossy && html`<${Badge} level="warn">lossy<//>`}`,
   },

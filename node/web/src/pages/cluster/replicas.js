@@ -1,6 +1,7 @@
 /** One cell for each replica: a filled one leads, an outlined one follows, a dashed one is behind. */
 import { count } from 'lib/format.js';
 import { classes, html } from 'lib/html.js';
+import { isSilent, nodeName } from 'lib/nodes.js';
 import { nodeColor } from 'ui/marks.js';
 
 /** With more partitions, cells shrink and lose their numbers. */
@@ -21,7 +22,7 @@ const kinds = (view) => [
 function roleOf(node, group) {
   const replica = group.replicas.find((one) => one.node === node.id);
   if (!replica) return 'absent';
-  if (node.state === 'dead' || replica.behind > UNDER_WAY_MAX) return 'behind';
+  if (isSilent(node.id) || replica.behind > UNDER_WAY_MAX) return 'behind';
   return group.leader === node.id ? 'leads' : 'follows';
 }
 
@@ -45,13 +46,15 @@ export function replicaColumn(view) {
         (group) =>
           html`<i
             class="replica ${roleOf(node, group)}"
-            title="${name} ${group.id}: node ${node.id} ${WORDS[roleOf(node, group)]}"
+            title="${name} ${group.id}: ${nodeName(node.id)} ${WORDS[roleOf(node, group)]}"
           />`,
       );
     return strip(cells, '', { role: 'img', 'aria-label': summary(node, view), style: { color: nodeColor(node.id) } });
   }
   return {
     title: isDense ? 'Replicas' : strip(({ groups }) => groups.map(({ id }) => html`<span>${id}</span>`)),
+    label: 'Replicas',
+    kind: 'wide',
     cell,
     footer: strip(({ title }) => html`<span class="soft">${title}</span>`, 'names'),
   };
@@ -65,7 +68,7 @@ export function Legend({ view }) {
   const [worst, ...others] = all.filter(({ behind }) => behind > UNDER_WAY_MAX).sort((one, other) => other.behind - one.behind);
   return html`<p class="legend actions small soft">
     <i class="replica leads" />leader<i class="replica" />follower<i class="replica behind" />
-    lagging${worst && `: node ${worst.node}, ${worst.name}, by ${count(worst.behind, 'entry', 'entries')}`}
+    lagging${worst && `: ${nodeName(worst.node)}, ${worst.name}, by ${count(worst.behind, 'entry', 'entries')}`}
     ${others.length > 0 && `, and ${count(others.length, 'other')}`}
   </p>`;
 }

@@ -2,7 +2,7 @@
 import { get } from 'lib/api.js';
 import { bytes, percent } from 'lib/format.js';
 import { html } from 'lib/html.js';
-import { latest } from 'lib/live.js';
+import { cluster } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
 import { link } from 'lib/router.js';
 import { Failure } from 'ui/states.js';
@@ -37,7 +37,7 @@ function described({ name, shared }) {
 const COLUMNS = [
   { title: 'Owed most', cell: (holder) => html`<a href=${described(holder).page}>${holder.name}</a>` },
   { title: 'Kind', width: 180, kind: 'optional', cell: (holder) => described(holder).kind },
-  { title: 'Size', width: 100, kind: 'essential right', cell: ({ bytes: size }) => bytes(size) },
+  { title: 'Size', width: 100, kind: 'right', cell: ({ bytes: size }) => bytes(size) },
 ];
 
 /** @param {Usage} usage */
@@ -62,12 +62,15 @@ function Division({ history_bytes: history, owed_bytes: owed, holders, keepers }
 }
 
 export function StoredMessages() {
-  const usage = useLoad(() => get('retention'), [], latest.value);
+  const usage = useLoad(() => get('retention'), []);
+  // The leader of each partition reports its part.
+  const isPartial = cluster.value.partitions.some((/** @type {{leader: ?number}} */ { leader }) => !leader);
+  const known = usage.data ? html`<${Division} ...${usage.data} />` : usage.error && html`<${Failure} ...${usage} />`;
   return html`<section>
     <div class="actions">
       <h2>Stored messages</h2>
       <small>estimated, without replicas</small>
     </div>
-    ${usage.data ? html`<${Division} ...${usage.data} />` : usage.error && html`<${Failure} ...${usage} />`}
+    ${isPartial ? html`<p class="soft">Their size is unknown while a partition has no leader.</p>` : known}
   </section>`;
 }

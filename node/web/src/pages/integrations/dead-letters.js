@@ -4,7 +4,6 @@ import { get, send } from 'lib/api.js';
 import { capital, count, moment } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { useList } from 'lib/list.js';
-import { latest } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
 import { fromBase64 } from 'lib/payload.js';
 import { needs } from 'ui/controls.js';
@@ -16,7 +15,7 @@ import { List } from 'ui/table.js';
 /** `target` is the route of their list. */
 export function DeadLetters({ target, title = 'Dead letters' }) {
   const [showsRetried, setShowsRetried] = useState(true);
-  const list = useList(target, showsRetried ? {} : { skip_retried: true }, latest.value);
+  const list = useList(target, showsRetried ? {} : { skip_retried: true });
   const [opened, setOpened] = useState(null);
   const [isAsked, setAsked] = useState(false);
   const [isDiscardAsked, setDiscardAsked] = useState(false);
@@ -41,8 +40,8 @@ export function DeadLetters({ target, title = 'Dead letters' }) {
     </button>`;
   const columns = [
     { title: 'Time', width: 150, cell: time },
-    { title: 'Topic', width: 150, fit: ({ topic }) => topic.slice(0, 32), kind: 'mono essential', cell: ({ topic }) => topic },
-    { title: 'Error', cell: ({ error: text }) => html`<span title=${text}>${capital(text)}</span>` },
+    { title: 'Topic', width: 150, fit: ({ topic }) => topic.slice(0, 32), kind: 'mono', cell: ({ topic }) => topic },
+    { title: 'Error', cell: ({ error: text }) => capital(text) },
     { title: 'Retried', width: 84, kind: 'right soft', cell: ({ retried }) => (retried ? html`<${Age} at=${retried} suffix=" ago" />` : 'no') },
     { width: 96, kind: 'right', cell: again },
   ];

@@ -2,13 +2,13 @@
 import { useRef, useState } from 'preact/hooks';
 import { get, path } from 'lib/api.js';
 import { html } from 'lib/html.js';
-import { useLoad } from 'lib/load.js';
 import { parseObject, withFurther } from 'lib/parse.js';
 import { link } from 'lib/router.js';
 import { Choice } from 'ui/controls.js';
+import { Edited } from 'ui/edited.js';
 import { DocumentForm, Field } from 'ui/forms.js';
 import { SettingFields, withoutHidden } from 'ui/setting-fields.js';
-import { Allowed, Loaded } from 'ui/states.js';
+import { Allowed } from 'ui/states.js';
 import { Title } from 'ui/title.js';
 import { KINDS } from './kinds.js';
 import { Trials } from './trials.js';
@@ -19,10 +19,10 @@ const FURTHER = 'Advanced settings';
 
 /** Without a `name` it makes a new integration. */
 export function Editor({ name }) {
-  const answer = useLoad(() => (name ? get(path`integrations/${name}`) : {}), []);
+  const load = () => (name ? get(path`integrations/${name}`) : {});
   return html`
     <div class="title"><${Title}>${name || 'New integration'}<//></div>
-    <${Allowed} least="admin"><${Loaded} from=${answer}>${(stored) => html`<${Settings} stored=${stored} />`}<//><//>
+    <${Allowed} least="admin"><${Edited} load=${load}>${(stored) => html`<${Settings} stored=${stored} />`}<//><//>
   `;
 }
 

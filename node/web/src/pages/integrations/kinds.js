@@ -157,4 +157,13 @@ export const KINDS = {
 
 const LEVELS = { running: 'good', paused: 'plain', retrying: 'warn' };
 
-export const stateOf = ({ state }) => ({ level: LEVELS[state] ?? 'bad', label: state.replace('_', ' ') });
+/** An integration whose target refuses every message runs, but the health calls it failing. */
+export function stateOf({ state, refusal }) {
+  return refusal ? { level: 'warn', label: 'cannot deliver' } : { level: LEVELS[state] ?? 'bad', label: state.replace('_', ' ') };
+}
+
+/** The dead letters that wait for somebody, as properties of an `Amount`. Until all nodes are upgraded, only the recent ones are known. */
+export const owedLetters = ({ node, owed_dead_letters: owed, messages }) => ({
+  value: owed ?? messages.dead_letter,
+  isMore: owed == null || !node,
+});

@@ -3,11 +3,11 @@ import { useState } from 'preact/hooks';
 import { get, may, path, send } from 'lib/api.js';
 import { bytes, capital, count, duration, number, timeOfDay } from 'lib/format.js';
 import { html } from 'lib/html.js';
-import { health, latest } from 'lib/live.js';
+import { health } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
 import { linkHere } from 'lib/router.js';
 import { needs } from 'ui/controls.js';
-import { Age, Facts } from 'ui/details.js';
+import { Age, Facts, MissingNodes } from 'ui/details.js';
 import { ActionError, Confirm, sendConfirmed, useAction } from 'ui/forms.js';
 import { Amount, Badge, NodeName, Time } from 'ui/marks.js';
 import { PositionForm } from 'ui/position.js';
@@ -16,11 +16,11 @@ import { Allowed, Loaded, Notice } from 'ui/states.js';
 import { Table } from 'ui/table.js';
 import { Title } from 'ui/title.js';
 import { DeadLetters } from './dead-letters.js';
-import { KINDS, stateOf } from './kinds.js';
+import { KINDS, owedLetters, stateOf } from './kinds.js';
 import { Trials } from './trials.js';
 import { TargetUrl } from './url.js';
 
-const RESULTS = { delivered: 'Delivered', dead_letter: 'Dead letters', skipped: 'Skipped', expired: 'Expired', lost: 'Lost' };
+const RESULTS = { delivered: 'Delivered', dead_letter: 'Became dead letters', skipped: 'Skipped', expired: 'Expired', lost: 'Lost' };
 /** Settings that say where messages go, and that hold no secret. */
 const TARGET_FIELDS = ['servers', 'topic', 'table', 'database', 'bucket', 'measurement', 'topics'];
 const CHARTS = [
@@ -39,8 +39,9 @@ function lagSentence({ messages, messages_are_more: isMore }) {
   return `The lag is ${isMore ? 'at least ' : ''}${count(messages, 'message')}.`;
 }
 
-function sentence({ state, reason, lag, mean_rate: rate, next_attempt: next }) {
+function sentence({ state, reason, refusal, lag, mean_rate: rate, next_attempt: next }) {
   const behind = lagSentence(lag);
+  if (refusal) return html`<b>The integration cannot deliver.</b> ${capital(refusal)}. ${behind}`;
   if (state === 'running') return `The integration delivers ${count(rate, 'message')} per second. ${behind}`;
   if (state === 'paused' && reason) return `The integration is paused, because ${reason}. ${behind}`;
   if (state === 'paused') return `The integration sends nothing until you resume it. ${behind}`;
@@ -51,7 +52,7 @@ function sentence({ state, reason, lag, mean_rate: rate, next_attempt: next }) {
 
 export function Integration({ name }) {
   const target = path`integrations/${name}`;
-  const answer = useLoad(() => Promise.all([get(target), get(`${target}/status`)]), [], latest.value);
+  const answer = useLoad(() => Promise.all([get(target), get(`${target}/status`)]), []);
   const [settings, status] = answer.data ?? [];
   const [asked, setAsked] = useState(null);
   const { run, error } = useAction();
@@ -69,6 +70,7 @@ export function Integration({ name }) {
   const content = () => html`
     <p class="sentence">${sentence(status)}</p>
     <${ActionError} error=${error} />
+    <${MissingNodes} nodes=${status.missing_nodes} />
     ${status.gaps.slice(-3).map(gap)}
     ${whenErrors && html`<${Notice} level="warn" title="The condition keeps failing.">The last errors say why, and the preview shows the messages.<//>`}
     ${asked &&
@@ -79,10 +81,10 @@ export function Integration({ name }) {
         <section>
           <h2>Last errors</h2>
           ${status.errors.length
-            ? html`<${Table} label="Last errors" kind="wraps" columns=${ERROR_COLUMNS} items=${status.errors} />`
-            : html`<p class="soft">None.</p>`}
+            ? html`<${Table} label="Last errors" columns=${ERROR_COLUMNS} items=${status.errors} />`
+            : html`<p class="soft">None since the nodes started.</p>`}
         </section>
-        <${Trials} kind=${settings.kind} read=${() => ({ name })} />
+        <${Trials} kind=${settings.kind} version=${settings.version} read=${() => ({ name })} />
         <${Allowed} least="payloads">
           <${DeadLetters} target=${`${target}/dead_letters`} />
         <//>
@@ -131,7 +133,8 @@ function Question({ action, message, target, command, onClose }) {
   <//>`;
 }
 
-function Figures({ settings, status: { node, lag, oldest, messages, when_errors: whenErrors }, onSkip }) {
+function Figures({ settings, status, onSkip }) {
+  const { node, lag, oldest, messages, when_errors: whenErrors, missing_nodes: missing } = status;
   const kind = KINDS[settings.kind];
   const url = settings.url ?? settings.server;
   const setting = (name) => [
@@ -151,18 +154,20 @@ function Figures({ settings, status: { node, lag, oldest, messages, when_errors:
   ];
   const behind = [
     ['Messages', html`<${Amount} value=${lag.messages} isMore=${lag.messages_are_more} />`],
-    ['Size', bytes(lag.bytes)],
+    ['Size', lag.messages_are_more && !lag.bytes ? null : bytes(lag.bytes)],
     [
       'Oldest',
       oldest &&
         html`${duration(lag.seconds * 1000)} ${may('admin') && html`<button class="link" onClick=${onSkip}>Skip</button>`}`,
     ],
+    ['Dead letters', html`<${Amount} ...${owedLetters(status)} />`],
   ];
-  const results = Object.entries(RESULTS).map(([name, label]) => [label, html`<${Amount} value=${messages[name]} />`]);
-  if (settings.when || whenErrors) results.push(['Errors of the condition', html`<${Amount} value=${whenErrors} />`]);
+  const total = (value) => html`<${Amount} value=${value} isMore=${missing.length > 0} />`;
+  const results = Object.entries(RESULTS).map(([name, label]) => [label, total(messages[name])]);
+  if (settings.when || whenErrors) results.push(['Errors of the condition', total(whenErrors)]);
   return html`<div>
     <section><h2>Target</h2><${Facts} apart facts=${target} /></section>
-    <section><h2>Lag</h2><${Facts} apart facts=${behind} /></section>
+    <section><h2>Waiting</h2><${Facts} apart facts=${behind} /></section>
     <section><h2>Since the nodes started</h2><${Facts} apart facts=${results} /></section>
   </div>`;
 }

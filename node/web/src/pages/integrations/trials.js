@@ -1,22 +1,22 @@
 /** Test and preview of an integration. Neither moves its position. */
-import { useState } from 'preact/hooks';
 import { path, send } from 'lib/api.js';
 import { capital, number } from 'lib/format.js';
 import { html } from 'lib/html.js';
+import { nodeName } from 'lib/nodes.js';
 import { needs } from 'ui/controls.js';
 import { Steps } from 'ui/details.js';
 import { ActionError, useAction } from 'ui/forms.js';
 import { Loading, Notice } from 'ui/states.js';
+import { TestedAt, useTrial } from 'ui/trial.js';
 
-/** `read` returns the `name` of the integration, and its `settings` if they are not saved. */
-export function Trials({ kind, read }) {
+/** `read` returns the `name` of the integration, and its `settings` if they are not saved. `version` is that of saved ones. */
+export function Trials({ kind, version, read }) {
   const hasConnection = kind !== 'republish';
-  const [result, setResult] = useState(null);
+  const [result, runTrial] = useTrial([kind, version]);
   const { run, error, isBusy } = useAction();
   async function ask(trial, options) {
-    setResult(null);
     const { name, settings } = read();
-    setResult(await send('POST', path`integrations/${name}/${trial}`, { settings, ...options }));
+    await runTrial(() => send('POST', path`integrations/${name}/${trial}`, { settings, ...options }));
   }
   const button = (label, ...trial) =>
     html`<button class="small" ...${needs('admin')} onClick=${() => run(() => ask(...trial))}>${label}</button>`;
@@ -29,7 +29,7 @@ export function Trials({ kind, read }) {
         ${button('Preview', 'preview')}
       </div>
       <${ActionError} error=${error} />
-      ${isBusy && html`<${Loading} rows=${3} />`} ${result && html`<${result.steps ? Test : Preview} ...${result} />`}
+      ${isBusy && html`<${Loading} rows=${3} />`} ${result && html`<${result.steps ? Test : Preview} ...${result} /><${TestedAt} ...${result} />`}
     </div>
   </section>`;
 }
@@ -42,7 +42,7 @@ function Test({ ok, node, steps }) {
     note: `${number(seconds * 1000)} ms`,
   });
   return html`
-    <${Notice} level=${ok ? 'good' : 'bad'} role="status" title=${ok ? 'The test passed.' : 'The test failed.'}>Tested from node ${node}.<//>
+    <${Notice} level=${ok ? 'good' : 'bad'} role="status" title=${ok ? 'The test passed.' : 'The test failed.'}>It ran on ${nodeName(node)}.<//>
     <${Steps} steps=${steps.map(shown)} />
   `;
 }

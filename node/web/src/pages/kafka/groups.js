@@ -4,7 +4,6 @@ import { get, path, send } from 'lib/api.js';
 import { bytes, count, duration, number } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { useList } from 'lib/list.js';
-import { latest } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
 import { link, linkHere, setQuery } from 'lib/router.js';
 import { Close, needs } from 'ui/controls.js';
@@ -38,7 +37,7 @@ const BEHIND = { title: 'Offset lag', width: 100, kind: 'right', cell: ({ behind
 /** @type {Column[]} */
 const COLUMNS = [
   { title: 'Group', cell: ({ id }) => html`<a class="ink" href=${linkHere({ group: id })} data-row><b>${id}</b></a>` },
-  { title: 'State', width: 130, kind: 'essential', cell: state },
+  { title: 'State', width: 130, cell: state },
   { title: 'Views', kind: 'mono', cell: (/** @type {Group} */ { views }) => views.map(({ view }) => view).join(', ') },
   { title: 'Members', width: 84, kind: 'right optional', cell: (group) => html`<${Amount} value=${group.member_count} />` },
   { title: 'Oldest', width: 100, kind: 'right soft optional', cell: oldest },
@@ -59,7 +58,7 @@ const PARTITION_COLUMNS = [
 
 /** @param {{selected?: string}} props */
 export function Groups({ selected }) {
-  const list = useList('kafka/groups', {}, latest.value);
+  const list = useList('kafka/groups');
   const text = html`A group appears when a Kafka client with a <code>group.id</code> reads <a href="#/kafka/views">a view</a>.`;
   return html`<div class=${selected && 'columns item'}>
     <div>
@@ -80,7 +79,7 @@ const close = () => setQuery({ group: '' });
 
 /** @param {{id: string}} props */
 function Selected({ id }) {
-  const answer = useLoad(() => get(path`kafka/groups/${id}`), [], latest.value);
+  const answer = useLoad(() => get(path`kafka/groups/${id}`), []);
   return html`<div class="stack sticky open">
     <div class="row"><h2 class="name">${id}</h2><${Close} onClick=${close} /></div>
     <${Loaded} from=${answer}>${(/** @type {Group} */ group) => html`<${Details} group=${group} />`}<//>

@@ -26,7 +26,6 @@ export function MessageDetail({ listed, onClose }) {
   const target = partition === null ? null : `messages/${partition}/${offset}`;
   const whole = useLoad(() => target && get(target), []);
   const message = whole.data ?? listed;
-  const payload = useMemo(() => fromBase64(message.payload), [message.payload]);
   return html`<div class="stack sticky open">
     <div>
       <div class="row"><h2 class="mono">${topic}</h2><${Close} onClick=${onClose} /></div>
@@ -34,12 +33,7 @@ export function MessageDetail({ listed, onClose }) {
         <${Time} at=${time}>${moment(time, 12)}<//>, ${count(size, 'byte')}, QoS ${qos}${retain && ', retained'}
       </p>
     </div>
-    <${Payload} bytes=${payload} />
-    ${payload.length < size &&
-      html`<p class="soft">
-        These are the first ${bytes(payload.length)}. ${target &&
-          html`<a href="api/v1/${target}/payload" download>Download all</a>`}
-      </p>`}
+    <${MessagePayload} ...${message} />
     <${Facts} facts=${facts(message)} />
     <section>
       <h2>Recipients</h2>
@@ -48,6 +42,14 @@ export function MessageDetail({ listed, onClose }) {
         : html`<p class="soft">QoS 0 messages are not stored, so their recipients are not recorded.</p>`}
     </section>
   </div>`;
+}
+
+/** The payload of a message as far as an answer has it, and a link to the rest. */
+export function MessagePayload({ payload: encoded, payload_bytes: size, partition, offset }) {
+  const payload = useMemo(() => fromBase64(encoded), [encoded]);
+  const download = partition !== null && html`<a href="api/v1/messages/${partition}/${offset}/payload" download>Download all</a>`;
+  return html`<${Payload} bytes=${payload} />
+    ${payload.length < size && html`<p class="soft">These are the first ${bytes(payload.length)}. ${download}</p>`}`;
 }
 
 function facts({ client_id: publisher, publisher_note: note, properties = {}, expires, partition, offset }) {
@@ -63,11 +65,11 @@ function facts({ client_id: publisher, publisher_note: note, properties = {}, ex
   ];
 }
 
-function Receivers({ topic, time, receivers, more_receivers: hasMore }) {
+function Receivers({ topic, time, position, receivers, more_receivers: hasMore }) {
   const entry = ({ client_id: id, state, before }) =>
     html`<li class="entry">
       <${Dot} level=${state === 'acknowledged' ? 'good' : 'warn'} />
-      <a class="ink cut" href=${link('clients', id, { topic, at: time })}>${id}</a>
+      <a class="ink whole" href=${link('clients', id, { topic, at: time, position })}>${id}</a>
       <span class="end soft">${before ? `${number(before)} ahead in the queue` : STATES[state]}</span>
     </li>`;
   const none = hasMore

@@ -1,25 +1,25 @@
 /** Shows what the stored topic rules, or one that is not saved yet, would do with a message. */
-import { useEffect, useRef, useState } from 'preact/hooks';
+import { useEffect, useRef } from 'preact/hooks';
 import { may, send } from 'lib/api.js';
 import { capital } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { Check, Field, Form } from 'ui/forms.js';
 import { Notice } from 'ui/states.js';
+import { TestedAt, useTrial } from 'ui/trial.js';
 
 /** @typedef {{rules: string[], refusal: ?string, expiry_seconds: ?number, user_properties: Record<string, string>[]}} Result */
 
 /** @param {{readRule?: () => object}} props */
 export function MessageTest({ readRule }) {
-  const [result, setResult] = useState(/** @type {?Result} */ (null));
+  const [result, runTrial] = useTrial();
   const outcome = useRef(/** @type {?HTMLElement} */ (null));
   useEffect(() => void outcome.current?.closest('form')?.lastElementChild?.scrollIntoView({ block: 'nearest' }), [result]);
   if (!may('operator')) return null;
   /** @param {Record<string, string>} values */
   async function test({ topic, payload, retain, user, client }) {
-    setResult(null);
     const message = { topic, payload, retain: Boolean(retain) };
     const question = { message, user: user || null, client_id: client || null, rule: readRule?.() };
-    setResult(await send('POST', 'access/topic_rule_test', question));
+    await runTrial(() => send('POST', 'access/topic_rule_test', question));
   }
   return html`<${Form} action="Test" onSubmit=${test}>
     <h2>${readRule ? 'Try this rule' : 'Test a message'}</h2>
@@ -30,7 +30,7 @@ export function MessageTest({ readRule }) {
       <${Field} label="Client id" name="client" />
     </div>
     <${Check} label="Retain" name="retain" />
-    ${result && html`<div class="stack" ref=${outcome}><${Outcome} ...${result} isDraft=${Boolean(readRule)} /></div>`}
+    ${result && html`<div class="stack" ref=${outcome}><${Outcome} ...${result} isDraft=${Boolean(readRule)} /><${TestedAt} ...${result} /></div>`}
   <//>`;
 }
 

@@ -3,8 +3,9 @@ import { useRef } from 'preact/hooks';
 import { get, path } from 'lib/api.js';
 import { moment, number } from 'lib/format.js';
 import { html } from 'lib/html.js';
-import { latest } from 'lib/live.js';
+import { cluster } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
+import { isSilent } from 'lib/nodes.js';
 import { route } from 'lib/router.js';
 import { DocumentEditor, Documents } from 'ui/documents.js';
 import { Check, Field } from 'ui/forms.js';
@@ -22,6 +23,8 @@ const PROPERTIES = {
   time: 'Add the time (holdfast-time)',
 };
 
+const COUNTING = html`<p class="hint small">Refusals count from the last change of a rule. A node forgets its part when it restarts.</p>`;
+
 /** @param {Rule} rule */
 function effects(rule) {
   const parts = [
@@ -36,15 +39,23 @@ function effects(rule) {
 
 /** @type {import('ui/table.js').Column[]} */
 const COLUMNS = [
-  { title: 'Filter', kind: 'mono essential', cell: (rule) => rule.filter },
-  { title: 'Effect', kind: 'secondary', cell: effects },
+  { title: 'Filter', kind: 'mono', cell: (rule) => rule.filter },
+  { title: 'Effect', cell: effects },
 ];
 
-/** @param {{refusals?: Refusals}} props */
-function Refused({ refusals }) {
-  if (!refusals) return html`<span class="soft">none</span>`;
+/**
+ * Each node counts in its memory, so the count is whole only since the last start of a node, and while all respond.
+ * @param {{changed: string, refusals?: Refusals}} props
+ */
+function Refused({ changed, refusals }) {
+  /** @type {{id: number, since: string}[]} */
+  const nodes = cluster.value?.nodes ?? [];
+  const lacksNode = !nodes.length || nodes.some(({ id, since }) => isSilent(id) || !since);
+  const lastStart = Math.max(...nodes.map(({ since }) => Date.parse(since)));
+  const hasRestarted = lastStart > Date.parse(changed);
+  if (!refusals) return html`<span class="soft">${lacksNode ? 'unknown' : hasRestarted ? `none since ${moment(lastStart)}` : 'none'}</span>`;
   const title = `The last one ${moment(refusals.last)}: ${refusals.cause}`;
-  return html`<a href="#/drops/topic_rule" title=${title}>${number(refusals.count)}</a>`;
+  return html`<a href="#/drops/topic_rule" title=${title}>${(lacksNode || hasRestarted) && 'at least '}${number(refusals.count)}</a>`;
 }
 
 /**
@@ -57,18 +68,19 @@ function RuleLetters({ name }) {
 
 export function TopicRules() {
   const { name } = route.value.query;
-  const { data } = useLoad(() => get('access/topic_rule_refusals'), [], latest.value);
-  /** @type {(rule: {name: string}) => unknown} */
-  const refused = ({ name }) => data && html`<${Refused} refusals=${data.items.find((/** @type {Refusals} */ one) => one.name === name)} />`;
+  const { data } = useLoad(() => get('access/topic_rule_refusals'), []);
+  /** @type {(rule: {name: string, changed: string}) => unknown} */
+  const refused = ({ name, changed }) =>
+    data && html`<${Refused} changed=${changed} refusals=${data.items.find((/** @type {Refusals} */ one) => one.name === name)} />`;
   return html`
     <div class="title"><${Title}>Topic rules<//></div>
     <${Documents}
       target="access/topic_rules"
       noun="rule"
       sentence=${html`All matching rules apply to a new message. See <a href="#/drops/topic_rule">whose messages they refuse</a>.`}
-      columns=${[...COLUMNS, { title: 'Refused', width: 76, kind: 'right essential', cell: refused }]}
+      columns=${[...COLUMNS, { title: 'Refused', width: 96, kind: 'right', cell: refused }]}
       Editor=${Editor}
-      belowList=${name && html`<${RuleLetters} key=${name} name=${name} />`}
+      belowList=${[data?.items.length > 0 && COUNTING, name && html`<${RuleLetters} key=${name} name=${name} />`]}
       empty=${html`<${State} title="There are no rules yet" text="A rule checks messages, lets them expire, or names their sender." />`}
     >
       <${MessageTest} />

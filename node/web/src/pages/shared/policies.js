@@ -24,9 +24,9 @@ const soft = (text) => html`<span class="soft">${text}</span>`;
 
 /** @type {import('ui/table.js').Column[]} */
 const COLUMNS = [
-  { title: 'Deadline', kind: 'essential', cell: (policy) => policy.ack_timeout ?? soft('none') },
-  { title: 'Attempts', kind: 'essential', cell: (policy) => policy.attempts_max ?? soft('no limit') },
-  { title: 'Strategy', kind: 'secondary', cell: (policy) => policy.strategy ?? soft('default') },
+  { title: 'Deadline', cell: (policy) => policy.ack_timeout ?? soft('none') },
+  { title: 'Attempts', cell: (policy) => policy.attempts_max ?? soft('no limit') },
+  { title: 'Strategy', cell: (policy) => policy.strategy ?? soft('default') },
 ];
 
 export const Policies = () => html`

@@ -1,16 +1,17 @@
 /** One topic: its values from the log, its retained message, and its subscribers. */
 import { useMemo, useState } from 'preact/hooks';
-import { may, send } from 'lib/api.js';
+import { get, may, send } from 'lib/api.js';
 import { count } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { getFirst, groupBy } from 'lib/list.js';
-import { useLoad } from 'lib/load.js';
+import { ONCE, useLoad } from 'lib/load.js';
 import { base64Size, fromBase64 } from 'lib/payload.js';
 import { link } from 'lib/router.js';
 import { Close, needs } from 'ui/controls.js';
-import { ClientLink, Facts, Payload, Publisher } from 'ui/details.js';
+import { Age, ClientLink, Facts, Payload, Publisher } from 'ui/details.js';
 import { Check, Confirm, Field, Form } from 'ui/forms.js';
 import { Allowed, Loaded } from 'ui/states.js';
+import { MessagePayload } from '../messages/detail.js';
 import { ValueChart, useValues } from './values.js';
 
 const SUBSCRIBERS_MAX = 10;
@@ -44,46 +45,60 @@ export function TopicDetail({ topic, onChanged, onClose }) {
 function Content({ topic, onClear }) {
   const values = useValues(topic);
   const retained = useLoad(async () => (await getFirst('retained', { filter: topic, limit: 1 })).items[0] ?? null, []);
-  const [isAsked, setAsked] = useState(false);
   const last = values.data?.last;
-  const encoded = (last ?? retained.data)?.payload;
-  const payload = useMemo(() => encoded != null && fromBase64(encoded), [encoded]);
+  const isLastRetained = last?.retain && last.time === retained.data?.published;
 
   function value({ samples, isSampled, isSearching }) {
-    if (samples.at(-1)?.fields.size) return html`<${ValueChart} samples=${samples} isSampled=${isSampled} />`;
-    if (payload) return html`<${Payload} bytes=${payload} />`;
-    if (isSearching) return html`<p class="soft">The search in the log has found no message yet, and continues.</p>`;
-    return html`<p class="soft">The log has no recent message for this topic. QoS 0 messages are not stored.</p>`;
+    if (isSearching && !last) return html`<p class="soft">The search in the log has found no message yet, and continues.</p>`;
+    if (!last) return html`<p class="soft">The log has no recent message for this topic. QoS 0 messages are not stored.</p>`;
+    const facts = [
+      ['Published by', html`<${Publisher} id=${last.client_id} note=${last.publisher_note} />`],
+      ['Stored in', `partition ${last.partition}`],
+    ];
+    return html`
+      <h2>Last stored message <small><${Age} at=${last.time} suffix=" ago" /></small></h2>
+      ${samples.at(-1)?.fields.size > 0 && html`<${ValueChart} samples=${samples} isSampled=${isSampled} />`}
+      <${WholePayload} listed=${last} />
+      <${Facts} facts=${facts} />
+    `;
   }
-  const kept =
-    retained.data &&
-    html`<div class="row">
-      yes, ${count(base64Size(retained.data.payload), 'byte')}
+  const kept = (message) => html`<${Retained} message=${message} isShownAbove=${isLastRetained} onClear=${onClear} />`;
+  return html`<${Loaded} from=${values}>${value}<//><${Loaded} from=${retained} rows=${1}>${kept}<//>`;
+}
+
+/** A list has only the beginning of a long payload. */
+function WholePayload({ listed }) {
+  const { position, partition, offset, payload, payload_bytes: size } = listed;
+  const { data } = useLoad(() => base64Size(payload) < size && get(`messages/${partition}/${offset}`), [position], ONCE);
+  return html`<${MessagePayload} ...${data?.position === position ? data : listed} />`;
+}
+
+/** The retained message has a section of its own, because a later message without RETAIN does not replace it. */
+function Retained({ message, isShownAbove, onClear }) {
+  const [isAsked, setAsked] = useState(false);
+  const payload = useMemo(() => message && fromBase64(message.payload), [message?.payload]);
+  if (!message) return html`<section><h2>Retained message</h2><p class="soft">None.</p></section>`;
+  return html`<section class="field" aria-label="Retained message">
+    <div class="row">
+      <h2>Retained message <small><${Age} at=${message.published} suffix=" ago" />, ${count(payload.length, 'byte')}</small></h2>
       ${may('operator') && html`<button class="link end" onClick=${() => setAsked(true)}>Clear</button>`}
-    </div>`;
-  const facts = [
-    ['Retained', retained.error?.message ?? (kept === null ? 'no' : kept)],
-    ['Published by', last && html`<${Publisher} id=${last.client_id} note=${last.publisher_note} />`],
-    ['Stored in', last && `partition ${last.partition}`],
-  ];
-  return html`
-    <${Loaded} from=${values}>${value}<//>
-    <${Facts} facts=${facts} />
+    </div>
+    ${isShownAbove ? html`<p class="soft">It is the message above.</p>` : html`<${Payload} bytes=${payload} />`}
     ${isAsked &&
       html`<${Confirm} action="Clear retained" onConfirm=${onClear} onClose=${setAsked}>
         Current subscribers receive an empty message. New subscribers receive nothing.
       <//>`}
-  `;
+  </section>`;
 }
 
 function Subscribers({ topic }) {
   const answer = useLoad(() => getFirst('subscriptions', { topic, limit: SUBSCRIBERS_MAX }), []);
   const entry = ([, [{ client_id: id, share, filter }]]) =>
-    html`<li class="row">
+    html`<li class="actions">
       ${share
-        ? html`<a class="ink cut" href=${link('shared', '', { name: `$share/${share}/${filter}` })}>$share/${share}</a>`
-        : html`<${ClientLink} id=${id} class="ink cut" />`}
-      <code class="soft cut grow right">${filter}</code>
+        ? html`<a class="ink whole" href=${link('shared', '', { name: `$share/${share}/${filter}` })}>$share/${share}</a>`
+        : html`<${ClientLink} id=${id} class="ink whole" />`}
+      <code class="soft whole end-text">${filter}</code>
     </li>`;
   const content = ({ items, next_cursor: hasMore }) =>
     html`<ul class="lines spaced">

@@ -4,11 +4,9 @@ import { get, now } from 'lib/api.js';
 import { HOUR, short, timeOfDay } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { getFirst } from 'lib/list.js';
-import { latest } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
 import { fromBase64, numericFields } from 'lib/payload.js';
 import { Choice } from 'ui/controls.js';
-import { Age } from 'ui/details.js';
 import { Plot, axis } from 'ui/timeline.js';
 
 /** Pages with messages that are read in a row. A topic that needs more is sampled. */
@@ -85,7 +83,7 @@ class Values {
 /** Keeps the values of a topic current. Returns the result of `useLoad`. */
 export function useValues(topic) {
   const values = useMemo(() => new Values(topic), [topic]);
-  return useLoad(() => values.update(), [values], latest.value);
+  return useLoad(() => values.update(), [values]);
 }
 
 /** Round numbers below and above all values. */
@@ -106,8 +104,8 @@ export function ValueChart({ samples, isSampled }) {
   const { from, to } = axis.value;
   const points = samples
     .filter(({ time, fields }) => time >= from && fields.has(name))
-    .map(({ time, fields }) => [time, fields.get(name)]);
-  const [low, high] = bounds([last.fields.get(name), ...points.map(([, value]) => value)]);
+    .map(({ time, fields }) => [time, Number(fields.get(name))]);
+  const [low, high] = bounds([Number(last.fields.get(name)), ...points.map(([, value]) => value)]);
   // A pause of ten usual intervals is a gap.
   const intervals = points
     .slice(1)
@@ -116,7 +114,7 @@ export function ValueChart({ samples, isSampled }) {
   const bound = (value) => html`<div>${Math.abs(value) < 10_000 ? value : short(value)}</div>`;
   return html`<div class="value">
     <p>
-      <b class="figure">${last.fields.get(name)}</b> <span class="soft">${name}, <${Age} at=${last.time} suffix=" ago" /></span>
+      <b class="figure">${last.fields.get(name)}</b> <span class="soft">${name}</span>
     </p>
     <div class="chart">
       <${Plot} label=${name} points=${points} low=${low} high=${high} gapMs=${10 * intervals[intervals.length >> 1]} />
