@@ -101,7 +101,8 @@ def test_whoever_adds_the_first_user_in_the_console_stays_in(own):
 
         save()
         dialog.get_by_role("button", name="Cancel").click()
-        tab.sees("You cancelled the change")
+        expect(tab.button("Save")).to_have_attribute("aria-disabled", "false")
+        expect(tab.main.get_by_role("alert")).to_have_count(0)
         assert call(own, "GET", "access/users")[1]["items"] == []
         save()
         tab.fill({"Administrator's name": "ann", "Administrator's password": "kelp and seaweed"})
