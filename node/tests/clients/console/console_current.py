@@ -196,6 +196,28 @@ def test_dead_letters_retained_topics_and_refusals_are_true_after_a_restart(tab,
     expect(tab.page.locator(".popup code")).to_have_text(["hall/valve-7/state"])
 
 
+def test_a_change_from_outside_turns_no_question_round_and_alters_no_open_form_of_a_user(browser, own):
+    assert call(own, "PUT", f"admins/{ADMIN}", {"role": "admin", "password": PASSWORD})[0] < 300
+    tab = hurry(Tab(browser, f"http://{own.http}/"), 25)
+
+    def save(**user):
+        assert tab.context.request.put(tab.base + "api/v1/access/users/pump", data=user).ok
+
+    save(password=PASSWORD, disabled=True)
+    tab.open("access/users?user=pump").click("Enable")
+    expect(tab.button("Enable it")).to_be_visible()
+    save(disabled=False)
+    expect(tab.button("Disable")).to_be_visible()
+    expect(tab.button("Disable it")).to_have_count(0)
+
+    tab.click("Change roles")
+    tab.fill({"Note": "mine"})
+    save(client_ids=["theirs"])
+    tab.sees("Someone has saved another version")
+    expect(tab.field("Allowed client ids")).to_have_value("")
+    tab.context.close()
+
+
 def test_a_disabled_user_has_no_connected_client_and_a_logout_takes_secrets_from_other_tabs(browser, own):
     assert call(own, "PUT", f"admins/{ADMIN}", {"role": "admin", "password": PASSWORD})[0] < 300
     tab = Tab(browser, f"http://{own.http}/")

@@ -33,7 +33,7 @@ function giveRole(subject) {
  */
 const PLACES = {
   blocked: ({ block }) => ['Open block', link('access', 'blocks', { remove: block })],
-  user_disabled: (subject) => ['Enable user', userLink(subject, 'disabled')],
+  user_disabled: (subject) => ['Enable user', userLink(subject, 'enable')],
   client_id_not_allowed: (subject) => ['Edit client ids', userLink(subject, 'roles')],
   too_many_failures: null,
   token_refused: openProvider,

@@ -8,6 +8,7 @@ import { useLoad } from 'lib/load.js';
 import { parseList } from 'lib/parse.js';
 import { link, setQuery } from 'lib/router.js';
 import { Close } from 'ui/controls.js';
+import { Edited } from 'ui/edited.js';
 import { Check, Confirm, DocumentForm, Field, Form, sendConfirmed } from 'ui/forms.js';
 import { Badge } from 'ui/marks.js';
 import { Loaded, Notice, State } from 'ui/states.js';
@@ -129,14 +130,24 @@ function Connected({ user, prefix, version }) {
   return data && !connectionsUnknown.value && html`<a class="soft fixed" href=${link('clients', '', filter)}>${text}</a>`;
 }
 
+function RightsForm({ stored, roles, onSaved }) {
+  const { version, disabled } = stored;
+  const readOwnRules = (values) => stored.rules && { keep_rules: Boolean(values.keep_rules) };
+  const read = (values) => ({ target: credentialPath(stored), body: { ...readRights(values, stored), disabled, ...readOwnRules(values) } });
+  return html`<${DocumentForm} kind="panel" version=${version} onSaved=${onSaved} onCancel=${cancel} read=${read}>
+    <${RightsFields} roles=${roles} stored=${stored} />
+  <//>`;
+}
+
 /** The buttons of a user, or the form of the `part` that is being edited. */
 function Actions({ stored, roles, part, onSaved, onRemoved }) {
   const { version, disabled } = stored;
   const target = credentialPath(stored);
   const patch = (body) => sendConfirmed('PATCH', target, body).then(onSaved);
-  const readOwnRules = (values) => stored.rules && { keep_rules: Boolean(values.keep_rules) };
   const mayGrant = may('payloads');
   const toggle = disabled ? 'Enable' : 'Disable';
+  // A link to enable a user that is enabled by now must not ask to disable it.
+  const toggling = toggle.toLowerCase();
   switch (part) {
     case 'password':
       return html`<${Form}
@@ -148,16 +159,10 @@ function Actions({ stored, roles, part, onSaved, onRemoved }) {
         <${PasswordFields} hasScram=${stored.secret.scram.length > 0} />
       <//>`;
     case 'roles':
-      return html`<${DocumentForm}
-        kind="panel"
-        version=${version}
-        onSaved=${onSaved}
-        onCancel=${cancel}
-        read=${(values) => ({ target, body: { ...readRights(values, stored), disabled, ...readOwnRules(values) } })}
-      >
-        <${RightsFields} roles=${roles} stored=${stored} />
+      return html`<${Edited} load=${() => get(target)}>
+        ${(opened) => html`<${RightsForm} stored=${opened} roles=${roles} onSaved=${onSaved} />`}
       <//>`;
-    case 'disabled':
+    case toggling:
       return html`<${Confirm}
         action="${toggle} it"
         request=${!disabled && { method: 'PATCH', path: target, body: { disabled: true } }}
@@ -179,7 +184,7 @@ function Actions({ stored, roles, part, onSaved, onRemoved }) {
       return html`<div class="actions">
           <button disabled=${!mayGrant} onClick=${edit('password')}>Set password</button>
           <button onClick=${edit('roles')}>Change roles</button>
-          <button disabled=${disabled && !mayGrant} onClick=${edit('disabled')}>${toggle}</button>
+          <button disabled=${disabled && !mayGrant} onClick=${edit(toggling)}>${toggle}</button>
           <button class="bad" onClick=${edit('remove')}>Remove</button>
         </div>
         ${!mayGrant && html`<p class="small soft">To create or enable a user, set a password or give a role, you need the permission "payloads".</p>`}`;
