@@ -7,6 +7,7 @@ import json
 import os
 import random
 import re
+import shlex
 import types
 
 import pytest
@@ -32,6 +33,7 @@ def site(tmp_path_factory):
         (node.directory / "secrets/key").write_text("0123456789abcdef0123456789abcdef")
         node.config = LOOPBACK + "partitions = 1\nsession_groups = 1\nworkers = 1\n"
         node.config += f'access.secrets_dir = "{node.directory}/secrets"\n'
+        node.arguments.append("--allow-anonymous")
     try:
         cluster.start()
         cluster.wait_for_preferred_leaders()
@@ -354,6 +356,9 @@ def test_the_steps_for_a_new_node_are_whole_and_a_removal_says_beforehand_what_i
     tab.open("cluster").click("Add a node")
     tab.sees(f"--config {first.directory}/holdfast.toml")
     tab.sees(f"{first.directory}/secrets access.secrets_dir")
+    # The program takes the command, and with --help it starts nothing.
+    words = shlex.split(tab.main.locator("pre").inner_text().replace("\\\n", ""))
+    assert "--allow-anonymous" in words and "Usage:" in holdfast(*words[words.index("start"):], "--help")
     assert not tab.violations()
     harm = site.api("POST", "harm", {"request": {"method": "DELETE", "path": "cluster/nodes/2"}})
     assert harm["effects"][1].startswith("shrinks the cluster to 2 nodes, too few for 3 replicas, so no node may fail")

@@ -31,6 +31,12 @@ async function settingsOf(node) {
   return own.filter(({ source, value }) => value !== null && ['file', 'flag', 'environment'].includes(source));
 }
 
+/**
+ * The flag of a switch takes no value.
+ * @param {Setting} setting
+ */
+const flagOf = ({ origin, value }) => (value === 'true' ? origin : `${origin} ${shellWord(value)}`);
+
 /** @type {(view: View, settings: Setting[], file: string | undefined) => string} */
 function commandOf(view, settings, file) {
   const seeds = view.nodes.filter(({ state }) => state === 'alive').map(({ address }) => address);
@@ -40,7 +46,7 @@ function commandOf(view, settings, file) {
     ...from('environment').map(({ origin, value }) => `${origin}=${shellWord(value)}`),
     'holdfast start',
     file && `--config ${shellWord(file)}`,
-    ...from('flag').map(({ origin, value }) => `${origin} ${shellWord(value)}`),
+    ...from('flag').map(flagOf),
     `--seeds ${shellWord(seeds.join(','))} --cluster NEW_ADDRESS:7883 --data-dir EMPTY_DIRECTORY`,
   ];
   return words.filter(Boolean).join(' \\\n  ');
