@@ -79,7 +79,7 @@ admin:
 # Keys of docs/reference/configuration.md, nested or with dots.
 settings: {}
 
-# Console and admin API, with TLS to the controller and from there to the pods. docs/reference/helm.md says what a controller needs.
+# Console and admin API, with TLS to the controller and from there to the pods. docs/guides/helm.md says what a controller needs.
 ingress:
   enabled: false
   className: ""

@@ -26,7 +26,7 @@ const FILTERS_MAX: usize = 64;
 /// Bytes of unfinished messages that one integration has in memory, at most.
 pub const WINDOW_BYTES_MAX: usize = 16 << 20;
 
-/// Checked settings of an integration. docs/reference/integrations.md describes the fields.
+/// Checked settings of an integration. docs/reference/integration-settings.md describes the fields.
 #[derive(Clone, Debug)]
 pub struct IntegrationSettings {
     /// Settings of its kind.

@@ -131,7 +131,7 @@ def test_each_reason_of_a_drop_fires_the_one_alert_that_describes_it(tmp_path):
     }
     expected = {reason: [alert] for alert, reasons in alerts.items() for reason in reasons.split()}
     expected |= {"expired": []}
-    table = (ROOT / "docs/reference/monitoring.md").read_text().partition("## Dropped messages")[2]
+    table = (ROOT / "docs/guides/monitoring.md").read_text().partition("## Dropped messages")[2]
     assert set(re.findall(r"^\| `(\w+)` \|", table, re.M)) == set(expected)
     check_firing(tmp_path,
         [({f'holdfast_messages_dropped_total{{reason="{reason}"}}': "5+1"}, fired) for reason, fired in expected.items()])

@@ -69,7 +69,7 @@ pub(crate) fn convert(
     }
     if lists.iter().flatten().any(allows_system_topics) {
         let text = "a subscription to $SYS/brokers/... is granted and gets no message; for $SYS/brokers/+/clients/# set \
-                    events.publish, and allow and subscribe to $events/client/+ (docs/reference/migration.md)";
+                    events.publish, and allow and subscribe to $events/client/+ (docs/reference/migration-settings.md)";
         report.note(place, text);
     }
     distribute(place, lists.into_iter().flatten(), users, args.anonymous, plan);

@@ -9,7 +9,7 @@ use crate::connection::server::Server;
 use crate::connection::tls::TlsProtocol;
 use crate::failure::InvalidSetting;
 
-/// Checked values. docs/reference/integration-mqtt.md describes the fields.
+/// Checked values. docs/guides/integration-mqtt.md describes the fields.
 #[derive(Clone, Debug)]
 pub struct BridgeOptions {
     /// Servers that are tried when the first one fails.

@@ -1,4 +1,4 @@
-//! Settings of a bridge. docs/reference/integration-mqtt.md describes the fields.
+//! Settings of a bridge. docs/guides/integration-mqtt.md describes the fields.
 
 use std::num::NonZeroU16;
 use std::time::Duration;

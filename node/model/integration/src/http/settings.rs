@@ -36,7 +36,7 @@ const RESERVED_HEADERS: [&str; 8] = [
     "holdfast-epoch",
 ];
 
-/// The settings of an HTTP target. docs/reference/integration-http.md describes each.
+/// The settings of an HTTP target. docs/guides/integration-http.md describes each.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HttpSettings {

@@ -16,7 +16,7 @@ use crate::format::elements::Elements;
 
 const COLUMNS_MAX: usize = 256;
 
-/// The settings of a PostgreSQL target. docs/reference/integration-postgres.md describes each.
+/// The settings of a PostgreSQL target. docs/guides/integration-postgres.md describes each.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PostgresSettings {

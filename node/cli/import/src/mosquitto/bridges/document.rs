@@ -26,7 +26,7 @@ pub(super) fn try_change(document: &mut Value, directive: &Directive, change: im
     match check(&changed) {
         Ok(()) => *document = changed,
         Err(fault) => {
-            directive.mark(Outcome::NeedsConsent, format!("{fault}; see docs/reference/integration-mqtt.md"))
+            directive.mark(Outcome::NeedsConsent, format!("{fault}; see docs/guides/integration-mqtt.md"))
         }
     }
 }
