@@ -112,7 +112,7 @@ fuzz seconds="60" target="": rocksdb
     @scripts/setup/tools.sh fuzz
     {{env}} scripts/test/fuzz.sh {{seconds}} {{target}}
 
-# Try other people's clients, Home Assistant and Zigbee2MQTT on one node and on three, and write the table of docs/reference/mqtt.md
+# Try other people's clients, Home Assistant and Zigbee2MQTT on one node and on three, and write the table of docs/internals/conformance.md
 [group("Other programs")]
 interop *args: rocksdb
     @scripts/setup/test-tools.sh --optional interop
@@ -168,7 +168,7 @@ release-test *args:
 fresh *args:
     @scripts/setup/fresh.sh {{args}}
 
-# Write docs/reference/mqtt.md: every statement of MQTT 3.1.1 and 5.0 with the tests that show it
+# Write docs/internals/conformance.md: every statement of MQTT 3.1.1 and 5.0 with the tests that show it
 [group("Documents")]
 conformance:
     @scripts/test/conformance.py

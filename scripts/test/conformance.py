@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Writes the tables of mqtt.md from docs/reference/mqtt.tsv, which has a row for each normative statement of MQTT 3.1.1 and 5.0.
+"""Writes the tables of docs/internals/conformance.md from mqtt.tsv, which has a row for each statement of MQTT 3.1.1 and 5.0.
 
     scripts/test/conformance.py            checks the rows, writes the page, and prints the totals
     scripts/test/conformance.py --check    writes nothing; exit code 1 if a row is missing or wrong, or the page is old
@@ -16,7 +16,7 @@ import re
 import sys
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-TABLE, PAGE = ROOT / "docs/reference/mqtt.tsv", ROOT / "docs/reference/mqtt.md"
+TABLE, PAGE = ROOT / "docs/internals/mqtt.tsv", ROOT / "docs/internals/conformance.md"
 # The sections of each specification that have numbered statements, and the highest number in each.
 NUMBERS = {
     "3.1.1": """1.5.3 3, 2.2.2 2, 2.3.1 7, 3.1.0 2, 3.1.2 24, 3.1.3 11, 3.1.4 5, 3.2.0 1, 3.2.2 6, 3.3.1 12, 3.3.2 3,
@@ -123,7 +123,7 @@ def main():
     for name, lines in sections(rows).items():
         new = replace(new, name, lines)
     if "--check" in sys.argv:
-        found += ["docs/reference/mqtt.md is older than docs/reference/mqtt.tsv: run ./just conformance"] if new != page else []
+        found += ["docs/internals/conformance.md is older than mqtt.tsv: run ./just conformance"] if new != page else []
     else:
         PAGE.write_text(new)
         print("\n".join(totals(rows)))

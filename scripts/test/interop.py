@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """Tests all features of third-party clients over each transport, with one node and with three, and writes the table of
-docs/reference/mqtt.md. Run it through scripts/env.sh.
+docs/internals/conformance.md. Run it through scripts/env.sh.
 
     scripts/test/interop.py [CLIENT...]    with names, only prints
 """

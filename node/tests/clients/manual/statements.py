@@ -1,4 +1,4 @@
-"""docs/reference/mqtt.md has every statement of the specifications, each with tests that exist."""
+"""docs/internals/conformance.md has every statement of the specifications, each with tests that exist."""
 
 import pathlib
 import subprocess
