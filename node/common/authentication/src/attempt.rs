@@ -63,6 +63,10 @@ pub struct Attempt {
     answers: Vec<Answered>,
     /// Whether a provider has looked at the secret, and does not accept it.
     is_wrong: bool,
+    /// The credentials that the secret does not fit.
+    pub(crate) wrong_for: Vec<CredentialId>,
+    /// Whether the secret is checked as the first attempt of a known user, although its address has guessed too often.
+    pub(crate) is_first_attempt: bool,
     /// Whether the password was compared with that of a client id.
     is_for_client_id: bool,
     /// Whether the client has to answer a challenge.
@@ -103,6 +107,8 @@ impl Attempt {
             identified: None,
             answers: Vec::new(),
             is_wrong: false,
+            wrong_for: Vec::new(),
+            is_first_attempt: false,
             is_for_client_id: false,
             awaits_client: false,
             proof: None,
@@ -187,10 +193,25 @@ impl Attempt {
         Some(ScramNames { user: self.scram()?.user(), client_id: &self.login.client_id })
     }
 
-    /// Whether a provider that might have admitted the client has made no check.
+    /// Whether the client is to hear that a provider which might have admitted it has made no check.
     pub fn is_undecided(&self) -> bool {
         let has = |result| self.answers.iter().any(|said| said.answer.result() == result);
-        (self.is_held_up() || has("unavailable")) && !has("failure")
+        // An unknown name would have been held up, so a first attempt that fails must look the same.
+        let is_concealed = self.is_first_attempt && self.is_wrong;
+        if is_concealed && self.login.scram.is_some() {
+            return true;
+        }
+        (is_concealed || self.is_held_up() || has("unavailable")) && !has("failure")
+    }
+
+    /// The known users and client ids whose secret is to be compared with that of the client.
+    pub(crate) fn candidate_ids(&self) -> Vec<CredentialId> {
+        self.candidates.iter().map(|candidate| candidate.id(&self.login)).collect()
+    }
+
+    fn note_wrong_secret(&mut self) {
+        self.is_wrong = true;
+        self.wrong_for.extend(self.candidate_ids());
     }
 
     /// Whether the provider that has accepted the client has verified a password or token.
@@ -332,7 +353,7 @@ impl Attempt {
     /// The client has answered the challenge.
     pub fn challenge_answered(&mut self, message: &[u8]) -> AttemptStep {
         self.awaits_client = false;
-        self.is_wrong = true;
+        self.note_wrong_secret();
         match self.login.scram.as_ref().map(|scram| scram.verify(message)) {
             Some(Ok(proof)) if self.is_admitted_by(0) => {
                 self.proof = Some(proof);
@@ -416,6 +437,7 @@ impl Attempt {
     /// The pool has verified the secret, or not.
     pub fn checked(&mut self, policy: &Policy, result: SecretResult) -> AttemptStep {
         let answer = match result {
+            SecretResult::Busy if self.is_first_attempt => return self.hold_up(policy),
             SecretResult::Busy => return AttemptStep::RefuseBusy,
             SecretResult::AddressMustWait => return self.hold_up(policy),
             SecretResult::Answered(answer) => answer,
@@ -427,11 +449,11 @@ impl Attempt {
                 return self.accept_candidate(index);
             }
             SecretResult::Correct(_) => {
-                self.is_wrong = true;
+                self.note_wrong_secret();
                 return self.skip(policy, withdrawn());
             }
             SecretResult::Wrong | SecretResult::Rehashed(_) => {
-                self.is_wrong = true;
+                self.note_wrong_secret();
                 return self.skip(policy, self.wrong_secret());
             }
         };

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use aws_lc_rs::hmac;
 use holdfast_node_access::PasswordHash;
 use holdfast_node_access::logins::{DIGEST_BYTES, Digest};
-use holdfast_node_access::{CredentialProof, FoundCredential, Policy, Principal, Proof, Provider};
+use holdfast_node_access::{
+    CredentialId, CredentialProof, FoundCredential, Policy, Principal, Proof, Provider,
+};
 use holdfast_node_channel::Secret;
 
 use crate::step::Login;
@@ -26,6 +28,15 @@ impl Candidate {
             Self::Credential(_, hash) => hash.as_ref(),
         }
     }
+
+    /// Whose secret it is. A user of the password file counts as the stored user of that name.
+    pub(crate) fn id(&self, login: &Login) -> CredentialId {
+        match self {
+            Self::File(_) => CredentialId { user: login.user.clone(), client_id: None },
+            Self::Credential(found, _) => found.id.clone(),
+        }
+    }
+
     pub(crate) fn with_password(found: FoundCredential) -> Option<Self> {
         let hash = Arc::new(found.password()?);
         Some(Self::Credential(Box::new(found), Some(hash)))

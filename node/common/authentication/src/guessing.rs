@@ -27,6 +27,7 @@ pub struct GuessLimit<'a> {
 impl GuessLimit<'_> {
     /// Accepts a password that was verified before without another check, here or on another node. If the address of the client
     /// guesses secrets, unknown ones are not looked at. A client whose secret is known need not wait: one of its neighbours may guess.
+    /// Neither need the first attempt of a known user.
     ///
     /// Returns the next step, and the client if its secret is unknown.
     pub fn recall(
@@ -37,8 +38,8 @@ impl GuessLimit<'_> {
     ) -> (AttemptStep, Option<Stranger>) {
         loop {
             let recalled = match step {
-                // The credentials say what a password is compared with.
-                AttemptStep::FindCredentials if attempt.scram().is_some() => Recalled::Nothing,
+                // The limit of the address waits for the proof: only the credentials say whether it is a first attempt.
+                AttemptStep::FindCredentials if self.scram_must_wait(attempt) => Recalled::Nothing,
                 AttemptStep::Check(_) | AttemptStep::Ask(_) => {
                     attempt.recall(policy, |digest| self.logins.was_verified(digest, self.now))
                 }
@@ -46,8 +47,14 @@ impl GuessLimit<'_> {
             };
             step = match recalled {
                 Recalled::Password(index) => attempt.checked(policy, SecretResult::Correct(index)),
-                Recalled::Nothing if self.must_wait(attempt) => attempt.hold_up(policy),
-                Recalled::Nothing => return (step, Some(self.client)),
+                Recalled::Nothing if !self.must_wait(attempt) => return (step, Some(self.client)),
+                Recalled::Nothing
+                    if self.logins.begin_first_attempt(self.client, &attempt.candidate_ids()) =>
+                {
+                    attempt.is_first_attempt = true;
+                    return (step, Some(Stranger { is_first_attempt: true, ..self.client }));
+                }
+                Recalled::Nothing => attempt.hold_up(policy),
                 Recalled::Client => return (step, None),
             };
         }
@@ -56,21 +63,32 @@ impl GuessLimit<'_> {
     /// Verifies a SCRAM proof. The limit is checked again, because a client may collect many challenges before it answers one.
     pub fn challenge_answered(self, attempt: &mut Attempt, message: &[u8]) -> AttemptStep {
         if self.must_wait(attempt) {
-            return attempt
-                .refuse(ProviderAnswer::Skipped(HELD_UP.into()), RefusalCode::TooManyFailures.into());
+            if !self.logins.is_first_attempt(self.client, &attempt.candidate_ids()) {
+                return attempt
+                    .refuse(ProviderAnswer::Skipped(HELD_UP.into()), RefusalCode::TooManyFailures.into());
+            }
+            attempt.is_first_attempt = true;
         }
         attempt.challenge_answered(message)
     }
 
-    /// Whether an unknown secret of this attempt is refused without a check.
+    /// Whether an unknown secret of this attempt is refused without a check, unless it is a first attempt.
     pub fn must_wait(self, attempt: &Attempt) -> bool {
-        self.logins.must_wait(self.client)
-            || attempt.scram_names().is_some_and(|names| self.logins.scram_must_wait(self.client, names))
+        self.logins.must_wait(self.client) || self.scram_must_wait(attempt)
+    }
+
+    fn scram_must_wait(self, attempt: &Attempt) -> bool {
+        attempt.scram_names().is_some_and(|names| self.logins.scram_must_wait(self.client, names))
     }
 
     /// Counts a refused attempt, if it may have been a new guess.
     pub fn count_refusal(self, attempt: &Attempt) {
-        if attempt.is_held_up() || !attempt.has_guessed() {
+        if !attempt.wrong_for.is_empty() {
+            let client = Stranger { is_first_attempt: attempt.is_first_attempt, ..self.client };
+            self.logins.credentials_failed(client, &attempt.wrong_for);
+        }
+        let was_checked = !attempt.is_held_up() || !attempt.wrong_for.is_empty();
+        if !was_checked || !attempt.has_guessed() {
             return;
         }
         if let Some(names) = attempt.scram_names() {

@@ -15,6 +15,10 @@ use holdfast_node_channel::thread_progress::{Progress, ThreadKind, WAIT_MAX};
 use holdfast_node_channel::waiting_room::{Waiting, WaitingRoom};
 use holdfast_node_channel::{Event, Mailbox, Secret, SecretCheck, SecretResult};
 
+use crate::guessing::GUESSER_INTERVAL;
+
+/// The longest wait of a first attempt. If it is wrong, it must be refused when an unknown name would be, which is not checked.
+const FIRST_ATTEMPT_WAIT_MAX: Duration = Duration::from_millis(GUESSER_INTERVAL / 4);
 /// Priority of the threads, as a value of `nice`: lower than that of all other threads.
 const NICE: i32 = 10;
 /// Maximum number of passwords that wait. Each can have up to 64 KiB.
@@ -85,7 +89,8 @@ impl Queue {
         self.sweep(now);
         let is_slow = check.is_slow();
         let waiting = u32::try_from(self.slow.len()).unwrap_or(u32::MAX);
-        let is_late = is_slow && self.slow_time * waiting > self.wait_max * self.threads;
+        let wait_max = if is_first_attempt(&check) { FIRST_ATTEMPT_WAIT_MAX } else { self.wait_max };
+        let is_late = is_slow && self.slow_time * waiting > wait_max * self.threads;
         if is_late || self.fast.len() + self.slow.len() >= WAITING_MAX {
             return Err(check);
         }
@@ -134,6 +139,10 @@ impl Queue {
     fn measured(&mut self, time: Duration) {
         self.slow_time = if self.slow_time.is_zero() { time } else { (self.slow_time * 7 + time) / 8 };
     }
+}
+
+fn is_first_attempt(check: &SecretCheck) -> bool {
+    check.stranger.is_some_and(|stranger| stranger.is_first_attempt)
 }
 
 fn is_awaited(check: &Waiting<SecretCheck>) -> bool {
@@ -205,7 +214,8 @@ impl PasswordPool {
             let result = self.verify(&check);
             self.lock().credit_handshakes(thread_cpu_time().saturating_sub(cpu_before));
             // An unknown user waits with the slow hashes. One with a fast hash must not be told from it under load.
-            if result == SecretResult::Wrong && !check.is_slow() {
+            // Beside a first attempt, an unknown user does not wait at all.
+            if result == SecretResult::Wrong && !check.is_slow() && !is_first_attempt(&check) {
                 self.send(&mut vec![check.without_hashes()]);
             } else {
                 self.answer(&check, result);
@@ -391,11 +401,22 @@ mod tests {
     }
 
     #[test]
+    fn a_first_attempt_does_not_wait_as_long_as_other_passwords() {
+        let (_, slow) = hashes();
+        let mut queue = Queue::new(1, Duration::from_secs(60));
+        queue.measured(Duration::from_millis(100));
+        let stranger = Stranger { is_first_attempt: true, ..Stranger::new([192, 0, 2, 7].into(), 0) };
+        let first = |generation| SecretCheck { stranger: Some(stranger), ..check(generation, Some(&slow)) };
+        assert_eq!((0..10).filter(|generation| queue.push(first(*generation), 0).is_ok()).count(), 3);
+        assert!(queue.push(check(10, Some(&slow)), 0).is_ok());
+    }
+
+    #[test]
     fn strangers_are_not_verified_once_their_address_has_guessed_too_often() {
         let (mailbox, shared) = (Arc::new(Mailbox::blocking()), shared());
         let pool =
             PasswordPool::new(1, Duration::from_secs(60), vec![Arc::clone(&mailbox)], Arc::clone(&shared));
-        let stranger = Stranger { address: [192, 0, 2, 7].into(), since: 5 };
+        let stranger = Stranger::new([192, 0, 2, 7].into(), 5);
         (0..20).for_each(|_| shared.logins.guessed(stranger));
         let (fast, _) = hashes();
         let of = |generation, stranger| SecretCheck { stranger, ..check(generation, Some(&fast)) };

@@ -113,7 +113,7 @@ impl Clients {
     }
 
     fn guess_limit(&self, client: &Client) -> GuessLimit<'_> {
-        let client = Stranger { address: client.address.get(), since: self.context.timers.now() };
+        let client = Stranger::new(client.address.get(), self.context.timers.now());
         GuessLimit { logins: &self.context.config.log.shared.logins, client, now: self.context.group_time() }
     }
 

@@ -461,8 +461,13 @@ fn an_address_that_guesses_is_slowed_and_its_known_clients_are_not() {
         assert!([NOT_AUTHORIZED, UNAVAILABLE].contains(&guesser.expect(wire::CONNACK).body[1]));
     }
     let start = Instant::now();
-    assert_eq!(connect(&node, Connect::clean("bob"), "bob", "kelp").1, UNAVAILABLE, "nobody knows it yet");
+    assert_eq!(connect(&node, Connect::clean("bob"), "bob", "wrong").1, UNAVAILABLE);
     assert!(start.elapsed() > Duration::from_millis(900), "{:?}", start.elapsed());
+    assert_eq!(
+        connect(&node, Connect::clean("bob"), "bob", "kelp").1,
+        UNAVAILABLE,
+        "its first attempt has failed"
+    );
     for _ in 0..20 {
         enter(&node, "ann", "kelp");
     }

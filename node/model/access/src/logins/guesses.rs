@@ -12,6 +12,8 @@ const BURST: u64 = 10;
 const INTERVAL: u64 = 10_000;
 /// Wrong secrets of an address that count, if they all came at once.
 const COUNTED_MAX: u64 = 60;
+/// Time for which a failure is remembered after its bucket has become empty. Unit: ms.
+const MEMORY: u64 = 3_600_000;
 /// Buckets of one table. When it is full, the emptiest ones are forgotten.
 const BUCKETS_MAX: usize = 65_536;
 
@@ -22,6 +24,15 @@ pub struct Stranger {
     pub address: IpAddr,
     /// Monotonic time at which its secret came, ms.
     pub since: u64,
+    /// Whether it is checked as the first attempt of a known user, although its address has guessed too often.
+    pub is_first_attempt: bool,
+}
+
+impl Stranger {
+    /// A client to which the limit of its address applies.
+    pub fn new(address: IpAddr, since: u64) -> Self {
+        Self { address, since, is_first_attempt: false }
+    }
 }
 
 /// How many failures may come.
@@ -50,8 +61,12 @@ impl<K> Default for Buckets<K> {
 }
 
 impl<K: Copy + Eq + Hash> Buckets<K> {
-    pub(super) fn empty_at(&self, key: K) -> Option<u64> {
+    fn empty_at(&self, key: K) -> Option<u64> {
         self.until.get(&key).copied()
+    }
+
+    pub(super) fn is_recent(&self, key: K, now: u64) -> bool {
+        self.empty_at(key).is_some_and(|time| time + MEMORY > now)
     }
 
     pub(super) fn is_used_up(&self, key: K, allowance: Allowance, now: u64) -> bool {
@@ -67,7 +82,8 @@ impl<K: Copy + Eq + Hash> Buckets<K> {
             }
         }
         let until = self.until.entry(key).or_default();
-        *until = ((*until).max(now) + allowance.interval).min(now + COUNTED_MAX * allowance.interval);
+        let counted_max = COUNTED_MAX.max(allowance.burst);
+        *until = ((*until).max(now) + allowance.interval).min(now + counted_max * allowance.interval);
     }
 }
 

@@ -4,6 +4,7 @@
 //! All of it is in memory, bounded, and shared by the threads of the node. Nothing is written to a log group, so that an
 //! attacker can fill neither.
 
+mod first_attempts;
 mod scram_failures;
 mod guesses;
 mod log_limit;
@@ -16,6 +17,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use holdfast_node_base::limits::client_address;
 
+use crate::credential::CredentialId;
+use first_attempts::FirstAttempts;
 use guesses::Guesses;
 use log_limit::LogLimit;
 use refusals::Refusals;
@@ -47,6 +50,7 @@ pub struct Logins {
     guesses: Mutex<Guesses>,
     /// Wrong secrets that have counted, each with its address.
     counted: Mutex<RecentSet>,
+    first_attempts: Mutex<FirstAttempts>,
     scram_failures: Mutex<ScramFailures>,
     log_limit: Mutex<LogLimit>,
 }
@@ -159,7 +163,25 @@ impl Logins {
 
     /// Whether others from the address of a client have guessed so often that it is refused without a check.
     pub fn must_wait(&self, client: Stranger) -> bool {
+        if client.is_first_attempt {
+            return lock(&self.first_attempts).is_used_up(client);
+        }
         lock(&self.guesses).must_wait(client.address, client.since)
+    }
+
+    /// Whether a secret for these credentials may be checked at once, as a first attempt from its address.
+    pub fn is_first_attempt(&self, client: Stranger, credentials: &[CredentialId]) -> bool {
+        lock(&self.first_attempts).is_first(client, credentials)
+    }
+
+    /// The same for a check that takes time. Other secrets for these credentials are no first attempts meanwhile.
+    pub fn begin_first_attempt(&self, client: Stranger, credentials: &[CredentialId]) -> bool {
+        lock(&self.first_attempts).begin(client, credentials)
+    }
+
+    /// Notes that the secret of a client fits none of these credentials.
+    pub fn credentials_failed(&self, client: Stranger, credentials: &[CredentialId]) {
+        lock(&self.first_attempts).add_failure(client, credentials);
     }
 
     /// Whether a wrong secret has not come from this address lately. A device that repeats an old one does not guess.

@@ -12,9 +12,7 @@ use super::guesses::{Allowance, Buckets, Stranger};
 /// The limit of all repeats from one address. Without it each further name would add to the rate of guesses.
 const ALL_REPEATS: Allowance = Allowance { burst: 30, interval: 2_000 };
 /// The same limit for a device that has not failed itself. Failing devices of its user leave it the last places.
-const FIRST_ATTEMPTS: Allowance = Allowance { burst: ALL_REPEATS.burst + 10, ..ALL_REPEATS };
-/// Time after which a failure of the same names is a first one again. Unit: ms.
-const MEMORY: u64 = 3_600_000;
+const NEW_DEVICES: Allowance = Allowance { burst: ALL_REPEATS.burst + 10, ..ALL_REPEATS };
 
 /// The names with which a client logs in by SCRAM.
 #[derive(Clone, Copy, Debug)]
@@ -45,7 +43,7 @@ impl ScramFailures {
     pub(super) fn must_wait(&self, client: Stranger, names: ScramNames<'_>) -> bool {
         let keys = self.keys(client, names);
         self.repeated(&keys, client.since).is_some_and(|key| {
-            let shared = if key == keys.device { ALL_REPEATS } else { FIRST_ATTEMPTS };
+            let shared = if key == keys.device { ALL_REPEATS } else { NEW_DEVICES };
             self.buckets.is_used_up(key, Allowance::GUESSES, client.since)
                 || self.buckets.is_used_up(keys.address, shared, client.since)
         })
@@ -67,8 +65,7 @@ impl ScramFailures {
 
     /// The narrowest bucket with a recent failure.
     fn repeated(&self, keys: &Keys, now: u64) -> Option<u64> {
-        let is_recent = |key: &u64| self.buckets.empty_at(*key).is_some_and(|time| time + MEMORY > now);
-        [keys.device, keys.user].into_iter().find(is_recent)
+        [keys.device, keys.user].into_iter().find(|key| self.buckets.is_recent(*key, now))
     }
 
     fn keys(&self, client: Stranger, names: ScramNames<'_>) -> Keys {
@@ -88,7 +85,7 @@ mod tests {
     const PUMP: ScramNames<'_> = ScramNames { user: "ann", client_id: "pump" };
 
     fn at(since: u64) -> Stranger {
-        Stranger { address: [192, 0, 2, 7].into(), since }
+        Stranger::new([192, 0, 2, 7].into(), since)
     }
 
     #[test]
@@ -105,7 +102,7 @@ mod tests {
         }
         assert_eq!(checked, 10 + 8_640);
         assert!(!failures.must_wait(Stranger { address: [192, 0, 2, 8].into(), ..at(86_400_000) }, PUMP));
-        assert!(failures.add(at(86_400_000 + 2 * MEMORY), PUMP));
+        assert!(failures.add(at(86_400_000 + 7_200_000), PUMP));
     }
 
     #[test]

@@ -333,7 +333,7 @@ fn take_pending(conns: &mut Connections, key: ConnectionKey) -> Option<Box<Pendi
 /// The limit on guessing for a client that connects.
 fn guess_limit(conns: &mut Connections, key: ConnectionKey) -> Option<GuessLimit<'_>> {
     let since = conns.env.now.monotonic;
-    let client = Stranger { address: conns.get(key)?.peer.address().ip(), since };
+    let client = Stranger::new(conns.get(key)?.peer.address().ip(), since);
     Some(GuessLimit { logins: &conns.env.context.shared.logins, client, now: conns.env.now.group })
 }
 
