@@ -215,6 +215,7 @@ fn describe(listener: &Listener, socket: &Socket) -> ListenerDescription {
         Some(ClientCertificates::Optional { .. }) => "optional",
         Some(ClientCertificates::Required { .. }) => "required",
     };
+    let certificate = listener.tls.as_ref().and_then(listener::summarize_certificate).unwrap_or_default();
     ListenerDescription {
         name: listener.name.clone(),
         kind: listener.kind.name().to_owned(),
@@ -224,6 +225,8 @@ fn describe(listener: &Listener, socket: &Socket) -> ListenerDescription {
         socket: listener.socket.as_ref().map(|path| path.display().to_string()),
         client_certificate: client_certificate.to_owned(),
         proxy: !listener.proxy_from.is_empty(),
+        certificate_name: certificate.name,
+        own_ca: certificate.has_own_ca,
     }
 }
 

@@ -254,6 +254,26 @@ fn dns_names(certificate: &CertificateDer<'_>) -> Vec<String> {
         .collect()
 }
 
+/// What clients must know about the certificate of a listener.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct CertificateSummary {
+    /// Its first DNS name.
+    pub(crate) name: Option<String>,
+    /// Whether a CA of `holdfast cert` has issued it.
+    pub(crate) has_own_ca: bool,
+}
+
+/// Summarizes the first certificate of a listener. `None`: it cannot be read.
+pub(crate) fn summarize_certificate(files: &ListenerTls) -> Option<CertificateSummary> {
+    let (path, _) = files.pairs.first()?;
+    let chain = read(path, pem::certificates).ok()?;
+    let leaf = chain.first()?;
+    let (_, parsed) = x509_parser::parse_x509_certificate(leaf).ok()?;
+    let mut issuers = parsed.issuer().iter_common_name().filter_map(|name| name.as_str().ok());
+    let has_own_ca = issuers.any(|name| name.starts_with("Holdfast "));
+    Some(CertificateSummary { name: dns_names(leaf).into_iter().next(), has_own_ca })
+}
+
 /// Chooses the certificate by the name that the client asks for (SNI), else the first one.
 #[derive(Debug)]
 struct BySni(Vec<Named>);

@@ -23,7 +23,9 @@ use certificates::CHECK_INTERVAL;
 
 pub(crate) use accept::{AcceptRate, Rules, limit_unsent};
 pub use certificates::CertificateError;
-pub(crate) use certificates::{Certificates, link_certificate_faults, listener_certificate_faults};
+pub(crate) use certificates::{
+    Certificates, link_certificate_faults, listener_certificate_faults, summarize_certificate,
+};
 pub(crate) use http::connect_to_worker;
 
 /// An open listener for MQTT clients.

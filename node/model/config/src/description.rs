@@ -50,6 +50,12 @@ pub struct ListenerDescription {
     pub client_certificate: String,
     /// Whether only load balancers may connect.
     pub proxy: bool,
+    /// The first DNS name in its certificate when the node started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate_name: Option<String>,
+    /// Whether a CA of `holdfast cert` has issued that certificate, so that clients need its `ca.pem`.
+    #[serde(default)]
+    pub own_ca: bool,
 }
 
 /// One setting of a node.

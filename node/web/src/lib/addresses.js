@@ -4,15 +4,25 @@ import { cluster, listeners } from './live.js';
 /** A word for a POSIX shell. */
 export const shellWord = (text) => (/^[\w.:/@-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);
 
+/** The first name of a listener's certificate, if it is not that of a node: a load balancer's, or one that all nodes share. */
+function publicName({ certificate_name: name }, nodes) {
+  const machine = (host) => host?.split('.')[0].toLowerCase();
+  const isOfNode = nodes.some(({ host }) => machine(host) === machine(name));
+  return name && name !== 'localhost' && !name.startsWith('*') && !isOfNode && name;
+}
+
 /** The listeners of these nodes, each with `node`, `host`, `isSecure`, `isWebSocket` and `ca`. */
 export function endpoints(nodes = listeners.value) {
   return nodes.flatMap(({ node, host: name, ca, listeners: own }) =>
     own.filter((listener) => !listener.socket).map((listener) => {
       const bound = listener.address.replace(/:\d+$/, '');
+      const isOnAllAddresses = ['0.0.0.0', '[::]'].includes(bound);
       const known = (node !== cluster.value?.node_id && name) || location.hostname;
-      const host = (['0.0.0.0', '[::]'].includes(bound) ? known : bound).replace(/[[\]]/g, '');
+      const shared = (isOnAllAddresses || listener.proxy) && publicName(listener, nodes);
+      const host = shared || (isOnAllAddresses ? known : bound).replace(/[[\]]/g, '');
       const isSecure = ['mqtts', 'wss'].includes(listener.kind);
-      return { ...listener, node, host, ca: ca && isSecure, isSecure, isWebSocket: listener.kind.startsWith('ws') };
+      const needsCa = isSecure && (ca || listener.own_ca);
+      return { ...listener, node, host, ca: needsCa, isSecure, isWebSocket: listener.kind.startsWith('ws') };
     }),
   );
 }

@@ -3,6 +3,7 @@ import { endpointUrl, endpoints } from 'lib/addresses.js';
 import { loadAnonymousAccess } from 'lib/anonymous.js';
 import { get } from 'lib/api.js';
 import { html } from 'lib/html.js';
+import { groupBy } from 'lib/list.js';
 import { useLoad } from 'lib/load.js';
 import { nodeName } from 'lib/nodes.js';
 import { linkHere, setQuery } from 'lib/router.js';
@@ -31,6 +32,11 @@ function transport({ isWebSocket, isSecure, client_certificate: certificate, pro
   return words.filter(Boolean).join(', ');
 }
 
+/** One endpoint for each URL. It has `count` listeners behind it. */
+function distinct(all) {
+  return groupBy(all, endpointUrl).map(([, same]) => ({ ...same[0], count: same.length }));
+}
+
 const COLUMNS = [
   {
     title: 'Address',
@@ -38,13 +44,18 @@ const COLUMNS = [
     cell: (one) => html`<a class="ink" href=${linkHere({ listener: keyOf(one) })} data-row>${endpointUrl(one)}</a>`,
   },
   { title: 'Transport', kind: 'soft', cell: transport },
-  { title: 'Node', width: 72, fit: (one) => nodeName(one.node), cell: (one) => html`<${NodeName} id=${one.node} />` },
+  {
+    title: 'Node',
+    width: 72,
+    fit: (one) => (one.count > 1 ? `${one.count} nodes` : nodeName(one.node)),
+    cell: (one) => (one.count > 1 ? `${one.count} nodes` : html`<${NodeName} id=${one.node} />`),
+  },
 ];
 
 export default function Connect({ query }) {
   const answer = useLoad(() => Promise.all([get('listeners'), loadAnonymousAccess()]), []);
   function content([{ nodes, ca, missing_nodes: missing }, anonymousAccess]) {
-    const all = endpoints(nodes);
+    const all = distinct(endpoints(nodes));
     const selected = all.find((one) => keyOf(one) === query.listener) ?? all.find((one) => one.kind === 'mqtts') ?? all[0];
     return html`<div class="columns halves">
       <div>
@@ -74,6 +85,10 @@ function Authority({ all, hasCertificate }) {
       <p class="soft">Devices use this certificate to verify the nodes. It is not a secret.</p>
       <div><a class="button" href="api/v1/listeners/ca.pem" download="ca.pem">Download ca.pem</a></div>
     `;
+  } else if (all.some((one) => one.ca)) {
+    content = html`<p class="soft">
+      Devices need the <code>ca.pem</code> that <code>holdfast cert server</code> created. Set <code>tls.ca</code> to offer it here.
+    </p>`;
   } else if (all.some((one) => one.isSecure)) {
     content = html`<p class="soft">
       The examples trust the system's CAs. If you use your own CA, set <code>tls.ca</code> to offer its certificate here.
@@ -113,6 +128,7 @@ function Example({ endpoint, anonymous, query }) {
     </div>
     <pre id="example">${text}</pre>
     ${/^(127\.|\[::1\])/.test(endpoint.address) &&
+      !endpoint.proxy &&
       html`<${Notice} level="plain" title="Loopback only.">Devices on other machines cannot reach this listener.<//>`}
   </div>`;
 }
