@@ -1,18 +1,25 @@
-//! `holdfast backup`, `holdfast backup verify` and `holdfast restore`.
+//! `holdfast backup` with its subcommands, and `holdfast restore`.
 
 use std::io::IsTerminal;
+use std::path::Path;
 
 use holdfast_node::backup::{self, BackupError, Location, Summary};
 use holdfast_node_base::error_chain::chain;
 use holdfast_node_cli::output::{FAILED, SUCCESS, print, print_aside, print_error, print_misuse};
 use holdfast_node_cli::{BackupArgs, BackupCommand, RestoreArgs};
 
-/// Makes or verifies a backup. Returns the exit code.
+use crate::settings_check;
+
+/// Makes, lists or verifies backups. Returns the exit code.
 pub(crate) fn backup(args: &BackupArgs) -> u8 {
-    if let Some(BackupCommand::Verify { from }) = &args.command {
-        return Location::parse(from)
-            .map_or_else(|error| print_misuse(&error), |from| finish(backup::verify(&from)));
+    match &args.command {
+        Some(BackupCommand::List { folder }) => with_location(folder, backup::list),
+        Some(BackupCommand::Verify { from }) => with_location(from, backup::verify),
+        None => save(args),
     }
+}
+
+fn save(args: &BackupArgs) -> u8 {
     backup::catch_interrupts();
     let out = match Location::parse(&args.out).and_then(|out| out.with_part_bytes(args.part_size)) {
         Ok(Location::Standard) if std::io::stdout().is_terminal() => {
@@ -42,9 +49,18 @@ pub(crate) fn backup(args: &BackupArgs) -> u8 {
 
 /// Restores a backup. Returns the exit code.
 pub(crate) fn restore(args: &RestoreArgs) -> u8 {
+    let config = args.config.as_deref();
+    let dir = match args.data_dir.clone().map_or_else(|| settings_check::data_dir(config), Ok) {
+        Ok(dir) => dir,
+        Err(code) => return code,
+    };
     backup::catch_interrupts();
-    match Location::parse(&args.from) {
-        Ok(from) => finish(backup::restore(&from, &args.data_dir)),
+    with_location(&args.from, |from| backup::restore(from, &dir, config))
+}
+
+fn with_location(argument: &Path, run: impl FnOnce(&Location) -> Result<Summary, BackupError>) -> u8 {
+    match Location::parse(argument) {
+        Ok(location) => finish(run(&location)),
         Err(error) => print_misuse(&error),
     }
 }

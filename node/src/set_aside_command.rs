@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use holdfast_node::set_aside::{SetAside, SetAsideError, find_directory, set_aside};
 use holdfast_node_base::error_chain::chain;
 use holdfast_node_cli::output::{FAILED, MISUSED, SUCCESS, print, print_error};
-use holdfast_node_cli::{DATA_DIR_VARIABLE, DATA_DIRS, SetAsideArgs, StartArgs};
+use holdfast_node_cli::{DATA_DIR_VARIABLE, DATA_DIRS, SetAsideArgs};
 use serde_json::json;
 
 use crate::settings_check;
@@ -32,9 +32,7 @@ fn directory(SetAsideArgs { data_dir, config }: SetAsideArgs) -> Result<PathBuf,
     match (named, config) {
         (Some(dir), _) => Ok(dir),
         (None, None) => find_directory(DATA_DIRS.map(PathBuf::from)).map_err(report),
-        (None, config) => {
-            Ok(settings_check::load(&StartArgs { config, ..StartArgs::default() }.sources())?.data_dir)
-        }
+        (None, Some(file)) => settings_check::data_dir(Some(&file)),
     }
 }
 

@@ -13,7 +13,7 @@ use crate::client::ApiArgs;
 #[command(subcommand_negates_reqs = true, args_conflicts_with_subcommands = true)]
 pub struct BackupArgs {
     /// A new directory; - for an archive on standard output; or s3://BUCKET/KEY, which gets a dated name if it ends with /
-    // The default is for `verify`, which has no such flag. It does not satisfy `required`.
+    // The default is for the subcommands, which have no such flag. It does not satisfy `required`.
     #[arg(long, value_name = "DIR|-|URL", required = true, default_value = "-", hide_default_value = true)]
     pub out: PathBuf,
     /// The command, if it is not the backup itself.
@@ -37,9 +37,14 @@ fn part_bytes(text: &str) -> Result<usize, &'static str> {
     bytes.and_then(|bytes| bytes.try_into().ok()).ok_or("expected a size from 5MiB to 5GiB, such as 64MiB")
 }
 
-/// Commands for a backup that exists.
+/// Commands for backups that exist.
 #[derive(Debug, Subcommand)]
 pub enum BackupCommand {
+    /// Lists the backups in a directory, or the objects in a folder of a bucket; the newest is last
+    List {
+        /// A directory, or s3://BUCKET/FOLDER/
+        folder: PathBuf,
+    },
     /// Reads a whole backup, and fails if it is cut or damaged
     Verify {
         /// A directory, an archive, - for standard input, or s3://BUCKET/KEY
@@ -52,9 +57,12 @@ pub enum BackupCommand {
 pub struct RestoreArgs {
     /// The backup: a directory, an archive, - for standard input, or s3://BUCKET/KEY
     pub from: PathBuf,
-    /// The new data directory; it must be empty or missing
-    #[arg(long, value_name = "DIR")]
-    pub data_dir: PathBuf,
+    /// The new data directory; it must be empty or missing, or have only data that was set aside [default: that of --config]
+    #[arg(long, value_name = "DIR", required_unless_present = "config")]
+    pub data_dir: Option<PathBuf>,
+    /// TOML file with the settings of the node; they are checked before anything is restored
+    #[arg(long, value_name = "FILE", conflicts_with = "data_dir")]
+    pub config: Option<PathBuf>,
     /// Accepted for the scripts of earlier releases; every restore pauses the integrations
     #[arg(long, hide = true)]
     pub pause_integrations: bool,

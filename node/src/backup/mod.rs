@@ -18,11 +18,13 @@ use interrupt::COPY_GRACE;
 
 pub use error::BackupError;
 pub use interrupt::{catch_interrupts, is_interrupted};
+pub use list::list;
 pub use location::Location;
 pub use restore::{restore, verify};
 pub(crate) use source::BackupSource;
 pub use summary::Summary;
 
+mod list;
 mod restore;
 mod attempt;
 mod directory;

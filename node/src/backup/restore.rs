@@ -66,11 +66,12 @@ pub fn verify(from: &Location) -> Result<Summary, BackupError> {
     Ok(content.whole(from)?.summary("The backup is complete. It has", ""))
 }
 
-/// Makes the data directory `dir` from a backup. Its first start gives the cluster a new id.
+/// Makes the data directory `dir` from a backup. Its first start gives the cluster a new id. `config` is the file of
+/// settings that names `dir`, if one does.
 ///
 /// # Errors
 /// [`BackupError`] if the directory is not empty, or the backup cannot be used. What was written is removed.
-pub fn restore(from: &Location, dir: &Path) -> Result<Summary, BackupError> {
+pub fn restore(from: &Location, dir: &Path, config: Option<&Path>) -> Result<Summary, BackupError> {
     crate::umask::restrict_to_owner();
     let directory = NewDirectory::new(dir)?;
     let is_inside = |source: &Path| {
@@ -84,9 +85,13 @@ pub fn restore(from: &Location, dir: &Path) -> Result<Summary, BackupError> {
     if rustix::process::geteuid().is_root() {
         give_to_owner(dir).map_err(BackupError::of("change the owner of the files in", dir.display()))?;
     }
+    // With settings, a service usually starts the node. A start by root would leave files that the service cannot read.
+    let start = match config {
+        Some(file) => format!("with the next start of the node of {}", file.display()),
+        None => format!("with: holdfast start --data-dir {}", dir.display()),
+    };
     let mut next = format!(
-        "\nA new cluster starts with: holdfast start --data-dir {}\nIts integrations are paused until: holdfast integration resume --all",
-        dir.display()
+        "\nA new cluster starts {start}\nIts integrations are paused until: holdfast integration resume --all"
     );
     // The archive is as it was written, so the node had this damage. Its other data is worth having.
     if content.damaged > 0 {

@@ -1,5 +1,6 @@
 //! Objects in S3 and in stores that are compatible with it. `rusty_s3` signs the requests, and `ureq` sends them.
 
+mod listing;
 mod download;
 mod upload;
 mod completion;
@@ -16,6 +17,7 @@ mod http;
 mod object;
 
 pub(super) use download::Download;
+pub(super) use listing::list;
 pub(super) use object::Object;
 pub(super) use part_size::PartSize;
 pub(super) use upload::Upload;

@@ -5,6 +5,7 @@ It is also an HTTP proxy whose tunnels all lead to itself. So `BUCKET.localhost`
 
 import base64
 import hashlib
+import html
 import http.server
 import ssl
 import threading
@@ -48,8 +49,22 @@ class ObjectStore(http.server.ThreadingHTTPServer):
     def part_sizes(self, name):
         return [len(part) for part in self.objects[name]["parts"].values()]
 
+    def page(self, bucket, query):
+        """A page of ListObjectsV2 with a delimiter. Each has two objects, and each object is a second newer than the one before it."""
+        prefix = f"{bucket.rstrip('/')}/{query['prefix']}"
+        times = {name: f"2027-01-01T00:00:{second:02}.000Z" for second, name in enumerate(self.objects)}
+        names = sorted(name for name in self.objects if name.startswith(prefix) and query["delimiter"] not in name[len(prefix):])
+        start = int(query.get("continuation-token", 0))
+        fields = [f"<Contents><Key>{html.escape(name.partition('/')[2])}</Key><Size>{sum(self.part_sizes(name))}</Size>"
+                  f"<LastModified>{times[name]}</LastModified></Contents>" for name in names[start:start + 2]]
+        if start + 2 < len(names):
+            fields.append(f"<IsTruncated>true</IsTruncated><NextContinuationToken>{start + 2}</NextContinuationToken>")
+        return f"<ListBucketResult{self.attributes}>{''.join(fields)}</ListBucketResult>".encode()
+
     def act(self, action, name, query, headers, body):
         """Returns status, headers and body."""
+        if action == "list":
+            return 200, {}, self.page(name, query)
         if action == "create":
             number = str(len(self.actions))
             self.uploads[number] = {"parts": {}, "meta": {key: value for key, value in headers.items() if "-meta-" in key}}
@@ -96,7 +111,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
         query = dict(urllib.parse.parse_qsl(url.query, keep_blank_values=True))
         body = self.rfile.read(int(self.headers.get("content-length", 0)))
         of_post = "create" if "uploads" in query else "complete"
-        action = {"POST": of_post, "PUT": "part", "DELETE": "abort"}.get(self.command, self.command.lower())
+        of_get = "list" if "list-type" in query else "get"
+        action = {"POST": of_post, "PUT": "part", "DELETE": "abort", "GET": of_get}.get(self.command, self.command.lower())
         store.actions.append(action)
         store.hosts.append(self.headers["host"])
         key = query.get("X-Amz-Credential", "").split("/")[0]
