@@ -65,8 +65,8 @@ pub struct Attempt {
     is_wrong: bool,
     /// The credentials that the secret does not fit.
     pub(crate) wrong_for: Vec<CredentialId>,
-    /// Whether the secret is checked as the first attempt of a known user, although its address has guessed too often.
-    pub(crate) is_first_attempt: bool,
+    /// The credentials for which the secret is checked as a first attempt, although its address has guessed too often.
+    pub(crate) first_for: Vec<CredentialId>,
     /// Whether the password was compared with that of a client id.
     is_for_client_id: bool,
     /// Whether the client has to answer a challenge.
@@ -108,7 +108,7 @@ impl Attempt {
             answers: Vec::new(),
             is_wrong: false,
             wrong_for: Vec::new(),
-            is_first_attempt: false,
+            first_for: Vec::new(),
             is_for_client_id: false,
             awaits_client: false,
             proof: None,
@@ -197,11 +197,15 @@ impl Attempt {
     pub fn is_undecided(&self) -> bool {
         let has = |result| self.answers.iter().any(|said| said.answer.result() == result);
         // An unknown name would have been held up, so a first attempt that fails must look the same.
-        let is_concealed = self.is_first_attempt && self.is_wrong;
+        let is_concealed = self.is_first_attempt() && self.is_wrong;
         if is_concealed && self.login.scram.is_some() {
             return true;
         }
         (is_concealed || self.is_held_up() || has("unavailable")) && !has("failure")
+    }
+
+    pub(crate) fn is_first_attempt(&self) -> bool {
+        !self.first_for.is_empty()
     }
 
     /// The known users and client ids whose secret is to be compared with that of the client.
@@ -437,7 +441,7 @@ impl Attempt {
     /// The pool has verified the secret, or not.
     pub fn checked(&mut self, policy: &Policy, result: SecretResult) -> AttemptStep {
         let answer = match result {
-            SecretResult::Busy if self.is_first_attempt => return self.hold_up(policy),
+            SecretResult::Busy if self.is_first_attempt() => return self.hold_up(policy),
             SecretResult::Busy => return AttemptStep::RefuseBusy,
             SecretResult::AddressMustWait => return self.hold_up(policy),
             SecretResult::Answered(answer) => answer,

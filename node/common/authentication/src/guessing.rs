@@ -48,10 +48,7 @@ impl GuessLimit<'_> {
             step = match recalled {
                 Recalled::Password(index) => attempt.checked(policy, SecretResult::Correct(index)),
                 Recalled::Nothing if !self.must_wait(attempt) => return (step, Some(self.client)),
-                Recalled::Nothing
-                    if self.logins.begin_first_attempt(self.client, &attempt.candidate_ids()) =>
-                {
-                    attempt.is_first_attempt = true;
+                Recalled::Nothing if self.begin_first_attempt(attempt) => {
                     return (step, Some(Stranger { is_first_attempt: true, ..self.client }));
                 }
                 Recalled::Nothing => attempt.hold_up(policy),
@@ -60,21 +57,32 @@ impl GuessLimit<'_> {
         }
     }
 
+    fn begin_first_attempt(self, attempt: &mut Attempt) -> bool {
+        let credentials = attempt.candidate_ids();
+        let has_begun = self.logins.begin_first_attempt(self.client, &credentials);
+        if has_begun {
+            attempt.first_for.extend(credentials);
+        }
+        has_begun
+    }
+
     /// Verifies a SCRAM proof. The limit is checked again, because a client may collect many challenges before it answers one.
     pub fn challenge_answered(self, attempt: &mut Attempt, message: &[u8]) -> AttemptStep {
         if self.must_wait(attempt) {
-            if !self.logins.is_first_attempt(self.client, &attempt.candidate_ids()) {
+            let credentials = attempt.candidate_ids();
+            if !self.logins.is_first_attempt(self.client, &credentials) {
                 return attempt
                     .refuse(ProviderAnswer::Skipped(HELD_UP.into()), RefusalCode::TooManyFailures.into());
             }
-            attempt.is_first_attempt = true;
+            attempt.first_for = credentials;
         }
         attempt.challenge_answered(message)
     }
 
     /// Whether an unknown secret of this attempt is refused without a check, unless it is a first attempt.
     pub fn must_wait(self, attempt: &Attempt) -> bool {
-        self.logins.must_wait(self.client) || self.scram_must_wait(attempt)
+        // A first attempt does not count against its address, so no later provider may check it when the limit has passed.
+        attempt.is_first_attempt() || self.logins.must_wait(self.client) || self.scram_must_wait(attempt)
     }
 
     fn scram_must_wait(self, attempt: &Attempt) -> bool {
@@ -84,11 +92,15 @@ impl GuessLimit<'_> {
     /// Counts a refused attempt, if it may have been a new guess.
     pub fn count_refusal(self, attempt: &Attempt) {
         if !attempt.wrong_for.is_empty() {
-            let client = Stranger { is_first_attempt: attempt.is_first_attempt, ..self.client };
+            let client = Stranger { is_first_attempt: attempt.is_first_attempt(), ..self.client };
             self.logins.credentials_failed(client, &attempt.wrong_for);
         }
-        let was_checked = !attempt.is_held_up() || !attempt.wrong_for.is_empty();
-        if !was_checked || !attempt.has_guessed() {
+        if attempt.is_first_attempt() {
+            // It must not count against the address: an unknown name would not, and the length of the wait would tell them apart.
+            self.logins.end_first_attempt(self.client, &attempt.first_for);
+            return;
+        }
+        if attempt.is_held_up() || !attempt.has_guessed() {
             return;
         }
         if let Some(names) = attempt.scram_names() {

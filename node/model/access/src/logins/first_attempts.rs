@@ -1,7 +1,7 @@
 //! First attempts of known users from an address that has guessed too often. Behind a NAT, good devices share that address.
 //!
-//! A first attempt is checked in spite of the limit of its address. If it fails, it counts against that limit too, and its user
-//! has no further one, so no password is guessed faster. The failures of an address have a budget, which bounds a guess at each name.
+//! A first attempt is checked in spite of the limit of its address. If it fails, its user has no further one, so no password is
+//! guessed faster. The failures of an address have a budget, which bounds a guess at each name.
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
@@ -42,6 +42,12 @@ impl FirstAttempts {
             self.begun.add(self.key(client, id), ONE_AT_A_TIME, client.since);
         }
         true
+    }
+
+    pub(super) fn end(&mut self, client: Stranger, credentials: &[CredentialId]) {
+        for id in credentials {
+            self.begun.remove(self.key(client, id));
+        }
     }
 
     pub(super) fn is_used_up(&self, client: Stranger) -> bool {
@@ -94,6 +100,8 @@ mod tests {
         assert!(attempts.begin(at(0), &[user("ann")]));
         assert!(!attempts.begin(at(9_999), &[user("ann")]));
         assert!(attempts.begin(at(10_000), &[user("ann")]));
+        attempts.end(at(10_000), &[user("ann")]);
+        assert!(attempts.begin(at(10_000), &[user("ann")]), "the last one was not checked");
         assert!(!attempts.begin(at(0), &[]));
     }
 

@@ -73,6 +73,10 @@ impl<K: Copy + Eq + Hash> Buckets<K> {
         self.empty_at(key).is_some_and(|until| until > now + (allowance.burst - 1) * allowance.interval)
     }
 
+    pub(super) fn remove(&mut self, key: K) {
+        self.until.remove(&key);
+    }
+
     pub(super) fn add(&mut self, key: K, allowance: Allowance, now: u64) {
         if self.until.len() >= BUCKETS_MAX && !self.until.contains_key(&key) {
             self.until.retain(|_, until| *until > now);

@@ -179,6 +179,11 @@ impl Logins {
         lock(&self.first_attempts).begin(client, credentials)
     }
 
+    /// Notes that a first attempt was refused. If its secret was not checked, it may be repeated.
+    pub fn end_first_attempt(&self, client: Stranger, credentials: &[CredentialId]) {
+        lock(&self.first_attempts).end(client, credentials);
+    }
+
     /// Notes that the secret of a client fits none of these credentials.
     pub fn credentials_failed(&self, client: Stranger, credentials: &[CredentialId]) {
         lock(&self.first_attempts).add_failure(client, credentials);
