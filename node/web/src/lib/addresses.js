@@ -5,10 +5,12 @@ import { cluster, listeners } from './live.js';
 export const shellWord = (text) => (/^[\w.:/@-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);
 
 /** The first name of a listener's certificate, if it is not that of a node: a load balancer's, or one that all nodes share. */
-function publicName({ certificate_name: name }, nodes) {
+function publicName({ certificate_name: name, proxy }, nodes) {
   const machine = (host) => host?.split('.')[0].toLowerCase();
   const isOfNode = nodes.some(({ host }) => machine(host) === machine(name));
-  return name && name !== 'localhost' && !name.startsWith('*') && !isOfNode && name;
+  // Nodes that know each other by address do not tell their names.
+  const mayBeOfNode = !proxy && nodes.some(({ host }) => /^[\d.]+$|:/.test(host ?? ''));
+  return name && name !== 'localhost' && !name.startsWith('*') && !isOfNode && !mayBeOfNode && name;
 }
 
 /** The listeners of these nodes, each with `node`, `host`, `isSecure`, `isWebSocket` and `ca`. */
