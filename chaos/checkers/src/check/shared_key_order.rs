@@ -53,7 +53,7 @@ struct Changes {
 }
 
 impl Changes {
-    /// Whether two dispatchers may have read these messages of one key (docs/reference/placement.md, Reshape).
+    /// Whether two dispatchers may have read these messages of one key (docs/guides/reshape.md).
     fn may_have_two_dispatchers(&self, one: Message, other: Message) -> bool {
         self.generations.get(&one).zip(self.generations.get(&other)).is_some_and(|(one, other)| one != other)
     }
