@@ -30,6 +30,7 @@ main() {
     [ "$(inside stat -c %U "/proc/$main_process")" = holdfast ] || fail "the service has another user"
     [ "$(inside systemctl show -P Type holdfast)" = notify ] || fail "the service does not notify"
     inside mosquitto_pub -h 127.0.0.1 -q 1 -r -t kelp -m deep
+    has_the_manual
 
     say "kill -9"
     inside systemctl kill --signal=KILL holdfast
@@ -51,8 +52,8 @@ main() {
 
     say "backup and restore"
     inside sh -ec 'cd /srv && rm -rf backup && holdfast backup --out backup
-        systemctl stop holdfast
-        mv /var/lib/holdfast /var/lib/holdfast-old && cp -r backup /var/lib/holdfast && chown -R holdfast: /var/lib/holdfast
+        systemctl stop holdfast && holdfast set-aside
+        holdfast restore backup --config /etc/holdfast/holdfast.toml
         systemctl start holdfast'
     keeps_the_message
 
@@ -71,12 +72,16 @@ main() {
     done
     until_true "it serves with the others" inside systemctl is-active -q holdfast
     inside systemctl stop kelp-1 kelp-2
-    inside rm -rf /var/lib/holdfast-old /srv/kelp-1 /srv/kelp-2
+    inside rm -rf /srv/kelp-1 /srv/kelp-2
 
     say "remove"
     inside dpkg --remove holdfast
     ! inside systemctl is-active -q holdfast || fail "the service still runs"
     [ -e "$machine/etc/holdfast/holdfast.toml" ] && [ -d "$machine/var/lib/holdfast/log" ] || fail "the data is gone"
+
+    say "install with the files of a folder"
+    inside dpkg --purge holdfast
+    install_with_files
 
     say "purge"
     inside dpkg --purge holdfast
@@ -99,6 +104,41 @@ fail() {
 serves() {
     inside systemctl is-active -q holdfast || fail "the service is not active"
     inside holdfast ready || fail "it is active and not ready"
+}
+
+has_the_manual() {
+    doc=$machine/usr/share/doc/holdfast
+    pages=$(zcat "$doc/changelog.gz" | grep -o '](\([^):#]\+\)[)#]' | sed 's/^](//; s/.$//' | sort -u)
+    [ -n "$pages" ] || fail "the changelog has no links"
+    for page in $pages; do
+        [ -e "$doc/$page" ] || fail "the changelog links to $page, which the package lacks"
+    done
+    [ -s "$machine/usr/share/holdfast/alerts.yml" ] || fail "the package lacks the alerts"
+}
+
+# As in docs/guides/three-nodes.md, with real users and the real systemd.
+install_with_files() {
+    inside sh -ec 'rm -rf /root/setup && mkdir /root/setup && cd /root/setup
+        dpkg-deb --extract /srv/holdfast.deb unpacked
+        unpacked/usr/bin/holdfast cert server --out .
+        rm -r unpacked
+        echo BACKUP_URL=/tmp/backup >backup.env'
+    cat >"$machine/root/setup/holdfast.toml" <<TEXT
+data_dir = "/var/lib/holdfast"
+http.tls = true
+tls.cert = "/etc/holdfast/server.pem"
+tls.key = "/etc/holdfast/server.key"
+TEXT
+    inside env DEBIAN_FRONTEND=noninteractive HOLDFAST_SETUP_DIR=/root/setup \
+        apt-get install -y --no-install-recommends /srv/holdfast.deb
+    serves
+    [ "$(inside stat -c %U:%a /etc/holdfast/server.key)" = holdfast:600 ] || fail "the key has another owner or mode"
+    [ ! -e "$machine/etc/holdfast/ca.key" ] || fail "the node has the key of the CA"
+    inside systemctl enable --now holdfast-backup.timer holdfast-backup.service || fail "the first backup has failed"
+    inside systemctl is-active -q holdfast-backup.timer || fail "the timer does not run"
+    [ "$(inside systemctl show -P ExecMainStartTimestampMonotonic holdfast-backup)" != 0 ] || fail "no backup was made"
+    inside systemctl stop holdfast-backup.timer
+    inside rm -r /root/setup
 }
 
 serves_other_than() {

@@ -17,6 +17,8 @@ work=$CARGO_TARGET_DIR/dist
 native=$(dpkg --print-architecture)
 # Bytes of the program, at most.
 program_bytes_max=64000000
+# The manual, and the pages that it links to.
+manual="README.md CHANGELOG.md CONTRIBUTING.md ARCHITECTURE.md LICENSE chaos/README.md docs grafana"
 
 main() {
     cd "$root"
@@ -85,10 +87,10 @@ make_for_architecture() {
 
 # The files of the archive. The package takes some of them.
 make_tree() {
-    cp LICENSE packaging/holdfast.service packaging/holdfast-backup.* "$work/tree"
+    cp packaging/holdfast.service packaging/holdfast-backup.* "$work/tree"
     # A node does not start beside a holdfast.toml that it is not told to read.
     cp packaging/holdfast.toml "$work/tree/holdfast.example.toml"
-    git archive HEAD README.md CHANGELOG.md docs packaging/compose packaging/helm packaging/kubernetes grafana | tar -C "$work/tree" -x
+    git archive HEAD $manual packaging/compose packaging/helm packaging/kubernetes | tar -C "$work/tree" -x
     sed -i -e '/^ *# scripts.release.release.sh /d' -e "/[vV]ersion: /s/0\.0\.0/$chart_version/" -e "/revision: /s/unknown/$commit/" \
         "$work/tree/packaging/helm/holdfast/Chart.yaml" "$work/tree/packaging/kubernetes/statefulset.yaml"
     $emulator "$program" man --out "$work/tree/man"
@@ -117,7 +119,10 @@ make_package() {
     install -D -m 644 "$work/tree/completions/_holdfast" "$package/usr/share/zsh/vendor-completions/_holdfast"
     install -D -m 644 "$work/tree/completions/holdfast.fish" "$package/usr/share/fish/vendor_completions.d/holdfast.fish"
     install -D -m 644 -t "$package/usr/share/man/man1" "$work"/tree/man/*.1
+    install -D -m 644 grafana/alerts.yml "$package/usr/share/holdfast/alerts.yml"
     install -D -m 644 CHANGELOG.md "$doc/changelog"
+    # The pages keep their paths and are not compressed, so that their links work.
+    tar -C "$work/tree" -c $manual | tar -C "$doc" -x
     install -D -m 644 "$work/tree/third-party-licenses.txt" "$doc/third-party-licenses.txt"
     gzip -n9 "$package"/usr/share/man/man1/* "$doc/changelog" "$doc/third-party-licenses.txt"
     install -D -m 644 LICENSE "$doc/copyright"
