@@ -34,14 +34,15 @@ BOOT = """
 # Of systemd, this has the ExecStart lines and the environment. It does not wait until a service is ready, and restarts none.
 SYSTEMCTL = r"""#!/bin/bash
 verb=$1; shift
+case "$verb $1" in "--system daemon-reload") exit ;; "enable --now") verb=start ;; esac
 for unit; do
-    case $unit in -*) continue ;; esac
+    case $unit in -*) continue ;; *.timer) touch "/run/$unit.enabled"; continue ;; esac
+    unit=${unit%.service}
     if [ "$verb" = stop ] || [ "$verb" = restart ]; then
         pid=$(cat "/run/$unit.pid" 2>/dev/null) && kill "$pid" && while kill -0 "$pid" 2>/dev/null; do sleep 0.05; done
     fi
     case $verb in
     stop) ;;
-    enable) touch "/run/$unit.enabled" ;;
     start | restart)
         if grep -q oneshot "/run/units/$unit"; then sh "/run/units/$unit" || exit; continue; fi
         setsid sh "/run/units/$unit" >>"/run/$unit.log" 2>&1 </dev/null &
@@ -49,6 +50,14 @@ for unit; do
     *) echo "systemctl $verb is not imitated" >&2; exit 1 ;;
     esac
 done
+"""
+# The scp of a `Terminal`, to a path or to the home of a host. Like the real one, it keeps the mode of a file that exists.
+SCP = r"""
+scp() {
+    local target=${*: -1}
+    local host=${target%%:*} path=${target#*:}
+    cp "${@:1:$#-1}" "${roots[${host#root@}]}${path:-/home}"
+}
 """
 
 
@@ -59,6 +68,11 @@ def hold(command, script, *arguments, cwd=None):
     if process.stdout.readline() != "up\n":
         pytest.skip(f"this user may not create hosts in namespaces: {process.communicate()[1].strip()}")
     return process
+
+
+def variables():
+    kept = ("HOLDFAST_WORKERS", "HOLDFAST_HOUSEKEEPING_SPEED", "HOLDFAST_IGNORE_LOCAL_REPLICAS", "LD_LIBRARY_PATH")
+    return {name: os.environ[name] for name in kept if name in os.environ} | {"PATH": PATH}
 
 
 class Network:
@@ -153,12 +167,14 @@ class Host:
         file.write_text(text)
         return file
 
+    def shell(self):
+        """The command that runs its further argument as lines of bash on this host."""
+        return ["env", f"HOME={self.home}", *self._enter, "bash", "-ec", 'cd; eval "$0"']
+
     def attempt(self, script, stdin="", seconds=60):
         """Runs lines of bash until one fails. Returns the `CompletedProcess`."""
-        kept = ("HOLDFAST_WORKERS", "HOLDFAST_HOUSEKEEPING_SPEED", "HOLDFAST_IGNORE_LOCAL_REPLICAS", "LD_LIBRARY_PATH")
-        variables = {name: os.environ[name] for name in kept if name in os.environ} | {"PATH": PATH, "HOME": str(self.home)}
-        return subprocess.run([*self._enter, "bash", "-ec", f"cd\n{script}"], env=variables, input=stdin, text=True,
-                              capture_output=True, timeout=seconds, check=False)
+        return subprocess.run([*self.shell(), script], env=variables(), input=stdin, text=True, capture_output=True,
+                              timeout=seconds, check=False)
 
     def run(self, script, **options):
         """The same for lines that must succeed. Returns their output."""
@@ -206,3 +222,21 @@ class Host:
         if self._first.poll() is None:
             self.network.configure(f"ip link delete {self.port} 2>/dev/null || true")
             self._first.communicate()
+
+
+class Terminal:
+    """A shell in the home of a host, with stand-ins for `ssh` and `scp`. Its own commands run outside the network."""
+
+    def __init__(self, host):
+        self.host = host
+
+    def run(self, script):
+        hosts = self.host.network.hosts.values()
+        roots = " ".join(f"[{host.name}]={shlex.quote(str(host.root))}" for host in hosts)
+        logins = " ".join(f'root@{host.name}) {shlex.join(host.shell())} "${{*:2}}" ;;' for host in hosts)
+        functions = [f"declare -A roots=({roots})", SCP, f"ssh() {{ case $1 in {logins} *) false ;; esac; }}",
+                     f'holdfast() {{ {shlex.quote(os.path.abspath(binary()))} "$@"; }}']
+        done = subprocess.run(["bash", "-ec", "\n".join([*functions, script])], cwd=self.host.home, env=variables(), text=True,
+                              stdin=subprocess.DEVNULL, capture_output=True, timeout=120, check=False)
+        assert done.returncode == 0, f"{script}\n{done.stdout}{done.stderr}"
+        return done.stdout

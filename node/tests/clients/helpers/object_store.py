@@ -50,7 +50,7 @@ class ObjectStore(http.server.ThreadingHTTPServer):
         return [len(part) for part in self.objects[name]["parts"].values()]
 
     def page(self, bucket, query):
-        """A page of ListObjectsV2 with a delimiter. Each has two objects, and each object is a second newer than the one before it."""
+        """A page of ListObjectsV2 with a delimiter. It has two objects. Each is a second newer than the one stored before it."""
         prefix = f"{bucket.rstrip('/')}/{query['prefix']}"
         times = {name: f"2027-01-01T00:00:{second:02}.000Z" for second, name in enumerate(self.objects)}
         names = sorted(name for name in self.objects if name.startswith(prefix) and query["delimiter"] not in name[len(prefix):])

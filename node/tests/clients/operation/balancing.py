@@ -1,4 +1,4 @@
-"""A fleet behind HAProxy and nginx, with the configurations of docs/guides/load-balancers.md."""
+"""A fleet behind HAProxy and nginx, with the configurations of docs/guides/three-nodes.md and docs/guides/load-balancers.md."""
 
 import collections
 import contextlib
@@ -20,7 +20,10 @@ from outages import settled
 from tools import need, program
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(400)]
-MANUAL = (pathlib.Path(__file__).parents[4] / "docs/guides/load-balancers.md").read_text()
+GUIDES = pathlib.Path(__file__).parents[4] / "docs/guides"
+MANUAL = (GUIDES / "three-nodes.md").read_text() + (GUIDES / "load-balancers.md").read_text()
+# These nodes also serve clients directly, and have no TLS. three_machines.py tests HAProxy with these words.
+LEFT_OUT = [" send-proxy-v2", " port 8083", " check-ssl verify none", "proxy_protocol on;", "group haproxy"]
 DEVICES = 61
 # The soft limit of open files that systemd sets.
 AS_A_SERVICE = ["prlimit", "--nofile=1024:"]
@@ -29,14 +32,16 @@ AS_A_SERVICE = ["prlimit", "--nofile=1024:"]
 @contextlib.contextmanager
 def balancer(kind, nodes, folder):
     text = re.search(rf"```{kind}\n(.*?)```", MANUAL, re.DOTALL)[1]
+    for words in LEFT_OUT:
+        text = text.replace(words, "")
     for number, node in nodes.items():
-        text = text.replace(f"10.0.0.{number}:1883 port 8083", f"127.0.0.1:{node.port} port {node.http.split(':')[1]}")
-        text = text.replace(f"10.0.0.{number}:1883", f"127.0.0.1:{node.port}")
+        check = f" port {node.http.split(':')[1]}" if kind == "haproxy" else ""
+        text = text.replace(f"kelp-{number}:8883", f"127.0.0.1:{node.port}{check}")
     with socket.create_server(("127.0.0.1", 0), backlog=256) as front:
         front.setblocking(False)
         port, descriptor = front.getsockname()[1], front.fileno()
         if kind == "haproxy":
-            text = "global\n    fd-hard-limit 4000\n" + text.replace("bind :1883", f"bind fd@{descriptor}")
+            text = text.replace("user haproxy", "fd-hard-limit 4000").replace("bind :8883", f"bind fd@{descriptor}")
             command = [program("haproxy"), "-db", "-f", "balancer.conf"]
         else:
             module = "/usr/lib/nginx/modules/ngx_stream_module.so"
@@ -44,7 +49,7 @@ def balancer(kind, nodes, folder):
             start = f"load_module {module}; daemon off; pid nginx.pid;\n"
             hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
             text = re.sub(r"(?<=worker_rlimit_nofile )\d+", lambda wanted: str(min(int(wanted[0]), hard_limit)), text)
-            text = start + text.replace("listen 1883", f"listen 127.0.0.1:{port}")
+            text = start + text.replace("listen 8883", f"listen 127.0.0.1:{port}")
             command = [program("nginx"), "-p", folder, "-c", "balancer.conf", "-e", "stderr"]
         (folder / "balancer.conf").write_text(text)
         # nginx takes over the sockets that this variable names.
