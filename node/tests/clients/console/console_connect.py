@@ -4,8 +4,9 @@ import socket
 
 import pytest
 from broker import holdfast
-from cluster import Cluster
 from tab import Tab, chromium, expect
+
+from cluster import Cluster
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only")]
 
