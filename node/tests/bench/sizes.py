@@ -1,6 +1,6 @@
 """Checks that the cost of a node follows its traffic, and not the size of the fleet. It exits with code 1 if a limit is missed.
 
-Each case grows one size tenfold, and measures the same events at each size. docs/reference/benchmarks.md has the limits.
+Each case grows one size tenfold, and measures the same events at each size. docs/internals/measuring.md has the limits.
 """
 
 import argparse

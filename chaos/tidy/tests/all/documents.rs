@@ -1,4 +1,4 @@
-//! The tests and files that documents name exist.
+//! The tests and files that documents name exist, and the manual stays short.
 
 use std::collections::BTreeSet;
 
@@ -119,4 +119,15 @@ fn a_missing_source_path_is_detected() {
     let check = |text: &str| missing_paths(&Source { path: "x".to_owned(), text: text.to_owned() }).len();
     assert_eq!(check("`log/src/lib.rs`, `node/web`, `kelp/forest`, `cluster/events`"), 0);
     assert_eq!(check("`log/src/gone.rs`, `node/gone/`, `src/lib.rs`"), 3);
+}
+
+#[test]
+fn the_manual_has_at_most_70_000_words() {
+    let is_for_users = |path: &str| {
+        let is_page = path.starts_with("docs/") && path.ends_with(".md");
+        path == "README.md" || (is_page && !path.starts_with("docs/internals/"))
+    };
+    let pages = tree().into_iter().filter(|source| is_for_users(&source.path));
+    let words: usize = pages.map(|page| page.text.split_whitespace().count()).sum();
+    assert!((1..=70_000).contains(&words), "the manual has {words} words");
 }
