@@ -25,7 +25,7 @@ BATCH = 10
 BAD_PASSWORD = 0x87
 NOT_CHECKED = 0x88
 APT_GET = f"""#!/bin/sh -e
-case $* in *haproxy*) exec mkdir /etc/haproxy /etc/prometheus /var/lib/prometheus ;; esac
+case $* in update) exit ;; *haproxy*) exec mkdir /etc/haproxy /etc/prometheus /var/lib/prometheus ;; esac
 test -f "$3"
 install -D -m 644 -t /etc/holdfast {ROOT}/packaging/holdfast.toml
 mkdir -p /run/systemd/system
@@ -162,6 +162,7 @@ def set_up_nodes(site):
     site.terminal.run(*blocks("2"))
     until(lambda: all(map(is_ready, site.nodes)))
     assert site.nodes[0].path("/etc/holdfast/link.key").stat().st_mode & 0o777 == 0o600
+    assert {file.name for file in site.nodes[0].home.iterdir()}.isdisjoint({"backup.env", "link.key", "server.key"})
 
 
 def set_up_user_and_balancer(site):
@@ -176,6 +177,7 @@ def set_up_user_and_balancer(site):
     site.front.write("/etc/default/prometheus",
                      'ARGS="--config.file=/etc/prometheus/prometheus.yml --storage.tsdb.path=/var/lib/prometheus"')
     site.terminal.run(restart)
+    assert site.front.path("/etc/prometheus/prometheus.token").stat().st_mode & 0o777 == 0o600
     site.publish = publish.strip().replace("PASSWORD", password)
 
 
@@ -250,7 +252,8 @@ def change_ca(site):
     site.wait_for_certificate("server.pem")
     site.wait_for_device(with_both)
     site.wait_for_device(site.publish)
-    assert site.desk.attempt(site.publish.replace("ca.pem", "old.pem")).returncode != 0
+    # `wait_for_certificate` has seen only the HTTP listeners.
+    until(lambda: site.desk.attempt(site.publish.replace("ca.pem", "old.pem")).returncode != 0)
 
 
 def add_node(site):
