@@ -1,8 +1,8 @@
 //! Authentication of clients: the providers that are asked for one client, and the threads that verify secrets.
 
-mod guessing;
 mod trial;
 mod pool;
+mod guessing;
 mod service;
 mod service_queue;
 mod database_client;
