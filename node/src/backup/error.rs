@@ -12,7 +12,7 @@ use crate::recover::RecoverError;
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// The directory is in use.
-    #[error("{0} is not empty; name a new directory")]
+    #[error("{0} is not empty; name a new directory, or before a restore run `holdfast set-aside`")]
     NotEmpty(PathBuf),
     /// The node refuses the backup, or does not answer.
     #[error(transparent)]
