@@ -118,18 +118,18 @@ has_the_manual() {
 
 # As in docs/guides/three-nodes.md, with real users and the real systemd.
 install_with_files() {
-    inside sh -ec 'rm -rf /root/setup && mkdir /root/setup && cd /root/setup
+    inside sh -ec 'rm -rf /srv/setup && mkdir /srv/setup && cd /srv/setup
         dpkg-deb --extract /srv/holdfast.deb unpacked
         unpacked/usr/bin/holdfast cert server --out .
         rm -r unpacked
         echo BACKUP_URL=/tmp/backup >backup.env'
-    cat >"$machine/root/setup/holdfast.toml" <<TEXT
+    cat >"$machine/srv/setup/holdfast.toml" <<TEXT
 data_dir = "/var/lib/holdfast"
 http.tls = true
 tls.cert = "/etc/holdfast/server.pem"
 tls.key = "/etc/holdfast/server.key"
 TEXT
-    inside env DEBIAN_FRONTEND=noninteractive HOLDFAST_SETUP_DIR=/root/setup \
+    inside env DEBIAN_FRONTEND=noninteractive HOLDFAST_SETUP_DIR=/srv/setup \
         apt-get install -y --no-install-recommends /srv/holdfast.deb
     serves
     [ "$(inside stat -c %U:%a /etc/holdfast/server.key)" = holdfast:600 ] || fail "the key has another owner or mode"
@@ -138,7 +138,7 @@ TEXT
     inside systemctl is-active -q holdfast-backup.timer || fail "the timer does not run"
     [ "$(inside systemctl show -P ExecMainStartTimestampMonotonic holdfast-backup)" != 0 ] || fail "no backup was made"
     inside systemctl stop holdfast-backup.timer
-    inside rm -r /root/setup
+    inside rm -r /srv/setup
 }
 
 serves_other_than() {
