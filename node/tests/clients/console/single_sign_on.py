@@ -58,7 +58,7 @@ def test_groups_give_the_role_and_the_local_administrator_needs_no_provider(tmp_
             try:
                 assert b"listening\n" in provider.stdout
                 tab = sign_on("shift")
-                tab.sees("The groups whose members get the role viewer")
+                tab.sees("The groups with the role viewer")
                 expect(sign_on("guests").page.get_by_role("alert")).to_contain_text("no group")
                 cancelled = sign_on(None).page
                 cancelled.get_by_text("Cancel").click()
