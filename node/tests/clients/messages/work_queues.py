@@ -195,11 +195,14 @@ def test_other_keys_pass_a_hung_member_and_its_own_keep_their_order_over_a_failo
     hung = queue.join(0)
     queue.start(1, 2)
     devices = [queue.publish([f"{device}-{number}" for number in range(100)], f"device-{device}") for device in range(40)]
+    # Until the member counts as stalled, all later keys wait for it, with the same counts as at the end.
+    until(lambda: [jobs[-1] in queue.done for jobs in devices], lambda finished: (False, True) in itertools.pairwise(finished))
+    until(lambda: len(queue.done), lambda count: count > 1000)
     status = until(
         queue.status,
-        lambda status: status["unacknowledged"] == 64 and status["waiting"] + 64 + len(queue.done) == 4000 and queue.done,
+        lambda status: status["unacknowledged"] == 64 and status["waiting"] + 64 + len(queue.done) == 4000,
     )
-    assert len(queue.done) % 100 == 0 and len(queue.done) > 1000, status
+    assert len(queue.done) % 100 == 0, status
     assert queue.finding("shared_member_slow")["subject"] == f"{queue.name}-0"
     assert call(queue.nodes[1], "GET", f"clients/{queue.name}-0/events")[1]["findings"][0]["code"] == "shared_member_slow"
     replace_dispatcher(cluster, queue)
