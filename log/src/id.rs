@@ -39,39 +39,48 @@ macro_rules! id {
 
 id!(
     /// A node: one process with one data directory.
-    NodeId(u64), "n"
+    NodeId(u64),
+    "n"
 );
 id!(
     /// One replica of one group. Never used again once removed; 0 is not a replica.
-    ReplicaId(u64), "r"
+    ReplicaId(u64),
+    "r"
 );
 id!(
     /// A Raft group.
-    GroupId(u32), "g"
+    GroupId(u32),
+    "g"
 );
 id!(
     /// A Raft term.
-    Term(u64), "t"
+    Term(u64),
+    "t"
 );
 id!(
     /// A position in a group's Raft log. Not an offset: commands and empty entries have an index too.
-    Index(u64), "i"
+    Index(u64),
+    "i"
 );
 id!(
     /// Position of a record in its group: dense, from 0 on, and independent of the leader.
-    Offset(u64), "o"
+    Offset(u64),
+    "o"
 );
 id!(
     /// One start of a node, granted by the cluster. A later boot has a higher number.
-    BootEpoch(u64), "b"
+    BootEpoch(u64),
+    "b"
 );
 id!(
     /// The number of a proposal within one boot of its proposer: 1, 2, 3 without gaps.
-    Sequence(u64), "s"
+    Sequence(u64),
+    "s"
 );
 id!(
     /// Group time in milliseconds since the Unix epoch, as the leader stamped it; never falls in a group.
-    Stamp(u64), "ms"
+    Stamp(u64),
+    "ms"
 );
 
 impl Offset {

@@ -3,8 +3,6 @@
 #
 #   scripts/env.sh scripts/release/arm64.sh scripts/release/release-build.sh aarch64-unknown-linux-gnu FILE
 set -eu
-root=$(cd "$(dirname "$0")/../.." && pwd)
-[ -d "$(rustc --print target-libdir --target aarch64-unknown-linux-gnu)" ] || export PATH="$root/.tools/rust-arm64/bin:$PATH"
 # clang compiles for every processor, with the headers and libraries of Debian's cross compiler.
 export CC=clang CXX=clang++ CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc
 export CARGO_TARGET_DIR="$CARGO_TARGET_DIR/arm64"

@@ -62,15 +62,8 @@ need_conda() {
     echo "$*" >"$folder/installed"
 }
 
-# A library fits only its own compiler, so that of conda-forge comes with one: the oldest that Cargo.toml allows.
 need_rust_for_arm64() {
-    [ ! -d "$(rustc --print target-libdir --target "$rust_target")" ] || return 0
-    if have micromamba; then
-        version=$(sed -n 's/^rust-version = "\(.*\)"$/\1.0/p' "$root/Cargo.toml")
-        need_conda rust-arm64 --no-deps "rust=$version" "rust-std-$rust_target=$version" "rust-std-x86_64-unknown-linux-gnu=$version"
-    else
-        rustup target add "$rust_target"
-    fi
+    [ -d "$(rustc --print target-libdir --target "$rust_target")" ] || rustup target add "$rust_target"
 }
 
 # runc comes first, or the package of podman would bring crun, which refuses a machine with both versions of cgroups.

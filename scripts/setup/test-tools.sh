@@ -52,7 +52,7 @@ group_test() {
     have weed || conda seaweedfs weed
     console_tools
     other_clients
-    application node-red 5.0.7
+    javascript node-red node-red 5.0.12
     python sparkplug "$tests/clients/requirements/sparkplug.txt" --only-binary :all:
     python schemathesis "$tests/clients/requirements/schemathesis.txt" --only-binary :all:
     has_linters || step linters "from PyPI and npm into .tools" "$root/scripts/setup/tools.sh" linters
@@ -60,7 +60,7 @@ group_test() {
 
 group_interop() {
     group_test
-    application zigbee2mqtt 2.14.1
+    javascript zigbee2mqtt zigbee2mqtt 2.14.4
     home_assistant
 }
 
@@ -95,8 +95,8 @@ console_tools() {
     debian chromium-driver have chromedriver
     debian libnss3-tools have certutil
     python playwright "$tests/console/requirements.txt"
-    javascript oidc oidc-provider 8.8.1
-    javascript axe axe-core 4.14.1
+    javascript oidc oidc-provider 9.17.0
+    javascript axe axe-core 4.14.2
 }
 
 # Third-party clients for the interoperability tests: in Python, on Node.js and in Rust.
@@ -118,12 +118,6 @@ install_mqtt_js() {
     cp "$tests/interop/package-lock.json" "$tools/js/npm-shrinkwrap.json"
     (cd "$tools/js" && run_npm ci) || { rm -rf "$tools/js" && return 1; }
     mv "$tools/js/npm-shrinkwrap.json" "$tools/js/package-lock.json"
-}
-
-# application PACKAGE VERSION: a program from npm. These need a newer Node.js than Debian has.
-application() {
-    conda nodejs node 22.22.3
-    javascript "$1" "$1" "$2"
 }
 
 # It needs a newer Python than the tests do, so it gets an environment of its own.

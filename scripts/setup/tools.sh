@@ -67,7 +67,7 @@ need_just() {
 
 need_rust() {
     have cargo && return
-    say "cargo is not on the PATH: install stable Rust with rustup (https://rustup.rs) and run this again"
+    say "cargo is not on the PATH: install Rust 1.100 or later with rustup (https://rustup.rs) and run this again"
     exit 1
 }
 

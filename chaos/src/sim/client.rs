@@ -265,7 +265,7 @@ impl Client {
         let connection = self.connection.as_ref()?;
         match &self.role {
             Role::Publisher(role) if connection.online => role.waits_since(),
-            _ => Some(connection.asked).filter(|_| !connection.online),
+            _ => (!connection.online).then_some(connection.asked),
         }
     }
 

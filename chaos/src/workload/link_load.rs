@@ -263,7 +263,7 @@ impl<'a> ClientRun<'a> {
 
 fn random_bytes(seed: &mut Seed, length: usize) -> Vec<u8> {
     let mut bytes = vec![0; length.next_multiple_of(8)];
-    bytes.chunks_exact_mut(8).for_each(|word| word.copy_from_slice(&seed.bits().to_le_bytes()));
+    bytes.as_chunks_mut().0.fill_with(|| seed.bits().to_le_bytes());
     bytes.truncate(length);
     bytes
 }

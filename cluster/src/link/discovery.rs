@@ -25,7 +25,7 @@ const ADDRESS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Searches while a peer is not connected, until the link ends.
 pub(super) async fn search_peers(shared: Arc<Shared>, seeds: Vec<String>) {
     let mut pause = PAUSES.0;
-    for round in 0_usize.. {
+    for round in 0..usize::MAX {
         sleep(pause).await;
         pause = (pause * 2).min(PAUSES.1);
         if shared.missing_peers().is_empty() {

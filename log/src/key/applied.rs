@@ -63,7 +63,7 @@ impl Applied {
         for _ in 0..reader.u32()? {
             let node = NodeId::new(reader.u64()?);
             let has_closed = reader.byte()? != 0;
-            let closed = Some(BootEpoch::new(reader.u64()?)).filter(|_| has_closed);
+            let closed = has_closed.then_some(BootEpoch::new(reader.u64()?));
             let mut boots = Boots { closed, ..Boots::default() };
             for _ in 0..reader.u32()? {
                 boots.last.insert(BootEpoch::new(reader.u64()?), Sequence::new(reader.u64()?));

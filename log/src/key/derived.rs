@@ -10,8 +10,8 @@ use crate::store::Key;
 
 /// The key of a derived record.
 pub(crate) fn key(group: GroupId, rest: &[u8]) -> Key {
-    let mut key = Key::from_slice(&group_key(DERIVED, group));
-    key.extend_from_slice(rest);
+    let mut key = Key::from(&group_key(DERIVED, group));
+    key.extend(rest);
     key
 }
 

@@ -8,7 +8,7 @@ use crate::heartbeat::GroupHeartbeat;
 use crate::id::{NodeId, ReplicaId};
 
 /// The followers towards which a leader hibernates, with their nodes. Empty for any other replica.
-fn followers(leader: &Replica) -> SmallVec<[(ReplicaId, NodeId); 4]> {
+fn followers(leader: &Replica) -> SmallVec<(ReplicaId, NodeId), 4> {
     let raft = leader.raft.state();
     let last = raft.raft_log.last_index();
     // An applied change of members has its commit index on disk, so a heartbeat may reveal that index.

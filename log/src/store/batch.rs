@@ -4,7 +4,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 /// A key; most are short enough to need no allocation.
-pub type Key = SmallVec<[u8; 24]>;
+pub type Key = SmallVec<u8, 24>;
 
 /// Separate set of keys: a column family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -64,19 +64,19 @@ impl Batch {
     pub fn put(&mut self, space: Space, key: &[u8], value: impl Into<Bytes>) {
         let value = value.into();
         self.bytes += (key.len() + value.len()) as u64;
-        self.ops.push(Op::Put(space, Key::from_slice(key), value));
+        self.ops.push(Op::Put(space, Key::from(key), value));
     }
 
     /// Removes a key.
     pub fn delete(&mut self, space: Space, key: &[u8]) {
         self.bytes += key.len() as u64;
-        self.ops.push(Op::Delete(space, Key::from_slice(key)));
+        self.ops.push(Op::Delete(space, Key::from(key)));
     }
 
     /// Removes `from..to`.
     pub fn delete_range(&mut self, space: Space, from: &[u8], to: &[u8]) {
         self.bytes += (from.len() + to.len()) as u64;
-        self.ops.push(Op::DeleteRange(space, Key::from_slice(from), Key::from_slice(to)));
+        self.ops.push(Op::DeleteRange(space, Key::from(from), Key::from(to)));
     }
 
     /// The changes in order.

@@ -239,8 +239,8 @@ impl Trio {
         self.append(120);
         self.propose(Body::LogStart(Offset::new(120)));
         self.rounds(10);
-        for at in 0..2 {
-            let engine = self.members[at].engine.as_mut().unwrap();
+        for member in &mut self.members[..2] {
+            let engine = member.engine.as_mut().unwrap();
             engine.flush_state().unwrap();
             engine.cut_logs().unwrap();
         }
@@ -482,9 +482,9 @@ fn a_damaged_entry_is_never_served_and_is_repaired_by_a_peer() {
 fn an_entry_that_no_replica_can_read_is_lost_on_all_and_stops_nothing() {
     let mut trio = Trio::new(true);
     trio.append(60);
-    for at in 0..3 {
-        trio.members[at].engine.as_mut().unwrap().flush_state().unwrap();
-        assert!(trio.members[at].memory.clone().unwrap().rot(store::Space::Entry, &entry_key(20)));
+    for member in &mut trio.members[..3] {
+        member.engine.as_mut().unwrap().flush_state().unwrap();
+        assert!(member.memory.clone().unwrap().rot(store::Space::Entry, &entry_key(20)));
     }
     let reader = |trio: &Trio, at: usize| trio.members[at].engine.as_ref().unwrap().reader();
     let read = |trio: &Trio, at: usize, offset| reader(trio, at).read(GROUP, offset, 1);
@@ -511,8 +511,8 @@ fn a_follower_that_lacks_an_entry_which_no_other_can_read_catches_up() {
     trio.append(5);
     trio.away = Some(2);
     trio.append(60);
-    for at in 0..2 {
-        assert!(trio.members[at].memory.clone().unwrap().rot(store::Space::Entry, &entry_key(20)));
+    for member in &trio.members[..2] {
+        assert!(member.memory.clone().unwrap().rot(store::Space::Entry, &entry_key(20)));
     }
     trio.away = None;
     trio.come_back(1_000);

@@ -307,7 +307,7 @@ impl WorkerQueues {
     pub(crate) fn flush(&mut self) {
         self.send_arrivals();
         let turn = self.turn_records.summary();
-        let wakeups: SmallVec<[Wakeup; 128]> =
+        let wakeups: SmallVec<Wakeup, 128> =
             self.queues.iter_mut().map(|queue| queue.append_events(&turn)).collect();
         drop(turn);
         self.turn_records.end_turn();

@@ -166,7 +166,7 @@ impl BatchSender {
         if now >= report_at || 4 * self.finished.len() >= self.in_window {
             self.report();
         }
-        let report_at = Some(report_at).filter(|_| !self.finished.is_empty());
+        let report_at = (!self.finished.is_empty()).then_some(report_at);
         self.scheduler.wake_at().filter(|_| may_start).into_iter().chain(report_at).min()
     }
 

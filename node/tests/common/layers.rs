@@ -104,7 +104,7 @@ pub(crate) fn websocket(input: &[u8]) {
 fn valid_frames(shapes: &[u8]) -> (Vec<u8>, Vec<u8>, Vec<u8>) {
     let (mut frames, mut plain, mut pongs) = (Vec::new(), Vec::new(), Vec::new());
     let mut in_message = false;
-    for (number, shape) in (0_u8..=255).cycle().zip(shapes.chunks_exact(3).take(STEPS_MAX)) {
+    for (number, shape) in (0_u8..=255).cycle().zip(shapes.as_chunks::<3>().0.iter().take(STEPS_MAX)) {
         let (kind, mask) = (shape[0] % 4, [shape[2], number, 0, 7]);
         let is_ping = kind == 3;
         let len = if is_ping { usize::from(shape[1] % 126) } else { usize::from(shape[1]).pow(2) * 2 };
@@ -211,7 +211,7 @@ pub(crate) fn tls(input: &[u8]) {
     let mut pair = Pair::new(version);
     let (mut said, mut answered) = (Vec::new(), Vec::new());
     let (mut key_updates, mut is_damaged, mut is_open) = (0, false, true);
-    for step in steps.chunks_exact(2).take(STEPS_MAX) {
+    for step in steps.as_chunks::<2>().0.iter().take(STEPS_MAX) {
         let len = usize::from(step[1]);
         let bytes = vec![step[1]; len * len];
         is_open = match step[0] % 8 {

@@ -32,7 +32,7 @@ def python(program):
 
 
 def node():
-    return shutil.which("node") or str(TOOLS / "node/nodejs_wheel/bin/node")
+    return shutil.which("node")
 
 
 def rust(name):

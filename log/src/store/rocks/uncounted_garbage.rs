@@ -118,7 +118,7 @@ impl RocksStore {
         while read_bytes < file.bytes() {
             let (key, blob_bytes) = pass_blob(&mut input)?;
             let prefix = &key[..key.len().min(KEY_PREFIX_BYTES)];
-            let first = first_keys.entry(Key::from_slice(prefix)).or_insert_with(|| self.first_key(prefix));
+            let first = first_keys.entry(Key::from(prefix)).or_insert_with(|| self.first_key(prefix));
             if first.as_ref().is_none_or(|first| key < *first) {
                 deleted_bytes += blob_bytes;
             }
@@ -132,10 +132,10 @@ impl RocksStore {
         let to = [prefix, &[u8::MAX; KEY_BYTES_MAX]].concat();
         let mut first = None;
         let scanned = self.scan(Range { space: Space::Entry, from: prefix, to: &to }, &mut |key, _| {
-            first = Some(Key::from_slice(key));
+            first = Some(Key::from(key));
             false
         });
-        if scanned.is_ok() { first } else { Some(Key::from_slice(prefix)) }
+        if scanned.is_ok() { first } else { Some(Key::from(prefix)) }
     }
 }
 
@@ -151,7 +151,7 @@ fn pass_blob(input: &mut BufReader<File>) -> io::Result<(Key, u64)> {
     let key = buffer.get_mut(..key_bytes as usize).ok_or(io::ErrorKind::InvalidData)?;
     input.read_exact(key)?;
     input.seek_relative(value_bytes.into())?;
-    Ok((Key::from_slice(key), BLOB_HEADER_BYTES as u64 + u64::from(key_bytes) + u64::from(value_bytes)))
+    Ok((Key::from(key), BLOB_HEADER_BYTES as u64 + u64::from(key_bytes) + u64::from(value_bytes)))
 }
 
 #[cfg(test)]

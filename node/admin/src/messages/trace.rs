@@ -218,7 +218,7 @@ impl Trace {
             None => format!("The permissions of {client_id} come from its authentication provider."),
         };
         self.add("allowed", session.cursor.allowed, detail);
-        Some(found).filter(|_| session.cursor.allowed != Some(false))
+        (session.cursor.allowed != Some(false)).then_some(found)
     }
 }
 

@@ -14,7 +14,7 @@ fn read_password() -> std::io::Result<Vec<u8>> {
     let mut password = Vec::new();
     std::io::stdin().read_to_end(&mut password)?;
     let mut password = holdfast_node_base::text::without_mark(password);
-    for end in [b'\n', b'\r'] {
+    for end in *b"\n\r" {
         password.pop_if(|last| *last == end);
     }
     Ok(password)

@@ -29,6 +29,6 @@ pub struct MoveClients {
 impl MoveClients {
     /// Counts one client. `false`: there are enough.
     pub fn take_one(&self) -> bool {
-        self.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok()
+        self.left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok()
     }
 }

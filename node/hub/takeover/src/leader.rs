@@ -39,7 +39,7 @@ pub(super) const PART_BYTES: usize = 1 << 20;
 pub(super) struct LeaderSide {
     requests: BTreeMap<u64, OpenRequest>,
     /// Numbers of the requests of each client id.
-    by_client: HashMap<String, SmallVec<[u64; 2]>>,
+    by_client: HashMap<String, SmallVec<u64, 2>>,
     last_number: u64,
     next_check: Duration,
     pub(super) probes: Probes,

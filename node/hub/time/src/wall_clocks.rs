@@ -75,7 +75,7 @@ impl WallClocks {
         {
             return Some(median);
         }
-        let mut clocks: SmallVec<[(u64, NodeId); 8]> =
+        let mut clocks: SmallVec<(u64, NodeId), 8> =
             self.readings.iter().filter_map(|(node, reading)| Some((reading.base?, *node))).collect();
         clocks.sort_unstable();
         let (high, _) = *clocks.get(clocks.len() / 2)?;

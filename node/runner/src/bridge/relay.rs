@@ -314,7 +314,7 @@ impl<'a> Relay<'a> {
         for (result, count) in counts.into_iter().filter(|(_, count)| **count > 0) {
             run.assignment.status.count(result, std::mem::take(count));
         }
-        let due = Some(self.reported_at + REPORT_INTERVAL).filter(|_| !effects.finished.is_empty())?;
+        let due = (!effects.finished.is_empty()).then_some(self.reported_at + REPORT_INTERVAL)?;
         if !is_last && now < due && 4 * effects.finished.len() < self.outgoing.queued() {
             return Some(due);
         }

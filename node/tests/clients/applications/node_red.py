@@ -4,7 +4,8 @@ import json
 
 import pytest
 import raw as mqtt
-from application_sites import Application, device, node_js, nodes  # noqa: F401
+from application_sites import Application, device, nodes  # noqa: F401
+from matrix import node as nodejs
 from tools import installed
 
 # ruff: noqa: F811
@@ -28,7 +29,7 @@ def node_red(node, folder, filters, **connection):
                    "wires": [], **common}]
     (folder / "flows.json").write_text(json.dumps(flows))
     (folder / "settings.js").write_text(SETTINGS)
-    return Application([node_js(), program, "--no-telemetry", "--userDir", folder, "flows.json"], folder)
+    return Application([nodejs(), program, "--no-telemetry", "--userDir", folder, "flows.json"], folder)
 
 
 def seen_before(watcher, last):

@@ -4,8 +4,9 @@ import json
 import pathlib
 
 import pytest
-from application_sites import Application, device, node_js, nodes, retained  # noqa: F401
+from application_sites import Application, device, nodes, retained  # noqa: F401
 from broker import until
+from matrix import node as nodejs
 from tools import installed
 
 # ruff: noqa: F811
@@ -31,7 +32,7 @@ def zigbee2mqtt(node, folder, version):
     # JSON is YAML too.
     (folder / "configuration.yaml").write_text(json.dumps(settings))
     (folder / "database.db").write_text("\n".join(map(json.dumps, DATABASE)))
-    return Application([node_js(), "--require", RADIO, modules / "zigbee2mqtt/cli.js"], folder,
+    return Application([nodejs(), "--require", RADIO, modules / "zigbee2mqtt/cli.js"], folder,
                        NODE_PATH=str(modules), ZIGBEE2MQTT_DATA=str(folder), Z2M_ONBOARD_NO_SERVER="1")
 
 

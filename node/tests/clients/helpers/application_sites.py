@@ -8,7 +8,6 @@ import threading
 import pytest
 import raw as mqtt
 from broker import WAIT_SECONDS, Broker, until
-from tools import installed
 
 from cluster import Cluster
 
@@ -45,10 +44,6 @@ def retained(node, topic):
     """The payload that a new subscriber gets. It waits in vain if the topic has none."""
     with contextlib.closing(device(node)) as client:
         return client.subscribe(topic).message().payload
-
-
-def node_js():
-    return installed("nodejs/bin/node")
 
 
 class Application:

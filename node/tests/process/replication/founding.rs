@@ -286,8 +286,8 @@ fn bytes_of_strangers_do_not_hinder_a_founding() {
     }
     cluster.start(1);
     cluster.wait_ready(0);
-    for number in 0..2 {
-        let _ = stranger.send_to(&[0xff; 1_200], &cluster.links[number]);
+    for link in &cluster.links[..2] {
+        let _ = stranger.send_to(&[0xff; 1_200], link);
     }
     cluster.wait_well();
 }

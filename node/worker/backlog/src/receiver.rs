@@ -66,7 +66,7 @@ pub struct Receiver {
     /// Whether one of them has Retain As Published.
     pub retain_as_published: bool,
     /// Their Subscription Identifiers [MQTT-3.3.4-3].
-    pub ids: SmallVec<[u32; 2]>,
+    pub ids: SmallVec<u32, 2>,
     /// Whether they differ in their identifiers, or only some have one. The session then gets [`copies_of_record`].
     pub has_copies: bool,
     /// The shared subscription that assigned the message, for a member's session.

@@ -270,14 +270,13 @@ pub fn dispatcher(share: &str, workers: usize) -> u32 {
 pub fn hash(bytes: &[u8]) -> u64 {
     const MIX: u64 = 0x9e37_79b9_7f4a_7c15;
     let mut state = (bytes.len() as u64).wrapping_mul(MIX) ^ 0x5851_f42d_4c95_7f2d;
-    let mut chunks = bytes.chunks_exact(8);
-    for chunk in &mut chunks {
-        let word = u64::from_le_bytes(chunk.try_into().expect("eight bytes"));
+    let (chunks, rest) = bytes.as_chunks::<8>();
+    for chunk in chunks {
+        let word = u64::from_le_bytes(*chunk);
         state = (state ^ word).wrapping_mul(MIX);
         state ^= state >> 29;
     }
     // The remaining bytes as a little-endian number. A copy of a variable length would cost more than the hash.
-    let rest = chunks.remainder();
     let tail = match bytes.last_chunk::<8>() {
         Some(last) => u64::from_le_bytes(*last) >> 8 >> (56 - 8 * rest.len()),
         None => rest.iter().rfold(0, |tail, byte| tail << 8 | u64::from(*byte)),

@@ -165,7 +165,7 @@ impl<T: Copy + Eq + Hash, F: Deref<Target = str>> Trie<T, F> {
     fn walk(&self, topic: &str, out: &mut Vec<T>) {
         // [MQTT-4.7.2-1]
         let mut wild = !topic.starts_with('$');
-        let [mut here, mut below] = [&mut SmallVec::<[u32; 16]>::new(), &mut SmallVec::new()];
+        let [mut here, mut below] = [&mut SmallVec::<u32, 16>::new(), &mut SmallVec::new()];
         here.push(ROOT);
         let mut start = 0;
         loop {
@@ -222,7 +222,7 @@ impl<T: Copy + Eq + Hash, F: Deref<Target = str>> Trie<T, F> {
     fn remove_wild(&mut self, filter: &str, value: &T) -> bool {
         let (body, tail) = split_tail(filter);
         let mut node = ROOT;
-        let mut path: SmallVec<[(u32, &str, u32); 12]> = SmallVec::new();
+        let mut path: SmallVec<(u32, &str, u32), 12> = SmallVec::new();
         for level in body.into_iter().flat_map(|body| body.split('/')) {
             let Some(child) = self.step(node, level) else { return false };
             path.push((node, level, child));

@@ -61,7 +61,7 @@ impl SessionRecord {
         if !self.core.durable() || self.window.follows_tail {
             return Vec::new();
         }
-        let mut firsts: SmallVec<[(u32, u64); 32]> = SmallVec::new();
+        let mut firsts: SmallVec<(u32, u64), 32> = SmallVec::new();
         let misses_qos0 = self.core.misses_qos0(queues_qos0);
         // A shared subscription has a cursor of its own.
         for subscription in self.subscriptions.iter().filter(|one| !one.filter.starts_with("$share/")) {

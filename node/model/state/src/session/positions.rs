@@ -164,7 +164,7 @@ impl Positions {
 /// Of several positions in one partition the highest counts.
 impl FromIterator<Position> for Positions {
     fn from_iter<I: IntoIterator<Item = Position>>(positions: I) -> Self {
-        let mut all: smallvec::SmallVec<[Position; 16]> = positions.into_iter().collect();
+        let mut all: smallvec::SmallVec<Position, 16> = positions.into_iter().collect();
         all.sort_by_key(|position| (position.partition, std::cmp::Reverse(position.next)));
         all.dedup_by_key(|position| position.partition);
         if all.is_empty() { Self::default() } else { Self { base: all[..].into(), reference: None } }
@@ -191,7 +191,7 @@ impl prost::Message for Positions {
             encoding::encode_key(tag, WireType::LengthDelimited, out);
             encoding::encode_varint(bytes as u64, out);
             // One write for all: the buffer copies each of its writes with a call.
-            let mut field = smallvec::SmallVec::<[u8; 256]>::with_capacity(bytes);
+            let mut field = smallvec::SmallVec::<u8, 256>::with_capacity(bytes);
             self.for_each_value(|mut value| {
                 while value >= 0x80 {
                     field.push(value as u8 | 0x80);

@@ -657,7 +657,7 @@ impl Publisher {
         let is_bridge = session.client.integration.is_some();
         let was_paused = session.inbound.has_too_many_repeats();
         let mut refusal_before_v5 = None;
-        let mut acks: SmallVec<[ReadyAck; 32]> = SmallVec::new();
+        let mut acks: SmallVec<ReadyAck, 32> = SmallVec::new();
         while let Some(ready) = session.inbound.next_ack() {
             if ready.reason.is_error() && version < Version::V5 {
                 refusal_before_v5.get_or_insert(ready.reason);

@@ -33,7 +33,7 @@ struct WaitingPublisher {
     /// Monotonic time of the next look, ms.
     due: u64,
     /// The oldest is first.
-    marks: SmallVec<[Mark; 1]>,
+    marks: SmallVec<Mark, 1>,
 }
 
 /// All that a client had sent at a look.
@@ -104,7 +104,7 @@ impl WaitingPublisher {
     fn follow(&mut self, counts: RequestCounts, input: Option<WaitingInput>, now: u64) {
         // The next request comes from the input that waits.
         let requests = counts.received + u64::from(input.is_some());
-        self.marks.retain(|mark| {
+        self.marks.retain_mut(|mark| {
             mark.input_end.take_if(|end| input.is_none_or(|input| !precedes(input.start, *end)));
             mark.requests =
                 if mark.input_end.is_some() { requests } else { mark.requests.min(counts.received) };
