@@ -37,7 +37,6 @@ mod log_output;
 static ALLOCATOR: System = System;
 
 fn main() -> ExitCode {
-    disable_huge_pages();
     raise_stack_limit();
     let matches = arrange(Cli::command()).version(VERSION).try_get_matches();
     let Cli { command, json } = matches
@@ -67,15 +66,6 @@ fn exit_on_signals_as_init() {
         // The exit code is that which a shell reports. If this fails, the runtime sends SIGKILL later.
         let _ = register_conditional_shutdown(signal, 128 + signal, Arc::new(AtomicBool::new(true)));
     }
-}
-
-/// Where transparent huge pages are `always`, each thread would make whole pages of 2 MiB resident for its first allocations.
-///
-/// The feature `no_thp` of mimalloc only keeps it from asking for them. Its option `allow_thp` makes this same call, but needs a
-/// variable at run time or a C flag that `cargo install` would not pass.
-fn disable_huge_pages() {
-    // If it fails, the node needs more memory.
-    let _ = nix::sys::prctl::set_thp_disable(true);
 }
 
 /// Lets the stack of the main thread grow as large as those of the others. It reads the files of commands, and the rules of a node
