@@ -10,6 +10,6 @@ case ${CARGO_PKG_NAME:-} in
 holdfast-cluster | holdfast-log) exec "$@" ;;
 esac
 case " $* " in
-*" --test "*"/debug/deps "*) exec "$@" -C opt-level=0 ;;
+*" --test "*"/debug/build/"*) exec "$@" -C opt-level=0 ;;
 *) exec "$@" ;;
 esac

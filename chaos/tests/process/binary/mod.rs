@@ -8,9 +8,8 @@ pub(crate) fn holdfast() -> PathBuf {
     if let Some(path) = std::env::var_os("HOLDFAST_BIN") {
         return path.into();
     }
-    let own = std::env::current_exe().expect("a test knows its own path");
-    // target/<profile>/deps/<test>-<hash>
-    let profile = own.ancestors().nth(2).expect("a test lies two levels below its target directory");
+    let chaos = Path::new(env!("CARGO_BIN_EXE_holdfast-chaos"));
+    let profile = chaos.parent().expect("a program lies in the folder of its profile");
     let path = profile.join("holdfast");
     if !path.exists() {
         build(profile);
