@@ -210,11 +210,7 @@ impl<'a> Run<'a> {
         let cpu_after = self.nodes.cpu_seconds();
         let cpu_seconds =
             cpu_after.iter().map(|(pid, after)| after - cpu_before.get(pid).unwrap_or(&0.0)).sum();
-        for node in self.nodes.running() {
-            if let Some(line) = lost_lease(&self.nodes.log(node)?) {
-                return Err(io::Error::other(format!("node {} has lost its lease ({line})", node + 1)));
-            }
-        }
+        self.check_leases()?;
         if status.retries > 0 {
             note += &format!(", {} connects repeated", status.retries);
         }
@@ -229,9 +225,20 @@ impl<'a> Run<'a> {
         })
     }
 
+    fn check_leases(&self) -> io::Result<()> {
+        for node in self.nodes.running() {
+            if let Some(line) = lost_lease(&self.nodes.log(node)?) {
+                return Err(io::Error::other(format!("node {} has lost its lease ({line})", node + 1)));
+            }
+        }
+        Ok(())
+    }
+
     fn status(&mut self) -> io::Result<Status> {
         let status = self.nodes.send_all(&Command::Status)?;
         if status.closed > self.closed_max {
+            // A node without a lease closes its clients, so that is the cause to report.
+            self.check_leases()?;
             return Err(io::Error::other(format!("the nodes have closed {} clients", status.closed)));
         }
         Ok(status)
