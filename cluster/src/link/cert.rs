@@ -9,7 +9,7 @@ use holdfast_log::NodeId;
 use rcgen::string::Ia5String;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, SanType,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType,
 };
 use rustls::pki_types::CertificateDer;
 
@@ -87,14 +87,14 @@ pub struct Issued {
 /// can choose another folder.
 pub fn write_files(dir: &Path, nodes: u16) -> Result<Vec<PathBuf>, CertError> {
     let mut files = Vec::new();
-    let ca_key = KeyPair::generate()?;
+    let ca_key = generate_key()?;
     let ca = authority("Holdfast cluster CA")?;
     let certificate = ca.self_signed(&ca_key)?;
     files.push((dir.join("ca.pem"), certificate.pem(), PUBLIC));
     files.push((dir.join("ca.key"), ca_key.serialize_pem(), SECRET));
     let issuer = Issuer::new(ca, ca_key);
     for node in 1..=nodes {
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         let certificate = node_params(NodeId::new(node.into()))?.signed_by(&key, &issuer)?;
         files.push((dir.join(format!("node-{node}.pem")), certificate.pem(), PUBLIC));
         files.push((dir.join(format!("node-{node}.key")), key.serialize_pem(), SECRET));
@@ -128,7 +128,7 @@ pub fn issue(authority: Authority<'_>, dir: &Path, subject: Subject<'_>) -> Resu
     }
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.use_authority_key_identifier_extension = true;
-    let key = KeyPair::generate()?;
+    let key = generate_key()?;
     let certificate = params.signed_by(&key, &issuer)?;
     files.push(write(certificate_path, &certificate.pem(), PUBLIC)?);
     files.push(write(key_path, &key.serialize_pem(), SECRET)?);
@@ -189,7 +189,7 @@ impl<'a> Authority<'a> {
             return Ok(Vec::new());
         }
         fs::create_dir_all(dir).map_err(|source| CertError::Io { path: dir.to_owned(), source })?;
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         let certificate = authority("Holdfast CA")?.self_signed(&key)?.pem();
         Ok(vec![write(ca_path, &certificate, PUBLIC)?, write(key_path, &key.serialize_pem(), SECRET)?])
     }
@@ -283,6 +283,11 @@ pub(super) fn write(path: PathBuf, text: &str, mode: u32) -> Result<PathBuf, Cer
 const PUBLIC: u32 = 0o644;
 pub(super) const SECRET: u32 = 0o600;
 
+/// The default of rcgen is P-384, which makes each handshake slower, and which TLS does not require of a device.
+pub(super) fn generate_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
+}
+
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::PermissionsExt;
@@ -323,6 +328,20 @@ mod tests {
         assert!(matches!(write_server_files(dir.path(), &hosts), Err(CertError::Exists(_))));
         fs::remove_file(dir.path().join("ca.key")).expect("it is there");
         assert!(matches!(write_client_files(dir.path(), "eel"), Err(CertError::Read { .. })));
+    }
+
+    #[test]
+    fn all_keys_are_on_the_curve_p_256() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let mut files = write_files(&dir.path().join("nodes"), 1).expect("written");
+        files.extend(write_server_files(dir.path(), &["localhost".to_owned()]).expect("written"));
+        files.extend(write_client_files(dir.path(), "diver").expect("written"));
+        files.retain(|path| path.extension().is_some_and(|end| end == "key"));
+        assert_eq!(files.len(), 5);
+        for path in files {
+            let key = KeyPair::from_pem(&fs::read_to_string(&path).expect("there")).expect("a key");
+            assert_eq!(key.algorithm(), &PKCS_ECDSA_P256_SHA256, "{}", path.display());
+        }
     }
 
     #[test]

@@ -204,7 +204,7 @@ impl LinkKey {
 impl KeyAuthority {
     /// Issues a certificate for a new private key. It names no node: whoever has the link key can be any.
     pub(super) fn issue(&self) -> Result<(CertificateDer<'static>, PrivateKeyDer<'static>), CertError> {
-        let key = KeyPair::generate()?;
+        let key = cert::generate_key()?;
         let certificate = cert::link_params("Holdfast node")?.signed_by(&key, &self.issuer)?;
         Ok((certificate.der().clone(), PrivatePkcs8KeyDer::from(key.serialize_der()).into()))
     }

@@ -154,7 +154,7 @@ fn a_token_admits_its_client_and_gives_it_rights() {
 #[test]
 fn the_kind_of_the_key_decides_about_the_algorithm() {
     let (_home, node) = node();
-    let key = rcgen::KeyPair::generate().expect("a key");
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let public = key.public_key_pem();
     put(&node, "providers/tokens", &json!({ "jwt": { "public_key": public } }));
     let claims = json!({ "sub": "pump", "exp": time(600) });
@@ -417,7 +417,7 @@ fn an_http_service_decides_about_clients_and_its_faults_admit_nobody() {
 #[test]
 fn public_keys_are_read_from_their_address() {
     let (_home, node) = node();
-    let key = rcgen::KeyPair::generate().expect("a key");
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let own = EncodingKey::from_ec_pem(key.serialize_pem().as_bytes()).expect("a key");
     let mut jwk = jsonwebtoken::jwk::Jwk::from_encoding_key(&own, Algorithm::ES256).expect("a key");
     jwk.common.key_id = Some("first".to_owned());
