@@ -74,7 +74,7 @@ def test_a_client_that_returns_is_no_longer_offered_for_removal_and_its_trace_fo
 
 def test_every_loaded_page_of_a_list_is_renewed_and_a_long_list_says_its_time(tab, node):
     def scroll_to(client_id):
-        until(lambda: tab.page.evaluate("scrollTo(0, document.body.scrollHeight)") or tab.row(client_id).count())
+        until(lambda: tab.page.evaluate("void scrollTo(0, document.body.scrollHeight)") or tab.row(client_id).count())
 
     make_sessions(node, [f"buoy-{number:03}" for number in range(150)])
     tab.open("clients?contains=buoy-")
