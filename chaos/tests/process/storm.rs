@@ -70,22 +70,13 @@ fn a_requested_fault_that_cannot_be_injected_is_a_failure() {
 fn a_storm_reveals_a_node_that_acknowledges_before_the_sync() {
     let mut config = config(1);
     config.environment = vec![("HOLDFAST_FAULT".to_owned(), "ack-before-sync".to_owned())];
-    // Whether a kill meets an acknowledged message that nobody has received depends on the scheduler, not on the seed.
-    let mut summaries = String::new();
-    for _ in 0..3 {
-        let cluster = Cluster::local(&config, &mut Seed::new(3)).expect("there is room for a node");
-        // With slow syncs a kill finds messages that wait for the next write.
-        let faults = cluster.nodes()[0].faults().expect("it is a local process");
-        faults.set_sync_micros(100_000).expect("the file can be written");
-        let outcome = run_storm(cluster, 3, &["kill"], 25);
-        let is_revealed = outcome.violations("acked_is_delivered") > 0;
-        summaries += &outcome.summary();
-        remove(outcome);
-        if is_revealed {
-            return;
-        }
-    }
-    panic!("{summaries}");
+    let cluster = Cluster::local(&config, &mut Seed::new(3)).expect("there is room for a node");
+    // With slow syncs a kill finds messages that wait for the next write.
+    let faults = cluster.nodes()[0].faults().expect("it is a local process");
+    faults.set_sync_micros(100_000).expect("the file can be written");
+    let outcome = run_storm(cluster, 3, &["kill"], 25);
+    assert!(outcome.violations("acked_is_delivered") > 0, "{}", outcome.summary());
+    remove(outcome);
 }
 
 /// The storm controls a running node by its addresses and commands alone.
