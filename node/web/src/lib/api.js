@@ -3,20 +3,16 @@ import { signal } from '@preact/signals';
 import { withQuery } from './router.js';
 
 const ANSWER_MAX_MS = 25_000;
-/** Storing one of these starts access control, and the API then needs a login. */
-const CLOSES_API = /^access\/((users|client_ids|providers)\/|roles\/anonymous$)/;
 const ROLES = ['metrics', 'viewer', 'operator', 'admin'];
 
 /** The user: `{name, role, payloads}`. The name is empty while the cluster has neither an administrator nor access control. */
-export const identity = signal(null);
+export const identity = signal(/** @type {Record<string, any> | null} */ (null));
 /** Whether the node asks for a login. */
 export const needsLogin = signal(false);
 /** Whether it does so although there is no administrator who could log in. */
 export const lacksAdministrator = signal(false);
 /** A change that waits until the first administrator is created. */
 export const awaitedAdministrator = signal(/** @type {{resolve: Function, reject: Function} | null} */ (null));
-/** Whether the user's login has ended because the user has changed its password. */
-export const hasChangedPassword = signal(false);
 /** Tells the other tabs of a logout. A hidden one asks the node for nothing, so it would keep its data. */
 export const logouts = new BroadcastChannel(`logout ${location.pathname}`);
 logouts.addEventListener('message', () => location.reload());
@@ -39,9 +35,6 @@ export class Problem extends Error {
     Object.assign(this, { status, code, isTemporary: !status || status === 429 || status >= 500 });
   }
 }
-
-/** The user has answered a question with no. That ends an action, and is no failure. */
-export class Cancelled extends Error {}
 
 /** Tag for paths, which encodes each value. */
 export const path = (parts, ...values) => String.raw(parts, ...values.map(encodeURIComponent));
@@ -69,22 +62,3 @@ export async function request(target, options) {
 
 /** Reads JSON. */
 export const get = async (target, query) => (await request(withQuery(target, query))).json();
-
-/** Sends JSON, and returns the answer if there is one. The object must have `version`; `null`: it must not exist. */
-export async function send(method, target, body, version) {
-  if (method === 'PUT' && identity.value?.name === '' && CLOSES_API.test(target)) {
-    await new Promise((resolve, reject) => (awaitedAdministrator.value = { resolve, reject }));
-  }
-  const headers = { 'content-type': 'application/json' };
-  if (version) headers['if-match'] = `"${version}"`;
-  if (version === null) headers['if-none-match'] = '*';
-  // The node ends the login before it answers, so another request may notice that first.
-  const endsLogin = method === 'PUT' && (target === 'password' || (target === path`admins/${identity.value?.name}` && body.password));
-  if (endsLogin) hasChangedPassword.value = true;
-  const response = await request(target, { method, headers, body: JSON.stringify(body) }).catch((error) => {
-    if (endsLogin) hasChangedPassword.value = false;
-    throw error;
-  });
-  const text = await response.text();
-  return text ? JSON.parse(text) : null;
-}

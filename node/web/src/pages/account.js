@@ -1,7 +1,8 @@
 /** The user's own account: password, keys, logout. */
-import { identity, logouts, may, needsLogin, send } from 'lib/api.js';
+import { identity, logouts, may, needsLogin } from 'lib/api.js';
 import { html } from 'lib/html.js';
 import { hasSingleKeys, setSingleKeys } from 'lib/keys.js';
+import { send } from 'lib/send.js';
 import { Facts } from 'ui/details.js';
 import { ActionError, Check, Field, Form, useAction } from 'ui/forms.js';
 import { KeyList } from 'ui/help.js';

@@ -1,11 +1,12 @@
 /** One client: does it get its messages? */
 import { useEffect, useState } from 'preact/hooks';
-import { get, path, send } from 'lib/api.js';
+import { get, path } from 'lib/api.js';
 import { html } from 'lib/html.js';
 import { connectionsUnknown } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
 import { isSilent } from 'lib/nodes.js';
 import { link } from 'lib/router.js';
+import { send } from 'lib/send.js';
 import { isVisible } from 'lib/stream.js';
 import { needs } from 'ui/controls.js';
 import { Confirm } from 'ui/forms.js';

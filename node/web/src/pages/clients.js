@@ -1,16 +1,18 @@
 /** Which client is in trouble? */
 import { useLayoutEffect, useState } from 'preact/hooks';
-import { may, send } from 'lib/api.js';
+import { may } from 'lib/api.js';
 import { count, number } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { useList } from 'lib/list.js';
 import { cluster, connectionsUnknown } from 'lib/live.js';
 import { isSilent, nodeName } from 'lib/nodes.js';
 import { setQuery } from 'lib/router.js';
+import { send } from 'lib/send.js';
+import { Amount } from 'ui/amount.js';
 import { Choice, Filter, FilterMenu } from 'ui/controls.js';
 import { Age, Bar, ClientLink } from 'ui/details.js';
 import { Confirm } from 'ui/forms.js';
-import { Amount, Dot, NodeName } from 'ui/marks.js';
+import { Dot, NodeName } from 'ui/marks.js';
 import { TrySubscribe } from 'ui/shell.js';
 import { State } from 'ui/states.js';
 import { List, NoMatch } from 'ui/table.js';

@@ -1,16 +1,17 @@
 /** Who leads what, and who is behind? */
 import { useState } from 'preact/hooks';
-import { send } from 'lib/api.js';
 import { diskUse } from 'lib/disk.js';
 import { bytes, capital, count, number } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { cluster, connectionsUnknown, health, isOutdated } from 'lib/live.js';
 import { isSilent, nodeName } from 'lib/nodes.js';
+import { send } from 'lib/send.js';
+import { Amount } from 'ui/amount.js';
 import { CatchUpMeter, remainder } from 'ui/catch-up.js';
 import { needs } from 'ui/controls.js';
 import { Age } from 'ui/details.js';
 import { Confirm } from 'ui/forms.js';
-import { Amount, Meter, NodeName } from 'ui/marks.js';
+import { Meter, NodeName } from 'ui/marks.js';
 import { Loading, Notice } from 'ui/states.js';
 import { Table } from 'ui/table.js';
 import { Title } from 'ui/title.js';

@@ -1,10 +1,10 @@
 /** The messages to $delayed/SECONDS/TOPIC that wait. */
 import { useState } from 'preact/hooks';
-import { send } from 'lib/api.js';
 import { bytes, moment } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { useList } from 'lib/list.js';
 import { fromBase64, preview } from 'lib/payload.js';
+import { send } from 'lib/send.js';
 import { Filter, needs } from 'ui/controls.js';
 import { Confirm } from 'ui/forms.js';
 import { Allowed, State } from 'ui/states.js';

@@ -9,13 +9,15 @@ import { clock, cluster, connectionsUnknown, health, isOutdated, level as worst 
 import { useLoad } from 'lib/load.js';
 import { isSilent, nodeName } from 'lib/nodes.js';
 import { link } from 'lib/router.js';
+import { consumerPage } from 'ui/consumers.js';
 import { lazy } from 'ui/lazy.js';
 import { Dot, Meter, NodeName, Time, nodeColor } from 'ui/marks.js';
 import { Loading } from 'ui/states.js';
 import { Chart, Ranges, Timeline, axis, place, range, series, spanStyle, useSteps } from 'ui/timeline.js';
 import { Title } from 'ui/title.js';
 
-const Finding = lazy('ui/finding');
+/** Its form needs the styles that the first page loads without. */
+const RemoveConsumer = lazy('ui/remove-consumer');
 const CatchingUp = lazy('ui/catch-up');
 const EVENTS_MAX = 4;
 const FINDINGS_SHOWN = 5;
@@ -24,7 +26,34 @@ const LOW_PX = 60;
 /** All changes of access share one row, so that they leave room for the other events. */
 const EVENT_GAPS_MS = { leader_changed: BURST_GAP_MS, node_started: BURST_GAP_MS, access_changed: Infinity };
 const UNKNOWN = { sentence: 'The state of the cluster is unknown.', detail: 'This page updates as soon as the node responds again.' };
+/** The section in which the subject of a finding has a page of its own. */
+const SUBJECT_PAGES = {
+  backlog_growing: 'clients',
+  client_behind: 'clients',
+  client_id_conflict: 'clients',
+  client_reconnecting: 'clients',
+  dead_letters: 'integrations',
+  integration_failing: 'integrations',
+  integration_when_errors: 'integrations',
+  messages_dropped: 'drops',
+  shared_member_slow: 'clients',
+};
+/** The page for a kind of finding, unless it is the cluster. */
+const FINDING_PAGES = {
+  refusals: 'access',
+  mass_disconnect: 'access',
+  publish_refused: 'access',
+  provider_unusable: 'access/providers',
+  integration_paused: 'integrations',
+  shared_dead_letters: 'shared',
+  unsafe_fsync: 'settings',
+  certificate_ends: 'settings',
+};
+/** The starts of the subjects that are no client ids. */
+const RULE_PREFIX = 'rule:';
+const INTEGRATION_PREFIX = '$integration/';
 
+const withCode = (text) => text.split('`').map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
 const latency = (ms) => (ms < 1000 ? `${number(ms)} ms` : `${number(ms / 1000)} s`);
 
 export default function Overview({ query }) {
@@ -119,10 +148,33 @@ function Events() {
   </div>`;
 }
 
+/** The page that shows most about a finding. */
+function pageOf(code, subject, consumers) {
+  if (code === 'dead_letters' && subject.startsWith(RULE_PREFIX)) return link('rules', '', { name: subject.slice(RULE_PREFIX.length) });
+  if (SUBJECT_PAGES[code]) return link(SUBJECT_PAGES[code], subject);
+  if (FINDING_PAGES[code]) return link(FINDING_PAGES[code]);
+  if (subject.startsWith('$share/')) return link('shared', '', { name: subject });
+  if (subject.startsWith(INTEGRATION_PREFIX)) return link('integrations', subject.slice(INTEGRATION_PREFIX.length));
+  if (subject && (code.startsWith('shared_') || code === 'messages_removed')) return link('clients', subject);
+  if (consumers[0]) return consumerPage(consumers[0]);
+  return code.startsWith('group_') ? link('kafka', '', { group: subject }) : link('cluster');
+}
+
 function Findings({ findings, muted = [], last_finding: last }) {
   const [shown, setShown] = useState(FINDINGS_SHOWN);
   const causes = findings.filter(({ cause }) => !cause);
-  const entry = (finding) => html`<${Finding} ...${finding} effects=${findings.filter(({ cause }) => cause === finding.code)} />`;
+  function entry({ code, level, subject, detail, advice, consumers = [] }) {
+    const href = pageOf(code, subject, consumers);
+    const effects = findings.filter(({ cause }) => cause === code).map((effect) => html`<small>${effect.detail}</small>`);
+    return html`<li class="entry">
+      <${Dot} level=${level} />
+      <div>
+        <a class="ink" href=${href}><b>${detail.replace(/\.( The others .*)?$/, '')}</b></a><small>${withCode(advice)}</small>
+        ${effects[0] && html`<details class="small"><summary>${count(effects.length, 'effect')}</summary>${effects}</details>`}
+        ${consumers.map((consumer) => html`<${RemoveConsumer} key=${`${consumer.kind} ${consumer.name}`} ...${consumer} />`)}
+      </div>
+    </li>`;
+  }
   return html`<section>
     <h2>Needs attention</h2>
     <ul class="lines">

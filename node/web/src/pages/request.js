@@ -1,9 +1,9 @@
 /** Does a device answer? Publishes one request, and shows its answer or why none came. */
 import { useState } from 'preact/hooks';
-import { send } from 'lib/api.js';
 import { capital } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { fromBase64 } from 'lib/payload.js';
+import { send } from 'lib/send.js';
 import { Facts, Payload, Publisher } from 'ui/details.js';
 import { Field, Form } from 'ui/forms.js';
 import { Allowed, Notice, State } from 'ui/states.js';

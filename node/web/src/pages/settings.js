@@ -1,12 +1,13 @@
 /** The settings of each node with their sources. Limits can be changed for the whole cluster. */
 import { useState } from 'preact/hooks';
-import { get, send } from 'lib/api.js';
+import { get } from 'lib/api.js';
 import { count } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { useLoad } from 'lib/load.js';
 import { nodeName } from 'lib/nodes.js';
 import { parseList } from 'lib/parse.js';
 import { linkHere, setQuery } from 'lib/router.js';
+import { send } from 'lib/send.js';
 import { Choice, Filter, needs } from 'ui/controls.js';
 import { MissingNodes } from 'ui/details.js';
 import { ActionError, Field, Form, useAction } from 'ui/forms.js';

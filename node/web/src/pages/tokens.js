@@ -1,8 +1,9 @@
 /** Tokens: which programs may use the API? */
 import { useState } from 'preact/hooks';
-import { now, path, send } from 'lib/api.js';
+import { now, path } from 'lib/api.js';
 import { html } from 'lib/html.js';
 import { useList } from 'lib/list.js';
+import { send } from 'lib/send.js';
 import { Confirm, Field, Form, Secret } from 'ui/forms.js';
 import { Time } from 'ui/marks.js';
 import { Allowed, State } from 'ui/states.js';

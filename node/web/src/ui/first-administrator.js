@@ -1,7 +1,8 @@
 /** Creates the first administrator and logs in, before a change after which the console would ask for a login that nobody has. */
 import { batch } from '@preact/signals';
-import { Cancelled, awaitedAdministrator, identity, needsLogin, path, send } from 'lib/api.js';
+import { awaitedAdministrator, identity, needsLogin, path } from 'lib/api.js';
 import { html } from 'lib/html.js';
+import { Cancelled, send } from 'lib/send.js';
 import { Dialog, Field, Form } from './forms.js';
 
 const TITLE = 'Create an administrator first';

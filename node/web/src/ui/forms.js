@@ -1,9 +1,10 @@
 /** Forms, and questions before an action. The fields keep what was typed, whatever the node answers. */
 import { render } from 'preact';
 import { useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
-import { Cancelled, get, needsLogin, send } from 'lib/api.js';
+import { get, needsLogin } from 'lib/api.js';
 import { capital, number } from 'lib/format.js';
 import { html } from 'lib/html.js';
+import { Cancelled, send } from 'lib/send.js';
 import { Copy, LITERAL, needs, pairs, useFocusInside } from './controls.js';
 import { withLabels } from './field-names.js';
 import { HarmNotices, PlannedHarm, findHarm } from './harm.js';

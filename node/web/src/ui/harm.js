@@ -1,8 +1,8 @@
 /** What a change would do, as the node states it before the change is made. */
-import { send } from 'lib/api.js';
 import { capital } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { useLoad } from 'lib/load.js';
+import { send } from 'lib/send.js';
 import { Notice } from './states.js';
 
 /**

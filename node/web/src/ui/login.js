@@ -1,7 +1,8 @@
 /** The login form. It lies over the page, so what was typed there stays. */
 import { batch } from '@preact/signals';
-import { hasChangedPassword, identity, lacksAdministrator, needsLogin, send } from 'lib/api.js';
+import { identity, lacksAdministrator, needsLogin } from 'lib/api.js';
 import { html } from 'lib/html.js';
+import { hasChangedPassword, send } from 'lib/send.js';
 import { Dialog, Field, Form } from './forms.js';
 import { SingleSignOn } from './sso.js';
 

@@ -1,5 +1,5 @@
 /** Small marks for states, nodes, shares and times. A level is `good`, `plain`, `warn` or `bad`. */
-import { moment, number, percent } from 'lib/format.js';
+import { moment, percent } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { hostOf, nodeColorName } from 'lib/nodes.js';
 
@@ -18,16 +18,6 @@ export function NodeName({ id }) {
 /** A share from 0 to 1. It warns from 0.9 on. */
 export const Meter = ({ share }) =>
   html`<i class="meter ${share < 0.9 ? 'plain' : 'warn'}"><i style=${{ width: percent(Math.min(share, 1)) }} /></i>`;
-
-/**
- * A number. Zero is soft.
- * @param {{value: number, isMore?: boolean}} props With `isMore`, a part could not be counted.
- */
-export function Amount({ value, isMore = false }) {
-  if (isMore && !value) return html`<span class="soft">unknown</span>`;
-  if (isMore) return html`<span title="There may be more.">${number(value)}+</span>`;
-  return html`<span class=${value ? '' : 'soft'}>${number(value)}</span>`;
-}
 
 /** A time. Pointing at it shows the zone and UTC. */
 export function Time({ at, children }) {

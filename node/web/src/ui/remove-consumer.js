@@ -1,7 +1,7 @@
 /** The button that removes a consumer which a finding names. */
 import { useState } from 'preact/hooks';
-import { send } from 'lib/api.js';
 import { html } from 'lib/html.js';
+import { send } from 'lib/send.js';
 import { KINDS } from 'ui/consumers.js';
 import { needs } from 'ui/controls.js';
 import { Confirm } from 'ui/forms.js';

@@ -1,8 +1,9 @@
 /** The button for single sign-on, and the return from the provider. */
 import { signal } from '@preact/signals';
 import { useEffect } from 'preact/hooks';
-import { get, needsLogin, send } from 'lib/api.js';
+import { get, needsLogin } from 'lib/api.js';
 import { html } from 'lib/html.js';
+import { send } from 'lib/send.js';
 import { ActionError, useAction } from './forms.js';
 
 /** The address of the console to which the provider returns; empty without single sign-on. */

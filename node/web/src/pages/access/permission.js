@@ -1,9 +1,10 @@
 /** Test a permission: may this client use that topic, and which rule says so? */
 import { useState } from 'preact/hooks';
-import { get, may, path, send } from 'lib/api.js';
+import { get, may, path } from 'lib/api.js';
 import { capital } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { useLoad } from 'lib/load.js';
+import { send } from 'lib/send.js';
 import { Choice, useDebounced } from 'ui/controls.js';
 import { Field } from 'ui/forms.js';
 import { Notice } from 'ui/states.js';

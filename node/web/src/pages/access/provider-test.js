@@ -1,7 +1,8 @@
 /** Asks a provider about a client before it is saved. */
-import { path, send } from 'lib/api.js';
+import { path } from 'lib/api.js';
 import { capital } from 'lib/format.js';
 import { html } from 'lib/html.js';
+import { send } from 'lib/send.js';
 import { Field, Form } from 'ui/forms.js';
 import { Notice } from 'ui/states.js';
 import { TestedAt, useTrial } from 'ui/trial.js';

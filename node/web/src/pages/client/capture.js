@@ -1,11 +1,12 @@
 /** The packets of one client id, recorded on request. */
 import { useEffect, useState } from 'preact/hooks';
-import { get, may, path, send } from 'lib/api.js';
+import { get, may, path } from 'lib/api.js';
 import { capital, count, timeOfDay } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { useLoad } from 'lib/load.js';
 import { nodeName } from 'lib/nodes.js';
 import { fromBase64, preview } from 'lib/payload.js';
+import { send } from 'lib/send.js';
 import { needs } from 'ui/controls.js';
 import { ActionError, useAction } from 'ui/forms.js';
 import { Table } from 'ui/table.js';

@@ -1,14 +1,15 @@
 /** The subscriptions of one client. An operator can add and remove them. */
 import { useState } from 'preact/hooks';
-import { may, path, send } from 'lib/api.js';
+import { may, path } from 'lib/api.js';
 import { number } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { useList } from 'lib/list.js';
 import { lacksActivity } from 'lib/nodes.js';
+import { send } from 'lib/send.js';
 import { fullFilter } from 'lib/topic.js';
+import { Amount } from 'ui/amount.js';
 import { needs } from 'ui/controls.js';
 import { Confirm, Field, Form, sendConfirmed } from 'ui/forms.js';
-import { Amount } from 'ui/marks.js';
 import { List } from 'ui/table.js';
 
 export function Subscriptions({ id, rates, tick }) {

@@ -4,7 +4,8 @@ import { html } from 'lib/html.js';
 import { rates } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
 import { nodeName } from 'lib/nodes.js';
-import { Amount, nodeColor } from 'ui/marks.js';
+import { Amount } from 'ui/amount.js';
+import { nodeColor } from 'ui/marks.js';
 import { Loaded } from 'ui/states.js';
 import { Timeline, axis, spanStyle } from 'ui/timeline.js';
 

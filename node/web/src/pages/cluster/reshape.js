@@ -1,9 +1,9 @@
 /** The form that gives the cluster more groups or other routing rules. It shows the effects before it begins. */
 import { useState } from 'preact/hooks';
-import { send } from 'lib/api.js';
 import { duration } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { parseList } from 'lib/parse.js';
+import { send } from 'lib/send.js';
 import { Confirm, Field, Form } from 'ui/forms.js';
 import { Notice } from 'ui/states.js';
 

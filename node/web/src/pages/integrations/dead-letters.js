@@ -1,11 +1,12 @@
 /** Messages that an integration, a shared subscription or a topic rule has given up. They stay listed after they were sent again, until retention deletes them. */
 import { useState } from 'preact/hooks';
-import { get, send } from 'lib/api.js';
+import { get } from 'lib/api.js';
 import { capital, count, moment } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { useList } from 'lib/list.js';
 import { useLoad } from 'lib/load.js';
 import { fromBase64 } from 'lib/payload.js';
+import { send } from 'lib/send.js';
 import { needs } from 'ui/controls.js';
 import { Age, Facts, Payload } from 'ui/details.js';
 import { ActionError, Check, Confirm, useAction } from 'ui/forms.js';

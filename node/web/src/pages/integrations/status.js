@@ -1,15 +1,17 @@
 /** One integration: does it deliver, and if not, why? */
 import { useState } from 'preact/hooks';
-import { get, may, path, send } from 'lib/api.js';
+import { get, may, path } from 'lib/api.js';
 import { bytes, capital, count, duration, number, timeOfDay } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { health } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
 import { linkHere } from 'lib/router.js';
+import { send } from 'lib/send.js';
+import { Amount } from 'ui/amount.js';
 import { needs } from 'ui/controls.js';
 import { Age, Facts, MissingNodes } from 'ui/details.js';
 import { ActionError, Confirm, sendConfirmed, useAction } from 'ui/forms.js';
-import { Amount, Badge, NodeName, Time } from 'ui/marks.js';
+import { Badge, NodeName, Time } from 'ui/marks.js';
 import { PositionForm } from 'ui/position.js';
 import { SeriesCharts } from 'ui/series.js';
 import { Allowed, Loaded, Notice } from 'ui/states.js';

@@ -1,8 +1,9 @@
 /** Test and preview of an integration. Neither moves its position. */
-import { path, send } from 'lib/api.js';
+import { path } from 'lib/api.js';
 import { capital, number } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { nodeName } from 'lib/nodes.js';
+import { send } from 'lib/send.js';
 import { needs } from 'ui/controls.js';
 import { Steps } from 'ui/details.js';
 import { ActionError, useAction } from 'ui/forms.js';

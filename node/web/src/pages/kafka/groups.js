@@ -1,15 +1,17 @@
 /** Consumer groups: do they keep up? */
 import { useState } from 'preact/hooks';
-import { get, path, send } from 'lib/api.js';
+import { get, path } from 'lib/api.js';
 import { bytes, count, duration, number } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { useList } from 'lib/list.js';
 import { useLoad } from 'lib/load.js';
 import { link, linkHere, setQuery } from 'lib/router.js';
+import { send } from 'lib/send.js';
+import { Amount } from 'ui/amount.js';
 import { Close, needs } from 'ui/controls.js';
 import { Facts } from 'ui/details.js';
 import { Confirm, sendConfirmed } from 'ui/forms.js';
-import { Amount, Dot, NodeName } from 'ui/marks.js';
+import { Dot, NodeName } from 'ui/marks.js';
 import { PositionForm } from 'ui/position.js';
 import { Loaded, Notice, State } from 'ui/states.js';
 import { List, Table } from 'ui/table.js';

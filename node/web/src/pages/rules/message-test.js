@@ -1,8 +1,9 @@
 /** Shows what the stored topic rules, or one that is not saved yet, would do with a message. */
 import { useEffect, useRef } from 'preact/hooks';
-import { may, send } from 'lib/api.js';
+import { may } from 'lib/api.js';
 import { capital } from 'lib/format.js';
 import { html } from 'lib/html.js';
+import { send } from 'lib/send.js';
 import { Check, Field, Form } from 'ui/forms.js';
 import { Notice } from 'ui/states.js';
 import { TestedAt, useTrial } from 'ui/trial.js';

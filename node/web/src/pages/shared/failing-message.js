@@ -1,8 +1,9 @@
 /** The message that keeps failing in a shared subscription. An operator can make it a dead letter. */
 import { useState } from 'preact/hooks';
-import { path, send } from 'lib/api.js';
+import { path } from 'lib/api.js';
 import { count } from 'lib/format.js';
 import { html } from 'lib/html.js';
+import { send } from 'lib/send.js';
 import { needs } from 'ui/controls.js';
 import { Confirm } from 'ui/forms.js';
 import { Notice } from 'ui/states.js';

@@ -1,12 +1,13 @@
 /** One topic: its values from the log, its retained message, and its subscribers. */
 import { useMemo, useState } from 'preact/hooks';
-import { get, may, send } from 'lib/api.js';
+import { get, may } from 'lib/api.js';
 import { count } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { getFirst, groupBy } from 'lib/list.js';
 import { ONCE, useLoad } from 'lib/load.js';
 import { base64Size, fromBase64 } from 'lib/payload.js';
 import { link } from 'lib/router.js';
+import { send } from 'lib/send.js';
 import { Close, needs } from 'ui/controls.js';
 import { Age, ClientLink, Facts, Payload, Publisher } from 'ui/details.js';
 import { Check, Confirm, Field, Form } from 'ui/forms.js';
