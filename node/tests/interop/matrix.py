@@ -32,7 +32,7 @@ def python(program):
 
 
 def node():
-    return shutil.which("node")
+    return shutil.which("node") or "node"
 
 
 def rust(name):
