@@ -89,8 +89,9 @@ group_fonts() {
     debian fonts-jetbrains-mono fc-list -q "JetBrains Mono"
 }
 
-# Playwright drives the system's Chromium, and axe checks accessibility.
+# Playwright drives Chromium's headless shell, and axe checks accessibility. The test of MQTT.js drives the whole browser.
 console_tools() {
+    debian chromium-headless-shell have chromium-headless-shell
     debian chromium have chromium
     debian chromium-driver have chromedriver
     debian libnss3-tools have certutil

@@ -60,7 +60,9 @@ def expect(subject):
 
 @contextlib.contextmanager
 def chromium():
-    path = program("chromium")
+    # The whole browser never closes a context whose page is just being replaced. It also opens a window for each context,
+    # which takes six times the CPU time.
+    path = program("chromium-headless-shell")
     api = playwright_api()
     api.expect.set_options(timeout=WAIT_SECONDS * 1000)
     with api.sync_playwright() as playwright, playwright.chromium.launch(executable_path=path, args=FLAGS) as browser:
@@ -85,8 +87,7 @@ class Tab:
         page.on("console", self._logged)
         page.on("request", lambda request: request.url.startswith(base.rstrip("/")) or self.faults.append(request.url))
         page.on("response", self._answered)
-        # The page itself aborts a stream that it needs no longer.
-        page.on("requestfailed", lambda request: "ERR_ABORTED" in request.failure or self._failed(0, request.url))
+        page.on("requestfailed", self._unanswered)
 
     @classmethod
     def of_operator(cls, browser, node, **options):
@@ -104,6 +105,11 @@ class Tab:
             self._found.add(response.url)
         elif not was_removed:
             self._failed(response.status, response.url)
+
+    def _unanswered(self, request):
+        # The page itself aborts a stream that it needs no longer. `failure` is None if Chromium gives no reason.
+        if request.failure != "net::ERR_ABORTED":
+            self._failed(0, request.url)
 
     def _failed(self, status, url):
         if status not in self.expected:

@@ -16,10 +16,10 @@ import pytest
 
 FOLDER = pathlib.Path(__file__).parents[4] / ".tools"
 PROGRAMS = {
-    "certutil", "chromedriver", "chromium", "clickhouse-server", "curl", "haproxy", "holdfast-interop-rumqttc", "influxd",
-    "initdb", "kcat", "mosquitto", "mosquitto_ctrl", "mosquitto_passwd", "mosquitto_pub", "mosquitto_rr", "mosquitto_sub",
-    "nginx", "node", "openssl", "pg_basebackup", "postgres", "prometheus", "promtool", "psql", "tansu",
-    "victoria-metrics", "weed",
+    "certutil", "chromedriver", "chromium", "chromium-headless-shell", "clickhouse-server", "curl", "haproxy",
+    "holdfast-interop-rumqttc", "influxd", "initdb", "kcat", "mosquitto", "mosquitto_ctrl", "mosquitto_passwd", "mosquitto_pub",
+    "mosquitto_rr", "mosquitto_sub", "nginx", "node", "openssl", "pg_basebackup", "postgres", "prometheus", "promtool", "psql",
+    "tansu", "victoria-metrics", "weed",
 }
 # Those that are recognised in the text of a shell script. The names of the others are also ordinary arguments.
 IN_SCRIPTS = re.compile(r"\b(curl|kcat|openssl|mosquitto_(?:ctrl|passwd|pub|rr|sub))\b")
