@@ -94,6 +94,11 @@ class Tab:
         """A page whose requests have the operator's key, so that the node needs no administrator."""
         return cls(browser, f"http://{node.http}/", user=None, extra_http_headers=node.operator(), **options)
 
+    def without_key(self):
+        """For a node that restarts. That replaces the operator's key, so the console would see another user and reload."""
+        self.context.set_extra_http_headers({})
+        return self
+
     def _logged(self, message):
         if message.type == "error" and not message.text.startswith("Failed to load resource"):
             self.faults.append(message.text)

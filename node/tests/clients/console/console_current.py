@@ -163,6 +163,7 @@ def test_all_findings_can_be_seen_and_nodes_have_their_hosts_and_colours_of_thei
 
 
 def test_dead_letters_retained_topics_and_refusals_are_true_after_a_restart(tab, node):
+    tab.without_key()
     put(node, "topic_rules/positive", {"filter": "gauge", "require": "payload.c > 0"})
     device = enter(node, "gauge")
     store(device, "hall/valve-7/state", b"open", retain=True)

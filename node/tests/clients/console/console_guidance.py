@@ -288,7 +288,7 @@ def test_adding_and_removing_a_node_name_the_link_key_only_if_there_is_one(tab_o
 
 
 def test_a_tab_on_a_dead_node_does_not_say_that_all_is_well(tab_of, own):
-    tab = tab_of(own).open("overview", "All is well.")
+    tab = tab_of(own).without_key().open("overview", "All is well.")
     tab.expected = {0, 503}
     tab.open("cluster", "Every partition has a leader")
     own.kill()
