@@ -15,6 +15,8 @@ class Results:
     total: int | None = None
     passed: int = 0
     failed: list[str] = field(default_factory=list)
+    # The first line of the error, by the name of the failed test. Only pytest reports it.
+    causes: dict[str, str] = field(default_factory=dict)
     # Numbers of tests by the reason.
     skipped: Counter[str] = field(default_factory=Counter)
 
@@ -70,6 +72,7 @@ class PytestReader(Reader):
                 self.results.skipped[result["text"]] += 1
             case _:
                 self.results.failed.append(result["name"])
+                self.results.causes[result["name"]] = result["cause"]
                 self.show(f"        FAIL {result['name']}\n{result['text']}")
 
 

@@ -75,8 +75,12 @@ def print_counts(run: Run, rust_skips: Counter[str]) -> bool:
     run.show("")
     for reason, count in skipped.most_common():
         print(f"skipped {count}: {reason}")
-    for name in failed:
-        print(f"FAILED: {name}")
+    for one in results:
+        for name in one.failed:
+            print(f"FAILED: {name}")
+            # A service for CI may keep only the end of a long output.
+            if cause := one.causes.get(name):
+                print(f"        {cause}")
     for phase in run.phases:
         if (left := (phase.results.total or 0) - phase.results.finished()) > 0:
             print(f"NOT RUN: {left} tests of the phase {phase.name}")

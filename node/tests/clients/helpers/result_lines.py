@@ -38,4 +38,7 @@ def described(report):
         text = report.longrepr[2].removeprefix("Skipped: ")
     else:
         text = "\n".join([report.longreprtext, *(f"-- {title}\n{content}" for title, content in report.sections)])
-    return {"outcome": report.outcome, "name": report.nodeid, "text": text}
+    # A failed collection and a crashed worker have only a text.
+    crash = getattr(report.longrepr, "reprcrash", None)
+    cause = crash.message.partition("\n")[0] if crash else ""
+    return {"outcome": report.outcome, "name": report.nodeid, "text": text, "cause": cause}

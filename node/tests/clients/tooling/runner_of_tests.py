@@ -54,6 +54,7 @@ def test_a_missing_tool_is_a_counted_skip(tmp_path):
     assert results.failed == ["test_planted.py::test_fails", "test_planted.py::test_fails_late"]
     assert results.skipped == {"haproxy is not installed": 1, "mosquitto_rr is not installed": 1}
     assert "'kelp' == 'reef'" in shown and "the end has failed" in shown
+    assert list(results.causes.values()) == ["AssertionError: assert 'kelp' == 'reef'", "OSError: the end has failed"]
 
 
 @pytest.mark.parametrize("options, variables, text", [
