@@ -1,5 +1,6 @@
 //! What the run and the process of a node say to each other: one line of JSON each.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
@@ -59,6 +60,8 @@ pub(super) struct Status {
     pub(super) retries: u64,
     /// Ready clients that the node has closed.
     pub(super) closed: u64,
+    /// DISCONNECT packets of one node, by their reason code.
+    pub(super) disconnects: BTreeMap<u8, u64>,
     /// Publishes with a PUBACK.
     pub(super) acked: u64,
     /// Different messages that were received and acknowledged. Of a broadcast: different devices.

@@ -264,7 +264,10 @@ impl Devices {
             rest = &rest[bytes..];
             let client = self.clients[key.slot as usize];
             match (packet, &self.kinds[usize::from(client.kind)]) {
-                (Packet::Connack { code: 1.., .. } | Packet::Disconnect { .. }, _) => {}
+                (Packet::Connack { code: 1.., .. }, _) => {}
+                (Packet::Disconnect { code }, _) => {
+                    *counters().status.disconnects.entry(code).or_default() += 1;
+                }
                 (Packet::Connack { .. }, &Kind::NewDevice { is_wide }) => {
                     let filters = [(&*format!("down/{}", client.number), 1), ("all/#", 1)];
                     self.input(worker, key, |out| {

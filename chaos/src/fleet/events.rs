@@ -239,9 +239,24 @@ impl<'a> Run<'a> {
         if status.closed > self.closed_max {
             // A node without a lease closes its clients, so that is the cause to report.
             self.check_leases()?;
-            return Err(io::Error::other(format!("the nodes have closed {} clients", status.closed)));
+            let reasons = self.disconnect_reasons()?;
+            return Err(io::Error::other(format!(
+                "the nodes have closed {} clients instead of at most {} ({reasons})",
+                status.closed, self.closed_max
+            )));
         }
         Ok(status)
+    }
+
+    /// How many clients each node has disconnected in this event, with which reason code.
+    fn disconnect_reasons(&mut self) -> io::Result<String> {
+        let mut reasons = Vec::new();
+        for node in self.nodes.running() {
+            for (code, count) in self.nodes.send(node, &Command::Status)?.disconnects {
+                reasons.push(format!("node {}: {count} with reason {code:#04X}", node + 1));
+            }
+        }
+        Ok(reasons.join(", "))
     }
 
     /// Waits until nothing is `left`; `None`: unknown.
