@@ -2,8 +2,8 @@
 
 The phases overlap, so that no core is idle while a test waits for its nodes:
 
-    Rust tests, then those without replicas | the tests that need
-    Python tests                            | the machine alone
+    Rust tests, those without replicas, one folder of Python tests | the tests that need
+    the other Python tests                                         | the machine alone
     simulations, at the lowest priority: their time is virtual
 """
 
@@ -24,6 +24,8 @@ from selection import ESSENTIAL_TESTS, RustTest, Selection, build_and_list
 CORES = int(os.environ["TEST_CORES"])
 # For one runner. Five or six tests at a time fill two cores. More would only bring each nearer to its time limits.
 TESTS_AT_A_TIME = (3 * CORES + 1) // 2
+# The Python tests of this folder follow the Rust tests. Then both rows of the drawing above take about as long.
+LATE_FOLDER = "messages"
 # The output that `NextestReader` expects.
 NEXTEST_OUTPUT = {
     "CARGO_TERM_COLOR": "never",
@@ -37,6 +39,10 @@ def nextest(name: str, command: list[str], threads: int, after: list[Phase]) -> 
     return Phase(name, command, NextestReader, NEXTEST_OUTPUT | {"NEXTEST_TEST_THREADS": str(threads)}, after)
 
 
+def pytest(name: str, arguments: list[str], workers: int, after: list[Phase]) -> Phase:
+    return Phase(name, ["scripts/test/clients.sh", "-n", str(workers), "--result-lines", *arguments], PytestReader, after=after)
+
+
 def phases_of(is_essential: bool, selection: Selection, missing: list[Missing]) -> list[Phase]:
     part = selection.rust_filter() if is_essential else f"not ({selection.rust_filter()})"
 
@@ -44,8 +50,8 @@ def phases_of(is_essential: bool, selection: Selection, missing: list[Missing]) 
         tests = f"({part}) & ({kind})" + "".join(f" - test({one.module})" for one in missing)
         return ["cargo", "nextest", "run", "--workspace", "-E", tests]
 
-    pytest = ["scripts/test/clients.sh", "-n", str(TESTS_AT_A_TIME), "--result-lines", *selection.pytest_arguments(is_essential)]
-    python = Phase("python", pytest, PytestReader)
+    python_part = selection.pytest_arguments(is_essential)
+    python = pytest("python", python_part if is_essential else [*python_part, f"--ignore={LATE_FOLDER}"], TESTS_AT_A_TIME, [])
     # The essential Python tests end early. The others last as long as the run.
     rust = nextest("rust", selected("not (binary(sim) | group(alone))"), TESTS_AT_A_TIME if is_essential else CORES, [])
     simulations = nextest("simulations", ["nice", "-n", "19", *selected("binary(sim)"), "--profile", "sim"], CORES, [])
@@ -53,7 +59,8 @@ def phases_of(is_essential: bool, selection: Selection, missing: list[Missing]) 
     if not is_essential:
         without_replicas = nextest("without-replicas", ["scripts/test/without-replicas.sh"], CORES, [rust])
         examples = Phase("examples", ["cargo", "test", "--workspace", "--doc"], DoctestReader, after=[without_replicas])
-        phases += [without_replicas, examples]
+        late_python = pytest(f"python-{LATE_FOLDER}", [*python_part, LATE_FOLDER], CORES, [examples])
+        phases += [without_replicas, examples, late_python]
     return [*phases, nextest("alone", selected("group(alone) - binary(sim)"), 1, phases), simulations]
 
 

@@ -10,12 +10,13 @@ import pytest
 # The files that take longest, in this order. One that began last would keep the run waiting.
 # `times.txt` in the logs has their times.
 LONGEST_FILES = [
-    "api_description", "console_pages", "console_properties", "against_mosquitto", "full_disk_readers", "work_queues",
-    "connection_order", "import_database", "history", "released_data", "released_clusters", "retained_order",
+    "api_description", "console_pages", "drop_oldest", "console_properties", "against_mosquitto", "full_disk_readers",
+    "work_queues", "connection_order", "import_database", "history", "released_data", "released_clusters", "retained_order",
     "outages", "import_bridges", "console_guidance",
     "client_diagnosis", "first_qos0", "integration_exactly_once", "sys_topics", "integration_delivery", "stalls", "clock_jumps",
     "database_certificates", "console_forms", "kafka_groups", "bad_night", "integration_failover", "owed_messages",
     "integration_kafka", "retained_storage", "integration_bridge", "single_sign_on", "three_machines", "link_key",
+    "names_and_addresses", "forgotten_consumers", "owed_dead_letters", "balancing", "sizes_benchmark",
 ]
 
 
