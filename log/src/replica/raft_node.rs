@@ -119,6 +119,7 @@ impl RaftNode {
             self.node.tick();
         }
         self.set_election_timeout();
+        self.repeat_timeout_now();
         let raft = &self.node.raft;
         let leads = raft.state == StateRole::Leader;
         let receivers = raft.prs().iter().filter(|(_, progress)| {
@@ -132,6 +133,19 @@ impl RaftNode {
             if *ticks > SNAPSHOT_STALL_TICKS {
                 self.report_snapshot(peer, false);
             }
+        }
+    }
+
+    /// Tells the successor of a transfer again to begin its election, if it has the whole log.
+    ///
+    /// Raft does so once, and a follower ignores that while it has a change of members to apply. The group would refuse proposals
+    /// for an election timeout, and then keep its leader. A repeat that comes after the election has an old term, and is dropped.
+    fn repeat_timeout_now(&mut self) {
+        let raft = &mut self.node.raft;
+        let Some(successor) = raft.lead_transferee else { return };
+        let last_index = raft.raft_log.last_index();
+        if raft.prs().get(successor).is_some_and(|progress| progress.matched == last_index) {
+            raft.send_timeout_now(successor);
         }
     }
 

@@ -85,6 +85,22 @@ fn a_learner_of_an_idle_group_gets_its_vote_after_a_lost_connection() {
     assert_eq!(fleet.change(GROUP, &[Change::Promote(id(4))]), Ok(()));
 }
 
+/// A drain begins both at once. The follower refuses an election until it has applied the change.
+#[test]
+fn a_transfer_of_the_leadership_succeeds_beside_a_change_of_members() {
+    for seed in 0..20 {
+        let mut fleet = fleet(seed, false);
+        fleet.quiet = true;
+        run(&mut fleet, 100);
+        let leader = fleet.leader(GROUP).unwrap();
+        let successor = (leader + 1) % 3;
+        assert_eq!(fleet.change(GROUP, &[Change::AddLearner(id(4), node_id(3))]), Ok(()));
+        fleet.engine_mut(leader).transfer(GROUP, id(successor as u64 + 1));
+        run(&mut fleet, 40);
+        assert_eq!(fleet.leader(GROUP), Some(successor), "seed {seed}: {}", fleet.describe());
+    }
+}
+
 #[test]
 fn a_wiped_node_comes_back_as_a_new_replica() {
     for seed in 0..10 {
