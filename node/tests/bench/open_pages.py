@@ -14,7 +14,7 @@ import subprocess
 import tempfile
 import time
 
-from broker import binary
+from broker import binary, call
 from cluster import Cluster
 from farm import make_sessions
 from tab import Tab, chromium
@@ -72,6 +72,8 @@ def main():
         cluster = Cluster(folder)
         try:
             cluster.start()
+            # All clients leave at the end of each load, and the pages wait for a healthy cluster.
+            assert call(cluster.nodes[0], "PUT", "health/mutes/mass_disconnect", {"seconds": 86_400})[0] == 200
             make_sessions(cluster.nodes[0], [f"buoy-{number:06}" for number in range(args.sessions)])
             rounds = [(load(cluster.nodes, args), load_with_pages(cluster.nodes, args)) for _ in range(args.rounds)]
         finally:

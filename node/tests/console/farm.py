@@ -121,6 +121,10 @@ class Farm:
             connection.sendall(raw.packet(0x10, raw.string("MQTT") + b"\x04\xc2\0\x3c" + names))
             return connection.recv(4) == b"\x20\x02\0\0"
 
+    def cause_dead_letter(self):
+        """Publishes a message that the target of the integration `orders` refuses."""
+        self.api("POST", "publish", {"topic": "kelp/plan/orders", "payload": "line=417;crew=ida"})
+
     def _start_nodes(self):
         holdfast("cert", "server", "--out", self.certs)
         for number, node in enumerate(self.nodes, 1):
@@ -161,7 +165,7 @@ class Farm:
         for name, topics in {"orders": ["kelp/plan/orders", "kelp/north/+/oxygen"], "weather": ["kelp/west/+/current"]}.items():
             self.api("PUT", f"integrations/{name}", {"kind": "http", "topics": topics, "format": "raw",
                                                      "url": f"{self.target.url}/{name}"})
-        self.api("POST", "publish", {"topic": "kelp/plan/orders", "payload": "line=417;crew=ida"})
+        self.cause_dead_letter()
 
     def _publish(self):
         dice = random.Random(17)

@@ -1,4 +1,4 @@
-"""Takes the pictures of docs/guides/console.md from three real nodes. The cluster is healthy in all but the last one."""
+"""Takes the pictures of docs/guides/console.md from three real nodes. The cluster is healthy unless they show a fault."""
 
 import argparse
 import pathlib
@@ -45,6 +45,7 @@ def let_time_pass(farm, minutes):
     farm.api("PUT", "access/blocks/address/203.0.113.0%2F24", {"reason": "guesses passwords"})
     farm.join("crew-tablet-07", "crew", "kelp/north/+/temp-03m", "$share/alarms/kelp/+/+/anchor-load")
     wait(0.25)
+    discard_dead_letters(farm)
     farm.try_login("mosq-8fk2", "admin", "admin", "127.24.9.2")
     farm.leave("harvest-planner")
     wait(0.6)
@@ -63,6 +64,11 @@ def restart_a_node(farm):
     time.sleep(15)
     farm.nodes[1].start()
     time.sleep(15)
+
+
+def discard_dead_letters(farm):
+    """The cluster is degraded for as long as one waits."""
+    farm.api("POST", "integrations/orders/dead_letters/discard", {})
 
 
 def prepare(tab, farm, name):
@@ -127,8 +133,13 @@ def take_pictures(browser, farm, folder):
     for name, route, text in PAGES:
         if name == "cluster":
             restart_a_node(farm)
+        shows_dead_letter = name == "integration"
+        if shows_dead_letter:
+            farm.cause_dead_letter()
         prepare(tab.open(route, text), farm, name)
-        take(name)
+        take(name, "Degraded" if shows_dead_letter else "Healthy")
+        if shows_dead_letter:
+            discard_dead_letters(farm)
     tab.open("overview", "Partitions by leader")
     farm.nodes[1].kill()
     tab.sees(re.compile(r"down for ([3-5]\d s|\d min)"))
