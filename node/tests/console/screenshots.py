@@ -1,4 +1,4 @@
-"""Takes the pictures of docs/guides/console.md from three real nodes. The cluster is healthy unless they show a fault."""
+"""Takes the pictures of docs/guides/console.md from three real nodes. Only two show a degraded cluster."""
 
 import argparse
 import pathlib
@@ -67,7 +67,7 @@ def restart_a_node(farm):
 
 
 def discard_dead_letters(farm):
-    """The cluster is degraded for as long as one waits."""
+    """The cluster is degraded for as long as a dead letter waits."""
     farm.api("POST", "integrations/orders/dead_letters/discard", {})
 
 
