@@ -166,8 +166,28 @@ impl PartitionReader {
 
     /// The owed messages below the start of the log, for questions about what a session waits for. No page of the history has them.
     pub(crate) fn bundles(&self, partition: Partition) -> Result<Bundles<'_>, ReadError> {
-        // The hub publishes an index moments after its cut, and no delivery depends on these answers.
+        // `between_cuts` refuses what was read with an index that is older than the log.
         Bundles::below(0, &self.reader, &self.cleaned, partition)
+    }
+
+    /// Runs a read of both the log and its bundles, from an offset on.
+    ///
+    /// # Errors
+    /// Those of `read`, and [`ReadError::NotHeld`] if the log was cut meanwhile, or the hub has not published its index since the
+    /// last cut. The read may then have found an owed record in neither place, so it has to be repeated.
+    pub(crate) fn between_cuts<T>(
+        &mut self,
+        partition: Partition,
+        from: u64,
+        read: impl FnOnce(&mut Self) -> Result<T, ReadError>,
+    ) -> Result<T, ReadError> {
+        let known_start = self.bundles(partition)?.log_start().min(self.bounds(partition).0);
+        let result = read(self);
+        let (first, _) = self.bounds(partition);
+        if first > from.max(known_start).max(self.began_at(partition)) {
+            return Err(ReadError::NotHeld { first: Offset::new(first) });
+        }
+        result
     }
 
     /// Looks for messages in the segment of an offset, and adds what that costs to `bytes`. The search ends behind `from`.

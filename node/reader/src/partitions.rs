@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_log::ReadError;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::history::HistoryError;
 use holdfast_node_channel::{Fetch, FetchEvent, FetchKind, FetchRequest};
@@ -12,7 +13,7 @@ use tokio::sync::oneshot;
 
 use crate::fetch_channel::FetchChannel;
 use crate::partition_reader::PartitionReader;
-use crate::questions::{Question, answer_encoded, encode};
+use crate::questions::{Question, answer_encoded, answer_locally, encode};
 
 /// Time for which replicas are asked. The admin API waits a second longer.
 const TIMEOUT: Duration = Duration::from_secs(4);
@@ -48,10 +49,26 @@ impl Partitions {
         partition: Partition,
         question: &Q,
     ) -> Result<Q::Answer, HistoryError> {
-        let below = question.required_end();
-        if self.is_local(partition, below) {
-            return Ok(question.answer(partition, &mut self.local.borrow_mut())?);
+        if self.is_local(partition, question.required_end()) {
+            match answer_locally(question, partition, &mut self.local.borrow_mut()) {
+                // A fetch is repeated until a replica answers, which may be this one.
+                Err(ReadError::NotHeld { .. }) => {}
+                answer => return Ok(answer?),
+            }
         }
+        self.fetch(partition, question).await
+    }
+
+    /// Asks the leader of a partition, and the other replicas if it does not answer.
+    ///
+    /// # Errors
+    /// [`HistoryError::NoReplica`] if none answers.
+    pub(crate) async fn fetch<Q: Question>(
+        &self,
+        partition: Partition,
+        question: &Q,
+    ) -> Result<Q::Answer, HistoryError> {
+        let below = question.required_end();
         let (tag, (reply, answer)) = (self.last.get() + 1, oneshot::channel());
         self.last.set(tag);
         self.open.borrow_mut().insert(tag, reply);

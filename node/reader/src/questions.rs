@@ -36,11 +36,31 @@ pub(crate) trait Question: Serialize + DeserializeOwned {
         0
     }
 
-    /// Answers from the replica of this node.
+    /// The offset from which on it also asks for the records in bundles. `None`: it asks only for those in the log.
+    fn bundles_from(&self) -> Option<u64> {
+        None
+    }
+
+    /// Answers from the replica of this node. A cut of the log may hide records from it; see [`answer_locally`].
     ///
     /// # Errors
     /// As [`PartitionReader::read`].
     fn answer(&self, partition: Partition, reader: &mut PartitionReader) -> Result<Self::Answer, ReadError>;
+}
+
+/// Answers a question from the replica of this node.
+///
+/// # Errors
+/// As [`PartitionReader::between_cuts`].
+pub(crate) fn answer_locally<Q: Question>(
+    question: &Q,
+    partition: Partition,
+    reader: &mut PartitionReader,
+) -> Result<Q::Answer, ReadError> {
+    match question.bundles_from() {
+        Some(from) => reader.between_cuts(partition, from, |reader| question.answer(partition, reader)),
+        None => question.answer(partition, reader),
+    }
 }
 
 /// Encodes a question for another node.
@@ -57,7 +77,7 @@ pub(crate) fn answer_encoded(
     reader: &mut PartitionReader,
 ) -> Option<Bytes> {
     fn run<Q: Question>(json: &[u8], partition: Partition, reader: &mut PartitionReader) -> Option<Bytes> {
-        let answer = serde_json::from_slice::<Q>(json).ok()?.answer(partition, reader).ok()?;
+        let answer = answer_locally(&serde_json::from_slice::<Q>(json).ok()?, partition, reader).ok()?;
         serde_json::to_vec(&answer).ok().filter(|_| reader.is_complete(partition)).map(Bytes::from)
     }
     let (kind, json) = bytes.split_first().filter(|_| reader.is_complete(partition))?;
@@ -103,8 +123,9 @@ impl Question for FindStart {
     type Answer = Start;
 
     fn answer(&self, partition: Partition, reader: &mut PartitionReader) -> Result<Start, ReadError> {
-        let (first, end) = reader.bounds(partition);
         let in_log = reader.start(partition, self.next, self.time)?;
+        // In this order a cut in between cannot make the page begin behind the bundles.
+        let (first, end) = reader.bounds(partition);
         let next = if self.reads_bundles && in_log <= first { self.next.unwrap_or(0) } else { in_log };
         let time = if next < in_log { 0 } else { reader.time_before(partition, next) };
         Ok(Start { next, time, end, cut_at: reader.cut_at(partition) })
@@ -144,6 +165,10 @@ impl Question for ReadMessages {
         }
     }
 
+    fn bundles_from(&self) -> Option<u64> {
+        self.filter.reads_bundles.then_some(self.from)
+    }
+
     fn answer(&self, partition: Partition, reader: &mut PartitionReader) -> Result<Self::Answer, ReadError> {
         let Self { from, below, after, ref filter, messages_max, bytes_max } = *self;
         let bytes_max = bytes_max.min(READ_BYTES_MAX);
@@ -158,6 +183,10 @@ pub(crate) struct MessageAt(pub(crate) u64);
 impl Question for MessageAt {
     const KIND: u8 = 3;
     type Answer = Option<LoggedMessage>;
+
+    fn bundles_from(&self) -> Option<u64> {
+        Some(self.0)
+    }
 
     fn answer(&self, partition: Partition, reader: &mut PartitionReader) -> Result<Self::Answer, ReadError> {
         reader.message(partition, self.0)
@@ -187,6 +216,10 @@ pub(crate) struct LastMessage {
 impl Question for LastMessage {
     const KIND: u8 = 5;
     type Answer = (Option<LoggedMessage>, bool);
+
+    fn bundles_from(&self) -> Option<u64> {
+        Some(0)
+    }
 
     fn answer(&self, partition: Partition, reader: &mut PartitionReader) -> Result<Self::Answer, ReadError> {
         let (first, _) = reader.bounds(partition);
@@ -287,6 +320,10 @@ pub(crate) struct Matches {
 impl Question for FindMatches {
     const KIND: u8 = 8;
     type Answer = Matches;
+
+    fn bundles_from(&self) -> Option<u64> {
+        Some(self.offsets.start)
+    }
 
     fn answer(&self, partition: Partition, reader: &mut PartitionReader) -> Result<Matches, ReadError> {
         let bundles = reader.bundles(partition)?;

@@ -1,5 +1,7 @@
 //! Rounds of cleaning on a real log, and what sessions read afterwards.
 
+mod questions;
+
 use std::cell::RefCell;
 use std::sync::Arc;
 
