@@ -184,6 +184,10 @@ impl Question for MessageAt {
     const KIND: u8 = 3;
     type Answer = Option<LoggedMessage>;
 
+    fn required_end(&self) -> u64 {
+        self.0.saturating_add(1)
+    }
+
     fn bundles_from(&self) -> Option<u64> {
         Some(self.0)
     }

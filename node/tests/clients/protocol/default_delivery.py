@@ -71,9 +71,7 @@ def waiting(node, client_id):
 
 
 def trace(node, client_id, topic):
-    """The trace of a stored message. The replica of this node may apply it a moment after another node has delivered it."""
-    path = f"clients/{client_id}/trace?topic={topic}"
-    return until(lambda: call(node, "GET", path)[1]["sentence"], lambda text: not text.startswith("No message is stored"))
+    return call(node, "GET", f"clients/{client_id}/trace?topic={topic}")[1]["sentence"]
 
 
 def test_a_relay_that_subscribes_at_qos_0_does_not_act_out_what_it_has_missed(nodes, speak, name):
