@@ -6,7 +6,7 @@ import re
 import pytest
 import raw
 from access_api import enter, put, store
-from broker import call, until
+from broker import all_items, call, until
 from farm import ADMIN, PASSWORD, make_sessions
 from http_target import HttpTarget
 from integration_api import TIME_LIMIT, Integration, publish, publish_all, running
@@ -187,11 +187,7 @@ def test_dead_letters_retained_topics_and_refusals_are_true_after_a_restart(tab,
         tab.open("integrations")
         until(lambda: figures(tab).get("Integrations | out | Dead letters") == "12")
     tab.open("rules", "none since")
-    listed, cursor = [], ""
-    while cursor is not None:
-        page = call(node, "GET", "topics?under=plant" + (cursor and f"&cursor={cursor}"))[1]
-        listed, cursor = listed + [level["name"] for level in page["items"]], page["next_cursor"]
-    assert listed == names
+    assert [level["name"] for level in all_items(node, "topics?under=plant")] == names
     expect(tab.open("topics/hall/valve-7/state").row("state")).to_contain_text("open")
     tab.fill({"Find a client, user or topic": "alve-7"})
     expect(tab.page.locator(".popup code")).to_have_text(["hall/valve-7/state"])

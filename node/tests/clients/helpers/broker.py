@@ -52,6 +52,17 @@ def call(node, method, path, body=None, headers=None):
     return status, None if answer == "" else answer
 
 
+def all_items(node, path):
+    """The items of all pages of a list, whose path has a query. On a busy machine a page of the log may end anywhere."""
+    items, cursor = [], ""
+    while cursor is not None:
+        status, page = until(lambda cursor=cursor: call(node, "GET", path + cursor), lambda answer: answer[0] != 503)
+        assert status == 200, page
+        items += page["items"]
+        cursor = page["next_cursor"] and f"&cursor={page['next_cursor']}"
+    return items
+
+
 def reserve_port(port=0):
     """A socket that keeps other tests from getting a port. It does not listen, so a broker can bind the port too."""
     reservation = socket.socket()

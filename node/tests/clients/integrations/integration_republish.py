@@ -7,7 +7,7 @@ import urllib.parse
 
 import pytest
 from access_api import put
-from broker import call, until
+from broker import all_items, call, until
 from integration_api import TIME_LIMIT, Integration, publish_all, running, running_cluster
 from integration_failover import runner_and_other
 
@@ -32,14 +32,7 @@ def send(node, topic, payload, **more):
 
 
 def logged(node, topics):
-    items = []
-    query = {"filter": topics, "limit": 1000}
-    while True:
-        _, page = until(lambda: call(node, "GET", f"messages?{urllib.parse.urlencode(query)}"), lambda answer: answer[0] == 200)
-        items += page["items"]
-        if not page["next_cursor"]:
-            return items
-        query["cursor"] = page["next_cursor"]
+    return all_items(node, "messages?" + urllib.parse.urlencode({"filter": topics, "limit": 1000}))
 
 
 def outputs(node, topics):

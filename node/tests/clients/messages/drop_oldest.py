@@ -9,7 +9,7 @@ import time
 import pytest
 import raw as mqtt
 from access_api import enter, findings, metric, store
-from broker import Broker, call, until
+from broker import Broker, all_items, call, until
 from http_target import HttpTarget
 from integration_api import LOOPBACK, Integration
 from kafka_clients import LISTENER, put_view
@@ -205,7 +205,7 @@ def test_an_integration_that_is_paused_or_failing_for_the_stated_absence_loses_i
 
 def test_an_integration_that_its_dead_letters_have_stopped_loses_its_oldest_messages_and_no_letter(tmp_path):
     def letters():
-        return [letter["position"] for letter in out.call("GET", "/dead_letters?limit=1000")["items"] if letter["owed"]]
+        return [letter["position"] for letter in all_items(node, f"{out.path}/dead_letters?limit=1000") if letter["owed"]]
 
     with nodes_with(tmp_path, [LOOPBACK + SMALL + DROP]) as [node], HttpTarget() as target:
         until(lambda: call(node, "GET", "cluster")[1]["feature_level"] >= 18)

@@ -5,7 +5,7 @@ import signal
 import pytest
 import raw as mqtt
 from access_api import enter, findings, put, refusal, store
-from broker import call, holdfast, until
+from broker import all_items, call, holdfast, until
 from http_target import Answer, HttpTarget
 from integration_api import Integration, numbers, publish, publish_all, running, running_cluster
 from reshaping import reshape
@@ -16,9 +16,7 @@ SHORT_HISTORY = 'retention.bytes = "1MiB"\n'
 
 def letters(node, path="integrations/out/dead_letters"):
     """The topic of each listed letter, and whether it is owed."""
-    status, page = until(lambda: call(node, "GET", f"{path}?limit=1000"), lambda answer: answer[0] != 503)
-    assert status == 200, page
-    return [(letter["topic"], letter["owed"]) for letter in page["items"]]
+    return [(letter["topic"], letter["owed"]) for letter in all_items(node, f"{path}?limit=1000")]
 
 
 def counted(node, code):
@@ -115,11 +113,12 @@ def test_letters_are_listed_and_retried_after_a_reshape(tmp_path):
         until(lambda: call(node, "GET", "cluster")[1]["feature_level"] >= 18)
         out = Integration(node).to_http(target)
         publish_as_sensor(node, 0)
-        until(lambda: letters(node))
+        # A reshape repeats a message whose end is not committed yet, which would become a second letter.
+        out.wait_counts(dead_letter=1)
         reshape(list(nodes.values()), "--partitions", "20")
         publish_as_sensor(node, 1)
         for one in nodes.values():
-            until(lambda one=one: letters(one) == [("t/0", True), ("t/1", True)])
+            until(lambda one=one: letters(one), lambda found: found == [("t/0", True), ("t/1", True)])
         target.script = lambda _: 200
         assert out.post("dead_letters/retry") == {"retried": 2}
         until(lambda: sorted(numbers(target)) == [0, 1])

@@ -13,7 +13,7 @@ from datetime import datetime
 import pytest
 import raw as mqtt
 from access_api import add_user, attempt, enter, metric, put, refusal, store
-from broker import Broker, call, holdfast, until
+from broker import Broker, all_items, call, holdfast, until
 from integration_api import Integration, running, running_cluster
 from joining import free_addresses
 from slow_disk import Disk
@@ -70,15 +70,6 @@ def command(node, *arguments):
 
 def waiting(node, topic_filter):
     return json.loads(command(node, "delayed", "list", topic_filter, "--limit", 10_000, "--json"))["items"]
-
-
-def all_items(node, path):
-    items, cursor = [], ""
-    while cursor is not None:
-        page = call(node, "GET", path + cursor)[1]
-        items += page["items"]
-        cursor = page["next_cursor"] and f"&cursor={page['next_cursor']}"
-    return items
 
 
 def receive(client):
