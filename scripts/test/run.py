@@ -2,8 +2,8 @@
 
 The phases overlap, so that no core is idle while a test waits for its nodes:
 
-    Rust tests, those without replicas, one folder of Python tests | the tests that need
-    the other Python tests                                         | the machine alone
+    Rust tests, those without replicas, some Python tests | the tests that need
+    the other Python tests                                | the machine alone
     simulations, at the lowest priority: their time is virtual
 """
 
@@ -24,8 +24,8 @@ from selection import ESSENTIAL_TESTS, RustTest, Selection, build_and_list
 CORES = int(os.environ["TEST_CORES"])
 # For one runner. Five or six tests at a time fill two cores. More would only bring each nearer to its time limits.
 TESTS_AT_A_TIME = (3 * CORES + 1) // 2
-# The Python tests of this folder follow the Rust tests. Then both rows of the drawing above take about as long.
-LATE_FOLDER = "messages"
+# The Python tests of these folders follow the Rust tests. Then both rows of the drawing above take about as long.
+LATE_FOLDERS = ["messages", "rules"]
 # The output that `NextestReader` expects.
 NEXTEST_OUTPUT = {
     "CARGO_TERM_COLOR": "never",
@@ -51,7 +51,8 @@ def phases_of(is_essential: bool, selection: Selection, missing: list[Missing]) 
         return ["cargo", "nextest", "run", "--workspace", "-E", tests]
 
     python_part = selection.pytest_arguments(is_essential)
-    python = pytest("python", python_part if is_essential else [*python_part, f"--ignore={LATE_FOLDER}"], TESTS_AT_A_TIME, [])
+    ignored = [] if is_essential else [f"--ignore={folder}" for folder in LATE_FOLDERS]
+    python = pytest("python", [*python_part, *ignored], TESTS_AT_A_TIME, [])
     # The essential Python tests end early. The others last as long as the run.
     rust = nextest("rust", selected("not (binary(sim) | group(alone))"), TESTS_AT_A_TIME if is_essential else CORES, [])
     simulations = nextest("simulations", ["nice", "-n", "19", *selected("binary(sim)"), "--profile", "sim"], CORES, [])
@@ -59,7 +60,7 @@ def phases_of(is_essential: bool, selection: Selection, missing: list[Missing]) 
     if not is_essential:
         without_replicas = nextest("without-replicas", ["scripts/test/without-replicas.sh"], CORES, [rust])
         examples = Phase("examples", ["cargo", "test", "--workspace", "--doc"], DoctestReader, after=[without_replicas])
-        late_python = pytest(f"python-{LATE_FOLDER}", [*python_part, LATE_FOLDER], CORES, [examples])
+        late_python = pytest("python-late", [*python_part, *LATE_FOLDERS], CORES, [examples])
         phases += [without_replicas, examples, late_python]
     return [*phases, nextest("alone", selected("group(alone) - binary(sim)"), 1, phases), simulations]
 

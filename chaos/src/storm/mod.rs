@@ -39,6 +39,8 @@ pub struct Storm {
     pub rate: u32,
     /// Time that the cluster has to serve all clients after the faults of a round have ended.
     pub recovery_timeout: Duration,
+    /// Whether a work queue and a republish run beside the plain clients. Their checks wait minutes for a message that is lost.
+    pub checks_features: bool,
     /// Faults to inject.
     nemeses: Vec<Nemesis>,
     /// Faults that were requested and cannot be injected, with the reasons.
@@ -80,6 +82,7 @@ impl Storm {
             duration: Duration::from_secs(60),
             rate: 50,
             recovery_timeout: Duration::from_secs(30),
+            checks_features: true,
             nemeses,
             not_tried,
             strict: !names.is_empty(),

@@ -68,8 +68,8 @@ pub(super) fn run(storm: &Storm, progress: &mut dyn Write) -> io::Result<(Report
     let signals = Signals::new();
     let context = StormContext::new(&storm.cluster, &signals, storm.recovery_timeout);
     let awaited = clients.iter().filter(|client| client.is_awaited()).count() as u64;
-    let work_queue = WorkQueue::new(&context, storm.seed)?;
-    let republish = Republish::new(&context)?;
+    let work_queue = if storm.checks_features { WorkQueue::new(&context, storm.seed)? } else { None };
+    let republish = if storm.checks_features { Republish::new(&context)? } else { None };
     let crossings =
         storm.restored_node.as_ref().map(|_| Crossings::new(&context, Seed::new(storm.seed))).transpose()?;
     let auditor =

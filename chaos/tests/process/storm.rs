@@ -26,12 +26,16 @@ fn config(nodes: usize) -> ClusterConfig {
     }
 }
 
-fn run_storm(cluster: Cluster, seed: u64, names: &[&str], seconds: u64) -> Outcome {
+fn storm(cluster: Cluster, seed: u64, names: &[&str], seconds: u64) -> Storm {
     let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
     let mut storm = Storm::new(cluster, seed, &names).expect("the faults are known");
     storm.duration = Duration::from_secs(seconds);
     // Generous, for busy machines.
     storm.recovery_timeout = Duration::from_secs(60);
+    storm
+}
+
+fn run(storm: Storm) -> Outcome {
     storm.run(&mut std::io::stderr()).expect("this machine can run a storm")
 }
 
@@ -43,7 +47,7 @@ fn assert_passed(outcome: &Outcome) {
 #[test]
 fn one_node_in_a_storm_keeps_every_promise() {
     let cluster = Cluster::local(&config(1), &mut Seed::new(1)).expect("there is room for a node");
-    let outcome = run_storm(cluster, number("STORM_SEED", 1), &[], number("STORM_SECONDS", 20));
+    let outcome = run(storm(cluster, number("STORM_SEED", 1), &[], number("STORM_SECONDS", 20)));
     assert_passed(&outcome);
     for line in ["excused: ", "health: ", "thresholds: crossed on", "backlog_is_delivered: "] {
         assert!(outcome.summary().contains(line), "{}", outcome.summary());
@@ -56,7 +60,7 @@ fn one_node_in_a_storm_keeps_every_promise() {
 #[test]
 fn a_requested_fault_that_cannot_be_injected_is_a_failure() {
     let cluster = Cluster::local(&config(1), &mut Seed::new(2)).expect("there is room for a node");
-    let outcome = run_storm(cluster, 2, &["stampede", "partition"], 1);
+    let outcome = run(storm(cluster, 2, &["stampede", "partition"], 1));
     assert!(
         !outcome.passed() && outcome.summary().contains("a single node has no links"),
         "{}",
@@ -74,7 +78,9 @@ fn a_storm_reveals_a_node_that_acknowledges_before_the_sync() {
     // With slow syncs a kill finds messages that wait for the next write.
     let faults = cluster.nodes()[0].faults().expect("it is a local process");
     faults.set_sync_micros(100_000).expect("the file can be written");
-    let outcome = run_storm(cluster, 3, &["kill"], 25);
+    let mut storm = storm(cluster, 3, &["kill"], 25);
+    storm.checks_features = false;
+    let outcome = run(storm);
     assert!(outcome.violations("acked_is_delivered") > 0, "{}", outcome.summary());
     remove(outcome);
 }
@@ -93,7 +99,7 @@ fn a_running_node_keeps_every_promise_in_a_storm_through_hooks() {
     };
     let api = node.api().expect("it has one").clone();
     let cluster = Cluster::external(&[node.mqtt().clone()], &[api], &hooks);
-    let outcome = run_storm(cluster.expect("it answers"), 4, &["pause", "stampede"], 8);
+    let outcome = run(storm(cluster.expect("it answers"), 4, &["pause", "stampede"], 8));
     assert_passed(&outcome);
 }
 
