@@ -346,7 +346,10 @@ impl Hub {
                 }
             }
         }
-        if !self.groups.is_reshaping() {
+        if self.groups.is_reshaping() {
+            // A reshape restarts the node, and traces and counts wait for its bundle indexes.
+            self.groups.follow_log_starts();
+        } else {
             retention::advance(self, now.monotonic);
             crate::dead_letters::advance(self, now.monotonic);
         }
