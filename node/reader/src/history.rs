@@ -171,15 +171,13 @@ impl HistoryReader {
     }
 
     /// Looks in the partition that the topic has had in each generation, the newest first.
-    ///
-    /// It asks their leaders, because a replica that is behind would name an older message, or none.
     async fn last_message(
         &self,
         question: LastMessage,
     ) -> Result<(Option<LoggedMessage>, bool), HistoryError> {
         for route in self.route.generations() {
             let (found, is_complete) =
-                self.partitions.fetch(route.partition(&question.topic), &question).await?;
+                self.partitions.ask(route.partition(&question.topic), &question).await?;
             if found.is_some() || !is_complete {
                 return Ok((found, is_complete));
             }

@@ -49,26 +49,14 @@ impl Partitions {
         partition: Partition,
         question: &Q,
     ) -> Result<Q::Answer, HistoryError> {
-        if self.is_local(partition, question.required_end()) {
+        let below = question.required_end();
+        if self.is_local(partition, below) {
             match answer_locally(question, partition, &mut self.local.borrow_mut()) {
                 // A fetch is repeated until a replica answers, which may be this one.
                 Err(ReadError::NotHeld { .. }) => {}
                 answer => return Ok(answer?),
             }
         }
-        self.fetch(partition, question).await
-    }
-
-    /// Asks the leader of a partition, and the other replicas if it does not answer.
-    ///
-    /// # Errors
-    /// [`HistoryError::NoReplica`] if none answers.
-    pub(crate) async fn fetch<Q: Question>(
-        &self,
-        partition: Partition,
-        question: &Q,
-    ) -> Result<Q::Answer, HistoryError> {
-        let below = question.required_end();
         let (tag, (reply, answer)) = (self.last.get() + 1, oneshot::channel());
         self.last.set(tag);
         self.open.borrow_mut().insert(tag, reply);

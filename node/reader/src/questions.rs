@@ -11,6 +11,7 @@ use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage};
 use holdfast_node_base::message::{Record, records};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::dead_letter_source;
+use holdfast_node_channel::Fetch;
 use holdfast_node_channel::history::HistoryFilter;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -124,10 +125,11 @@ impl Question for FindStart {
 
     fn answer(&self, partition: Partition, reader: &mut PartitionReader) -> Result<Start, ReadError> {
         let in_log = reader.start(partition, self.next, self.time)?;
-        // In this order a cut in between cannot make the page begin behind the bundles.
+        let time = reader.time_before(partition, in_log);
+        // The bounds come last, so that a cut in between cannot make the page begin behind the bundles.
         let (first, end) = reader.bounds(partition);
-        let next = if self.reads_bundles && in_log <= first { self.next.unwrap_or(0) } else { in_log };
-        let time = if next < in_log { 0 } else { reader.time_before(partition, next) };
+        let begins_in_bundles = self.reads_bundles && in_log <= first;
+        let (next, time) = if begins_in_bundles { (self.next.unwrap_or(0), 0) } else { (in_log, time) };
         Ok(Start { next, time, end, cut_at: reader.cut_at(partition) })
     }
 }
@@ -220,6 +222,11 @@ pub(crate) struct LastMessage {
 impl Question for LastMessage {
     const KIND: u8 = 5;
     type Answer = (Option<LoggedMessage>, bool);
+
+    fn required_end(&self) -> u64 {
+        // A replica that is behind would name an older message, or none.
+        Fetch::LEADERS_END
+    }
 
     fn bundles_from(&self) -> Option<u64> {
         Some(0)
@@ -324,6 +331,11 @@ pub(crate) struct Matches {
 impl Question for FindMatches {
     const KIND: u8 = 8;
     type Answer = Matches;
+
+    fn required_end(&self) -> u64 {
+        // An open range ends where the replica does.
+        if self.offsets.end == u64::MAX { 0 } else { self.offsets.end }
+    }
 
     fn bundles_from(&self) -> Option<u64> {
         Some(self.offsets.start)

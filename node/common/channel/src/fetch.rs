@@ -40,6 +40,11 @@ pub struct Fetch {
     pub timeout: Option<Duration>,
 }
 
+impl Fetch {
+    /// As `below`: the next offset of the partition, for which its leader is asked first.
+    pub const LEADERS_END: u64 = u64::MAX;
+}
+
 /// Identifies a fetch in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FetchId {

@@ -41,9 +41,9 @@ def trace(node, query=""):
 
 def test_a_node_with_a_slow_disk_traces_the_message_that_another_node_has_just_acknowledged(leader_and_laggard):
     leader, laggard = leader_and_laggard
-    for _ in range(3):
+    for place in ("the next message", "behind 1 older message", "behind 2 older messages"):
         publish_all(leader, [("t", b"")])
         position = call(leader, "GET", "messages?filter=t&from=first")[1]["items"][-1]["position"]
         for query in ("", f"&at={position}"):
             found = trace(laggard, query)
-            assert found["position"] == position and "waits for away" in found["sentence"], found
+            assert found["position"] == position and f"It is {place} in its partition" in found["sentence"], found

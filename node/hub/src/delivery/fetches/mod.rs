@@ -88,12 +88,23 @@ pub(crate) fn handle(hub: &mut Hub, request: FetchRequest) {
             }
         }
         FetchRequest::Cleaned(step) => hub.maintenance.retention.cleaning.step_done(step),
+        FetchRequest::Ask(fetch) if fetch.below == Fetch::LEADERS_END => add_at_leaders_end(hub, fetch),
         FetchRequest::Ask(fetch) => fetches.open.add(fetch, hub.clock.monotonic()),
         FetchRequest::Answer(FetchId { node, number }, answer) => {
             fetches.answering.entry(node).or_default().remove(&number);
             send(&mut hub.peers, node, number, answer.map_or(FetchBody::Refused(()), FetchBody::Answer));
         }
     }
+}
+
+/// Adds a fetch that only a replica with all records of the leader may answer. It fails if no leader tells its end.
+fn add_at_leaders_end(hub: &mut Hub, fetch: Fetch) {
+    let (group, timeout) = (fetch.partition.group(), fetch.timeout.unwrap_or(END_TIMEOUT));
+    leader_queries::ask(hub, group, &EndQuery {}, timeout, move |hub, end: Option<u64>| {
+        let Some(below) = end else { return hub.fetches.notify(&fetch, None) };
+        hub.fetches.open.add(Fetch { below, ..fetch }, hub.clock.monotonic());
+        hub.workers.wake_hub();
+    });
 }
 
 /// Handles a message of a node, which may be this one.
