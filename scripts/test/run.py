@@ -25,7 +25,7 @@ CORES = int(os.environ["TEST_CORES"])
 # For one runner. Five or six tests at a time fill two cores. More would only bring each nearer to its time limits.
 TESTS_AT_A_TIME = (3 * CORES + 1) // 2
 # The Python tests of these folders follow the Rust tests. Then both rows of the drawing above take about as long.
-LATE_FOLDERS = ["messages", "rules"]
+LATE_FOLDERS = ["messages", "rules", "tooling"]
 # The output that `NextestReader` expects.
 NEXTEST_OUTPUT = {
     "CARGO_TERM_COLOR": "never",
@@ -60,7 +60,8 @@ def phases_of(is_essential: bool, selection: Selection, missing: list[Missing]) 
     if not is_essential:
         without_replicas = nextest("without-replicas", ["scripts/test/without-replicas.sh"], CORES, [rust])
         examples = Phase("examples", ["cargo", "test", "--workspace", "--doc"], DoctestReader, after=[without_replicas])
-        late_python = pytest("python-late", [*python_part, *LATE_FOLDERS], CORES, [examples])
+        # They wait for three quarters of their time, so more of them run at once than of the Rust tests.
+        late_python = pytest("python-late", [*python_part, *LATE_FOLDERS], TESTS_AT_A_TIME, [examples])
         phases += [without_replicas, examples, late_python]
     return [*phases, nextest("alone", selected("group(alone) - binary(sim)"), 1, phases), simulations]
 
