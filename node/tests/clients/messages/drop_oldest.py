@@ -28,6 +28,8 @@ DROP = 'retention.when_full = "drop_oldest"\n'
 SMALL = 'partitions = 2\nsession_groups = 2\nstorage.bytes_max = "40MiB"\nstorage.memtable_bytes = "1MiB"\n'
 LIMIT = 'storage.bytes_max = "128MiB"\n'
 PAYLOAD_BYTES = 10_000
+# After it a consumer counts as forgotten.
+ABSENCE_SECONDS = 120 / int(os.environ.get("HOLDFAST_HOUSEKEEPING_SPEED", 1))
 
 
 def durable(node, client_id, props=b""):
@@ -77,6 +79,7 @@ class Sensor:
     """Publishes numbered messages that do not compress."""
 
     def __init__(self, node):
+        self.node = node
         self.client = enter(node, "")
         self.chance = random.Random(1)
         self.accepted = {}
@@ -93,8 +96,8 @@ class Sensor:
         self.count += 1
 
     def fill(self, root):
-        """Publishes as fast as it can, until the first refusal."""
-        while not self.refused:
+        """Publishes as fast as it can, until the first refusal. On a slow machine the first loss may come before it."""
+        while not self.refused and (self.count % 100 or not lost([self.node])):
             self.publish(f"{root}/{self.count % 50}")
 
     def run(self, seconds, roots):
@@ -179,16 +182,18 @@ def test_a_lagging_consumer_that_is_back_within_the_stated_absence_loses_nothing
 @pytest.mark.parametrize("is_paused, limit", [(False, {}), (True, {"backlog_max": "10GiB"})])
 def test_an_integration_that_is_paused_or_failing_for_the_stated_absence_loses_its_oldest_messages(tmp_path, is_paused, limit):
     with nodes_with(tmp_path, [LOOPBACK + SMALL + DROP]) as [node], HttpTarget(lambda request: 503) as target:
+        began = time.monotonic()
         # The messages of the window stay, and those of a default one would take all the room of this small disk.
         out = Integration(node).to_http(target, topics=["plant/#"], format="raw", window=64, **limit)
         if is_paused:
             out.post("pause")
         sensor = Sensor(node)
         sensor.fill("plant")
-        assert out.status()["messages"]["lost"] == 0
+        until(lambda: out.status()["messages"]["lost"])
+        assert time.monotonic() - began >= ABSENCE_SECONDS
         wait_for_room(node)
         assert "$integration/out" in until(lambda: findings(node).get("messages_removed"))["detail"]
-        counted = until(lambda: out.status()["messages"]["lost"])
+        counted = out.status()["messages"]["lost"]
 
         # A worker may still have the removed messages in memory.
         node.restart()
