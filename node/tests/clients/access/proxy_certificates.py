@@ -100,10 +100,11 @@ def haproxy(folder, backend):
             maxconn 20
         listen mqtt
             mode tcp
-            bind fd@{front.fileno()} ssl crt server.pem ca-file ca.crt verify optional crt-ignore-err all ca-ignore-err all
+            bind fd@0 ssl crt server.pem ca-file ca.crt verify optional crt-ignore-err all ca-ignore-err all
             server holdfast 127.0.0.1:{backend.port} send-proxy-v2-ssl-cn\n""")
         command = [program("haproxy"), "-db", "-f", "haproxy.cfg"]
-        with subprocess.Popen(command, cwd=folder, pass_fds=[front.fileno()]) as process:
+        # HAProxy refuses a descriptor whose number is above its limit of sockets, and earlier tests may have left many open.
+        with subprocess.Popen(command, cwd=folder, stdin=front) as process:
             try:
                 yield types.SimpleNamespace(host="127.0.0.1", port=front.getsockname()[1])
             finally:
