@@ -25,7 +25,9 @@ def delaying_proxy(node, part="sessions"):
         def do_GET(self):
             if f"backup/{part}" in self.path:
                 server.reached.set()
-                server.released.wait()
+                # The command gives up a silent node. It ignores empty lines before a response.
+                while not server.released.wait(5):
+                    self.wfile.write(b"\r\n")
             with contextlib.closing(http.client.HTTPConnection(node.http)) as connection:
                 connection.request(self.command, self.path, self.rfile.read(int(self.headers.get("content-length", 0))))
                 answer = connection.getresponse()

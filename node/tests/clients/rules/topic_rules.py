@@ -94,7 +94,10 @@ def test_a_message_that_fails_any_condition_is_refused_and_reported(nodes, rule,
     rule("-any", require=r"topic.matches(r'^\w{1,16}$')")
     rule(require="payload.speed <= 100")
     payloads = [b'{"speed": 101}', b'{"speed": "secret"}', b"{}", b"", b"\xff", b"[" * 9000, b'{"speed": 1}' + b" " * 65536]
-    assert {store(writer, name, payload) for payload in payloads} == {REFUSED}
+    assert store(writer, name, payloads[0]) == REFUSED
+    # The list has only the last sample of a client's refusals.
+    assert refusal(nodes[1], f"{name} refuses the message: `require` is false")["client_id"] == "writer"
+    assert {store(writer, name, payload) for payload in payloads[1:]} == {REFUSED}
     assert writer.send(mqtt.publish(name, b"{}", 2, 1, version=5)).expect(mqtt.PUBREC)[2] == REFUSED
     writer.publish(name, b"{}", 0)
     old = speak(4, broker=nodes[1])
@@ -104,7 +107,6 @@ def test_a_message_that_fails_any_condition_is_refused_and_reported(nodes, rule,
     assert (status, problem["code"]) == (400, "topic_rule") and "secret" not in str(problem)
     writer.publish(name, b'{"speed": 100}', 2)
     assert reader.message().payload == b'{"speed": 100}'
-    assert refusal(nodes[1], f"{name} refuses the message: `require` is false")["client_id"] == "writer"
     assert metric(nodes[1], f'holdfast_topic_rule_refused_total{{rule="{name}"}}') == len(payloads) + 5
     scope = call(nodes[0], "GET", f"clients/{name}-reader/trace?topic={name}")[1]["scope"]
     assert f"{name}-any" in scope and "A rule refused a message" in scope
