@@ -28,7 +28,7 @@ DROP = 'retention.when_full = "drop_oldest"\n'
 SMALL = 'partitions = 2\nsession_groups = 2\nstorage.bytes_max = "40MiB"\nstorage.memtable_bytes = "1MiB"\n'
 LIMIT = 'storage.bytes_max = "128MiB"\n'
 PAYLOAD_BYTES = 10_000
-# After it a consumer counts as forgotten.
+# A consumer that is absent for so long counts as forgotten, and may lose messages.
 ABSENCE_SECONDS = 120 / int(os.environ.get("HOLDFAST_HOUSEKEEPING_SPEED", 1))
 
 
@@ -97,7 +97,10 @@ class Sensor:
 
     def fill(self, root):
         """Publishes as fast as it can, until the first refusal. On a slow machine the first loss may come before it."""
-        while not self.refused and (self.count % 100 or not lost([self.node])):
+        while not self.refused:
+            # Reading the metrics after each message would slow it down.
+            if self.count % 100 == 0 and lost([self.node]):
+                return
             self.publish(f"{root}/{self.count % 50}")
 
     def run(self, seconds, roots):
