@@ -56,6 +56,18 @@ def test_the_jobs_of_the_only_member_are_dead_letters_after_a_restart(tmp_path, 
         assert dead_letters(node) == LETTERS
 
 
+@pytest.mark.parametrize("dispatchers", [1, 2])
+def test_a_stop_just_after_a_dead_letter_stores_none_twice(tmp_path, dispatchers):
+    with running(tmp_path, "partitions = 4\nsession_groups = 2\n") as node:
+        set_policy(node, dispatchers)
+        watcher = enter(node, "watcher").subscribe("$dead_letter_shared/crew/#", 1)
+        hold_jobs(node).close()
+        watcher.message()
+        assert node.stop() == 0
+        node.start()
+        assert dead_letters(node) == LETTERS
+
+
 def test_the_jobs_of_the_only_member_are_dead_letters_after_the_kill_of_three_nodes(tmp_path):
     with running_cluster(tmp_path) as nodes, ThreadPoolExecutor(len(nodes)) as pool:
         wait_for_preferred_leaders(nodes.values())

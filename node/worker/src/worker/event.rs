@@ -196,7 +196,7 @@ impl Worker {
             Event::ShareRouted(number) => dispatcher.routers_informed(env, number),
             Event::ShareMember(member) => dispatcher.member_joined(env, tails, &member),
             Event::ShareMemberGone(gone) => dispatcher.member_gone(env, &gone),
-            // This worker might store dead letters and end before it commits that. The next dispatcher is told again.
+            // Its dead letters would prolong the stop, and the majority may be gone. The next dispatcher is told again.
             Event::ShareMemberLeft { .. } if self.walks.stopping => {}
             Event::ShareMemberLeft { share, client_id } => dispatcher.member_left(env, &share, &client_id),
             Event::ShareNodeLost { node, boot } => dispatcher.node_lost(env, node, boot),

@@ -181,10 +181,11 @@ impl Worker {
         most.checked_sub(used).filter(|_| !env.context.shared.is_any_above(qos0_bytes_max))
     }
 
-    /// Whether the worker is stopping and has neither connections nor requests left.
+    /// Whether the worker is stopping and has no connections, requests or commits left.
     pub fn has_ended(&self) -> bool {
         let sent = self.conns.env.out.requests.is_empty();
-        self.walks.stopping && self.conns.is_empty() && self.closing.is_empty() && sent
+        let is_closed = self.walks.stopping && self.conns.is_empty() && self.closing.is_empty();
+        is_closed && sent && !self.dispatcher.has_uncommitted()
     }
 
     /// Whether the next turn has work that waits for nothing.

@@ -42,6 +42,11 @@ struct OpenLetter {
 }
 
 impl DeadLetters {
+    /// Whether a letter is on its way to the log.
+    pub(super) fn has_open(&self) -> bool {
+        !self.open.is_empty()
+    }
+
     pub(super) fn may_store(&self, position: LogPosition, now: u64) -> bool {
         let has_room = self.open.len() < OPEN_MAX && self.open_bytes < OPEN_BYTES_MAX;
         has_room && now >= self.paused_until && !self.open.contains_key(&position)

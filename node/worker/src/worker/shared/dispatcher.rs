@@ -103,6 +103,11 @@ impl Dispatcher {
         !self.shares.is_empty()
     }
 
+    /// Whether a dead letter is on its way, or a window has changed since its last commit. The next dispatcher would repeat both.
+    pub(crate) fn has_uncommitted(&self) -> bool {
+        self.shares.iter().any(|(_, share)| share.dead_letters.has_open() || share.dirty && !share.is_removed)
+    }
+
     /// Whether a shared subscription waits for the records of other partitions or routers.
     pub(crate) fn has_blocked(&self) -> bool {
         !self.blocked.is_empty()
