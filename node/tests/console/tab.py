@@ -77,6 +77,8 @@ class Tab:
         # Statuses of failed requests that the test causes; 0 is a request without a response.
         self.expected = set()
         self._found = set()
+        # The requests that have not succeeded, with what became of them.
+        self._outcomes = {}
         self.context = browser.new_context(**{"viewport": {"width": 1440, "height": 900}, **options})
         self.context.set_default_timeout(WAIT_SECONDS * 1000)
         if user:
@@ -85,7 +87,7 @@ class Tab:
         self.main = page.locator("main")
         page.on("pageerror", lambda error: self.faults.append(f"{error} {error.stack}"))
         page.on("console", self._logged)
-        page.on("request", lambda request: request.url.startswith(base.rstrip("/")) or self.faults.append(request.url))
+        page.on("request", self._requested)
         page.on("response", self._answered)
         page.on("requestfailed", self._unanswered)
 
@@ -103,15 +105,23 @@ class Tab:
         if message.type == "error" and not message.text.startswith("Failed to load resource"):
             self.faults.append(message.text)
 
+    def _requested(self, request):
+        self._outcomes[request] = "no response yet"
+        if not request.url.startswith(self.base.rstrip("/")):
+            self.faults.append(request.url)
+
     def _answered(self, response):
+        self._outcomes[response.request] = response.status
         # A page loads its data again by itself, and may do so just after the test has removed it.
         was_removed = response.status == 404 and response.request.method == "GET" and response.url in self._found
         if response.status < 400:
             self._found.add(response.url)
+            del self._outcomes[response.request]
         elif not was_removed:
             self._failed(response.status, response.url)
 
     def _unanswered(self, request):
+        self._outcomes[request] = request.failure
         # The page itself aborts a stream that it needs no longer. `failure` is None if Chromium gives no reason.
         if request.failure != "net::ERR_ABORTED":
             self._failed(0, request.url)
@@ -127,7 +137,12 @@ class Tab:
         elif self.page.url != url:
             # The last page is gone when the console has handled this event.
             self.page.evaluate("(url) => new Promise((done) => { onhashchange = () => done(); location = url })", url)
-        self.page.locator("h1").wait_for()
+        try:
+            self.page.locator("h1").wait_for()
+        except playwright_api().TimeoutError as error:
+            shown = self.page.locator("body").inner_text()
+            unsuccessful = [(request.url, outcome) for request, outcome in self._outcomes.items()]
+            raise AssertionError(f"{route} has no heading. It shows {shown!r}, after the requests {unsuccessful}") from error
         if text:
             self.sees(text)
         expect(self.page.locator("[aria-busy]")).to_have_count(0)

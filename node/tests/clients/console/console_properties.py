@@ -204,7 +204,8 @@ def test_with_a_node_or_the_majority_gone_no_unknown_figure_is_zero(new_tab, far
     watched, page = {}, None
     for name, route, _ in (one for one in ALL_PAGES if one[0] not in WITHOUT_COUNTS):
         # The operator's key works without a majority, so these pages still get answers.
-        page = page or WatchedPage(hurry(new_tab(user=None, extra_http_headers=farm.nodes[0].operator()), 4), name)
+        # They keep their usual pace, because a dozen that hurry leave a slow machine no time to open the next one.
+        page = page or WatchedPage(new_tab(user=None, extra_http_headers=farm.nodes[0].operator()), name)
         page.name = name
         page.tab.open(route)
         has_figures = until(page.note_figures) if name in WITH_COUNTS else page.note_figures()
