@@ -10,6 +10,7 @@
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <pthread.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -58,16 +59,26 @@ static int64_t slot(int index)
     return faults ? faults[index] : 0;
 }
 
+static struct timespec shifted(const struct timespec *moment, int64_t offset)
+{
+    int64_t nanos = (int64_t)moment->tv_sec * 1000000000 + moment->tv_nsec + offset;
+    return (struct timespec){ nanos / 1000000000, nanos % 1000000000 };
+}
+
 int clock_gettime(clockid_t clock, struct timespec *out)
 {
     int result = REAL(clock_gettime)(clock, out);
-    int64_t offset = slot(0);
-    if (result == 0 && offset != 0 && (clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE)) {
-        int64_t nanos = (int64_t)out->tv_sec * 1000000000 + out->tv_nsec + offset;
-        out->tv_sec = nanos / 1000000000;
-        out->tv_nsec = nanos % 1000000000;
-    }
+    if (result == 0 && (clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE))
+        *out = shifted(out, slot(0));
     return result;
+}
+
+/* The kernel compares a deadline with the true clock. Behind that clock, the timer of RocksDB would never wait, and take a whole core.
+ * All condition variables of a node use the wall clock. */
+int pthread_cond_timedwait(pthread_cond_t *restrict condition, pthread_mutex_t *restrict mutex, const struct timespec *restrict deadline)
+{
+    struct timespec true_deadline = shifted(deadline, -slot(0));
+    return pthread_cond_clockwait(condition, mutex, CLOCK_REALTIME, &true_deadline);
 }
 
 int gettimeofday(struct timeval *restrict out, void *restrict zone)
