@@ -9,3 +9,6 @@ mod promises;
 mod thin_link;
 
 mod parts;
+
+// Simulations allocate much, and this `malloc` is faster than that of the C library.
+use mimalloc as _;
