@@ -1,6 +1,7 @@
 """The console in Chromium, driven by Playwright."""
 
 import contextlib
+import functools
 import importlib
 import pathlib
 import urllib.parse
@@ -65,8 +66,15 @@ def chromium():
     path = program("chromium-headless-shell")
     api = playwright_api()
     api.expect.set_options(timeout=WAIT_SECONDS * 1000)
-    with api.sync_playwright() as playwright, playwright.chromium.launch(executable_path=path, args=FLAGS) as browser:
-        yield browser
+    with api.sync_playwright() as playwright:
+        launch = functools.partial(playwright.chromium.launch, executable_path=path, args=FLAGS)
+        try:
+            browser = launch()
+        except api.Error:
+            # On a crowded machine, a thread of Chromium can crash in `getenv` while the browser starts. It has no page yet.
+            browser = launch()
+        with browser:
+            yield browser
 
 
 class Tab:
