@@ -55,8 +55,9 @@ def sleeps(node, name):
 def is_asleep(node):
     """Whether hub and worker leave out most of their 20 ticks a second."""
     before = {name: sleeps(node, name) for name in ("hub", "worker")}
-    time.sleep(1)
-    return all(0 < sleeps(node, name) - count < 10 for name, count in before.items())
+    # Each second the monitor asks some questions, and each can wake the hub. Half a second can lie between them.
+    time.sleep(0.5)
+    return all(0 < sleeps(node, name) - count < 5 for name, count in before.items())
 
 
 def test_an_idle_node_sleeps_shows_no_stall_and_keeps_its_deadlines(tmp_path):
