@@ -144,8 +144,7 @@ def test_an_integration_counts_the_backlog_that_its_new_filters_leave_behind(nod
     assert in_full(lambda: planned(node, {"integrations": {}, "roles": ROLES}, "--prune"))[1:] == [lost("3,000")]
     assert harm(node, "integration", "seek", "orders", "earliest") == []
     narrow = saved | {"topics": ["erp/1/order", "erp/2/order"]}
-    assert in_full(lambda: run(node, "integration", "set", "orders", document=narrow).harm)[1:] == [lost("1,000")]
-    assert harm(node, "integration", "set", "orders", "--yes", document=narrow)[1].startswith("gives up")
+    assert harm(node, "integration", "set", "orders", "--yes", document=narrow)[1:] == [lost("1,000")]
     assert harm(node, "integration", "seek", "orders", "now")[0].startswith("gives up")
     bridge = {"kind": "mqtt", "server": f"mqtt://127.0.0.1:{closed_port}", "client_id": "edge",
               "in": [{"filter": "a/#"}, {"filter": "b"}]}

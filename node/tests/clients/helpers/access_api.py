@@ -3,7 +3,7 @@
 import types
 
 import raw as mqtt
-from broker import WAIT_SECONDS, call, until
+from broker import call, until
 
 EVERYTHING = [{"allow": "both", "topic": "#"}]
 
@@ -33,12 +33,7 @@ def attempt(node, client_id, login=None, durable=False, **options):
     client = mqtt.Raw(node, 5)
     props = mqtt.HOUR if durable else b""
     client.send(mqtt.connect(client_id, 5, not durable, 0, props, login=login, **options))
-    if login:
-        # A node hashes passwords at a low priority, so on a crowded machine one hash takes many seconds.
-        client.socket.settimeout(WAIT_SECONDS)
-    reason = client.expect(mqtt.CONNACK)[1]
-    client.socket.settimeout(mqtt.WAIT_SECONDS)
-    return client, reason
+    return client, client.expect(mqtt.CONNACK)[1]
 
 
 def enter(*arguments, **options):
