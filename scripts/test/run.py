@@ -19,13 +19,20 @@ import times
 from outputs import DoctestReader, NextestReader, PytestReader
 from phases import Phase, Run
 from prerequisites import Missing, to_skip
-from selection import ESSENTIAL_TESTS, RustTest, Selection, build_and_list
+from selection import ESSENTIAL_TESTS, RustTest, Selection, build_and_list, without_python_tests
 
 CORES = int(os.environ["TEST_CORES"])
 # For one runner. Five or six tests at a time fill two cores. More would only bring each nearer to its time limits.
 TESTS_AT_A_TIME = (3 * CORES + 1) // 2
 # The Python tests of these folders follow the Rust tests. Then both rows of the drawing above take about as long.
 LATE_FOLDERS = ["messages", "rules", "tooling"]
+# The Python tests that need the machine alone, as files or as `FILE::TEST`.
+ALONE_PYTHON_TESTS = [
+    # It keeps a dozen pages open. On a crowded machine the next page can take a minute to load.
+    "console/console_properties.py",
+    # Its counts have a time limit and a low priority. On a crowded machine they end early.
+    "admin/harm.py::test_an_integration_counts_the_backlog_that_its_new_filters_leave_behind",
+]
 # The output that `NextestReader` expects.
 NEXTEST_OUTPUT = {
     "CARGO_TERM_COLOR": "never",
@@ -51,8 +58,8 @@ def phases_of(is_essential: bool, selection: Selection, missing: list[Missing]) 
         return ["cargo", "nextest", "run", "--workspace", "-E", tests]
 
     python_part = selection.pytest_arguments(is_essential)
-    ignored = [] if is_essential else [f"--ignore={folder}" for folder in LATE_FOLDERS]
-    python = pytest("python", [*python_part, *ignored], TESTS_AT_A_TIME, [])
+    later = [] if is_essential else [*LATE_FOLDERS, *ALONE_PYTHON_TESTS]
+    python = pytest("python", [*python_part, *without_python_tests(later)], TESTS_AT_A_TIME, [])
     # The essential Python tests end early. The others last as long as the run.
     rust = nextest("rust", selected("not (binary(sim) | group(alone))"), TESTS_AT_A_TIME if is_essential else CORES, [])
     simulations = nextest("simulations", ["nice", "-n", "19", *selected("binary(sim)"), "--profile", "sim"], CORES, [])
@@ -62,7 +69,8 @@ def phases_of(is_essential: bool, selection: Selection, missing: list[Missing]) 
         examples = Phase("examples", ["cargo", "test", "--workspace", "--doc"], DoctestReader, after=[without_replicas])
         # They wait for three quarters of their time, so more of them run at once than of the Rust tests.
         late_python = pytest("python-late", [*python_part, *LATE_FOLDERS], TESTS_AT_A_TIME, [examples])
-        phases += [without_replicas, examples, late_python]
+        alone_python = pytest("python-alone", ALONE_PYTHON_TESTS, 1, [python, late_python])
+        phases += [without_replicas, examples, late_python, alone_python]
     return [*phases, nextest("alone", selected("group(alone) - binary(sim)"), 1, phases), simulations]
 
 

@@ -4,7 +4,6 @@ import http.server
 import json
 import os
 import pty
-import re
 import signal
 import subprocess
 import threading
@@ -126,12 +125,8 @@ def test_an_integration_counts_the_backlog_that_its_new_filters_leave_behind(nod
     publish_all(node, ((f"erp/{number % 3}/order", bytes(4_000)) for number in range(3_000)))
     publish_all(node, [("erp/0/other", b"")] * 50)
 
-    def in_full(ask):
-        """A count has a time limit and a low priority. On a crowded machine it can end early, and then says so."""
-        return until(ask, lambda lines: not re.search("at least|an unknown number", str(lines)))
-
     def changed(**settings):
-        return in_full(lambda: planned(node, {"integrations": {"orders": saved | settings}}))
+        return planned(node, {"integrations": {"orders": saved | settings}})
 
     ended = "ends for the integration orders the delivery of erp/+/order"
     lost = "gives up {} waiting messages of the integration orders".format
@@ -141,7 +136,7 @@ def test_an_integration_counts_the_backlog_that_its_new_filters_leave_behind(nod
     assert changed(when="topic == 'erp/0/order'") == [lost("2,000")]
     assert changed(dead_letter="drop", backlog_age="1h") == [
         "ends for the integration orders the dead letters and the protection of a part of its backlog"]
-    assert in_full(lambda: planned(node, {"integrations": {}, "roles": ROLES}, "--prune"))[1:] == [lost("3,000")]
+    assert planned(node, {"integrations": {}, "roles": ROLES}, "--prune")[1:] == [lost("3,000")]
     assert harm(node, "integration", "seek", "orders", "earliest") == []
     narrow = saved | {"topics": ["erp/1/order", "erp/2/order"]}
     assert harm(node, "integration", "set", "orders", "--yes", document=narrow)[1:] == [lost("1,000")]

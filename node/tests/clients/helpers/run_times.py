@@ -10,7 +10,7 @@ import pytest
 # The files that take longest, in this order. One that began last would keep the run waiting.
 # `times.txt` in the logs has their times.
 LONGEST_FILES = [
-    "api_description", "console_pages", "drop_oldest", "console_properties", "against_mosquitto", "full_disk_readers",
+    "api_description", "console_pages", "drop_oldest", "against_mosquitto", "full_disk_readers",
     "work_queues", "connection_order", "import_database", "history", "released_data", "released_clusters", "retained_order",
     "outages", "import_bridges", "console_guidance",
     "client_diagnosis", "first_qos0", "integration_exactly_once", "sys_topics", "integration_delivery", "stalls", "clock_jumps",
