@@ -30,7 +30,7 @@ LATE_FOLDERS = ["messages", "rules", "tooling"]
 ALONE_PYTHON_TESTS = [
     # It keeps a dozen pages open. On a crowded machine the next page can take a minute to load.
     "console/console_properties.py",
-    # Its counts have a time limit and a low priority. On a crowded machine they end early.
+    # Its counts have a time limit and a low priority. On a crowded machine they can end early.
     "admin/harm.py::test_an_integration_counts_the_backlog_that_its_new_filters_leave_behind",
 ]
 # The output that `NextestReader` expects.
@@ -58,8 +58,10 @@ def phases_of(is_essential: bool, selection: Selection, missing: list[Missing]) 
         return ["cargo", "nextest", "run", "--workspace", "-E", tests]
 
     python_part = selection.pytest_arguments(is_essential)
-    later = [] if is_essential else [*LATE_FOLDERS, *ALONE_PYTHON_TESTS]
-    python = pytest("python", [*python_part, *without_python_tests(later)], TESTS_AT_A_TIME, [])
+    if not is_essential:
+        python_part += without_python_tests(ALONE_PYTHON_TESTS)
+    ignored = [] if is_essential else without_python_tests(LATE_FOLDERS)
+    python = pytest("python", [*python_part, *ignored], TESTS_AT_A_TIME, [])
     # The essential Python tests end early. The others last as long as the run.
     rust = nextest("rust", selected("not (binary(sim) | group(alone))"), TESTS_AT_A_TIME if is_essential else CORES, [])
     simulations = nextest("simulations", ["nice", "-n", "19", *selected("binary(sim)"), "--profile", "sim"], CORES, [])
