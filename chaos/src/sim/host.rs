@@ -12,6 +12,7 @@ use super::disk::SimDisk;
 use super::net::SimNetwork;
 use super::node::{Node, NodeEnvironment};
 use super::node_config::NodeConfig;
+use super::targets::Targets;
 
 /// Size of one read from the log, in bytes.
 const ENTRY_BYTES: u64 = 1 << 20;
@@ -54,12 +55,19 @@ impl Host {
         config: NodeConfig,
         time: &Arc<Time>,
         network: Option<(Arc<SimNetwork>, usize)>,
+        targets: &Arc<Targets>,
     ) -> Host {
         let clock = Arc::new(SimClock::new(Arc::clone(time)));
         let ignores_syncs = Fault::NeverSync.is_in(config.fault);
         let disk = Arc::new(SimDisk::new(network.is_none().then(|| Arc::clone(time)), ignores_syncs));
-        let environment =
-            NodeEnvironment { time: Arc::clone(time), clock, disk, network, shape: Arc::default() };
+        let environment = NodeEnvironment {
+            time: Arc::clone(time),
+            clock,
+            disk,
+            network,
+            shape: Arc::default(),
+            targets: Arc::clone(targets),
+        };
         let presence = if config.joins { Presence::Joining } else { Presence::Member };
         Host {
             environment,

@@ -15,6 +15,7 @@ use holdfast_chaos_checkers::check;
 use holdfast_chaos_checkers::history::{EventKind, History};
 use holdfast_node_base::fault::Fault;
 
+mod testbed;
 mod costs;
 mod audit;
 mod crossings;
@@ -38,6 +39,10 @@ mod minority;
 mod host;
 mod owner;
 mod node;
+mod tasks;
+mod exchange;
+mod http_target;
+mod targets;
 mod worker_thread;
 mod history_thread;
 mod inbox;
@@ -45,6 +50,7 @@ mod writer;
 mod net;
 mod raft;
 mod node_config;
+mod node_files;
 mod scenario;
 mod client;
 mod consumer;
@@ -60,7 +66,11 @@ mod disk;
 mod clock;
 
 pub use costs::{CostsArgs, LoadCounts, OpenLoad};
+pub use exchange::{ApiRequest, ApiResponse, Exchange};
+pub use http_target::{HttpTarget, TargetAnswer, TargetRequest};
 pub use scenario::Scenario;
+pub use targets::{TargetConnection, Targets};
+pub use testbed::{STOP_PHASE, Testbed};
 
 /// Violations of one seed that are printed, at most.
 const WITNESSES_MAX: usize = 5;

@@ -1,4 +1,4 @@
-//! A whole node without threads. The simulation runs hub, workers and log reader one turn at a time.
+//! A whole node without threads. The simulation runs hub, workers, readers and tasks one turn at a time.
 //!
 //! The work is divided as in a real node: a worker ends its turn with batches that are sent one by one, and others may
 //! run between them.
@@ -11,6 +11,7 @@ use holdfast_cluster::Identity;
 use holdfast_cluster::link::{Net, SingleNodeNet};
 use holdfast_cluster::shape::ClusterShape;
 use holdfast_log::{Reader, Store};
+use holdfast_node::bootstrap::{broker, file_access};
 use holdfast_node_base::clock::Clock;
 use holdfast_node_base::error_chain::chain;
 use holdfast_node_base::feature::LEVEL;
@@ -28,16 +29,21 @@ use holdfast_node_worker::worker::UnreadInput;
 
 use super::clock::{SimClock, Time};
 use super::disk::SimDisk;
+use super::exchange::{ApiRequest, Exchange};
 use super::history_thread::HistoryThread;
 use super::inbox::Inbox;
 use super::net::{SimNet, SimNetwork};
 use super::node_config::{NodeConfig, REPLICAS};
 use super::socket::Socket;
+use super::targets::Targets;
+use super::tasks::{TaskChannels, Tasks};
 use super::worker_thread::{Batch, Sockets, WorkerThread};
 use super::writer::SimWriter;
 
 /// Interval of the timers of workers and hub, in microseconds.
 const TICK_MICROS: u64 = 50_000;
+/// Longest wait of a log reader for requests, in microseconds.
+pub(super) const READER_IDLE_MICROS: u64 = 200_000;
 /// A shorter wait of the hub cannot cost the lease, in microseconds.
 const STALL_MICROS_MIN: u64 = 1_000_000;
 /// Each start takes one of them. Steps are slow, so only a long interval holds publishes for several turns.
@@ -69,6 +75,7 @@ pub(super) struct NodeEnvironment {
     pub(super) network: Option<(Arc<SimNetwork>, usize)>,
     /// The shape in the identity file. `None`: that of the settings.
     pub(super) shape: Arc<Mutex<Option<ClusterShape>>>,
+    pub(super) targets: Arc<Targets>,
 }
 
 /// The error with which a process ends to start anew with another shape.
@@ -152,8 +159,11 @@ pub(super) struct Node {
     /// End of a wait of the hub for the disk. Until then the hub does nothing, and its messages are not seen.
     busy_until: u64,
     catchup: LogReader,
+    catchup_turned_at: u64,
     reads: Inbox<ReadRequest>,
     history: HistoryThread,
+    /// `None` unless the node is whole: see [`NodeConfig::files`].
+    tasks: Option<Tasks>,
     threads: Vec<WorkerThread>,
     environment: NodeEnvironment,
     /// Difference between group time and the monotonic clock, in milliseconds.
@@ -182,6 +192,8 @@ impl Node {
         let hub_inbox = Arc::new(Mailbox::blocking());
         let inboxes: Vec<Arc<Mailbox<Event>>> =
             (0..config.workers).map(|_| Arc::new(Mailbox::blocking())).collect();
+        let whole = config.files.as_ref().map(|files| &*files.config);
+        let access = whole.map(file_access).transpose().map_err(|error| chain(&error))?;
         let opened = hub::open(HubConfig {
             identity: environment.identity(config),
             store: Arc::clone(&environment.disk) as Arc<dyn Store>,
@@ -206,14 +218,29 @@ impl Node {
             net: environment.net(),
             answer_non_member: Box::new(|_| None),
             lease: config.lease,
-            access: Arc::default(),
-            sys_interval: SYS_INTERVAL,
+            access: Arc::new(access.unwrap_or_default()),
+            sys_interval: whole.map_or(SYS_INTERVAL, |whole| whole.mqtt.sys_interval),
         })
         .map_err(|error| match error {
             OpenError::Hub(error) => environment.hub_failed(error),
             other => chain(&other),
         })?;
-        Ok(Self::of_hub(opened, config, environment, hub_inbox, inboxes, seed))
+        let mut node = Self::of_hub(opened, config, environment, hub_inbox, inboxes, seed);
+        node.tasks = whole.map(|whole| Tasks::start(whole, node.task_channels())).transpose()?;
+        whole.iter().for_each(|whole| node.shared.set_memory_max(whole.memory_max));
+        Ok(node)
+    }
+
+    fn task_channels(&self) -> TaskChannels {
+        let hub = &self.requests.mailbox;
+        TaskChannels {
+            broker: broker(Arc::clone(hub), Arc::clone(&self.history.inbox)),
+            hub: Arc::clone(hub),
+            workers: self.threads.iter().map(|thread| Arc::clone(&thread.inbox.mailbox)).collect(),
+            shared: Arc::clone(&self.shared),
+            clock: Arc::clone(&self.environment.clock) as Arc<dyn Clock>,
+            targets: Arc::clone(&self.environment.targets),
+        }
     }
 
     /// Adds the other threads to a hub.
@@ -262,8 +289,10 @@ impl Node {
             is_fleet: config.is_fleet,
             busy_until: 0,
             catchup,
+            catchup_turned_at: 0,
             reads: Inbox::new(reads),
             history,
+            tasks: None,
             threads,
             environment: environment.clone(),
             ahead: opened.clock_offset,
@@ -298,7 +327,49 @@ impl Node {
 
     /// Passes a query of an operator to the hub.
     pub(super) fn ask(&self, query: holdfast_node_channel::query::Query) {
-        self.requests.mailbox.send_one(Request::Query(query));
+        self.send(Request::Query(query));
+    }
+
+    /// Passes a request to the hub.
+    pub(super) fn send(&self, request: Request) {
+        self.requests.mailbox.send_one(request);
+    }
+
+    /// Sends a request to the admin API.
+    pub(super) fn request(&self, request: ApiRequest) -> Exchange {
+        self.tasks.as_ref().expect("the node is whole").request(request)
+    }
+
+    /// Tells the runner that the node stops. Returns whether it has ended.
+    pub(super) fn stop_runner(&self) -> bool {
+        self.tasks.as_ref().is_none_or(Tasks::stop_runner)
+    }
+
+    pub(super) fn has_woken_tasks(&self) -> bool {
+        self.tasks.as_ref().is_some_and(|tasks| tasks.is_woken() || self.history.is_woken())
+    }
+
+    pub(super) fn is_writing(&self) -> bool {
+        self.writer.is_writing()
+    }
+
+    /// Whether admin API, runner or the reader of the history have work.
+    pub(super) fn tasks_due(&self) -> bool {
+        let is_due =
+            |tasks: &Tasks| tasks.is_due(self.environment.clock.monotonic()) || self.history.is_woken();
+        // What a hub has answered is not seen while it waits for the disk.
+        self.environment.time.micros() >= self.busy_until && self.tasks.as_ref().is_some_and(is_due)
+    }
+
+    /// Runs one turn of them. Returns whether any had been woken.
+    pub(super) fn tasks_turn(&mut self) -> bool {
+        let was_woken = self.has_woken_tasks();
+        let now = self.environment.clock.monotonic();
+        Arc::clone(&self.shared.time).during(now, || {
+            self.history.turn();
+            self.tasks.iter_mut().filter(|tasks| tasks.is_due(now)).for_each(|tasks| tasks.turn(now));
+        });
+        was_woken
     }
 
     /// Passes a question to the reader of the history.
@@ -364,7 +435,9 @@ impl Node {
             }
         }
         let serving_base = self.hub.serving().then(|| self.ahead.load(Ordering::Relaxed));
-        let turned = self.hub.turn(&mut self.requests.taken);
+        let monotonic = self.environment.clock.monotonic();
+        let turned =
+            Arc::clone(&self.shared.time).during(monotonic, || self.hub.turn(&mut self.requests.taken));
         if let Some(before) = serving_base {
             let jump_ms = self.ahead.load(Ordering::Relaxed).abs_diff(before);
             assert!(jump_ms <= TIME_JUMP_MS_MAX, "group time jumps by {jump_ms} ms under a node that serves");
@@ -392,6 +465,34 @@ impl Node {
         turned.map(|()| any).map_err(|error| chain(&error))
     }
 
+    /// Runs one turn of the log reader if it has requests, or has waited long for some.
+    ///
+    /// # Errors
+    /// As [`Node::catchup_turn`].
+    pub(super) fn catchup_turn_if_due(&mut self) -> Result<bool, String> {
+        let now = self.environment.time.micros();
+        if !self.catchup_due() && now < self.catchup_turned_at + READER_IDLE_MICROS {
+            return Ok(false);
+        }
+        self.catchup_turned_at = now;
+        self.catchup_turn()
+    }
+
+    /// Runs a whole turn of a worker. Returns false if there was no work.
+    pub(super) fn run_worker_turn(&mut self, number: usize, sockets: &mut Sockets) -> bool {
+        if !self.worker_due(number) {
+            return false;
+        }
+        // These choices run the timers if they are due, take the events, and end the turn.
+        for choice in [3, 1, 2] {
+            self.worker_turn(number, choice, sockets);
+        }
+        while let Some(batch) = self.threads[number].batches.pop_front() {
+            self.send_batch(number, batch, sockets);
+        }
+        true
+    }
+
     /// Whether a worker has work.
     pub(super) fn worker_due(&mut self, number: usize) -> bool {
         let (now, busy) = (self.environment.time.micros(), self.busy_until);
@@ -405,11 +506,16 @@ impl Node {
 
     /// Runs one part of a worker's turn. `choice` selects it if there are several. Returns false if there was no work.
     pub(super) fn worker_turn(&mut self, number: usize, choice: u64, sockets: &mut Sockets) -> bool {
+        let monotonic = self.environment.clock.monotonic();
+        Arc::clone(&self.shared.time).during(monotonic, || self.part_of_worker_turn(number, choice, sockets))
+    }
+
+    fn part_of_worker_turn(&mut self, number: usize, choice: u64, sockets: &mut Sockets) -> bool {
         self.set_now(number);
         let (now, busy) = (self.environment.time.micros(), self.busy_until);
         let thread = &mut self.threads[number];
         if let Some(batch) = thread.batches.pop_front() {
-            self.send(number, batch, sockets);
+            self.send_batch(number, batch, sockets);
             return true;
         }
         if now >= thread.ticked_at + TICK_MICROS && choice.is_multiple_of(3) {
@@ -466,6 +572,18 @@ impl Node {
         for request in outgoing.replays {
             self.history.replay(request, Arc::clone(&thread.inbox.mailbox));
         }
+        if self.tasks.is_some() {
+            outgoing
+                .topic_counts
+                .into_iter()
+                .for_each(|counts| self.history.inbox.send_one(HistoryRequest::Counted(counts)));
+        }
+        for check in outgoing.secret_checks {
+            thread
+                .inbox
+                .mailbox
+                .send_one(Event::SecretChecked { connection: check.connection, result: check.run() });
+        }
         let mut dirty = Vec::new();
         thread.worker.take_dirty(&mut dirty);
         thread.batches.extend(dirty.into_iter().map(Batch::Write));
@@ -478,7 +596,7 @@ impl Node {
         thread.turn_open = thread.worker.has_more();
     }
 
-    fn send(&mut self, number: usize, batch: Batch, sockets: &mut Sockets) {
+    fn send_batch(&mut self, number: usize, batch: Batch, sockets: &mut Sockets) {
         match batch {
             Batch::Hub(mut requests) => {
                 requests.iter().for_each(|request| self.count_session_operation(request));
@@ -623,7 +741,7 @@ impl Node {
         // The limit is for sessions with more messages than their window holds.
         for _ in 0..100 {
             match self.threads[number].batches.pop_front() {
-                Some(batch) => self.send(number, batch, sockets),
+                Some(batch) => self.send_batch(number, batch, sockets),
                 None if self.threads[number].turn_open => self.end_turn(number),
                 None => break,
             }

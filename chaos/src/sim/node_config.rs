@@ -6,13 +6,15 @@ use std::time::Duration;
 use holdfast_chaos_net::seed::Seed;
 use holdfast_cluster::{FORMAT, Identity, Member};
 use holdfast_codec::Limits as PacketLimits;
-use holdfast_node::bootstrap::{storage_limits, worker_settings};
+use holdfast_node::bootstrap::{log_config, placement, storage_limits, worker_settings};
 use holdfast_node_base::fault::Fault;
 use holdfast_node_channel::read_thresholds::ReadThresholds;
 use holdfast_node_config::{Config, Sources};
 use holdfast_node_context::settings::Settings;
 use holdfast_node_hub::{PlacementSettings, StorageLimits};
 use holdfast_node_state::meta::ClusterKey;
+
+use super::node_files::NodeFiles;
 
 /// Time for which entries stay in memory. It is short, so that they expire within a run.
 const TAIL_CACHE_AGE: Duration = Duration::from_secs(5);
@@ -23,6 +25,9 @@ pub(super) const ROUTING_RULES: [&[&str]; 6] =
 
 /// Added to the seed, to get another random stream for the tiny sizes.
 const TINY_STREAM: u64 = 0x7469_6e79;
+
+/// Time of a sync on a good disk.
+const SYNC: Duration = Duration::from_micros(200);
 
 /// Replicas of each group.
 pub(super) const REPLICAS: usize = 3;
@@ -63,6 +68,8 @@ pub(super) struct NodeConfig {
     pub(super) keeps_counts: bool,
     /// `None`: those of a real node, which no simulation reaches.
     pub(super) read_thresholds: Option<ReadThresholds>,
+    /// With them the node is whole: it has its admin API and its runner.
+    pub(super) files: Option<NodeFiles>,
 }
 
 fn draw_worker_settings(seed: &mut Seed, fault: Option<Fault>) -> Settings {
@@ -170,6 +177,7 @@ impl NodeConfig {
             timing: None,
             keeps_counts: false,
             read_thresholds: None,
+            files: None,
             step: [None, None, Some(1), Some(2)][key_seed.below(4) as usize],
             placement: PlacementSettings {
                 zone: None,
@@ -209,6 +217,37 @@ impl NodeConfig {
         self.limits = storage_limits(&config);
     }
 
+    /// Takes all settings but the shape from these files, as a real node does.
+    pub(super) fn use_files(&mut self, files: NodeFiles) {
+        let config = &files.config;
+        self.settings = Arc::new(worker_settings(config));
+        self.limits = storage_limits(config);
+        self.log = log_config(config);
+        self.placement = placement(config);
+        self.lease = config.cluster.lease;
+        self.workers = config.workers as u32;
+        self.step = None;
+        self.timing = Some(FixedTiming { commit_interval: config.storage.commit_interval, sync: SYNC });
+        self.files = Some(files);
+    }
+
+    /// Takes the shape of a new cluster from its files.
+    pub(super) fn use_shape_of_files(&mut self) {
+        let config = &self.files.as_ref().expect("it has files").config;
+        self.identity.partitions = config.partitions as u16;
+        self.identity.session_groups = config.session_groups as u16;
+        self.identity.routing_rules = config.routing_rules.texts().to_vec();
+    }
+
+    /// Settings of each node of a cluster that all of them found, with the lease and placement of this one.
+    pub(super) fn of_founders(self, nodes: usize, seed: &mut Seed) -> Vec<NodeConfig> {
+        let configs = self.clone().of_cluster(nodes, seed);
+        let members = configs[nodes - 1].members.clone();
+        let founder =
+            |own: NodeConfig| NodeConfig { identity: own.identity, members: members.clone(), ..self.clone() };
+        configs.into_iter().map(founder).collect()
+    }
+
     /// Gives a publisher as much room as a real node does, so that it can fill the queues of a link.
     pub(super) fn allow_flood(&mut self) {
         let settings = Arc::get_mut(&mut self.settings).expect("no node has the settings yet");
@@ -218,12 +257,8 @@ impl NodeConfig {
 
     /// Settings of each node of a cluster. With more nodes than replicas, up to two of them join later.
     pub(super) fn of_cluster(self, nodes: usize, seed: &mut Seed) -> Vec<NodeConfig> {
-        let member = |node: u64| Member {
-            node,
-            uuid: uuid(1 + node),
-            address: format!("node-{node}:7883"),
-            meta_replica: None,
-        };
+        let member =
+            |node: u64| Member { node, uuid: uuid(1 + node), address: address_of(node), meta_replica: None };
         let members: Vec<Member> = (1..=nodes as u64).map(member).collect();
         let lease = Duration::from_millis([2_500, 4_000, 6_000][seed.below(3) as usize]);
         let (mut founders, mut zones, mut replace_after) = (nodes, 0, self.placement.replace_after);
@@ -249,6 +284,11 @@ impl NodeConfig {
         };
         members.iter().map(build).collect()
     }
+}
+
+/// It is no name, so that no node asks a name server. Nothing is ever sent to it.
+pub(super) fn address_of(node: u64) -> String {
+    format!("127.0.0.{node}:7883")
 }
 
 fn uuid(number: u64) -> String {

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 
 use super::Sim;
 use super::host::{Host, Presence};
-use super::node_config::REPLICAS;
+use super::node_config::{REPLICAS, address_of};
 use super::reshapes::newest_shape;
 use super::rot::Rot;
 use super::world::World;
@@ -140,7 +140,7 @@ impl Operator {
             let request = JoinRequest::new(
                 identity.node_uuid.clone(),
                 Some(identity.node_id),
-                "joining:7883".to_owned(),
+                address_of(identity.node_id),
             );
             let file = Arc::clone(&world.hosts[host].environment.shape);
             let reply = Reply::new(move |frame| {

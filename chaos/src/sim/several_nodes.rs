@@ -5,6 +5,7 @@
 use super::client::Role;
 use super::faults::FaultRates;
 use super::host::Presence;
+use super::node::{Node, READER_IDLE_MICROS};
 use super::operator::{Operator, find_misplaced, find_missing_replica};
 use super::rot::Rot;
 use super::scenario::Scenario;
@@ -19,12 +20,12 @@ const WAIT_MICROS_MAX: u64 = 120_000_000;
 const WAIT_STEPS_MAX: u32 = 3_000_000;
 /// Time without a delivery after which all have arrived, in microseconds; longer than any Will Delay.
 const QUIET_MICROS: u64 = 4_000_000;
-/// Longest wait of a log reader for requests, in microseconds.
-const READER_IDLE_MICROS: u64 = 200_000;
 /// Longest step without faults, in microseconds.
 const QUIET_STEP_MICROS_MAX: u64 = 100;
 /// Longest time that passes in one step without work, in microseconds.
 const IDLE_MICROS_MAX: u64 = 5_000;
+/// The same while a task of a node waits for its turn.
+const WOKEN_MICROS_MAX: u64 = 500;
 /// Time in which the delivery watermark advances, in microseconds.
 const CALM_MICROS: u64 = 1_500_000;
 
@@ -36,6 +37,7 @@ enum Action {
     Worker(usize, usize),
     Hub(usize),
     Catchup(usize),
+    Tasks(usize),
     Connect(usize),
 }
 
@@ -175,7 +177,10 @@ pub(super) fn step(world: &mut World, step_micros_max: u64, whole: bool) {
     if actions.is_empty() {
         let now = world.now();
         let next = world.network.as_ref().and_then(|network| network.next_event_at()).unwrap_or(u64::MAX);
-        world.time.advance(next.saturating_sub(now).clamp(50, IDLE_MICROS_MAX));
+        let has_woken_tasks =
+            world.hosts.iter().filter_map(|host| host.node.as_ref()).any(Node::has_woken_tasks);
+        let idle_max = if has_woken_tasks { WOKEN_MICROS_MAX } else { IDLE_MICROS_MAX };
+        world.time.advance(next.saturating_sub(now).clamp(50, idle_max));
         return;
     }
     let action = actions[world.seed.below(actions.len() as u64) as usize];
@@ -194,6 +199,7 @@ pub(super) fn step(world: &mut World, step_micros_max: u64, whole: bool) {
         Action::Catchup(host) => {
             world.run_catchup(host);
         }
+        Action::Tasks(host) => world.run_tasks(host),
         Action::Connect(client) => {
             world.connect(client);
         }
@@ -221,6 +227,9 @@ fn actions(world: &mut World) -> Vec<Action> {
         }
         if node.catchup_due() {
             actions.push(Action::Catchup(host));
+        }
+        if node.tasks_due() {
+            actions.push(Action::Tasks(host));
         }
         let workers = (0..node.workers()).filter(|worker| node.worker_due(*worker));
         actions.extend(workers.collect::<Vec<_>>().into_iter().map(|worker| Action::Worker(host, worker)));

@@ -23,6 +23,7 @@ use super::recorder::{ConnectionRef, Recorder};
 use super::reshapes::Reshapes;
 use super::scenario::Scenario;
 use super::socket::Socket;
+use super::targets::Targets;
 use super::worker_thread::Sockets;
 use super::{Sim, devices, scenario, trace};
 
@@ -130,17 +131,18 @@ impl World {
         };
         history.nodes = nodes as u16;
         history.clients = clients.iter().map(|client| client.name.clone()).collect();
+        let targets = Arc::new(Targets::default());
         let (network, hosts) = if nodes > 1 {
             // A planted fault that loses writes has to reach its checker, and not end in a refused node.
             let checks_lineage = sim.scenario == Scenario::ThinLink && sim.fault.is_none();
             let settings = NetworkSettings { checks_lineage, ..NetworkSettings::draw(&mut seed) };
             let network = Arc::new(SimNetwork::new(nodes, settings, seed.branch()));
             let configs = config.of_cluster(nodes, &mut seed).into_iter().enumerate();
-            let host = |(at, config)| Host::new(config, &time, Some((Arc::clone(&network), at)));
+            let host = |(at, config)| Host::new(config, &time, Some((Arc::clone(&network), at)), &targets);
             let hosts = configs.map(host).collect();
             (Some(network), hosts)
         } else {
-            (None, vec![Host::new(config, &time, None)])
+            (None, vec![Host::new(config, &time, None, &targets)])
         };
         let skewed = if nodes > 1 { seed.below(nodes as u64) as usize } else { 0 };
         World {
@@ -379,6 +381,15 @@ impl World {
             if let Err(error) = raft::record_entries(node, &*host.environment.disk, &mut self.recorder) {
                 self.failures.push(error);
             }
+        }
+    }
+
+    /// Runs one turn of the admin API, the runner and the reader of the history.
+    pub(super) fn run_tasks(&mut self, host: usize) {
+        trace::turn(self.now(), Some(host));
+        let Some(node) = &mut self.hosts[host].node else { return };
+        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| node.tasks_turn())) {
+            self.panicked(host, &*panic);
         }
     }
 

@@ -56,6 +56,10 @@ impl SimWriter {
         }
     }
 
+    pub(super) fn is_writing(&self) -> bool {
+        self.in_flight.is_some()
+    }
+
     pub(super) fn is_due(&self, now: u64) -> bool {
         self.in_flight.as_ref().is_some_and(|write| now >= write.ends_at)
     }

@@ -1,9 +1,10 @@
 //! The two times of a cluster, for all threads of a node. Both are in ms since 1970.
 //!
 //! *Group time* stamps entries, and runs by elapsed time. The *date* is the median of the nodes' clocks, and may jump.
-//! The hub keeps both in a [`ClusterTime`]. Code that simulations do not run reads that of its process through the
-//! functions here, instead of the system's clock. In a process without a node, stamps are dates.
+//! The hub keeps both in a [`ClusterTime`]. Other threads read that of their node through the functions here, instead of the
+//! system's clock. In a process without a node, stamps are dates.
 
+use std::cell::RefCell;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -22,6 +23,11 @@ const SOURCE_DATE: u64 = 1_767_225_600_000;
 /// The time of the node in this process, and the start of its monotonic clock.
 static OF_PROCESS: RwLock<Option<(Arc<ClusterTime>, Instant)>> = RwLock::new(None);
 
+thread_local! {
+    /// The time of the simulated node whose turn it is, and the reading of its monotonic clock.
+    static OF_TURN: RefCell<Option<(Arc<ClusterTime>, Duration)>> = const { RefCell::new(None) };
+}
+
 /// The times of a cluster as one node knows them.
 #[derive(Debug, Default)]
 pub struct ClusterTime {
@@ -36,6 +42,14 @@ impl ClusterTime {
     /// Makes this the time of the process, whose monotonic clock began at `start`.
     pub fn install(self: Arc<Self>, start: Instant) {
         *OF_PROCESS.write().unwrap_or_else(PoisonError::into_inner) = Some((self, start));
+    }
+
+    /// Runs a turn of one of several simulated nodes, in which its monotonic clock stands at `monotonic`.
+    pub fn during<T>(self: Arc<Self>, monotonic: Duration, turn: impl FnOnce() -> T) -> T {
+        OF_TURN.set(Some((self, monotonic)));
+        let result = turn();
+        OF_TURN.set(None);
+        result
     }
 
     /// The date at a reading of the monotonic clock. `None` without a hub.
@@ -61,23 +75,23 @@ impl ClusterTime {
 
 /// The present date, by which tokens, certificates, blocks and logins are judged.
 pub fn date() -> u64 {
-    of_process(|time, start| time.date_at(millis(start.elapsed()))).flatten().unwrap_or_else(system_date)
+    of_node(|time, monotonic| time.date_at(millis(monotonic))).flatten().unwrap_or_else(system_date)
 }
 
 /// The present group time, which is compared with stamps.
 pub fn group_time() -> u64 {
-    of_process(|time, start| millis(start.elapsed()) + time.group_base.load(Ordering::Relaxed))
+    of_node(|time, monotonic| millis(monotonic) + time.group_base.load(Ordering::Relaxed))
         .unwrap_or_else(system_date)
 }
 
 /// The date of a stamp.
 pub fn date_of(stamp: u64) -> u64 {
-    of_process(|time, _| time.offsets().date_of(stamp)).unwrap_or(stamp)
+    of_node(|time, _| time.offsets().date_of(stamp)).unwrap_or(stamp)
 }
 
 /// The first stamp whose date is not before `date`.
 pub fn stamp_of(date: u64) -> u64 {
-    of_process(|time, _| time.offsets().stamp_of(date)).unwrap_or(date)
+    of_node(|time, _| time.offsets().stamp_of(date)).unwrap_or(date)
 }
 
 /// Lets TLS judge certificates by [`date`].
@@ -97,8 +111,12 @@ impl rustls::time_provider::TimeProvider for TlsDate {
     }
 }
 
-fn of_process<T>(read: impl FnOnce(&ClusterTime, &Instant) -> T) -> Option<T> {
-    OF_PROCESS.read().unwrap_or_else(PoisonError::into_inner).as_ref().map(|(time, start)| read(time, start))
+fn of_node<T>(read: impl FnOnce(&ClusterTime, Duration) -> T) -> Option<T> {
+    if let Some((time, monotonic)) = OF_TURN.with_borrow(Clone::clone) {
+        return Some(read(&time, monotonic));
+    }
+    let of_process = OF_PROCESS.read().unwrap_or_else(PoisonError::into_inner);
+    of_process.as_ref().map(|(time, start)| read(time, start.elapsed()))
 }
 
 fn system_date() -> u64 {

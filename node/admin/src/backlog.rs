@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 use std::ops::{AddAssign, Range};
-use std::time::Instant;
 
 use holdfast_codec::Qos;
 use holdfast_node_api::answer::SharedSubscription;
@@ -19,6 +18,7 @@ use holdfast_node_channel::view::{ViewDocument, ViewQos0};
 use holdfast_node_integration::row::{CursorCommand, IntegrationRow, client_id};
 use holdfast_node_integration::settings::IntegrationSettings;
 use holdfast_node_state::access::AccessKind;
+use tokio::time::Instant;
 
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;

@@ -4,12 +4,13 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::status::StatusQuery;
 use holdfast_node_integration::row::client_id;
 use holdfast_node_state::access::{AccessChange, AuditedAction, BACKLOG_GIVEN_UP};
+use tokio::time::Instant;
 
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;

@@ -1,7 +1,6 @@
 //! The waiting messages that a change makes an integration pass over. Its harm and its event both follow from this.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
 
 use futures_util::future::{join_all, try_join_all};
 use holdfast_node_access::{Action, Grant};
@@ -18,6 +17,7 @@ use holdfast_node_integration::row::{CLIENT_ID_PREFIX, CursorCommand, Integratio
 use holdfast_node_integration::settings::IntegrationSettings;
 use holdfast_node_integration::status::Status;
 use holdfast_node_state::access::{AccessChange, AccessKind};
+use tokio::time::Instant;
 
 use crate::backlog::{Backlog, MessageCount};
 use crate::context::nodes::NodeQuestion;

@@ -18,7 +18,6 @@ use tokio::sync::oneshot;
 
 use accounts::first_admin;
 use http::hosts;
-use server::Server;
 
 mod server;
 mod console;
@@ -45,6 +44,7 @@ mod monitor;
 mod findings;
 mod openapi;
 mod http;
+mod simulation;
 
 pub use context::integration_state::{FileDigests, IntegrationSetup, PausedStart};
 pub use context::removals::Removals;
@@ -54,6 +54,7 @@ pub use http::passwords::PasswordHasher;
 pub use http::readers::LiveReaders;
 pub use monitor::Monitor;
 pub use monitor::stall::Stall;
+pub use server::Server;
 
 #[cfg(test)]
 mod tests;
@@ -110,7 +111,7 @@ impl HttpServer {
 
     /// Whether a load balancer that checks `/readyz` may still send clients.
     pub fn has_balancers(&self) -> bool {
-        self.balancers.sending(std::time::Instant::now()) > 0
+        self.balancers.sending(tokio::time::Instant::now()) > 0
     }
 
     /// Accepts no more requests, waits at most a second for the current ones, and ends the thread.
@@ -129,33 +130,40 @@ impl HttpServer {
     }
 }
 
-async fn serve(listener: TcpListener, mut api: ApiState, stopped: oneshot::Receiver<()>) -> io::Result<()> {
-    let listener = tokio::net::TcpListener::from_std(listener)?;
-    let is_reachable = !listener.local_addr()?.ip().is_loopback();
-    let (metrics, connections_max, tls) = (api.metrics.clone(), api.connections_max, api.tls.take());
-    let (hosts, api) = (Arc::new(api.hosts.clone()), Arc::new(api));
+/// Starts the API of a simulated node in the current runtime. It has no socket: [`Server::respond`] takes its requests.
+pub fn open_simulated(api: ApiState) -> Server {
+    simulation::begin();
+    start(api, false).0
+}
+
+/// Starts the tasks that run beside the requests. `is_reachable`: other machines can reach the server.
+fn start(mut api: ApiState, is_reachable: bool) -> (Server, Arc<ApiState>) {
+    let tls = api.tls.take();
+    let hosts = Arc::new(api.hosts.clone());
+    let api = Arc::new(api);
     let router = api::router(Arc::clone(&api)).merge(console::router());
     let router = router.layer(from_fn_with_state(hosts, hosts::check)).layer(map_response(http::date::add));
-    let server = Server::new(router, connections_max, tls);
     tokio::spawn(node_answers::serve(Arc::clone(&api)));
     tokio::spawn(sampler::run(Arc::clone(&api)));
     tokio::spawn(orphans::run(Arc::clone(&api)));
     tokio::spawn(integrations::watch(Arc::clone(&api)));
+    tokio::spawn(first_admin::create(Arc::clone(&api), is_reachable));
+    (Server::new(router, api.connections_max, tls), api)
+}
+
+async fn serve(listener: TcpListener, api: ApiState, stopped: oneshot::Receiver<()>) -> io::Result<()> {
+    let listener = tokio::net::TcpListener::from_std(listener)?;
+    let (server, api) = start(api, !listener.local_addr()?.ip().is_loopback());
     let mut upkeep = tokio::time::interval(UPKEEP);
     let keep = async {
         loop {
             upkeep.tick().await;
-            metrics.iter().for_each(Metrics::upkeep);
+            api.metrics.iter().for_each(Metrics::upkeep);
         }
-    };
-    let first_admin = async {
-        first_admin::create(Arc::clone(&api), is_reachable).await;
-        std::future::pending().await
     };
     tokio::select! {
         () = server.accept(&listener) => {}
         () = keep => {}
-        () = first_admin => {}
         // An error stops the server too: the handle was dropped.
         _ = stopped => {}
     }

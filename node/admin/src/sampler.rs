@@ -28,6 +28,7 @@ use crate::findings::{FindingCode, Risk};
 use crate::http::problem::Problem;
 use crate::integrations::count_waiting;
 use crate::monitor::{CertificateEnd, FailingIntegration, MonitorState, STEP};
+use crate::simulation;
 
 /// Interval between two samples. Unit: ms.
 const INTERVAL: u64 = 1_000;
@@ -102,7 +103,7 @@ async fn sample(api: &Arc<ApiState>) -> Result<u64, Problem> {
         state.held_bytes.sample(sample.time, &sample.retention);
         state.client_balance.sample(sample.time, &sample.cluster);
         state.missing_links.sample(sample.time, &sample.cluster);
-        if sample.time / STEP != before.time / STEP {
+        if sample.time / STEP != before.time / STEP && !simulation::is_running() {
             sample_process(&mut state);
         }
         let has_ended = state.rates.sample(&sample);

@@ -48,7 +48,7 @@ struct Times {
 }
 
 /// The HTTP connections of a node.
-pub(crate) struct Server {
+pub struct Server {
     times: Times,
     service: TowerToHyperService<Router>,
     sockets: Arc<Sockets>,
@@ -143,6 +143,19 @@ impl Server {
                 () = evicted(&mut permit, &pins) => tracing::debug!("an HTTP connection is closed for a newer one"),
             }
         });
+    }
+
+    /// Responds to a request that has not come through a socket, as if it were the only one of a connection from `address`.
+    pub fn respond(
+        &self,
+        address: SocketAddr,
+        mut request: Request,
+    ) -> impl Future<Output = Response> + use<> {
+        request.extensions_mut().insert(Peer { address, is_secure: false });
+        request.extensions_mut().insert(Pins::new(&self.pins));
+        request.extensions_mut().insert(Patience::default());
+        let response = self.service.call(request);
+        async { response.await.into_response() }
     }
 
     /// Waits for the current requests, and closes all connections.

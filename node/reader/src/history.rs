@@ -65,6 +65,19 @@ pub struct HistoryReader {
     progress: Progress,
 }
 
+/// What the thread keeps between its turns.
+#[derive(Default)]
+struct Work<'a> {
+    /// Requests that have not begun.
+    requests: Vec<HistoryRequest>,
+    open: FuturesUnordered<LocalBoxFuture<'a, ()>>,
+    topics: TopicRates,
+    /// Partitions that may have dead letters which the index lacks.
+    unindexed: VecDeque<Partition>,
+    /// Monotonic time of the next search for new dead letters.
+    index_at: Duration,
+}
+
 impl HistoryReader {
     /// Creates a reader that answers the requests of `inbox`.
     pub fn new(
@@ -92,48 +105,52 @@ impl HistoryReader {
         if let Err(error) = rustix::process::setpriority_process(None, NICE) {
             tracing::debug!(%error, "cannot lower the priority of the thread that reads the history");
         }
-        let progress = &self.progress;
-        let mut requests = Vec::new();
-        let mut topics = TopicRates::default();
-        let mut open = FuturesUnordered::new();
         let waker = Waker::from(Arc::new(WakeReader(Arc::clone(&self.inbox))));
-        let (mut unindexed, mut round_at) = (VecDeque::new(), Duration::ZERO);
+        let mut work = Work::default();
         while !stop.load(Ordering::Acquire) {
-            if unindexed.is_empty()
-                && self.shared.expects_dead_letters.load(Ordering::Acquire)
-                && self.clock.monotonic() >= round_at
-            {
-                round_at = self.clock.monotonic() + INDEX_INTERVAL;
-                unindexed.extend(self.route.all_partitions());
-            }
-            if let Some(partition) = unindexed.pop_front()
-                && self.partitions.index_dead_letters(partition)
-            {
-                unindexed.push_back(partition);
-            }
-            let has_work = topics.apply_pending() || !unindexed.is_empty();
-            progress.idle(|| self.inbox.wait(if has_work { Duration::ZERO } else { IDLE }, &mut requests));
-            open.extend(requests.drain(..).filter_map(|request| self.start(request, &mut topics)));
-            self.partitions.handle_events();
-            while open.poll_next_unpin(&mut Context::from_waker(&waker)) == Poll::Ready(Some(())) {
-                progress.step();
-            }
+            let wait = if self.update_indexes(&mut work) { Duration::ZERO } else { IDLE };
+            self.progress.idle(|| self.inbox.wait(wait, &mut work.requests));
+            self.answer(&mut work, &mut Context::from_waker(&waker));
         }
     }
 
-    /// Takes the place of [`HistoryReader::run`] in a simulation: each poll is one turn, and it never ends. It answers only
-    /// the requests that read the log.
+    /// Takes the place of [`HistoryReader::run`] in a simulation: each poll is one turn, and it never ends.
     pub async fn run_in_turns(self) {
-        let mut requests = Vec::new();
-        let mut open = FuturesUnordered::new();
+        let mut work = Work::default();
         poll_fn(|context| {
-            self.inbox.take(&mut requests);
-            open.extend(requests.drain(..).map(|request| self.read_log(request)));
-            self.partitions.handle_events();
-            while open.poll_next_unpin(context) == Poll::Ready(Some(())) {}
+            self.update_indexes(&mut work);
+            self.inbox.take(&mut work.requests);
+            self.answer(&mut work, context);
             Poll::Pending
         })
         .await
+    }
+
+    /// Does one step for the index of dead letters and for the rates of topics. Returns whether more is to do.
+    fn update_indexes(&self, work: &mut Work<'_>) -> bool {
+        if work.unindexed.is_empty()
+            && self.shared.expects_dead_letters.load(Ordering::Acquire)
+            && self.clock.monotonic() >= work.index_at
+        {
+            work.index_at = self.clock.monotonic() + INDEX_INTERVAL;
+            work.unindexed.extend(self.route.all_partitions());
+        }
+        if let Some(partition) = work.unindexed.pop_front()
+            && self.partitions.index_dead_letters(partition)
+        {
+            work.unindexed.push_back(partition);
+        }
+        work.topics.apply_pending() || !work.unindexed.is_empty()
+    }
+
+    /// Begins the new requests, and goes on with the open ones as far as they can.
+    fn answer<'a>(&'a self, work: &mut Work<'a>, context: &mut Context<'_>) {
+        let started = work.requests.drain(..).filter_map(|request| self.start(request, &mut work.topics));
+        work.open.extend(started);
+        self.partitions.handle_events();
+        while work.open.poll_next_unpin(context) == Poll::Ready(Some(())) {
+            self.progress.step();
+        }
     }
 
     /// Answers a request about `topics`, which clients of this node publish to. Returns the work for any other request.

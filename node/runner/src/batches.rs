@@ -141,6 +141,7 @@ impl BatchSender {
     async fn drain(&mut self) {
         loop {
             tokio::select! {
+                biased;
                 Some(ended) = self.requests.join_next() => self.request_ended(ended.expect("no panic")),
                 Some(ids) = self.publishes.join_next() => self.finished.extend(ids.expect("no panic")),
                 else => return,

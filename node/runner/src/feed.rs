@@ -22,6 +22,7 @@ pub(crate) async fn open(run: &Run) -> Option<(Feed, Box<OpenedFeed>)> {
     let (sender, mut feed) = unbounded_channel();
     run.worker().send_one(Event::Feed(FeedRequest::Open(Arc::clone(&run.assignment), sender)));
     let first = tokio::select! {
+        biased;
         first = feed.recv() => first?,
         () = run.stopped() => return None,
     };

@@ -1,5 +1,6 @@
 //! Connections from this node to targets: name resolution, address checks, TLS and secrets.
 
+use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -10,13 +11,23 @@ use holdfast_node_integration::connection::connector::{self, Route};
 use holdfast_node_integration::connection::proxy::Proxy;
 use holdfast_node_integration::connection::secret::{SecretName, SecretSource, SecretValue};
 use holdfast_node_integration::connection::server::Server;
-use holdfast_node_integration::connection::tls::{TlsFiles, TlsProtocol, TlsSettings};
+use holdfast_node_integration::connection::tls::{TlsFiles, TlsProtocol, TlsSettings, connection_failure};
 use holdfast_node_integration::failure::{Failure, Steps};
 use holdfast_node_integration::sealing::{SEALED_PREFIX, SealingKey};
 use rustls::ClientConfig;
+use tokio::io::DuplexStream;
 
 use holdfast_node_integration::connection::addresses::AddressRules;
 use holdfast_node_integration::connection::connector::Stream;
+
+/// The targets of a simulation, which take the place of names, sockets and TLS.
+pub trait SimulatedTargets: Debug + Send + Sync {
+    /// Opens a connection to a server.
+    ///
+    /// # Errors
+    /// The error that a socket would have.
+    fn connect(&self, server: &Server) -> std::io::Result<DuplexStream>;
+}
 
 /// The address rules and secrets of a node. Clones share them.
 #[derive(Clone, Debug)]
@@ -28,6 +39,7 @@ pub struct Outbound {
     pub(crate) message_limits: MessageLimits,
     has_secrets_dir: bool,
     proxy: Option<Proxy>,
+    simulated_targets: Option<Arc<dyn SimulatedTargets>>,
 }
 
 impl Outbound {
@@ -41,6 +53,7 @@ impl Outbound {
             message_limits: MessageLimits::default(),
             has_secrets_dir: true,
             proxy: None,
+            simulated_targets: None,
         }
     }
 
@@ -57,6 +70,11 @@ impl Outbound {
     /// The same with the limits of this node for republished messages and replies.
     pub fn with_message_limits(self, message_limits: MessageLimits) -> Self {
         Self { message_limits, ..self }
+    }
+
+    /// The same for a node of a simulation.
+    pub fn with_simulated_targets(self, targets: Arc<dyn SimulatedTargets>) -> Self {
+        Self { simulated_targets: Some(targets), ..self }
     }
 
     /// Whether `access.secrets_dir` is set.
@@ -164,6 +182,11 @@ impl Connector {
         tls: impl FnOnce() -> Result<Option<Arc<ClientConfig>>, Failure>,
         steps: &mut Steps,
     ) -> Result<Stream, Failure> {
+        if let Some(targets) = &self.outbound.simulated_targets {
+            let called =
+                async { targets.connect(server).map_err(|error| connection_failure(server, &error)) };
+            return steps.run("connect", self.timeout, called).await.map(Stream::Simulated);
+        }
         let own = self.outbound.own_addresses();
         let refusal = |address| self.outbound.rules.refusal(address, &own);
         let route = match &self.outbound.proxy {

@@ -83,6 +83,7 @@ impl Run {
     pub(crate) async fn stopped(&self) {
         let (mut own, mut node) = (self.stop.clone(), self.context.stopping.clone());
         tokio::select! {
+            biased;
             _ = own.wait_for(|stop| *stop) => {}
             _ = node.wait_for(|stop| *stop) => {}
         }

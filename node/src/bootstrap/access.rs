@@ -68,6 +68,14 @@ pub(super) fn first_password(config: &Config) -> Result<Option<String>, AccessFi
     }
 }
 
+/// The users, rules and secrets in the files that the settings name.
+///
+/// # Errors
+/// [`AccessFileError`] if a file cannot be used.
+pub fn file_access(config: &Config) -> Result<FileAccess, AccessFileError> {
+    AccessFiles::read(config)?.parse(config)
+}
+
 /// Call it when the node serves. Before that, it does not know the users that the cluster stores.
 pub(super) fn warn_if_no_client_can_connect(config: &Config, shared: &SharedState) {
     let has_stored_users = shared.policy().is_some_and(|policy| !policy.providers().is_empty());

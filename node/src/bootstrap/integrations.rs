@@ -34,6 +34,20 @@ pub(super) fn setup(config: &Config, own: impl Iterator<Item = SocketAddr>) -> A
     Arc::new(IntegrationSetup { dir, addresses: own.collect(), ..IntegrationSetup::default() })
 }
 
+/// The address rules and secrets with which the integrations of a node connect.
+///
+/// # Errors
+/// [`AccessFileError`] if `access.key_file` cannot be used.
+pub fn outbound(config: &Config, shared: &Arc<SharedState>) -> Result<Outbound, AccessFileError> {
+    let own = config.integrations.clone();
+    let rules = AddressRules { allowed: own.targets_allowed, denied: own.targets_denied };
+    let key = config.access.key_file.as_deref().map(read_key).transpose()?;
+    Ok(Outbound::new(rules, Arc::clone(shared))
+        .with_sealing_key(key)
+        .with_message_limits(message_limits(config))
+        .with_secrets_dir(config.access.secrets_dir.is_some()))
+}
+
 /// The integration thread.
 pub(super) struct IntegrationThread {
     setup: Arc<IntegrationSetup>,
@@ -53,13 +67,7 @@ impl IntegrationThread {
         shared: &Arc<SharedState>,
         failed: &Failed,
     ) -> Result<Self, NodeError> {
-        let own = config.integrations.clone();
-        let rules = AddressRules { allowed: own.targets_allowed, denied: own.targets_denied };
-        let key = config.access.key_file.as_deref().map(read_key).transpose()?;
-        let outbound = Outbound::new(rules, Arc::clone(shared))
-            .with_sealing_key(key)
-            .with_message_limits(message_limits(config))
-            .with_secrets_dir(config.access.secrets_dir.is_some());
+        let outbound = outbound(config, shared)?;
         outbound.set_own_addresses(setup.addresses.clone());
         setup.outbound.get_or_init(|| outbound.clone());
         let (stopping, (sender, starts)) = (watch::Sender::new(false), mpsc::unbounded_channel());

@@ -64,9 +64,10 @@ use thread_stop::ThreadStop;
 use threads::{NodeChannels, Resources, Threads};
 use watchdog::Watchdog;
 
-pub use access::AccessFileError;
+pub use access::{AccessFileError, file_access};
+pub use integrations::outbound;
 pub(crate) use listeners::certificate_faults;
-pub use settings::{limits as storage_limits, settings as worker_settings};
+pub use settings::{limits as storage_limits, log_config, placement, settings as worker_settings};
 pub use threads::Failed;
 
 pub use file_check::all_mistakes;
@@ -529,7 +530,13 @@ fn hand_over(hub: &Mailbox<Request>, grace: Duration) -> Duration {
 }
 
 /// The settings about who may use the HTTP server.
-fn http_access(config: &Config, operator_key: &Arc<OnceLock<SecretDigest>>) -> Result<HttpAccess, NodeError> {
+///
+/// # Errors
+/// [`NodeError`] if the file with the first password cannot be read.
+pub fn http_access(
+    config: &Config,
+    operator_key: &Arc<OnceLock<SecretDigest>>,
+) -> Result<HttpAccess, NodeError> {
     Ok(HttpAccess {
         open_metrics: config.allow_anonymous,
         plain_login: config.http.plain_login,
@@ -552,7 +559,7 @@ fn install_metrics(config: &Config) -> Result<Option<Metrics>, NodeError> {
 }
 
 /// The broker for the HTTP server: its hub, and the thread that reads the history.
-fn broker(hub: Arc<Mailbox<Request>>, history: Arc<Mailbox<HistoryRequest>>) -> BrokerHandle {
+pub fn broker(hub: Arc<Mailbox<Request>>, history: Arc<Mailbox<HistoryRequest>>) -> BrokerHandle {
     BrokerHandle {
         send: Box::new(move |query| hub.send_one(Request::Query(query))),
         read: Box::new(move |request| history.send_one(request)),

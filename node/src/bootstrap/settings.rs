@@ -126,7 +126,8 @@ pub fn limits(config: &Config) -> StorageLimits {
     }
 }
 
-pub(super) fn placement(config: &Config) -> PlacementSettings {
+/// The settings of the planner that places replicas.
+pub fn placement(config: &Config) -> PlacementSettings {
     let cluster = &config.cluster;
     PlacementSettings {
         zone: cluster.zone.clone(),
@@ -135,7 +136,8 @@ pub(super) fn placement(config: &Config) -> PlacementSettings {
     }
 }
 
-pub(super) fn log_config(config: &Config) -> holdfast_log::Config {
+/// The settings of the log engine.
+pub fn log_config(config: &Config) -> holdfast_log::Config {
     let (heartbeat_ticks, election_ticks) = config.cluster.ticks();
     let defaults = holdfast_log::Config::default();
     let usual = holdfast_log::Config {

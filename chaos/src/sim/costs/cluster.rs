@@ -70,25 +70,11 @@ impl Cluster {
     /// Starts the nodes, and waits until all replicas and leaders are in their places.
     pub(super) fn found(plan: &ClusterPlan) -> Result<Self, String> {
         let (mut seed, time, count) = (Seed::new(1), Arc::new(Time::default()), plan.nodes);
-        let config = plan.node_config(&mut seed);
-        let configs = config.clone().of_cluster(count, &mut seed);
-        let members = configs[count - 1].members.clone();
-        let settings = NetworkSettings {
-            idle_micros: 10_000_000,
-            lane_bytes_max: 1 << 24,
-            delay: (200, 50),
-            checks_lineage: false,
-        };
-        let (network, mut nodes) = (Arc::new(SimNetwork::new(count, settings, seed.branch())), Vec::new());
-        for (at, own) in configs.into_iter().enumerate() {
-            let own = NodeConfig {
-                members: members.clone(),
-                joins: false,
-                lease: config.lease,
-                placement: config.placement.clone(),
-                ..own
-            };
-            let mut host = Host::new(own, &time, Some((Arc::clone(&network), at)));
+        let configs = plan.node_config(&mut seed).of_founders(count, &mut seed);
+        let network = Arc::new(SimNetwork::new(count, NetworkSettings::CALM, seed.branch()));
+        let mut nodes = Vec::new();
+        for (at, config) in configs.into_iter().enumerate() {
+            let mut host = Host::new(config, &time, Some((Arc::clone(&network), at)), &Arc::default());
             host.open(seed.bits())?;
             nodes.extend(host.node);
         }

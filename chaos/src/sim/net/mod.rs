@@ -60,6 +60,10 @@ pub(super) struct NetworkSettings {
 }
 
 impl NetworkSettings {
+    /// A quick network with room for everything.
+    pub(super) const CALM: Self =
+        Self { idle_micros: 10_000_000, lane_bytes_max: 1 << 24, delay: (200, 50), checks_lineage: false };
+
     pub(super) fn draw(seed: &mut Seed) -> NetworkSettings {
         let mut of = |choices: [u64; 3]| choices[seed.below(3) as usize];
         NetworkSettings {

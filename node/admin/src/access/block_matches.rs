@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
@@ -13,6 +13,7 @@ use holdfast_node_api::page::PageQuery;
 use holdfast_node_api::rights::OPERATOR;
 use holdfast_node_channel::query::Query;
 use serde::Serialize;
+use tokio::time::Instant;
 use utoipa::ToSchema;
 
 use super::blocks::{KINDS, Place, row_name};

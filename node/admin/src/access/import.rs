@@ -23,6 +23,7 @@ use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::http::typed::TextBody;
 use crate::openapi::{Operation, RouteHarm};
+use crate::simulation::spawn_blocking;
 
 /// Changes that are under way at a time.
 const AT_ONCE: usize = 512;
@@ -203,7 +204,7 @@ pub(crate) async fn stored_form(
 async fn check_lines(api: &ApiState, text: String) -> Result<(Vec<CheckedLine>, Vec<LineError>), Problem> {
     let policy = api.ask(|reply| Query::Policy { reply }).await?;
     // Patterns are compiled, which takes longer than other requests may wait.
-    let checked = tokio::task::spawn_blocking(move || {
+    let checked = spawn_blocking(move || {
         let (mut lines, mut errors) = (Vec::new(), Vec::new());
         for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
             match check_line(number, line) {

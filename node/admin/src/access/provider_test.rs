@@ -22,6 +22,7 @@ use crate::context::input::{Body, Id, Shared, checked_body, checked_id};
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::openapi::{Operation, RouteHarm};
+use crate::simulation::spawn_blocking;
 
 /// Adds the routes of this module.
 pub(super) fn add(routes: &mut Routes) {
@@ -116,7 +117,7 @@ impl ProviderTest {
 }
 
 async fn blocking(ask: impl FnOnce() -> ProviderAnswer + Send + 'static) -> Result<ProviderAnswer, Problem> {
-    tokio::task::spawn_blocking(ask).await.map_err(|_| Problem::unavailable("the node is stopping"))
+    spawn_blocking(ask).await.map_err(|_| Problem::unavailable("the node is stopping"))
 }
 
 async fn ask_certificate_rules(api: &ApiState, client: ProviderTest) -> Result<ProviderAnswer, Problem> {

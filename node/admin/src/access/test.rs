@@ -28,6 +28,7 @@ use crate::context::input::{Body, Shared, checked_body};
 use crate::http::local_node::message_limits;
 use crate::http::problem::Problem;
 use crate::openapi::{Operation, RouteHarm};
+use crate::simulation::spawn_blocking;
 
 /// Roles of one question.
 const ROLES_MAX: usize = 32;
@@ -143,9 +144,8 @@ async fn test(State(api): Shared, question: Body<Question>) -> Result<Json<Decis
         draft.map_err(|fault| Problem::bad_request(fault.to_string()))?.map(|role| ("".into(), role)),
     );
     // The patterns are compiled for it, which takes longer than other requests may wait.
-    let decision = tokio::task::spawn_blocking(move || {
-        decide_by_roles(&policy, &api.node.get()?.config, &question, &roles)
-    });
+    let decision =
+        spawn_blocking(move || decide_by_roles(&policy, &api.node.get()?.config, &question, &roles));
     decision.await.map_err(|_| Problem::unavailable("the node is stopping"))?.map(Json)
 }
 

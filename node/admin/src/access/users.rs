@@ -28,6 +28,7 @@ use crate::http::passwords::is_hash_of;
 use crate::http::problem::Problem;
 use crate::http::typed::{Preconditions, Versioned, parse_json};
 use crate::openapi::{Operation, RouteHarm};
+use crate::simulation::spawn_blocking;
 
 const KIND: AccessKind = AccessKind::Credential;
 
@@ -542,7 +543,7 @@ pub(super) fn end_connections(credential: &mut Credential) {
 async fn hash(
     run: impl FnOnce() -> Result<PasswordHash, getrandom::Error> + Send + 'static,
 ) -> Result<String, Problem> {
-    let hashed = tokio::task::spawn_blocking(run).await;
+    let hashed = spawn_blocking(run).await;
     Ok(hashed.map_err(|_| no_random())?.map_err(|_| no_random())?.to_text())
 }
 
@@ -554,10 +555,7 @@ async fn scram_keys(password: String) -> Result<Vec<ScramKeys>, Problem> {
         let prepared = verbatim.iter().filter_map(|keys| keys.after_saslprep(&password)).collect();
         Ok([verbatim, prepared].concat())
     };
-    tokio::task::spawn_blocking(keys)
-        .await
-        .map_err(|_| no_random())?
-        .map_err(|_: getrandom::Error| no_random())
+    spawn_blocking(keys).await.map_err(|_| no_random())?.map_err(|_: getrandom::Error| no_random())
 }
 
 fn no_random() -> Problem {

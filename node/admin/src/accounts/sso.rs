@@ -26,6 +26,7 @@ use crate::http::peer::Peer;
 use crate::http::problem::Problem;
 use crate::openapi::Describe;
 use crate::openapi::{Operation, RouteHarm};
+use crate::simulation::spawn_blocking;
 
 /// The cookie with the secret of a login that has begun.
 const FLOW_COOKIE: &str = "holdfast_sso";
@@ -178,7 +179,7 @@ async fn with_provider<T: Send + 'static>(
         Problem::new(StatusCode::TOO_MANY_REQUESTS, "too many logins wait for the provider; try it again")
     })?;
     let oidc = oidc.clone();
-    let called = tokio::task::spawn_blocking(move || {
+    let called = spawn_blocking(move || {
         let _permit = permit;
         IdentityProvider::discover(oidc).map(call)
     });

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Instant;
 
 use holdfast_node_api::answer::Client;
 use holdfast_node_api::findings::Finding;
@@ -13,6 +12,7 @@ use holdfast_node_channel::cleaning::Holder;
 use holdfast_node_channel::query::status::NodeSample;
 use holdfast_node_channel::reconnects::ConnectCount;
 use holdfast_node_integration::row::CLIENT_ID_PREFIX;
+use tokio::time::Instant;
 
 use super::rates::oldest_seconds;
 use crate::backlog::Backlog;

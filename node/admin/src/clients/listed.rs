@@ -1,6 +1,6 @@
 //! What a list of clients shows beside their sessions: blocks, and the messages that wait.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use holdfast_node_api::answer::Client;
 use holdfast_node_api::page::Page;
@@ -8,6 +8,7 @@ use holdfast_node_base::cluster_time;
 use holdfast_node_channel::history::MatchCount;
 use holdfast_node_channel::query::Query;
 use serde::Serialize;
+use tokio::time::Instant;
 use utoipa::ToSchema;
 
 use super::rates::oldest_seconds;

@@ -1,7 +1,6 @@
 //! Whether one client keeps up: the messages that wait for it, and its last hour.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
 
 use axum::Json;
 use axum::extract::State;
@@ -17,6 +16,7 @@ use holdfast_node_channel::history::MatchCount;
 use holdfast_node_channel::query::status::SessionCursor;
 use holdfast_node_channel::topic_rates::per_second;
 use serde::Serialize;
+use tokio::time::Instant;
 use utoipa::ToSchema;
 
 use crate::auth::routes::Routes;

@@ -136,7 +136,7 @@ impl ClusterResponse {
     pub(super) fn new(api: &ApiState, cluster: Cluster) -> Self {
         let drain_of = |node| Drain::of(node, &cluster);
         let drains = cluster.nodes.iter().filter_map(|node| Some((node.id.to_string(), drain_of(node)?)));
-        let balancers = api.monitor.balancers.sending(std::time::Instant::now());
+        let balancers = api.monitor.balancers.sending(tokio::time::Instant::now());
         let names = cluster.names();
         let host_of = |node: &Node| Some((node.id.to_string(), names.shown_host(node.id)?.to_owned()));
         let hosts = cluster.nodes.iter().filter_map(host_of).collect();

@@ -1,7 +1,6 @@
 //! Routes for probes and scrapers: liveness, readiness and metrics.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use axum::extract::State;
 use axum::http::{HeaderMap, Method, StatusCode, header};
@@ -11,6 +10,7 @@ use holdfast_node_api::answer::{CatchUp, Reason};
 use holdfast_node_api::rights::{Least, METRICS};
 use holdfast_node_channel::query::Query;
 use serde::Serialize;
+use tokio::time::Instant;
 use utoipa::ToSchema;
 
 use crate::auth::routes::Routes;

@@ -7,6 +7,7 @@ use tokio::sync::Semaphore;
 
 use super::state::ApiState;
 use crate::http::problem::Problem;
+use crate::simulation::spawn_blocking;
 
 /// Time for which a caller waits for its turn and its read.
 const READ_MAX: Duration = Duration::from_secs(10);
@@ -36,7 +37,7 @@ impl FileReader {
                 let _progress = shared.map(|shared| shared.threads.watch(ThreadKind::Files));
                 read()
             };
-            tokio::task::spawn_blocking(watched_read).await.ok()
+            spawn_blocking(watched_read).await.ok()
         };
         let result = tokio::time::timeout(READ_MAX, result).await.ok().flatten();
         result.ok_or_else(|| Problem::unavailable("a file of this node does not respond"))

@@ -1,10 +1,11 @@
 //! Pages of lists, which are collected from several answers of the broker.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use holdfast_node_api::page::{Page, PageQuery};
 use holdfast_node_channel::query::Query;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::state::ApiState;
 use crate::http::problem::Problem;

@@ -1,9 +1,10 @@
 //! Collects the harm of a change, and words its numbers.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use holdfast_node_api::format::{counted, number};
 use holdfast_node_api::harm::Harm;
+use tokio::time::Instant;
 
 use crate::access::preview::MANY;
 use crate::backlog::MessageCount;

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Instant;
 
 use futures_util::future::try_join_all;
 use holdfast_node_access::{
@@ -16,6 +15,7 @@ use holdfast_node_api::resources::ResourceKind;
 use holdfast_node_channel::planned_access::loses_messages;
 use holdfast_node_channel::query::harm::DurableSession;
 use holdfast_node_state::access::AccessKind;
+use tokio::time::Instant;
 
 use super::change::{Change, ChangedUser};
 use super::consumers;

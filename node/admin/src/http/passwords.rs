@@ -10,6 +10,7 @@ use holdfast_node_access::PasswordHash;
 use tokio::sync::Semaphore;
 
 use super::problem::Problem;
+use crate::simulation::spawn_blocking;
 
 /// Bytes of a password.
 const PASSWORD_BYTES_MIN: usize = 8;
@@ -51,7 +52,7 @@ impl Default for PasswordHasher {
 pub(crate) async fn is_hash_of(hash: &str, password: &str) -> bool {
     let Ok(hash) = holdfast_node_access::PasswordHash::parse(hash) else { return false };
     let password = password.to_owned();
-    tokio::task::spawn_blocking(move || hash.verify(password.as_bytes())).await.unwrap_or(false)
+    spawn_blocking(move || hash.verify(password.as_bytes())).await.unwrap_or(false)
 }
 
 impl PasswordHasher {
@@ -102,7 +103,7 @@ impl PasswordHasher {
         let late = || busy("too many passwords are being checked; try again later");
         let turn = tokio::time::timeout(WAIT_MAX, Arc::clone(&self.turn).acquire_owned()).await;
         let turn = turn.map_err(|_| late())?.map_err(|_| late())?;
-        let done = tokio::task::spawn_blocking(move || {
+        let done = spawn_blocking(move || {
             let result = work();
             // Held until the end also if the client has gone away.
             drop(turn);

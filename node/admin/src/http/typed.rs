@@ -21,6 +21,7 @@ use utoipa::openapi::{RefOr, Schema};
 use utoipa::{PartialSchema, ToSchema};
 
 use super::problem::Problem;
+use crate::simulation::spawn_blocking;
 
 /// Headers of a request whose handler obeys `If-Match` and `If-None-Match`.
 pub(crate) struct Preconditions(pub(crate) HeaderMap);
@@ -82,7 +83,7 @@ impl<S: Send + Sync, T: DeserializeOwned + Send + 'static> FromRequest<S> for La
         DefaultBodyLimit::max(LARGE_BODY_BYTES_MAX).apply(&mut request);
         let text = TextBody::<T>::from_request(request, state).await?.text;
         // It may take longer than other requests can wait.
-        let parsed = tokio::task::spawn_blocking(move || parse_json(&text)).await;
+        let parsed = spawn_blocking(move || parse_json(&text)).await;
         parsed.map_err(|_| Problem::unavailable("the node is stopping"))?.map(Self)
     }
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use axum::http::StatusCode;
 use holdfast_node_base::housekeeping;
@@ -22,6 +22,7 @@ use holdfast_node_integration::row::{IntegrationRow, PauseCause};
 use holdfast_node_state::access::{AccessChange, Author};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use tokio::time::Instant;
 
 use super::pauses::pause;
 use super::rows::{KIND, NewSettings, StoredIntegration, all, check_name, facts, outbound};

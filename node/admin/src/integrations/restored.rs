@@ -3,13 +3,14 @@
 //!
 //! None can run before that, because the hub learns of the integration thread only here.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use holdfast_node_base::feature::Feature;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::integration::IntegrationQuery;
 use holdfast_node_integration::row::PauseCause;
 use holdfast_node_state::access::Author;
+use tokio::time::Instant;
 
 use super::pauses::pause;
 use super::rows::all;

@@ -1,6 +1,6 @@
 //! Consumer groups, and the listeners at which consumers connect.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::{Method, StatusCode};
@@ -12,7 +12,7 @@ use holdfast_node_channel::kafka::{GroupChange, GroupRefusal, KafkaQuery};
 use holdfast_node_channel::query::Query;
 use holdfast_node_state::access::AuditedAction;
 use serde::Deserialize;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use utoipa::ToSchema;
 
 use crate::auth::requester::Requester;

@@ -2,7 +2,6 @@
 //! log, so they are as durable as any message.
 
 use std::ops::RangeInclusive;
-use std::time::Instant;
 
 use axum::http::StatusCode;
 use holdfast_node_api::answer::Time;
@@ -22,6 +21,7 @@ use holdfast_node_integration::dead_letter::{
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 use utoipa::{IntoParams, ToSchema};
 
 use super::owed_letters::LetterPage;

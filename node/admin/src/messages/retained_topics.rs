@@ -3,14 +3,14 @@
 //! The list of retained messages is in the order of topics, which is not that of levels: `a-b` lies between `a` and `a/b`.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use holdfast_node_api::answer::Retained;
 use holdfast_node_api::page::{Page, PageQuery};
 use holdfast_node_base::topic::is_wildcard;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::topic_rates::{TopicLevel, TopicsQuestion, VALUE_BYTES};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::context::state::ApiState;
 

@@ -1,7 +1,6 @@
 //! What has become of a message for one client: the first step that fails is the answer.
 
 use std::collections::BTreeSet;
-use std::time::Instant;
 
 use axum::Json;
 use axum::extract::State;
@@ -19,6 +18,7 @@ use holdfast_node_channel::history::HistoryRequest;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::status::{CursorSubscription, SessionCursor, SessionStatus, StatusQuery};
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 use utoipa::{IntoParams, ToSchema};
 
 use super::delayed::next_due;

@@ -36,7 +36,8 @@ use holdfast_node_channel::query::status::NodeSample;
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_config::Config;
 use serde::{Deserialize, Serialize};
-use tokio::task::spawn_blocking;
+
+use crate::simulation::spawn_blocking;
 
 pub(crate) use access_changes::{AccessEvent, BacklogEvent};
 pub(crate) use archive::{HistoryQuestion, MINUTE};

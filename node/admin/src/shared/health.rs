@@ -1,12 +1,12 @@
 //! Samples the shared subscriptions for the health. A step takes one page of them, and counts a few backlogs in turn.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use holdfast_node_api::answer::SharedSubscription;
 use holdfast_node_api::page::{Page, PageQuery};
 use holdfast_node_base::cluster_time::group_time;
 use holdfast_node_channel::query::Query;
+use tokio::time::Instant;
 
 use super::subscriptions::{count_unread, full_name};
 use crate::context::state::ApiState;

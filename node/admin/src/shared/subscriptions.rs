@@ -1,6 +1,6 @@
 //! Shared subscriptions: a list, and their reset to another place in the log.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::{Method, StatusCode};
@@ -16,6 +16,7 @@ use holdfast_node_channel::query::{Query, ResetOutcome};
 use holdfast_node_state::access::AuditedAction;
 use holdfast_node_state::session::record::Position;
 use serde::Deserialize;
+use tokio::time::Instant;
 use utoipa::ToSchema;
 
 use crate::auth::changes::CHANGE_MAX;

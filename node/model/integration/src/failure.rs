@@ -1,8 +1,9 @@
 //! Failures of a target, in the classes that decide about retries, and the steps of a connection test.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde::Serialize;
+use tokio::time::Instant;
 use utoipa::ToSchema;
 
 /// The class of a failure.

@@ -1,6 +1,6 @@
 //! The header `Authorization`: basic (RFC 7617), bearer (RFC 6750), and OAuth2 client credentials (RFC 6749, 4.4).
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -16,6 +16,7 @@ use holdfast_node_integration::http::url::{form_encoded, percent_encoded};
 use hyper::Request;
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use tokio::sync::Mutex;
+use tokio::time::Instant;
 
 use super::pool::Pool;
 use super::status::failure_of;

@@ -1,7 +1,7 @@
 //! The brokers of a Kafka cluster, and the leaders of the partitions that the producer writes to.
 
 use std::collections::{BTreeMap, HashMap};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use holdfast_node_integration::connection::server::Server;
 use holdfast_node_integration::failure::{Failure, FailureKind};
@@ -9,6 +9,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse, TopicName};
+use tokio::time::Instant;
 
 use super::errors::check_code;
 

@@ -9,7 +9,7 @@ mod connection;
 mod layout;
 mod errors;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use holdfast_node_integration::batch::{Batch, Message, TargetContext};
 use holdfast_node_integration::connection::timeout::TIMEOUT_MAX;
@@ -26,6 +26,7 @@ use brokers::Brokers;
 use connection::Connection;
 use metadata::{CREATION_TIME, Metadata, metadata_request};
 use producer::Producer;
+use tokio::time::Instant;
 
 /// Leaders move and idle connections close in a healthy cluster. So a batch is repeated for this time before it fails.
 const RETRY_TIME: Duration = Duration::from_millis(250);

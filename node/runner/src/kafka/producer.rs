@@ -1,7 +1,7 @@
 //! Writes the records of a batch to their partitions: in rounds, with one request to each leader in a round.
 
 use std::collections::HashMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -15,6 +15,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::messages::{InitProducerIdRequest, ProduceRequest, ProduceResponse, TopicName};
+use tokio::time::Instant;
 
 use super::brokers::Brokers;
 use super::errors::{check_producer_id, explanation};
@@ -119,7 +120,7 @@ impl Producer {
 
     async fn wait_for_quota(&self) {
         if self.throttled_until > Instant::now() {
-            tokio::time::sleep_until(self.throttled_until.into()).await;
+            tokio::time::sleep_until(self.throttled_until).await;
         }
     }
 

@@ -47,9 +47,10 @@ pub(crate) async fn run(run: &Run, settings: &RepublishSettings) {
         publish(run, settings, &opened, &generations, arrivals).await;
     };
     tokio::select! {
+        biased;
+        () = async { run.stopped().await; sleep(DRAIN_MAX).await } => {}
         () = receive(run, &mut feed, &queue, &recorded) => {}
         () = publisher => {}
-        () = async { run.stopped().await; sleep(DRAIN_MAX).await } => {}
     }
     feed::close(run, feed, opened.connection).await;
 }

@@ -2,13 +2,14 @@
 //!
 //! A probe writes a later message and rolls it back, so rows keep their order and are stored once.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use foldhash::HashSet;
 use holdfast_node_integration::failure::{Failure, FailureKind};
 use holdfast_node_integration::format::values::Values;
 use holdfast_node_integration::logged::for_target;
 use holdfast_node_integration::settings::IntegrationSettings;
+use tokio::time::Instant;
 
 use super::transaction::{Claim, Evidence, Queued};
 use crate::postgres::PostgresTarget;

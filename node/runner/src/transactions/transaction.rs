@@ -1,6 +1,6 @@
 //! The rows of one transaction. It leaves out the messages that the database has, and finds those that it refuses.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use foldhash::HashSet;
 use holdfast_node_base::logged_message::LoggedMessage;
@@ -10,6 +10,7 @@ use holdfast_node_integration::connection::postgres::DatabaseConnection;
 use holdfast_node_integration::failure::{Failure, FailureKind};
 use holdfast_node_integration::format::values::Values;
 use holdfast_node_integration::logged::for_target;
+use tokio::time::Instant;
 
 use super::confirmed::Confirmed;
 use crate::postgres::PostgresTarget;

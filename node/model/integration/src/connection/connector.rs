@@ -9,7 +9,7 @@ use std::time::Duration;
 use holdfast_node_base::names::{LOOKUP_MAX, RESOLVER};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -26,6 +26,8 @@ pub enum Stream {
     Plain(TcpStream),
     /// With TLS, after the handshake.
     Tls(Box<TlsStream<TcpStream>>),
+    /// To a target of a simulation.
+    Simulated(DuplexStream),
 }
 
 /// Reads and writes a connection, with or without TLS.
@@ -39,6 +41,7 @@ impl Stream {
         match self {
             Self::Plain(stream) => Box::new(stream),
             Self::Tls(stream) => stream,
+            Self::Simulated(stream) => Box::new(stream),
         }
     }
 }
