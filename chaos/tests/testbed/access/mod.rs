@@ -1,0 +1,1 @@
+//! Users, roles, quotas and sessions.

@@ -1,0 +1,1 @@
+//! Changes and counts of the admin API.

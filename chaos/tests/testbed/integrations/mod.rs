@@ -1,0 +1,1 @@
+//! Integrations in the real runner.

@@ -1,0 +1,1 @@
+//! Delivery, shared subscriptions, retained messages and wills.

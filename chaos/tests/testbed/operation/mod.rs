@@ -1,0 +1,1 @@
+//! Nodes, disks, clocks and the shape of a cluster.

@@ -1,0 +1,1 @@
+//! Topic rules, delayed messages and requests.
