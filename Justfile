@@ -73,15 +73,15 @@ test-rest: rocksdb
 # Run the client tests alone (arguments go to pytest; BROKER=mosquitto tries the tests on mosquitto)
 [group("Check and test")]
 clients *args:
-    @scripts/setup/test-tools.sh --optional test
+    @scripts/setup/test-tools.sh --optional {{ if args =~ "-m long" { "long" } else { "test" } }}
     {{env}} scripts/test/clients.sh {{args}}
 
 # Run the tests with new seeds and large cases, an upgrade and fuzzing, or only some steps: `./just test-long seed=17 sim`
 [group("Check and test")]
 test-long *args: rocksdb
     @scripts/setup/tools.sh nextest
+    @scripts/setup/test-tools.sh --optional long
     @scripts/setup/test-tools.sh --optional interop
-    @scripts/setup/test-tools.sh --optional rabbitmq
     {{env}} scripts/test/test-long.sh {{args}}
 
 # Simulated clusters on virtual time, one seed after the other: `./just sim seed=17 --seeds 500 --nodes 5`

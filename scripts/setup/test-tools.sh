@@ -1,9 +1,10 @@
 #!/bin/sh
-# Installs the servers and clients that `./just test-rest` and the benchmarks use. It first lists what it will install, and what
+# Installs the servers and clients that the tests and the benchmarks use. It first lists what it will install, and what
 # it cannot. If nothing is missing, it prints nothing.
 #
-#   scripts/setup/test-tools.sh test           all that the tests use
-#   scripts/setup/test-tools.sh interop        the same, and Home Assistant and Zigbee2MQTT
+#   scripts/setup/test-tools.sh test           all that `./just test-rest` uses
+#   scripts/setup/test-tools.sh long           the same, and the programs of the tests with the mark `long`
+#   scripts/setup/test-tools.sh interop        those of `test`, further MQTT clients, Home Assistant and Zigbee2MQTT
 #   scripts/setup/test-tools.sh bench          mosquitto, to measure beside, and the servers and clients of Kafka
 #   scripts/setup/test-tools.sh rabbitmq       mosquitto and RabbitMQ, to measure beside
 #   scripts/setup/test-tools.sh differential   mosquitto and Hypothesis
@@ -22,7 +23,7 @@ main() {
     is_optional=no
     if [ "${1:-}" = --optional ]; then is_optional=yes && shift; fi
     case ${1:-} in
-    test | interop | bench | rabbitmq | differential | fonts) ;;
+    test | long | interop | bench | rabbitmq | differential | fonts) ;;
     *) sed -n '2,/^set /s/^# \{0,1\}//p' "$0" && exit 2 ;;
     esac
     "$root/scripts/setup/tools.sh" pytest
@@ -36,7 +37,7 @@ main() {
 }
 
 group_test() {
-    group_bench
+    mosquitto_and_kafka
     group_differential
     debian mosquitto-clients have mosquitto_sub
     debian curl have curl
@@ -46,32 +47,40 @@ group_test() {
     nginx_with_streams
     server postgresql exists /usr/lib/postgresql/*/bin/initdb
     server influxdb have influxd
-    server clickhouse-server have clickhouse-server
-    server victoria-metrics have victoria-metrics
     # SeaweedFS is the S3 server of the tests of backups. Debian has none.
     have weed || conda seaweedfs weed
     console_tools
     other_clients
-    javascript node-red node-red 5.0.12
     python sparkplug "$tests/clients/requirements/sparkplug.txt" --only-binary :all:
     python schemathesis "$tests/clients/requirements/schemathesis.txt" --only-binary :all:
     has_linters || step linters "from PyPI and npm into .tools" "$root/scripts/setup/tools.sh" linters
 }
 
+group_long() {
+    group_test
+    group_bench
+    group_rabbitmq
+    server clickhouse-server have clickhouse-server
+    server victoria-metrics have victoria-metrics
+    # The test of MQTT.js in a page drives the whole browser.
+    debian chromium have chromium
+    debian chromium-driver have chromedriver
+    debian libnss3-tools have certutil
+    javascript node-red node-red 5.0.12
+    rumqttc
+}
+
 group_interop() {
     group_test
+    rumqttc
     javascript zigbee2mqtt zigbee2mqtt 2.14.4
     home_assistant
 }
 
 group_bench() {
-    server mosquitto have mosquitto
-    debian openssl have openssl
-    debian kcat have kcat
+    mosquitto_and_kafka
     javascript kafkajs kafkajs 2.2.4
-    for name in librdkafka tansu consumers quix; do
-        python $name "$tests/clients/requirements/$name.txt" --only-binary :all:
-    done
+    python quix "$tests/clients/requirements/quix.txt" --only-binary :all:
 }
 
 group_rabbitmq() {
@@ -89,21 +98,30 @@ group_fonts() {
     debian fonts-jetbrains-mono fc-list -q "JetBrains Mono"
 }
 
-# Playwright drives Chromium's headless shell, and axe checks accessibility. The test of MQTT.js drives the whole browser.
+mosquitto_and_kafka() {
+    server mosquitto have mosquitto
+    debian openssl have openssl
+    debian kcat have kcat
+    for name in librdkafka tansu consumers; do
+        python $name "$tests/clients/requirements/$name.txt" --only-binary :all:
+    done
+}
+
+# Playwright drives Chromium's headless shell, and axe checks accessibility.
 console_tools() {
     debian chromium-headless-shell have chromium-headless-shell
-    debian chromium have chromium
-    debian chromium-driver have chromedriver
-    debian libnss3-tools have certutil
     python playwright "$tests/console/requirements.txt"
     javascript oidc oidc-provider 9.17.0
     javascript axe axe-core 4.14.2
 }
 
-# Third-party clients for the interoperability tests: in Python, on Node.js and in Rust.
+# Third-party clients for the interoperability tests: in Python and on Node.js.
 other_clients() {
     python interop "$tests/interop/requirements.txt" --no-deps
     cmp -s "$tests/interop/package-lock.json" "$tools/js/package-lock.json" || step MQTT.js "into .tools" install_mqtt_js
+}
+
+rumqttc() {
     if [ -x "${CARGO_TARGET_DIR:-$root/target}/interop/debug/holdfast-interop-rumqttc" ]; then
         # Its source may have changed.
         [ "$pass" = plan ] || build_rumqttc

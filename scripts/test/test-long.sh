@@ -8,16 +8,15 @@ set -eu
 cd "$(dirname "$0")/../.."
 # Housekeeping has its true periods here.
 export HOLDFAST_HOUSEKEEPING_SPEED=1
-beside_sim="tooling rust clients without-replicas interop differential"
-all="sim $beside_sim soak upgrade fuzz"
+beside_sim="rust clients without-replicas interop differential"
+all="sim $beside_sim ignored marked soak upgrade fuzz"
 
 run_step() {
     case $1 in
     sim) SIM_SEED=$seed SIM_SCALE=${SIM_SCALE:-6} cargo nextest run --workspace --profile sim further_seeds replicas_move ;;
-    tooling)
-        scripts/test/test.sh rust -E 'test(/^tooling::/)' && scripts/test/clients.sh tooling &&
-            scripts/test/clients.sh rabbitmq_benchmark.py
-        ;;
+    # No other command runs the tests of these two steps. With CI set, a test whose tool is missing fails.
+    ignored) CI=true scripts/test/test.sh rust --profile long --run-ignored only ;;
+    marked) CI=true scripts/test/clients.sh -m long ;;
     rust)
         export PROPTEST_RNG_SEED="$seed" PROPTEST_CASES="${PROPTEST_CASES:-1024}"
         export KILL_SEED="$seed" STORM_SEED="$seed" STORM_SECONDS="${STORM_SECONDS:-120}"
@@ -86,7 +85,7 @@ trap 'rm -f "$results"' EXIT
 cargo nextest run --workspace --no-run
 if [ -z "$steps" ]; then
     TEST_LONG_RESULTS=$results scripts/test/with-background.sh "scripts/test/test-long.sh $seed sim" "scripts/test/test-long.sh $seed $beside_sim"
-    steps="soak upgrade fuzz"
+    steps="ignored marked soak upgrade fuzz"
 fi
 # shellcheck disable=SC2086 # the steps are words
 run_steps $steps

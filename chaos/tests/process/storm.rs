@@ -71,6 +71,7 @@ fn a_requested_fault_that_cannot_be_injected_is_a_failure() {
 
 /// Shows that a storm can fail. The fault exists in debug builds only.
 #[test]
+#[ignore = "./just test-long runs it"]
 fn a_storm_reveals_a_node_that_acknowledges_before_the_sync() {
     let mut config = config(1);
     config.environment = vec![("HOLDFAST_FAULT".to_owned(), "ack-before-sync".to_owned())];
@@ -150,6 +151,7 @@ fn the_books_of_features_that_cross_balance_also_after_a_restore() {
 
 /// Shows that the trials can fail. The fault exists in debug builds only.
 #[test]
+#[ignore = "./just test-long runs it"]
 fn trials_reveal_a_harm_and_a_trace_that_leave_out_messages_in_flight() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut command = crossings(directory.path(), SEED_OF_ALL_PARTS, 1);

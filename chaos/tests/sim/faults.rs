@@ -1,5 +1,6 @@
 //! Tests of the checkers: a fault in the node's code breaks each promise, and its checker has to find it in
-//! simulations. `./just test find_each_fault --no-capture` prints the seed that reveals each.
+//! simulations. `./just test-rest` tries one fault for each promise, and `./just test-long` all.
+//! `./just test find_each_fault --run-ignored all --no-capture` prints the seed that reveals each.
 
 #![cfg(debug_assertions)]
 
@@ -13,7 +14,9 @@ use crate::parts::in_parts;
 
 /// Fault, broken promise, number of nodes, and the seed to try first. If a change has spoilt that seed, the search
 /// only takes longer; the test prints the new one.
-const FAULTS: &[(Fault, &str, u8, u64)] = &[
+type Planted = (Fault, &'static str, u8, u64);
+
+const FAULTS: &[Planted] = &[
     (Fault::AckBeforeSync, "acked_is_delivered", 1, 7),
     (Fault::AckBeforeSync, "acked_is_delivered", 3, 1),
     (Fault::ForgetCursor, "acked_is_delivered", 3, 1),
@@ -69,7 +72,7 @@ const FAULTS: &[(Fault, &str, u8, u64)] = &[
 ];
 
 /// The same for faults that the simulation finds while it runs, with the text of its failure.
-const FOUND_AT_ONCE: &[(Fault, &str, u8, u64)] = &[
+const FOUND_AT_ONCE: &[Planted] = &[
     (Fault::AnswerBeforeSync, "a message is ahead of the disk", 3, 1),
     (Fault::EmptyReadyPassesWrite, "a message is ahead of the disk", 3, 1),
     (Fault::ConfirmOpenWrite, "a message is ahead of the disk", 3, 1),
@@ -130,25 +133,43 @@ fn scenario_of(fault: Fault) -> Scenario {
     }
 }
 
+fn assert_found<'a>(faults: impl Iterator<Item = &'a Planted>) {
+    let mut missed = Vec::new();
+    for &(fault, promise, nodes, first_seed) in faults {
+        let found = |seed: &u64| {
+            let ignore_local_replicas = WITHOUT_REPLICAS.contains(&fault);
+            let scenario = scenario_of(fault);
+            let sim = Sim { fault: Some(fault), scenario, ignore_local_replicas, ..Sim::new(*seed, nodes) };
+            let outcome = sim.run();
+            outcome.broken.contains(promise) || outcome.violations.iter().any(|text| text.contains(promise))
+        };
+        match [first_seed].into_iter().chain(1..=SEEDS_MAX).find(found) {
+            Some(seed) => eprintln!("| `{}` | `{promise}` | {nodes} | {seed} |", fault.name()),
+            None => missed.push(format!("{} is not found by {promise}", fault.name())),
+        }
+    }
+    assert!(missed.is_empty(), "within {SEEDS_MAX} seeds: {missed:#?}");
+}
+
+in_parts! {
+    [a b]
+    #[test]
+    fn the_checker_of_each_promise_finds_a_fault(part) {
+        // A fault that an early seed reveals is soon found again after a change.
+        let easiest = PROMISES.iter().filter_map(|promise| {
+            let breaking = FAULTS.iter().filter(|(_, broken, ..)| *broken == promise.name);
+            breaking.min_by_key(|(.., seed)| seed)
+        });
+        assert_found(part.of(easiest));
+    }
+}
+
 in_parts! {
     [a b c d e f]
     #[test]
+    #[ignore = "./just test-long runs it"]
     fn simulations_find_each_fault_by_the_checker_of_the_promise_that_it_breaks(part) {
-        let mut missed = Vec::new();
-        for &(fault, promise, nodes, first_seed) in part.of(FAULTS.iter().chain(FOUND_AT_ONCE)) {
-            let found = |seed: &u64| {
-                let ignore_local_replicas = WITHOUT_REPLICAS.contains(&fault);
-                let scenario = scenario_of(fault);
-                let sim = Sim { fault: Some(fault), scenario, ignore_local_replicas, ..Sim::new(*seed, nodes) };
-                let outcome = sim.run();
-                outcome.broken.contains(promise) || outcome.violations.iter().any(|text| text.contains(promise))
-            };
-            match [first_seed].into_iter().chain(1..=SEEDS_MAX).find(found) {
-                Some(seed) => eprintln!("| `{}` | `{promise}` | {nodes} | {seed} |", fault.name()),
-                None => missed.push(format!("{} is not found by {promise}", fault.name())),
-            }
-        }
-        assert!(missed.is_empty(), "within {SEEDS_MAX} seeds: {missed:#?}");
+        assert_found(part.of(FAULTS.iter().chain(FOUND_AT_ONCE)));
     }
 }
 

@@ -16,9 +16,12 @@ impl Part {
     }
 }
 
-/// Makes a module of a test function, with one test for each name in the list.
+/// Makes a module of a test function, with one test for each name in the list. One attribute may follow `#[test]`.
 macro_rules! in_parts {
-    ([$($name:ident)+] #[test] fn $test:ident($part:ident) $body:block) => {
+    ($names:tt #[test] fn $($function:tt)+) => {
+        in_parts! { $names #[test] #[cfg(test)] fn $($function)+ }
+    };
+    ([$($name:ident)+] #[test] #[$attribute:meta] fn $test:ident($part:ident) $body:block) => {
         fn $test(name: &str) {
             let names = [$(stringify!($name)),+];
             let index = names.iter().position(|known| *known == name).expect("a part");
@@ -28,6 +31,7 @@ macro_rules! in_parts {
 
         mod $test {
             $(#[test]
+            #[$attribute]
             fn $name() {
                 super::$test(stringify!($name));
             })+

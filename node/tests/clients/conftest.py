@@ -12,8 +12,6 @@ HERE = pathlib.Path(__file__).parent
 sys.path[:0] = [str(folder) for folder in [*sorted(HERE.glob("*/")), HERE.parent / "interop", HERE.parent / "console"]]
 # The two applications are large, so only `./just interop` installs them, and names their files.
 collect_ignore = ["conftest.py", "helpers", "applications/home_assistant.py", "applications/zigbee2mqtt.py"]
-# So is RabbitMQ, which `./just test-long` installs.
-collect_ignore.append("tooling/rabbitmq_benchmark.py")
 
 import tools  # noqa: E402
 from broker import Broker  # noqa: E402

@@ -9,6 +9,7 @@ use crate::binary;
 
 /// Only completion is checked here. `./just bench at-size` prints the figures of an optimised build.
 #[test]
+#[ignore = "./just test-long runs it"]
 fn the_benchmarks_of_integrations_complete() {
     let bench = BenchArgs {
         baseline: None,
@@ -30,6 +31,7 @@ fn the_benchmarks_of_integrations_complete() {
 }
 
 #[test]
+#[ignore = "./just test-long runs it"]
 fn costs_of_a_cluster_are_measured_and_the_sessions_of_a_killed_node_return() {
     let args = ScaleArgs {
         holdfast: Some(binary::holdfast()),
@@ -87,6 +89,7 @@ fn row(output: &Output, beginning: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "./just test-long runs it"]
 fn the_cpu_time_of_a_fleet_counts_each_message_once() {
     let (_, output) = run("bench --quick --duration 1 --only trickle", Path::new("."));
     let figure = |label: &str| -> f64 {
@@ -104,6 +107,7 @@ fn the_cpu_time_of_a_fleet_counts_each_message_once() {
 }
 
 #[test]
+#[ignore = "./just test-long runs it"]
 fn the_capacity_by_cores_is_derived_and_plotted() {
     let plots = tempfile::tempdir().expect("a directory");
     let (_, output) = run("scale --only cores --quick --workers 2 --duration 1 --plots .", plots.path());
@@ -115,6 +119,7 @@ fn the_capacity_by_cores_is_derived_and_plotted() {
 }
 
 #[test]
+#[ignore = "./just test-long runs it"]
 fn the_capacity_by_nodes_is_measured_within_quotas_or_the_missing_permission_is_named() {
     let plots = tempfile::tempdir().expect("a directory");
     // With the default quota, a busy machine may deliver nothing in the two seconds of a quick run.
@@ -136,6 +141,7 @@ fn the_capacity_by_nodes_is_measured_within_quotas_or_the_missing_permission_is_
 }
 
 #[test]
+#[ignore = "./just test-long runs it"]
 fn the_real_fleet_is_measured_beside_the_plain_one() {
     let words = "habits --commit-interval 16ms --devices 300 --rate 300 --warmup 1 --duration 2 --rounds 1";
     let (_, output) = run(words, Path::new("."));
@@ -148,6 +154,7 @@ fn the_real_fleet_is_measured_beside_the_plain_one() {
 }
 
 #[test]
+#[ignore = "./just test-long runs it"]
 fn the_benchmark_of_links_counts_what_a_returning_node_is_sent() {
     let output = Command::new(env!("CARGO_BIN_EXE_holdfast-chaos"))
         .args(["links", "--only", "return-idle", "--missed-mb", "2", "--holdfast"])

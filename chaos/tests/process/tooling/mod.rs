@@ -1,4 +1,4 @@
-//! Tests of the project's own tools. They test no product, so `./just test-long` runs them and `./just test` does not.
+//! Tests of the project's own tools. Only `./just test-long` runs those of the benchmarks, which take long.
 
 mod benchmarks;
 mod set_up;

@@ -9,7 +9,7 @@ from matrix import node as nodejs
 from tools import installed
 
 # ruff: noqa: F811
-pytestmark = pytest.mark.timeout(180)
+pytestmark = [pytest.mark.long, pytest.mark.timeout(180)]
 STATUS = "homeassistant/status"
 # Without the editor and HTTP nodes it opens no port.
 SETTINGS = "module.exports = {httpAdminRoot: false, httpNodeRoot: false, credentialSecret: false};\n"

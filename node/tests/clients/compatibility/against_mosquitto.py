@@ -87,6 +87,7 @@ def test_the_migration_guide_has_the_differences_that_are_noticed():
     assert set(marked) == {name for name, entry in ACCEPTED.items() if entry.is_noticed}
 
 
+@pytest.mark.long
 def test_a_planted_difference_is_found_and_shrunk_and_can_be_repeated(tmp_path):
     planted = ["--set", "mqtt.subscriptions_max=3"]
     arguments = ["seed=1", "--scripts", "200", "--nodes", "1", *planted]

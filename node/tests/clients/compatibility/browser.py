@@ -97,6 +97,7 @@ def browser(site, tmp_path_factory):
     browser.close()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("scheme", ["ws", "wss"])
 def test_a_page_with_mqtt_js_gets_and_sends_messages(site, browser, connect, scheme):
     broker, pages, url = site

@@ -7,15 +7,18 @@ from tools import installed, program
 
 # The folders of .tools in which the processes of these clients find their libraries.
 FOLDERS = dict.fromkeys(["paho-mqtt", "aiomqtt", "gmqtt", "Adafruit MiniMQTT"], "interop") | {"MQTT.js": "js"}
+# Other tests of `./just test-rest` need these too, so it installs them.
+USUAL_CLIENTS = {"mosquitto_sub, mosquitto_pub", "paho-mqtt", "MQTT.js"}
 
 
 def cases():
     """Each client in each version, and over each transport, but not each version over each transport."""
     for client in CLIENTS:
+        marks = [] if client.name in USUAL_CLIENTS else [pytest.mark.long]
         for number in range(max(len(client.versions), len(client.transports))):
             version = client.versions[number % len(client.versions)]
             transport = client.transports[number % len(client.transports)]
-            yield pytest.param(client, version, transport, id=f"{client.name} {version} {transport.name}")
+            yield pytest.param(client, version, transport, id=f"{client.name} {version} {transport.name}", marks=marks)
 
 
 @pytest.fixture(scope="module")

@@ -10,6 +10,7 @@ import subprocess
 import sys
 import time
 
+import pytest
 from broker import call, until
 from matrix import node as nodejs
 from ordered_traffic import is_placed, view
@@ -207,4 +208,7 @@ def by_kafkajs(node, name, group, login=None):
 
 
 # Each reads a view to its end, in a group or by assignment. KafkaJS needs a group.
-CLIENTS = [by_kcat, by_confluent, by_kafka_python, by_aiokafka, by_kafkajs]
+LIBRDKAFKA_CLIENTS = [by_kcat, by_confluent]
+FURTHER_CLIENTS = [by_kafka_python, by_aiokafka, by_kafkajs]
+# The same as parameters of a test.
+CLIENTS = [*map(pytest.param, LIBRDKAFKA_CLIENTS), *(pytest.param(read, marks=pytest.mark.long) for read in FURTHER_CLIENTS)]

@@ -85,6 +85,7 @@ def test_a_line_break_in_a_string_field_is_escaped_by_default(node, influx, name
     assert [point["s"] for point in influx.rows(f"SELECT * FROM {name}")] == [r"a\r\nb"]
 
 
+@pytest.mark.long
 def test_no_string_field_writes_another_series_in_victoria_metrics(node, name):
     texts = ["".join(chars) for chars in itertools.product('a ,="\\\n\r', repeat=3)]
     texts += ["x\nm,device=other s=1\n", '",other=1,x="']
@@ -112,6 +113,7 @@ def test_each_write_api_gets_its_request(node, name, settings, path, scheme):
         assert request.body == b'm f=7,s="7",t=false,u=7u 1700000000000000000\n'
 
 
+@pytest.mark.long
 def test_clickhouse_stores_all_rows_but_the_one_that_it_cannot_read(node, name):
     with ClickHouse() as db:
         db.sql(examples("integration-clickhouse.md", "sql")[0])
@@ -163,9 +165,16 @@ def test_the_test_of_influx_checks_database_and_login_and_writes_nothing(node, i
     assert node.steps(name, settings=settings)["database"] is None and not influx.rows(f"SELECT * FROM {name}")
     assert "database not found" in node.steps(name, settings=settings | {"database": "other"})["database"]
     assert "401" in node.steps(name, settings=settings | {"auth": LOGIN | {"password_file": "token"}})["database"]
-    with HttpTarget(lambda _: Answer(400, b"incoming write was empty")) as target, VictoriaMetrics() as victoria:
-        for change in ({"url": target.url, "api": 3}, {"url": victoria.url}):
-            assert node.steps(name, settings=settings | change)["database"] is None
+    with HttpTarget(lambda _: Answer(400, b"incoming write was empty")) as target:
+        assert node.steps(name, settings=settings | {"url": target.url, "api": 3})["database"] is None
+
+
+@pytest.mark.long
+def test_the_test_of_influx_passes_at_victoria_metrics(node, name):
+    with VictoriaMetrics() as server:
+        settings = {"kind": "influx", "topics": ["t"], "url": server.url, "auth": LOGIN, "database": "plant",
+                    "measurement": name, "fields": {"v": "1"}}
+        assert node.steps(name, settings=settings)["database"] is None
 
 
 def test_each_element_of_a_list_is_one_point_also_after_a_repeat(node, influx, name):

@@ -25,6 +25,7 @@ def node(tmp_path_factory):
         yield broker
 
 
+@pytest.mark.long
 def test_quix_streams_reads_and_an_idempotent_producer_cannot_write(node, name, tmp_path):
     put_view(node, name)
     publish_all(node, [(name, b"1"), ("other", b"2"), (name, b"3")])

@@ -12,7 +12,18 @@ import pytest
 from access_api import findings, metric
 from broker import call, holdfast, until
 from integration_api import publish_all, running
-from kafka_clients import CLIENTS, FULL_SIZE, LISTENER, address, by_confluent, by_kcat, group_of, kafka_cluster, put_view
+from kafka_clients import (
+    FULL_SIZE,
+    FURTHER_CLIENTS,
+    LIBRDKAFKA_CLIENTS,
+    LISTENER,
+    address,
+    by_confluent,
+    by_kcat,
+    group_of,
+    kafka_cluster,
+    put_view,
+)
 from kafka_wire import Wire, advance
 from ordered_traffic import view
 from tools import installed
@@ -174,7 +185,10 @@ def test_a_fetch_is_out_of_range_exactly_if_a_record_of_its_view_was_deleted_unr
         assert [record.value for record in by_kcat(node, "t", "t")] == ["kept"]
 
 
-def test_all_clients_pass_the_gap_of_a_recovery(tmp_path):
+@pytest.mark.parametrize(
+    "clients", [LIBRDKAFKA_CLIENTS, pytest.param(FURTHER_CLIENTS, marks=pytest.mark.long)], ids=["librdkafka", "further"]
+)
+def test_all_clients_pass_the_gap_of_a_recovery(tmp_path, clients):
     with kafka_cluster(tmp_path, 3, 1) as nodes:
         node = nodes[0]
         put_view(node, "t")
@@ -187,7 +201,7 @@ def test_all_clients_pass_the_gap_of_a_recovery(tmp_path):
         node.start()
         publish_all(node, [("t/1", b"after")])
         with concurrent.futures.ThreadPoolExecutor() as pool:
-            for records in pool.map(lambda read: read(node, "t", read.__name__), CLIENTS):
+            for records in pool.map(lambda read: read(node, "t", read.__name__), clients):
                 assert sorted((one.offset >> 32, one.value) for one in records) == [(0, "before")] * 30 + [(1, "after")]
         assert [group_of(node, "early")[figure] for figure in ("behind", "lost")] == [1, 0]
 

@@ -44,7 +44,13 @@ def nodes(tmp_path_factory):
 
 
 @pytest.mark.parametrize(
-    ("read", "grouped"), [(read, grouped) for read in CLIENTS for grouped in (True, False) if grouped or read != by_kafkajs]
+    ("read", "grouped"),
+    [
+        pytest.param(*client.values, grouped, marks=client.marks)
+        for client in CLIENTS
+        for grouped in (True, False)
+        if grouped or by_kafkajs not in client.values
+    ],
 )
 def test_a_client_gets_all_messages_once_and_in_the_order_of_their_topic(nodes, name, read, grouped):
     records, cluster = read(nodes[0], "sensors", name if grouped else None), call(nodes[0], "GET", "cluster")[1]["cluster_id"]

@@ -33,6 +33,7 @@ def listening_addresses(processes: list[Path]) -> set[str]:
     return {row[1] for row in rows if row[3] == LISTEN and f"socket:[{row[9]}]" in files}
 
 
+@pytest.mark.long
 @pytest.mark.timeout(600)
 def test_rabbitmq_is_measured_with_quorum_queues_on_one_node_and_on_three(tmp_path: Path) -> None:
     server = tools.installed("rabbitmq-server/bin/rabbitmq-server")

@@ -49,12 +49,14 @@ def rows_of(result: subprocess.CompletedProcess[str]) -> list[list[str]]:
     ("1", "wildcards-return,gateway-backlog,qos0-flood,retained-rounds,fetch-all", 5),
     ("1", "chunks,tls,websocket", 3),
 ])
+@pytest.mark.long
 def test_small_cases_complete_and_their_messages_arrive(nodes: str, only: str, count: int) -> None:
     rows = rows_of(program("sizes.py", "--nodes", nodes, "--only", only, "--sizes", "10"))
     assert len(rows) == count, rows
     assert all(row[3] != "0" for row in rows if not row[0].endswith(("/rest", "/subscribe"))), rows
 
 
+@pytest.mark.long
 def test_a_step_that_runs_out_of_time_is_a_miss_and_fails_the_program() -> None:
     result = program("sizes.py", "--nodes", "1", "--only", "sessions/return", "--wait", "0")
     assert result.returncode == 1 and result.stdout.count("MISS") == 1 and "waited 0 s" in result.stdout, result
@@ -65,6 +67,7 @@ def test_an_unknown_name_is_refused() -> None:
     assert result.returncode == 2 and '"kelp"' in result.stderr, result
 
 
+@pytest.mark.long
 def test_a_message_that_does_not_arrive_is_a_miss_and_the_next_event_gets_new_nodes() -> None:
     def publish_to_nobody(run: Run) -> None:
         with run.measure(Growth.SAME):
@@ -119,6 +122,7 @@ def serve_slowly(connection: socket.socket, burns_cpu: bool) -> None:
             connection.sendall(mqtt.acknowledge(mqtt.PUBACK, 1))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("burns_cpu", [True, False])
 def test_a_stall_is_cpu_time_and_not_waiting(burns_cpu: bool) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
@@ -136,6 +140,7 @@ def test_a_stall_is_cpu_time_and_not_waiting(burns_cpu: bool) -> None:
     assert 0.1 < stall < 0.25 if burns_cpu else stall < 0.02
 
 
+@pytest.mark.long
 def test_a_short_soak_completes_with_a_restart() -> None:
     rows = rows_of(program("soak.py", "--nodes", "1", "--seconds", "25"))
     assert len(rows) == 2 * len(TOLERANCES), rows
