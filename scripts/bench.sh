@@ -70,7 +70,7 @@ at_size() {
         -k 'history_at_size or a_target_that_is_down_costs_disk or when_the_runner_is_killed_or_stopped'
     RETURNING_CLIENTS=10000 IMPORTED_CREDENTIALS=1000000 cargo test -p holdfast-chaos --test process -- --nocapture --test-threads 1 \
         come_back_without_another_slow_hash credentials_are_imported
-    cargo test -p holdfast-node --test in_process --test process -- --nocapture no_turn_takes_long half_handshakes
+    cargo test -p holdfast-node --test in_process --test process -- --nocapture --include-ignored no_turn_takes_long half_handshakes
     for workload in "none matches" "connect with events"; do
         "$HOLDFAST_CHAOS" bench --only "$workload" --rounds "${ROUNDS:-5}" | awk '
             /% of without/ { print; measured = !/failed/ }

@@ -26,16 +26,19 @@ class Phase:
     command: list[str]
     reader: type[Reader]
     environment: dict[str, str] = field(default_factory=dict)
-    # The phases that end before it begins.
-    after: list["Phase"] = field(default_factory=list)
     results: Results = field(default_factory=Results)
+    # Of the runner and all processes that it has waited for, once it has ended.
+    cpu_seconds: float = 0.0
     process: subprocess.Popen[str] | None = None
     ended: threading.Event = field(default_factory=threading.Event)
 
 
 class Run:
-    def __init__(self, phases: list[Phase], logs: Path) -> None:
-        self.phases = phases
+    """Rows run side by side, and the phases of a row one after the other."""
+
+    def __init__(self, rows: list[list[Phase]], logs: Path) -> None:
+        self.rows = rows
+        self.phases = [phase for row in rows for phase in row]
         self.logs = logs
         self.began = time.monotonic()
         self.is_interrupted = False
@@ -50,8 +53,8 @@ class Run:
         # A terminal sends Ctrl-C to the runners too.
         signal.signal(signal.SIGINT, lambda *_: self.interrupt(forwards=False))
         signal.signal(signal.SIGTERM, lambda *_: self.interrupt(forwards=True))
-        for phase in self.phases:
-            threading.Thread(target=self.run_phase, args=(phase,)).start()
+        for row in self.rows:
+            threading.Thread(target=self.run_row, args=(row,)).start()
         for phase in self.phases:
             while not phase.ended.wait(0.5 if self.is_terminal else PROGRESS_SECONDS):
                 self.show_progress()
@@ -62,16 +65,15 @@ class Run:
             if forwards and phase.process:
                 phase.process.send_signal(signal.SIGINT)
 
-    def run_phase(self, phase: Phase) -> None:
-        try:
-            for earlier in phase.after:
-                earlier.ended.wait()
-            if not self.is_interrupted:
-                self.run_command(phase)
-        except Exception as error:
-            phase.results.failed.append(f"{phase.name}: {error!r}")
-        finally:
-            phase.ended.set()
+    def run_row(self, row: list[Phase]) -> None:
+        for phase in row:
+            try:
+                if not self.is_interrupted:
+                    self.run_command(phase)
+            except Exception as error:
+                phase.results.failed.append(f"{phase.name}: {error!r}")
+            finally:
+                phase.ended.set()
 
     def run_command(self, phase: Phase) -> None:
         log = self.logs / f"{phase.name}.log"
@@ -83,6 +85,10 @@ class Run:
             for line in process.stdout or []:
                 file.write(line)
                 reader.read(line.rstrip("\n"))
+            # `Popen.wait` would not tell the CPU time.
+            _, status, usage = os.wait4(process.pid, 0)
+            process.returncode = os.waitstatus_to_exitcode(status)
+        phase.cpu_seconds = usage.ru_utime + usage.ru_stime
         results = phase.results
         if process.returncode and not results.failed and not self.is_interrupted:
             self.show("\n".join(log.read_text().splitlines()[-TAIL_LINES:]))

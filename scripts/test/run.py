@@ -1,10 +1,7 @@
 """`./just test` and `./just test-rest`. scripts/test/test.sh starts this file, and describes its arguments.
 
-The phases overlap, so that no core is idle while a test waits for its nodes:
-
-    Rust tests, those without replicas, some Python tests | the tests that need
-    the other Python tests                                | the machine alone
-    simulations, at the lowest priority: their time is virtual
+The phases follow each other: the Rust tests, some of them again without replicas, the example of the codec, the Python tests.
+Beside them the simulations get the CPU time that is left, for their time is virtual. So no core is idle while tests wait.
 """
 
 import os
@@ -12,27 +9,22 @@ import platform
 import shutil
 import subprocess
 import sys
+import time
 from collections import Counter
 from pathlib import Path
 
+import budgets
 import times
 from outputs import DoctestReader, NextestReader, PytestReader
 from phases import Phase, Run
 from prerequisites import Missing, to_skip
-from selection import ESSENTIAL_TESTS, RustTest, Selection, build_and_list, without_python_tests
+from selection import ESSENTIAL_TESTS, RustTest, Selection, build_and_list
 
 CORES = int(os.environ["TEST_CORES"])
-# For one runner. Five or six tests at a time fill two cores. More would only bring each nearer to its time limits.
-TESTS_AT_A_TIME = (3 * CORES + 1) // 2
-# The Python tests of these folders follow the Rust tests. Then both rows of the drawing above take about as long.
-LATE_FOLDERS = ["messages", "rules", "tooling"]
-# The Python tests that need the machine alone, as files or as `FILE::TEST`.
-ALONE_PYTHON_TESTS = [
-    # It keeps a dozen pages open. On a crowded machine the next page can take a minute to load.
-    "console/console_properties.py",
-    # Its counts have a time limit and a low priority. On a crowded machine they can end early.
-    "admin/harm.py::test_an_integration_counts_the_backlog_that_its_new_filters_leave_behind",
-]
+# Five or six tests at a time fill two cores. More would only bring each nearer to its time limits.
+TESTS_AT_A_TIME = 3 * CORES
+# That of a node's thread `history`. Among tests with a higher priority, its counts and traces would get no CPU time.
+NICENESS = 10
 # The output that `NextestReader` expects.
 NEXTEST_OUTPUT = {
     "CARGO_TERM_COLOR": "never",
@@ -42,38 +34,25 @@ NEXTEST_OUTPUT = {
 }
 
 
-def nextest(name: str, command: list[str], threads: int, after: list[Phase]) -> Phase:
-    return Phase(name, command, NextestReader, NEXTEST_OUTPUT | {"NEXTEST_TEST_THREADS": str(threads)}, after)
+def nextest(name: str, command: list[str], threads: int) -> Phase:
+    return Phase(name, command, NextestReader, NEXTEST_OUTPUT | {"NEXTEST_TEST_THREADS": str(threads)})
 
 
-def pytest(name: str, arguments: list[str], workers: int, after: list[Phase]) -> Phase:
-    return Phase(name, ["scripts/test/clients.sh", "-n", str(workers), "--result-lines", *arguments], PytestReader, after=after)
-
-
-def phases_of(is_essential: bool, selection: Selection, missing: list[Missing]) -> list[Phase]:
+def rows_of(is_essential: bool, selection: Selection, missing: list[Missing]) -> list[list[Phase]]:
     part = selection.rust_filter() if is_essential else f"not ({selection.rust_filter()})"
 
     def selected(kind: str) -> list[str]:
         tests = f"({part}) & ({kind})" + "".join(f" - test({one.module})" for one in missing)
         return ["cargo", "nextest", "run", "--workspace", "-E", tests]
 
-    python_part = selection.pytest_arguments(is_essential)
+    rust = [nextest("rust", selected("not binary(sim)"), TESTS_AT_A_TIME)]
     if not is_essential:
-        python_part += without_python_tests(ALONE_PYTHON_TESTS)
-    ignored = [] if is_essential else without_python_tests(LATE_FOLDERS)
-    python = pytest("python", [*python_part, *ignored], TESTS_AT_A_TIME, [])
-    # The essential Python tests end early. The others last as long as the run.
-    rust = nextest("rust", selected("not (binary(sim) | group(alone))"), TESTS_AT_A_TIME if is_essential else CORES, [])
-    simulations = nextest("simulations", ["nice", "-n", "19", *selected("binary(sim)"), "--profile", "sim"], CORES, [])
-    phases = [python, rust]
-    if not is_essential:
-        without_replicas = nextest("without-replicas", ["scripts/test/without-replicas.sh"], CORES, [rust])
-        examples = Phase("examples", ["cargo", "test", "--workspace", "--doc"], DoctestReader, after=[without_replicas])
-        # They wait for three quarters of their time, so more of them run at once than of the Rust tests.
-        late_python = pytest("python-late", [*python_part, *LATE_FOLDERS], TESTS_AT_A_TIME, [examples])
-        alone_python = pytest("python-alone", ALONE_PYTHON_TESTS, 1, [python, late_python])
-        phases += [without_replicas, examples, late_python, alone_python]
-    return [*phases, nextest("alone", selected("group(alone) - binary(sim)"), 1, phases), simulations]
+        rust.append(nextest("without-replicas", ["scripts/test/without-replicas.sh"], TESTS_AT_A_TIME))
+        # No other crate has an example in its comments.
+        rust.append(Phase("examples", ["cargo", "test", "-p", "holdfast-codec", "--doc"], DoctestReader))
+    pytest = ["scripts/test/clients.sh", "-n", str(TESTS_AT_A_TIME), "--result-lines", *selection.pytest_arguments(is_essential)]
+    simulations = ["nice", "-n", "19", *selected("binary(sim)"), "--profile", "sim"]
+    return [[*rust, Phase("python", pytest, PytestReader)], [nextest("simulations", simulations, CORES)]]
 
 
 def print_left(selection: Selection, tests: list[RustTest]) -> None:
@@ -112,10 +91,13 @@ def print_counts(run: Run, rust_skips: Counter[str]) -> bool:
 def run_part(part: str) -> int:
     is_essential = part == "essential"
     selection = Selection.load()
+    began = time.monotonic()
     try:
         tests = build_and_list()
     except subprocess.CalledProcessError as error:
         return error.returncode
+    used = os.times()
+    print(f"The build took {time.monotonic() - began:.0f} s, and {used.children_user + used.children_system:.0f} s of CPU time.")
     if outdated := selection.outdated_entries(tests):
         sys.exit(f"{ESSENTIAL_TESTS} names tests that do not exist: {', '.join(outdated)}")
     missing = [] if is_essential else to_skip()
@@ -128,9 +110,13 @@ def run_part(part: str) -> int:
     # Cargo splits this at spaces, so it is relative.
     os.environ[f"CARGO_TARGET_{platform.machine().upper()}_UNKNOWN_LINUX_GNU_RUNNER"] = "scripts/test/timed.sh"
     print(f"Running the tests on {CORES} cores.", flush=True)
-    run = Run(phases_of(is_essential, selection, missing), logs)
+    os.nice(max(NICENESS - os.nice(0), 0))
+    run = Run(rows_of(is_essential, selection, missing), logs)
     run.wait()
     (logs / "times.txt").write_text(times.tables(seconds))
+    costs = budgets.table(part, {phase.name: phase.cpu_seconds for phase in run.phases})
+    (logs / "budgets.txt").write_text(costs)
+    run.show("\n" + costs.rstrip())
     has_passed = print_counts(run, Counter(one.reason for one in missing for test in tests if one.module in test.name))
     if is_essential:
         print_left(selection, tests)

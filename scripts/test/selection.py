@@ -52,16 +52,11 @@ class Selection:
     def pytest_arguments(self, is_essential: bool) -> list[str]:
         if is_essential:
             return ["--forbid-tools", *self.python_tests]
-        return without_python_tests(self.python_tests)
+        return [f"--deselect={entry}" if "::" in entry else f"--ignore={entry}" for entry in self.python_tests]
 
     def other_python_files(self) -> list[Path]:
         files = (path.relative_to(CLIENT_TESTS) for path in CLIENT_TESTS.glob("*/*.py") if path.parent.name != "helpers")
         return sorted(file for file in files if str(file) not in self.python_tests)
-
-
-def without_python_tests(entries: list[str]) -> list[str]:
-    """The arguments of pytest that leave out these folders, files and single tests."""
-    return [f"--deselect={entry}" if "::" in entry else f"--ignore={entry}" for entry in entries]
 
 
 def names_python_test(entry: str) -> bool:
@@ -75,4 +70,5 @@ def build_and_list() -> list[RustTest]:
     """Compiles all Rust tests, with cargo's progress on standard error. Raises CalledProcessError if that fails."""
     listing = subprocess.check_output(["cargo", "nextest", "list", "--workspace", "--message-format", "json"])
     suites = json.loads(listing)["rust-suites"]
-    return [RustTest(program, name) for program, suite in suites.items() for name in suite["testcases"]]
+    return [RustTest(program, name) for program, suite in suites.items()
+            for name, case in suite["testcases"].items() if not case["ignored"]]

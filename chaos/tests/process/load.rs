@@ -110,7 +110,9 @@ fn an_idle_client_costs_less_than_10_kib_over_tls_and_5_kib_over_websocket() {
     }
 }
 
+/// A small case of `./just bench moves`.
 #[test]
+#[ignore = "it needs a quiet machine; ./just test-long runs it"]
 fn no_client_is_disconnected_and_no_message_is_lost_while_a_node_joins_is_drained_and_dies() {
     let args = MovesArgs {
         holdfast: Some(binary::holdfast()),

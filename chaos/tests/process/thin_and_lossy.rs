@@ -1,4 +1,6 @@
-//! Three real nodes on thin and lossy links.
+//! Three real nodes on thin and lossy links: one round of what `./just bench links` measures.
+//!
+//! `chaos/tests/sim/thin_link.rs` counts elections on virtual time, and needs no quiet machine.
 
 use std::time::Duration;
 
@@ -24,11 +26,13 @@ fn assert_progress(nemesis: &str, secured: bool) {
 }
 
 #[test]
+#[ignore = "it needs a quiet machine; ./just test-long runs it"]
 fn a_flood_on_a_thin_link_costs_no_election_and_no_client() {
     assert_progress("thin-link", false);
 }
 
 #[test]
+#[ignore = "it needs a quiet machine; ./just test-long runs it"]
 fn a_lossy_link_costs_no_election_and_no_client() {
     assert_progress("lossy-link", true);
 }

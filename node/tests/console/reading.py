@@ -36,6 +36,14 @@ def lost_text(tab):
     return tab.page.evaluate(LOST_TEXT)
 
 
+def set_hidden(tab, is_hidden):
+    """Puts a page into the background, where it loads nothing, or brings it back."""
+    tab.page.evaluate("""(value) => {
+        Object.defineProperty(document, 'hidden', { value, configurable: true });
+        document.dispatchEvent(new Event('visibilitychange'));
+    }""", is_hidden)
+
+
 def hurry(tab, factor):
     """Lets the console load its data again so many times as often. Call it before the first page opens."""
     tab.context.add_init_script(f"""{{

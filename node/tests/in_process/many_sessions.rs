@@ -265,6 +265,7 @@ impl LongestTurns {
 }
 
 #[test]
+#[ignore = "it needs a quiet machine; ./just test-long and ./just bench at-size run it"]
 fn no_turn_takes_long_with_a_hundred_thousand_sessions() {
     let (mut small, mut large) = (Bench::new(10_000), Bench::new(100_000));
     let (mut few, mut many) = (LongestTurns::UNKNOWN, LongestTurns::UNKNOWN);

@@ -15,6 +15,7 @@ from broker import until
 from farm import ADMIN, PASSWORD, Farm, make_sessions
 from http_target import HttpTarget
 from matrix import node as nodejs
+from reading import set_hidden
 from reverse_proxy import below_a_path
 from tab import PAGES, Tab, chromium, expect, quoted
 from tools import installed
@@ -574,15 +575,11 @@ def test_a_node_that_catches_up_and_a_slow_link_are_shown(tab, farm):
 
 
 def test_a_hidden_tab_closes_its_stream_and_goes_on_where_it_was(tab):
-    hide = """(value) => {
-        Object.defineProperty(document, 'hidden', { value, configurable: true });
-        document.dispatchEvent(new Event('visibilitychange'));
-    }"""
     page = tab.open("overview", "messages/s").page
     with page.expect_event("requestfailed", lambda request: request.url.endswith("/stream")):
-        page.evaluate(hide, True)
+        set_hidden(tab, True)
     with page.expect_request("**/stream") as request:
-        page.evaluate(hide, False)
+        set_hidden(tab, False)
     assert int(request.value.headers["last-event-id"]) > 0
 
 

@@ -9,7 +9,7 @@ import time
 import pytest
 from broker import until
 from farm import PASSWORD, Farm
-from reading import figures, hurry, lost_text
+from reading import figures, hurry, lost_text, set_hidden
 from tab import PAGES, Tab, chromium, expect
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.usefixtures("holdfast_only")]
@@ -174,9 +174,12 @@ class WatchedPage:
         self.before = {place: text for place, text in shown if number_in(text) and not re.search(passing, f"{text} {place}")}
         return self.before
 
+    def wait_for_request(self, since):
+        until(lambda: self.tab.page.wait_for_timeout(50) or self.last_asked > since)
+
     def false_zeros(self, since):
         """The figures that have become 0, once the page has an answer to a later request."""
-        until(lambda: self.tab.page.wait_for_timeout(50) or self.last_asked > since)
+        self.wait_for_request(since)
         now = figures(self.tab)
         return [(self.name, place, text, now[place]) for place, text in self.before.items() if number_in(now.get(place, "")) == 0]
 
@@ -204,13 +207,18 @@ def test_with_a_node_or_the_majority_gone_no_unknown_figure_is_zero(new_tab, far
     watched, page = {}, None
     for name, route, _ in (one for one in ALL_PAGES if one[0] not in WITHOUT_COUNTS):
         # The operator's key works without a majority, so these pages still get answers.
-        # They keep their usual pace, because a dozen that hurry leave a slow machine no time to open the next one.
         page = page or WatchedPage(new_tab(user=None, extra_http_headers=farm.nodes[0].operator()), name)
         page.name = name
         page.tab.open(route)
         has_figures = until(page.note_figures) if name in WITH_COUNTS else page.note_figures()
         if has_figures or name in ("overview", "load"):
+            # A dozen pages that load their data would leave a busy machine no time to open the next one.
+            set_hidden(page.tab, True)
             watched[name], page = page, None
+    since = time.time()
+    for page in watched.values():
+        set_hidden(page.tab, False)
+        page.wait_for_request(since)
     overview, load = watched["overview"].tab, watched["load"].tab
     until(lambda: number_in(figures(load).get("chart | Node 3, memory", "")))
 

@@ -11,6 +11,8 @@ import pytest
 CLIENTS = Path(__file__).parents[1]
 sys.path.append(str(CLIENTS.parents[2] / "scripts/test"))
 
+import budgets  # noqa: E402
+import times  # noqa: E402
 from outputs import NextestReader, PytestReader, Results  # noqa: E402
 from phases import Phase, Run  # noqa: E402
 
@@ -84,6 +86,29 @@ def test_of_the_output_of_nextest_only_that_of_failures_is_shown():
 def test_a_runner_that_fails_without_naming_a_test_is_a_failure_and_others_go_on(tmp_path, monkeypatch, command):
     monkeypatch.setattr("signal.signal", lambda *_: None)
     first = Phase("first", command, NextestReader)
-    second = Phase("second", ["echo", "PASS [ 0.1s] holdfast-log passes"], NextestReader, after=[first])
-    Run([first, second], tmp_path).wait()
+    second = Phase("second", ["echo", "PASS [ 0.1s] holdfast-log passes"], NextestReader)
+    Run([[first, second]], tmp_path).wait()
     assert (len(first.results.failed), second.results.passed) == (1, 1)
+
+
+def test_a_phase_has_the_cpu_time_of_its_own_processes_also_of_those_that_it_starts(tmp_path, monkeypatch):
+    monkeypatch.setattr("signal.signal", lambda *_: None)
+    burn = "import time\nwhile time.process_time() < 0.5: pass"
+    busy = Phase("busy", ["sh", "-c", '"$0" -c "$1"; true', sys.executable, burn], NextestReader)
+    idle = Phase("idle", ["true"], NextestReader)
+    Run([[busy, idle]], tmp_path).wait()
+    assert idle.cpu_seconds < 0.4 < busy.cpu_seconds
+
+
+def test_only_a_suite_over_its_budget_gets_a_warning(tmp_path, monkeypatch):
+    monkeypatch.setattr(budgets, "BUDGETS", tmp_path / "budgets.toml")
+    budgets.BUDGETS.write_text("rest = {rust = 10, python = 10}")
+    _, rust, python = budgets.table("rest", {"rust": 10, "python": 15}).splitlines()
+    assert rust.endswith("rust") and "python: 50% OVER ITS BUDGET" in python
+
+
+def test_the_dearest_files_are_summed_over_runs_and_ordered_by_cpu_time(tmp_path):
+    (tmp_path / "one").write_text("90\t3\twaits.py::a\n1\t2\tworks.py::a\n" + "".join(f"1\t1\t{n}.py::a\n" for n in range(30)))
+    (tmp_path / "two").write_text("1\t2\tworks.py::b\n")
+    rows = [line.split() for line in times.dearest_files(tmp_path.iterdir()).splitlines()[1:]]
+    assert (rows[:2], len(rows)) == ([["2.00", "4.00", "works.py"], ["90.00", "3.00", "waits.py"]], 20)

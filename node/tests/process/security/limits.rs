@@ -397,14 +397,19 @@ fn the_total_of_a_cluster_is_kept_and_follows_the_load() {
     eventually("all are taken", || taken_in(&mut cluster) == 1_200);
     let passed = start.elapsed().as_secs_f64();
     assert!(1_200.0 <= TOTAL * (passed + 0.1), "1200 messages in {passed} s");
-    // Now all of them come to one node. Its quota grows within three seconds.
-    clients[2].send(&flood(2_000));
-    std::thread::sleep(Duration::from_secs(3));
-    let (start, before) = (Instant::now(), taken_in(&mut cluster));
-    std::thread::sleep(Duration::from_secs(3));
-    let rate = (taken_in(&mut cluster) - before) as f64 / start.elapsed().as_secs_f64();
-    // A busy machine may miss some of the 93 %.
-    assert!((TOTAL * 0.8..=TOTAL * 1.02).contains(&rate), "{rate} messages/s");
+    // Now all of them come to one node, whose quota grows. `quota_tests.rs` counts on virtual time how soon.
+    let mut sent = 1_200;
+    eventually("one node takes almost the total", || {
+        let (start, before) = (Instant::now(), taken_in(&mut cluster));
+        // More are waiting than the node may take in this round.
+        let count = 1_000 - (sent - before);
+        clients[2].send(&flood(u16::try_from(count).expect("at most 1,000")));
+        sent += count;
+        std::thread::sleep(Duration::from_secs(3));
+        let rate = (taken_in(&mut cluster) - before) as f64 / start.elapsed().as_secs_f64();
+        assert!(rate <= TOTAL * 1.02, "{rate} messages/s");
+        rate >= TOTAL * 0.8
+    });
 }
 
 #[test]
