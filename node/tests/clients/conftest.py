@@ -10,6 +10,10 @@ import pytest
 HERE = pathlib.Path(__file__).parent
 # Files import each other by their bare names, so no two may have the same one.
 sys.path[:0] = [str(folder) for folder in [*sorted(HERE.glob("*/")), HERE.parent / "interop", HERE.parent / "console"]]
+# Each worker of xdist would compile all files again, which takes it seconds. Programs that tests start still write no bytecode.
+if "CARGO_TARGET_DIR" in os.environ:
+    sys.pycache_prefix = os.path.join(os.environ["CARGO_TARGET_DIR"], "pycache")
+    sys.dont_write_bytecode = False
 # The two applications are large, so only `./just interop` installs them, and names their files.
 collect_ignore = ["conftest.py", "helpers", "applications/home_assistant.py", "applications/zigbee2mqtt.py"]
 
