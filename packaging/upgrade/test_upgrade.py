@@ -3,6 +3,7 @@
 import itertools
 import os
 import queue
+import subprocess
 import threading
 import time
 
@@ -15,7 +16,7 @@ from real_fleet import RealFleet
 OLD, NEW = os.environ["HOLDFAST_OLD"], os.environ["HOLDFAST_NEW"]
 PATIENCE = 60
 # A cluster below this feature level upgrades with one stop.
-PREVIOUS_LEVEL = 17
+PREVIOUS_LEVEL = 18
 
 
 class Load(threading.Thread):
@@ -67,9 +68,11 @@ def level(node):
     return node.get("/api/v1/cluster")[2]["feature_level"]
 
 
-def add_replaying_role(node):
-    """Status of a request that needs feature level 18."""
-    return broker.call(node, "PUT", "access/roles/historian", {"rules": [], "replay": True})[0]
+def check_upgrade(node):
+    """Exit code and output of the new version's command."""
+    command = [NEW, "check-upgrade", "--http", node.http, "--data-dir", node.directory / "data"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    return done.returncode, done.stdout
 
 
 def check_all_nodes(nodes):
@@ -135,6 +138,8 @@ def test_a_rolling_upgrade_and_a_way_back_lose_nothing(tmp_path, count):
         if start_old_cluster(cluster) < PREVIOUS_LEVEL:
             pytest.skip("the old version upgrades with one stop")
         nodes = cluster.nodes
+        code, text = check_upgrade(nodes[0])
+        assert code == 0 and text.startswith("Nothing has to be done"), text
         diver = Client(nodes[0], "diver", session=True).connect()
         assert diver.subscribe("kelp/#", 1) == 1
         diver.publish("reef", "sharp", 1, retain=True)
@@ -149,9 +154,9 @@ def test_a_rolling_upgrade_and_a_way_back_lose_nothing(tmp_path, count):
                 restart(nodes[node], program)
                 check_all_nodes(nodes)
                 if node < count - 1:
-                    assert add_replaying_role(nodes[0]) == 409, "this row would stop an old node"
+                    assert level(nodes[0]) == PREVIOUS_LEVEL, "a higher one would stop an old node"
             load.wait_for_more()
-            broker.until(lambda: add_replaying_role(nodes[0]), lambda status: status == 204)
+            broker.until(lambda: level(nodes[0]), lambda found: found > PREVIOUS_LEVEL)
             wait_for_shares(nodes[0])
             load.wait_for_more()
             check_all_nodes(nodes)
@@ -189,9 +194,10 @@ def test_a_blank_new_node_joins_only_a_cluster_that_upgrades_node_by_node(tmp_pa
         os.environ["HOLDFAST_BIN"] = NEW
         blank.spawn()
         if old_level < PREVIOUS_LEVEL:
-            broker.until(blank.readiness, lambda answer: "feature level" in str(answer))
+            # The first comes from 0.6.0 and earlier releases, the second from 0.7.0 beside them.
+            advice = ("upgrade the one with the earlier release", "upgrade the cluster first")
+            broker.until(blank.readiness, lambda answer: any(text in str(answer) for text in advice))
             assert len(founders[0].get("/api/v1/cluster")[2]["nodes"]) == len(founders)
-            assert "upgrade the cluster first" in str(blank.readiness())
             blank.stop()
             os.environ["HOLDFAST_BIN"] = OLD
             blank.spawn()
@@ -214,6 +220,8 @@ def test_beside_nodes_that_are_too_old_a_new_one_harms_nothing_and_a_majority_sh
         old_level = start_old_cluster(cluster)
         if old_level >= PREVIOUS_LEVEL:
             pytest.skip("the old version upgrades node by node")
+        code, text = check_upgrade(first)
+        assert code == 1 and "stop all nodes" in text, text
         diver = Client(first, "diver", session=True).connect()
         assert diver.subscribe("kelp", 1) == 1
         diver.publish("reef", "sharp", 1, retain=True)

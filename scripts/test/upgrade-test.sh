@@ -7,7 +7,7 @@
 set -eu
 root=$(cd "$(dirname "$0")/../.." && pwd)
 (cd "$root" && cargo build --workspace --bins --examples)
-[ $# -gt 0 ] || set -- 7d4bb589
+[ $# -gt 0 ] || set -- 559e63f0
 export HOLDFAST_NEW="$CARGO_TARGET_DIR/debug/holdfast"
 export PYTHONPATH="$root/.tools/python:$root/node/tests/clients/helpers" PYTHONDONTWRITEBYTECODE=1
 cd "$root/packaging/upgrade"

@@ -22,9 +22,6 @@ const VERSION: u32 = 1;
 const ASK_INTERVAL_MS: u64 = 500;
 /// Interval between two messages for the operator, in milliseconds.
 const REPORT_INTERVAL_MS: u64 = 5_000;
-/// Why a node waits while its level check fails.
-const CLUSTER_IS_TOO_OLD: &str = "the cluster's feature level is too low for a node of this version; upgrade the cluster first, \
-    or start this node with the version of the others";
 
 /// Request of a node to join the cluster. Its protobuf tags differ from those of a founding question, so the two
 /// cannot be confused.
@@ -41,7 +38,7 @@ pub struct JoinRequest {
     /// `HOST:PORT` of the node's cluster link.
     #[prost(string, tag = "23")]
     pub address: String,
-    /// Whether the node reads the ids of replicas in a [`JoinGrant`]. Versions below feature level 17 do not.
+    /// Set in each real request. A node of 0.7.0 first asks without it, and joins only if that is refused.
     #[prost(bool, tag = "24")]
     pub reads_replica_ids: bool,
 }
@@ -119,18 +116,9 @@ pub enum JoinError {
 }
 
 impl JoinRequest {
-    /// End of the refusal of a request without `reads_replica_ids`. Nodes of 0.6.0 send it only at feature level 17.
-    pub const UPGRADE_ADVICE: &str = "; upgrade it";
-
     /// Creates the request of the node with directory `uuid` and link `address`, for number `node` if one is set.
     pub fn new(uuid: String, node: Option<u64>, address: String) -> Self {
         Self { version: VERSION, uuid, node: node.unwrap_or_default(), address, reads_replica_ids: true }
-    }
-
-    /// A request that every cluster refuses, and that therefore adds no member. From feature level 17 on, the refusal ends with
-    /// [`Self::UPGRADE_ADVICE`]. An older cluster objects to the number instead. Nothing else tells a blank node the level.
-    fn level_check(&self) -> Self {
-        Self { uuid: "level check".to_owned(), node: 1, reads_replica_ids: false, ..self.clone() }
     }
 
     /// Encodes the message for the link.
@@ -167,8 +155,6 @@ impl JoinAnswer {
 pub struct JoinClient {
     cluster_id: String,
     request: JoinRequest,
-    /// Sent instead of the request, until the cluster has passed it.
-    level_check: Option<JoinRequest>,
     /// Node numbers to request after a refusal, lowest first.
     spare_numbers: BTreeSet<u64>,
     seeds: Vec<String>,
@@ -201,7 +187,6 @@ impl JoinClient {
         Ok(Self {
             cluster_id,
             request,
-            level_check: None,
             spare_numbers: BTreeSet::new(),
             seeds,
             dir,
@@ -218,13 +203,6 @@ impl JoinClient {
     #[must_use]
     pub fn with_spare_numbers(mut self, numbers: impl IntoIterator<Item = u64>) -> Self {
         self.spare_numbers = numbers.into_iter().filter(|number| *number > self.request.node).collect();
-        self
-    }
-
-    /// Lets the node wait while the cluster is below feature level 17. There it would become a member that never serves.
-    #[must_use]
-    pub fn with_level_check(mut self) -> Self {
-        self.level_check = Some(self.request.level_check());
         self
     }
 
@@ -254,8 +232,7 @@ impl JoinClient {
             if link.is_asking(&seed) {
                 self.skip_seed();
             } else {
-                let question = self.level_check.as_ref().unwrap_or(&self.request).encode();
-                self.on_asked(link.ask(seed, Frame::App(question)));
+                self.on_asked(link.ask(seed, Frame::App(self.request.encode())));
             }
         }
         let next_report_ms = *self.next_report_ms.get_or_insert(now_ms + REPORT_INTERVAL_MS);
@@ -319,9 +296,6 @@ impl JoinClient {
             Some(JoinOutcome::Joined(joined)) if joined.cluster_id == self.cluster_id => {
                 return Ok(Some(joined));
             }
-            Some(JoinOutcome::Refused(reason)) if self.level_check.is_some() => {
-                self.read_level_check(&reason);
-            }
             Some(JoinOutcome::Refused(reason)) => {
                 let Some(spare) = self.spare_numbers.pop_first() else {
                     return Err(JoinError::Refused { cluster_id: self.cluster_id.clone(), reason });
@@ -343,19 +317,6 @@ impl JoinClient {
             }
         }
         Ok(None)
-    }
-
-    fn read_level_check(&mut self, refusal: &str) {
-        if refusal.ends_with(JoinRequest::UPGRADE_ADVICE) {
-            self.level_check = None;
-            "no answer yet".clone_into(&mut self.last_reason);
-            // A late refusal of the check must not count as one of the request.
-            self.unanswered.clear();
-            self.next_ask_ms = 0;
-        } else {
-            CLUSTER_IS_TOO_OLD.clone_into(&mut self.last_reason);
-            self.next += 1;
-        }
     }
 
     /// Writes the identity file: the directory belongs to this cluster from now on.
@@ -466,27 +427,6 @@ mod tests {
         }
         client.on_asked(4);
         client.on_answer(4, refusal()).expect_err("no number is left");
-    }
-
-    #[test]
-    fn a_node_asks_to_join_only_after_the_cluster_has_passed_the_level_check() {
-        let dir = tempfile::tempdir().expect("a folder");
-        let request = JoinRequest::new("kelp".to_owned(), None, "a:9".to_owned());
-        let seeds = vec!["a:1".to_owned()];
-        let client = JoinClient::new("reef".to_owned(), request, seeds, "a:1", dir.path().join("data"));
-        let mut client = client.expect("written").with_level_check();
-        let refusal =
-            |reason: &str| Ok(Frame::App(JoinAnswer::new(JoinOutcome::Refused(reason.to_owned())).encode()));
-        let of_0_5 = "node id 1 must be above 3, the highest id used so far";
-        let of_0_6 =
-            "the cluster is at feature level 17, which the version of this node does not know; upgrade it";
-        (0..3).for_each(|token| client.on_asked(token));
-        client.on_answer(0, refusal(of_0_5)).expect("it waits");
-        assert!(client.level_check.is_some());
-        assert_eq!(client.last_reason, CLUSTER_IS_TOO_OLD);
-        client.on_answer(1, refusal(of_0_6)).expect("it goes on");
-        assert_eq!(client.level_check, None);
-        client.on_answer(2, refusal(of_0_6)).expect("a late answer");
     }
 
     #[test]

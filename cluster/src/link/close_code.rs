@@ -74,6 +74,9 @@ codes! {
     Duplicate = 20, "the node already runs at another address";
     /// The link key that has admitted the node is no longer in the file.
     KeyRemoved = 21, "the link key that admitted the connection was removed";
+    /// A blank node has met a cluster below the feature level of the release before its own.
+    OldCluster = 22, "the cluster's feature level is too low for the version of the new node; upgrade the cluster first, \
+        or start that node with the version of the others";
 }
 
 impl CloseCode {

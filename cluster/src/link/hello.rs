@@ -7,9 +7,9 @@ use holdfast_log::NodeId;
 use super::addresses::canonical;
 use super::close_code::CloseCode;
 
-/// Oldest and newest protocol version of this program. Releases from 0.2.0 to 0.6.0 all speak version 2, so the hub allows it only
-/// in a cluster whose feature level has shut out all but 0.6.0.
-pub const PROTOCOLS: (u32, u32) = (2, 3);
+/// Oldest and newest protocol version of this program: that of the release before, and its own. The hub allows the oldest one only
+/// in a cluster at the feature level of that release.
+pub const PROTOCOLS: (u32, u32) = (3, 4);
 /// Maximum size of a hello in bytes. Small, because the sender is not identified yet.
 pub(super) const HELLO_BYTES_MAX: usize = 4 << 10;
 /// Addresses of other nodes in one hello. So many host names of the greatest length fit.
@@ -44,7 +44,7 @@ pub(super) enum Purpose {
     DialBack = 4,
 }
 
-/// The hello message. Its field numbers are the same in all protocol versions.
+/// The hello message. Its field numbers are the same in all protocol versions. Version 3 and earlier use tag 10.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(super) struct Hello {
     #[prost(uint32, tag = "1")]
@@ -66,9 +66,6 @@ pub(super) struct Hello {
     /// Node that the dialer wants. A new node at the address of a dead one must not take such a connection for its own.
     #[prost(uint64, optional, tag = "9")]
     pub expected_node_id: Option<u64>,
-    /// Always set. Without it, a node of 0.6.0 would not compare the lineages of the data directories.
-    #[prost(bool, tag = "10")]
-    pub checks_lineage: bool,
     /// Peers that the dialer does not reach.
     #[prost(uint64, repeated, tag = "11")]
     pub missing: Vec<u64>,
@@ -108,7 +105,6 @@ impl Hello {
             address: local_node.address.clone(),
             purpose: purpose as i32,
             expected_node_id: None,
-            checks_lineage: true,
             missing: Vec::new(),
             found: Vec::new(),
         }
@@ -161,9 +157,16 @@ impl Hello {
                 }
             }
             None if self.purpose != Purpose::Ask as i32 => return Err(CloseCode::Blank),
+            None if self.is_member_of_old_cluster() => return Err(CloseCode::OldCluster),
             None => {}
         }
         Ok(())
+    }
+
+    /// Whether the sender still admits the release before its own. Its cluster is then below the level of a rolling upgrade, and a
+    /// blank node would become a member that never serves.
+    fn is_member_of_old_cluster(&self) -> bool {
+        self.node().is_some() && self.protocol_min < PROTOCOLS.0
     }
 }
 
@@ -195,12 +198,22 @@ mod tests {
         );
         let other = Hello { cluster_id: "other".to_owned(), ..hello.clone() };
         assert_eq!(other.check(&local_node(1), &AllowedNodes::Any), Err(CloseCode::OtherCluster));
-        let newer = Hello { protocol_min: 4, protocol_max: 5, ..hello.clone() };
+        let newer = Hello { protocol_min: 5, protocol_max: 6, ..hello.clone() };
         assert_eq!(newer.check(&local_node(1), &AllowedNodes::Any), Err(CloseCode::Protocol));
-        let older = Hello { protocol_min: 1, protocol_max: 1, ..hello.clone() };
+        let older = Hello { protocol_min: 2, protocol_max: 2, ..hello.clone() };
         assert_eq!(older.check(&local_node(1), &AllowedNodes::Any), Err(CloseCode::Protocol));
         let twin = Hello { node_uuid: "another".to_owned(), ..hello };
         assert_eq!(twin.check(&local_node(2), &AllowedNodes::Any), Err(CloseCode::SameId));
+    }
+
+    #[test]
+    fn a_blank_node_keeps_out_of_a_cluster_that_admits_the_release_before_the_previous_one() {
+        let blank = LocalNode { identity: None, ..local_node(1) };
+        let previous = Hello { protocol_max: PROTOCOLS.0, ..Hello::new(&local_node(2), Purpose::Ask) };
+        assert_eq!(previous.check(&blank, &AllowedNodes::Any), Ok(()));
+        let admits_older = Hello { protocol_min: PROTOCOLS.0 - 1, ..previous };
+        assert_eq!(admits_older.check(&blank, &AllowedNodes::Any), Err(CloseCode::OldCluster));
+        assert_eq!(admits_older.check(&local_node(1), &AllowedNodes::Any), Ok(()), "it may be joining");
     }
 
     #[test]

@@ -118,8 +118,7 @@ impl Trust {
                 format!("its cluster.tls.ca lacks the CA of {}, or it uses a link key", files.cert.display())
             }
             (Certificates::LoopbackKey(path), _) => format!(
-                "it does not use the link key in {}; start all nodes as the same user, or give them the same --link-key-file. \
-                 Nodes of 0.6.0 or earlier do not read that file by themselves, so stop them all before you upgrade",
+                "it does not use the link key in {}; start all nodes as the same user, or give them the same --link-key-file",
                 path.display()
             ),
         };

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use holdfast_node_access::{CredentialId, Subject};
-use holdfast_node_base::feature::Feature;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::harm::DurableSession;
 use holdfast_node_state::access::AccessKind;
@@ -75,7 +74,6 @@ async fn end_sessions(
     user: Option<String>,
     is_selected: impl Fn(&(AccessKind, String)) -> bool,
 ) -> Result<(), Problem> {
-    api.require(Feature::OwedMessages, "ending the sessions of removed users").await?;
     let mut from = None;
     loop {
         let (sessions, rest) = api.durable_sessions(from, user.clone()).await?;

@@ -79,7 +79,7 @@ pub enum Command {
         #[arg(long, value_name = "FILE")]
         config: PathBuf,
     },
-    /// Lists what this version will refuse in a running cluster of 0.6.0; exits with code 1 if it finds anything
+    /// Lists what this version will refuse in a running cluster of the release before; exits with code 1 if it finds anything
     CheckUpgrade {
         /// The node whose API is used
         #[command(flatten)]

@@ -225,7 +225,6 @@ impl Hub {
     /// Handles an operation of the meta group. All nodes get all of them.
     fn meta_applied(&mut self, outcome: MetaOutcome, tag: Option<OnCommit>) {
         let (now, own) = (self.clock.monotonic(), self.node());
-        self.access.follow_level(self.groups.meta());
         let mut answer = Ok(());
         match outcome {
             // After the founding this node can request its boot epoch.
@@ -269,9 +268,6 @@ impl Hub {
                 self.lease.request_again();
                 // The status may now name the last renewal.
                 self.peers.send_status_soon();
-                for (op, answer) in self.access.take_waiting() {
-                    self.change_access(op, answer);
-                }
             }
             MetaOutcome::BootClosed(expired) => {
                 let (node, boot) = (expired.node, expired.boot);

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::dead_letters::LetterUsage;
 use holdfast_node_channel::query::dead_letters::{LetterOffsets, LetterQuery, OwedOffsets};
@@ -26,7 +25,7 @@ pub(crate) struct DeadLetters {
     due_at: Duration,
 }
 
-/// Asks a partition which of its dead letters are owed. From feature level 18 on.
+/// Asks a partition which of its dead letters are owed.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct FindOwedLetters {
     #[prost(uint64, repeated, tag = "1")]
@@ -60,11 +59,9 @@ pub(crate) fn answer(hub: &mut Hub, query: LetterQuery) {
                 }
             });
         }
-        LetterQuery::Release(partition, offsets) if hub.groups.meta().allows(Feature::OwedMessages) => {
+        LetterQuery::Release(partition, offsets) => {
             hub.dead_letters.released.entry(partition).or_default().extend(offsets);
         }
-        // No letter is owed yet.
-        LetterQuery::Release(..) => {}
     }
 }
 

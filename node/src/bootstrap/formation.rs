@@ -457,7 +457,6 @@ impl FormationContext<'_> {
         let seeds = self.config.cluster.seeds.clone();
         let dir = self.config.data_dir.clone();
         let mut client = JoinClient::new(cluster_id, request, seeds, through, dir)?
-            .with_level_check()
             .with_spare_numbers(self.spare_numbers()?);
         loop {
             let now = now(&**self.clock).ms;

@@ -41,7 +41,6 @@ pub(super) fn add(routes: &mut Routes) {
                  secret is `password_hash`, `scram_keys`, or `no_password`; `rules` is a role for it alone. A stored \
                  credential keeps `disabled` and `client_ids` unless the line has them.",
             )
-            .fails(409, "A node runs an earlier release.")
             .fails(413, "The body is too large; send fewer lines.")
             .fails(429, "Too many changes in this second."),
     );

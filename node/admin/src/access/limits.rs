@@ -43,7 +43,6 @@ pub(super) fn add(routes: &mut Routes) {
                  node.",
             )
             .fails(400, "The body is invalid.")
-            .fails(409, "Some nodes run an earlier release.")
             .fails(412, "The version of the limits does not match.")
             .fails(503, "This node is not serving, or the broker does not respond."),
     );
@@ -55,7 +54,6 @@ pub(super) fn add(routes: &mut Routes) {
                 "Changes the limits that are named (JSON merge patch). null restores the setting of each node.",
             )
             .fails(400, "The body is invalid.")
-            .fails(409, "Some nodes run an earlier release.")
             .fails(412, "The version of the limits does not match.")
             .fails(503, "This node is not serving, or the broker does not respond."),
     );

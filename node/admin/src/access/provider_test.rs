@@ -75,7 +75,7 @@ async fn test(
 
     // A test shows secrets to the server that its settings name.
     api.audit(&author, vec![AuditedAction::new("provider", &format!("{name}/test"), None)]).await?;
-    let text = super::providers::with_named_claims(&api, &text).await?;
+    let text = super::providers::with_named_claims(&text)?;
     let provider = Provider::from_row(&name, 0, &text, &api.shared().await?.secrets());
     let answer = match provider.method() {
         ProviderMethod::Certificate => ask_certificate_rules(&api, client).await?,

@@ -4,7 +4,6 @@ use holdfast_node_access::{CertificateRuleDocument, ProviderDocument, mark_named
 use holdfast_node_api::page::PageQuery;
 use holdfast_node_api::resources::{IMPLIED_PROVIDER, ResourceKind};
 use holdfast_node_api::rights::ADMIN;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_channel::query::Query;
 use holdfast_node_state::access::{AccessChange, AccessKind, CREDENTIALS_IN_USE};
 use serde_json::Value;
@@ -38,7 +37,7 @@ impl NamedResource for Providers {
     type Document = ProviderDocument;
 
     async fn stored_form(
-        api: &ApiState,
+        _: &ApiState,
         name: &str,
         text: &str,
         stored: Option<&str>,
@@ -48,7 +47,7 @@ impl NamedResource for Providers {
             .map_err(|fault| Problem::bad_request(fault.to_string()))?;
         let text = match stored.filter(|stored| is_same_provider(stored, text)) {
             Some(stored) => stored.to_owned(),
-            None => with_named_claims(api, text).await?,
+            None => with_named_claims(text)?,
         };
         verbatim(Self::KIND, name, &text, None)
     }
@@ -93,9 +92,9 @@ pub(super) fn is_same_provider(stored: &str, text: &str) -> bool {
 }
 
 /// The text to store for a valid provider, so that it takes only the claims that it names.
-pub(super) async fn with_named_claims(api: &ApiState, text: &str) -> Result<String, Problem> {
+pub(super) fn with_named_claims(text: &str) -> Result<String, Problem> {
     let mut provider: Value = parse_json(text)?;
-    let is_marked = mark_named_claims(&mut provider) && api.shared().await?.allows(Feature::ClosedDefaults);
+    let is_marked = mark_named_claims(&mut provider);
     Ok(if is_marked { provider.to_string() } else { text.to_owned() })
 }
 

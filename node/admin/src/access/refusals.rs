@@ -89,7 +89,7 @@ pub(crate) struct ShownRefusal {
     reasons: Vec<ShownReason>,
 }
 
-/// Why a client is refused. A release before 0.7.0 does not say it.
+/// Why a client is refused.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 #[schema(as = RefusalCause)]

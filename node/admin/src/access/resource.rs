@@ -72,7 +72,7 @@ pub(crate) fn add_routes<R: NamedResource>(routes: &mut Routes) {
     let harm = RouteHarm::Resource(R::KIND);
     let all = texts.path.trim_end_matches("/{name}");
     let unknown = format!("No such {}.", R::KIND.noun());
-    let conflict = "There are too many, it conflicts with what exists, or a node runs an earlier release.";
+    let conflict = "There are too many, or it conflicts with what exists.";
     routes.add(list::<R>, named(Method::GET, all, texts.readers, texts.list));
     routes.add(show::<R>, named(Method::GET, texts.path, texts.readers, texts.show).fails(404, &unknown));
     routes.add(save::<R>, named(Method::PUT, texts.path, ADMIN, texts.save).harm(harm).fails(409, conflict));

@@ -50,8 +50,7 @@ pub(super) fn add(routes: &mut Routes) {
             )
             .fails(
                 409,
-                "It was created at the same time as another first administrator, would leave nobody with the role \
-                 `admin`, or a node runs an earlier release.",
+                "It was created at the same time as another first administrator, or would leave nobody with the role `admin`.",
             ),
     );
     routes.add(

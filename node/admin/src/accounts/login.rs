@@ -42,7 +42,6 @@ pub(super) fn add(routes: &mut Routes) {
                 "A password would cross the network in clear text (http.plain_login), or the request comes \
                  from a web page of another site.",
             )
-            .fails(409, "A node runs an earlier release.")
             .fails(429, "Too many passwords are being checked."),
     );
     routes.add(

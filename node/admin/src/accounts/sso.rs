@@ -53,8 +53,7 @@ pub(super) fn add(routes: &mut Routes) {
         step("/api/v1/login/sso/finish")
             .named("finishSso", "Logs in with the code of the provider.")
             .fails(401, "The code or its token is not accepted.")
-            .fails(403, "The person is in no group with a role.")
-            .fails(409, "A node runs an earlier release."),
+            .fails(403, "The person is in no group with a role."),
     );
 }
 

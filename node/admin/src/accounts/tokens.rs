@@ -55,8 +55,7 @@ pub(super) fn add(routes: &mut Routes) {
         Operation::new(Method::DELETE, "/api/v1/tokens/{id}", ADMIN)
             .harm(RouteHarm::Always("locks out the programs that use the token"))
             .named("removeToken", "Removes an API token.")
-            .fails(404, "No such token.")
-            .fails(409, "A node runs an earlier release."),
+            .fails(404, "No such token."),
     );
 }
 

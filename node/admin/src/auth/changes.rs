@@ -189,10 +189,6 @@ impl From<AccessError> for Problem {
         let conflict = |code, detail: &str| Self::new(StatusCode::CONFLICT, detail).with_code(code);
         match error {
             AccessError::NotServing => Self::unavailable("this node is not serving; try another node"),
-            AccessError::FeatureLevel => conflict(
-                "feature_level",
-                "some nodes run an earlier release, which does not support this change; upgrade them first",
-            ),
             AccessError::InFile => conflict(
                 "in_file",
                 "the password file has this user; change it there, or remove it from the file",

@@ -70,7 +70,7 @@ pub(super) fn add(routes: &mut Routes) {
             .answers(204, "The subscription is in effect.")
             .fails(400, "The subscription is invalid.")
             .fails(404, "No such session.")
-            .fails(409, "Refused. `code` is not_authorized, quota_exceeded, integration or feature_level."),
+            .fails(409, "Refused. `code` is not_authorized, quota_exceeded or integration."),
     );
     routes.add(
         unsubscribe,
@@ -79,7 +79,7 @@ pub(super) fn add(routes: &mut Routes) {
             .named("unsubscribe", "Removes a subscription from a session.")
             .answers(204, "It is removed.")
             .fails(404, "No such session, or no such subscription.")
-            .fails(409, "Refused. `code` is integration or feature_level."),
+            .fails(409, "Refused. `code` is integration."),
     );
 }
 

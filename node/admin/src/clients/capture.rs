@@ -38,7 +38,7 @@ pub(super) fn add(routes: &mut Routes) {
                 "Records the packets of a client id on all nodes, in place of its last capture.",
             )
             .fails(400, "The body is invalid.")
-            .fails(409, "Refused. `code` is too_many_captures, integration or feature_level."),
+            .fails(409, "Refused. `code` is too_many_captures or integration."),
     );
     routes.add(
         read,
@@ -48,8 +48,7 @@ pub(super) fn add(routes: &mut Routes) {
         stop,
         Operation::new(Method::DELETE, PATH, OPERATOR)
             .harm(RouteHarm::None)
-            .named("stopCapture", "Ends a capture. Its packets can be read for another hour.")
-            .fails(409, "Refused. `code` is feature_level."),
+            .named("stopCapture", "Ends a capture. Its packets can be read for another hour."),
     );
 }
 

@@ -124,7 +124,7 @@ pub(super) struct ClusterResponse {
     /// The host by which sentences name each node, by the number of the node. A node is missing if its host tells nothing, as on loopback.
     hosts: BTreeMap<String, String>,
     /// The commit from which each node was built, by the number of the node. A node is missing if its commit is unknown: it
-    /// runs a release before 0.4.0, it was built without git, or it has started in the last seconds.
+    /// was built without git, or it has started in the last seconds.
     commits: BTreeMap<String, String>,
     /// The drain of each node in the state `draining`, by the number of the node.
     drains: BTreeMap<String, Drain>,

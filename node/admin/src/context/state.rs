@@ -3,11 +3,9 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use axum::http::StatusCode;
 use holdfast_node_access::hosts::Hosts;
 use holdfast_node_access::{Provider, ProviderAnswer, Shown};
 use holdfast_node_api::secret::SecretDigest;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::metrics::Metrics;
 use holdfast_node_channel::history::{HistoryReply, HistoryRequest};
 use holdfast_node_channel::query::Query;
@@ -115,18 +113,6 @@ impl ApiState {
     /// The name of a node at the last sample, for a sentence. The caller must not hold the state of the monitor.
     pub(crate) fn name_of(&self, node: u64) -> String {
         self.monitor.state().sample.names.of(node)
-    }
-
-    /// Refuses a feature that some nodes could not use. `what` is the subject of the sentence.
-    ///
-    /// # Errors
-    /// [`Problem`] with status 409 until all nodes are upgraded.
-    pub(crate) async fn require(&self, feature: Feature, what: &str) -> Result<(), Problem> {
-        if self.shared().await?.allows(feature) {
-            return Ok(());
-        }
-        let detail = format!("{what} needs feature level {}; upgrade all nodes first", feature.level());
-        Err(Problem::new(StatusCode::CONFLICT, detail).with_code("feature_level"))
     }
 
     /// Sends a query to the broker and waits for the answer.

@@ -45,24 +45,21 @@ pub(super) fn add(routes: &mut Routes) {
                 "pauseIntegration",
                 "Pauses an integration. No request to the target starts after the response.",
             )
-            .fails(404, "No such integration.")
-            .fails(409, "A node runs an earlier release."),
+            .fails(404, "No such integration."),
     );
     routes.add(
         resume,
         Operation::new(Method::POST, "/api/v1/integrations/{name}/resume", OPERATOR)
             .harm(RouteHarm::None)
             .named("resumeIntegration", "Resumes an integration at its cursor.")
-            .fails(404, "No such integration.")
-            .fails(409, "A node runs an earlier release."),
+            .fails(404, "No such integration."),
     );
     routes.add(
         seek,
         Operation::new(Method::POST, "/api/v1/integrations/{name}/seek", ADMIN)
             .harm(RouteHarm::IntegrationSeek)
             .named("seekIntegration", "Moves the cursor, and forgets unfinished messages.")
-            .fails(404, "No such integration.")
-            .fails(409, "A node runs an earlier release."),
+            .fails(404, "No such integration."),
     );
     routes.add(
         skip,
@@ -91,8 +88,7 @@ pub(super) fn add(routes: &mut Routes) {
         Operation::new(Method::POST, "/api/v1/integrations/{name}/dead_letters/discard", ADMIN)
             .harm(RouteHarm::Discard(TOPIC_PREFIX, ""))
             .named("discardDeadLetters", "Gives up dead letters, so that retention deletes them.")
-            .fails(404, "No such integration, and no dead letter of a former one.")
-            .fails(409, "A node runs an earlier release."),
+            .fails(404, "No such integration, and no dead letter of a former one."),
     );
 }
 

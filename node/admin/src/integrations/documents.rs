@@ -45,16 +45,18 @@ pub(super) fn add(routes: &mut Routes) {
     );
     routes.add(
         put,
-        Operation::new(Method::PUT, "/api/v1/integrations/{name}", ADMIN).harm(RouteHarm::Resource(ResourceKind::Integrations))
+        Operation::new(Method::PUT, "/api/v1/integrations/{name}", ADMIN)
+            .harm(RouteHarm::Resource(ResourceKind::Integrations))
             .named("putIntegration", "Creates an integration, or changes it and keeps its cursor.")
-            .fails(409, "The integration is defined in a file (`in_file`), there are too many, or a node runs an earlier release."),
+            .fails(409, "The integration is defined in a file (`in_file`), or there are too many."),
     );
     routes.add(
         delete,
-        Operation::new(Method::DELETE, "/api/v1/integrations/{name}", ADMIN).harm(RouteHarm::Resource(ResourceKind::Integrations))
+        Operation::new(Method::DELETE, "/api/v1/integrations/{name}", ADMIN)
+            .harm(RouteHarm::Resource(ResourceKind::Integrations))
             .named("removeIntegration", "Removes an integration and its cursor.")
             .fails(404, "No such integration.")
-            .fails(409, "The integration is defined in a file (`in_file`), there are too many, or a node runs an earlier release."),
+            .fails(409, "The integration is defined in a file (`in_file`), or there are too many."),
     );
 }
 

@@ -187,7 +187,7 @@ async fn changes_of_missing(
         if !has_backlog {
             changes.push(AccessChange::new(KIND, &stored.name, None).expecting(Some(stored.version)));
         } else if !stored.row.paused {
-            changes.push(pause(api, stored, PauseCause::MissingFile).await?);
+            changes.push(pause(stored, PauseCause::MissingFile));
         }
     }
     Ok(changes)

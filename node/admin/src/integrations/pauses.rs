@@ -2,7 +2,6 @@
 
 use holdfast_node_api::findings::Finding;
 use holdfast_node_api::format::listed;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_integration::row::{IntegrationRow, PauseCause};
 use holdfast_node_state::access::AccessChange;
 
@@ -10,20 +9,13 @@ use super::rows::{KIND, StoredIntegration, all};
 use crate::auth::changes::document_change;
 use crate::context::state::ApiState;
 use crate::findings::FindingCode;
-use crate::http::problem::Problem;
 
 /// The change that pauses an integration.
-pub(super) async fn pause(
-    api: &ApiState,
-    stored: &StoredIntegration,
-    cause: PauseCause,
-) -> Result<AccessChange, Problem> {
-    // A node of an earlier release could not read a row with the cause.
-    let paused_by = api.shared().await?.allows(Feature::OwedMessages).then_some(cause);
+pub(super) fn pause(stored: &StoredIntegration, cause: PauseCause) -> AccessChange {
     // A republish integration would take the new version for new settings, and store its outputs again.
-    let unchanged_since = paused_by.map(|_| stored.row.unchanged_since.unwrap_or(stored.version));
-    let row = IntegrationRow { paused: true, paused_by, unchanged_since, ..stored.row.clone() };
-    Ok(document_change(KIND, &stored.name, &row).expecting(Some(stored.version)))
+    let unchanged_since = Some(stored.row.unchanged_since.unwrap_or(stored.version));
+    let row = IntegrationRow { paused: true, paused_by: Some(cause), unchanged_since, ..stored.row.clone() };
+    document_change(KIND, &stored.name, &row).expecting(Some(stored.version))
 }
 
 /// The cause as the `reason` of a status.

@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use holdfast_node_base::feature::Feature;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::integration::IntegrationQuery;
 use holdfast_node_integration::row::PauseCause;
@@ -18,23 +17,18 @@ use crate::context::integration_state::PausedStart;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 
-/// Time in which a node raises the feature level of a backup of an earlier release.
-const LEVEL_WAIT_MAX: Duration = Duration::from_secs(3);
 /// Time for which a request waits until all are paused.
 const PAUSE_WAIT_MAX: Duration = Duration::from_secs(10);
-/// Interval between two looks during these waits.
+/// Interval between two looks during that wait.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Does nothing at any other start. After an error the caller tries again.
 pub(super) async fn pause_all(api: &ApiState) -> Result<(), Problem> {
     let Some(PausedStart { marker, thread }) = api.integrations.paused_start().clone() else { return Ok(()) };
     let running: Vec<_> = all(api).await?.into_iter().filter(|stored| !stored.row.paused).collect();
-    // Only at that level can a row say why it is paused.
-    let shared = api.shared().await?;
-    wait_for(LEVEL_WAIT_MAX, || running.is_empty() || shared.allows(Feature::OwedMessages)).await;
     let author = Author { name: "restore".to_owned(), address: String::new() };
     for stored in &running {
-        api.change(Some(&author), vec![pause(api, stored, PauseCause::Restore).await?]).await?;
+        api.change(Some(&author), vec![pause(stored, PauseCause::Restore)]).await?;
     }
     if let Err(error) = std::fs::remove_file(&marker) {
         tracing::warn!(%error, "cannot remove {}, so the next start pauses all integrations again", marker.display());

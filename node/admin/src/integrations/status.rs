@@ -12,7 +12,6 @@ use holdfast_node_api::answer::Time;
 use holdfast_node_api::page::{Page, PageAnswer};
 use holdfast_node_api::rights::{Least, VIEWER};
 use holdfast_node_base::cluster_time;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::metrics::{IntegrationState, MessageResult};
 use holdfast_node_base::topic::DEAD_LETTERS;
 use holdfast_node_channel::query::nodes::NodeAnswers;
@@ -98,9 +97,8 @@ pub(super) struct IntegrationStatus {
     #[schema(required)]
     oldest: Option<MessagePosition>,
     messages: MessageCounts,
-    /// Dead letters that nobody has retried, discarded or taken. They outlast a restart. Null until all nodes are upgraded.
-    #[schema(required)]
-    owed_dead_letters: Option<u64>,
+    /// Dead letters that nobody has retried, discarded or taken. They outlast a restart.
+    owed_dead_letters: u64,
     /// Messages for which `when` has failed with an error. They also count as skipped or as dead letters.
     when_errors: u64,
     gaps: Vec<ShownGap>,
@@ -265,10 +263,10 @@ async fn merge(
     }
 }
 
-fn owed_dead_letters(shared: &SharedState, name: &str) -> Option<u64> {
+fn owed_dead_letters(shared: &SharedState, name: &str) -> u64 {
     let usage = shared.dead_letters.get();
     let owed = usage.sources.get(&format!("{DEAD_LETTERS}{name}"));
-    shared.allows(Feature::OwedMessages).then(|| owed.map_or(0, |count| count.letters))
+    owed.map_or(0, |count| count.letters)
 }
 
 /// `distance` is that of the cursor from the end of the log; `None`: no node runs the integration.

@@ -12,7 +12,6 @@ use holdfast_codec::{Property, RawProperties};
 use holdfast_node_access::{Action, SecurityContext};
 use holdfast_node_api::rights::ADMIN;
 use holdfast_node_base::cluster_time;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage};
 use holdfast_node_base::message::Record;
 use holdfast_node_base::offsets::{RECOVERY_GAP, messages_between};
@@ -179,10 +178,8 @@ async fn test(
     api.audit(&author, vec![audited(&name, "test")]).await?;
     // Another node has other files, other settings and another way to the target.
     let runner = running_node(&api, &name).await?.filter(|node| *node != context.node);
-    // A node of an earlier release does not know the question.
-    let is_known = api.shared().await?.allows(Feature::RemoteTests);
     let question = TestQuestion { name, settings, send };
-    Ok(Json(match runner.filter(|_| is_known) {
+    Ok(Json(match runner {
         Some(node) => test_at(&api, node, question).await?,
         None => test_here(&api, question).await?,
     }))

@@ -7,7 +7,6 @@ use axum::http::StatusCode;
 use holdfast_node_api::answer::Time;
 use holdfast_node_api::page::Page;
 use holdfast_node_base::cluster_time;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage, parse_time};
 use holdfast_node_base::routing::Routing;
 use holdfast_node_channel::history::{HistoryCursor, HistoryFilter, HistoryQuery};
@@ -288,22 +287,20 @@ impl ApiState {
         })
     }
 
-    /// Counts the dead letters with a Topic Filter that are owed. Below that feature level, those that were not retried.
+    /// Counts the dead letters with a Topic Filter that are owed.
     pub(crate) async fn count_owed_letters(
         &self,
         filter: &str,
         RetryRange { positions, .. }: RetryRange,
         deadline: Instant,
     ) -> Result<MessageCount, Problem> {
-        let knows_owed = self.shared().await?.allows(Feature::OwedMessages);
         let mut query = self.range_query(filter, &positions).await?;
         let mut messages = 0;
         loop {
             let LetterPage { page, owed } = self.read_dead_letters(query.clone()).await?;
             for letter in page.messages.iter().filter(|letter| positions.contains(&letter.position())) {
                 let place = (letter.partition, letter.offset);
-                let is_owed = owed.contains(&place) || !knows_owed;
-                messages += u64::from(is_owed && !page.retried.contains_key(&place));
+                messages += u64::from(owed.contains(&place) && !page.retried.contains_key(&place));
             }
             match page.next {
                 Some(next) if Instant::now() < deadline => query.from = next,
@@ -318,7 +315,6 @@ impl ApiState {
         filter: String,
         RetryRange { positions, .. }: RetryRange,
     ) -> Result<Discarded, Problem> {
-        self.require(Feature::OwedMessages, "discarding dead letters").await?;
         let _turn = self.integrations.retry_turn.lock().await;
         let route = self.shared().await?.route;
         let mut query = self.range_query(&filter, &positions).await?;

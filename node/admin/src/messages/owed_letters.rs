@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::logged_message::LoggedMessage;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::history::{HistoryPage, HistoryQuery, HistoryRequest};
@@ -27,11 +26,9 @@ pub(super) struct LetterPage {
 impl ApiState {
     /// Reads the letters in the log that are not discarded, and the owed ones before its start.
     pub(super) async fn read_dead_letters(&self, mut query: HistoryQuery) -> Result<LetterPage, Problem> {
-        let may_be_owed = self.shared().await?.allows(Feature::OwedMessages);
-        query.filter.reads_bundles = may_be_owed;
+        query.filter.reads_bundles = true;
         let mut page = self.read(|reply| HistoryRequest::Page(Box::new(query), reply)).await?;
-        let found =
-            if may_be_owed { self.find_owed(by_partition(&page.messages)).await? } else { BTreeMap::new() };
+        let found = self.find_owed(by_partition(&page.messages)).await?;
         let owed: BTreeSet<_> = found
             .iter()
             .flat_map(|(partition, owed)| owed.offsets.iter().map(|offset| (*partition, *offset)))

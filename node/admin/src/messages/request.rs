@@ -54,7 +54,6 @@ pub(super) fn add(routes: &mut Routes) {
             )
             .answers(200, "The answer.")
             .fails(400, "The request is invalid, or a topic rule refuses it.")
-            .fails(409, "Some nodes run an earlier release.")
             .fails(429, "Too many requests are open. This one was not published.")
             .fails(503, "This node is not serving: the request may be published or not.")
             .fails(

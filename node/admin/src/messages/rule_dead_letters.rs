@@ -63,8 +63,7 @@ pub(super) fn add(routes: &mut Routes) {
                 "discardTopicRuleDeadLetters",
                 "Gives up dead letters of a topic rule, so that retention deletes them.",
             )
-            .fails(404, "No such rule, and no dead letter of a former one.")
-            .fails(409, "A node runs an earlier release."),
+            .fails(404, "No such rule, and no dead letter of a former one."),
     );
 }
 

@@ -1,4 +1,4 @@
-//! The commit from which each node was built. Nodes report it with their rates; those before 0.4.0 report none.
+//! The commit from which each node was built. Nodes report it with their rates.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -96,6 +96,6 @@ mod tests {
         assert_eq!(shown(Node { load, state: NodeState::Dead, ..node(2) }), ["aaa", "bbb"]);
         assert_eq!(shown(Node { version: "0.1.0".into(), ..node(2) }), ["aaa"], "it was rolled back");
         commits.record(&node(2), None);
-        assert_eq!(shown(node(2)), ["aaa"], "an earlier release reports none");
+        assert_eq!(shown(node(2)), ["aaa"], "a build without git reports none");
     }
 }

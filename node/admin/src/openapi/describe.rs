@@ -156,10 +156,7 @@ impl Operation {
     }
 
     fn add_change_refusals(&mut self) {
-        self.add_problem(
-            409,
-            "The password file defines it, there are too many, or a node runs an earlier release.",
-        );
+        self.add_problem(409, "The password file defines it, or there are too many.");
         self.add_problem(412, "The version does not match.");
         self.add_problem(429, "Too many changes in this second.");
     }

@@ -33,7 +33,7 @@ pub(super) fn add(routes: &mut Routes) {
         Operation::new(Method::POST, "/api/v1/apply", ADMIN).harm(RouteHarm::Apply)
             .named("apply", "Saves or removes resources of one kind, and leaves those alone that are stored like this already.")
             .description("In the place of a secret, `***` keeps the stored one. A request without resources asks which nodes have not confirmed all that is stored.")
-            .fails(409, "There are too many, no provider would be left, or a node runs an earlier release.")
+            .fails(409, "There are too many, or no provider would be left.")
             .fails(412, "Somebody else has changed one of them meanwhile.")
             .fails(429, "Too many changes in this second."),
     );

@@ -2,10 +2,9 @@
 
 use axum::http::StatusCode;
 use holdfast_node_access::{Block, CredentialId};
-use holdfast_node_api::resources::secrets::{MASK, PUBLIC, Reference, secret_places, stands_for_secret};
+use holdfast_node_api::resources::secrets::{MASK, Reference, secret_places, stands_for_secret};
 use holdfast_node_api::resources::{ApplyAction, ApplyResult, Document, Resource, ResourceKind};
 use holdfast_node_base::cluster_time::date;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::limits::LIMITS_SETTING;
 use holdfast_node_channel::query::AccessDocument;
 use holdfast_node_integration::sealing::{SEALED_PREFIX, origin};
@@ -131,10 +130,6 @@ async fn new_text(
 ) -> Result<String, Problem> {
     let stored = old.map(|row| with_secrets(kind, &row.document));
     keep_secrets(kind, &mut document, stored.as_ref())?;
-    if document.contains_key(PUBLIC) {
-        // A dry run has to fail as the change would.
-        api.require(Feature::ClosedDefaults, "`public`").await?;
-    }
     let is_as_stored = kind != ResourceKind::Integrations && stored.as_ref() == Some(&document);
     match (stored_form(api, kind, name, document, old, planned_roles).await, old) {
         // The checks have become stricter since it was saved. That must not keep all others from being applied.

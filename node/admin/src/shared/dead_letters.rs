@@ -49,8 +49,7 @@ pub(super) fn add(routes: &mut Routes) {
                 "discardSharedDeadLetters",
                 "Gives up dead letters of a share name, so that retention deletes them.",
             )
-            .fails(404, "No shared subscription, policy or dead letter has this share name.")
-            .fails(409, "A node runs an earlier release."),
+            .fails(404, "No shared subscription, policy or dead letter has this share name."),
     );
 }
 

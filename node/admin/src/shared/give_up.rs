@@ -5,8 +5,7 @@ use axum::Extension;
 use axum::extract::State;
 use axum::http::{Method, StatusCode};
 use holdfast_node_api::rights::OPERATOR;
-use holdfast_node_base::feature::Feature;
-use holdfast_node_channel::query::{AccessError, Query};
+use holdfast_node_channel::query::Query;
 use holdfast_node_state::access::{AuditedAction, Author};
 use serde::Deserialize;
 use utoipa::ToSchema;
@@ -28,7 +27,7 @@ pub(super) fn add(routes: &mut Routes) {
             .description("`name`: `$share/name/filter`, percent-encoded.")
             .answers(202, "It is not tried again. If a member holds it now, it becomes a dead letter when it comes back.")
             .fails(404, "No such shared subscription.")
-            .fails(409, "It is not the `failing_message`, it is a delivery at QoS 2, or a node runs an earlier release."),
+            .fails(409, "It is not the `failing_message`, or it is a delivery at QoS 2."),
     );
 }
 
@@ -62,9 +61,6 @@ async fn give_up(
             );
         }
         Some(_) => {}
-    }
-    if !api.shared().await?.allows(Feature::OwedMessages) {
-        return Err(AccessError::FeatureLevel.into());
     }
     let message = format!("{partition}:{offset} of {share}");
     api.audit(&author, vec![AuditedAction::new("shared_give_up", &message, None)]).await?;

@@ -197,14 +197,14 @@ fn answer(query: Query, ready: bool) {
             drop(reply.send(queries.iter().map(|_| DelayedList::default()).collect()));
         }
         Query::Delayed(_) => unreachable!("the simulated broker has no delayed messages"),
-        Query::DeadLetters(_) => unreachable!("the simulated broker lacks the feature level"),
+        Query::DeadLetters(_) => unreachable!("the simulated broker has no dead letters"),
         Query::Watch(watch) => drop(watch.started.map(|reply| reply.send(()))),
         Query::Refusals { reply, .. } => drop(reply.send(Vec::new())),
         Query::Limits { reply } => drop(reply.send(limits().into())),
         Query::ChangeAccess { op, reply, .. } if op.changes.is_empty() => {
             drop(reply.send(Ok(AccessAnswer { version: 1, pending: Vec::new() })));
         }
-        Query::ChangeAccess { reply, .. } => drop(reply.send(Err(AccessError::FeatureLevel))),
+        Query::ChangeAccess { reply, .. } => drop(reply.send(Err(AccessError::InFile))),
         Query::ConfirmAccess { reply, .. } => drop(reply.send(Ok(Vec::new()))),
         Query::Kafka(query) => answer_kafka(query),
         Query::Integration(_) => unreachable!("the simulated broker has no integrations"),
@@ -705,7 +705,7 @@ fn the_openapi_description_matches_the_answers() {
                 .iter()
                 .any(|part| path.contains(part));
             let known = path == "/metrics" || method == "delete" || status == 200 || status == 202;
-            // These need a body, a handshake, a file or a higher feature level.
+            // These need a body, a handshake, a file or a stored row.
             let refusals = [
                 ("post", "/subscriptions", 400),
                 ("post", "/disconnect", 400),

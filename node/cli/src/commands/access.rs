@@ -286,7 +286,6 @@ pub(crate) fn allow_topics(
 ) -> Result<String, AccessCommandError> {
     let rules: Vec<Value> = filters.iter().map(|topic| json!({ "allow": "both", "topic": topic })).collect();
     let mut role = json!({ "rules": rules });
-    // Nodes of earlier releases refuse the field.
     if replay {
         role["replay"] = true.into();
     }

@@ -5,7 +5,6 @@ use std::path::Path;
 
 use holdfast_node_access::ANONYMOUS_ROLE;
 use holdfast_node_api::answer::Cluster;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_import::{AccessPlan, ImportFailed, Source, User, mosquitto, tbmq};
 use holdfast_node_state::access::AccessKind;
 use serde_json::{Value, json};
@@ -19,8 +18,6 @@ use crate::harm::print_harm;
 const REQUEST_BYTES: usize = 1 << 20;
 /// Users whose harm is checked in one request. Each has up to 8 KiB, and the request up to 32 MiB.
 const CHECKED_USERS_MAX: usize = 2_000;
-/// A new cluster raises its feature level within these looks, one each 100 ms.
-const LEVEL_LOOKS: usize = 30;
 
 /// Reads a password file and an ACL file.
 pub fn plan_mosquitto(passwords: &Path, acl: Option<&Path>) -> AccessPlan {
@@ -52,7 +49,7 @@ pub fn store(api: &ApiClient, mut plan: AccessPlan, dry_run: bool) -> Result<Str
         format!("{} certificate rules, ", plan.certificate_rules.len())
     };
     let counts = format!("{rules}{} credentials and {} roles", plan.users.len(), plan.roles.len());
-    let cluster = match current_cluster(api) {
+    let cluster: Cluster = match api.get("/api/v1/cluster") {
         Err(error @ CallError::Unreachable { .. }) if dry_run => {
             return Ok(format!(
                 "{counts} would be stored; only the files are checked ({error})\n{}",
@@ -77,7 +74,7 @@ pub fn store(api: &ApiClient, mut plan: AccessPlan, dry_run: bool) -> Result<Str
     } else {
         "nothing is imported for clients without a user name; beside stored users they need the role `anonymous`\n"
     };
-    text += keep_acknowledgements(&mut plan, &cluster);
+    text += keep_acknowledgements(&mut plan);
     if dry_run {
         return Ok(format!("{counts} would be stored\n{text}").trim_end().to_owned());
     }
@@ -90,12 +87,9 @@ pub fn store(api: &ApiClient, mut plan: AccessPlan, dry_run: bool) -> Result<Str
 }
 
 /// Keeps the source's answer to forbidden messages of MQTT 3.x clients. Returns a line for the report, or nothing.
-fn keep_acknowledgements(plan: &mut AccessPlan, cluster: &Cluster) -> &'static str {
+fn keep_acknowledgements(plan: &mut AccessPlan) -> &'static str {
     if !plan.acknowledges_refused_3x {
         return "";
-    }
-    if !cluster.allows(Feature::OwedMessages) {
-        return "to acknowledge and drop forbidden messages of MQTT 3.x clients as before, set access.refused_3x = \"acknowledge\"\n";
     }
     plan.acknowledge_refused_3x();
     "the roles have refused_3x = \"acknowledge\": forbidden messages of MQTT 3.x clients are acknowledged and dropped as before\n"
@@ -125,17 +119,6 @@ fn confirm(api: &ApiClient, plan: &AccessPlan) -> Result<ApiClient, CallError> {
 
 fn refusal(cause: String) -> AccessCommandError {
     ImportFailed(format!("nothing was imported: {cause}")).into()
-}
-
-fn current_cluster(api: &ApiClient) -> Result<Cluster, CallError> {
-    let mut looks = 0..LEVEL_LOOKS;
-    loop {
-        let cluster: Cluster = api.get("/api/v1/cluster")?;
-        if cluster.feature_level > 1 || looks.next().is_none() {
-            return Ok(cluster);
-        }
-        std::thread::sleep(std::time::Duration::from_millis(100));
-    }
 }
 
 fn check_room<'a>(

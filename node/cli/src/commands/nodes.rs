@@ -12,7 +12,7 @@ use crate::client::{ApiClient, CallError};
 
 /// Interval between two requests for the state of the node.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Time after which a node reports that another one has fallen silent. Earlier versions need 2.5 seconds.
+/// Time after which a node reports that another one has fallen silent.
 const SILENCE_NOTICED: Duration = Duration::from_millis(2_600);
 
 /// An action that is not complete. The command prints it and ends.

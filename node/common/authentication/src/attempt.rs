@@ -45,8 +45,6 @@ pub struct Attempt {
     login: Login,
     /// Wall time of the CONNECT, ms since 1970.
     now: u64,
-    /// Feature level of the cluster.
-    level: u32,
     providers: Arc<[Arc<Provider>]>,
     /// Index of the provider that is asked.
     current: usize,
@@ -89,7 +87,7 @@ impl fmt::Debug for Attempt {
 
 impl Attempt {
     /// Begins the authentication of a client.
-    pub fn begin(policy: &Policy, login: Login, now: u64, level: u32) -> (Self, AttemptStep) {
+    pub fn begin(policy: &Policy, login: Login, now: u64) -> (Self, AttemptStep) {
         let admission = match &login.scram {
             Some(_) => Admission::Ask(Arc::clone(policy.providers())),
             None => policy.admit(login.user.as_deref()),
@@ -97,7 +95,6 @@ impl Attempt {
         let mut attempt = Self {
             login,
             now,
-            level,
             providers: Arc::default(),
             current: 0,
             candidates: Vec::new(),
@@ -535,7 +532,6 @@ impl Attempt {
                             user,
                             client_id,
                             now: self.now,
-                            level: self.level,
                         };
                         return AttemptStep::Check(Secret::Token(Box::new(check)));
                     }

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use holdfast_node_access::{Method, Names, Provider, ProviderAnswer, Shown};
-use holdfast_node_base::feature::LEVEL;
 use holdfast_node_channel::ServiceQuestion;
 
 use crate::service::Http;
@@ -25,7 +24,7 @@ async fn ask(provider: Arc<Provider>, client: Shown<'_>, now: u64) -> ProviderAn
                     ProviderAnswer::Unavailable(format!("cannot read the key set: {error}").into())
                 }
                 (_, None) => ProviderAnswer::Skipped("the client has sent no token".into()),
-                (_, Some(token)) => tokens.verify(token, Names { user, client_id, common_name }, now, LEVEL),
+                (_, Some(token)) => tokens.verify(token, Names { user, client_id, common_name }, now),
             };
         }
         Method::Unusable(reason) => return ProviderAnswer::Unavailable(reason.clone()),

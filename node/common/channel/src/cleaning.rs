@@ -236,7 +236,7 @@ impl RetentionReport {
 pub enum LossCause {
     /// A partition has reached `retention.hard_bytes`.
     HardLimit,
-    /// A disk was low. Only stored events and nodes of releases up to 0.6.0 have this cause.
+    /// A disk was low. Only events that releases up to 0.6.0 have stored have this cause.
     LowDisk,
     /// The disks of a majority are about to be full, and their sessions are offline.
     DropOldest,

@@ -254,7 +254,7 @@ pub enum Event {
         /// Partition and offset of the message.
         done: (u16, u64),
         /// Hash of `$share/name/filter`. A session may have the same message from several shared subscriptions.
-        share_hash: Option<u64>,
+        share_hash: u64,
     },
     /// Count the sessions that get the messages of some topics.
     CountSubscribers(CountSubscribers),

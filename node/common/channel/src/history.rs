@@ -117,7 +117,7 @@ pub struct HistoryFilter {
     /// Leaves out the dead letters that were retried, if `topics` selects those of one integration or Share Name.
     #[serde(default)]
     pub skips_retried: bool,
-    /// Also selects the dead letters of that source which log cleaning has kept. From feature level 18 on.
+    /// Also selects the dead letters of that source which log cleaning has kept.
     #[serde(default)]
     pub reads_bundles: bool,
     /// Also selects the copies of QoS 0 messages, which integrations and views read.

@@ -52,8 +52,6 @@ pub struct TokenCheck {
     pub client_id: Arc<str>,
     /// Wall time of the CONNECT, ms since 1970.
     pub now: u64,
-    /// Feature level of the cluster.
-    pub level: u32,
 }
 
 /// Result of a [`SecretCheck`].
@@ -125,7 +123,7 @@ impl TokenCheck {
     fn run(&self) -> ProviderAnswer {
         let names = Names { user: self.user.as_deref(), client_id: &self.client_id, common_name: None };
         match self.provider.method() {
-            Method::Token(tokens) => tokens.verify(&self.token, names, self.now, self.level),
+            Method::Token(tokens) => tokens.verify(&self.token, names, self.now),
             _ => ProviderAnswer::Unavailable("the provider does not verify tokens".into()),
         }
     }

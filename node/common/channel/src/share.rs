@@ -201,7 +201,7 @@ pub struct ShareMemberGone {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
 pub enum Departure {
-    /// The broker or an operator has ended it, which counts against no message. Earlier releases say only this.
+    /// The broker or an operator has ended it, which counts against no message.
     Released = 0,
     /// It stays connected, and finishes what it holds.
     Unsubscribed = 1,
@@ -224,7 +224,7 @@ pub enum MessageOutcome {
 
 impl MessageOutcome {
     /// The client may not receive it, and no other member may get it. No PUBACK or PUBREC can have the code Administrative
-    /// action, and earlier releases make a dead letter of it as of any refusal.
+    /// action.
     pub const DENIED: Self = Self::Refused(0x98);
 }
 
@@ -338,7 +338,7 @@ pub struct ShareDoneRecorded {
     /// Offset.
     #[prost(uint64, tag = "3")]
     pub offset: u64,
-    /// Hash of `$share/name/filter`. `None`: the sender is of an earlier version.
-    #[prost(fixed64, optional, tag = "4")]
-    pub share_hash: Option<u64>,
+    /// Hash of `$share/name/filter`.
+    #[prost(fixed64, required, tag = "4")]
+    pub share_hash: u64,
 }

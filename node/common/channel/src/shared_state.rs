@@ -4,7 +4,7 @@
 //! A value may be slightly out of date, which does no harm: a QoS 0 message carries the term in which it was routed,
 //! and a node that has seen a higher term drops it.
 
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use holdfast_log::GroupId;
@@ -12,7 +12,6 @@ use holdfast_node_access::logins::Logins;
 use holdfast_node_access::{Policy, Secrets};
 use holdfast_node_api::answer::{Bottleneck, StartFault};
 use holdfast_node_base::cluster_time::ClusterTime;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::limits::SharedLimits;
 use holdfast_node_base::metrics::NodeTotals;
 use holdfast_node_base::routing::{META, Partition, Routing};
@@ -156,8 +155,6 @@ pub struct SharedState {
     pub topic_rules: TopicRuleCell,
     /// The last messages that sessions have passed without a successful delivery.
     pub dropped_deliveries: DroppedDeliveries,
-    /// See [`SharedState::allows`]. 0 until the hub sets it, which allows nothing.
-    feature_level: AtomicU32,
     /// Whether the cluster has an integration or a policy of shared subscriptions, and so may get dead letters.
     pub expects_dead_letters: AtomicBool,
     /// The dead letters that are owed.
@@ -255,7 +252,6 @@ impl SharedState {
             retained_usages: RetainedUsages::default(),
             slow_readers: SlowReaders::default(),
             absent_filters: AbsentFilters::default(),
-            feature_level: AtomicU32::new(0),
             expects_dead_letters: AtomicBool::new(false),
             dead_letters: LetterUsageCell::default(),
             recovered_at: AtomicU64::new(0),
@@ -278,24 +274,6 @@ impl SharedState {
             next_round: NextRound::default(),
             publish_load: PublishLoad::new(workers),
         }
-    }
-
-    /// Whether a feature may be used. This follows `Meta::presumes`, so the first clients of a new cluster need not wait
-    /// for the raise of its level.
-    #[inline]
-    pub fn allows(&self, feature: Feature) -> bool {
-        feature.is_allowed_at(self.feature_level())
-    }
-
-    /// The level of [`SharedState::allows`].
-    #[inline]
-    pub fn feature_level(&self) -> u32 {
-        self.feature_level.load(Ordering::Acquire)
-    }
-
-    /// Sets the level of [`SharedState::allows`], which may fall in a new cluster. Called by the hub.
-    pub fn set_feature_level(&self, level: u32) {
-        self.feature_level.store(level, Ordering::Release);
     }
 
     /// Gives client events, topic rates and verified secrets their shares of `memory_max`. Client events keep their first one.

@@ -11,14 +11,11 @@ mod selection;
 mod interest;
 pub mod message;
 mod piece;
-mod sparse;
 mod run;
 
 #[cfg(test)]
 mod tests;
 
 pub use interest::{LocalInterest, NodeRecords, PartitionLeader, RemoteInterest};
-pub use outgoing::PieceForm;
 pub use sink::FeedSink;
 pub use source::{FeedSources, PartitionLogs};
-pub use sparse::SparseExcerpt;

@@ -6,8 +6,6 @@ use bytes::Bytes;
 use holdfast_log::{BootEpoch, NodeId, Proposer, Sequence};
 use holdfast_node_base::message::{Path, PathPoint, Via};
 
-use crate::sparse::SparseExcerpt;
-
 /// A message about interest, feeds or pauses of QoS 0.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct FeedMessage {
@@ -138,10 +136,7 @@ pub struct FeedBatch {
     /// Offset from which the feed is matched with all filters of that version.
     #[prost(uint64, tag = "5")]
     pub complete_from: u64,
-    /// The records below feature level 18. Releases before 0.5.0 used tag 6 for them.
-    #[prost(message, optional, tag = "7")]
-    pub sparse: Option<SparseExcerpt>,
-    /// The records from that level on.
+    /// The records. Earlier releases used the tags 6 and 7 for them.
     #[prost(bytes = "bytes", tag = "8")]
     pub piece: Bytes,
     /// Node, boot and sequence of the last proposal in the range, for each proposer that the receiver has lately asked about.

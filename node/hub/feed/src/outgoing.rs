@@ -12,20 +12,9 @@ use crate::batch_queue::BatchQueue;
 use crate::message::FeedBatch;
 use crate::piece::PieceBuilder;
 use crate::run::Run;
-use crate::sparse::SparseExcerpt;
 
 /// Bytes of a piece with several entries, about. A worker delivers a piece without a pause.
 pub(crate) const PIECE_BYTES_MAX: usize = 64 * 1024;
-
-/// How the records of a feed travel.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum PieceForm {
-    /// A batch for each entry. Nodes below feature level 18 know no other form.
-    #[default]
-    OfEntry,
-    /// One batch for the entries of a turn.
-    Merged,
-}
 
 /// The last entry with records that a node has proposed to a partition.
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +29,6 @@ pub(crate) struct Outlet<'a> {
     pub(crate) queue: &'a mut BatchQueue,
     /// Version of the interest of its node.
     pub(crate) version: u64,
-    pub(crate) form: PieceForm,
     /// Those of its partition, by their nodes.
     pub(crate) last_proposals: &'a BTreeMap<NodeId, LastProposal>,
 }
@@ -98,22 +86,14 @@ impl OutgoingFeed {
             return self.pass(entry);
         }
         let bytes: usize = runs.iter().map(|run| run.bytes.len()).sum();
-        if outlet.form == PieceForm::OfEntry || self.piece.len() + bytes > PIECE_BYTES_MAX {
+        if self.piece.len() + bytes > PIECE_BYTES_MAX {
             self.finish_piece(outlet);
         }
         self.pass(entry);
         self.matches_below = self.next;
-        match outlet.form {
-            PieceForm::OfEntry => {
-                let batch = self.take_batch(outlet);
-                outlet.queue.push(FeedBatch { sparse: Some(SparseExcerpt::of(entry, runs)), ..batch });
-            }
-            PieceForm::Merged => {
-                let before = self.piece.len();
-                self.piece.push(entry, runs);
-                outlet.queue.open_bytes += self.piece.len() - before;
-            }
-        }
+        let before = self.piece.len();
+        self.piece.push(entry, runs);
+        outlet.queue.open_bytes += self.piece.len() - before;
     }
 
     /// Continues at `end` without the records before it.

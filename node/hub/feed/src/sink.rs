@@ -153,7 +153,7 @@ impl FeedSink {
         }
         let (from, through) = (batch.from.min(batch.through), batch.through);
         let passed = batch.passed_proposals().collect();
-        match self.new_entries(batch) {
+        match self.new_entries(&batch) {
             Some(entries) => Some(SelectedRecords { passed, ..self.advance(from, through, entries)? }),
             None => {
                 tracing::warn!(%sender, partition = %self.partition, "skipped damaged records of a feed: sessions read them from the log");
@@ -163,12 +163,8 @@ impl FeedSink {
     }
 
     /// The records of a batch from the next offset on; `None`: they are damaged or out of order.
-    fn new_entries(&self, batch: FeedBatch) -> Option<Vec<Arc<Entry>>> {
-        let group = self.partition.group();
-        let mut entries = match batch.sparse {
-            Some(sparse) => sparse.into_entries(group)?,
-            None => piece::entries(&batch.piece, group)?,
-        };
+    fn new_entries(&self, batch: &FeedBatch) -> Option<Vec<Arc<Entry>>> {
+        let mut entries = piece::entries(&batch.piece, self.partition.group())?;
         entries.retain(|entry| entry.end().get() > self.next);
         let mut end = batch.from.max(self.next);
         for entry in &entries {

@@ -16,7 +16,7 @@ use holdfast_node_base::routing::Partition;
 use crate::batch_queue::BatchQueue;
 use crate::interest::RemoteInterest;
 use crate::message::{ChangeKind, FeedBatch};
-use crate::outgoing::{LastProposal, OutgoingFeed, Outlet, PieceForm};
+use crate::outgoing::{LastProposal, OutgoingFeed, Outlet};
 use crate::selection::Selection;
 
 /// Bytes of the log that all feeds together read in one call.
@@ -46,8 +46,6 @@ pub trait PartitionLogs {
 /// The feeds that nodes have opened here.
 #[derive(Debug, Default)]
 pub struct FeedSources {
-    /// The form that all nodes know.
-    pub form: PieceForm,
     /// A fault that is injected to test the checkers.
     pub fault: Option<Fault>,
     partitions: BTreeMap<Partition, FedPartition>,
@@ -134,9 +132,7 @@ impl FeedSources {
     ///
     /// Most fleets never ask, because each device publishes to one partition. Their batches and workers are spared the list.
     pub fn report_proposals(&mut self, partition: Partition, node: NodeId, proposer: NodeId, now: Duration) {
-        if self.form == PieceForm::Merged
-            && let Some(feed) = self.feed_mut(partition, node)
-        {
+        if let Some(feed) = self.feed_mut(partition, node) {
             feed.awaited.insert(proposer, now);
         }
     }
@@ -179,7 +175,7 @@ impl FeedSources {
                 self.begun.push((partition, node));
             }
             let version = interest.version(node);
-            feed.advance(entry, runs, &mut Outlet { queue, version, form: self.form, last_proposals });
+            feed.advance(entry, runs, &mut Outlet { queue, version, last_proposals });
         }
     }
 
@@ -238,8 +234,7 @@ impl FeedSources {
             let Some(feed) = feeds.get_mut(&node) else { return false };
             let queue = self.queues.entry(node).or_default();
             let may_report = queue.takes_report();
-            let outlet =
-                &mut Outlet { queue, version: interest.version(node), form: self.form, last_proposals };
+            let outlet = &mut Outlet { queue, version: interest.version(node), last_proposals };
             let end = logs.end(partition);
             let is_late = now >= *feed.behind_since.get_or_insert(now) + BEHIND_MAX;
             while feed.next < end
@@ -276,7 +271,7 @@ impl FeedSources {
                 && let Some(queue) = self.queues.get_mut(&node)
             {
                 let version = interest.version(node);
-                feed.finish_piece(&mut Outlet { queue, version, form: self.form, last_proposals });
+                feed.finish_piece(&mut Outlet { queue, version, last_proposals });
             }
         }
     }

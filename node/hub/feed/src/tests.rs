@@ -56,16 +56,11 @@ impl Scenario {
         let (local, sink) = (LocalInterest::new(1, 100), FeedSink::new(PARTITION));
         let mut scenario =
             Self { log, replicas, local, sink, now, delivered, gaps, next: 0, passed: Vec::new() };
-        scenario.set_form(PieceForm::Merged);
         scenario.publish(&["a"], 1);
         scenario.lead(0);
         scenario.change("a", true);
         scenario.feed(0);
         scenario
-    }
-
-    fn set_form(&mut self, form: PieceForm) {
-        self.replicas.iter_mut().for_each(|(_, sources)| sources.form = form);
     }
 
     fn lead(&mut self, node: u64) {
@@ -357,35 +352,28 @@ fn a_feed_reports_its_offset_while_its_queue_is_full() {
 }
 
 #[test]
-fn the_entries_of_a_turn_are_one_piece_unless_a_node_may_not_know_that_form() {
-    for (form, ranges) in [(PieceForm::Merged, &[(1, 7)][..]), (PieceForm::OfEntry, &[(1, 3), (3, 6)])] {
-        let mut scenario = Scenario::new();
-        scenario.set_form(form);
-        scenario.ask(0, 0);
-        for topics in [&["a", "b"][..], &["b"], &["b", "a"], &["b"]] {
-            scenario.publish(topics, 1);
-        }
-        let batches = scenario.batches(0);
-        assert_eq!(Vec::from_iter(batches.iter().map(|batch| (batch.from, batch.through))), ranges);
-        let has_new_fields = |batch: &FeedBatch| !batch.piece.is_empty() || !batch.passed.is_empty();
-        assert_eq!(batches.iter().any(has_new_fields), form == PieceForm::Merged);
-        scenario.receive(0, batches);
-        scenario.expect(&[1, 5], None);
+fn the_entries_of_a_turn_are_one_piece() {
+    let mut scenario = Scenario::new();
+    scenario.ask(0, 0);
+    for topics in [&["a", "b"][..], &["b"], &["b", "a"], &["b"]] {
+        scenario.publish(topics, 1);
     }
+    let batches = scenario.batches(0);
+    assert_eq!(Vec::from_iter(batches.iter().map(|batch| (batch.from, batch.through))), [(1, 7)]);
+    scenario.receive(0, batches);
+    scenario.expect(&[1, 5], None);
 }
 
 #[test]
-fn a_piece_ends_before_it_gets_large_and_when_the_form_changes() {
+fn a_piece_ends_before_it_gets_large() {
     let mut scenario = Scenario::new();
     for bytes in [PIECE_BYTES_MAX / 3, PIECE_BYTES_MAX / 3, PIECE_BYTES_MAX, 1] {
         scenario.publish(&["a"], bytes);
     }
-    scenario.set_form(PieceForm::OfEntry);
-    scenario.publish(&["a"], 1);
     let batches = scenario.batches(0);
-    assert_eq!(Vec::from_iter(batches.iter().map(|batch| batch.through)), [3, 4, 5, 6]);
+    assert_eq!(Vec::from_iter(batches.iter().map(|batch| batch.through)), [3, 4, 5]);
     scenario.receive(0, batches);
-    scenario.expect(&[1, 2, 3, 4, 5], None);
+    scenario.expect(&[1, 2, 3, 4], None);
 }
 
 /// The dependencies of [`scattered_entries`] begin with these bytes.
@@ -409,23 +397,20 @@ fn scattered_entries(scenario: &mut Scenario) -> Vec<Arc<Entry>> {
 
 #[test]
 fn each_run_arrives_with_the_stamp_proposer_and_dependencies_of_its_entry_which_a_piece_has_once() {
-    for (form, copies) in [(PieceForm::Merged, 3), (PieceForm::OfEntry, 9)] {
-        let mut scenario = Scenario::new();
-        scenario.set_form(form);
-        let mut runs = Vec::new();
-        for entry in scattered_entries(&mut scenario) {
-            Excerpt::select(&entry, |_, record| record.topic == "a", &mut runs);
-        }
-        let expected = Vec::from_iter(runs.into_iter().filter_map(|run| run.into_entry(PARTITION.group())));
-        assert_eq!(expected.len(), 15);
-
-        let batches = scenario.batches(0);
-        let bytes = Vec::from_iter(batches.iter().flat_map(prost::Message::encode_to_vec));
-        assert_eq!(bytes.windows(DEPENDENCIES.len()).filter(|part| *part == DEPENDENCIES).count(), copies);
-        let accept = |batch| scenario.sink.accept_batch(NodeId::new(0), batch, &scenario.local).unwrap();
-        let arrived = Vec::from_iter(batches.into_iter().map(accept).flat_map(|records| records.entries));
-        assert_eq!(arrived, expected);
+    let mut scenario = Scenario::new();
+    let mut runs = Vec::new();
+    for entry in scattered_entries(&mut scenario) {
+        Excerpt::select(&entry, |_, record| record.topic == "a", &mut runs);
     }
+    let expected = Vec::from_iter(runs.into_iter().filter_map(|run| run.into_entry(PARTITION.group())));
+    assert_eq!(expected.len(), 15);
+
+    let batches = scenario.batches(0);
+    let bytes = Vec::from_iter(batches.iter().flat_map(prost::Message::encode_to_vec));
+    assert_eq!(bytes.windows(DEPENDENCIES.len()).filter(|part| *part == DEPENDENCIES).count(), 3);
+    let accept = |batch| scenario.sink.accept_batch(NodeId::new(0), batch, &scenario.local).unwrap();
+    let arrived = Vec::from_iter(batches.into_iter().map(accept).flat_map(|records| records.entries));
+    assert_eq!(arrived, expected);
 }
 
 #[test]

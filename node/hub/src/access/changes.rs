@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use holdfast_log::{GroupId, NodeId};
 use holdfast_node_access::CredentialId;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::routing::META;
 use holdfast_node_channel::query::access_answer::AccessAnswer;
 use holdfast_node_channel::query::{AccessError, AccessScope, ChangeResult};
@@ -22,19 +21,11 @@ use crate::{Hub, credentials};
 impl Hub {
     /// Proposes a change of access control. The reply follows when it is in force.
     pub(crate) fn change_access(&mut self, mut op: AccessOp, answer: ChangeAnswer) {
-        op.audits_fields = self.groups.meta().allows(Feature::AuditedFields);
+        op.audits_fields = true;
         let group = queries::session_group(&op, &self.groups);
         let is_change = op.actions.is_empty() || !op.changes.is_empty();
-        let missing = queries::required_feature(&op).filter(|feature| !self.groups.meta().allows(*feature));
         let refusal = match &mut self.serving {
             None => AccessError::NotServing,
-            Some(_) if missing.is_some() => {
-                if missing.is_some_and(|feature| feature.is_allowed_at(self.groups.meta().common_level())) {
-                    // The leader of the meta group raises the level now.
-                    return self.access.wait_for_level(op, answer);
-                }
-                AccessError::FeatureLevel
-            }
             Some(_) if queries::is_in_file(&op, &self.groups) => AccessError::InFile,
             Some(_) if is_change && group.is_none() && !self.access.admit_change(self.clock.monotonic()) => {
                 AccessError::TooMany

@@ -18,12 +18,12 @@ use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::view::load_views;
 use holdfast_node_channel::{AccessChanged, Event};
 use holdfast_node_state::access::PASSWORDLESS_IN_USE;
-use holdfast_node_state::access::{AccessChange, AccessKind, AccessOp, AccessTable, CREDENTIALS_IN_USE};
+use holdfast_node_state::access::{AccessChange, AccessKind, AccessTable, CREDENTIALS_IN_USE};
 use holdfast_node_state::meta::Meta;
 
 use super::quotas::QuotaExchange;
 use crate::integrations::Integrations;
-use crate::proposals::confirmations::{ChangeAnswer, Confirmations, Confirmed};
+use crate::proposals::confirmations::{Confirmations, Confirmed};
 use crate::worker_queues::WorkerQueues;
 
 /// Time for which changes of credentials are collected.
@@ -49,8 +49,6 @@ pub(crate) struct AccessControl {
     changes: u32,
     /// Number of the change that brought new files, until all workers use it.
     files_sent: Option<u64>,
-    /// Changes that are proposed when the feature level of the cluster is raised.
-    waiting: Vec<(AccessOp, ChangeAnswer)>,
     pub(crate) confirmations: Confirmations,
     pub(crate) quotas: QuotaExchange,
 }
@@ -70,7 +68,6 @@ impl AccessControl {
             changes_since: Duration::ZERO,
             changes: 0,
             files_sent: None,
-            waiting: Vec::new(),
             confirmations: Confirmations::default(),
             quotas: QuotaExchange::default(),
         }
@@ -78,7 +75,6 @@ impl AccessControl {
 
     /// Puts the rows of the meta group in force.
     pub(crate) fn load(&mut self, meta: &Meta, integrations: &mut Integrations, workers: &mut WorkerQueues) {
-        self.follow_level(meta);
         let table = meta.access();
         self.stored.set_roles(documents(table, AccessKind::Role));
         self.stored.set_providers(documents(table, AccessKind::Provider), &self.files.secrets);
@@ -181,21 +177,6 @@ impl AccessControl {
         // In the order of the other events: a credential that was found before must not follow its change.
         workers.send_to_all(|| Event::AccessChanged(Box::new(change.clone())));
         workers.send_to_kafka(Event::AccessChanged(Box::new(change)));
-    }
-
-    /// Tells the workers what the feature level of the cluster allows.
-    pub(crate) fn follow_level(&self, meta: &Meta) {
-        self.shared.set_feature_level(meta.presumed_level());
-    }
-
-    /// Keeps a change until the feature level of the cluster is raised.
-    pub(crate) fn wait_for_level(&mut self, op: AccessOp, answer: ChangeAnswer) {
-        self.waiting.push((op, answer));
-    }
-
-    /// The changes that have waited for the feature level.
-    pub(crate) fn take_waiting(&mut self) -> Vec<(AccessOp, ChangeAnswer)> {
-        std::mem::take(&mut self.waiting)
     }
 
     /// Whether one more change may be proposed to the meta group, which also carries the leases of all nodes.

@@ -8,11 +8,9 @@ use holdfast_log::GroupId;
 use holdfast_node_access::{Block, CredentialId};
 use holdfast_node_api::answer::Time;
 use holdfast_node_api::page::{Page, PageQuery};
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::routing::META;
 use holdfast_node_channel::query::{AccessDocument, AuditEntry, Query};
 use holdfast_node_state::access::{AccessChange, AccessKind, AccessOp, AccessRow, AccessTable, AuditRecord};
-use serde_json::Value;
 use tokio::sync::oneshot::Sender;
 
 use crate::Hub;
@@ -33,62 +31,6 @@ pub(crate) fn session_group(op: &AccessOp, groups: &Groups) -> Option<GroupId> {
     let credential = op.changes.iter().find(|change| change.kind() == AccessKind::Credential)?;
     let id = CredentialId::from_row_name(&credential.name)?;
     Some(groups.route.session_group(id.group_name()))
-}
-
-fn has_public_parts(change: &AccessChange) -> bool {
-    let field = match change.kind() {
-        AccessKind::Integration => "/settings/public",
-        AccessKind::Provider => "/public",
-        _ => return false,
-    };
-    let document = change.document.as_ref().and_then(|text| serde_json::from_str::<Value>(text).ok());
-    document.is_some_and(|document| document.pointer(field).is_some())
-}
-
-fn has_named_permissions(change: &AccessChange) -> bool {
-    let provider =
-        text_of(change, AccessKind::Provider).and_then(|text| serde_json::from_str::<Value>(text).ok());
-    has_role_field(change, r#""replay":"#)
-        || provider.is_some_and(|provider| provider.pointer("/jwt/rules_claims").is_some())
-}
-
-fn has_identity(change: &AccessChange) -> bool {
-    let provider =
-        text_of(change, AccessKind::Provider).and_then(|text| serde_json::from_str::<Value>(text).ok());
-    provider.is_some_and(|provider| provider.get("identity").is_some())
-}
-
-/// Whether a change uses a feature.
-type Detector = fn(&AccessChange) -> bool;
-
-/// The features of this release that a change may use.
-const DETECTORS: [(Feature, Detector); 5] = [
-    (Feature::ClosedDefaults, has_public_parts),
-    (Feature::ClosedDefaults, has_named_permissions),
-    (Feature::ClosedDefaults, has_identity),
-    (Feature::OwedMessages, |change| {
-        text_of(change, AccessKind::TopicRule).is_some_and(|rule| rule.contains(r#""dead_letter":"#))
-    }),
-    (Feature::OwedMessages, |change| has_role_field(change, r#""refused_3x":"#)),
-];
-
-/// The feature that an operation uses, if the release before lacks it.
-pub(crate) fn required_feature(op: &AccessOp) -> Option<Feature> {
-    DETECTORS
-        .into_iter()
-        .find(|(_, is_used_by)| op.changes.iter().any(is_used_by))
-        .map(|(feature, _)| feature)
-}
-
-/// The document that a change stores, if it is of this kind.
-fn text_of(change: &AccessChange, kind: AccessKind) -> Option<&str> {
-    if change.kind() == kind { change.document.as_deref() } else { None }
-}
-
-/// Whether a role, or the rules of a user, has a field. `key` has its quotes, which would be escaped in a JSON string.
-fn has_role_field(change: &AccessChange, key: &str) -> bool {
-    matches!(change.kind(), AccessKind::Role | AccessKind::Credential)
-        && change.document.as_ref().is_some_and(|document| document.contains(key))
 }
 
 /// Whether the operation changes a credential of a user that the password file has.
@@ -360,49 +302,6 @@ mod tests {
                 after = page.next;
             }
             assert_eq!(found, "abcdefghijkl");
-        }
-    }
-
-    #[test]
-    fn public_parts_wait_for_their_feature_level() {
-        for (kind, document, is_new) in [
-            (AccessKind::Integration, r#"{"settings":{"public":[]}}"#, true),
-            (AccessKind::Integration, r#"{"settings":{"template":{"public":true}}}"#, false),
-            (AccessKind::Provider, r#"{"public":["path"]}"#, true),
-        ] {
-            let changes = vec![AccessChange::new(kind, "name", Some(document.to_owned()))];
-            let feature = required_feature(&AccessOp { changes, ..AccessOp::default() });
-            assert_eq!(feature == Some(Feature::ClosedDefaults), is_new, "{document}");
-        }
-    }
-
-    #[test]
-    fn the_permission_to_replay_named_rule_claims_and_an_identity_wait_for_their_feature_level() {
-        for (kind, document, is_new) in [
-            (AccessKind::Role, r#"{"replay":true}"#, true),
-            (AccessKind::Role, r#"{"rules":[{"allow":"both","topic":"replay"}]}"#, false),
-            (AccessKind::Credential, r#"{"rules":{"replay":true}}"#, true),
-            (AccessKind::Provider, r#"{"jwt": {"rules_claims" : []}}"#, true),
-            (AccessKind::Provider, r#"{"jwt":{"roles_claim":true}}"#, false),
-            (AccessKind::Provider, r#"{"identity" : "client_id", "http":{"url":"http://x"}}"#, true),
-            (AccessKind::Provider, r#"{"http":{"url":"http://x","body":{"identity":"${user}"}}}"#, false),
-        ] {
-            let changes = vec![AccessChange::new(kind, "name", Some(document.to_owned()))];
-            let feature = required_feature(&AccessOp { changes, ..AccessOp::default() });
-            assert_eq!(feature == Some(Feature::ClosedDefaults), is_new, "{document}");
-        }
-    }
-
-    #[test]
-    fn the_ends_of_refused_messages_wait_for_their_feature_level() {
-        for (kind, document, expected) in [
-            (AccessKind::TopicRule, "{}", None),
-            (AccessKind::TopicRule, r#"{"dead_letter":"drop"}"#, Some(Feature::OwedMessages)),
-            (AccessKind::Role, r#"{"refused_3x":"acknowledge"}"#, Some(Feature::OwedMessages)),
-        ] {
-            let changes = vec![AccessChange::new(kind, "name", Some(document.to_owned()))];
-            let feature = required_feature(&AccessOp { changes, ..AccessOp::default() });
-            assert_eq!(feature, expected, "{document}");
         }
     }
 }

@@ -5,7 +5,6 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use holdfast_log::{GroupId, Offset, Stamp};
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::kept_history::{Keeper, KeeperKind};
@@ -156,13 +155,12 @@ impl IntegrationFloors {
         backlog: &Backlog,
         settings: Option<&IntegrationSettings>,
         now: u64,
-        groups: &Groups,
     ) {
         for one in &backlog.partitions {
             let lowest = self.claimed.entry(one.partition.get().into()).or_insert(one.floor);
             *lowest = one.floor.min(*lowest);
         }
-        if holds_ranges(settings, groups) {
+        if holds_ranges(settings) {
             let keeper = Keeper::named(KeeperKind::Integration, name);
             let floors = backlog.floors(settings, now).into_iter();
             self.ranges.extend(floors.map(|floor| LimitedFloor { keeper: keeper.clone(), ..floor }));
@@ -182,11 +180,9 @@ impl IntegrationFloors {
     }
 }
 
-/// Whether an integration keeps the whole log behind its cursor. `backlog_max` measures that log, and a node of an earlier release
-/// would not read the bundles for it.
-pub(super) fn holds_ranges(settings: Option<&IntegrationSettings>, groups: &Groups) -> bool {
+/// Whether an integration keeps the whole log behind its cursor. `backlog_max` measures that log.
+pub(super) fn holds_ranges(settings: Option<&IntegrationSettings>) -> bool {
     settings.is_some_and(|settings| settings.backlog_max.is_some())
-        || !groups.meta().allows(Feature::OwedMessages)
 }
 
 /// The backlog of one integration.

@@ -15,7 +15,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(10);
 /// Reports that a runner remembers, to recognise their repeats.
 const REMEMBERED_MAX: usize = 256;
 
-/// Adds a loss to the status of an integration. From feature level 18 on.
+/// Adds a loss to the status of an integration.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct CountLoss {
     /// No other report has it.

@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use holdfast_log::GroupId;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::routing::META;
 use holdfast_node_base::topic::DEAD_LETTERS;
 use holdfast_node_channel::demand::IntegrationDemand;
@@ -108,13 +107,7 @@ impl Integrations {
         for (name, record) in
             sessions(groups, group).filter(|(name, _)| !self.supervisors.contains_key(*name))
         {
-            floors.add(
-                name,
-                &Backlog::of(&record.core.client_id, &LogSizes::new(), groups),
-                None,
-                now,
-                groups,
-            );
+            floors.add(name, &Backlog::of(&record.core.client_id, &LogSizes::new(), groups), None, now);
         }
         floors
     }
@@ -156,7 +149,7 @@ impl Integrations {
             let mut status = one.status.lock().clone();
             status.waiting = one.waiting(&status, now.group, groups);
             status.progress = one.progress(status.waiting.as_ref(), now, groups, &self.samples);
-            status.holds_only_matches = !holds_ranges(one.settings(), groups);
+            status.holds_only_matches = !holds_ranges(one.settings());
             (name.clone(), status)
         });
         statuses.collect()
@@ -238,8 +231,7 @@ fn forget_deleted(groups: &Groups, proposals: &mut ProposalQueue) {
 fn release_dead_letters(name: &str, groups: &Groups, proposals: &mut ProposalQueue) {
     let source = format!("{DEAD_LETTERS}{name}");
     let cover = groups.route.stored_cover(&source);
-    let may_owe = groups.meta().allows(Feature::OwedMessages);
-    for partition in groups.route.all_partitions().filter(|partition| may_owe && cover.contains(*partition)) {
+    for partition in groups.route.all_partitions().filter(|partition| cover.contains(*partition)) {
         let letters = ReleaseLetters { offsets: Vec::new(), source: Some(source.clone()) };
         proposals.push_command(partition, CommandKind::ReleaseLetters(letters), OnCommit::Nothing);
     }

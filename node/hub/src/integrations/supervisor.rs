@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use holdfast_codec::{Qos, SubscribeOptions};
 use holdfast_log::{GroupId, NodeId};
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::metrics::{IntegrationState, MessageResult};
 use holdfast_node_base::routing::{Cover, META, Routing};
 use holdfast_node_integration::assignment::{Assignment, IntegrationRole, StartRun};
@@ -317,8 +316,8 @@ impl Supervisor {
     ) {
         let first_range = floors.ranges.len();
         let backlog = Backlog::of(&self.client_id, &self.sizes, groups);
-        floors.add(&self.name, &backlog, self.settings(), now, groups);
-        let is_forgotten = self.is_forgotten(forgotten_before, groups);
+        floors.add(&self.name, &backlog, self.settings(), now);
+        let is_forgotten = self.is_forgotten(forgotten_before);
         floors.ranges[first_range..].iter_mut().for_each(|range| range.is_forgotten = is_forgotten);
         let configured = session(groups, &self.client_id).map_or(0, |record| record.core.configured);
         if let Some(own) = self.configuration.as_ref().filter(|own| own.settings.is_ok()) {
@@ -338,20 +337,15 @@ impl Supervisor {
     }
 
     /// Whether it has been paused or failing since before this group time, ms.
-    fn is_forgotten(&self, forgotten_before: u64, groups: &Groups) -> bool {
-        // An earlier release would not count what the integration loses.
-        groups.meta().allows(Feature::OwedMessages)
-            && self.stalled_since.is_some_and(|since| since < forgotten_before)
+    fn is_forgotten(&self, forgotten_before: u64) -> bool {
+        self.stalled_since.is_some_and(|since| since < forgotten_before)
     }
 
     /// Adds what its session does not know to its claim. Times are group time, ms.
     pub(super) fn complete_claim(&self, claim: &mut Claim, forgotten_before: u64, now: u64, groups: &Groups) {
-        // An earlier release would not count what these terms give up.
-        let Some(settings) = self.settings().filter(|_| groups.meta().allows(Feature::OwedMessages)) else {
-            return;
-        };
+        let Some(settings) = self.settings() else { return };
         claim.integration = Some(Backlog::of(&self.client_id, &self.sizes, groups).terms(settings, now));
-        claim.is_offline = self.is_forgotten(forgotten_before, groups);
+        claim.is_offline = self.is_forgotten(forgotten_before);
     }
 
     /// Updates rate and gauges. `passed` is the time since the last call.

@@ -252,12 +252,11 @@ impl ClusterNodes {
         let Some(proposals) = proposals else {
             return JoinOutcome::Wait("the node that was asked is not serving at the moment".to_owned());
         };
-        // It might open its replica under a wrong id, and would then never learn of the level. A level check ends here too.
+        // This is how a blank node of 0.7.0 checks the feature level. It goes on only after these last words.
         if !request.reads_replica_ids {
-            return JoinOutcome::Refused(format!(
-                "the version of this node is too old for the cluster{}",
-                JoinRequest::UPGRADE_ADVICE
-            ));
+            return JoinOutcome::Refused(
+                "the version of this node is too old for the cluster; upgrade it".to_owned(),
+            );
         }
         if let Some(reason) = meta.join_delay(&join) {
             return JoinOutcome::Wait(reason);

@@ -226,11 +226,6 @@ impl Peers {
             .map_or(&[], |status| &status.kafka)
     }
 
-    /// Whether a node is expected to answer a question of the admin API: it has just connected, or reports its figures.
-    pub(crate) fn answers_questions(&self, node: NodeId) -> bool {
-        self.is_up(node) && (!self.statuses.contains_key(&node) || self.node_figures(node).is_some())
-    }
-
     /// The median sync times that other nodes have reported lately.
     pub(crate) fn sync_times(&self) -> Vec<Duration> {
         let micros = self.statuses.keys().filter_map(|node| self.node_figures(*node)?.sync_micros);

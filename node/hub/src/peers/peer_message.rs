@@ -151,7 +151,7 @@ pub(crate) struct NodeStatus {
     /// One of its replicas has a shared subscription.
     #[prost(bool, tag = "12")]
     pub(crate) has_shares: bool,
-    /// Its figures for the `$SYS` topics. `None`: its version does not report them.
+    /// Its figures for the `$SYS` topics.
     #[prost(message, optional, tag = "6")]
     pub(crate) report: Option<Report>,
     /// Digests of secrets that it has verified since its last status, one after the other.
@@ -160,7 +160,7 @@ pub(crate) struct NodeStatus {
     /// Its quota in the totals of the cluster. `None`: there are none.
     #[prost(message, optional, tag = "8")]
     pub(crate) quota: Option<QuotaReport>,
-    /// Its figures for operators. `None`: its version neither reports them nor answers questions.
+    /// Its figures for operators.
     #[prost(message, optional, tag = "20")]
     pub(crate) figures: Option<NodeFigures>,
     /// Figures of the groups that it leads.
@@ -237,7 +237,7 @@ pub(crate) struct NodeFigures {
     /// Its links to other nodes that are saturated or lossy.
     #[prost(message, repeated, tag = "15")]
     pub(crate) links: Vec<LinkReport>,
-    /// The parts of `stored_bytes`, and their limits. `None`: its version does not report them.
+    /// The parts of `stored_bytes`, and their limits.
     #[prost(message, optional, tag = "16")]
     pub(crate) storage: Option<StorageReport>,
     /// Age of the oldest message that one of its workers has got and not delivered, ms.

@@ -6,7 +6,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_cluster::{PendingProposal, Proposals, is_probe};
 use holdfast_log::{Body, BootEpoch, CommittedEntry, GroupId, NodeId, Refusal, Sequence, Stamp};
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::{Dependencies, Dependency, PathMasks, Via, append_dependencies};
 use holdfast_node_base::message::{ENTRY_BYTES_MAX, EntryFlags, Order, PackedRecords, Record};
 use holdfast_node_base::routing::{META, Partition, Routing};
@@ -65,8 +64,6 @@ pub(crate) struct ProposalQueue {
     delayed_by_fault: Vec<PublishBatch>,
     /// See [`ProposalQueue::restrict_to_reshape`].
     is_restricted: bool,
-    /// The flags that the feature level adds to each stateful entry. They let partitions store further rows.
-    level_flags: EntryFlags,
 }
 
 /// A step of a reshape in one group.
@@ -103,7 +100,6 @@ impl ProposalQueue {
             released: BTreeMap::new(),
             delayed_by_fault: Vec::new(),
             is_restricted: false,
-            level_flags: EntryFlags::default(),
         }
     }
 
@@ -385,7 +381,7 @@ impl ProposalQueue {
                 }
                 let (count, mut payload) = (records.count(), records.into_payload());
                 if EntryFlags::of(&payload).stateful() {
-                    payload[0] |= self.level_flags.get();
+                    payload[0] |= EntryFlags::OWED_LETTERS.get();
                 }
                 append_dependencies(&mut payload, Dependencies(&Dependency::encode_all(dependencies)));
                 self.pending.push(
@@ -413,8 +409,6 @@ impl ProposalQueue {
         peers: &mut Peers,
     ) -> Result<bool, Refusal> {
         let new = !self.touched.is_empty() || !self.ops.is_empty();
-        let owes_letters = groups.meta().allows(Feature::OwedMessages);
-        self.level_flags = if owes_letters { EntryFlags::OWED_LETTERS } else { EntryFlags::default() };
         self.number_entries(now);
         for (group, (ops, tags)) in std::mem::take(&mut self.ops) {
             let (mut tags, received) = (tags.into_iter(), self.pending.completed(group).get());

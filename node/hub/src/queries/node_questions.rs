@@ -84,7 +84,8 @@ impl NodeQuestions {
             let asked = NumberedDocument { number, json: question.clone() };
             if node == self.own {
                 self.asked(node, asked, peers);
-            } else if !peers.answers_questions(node)
+            } else if !peers.is_up(node)
+                || peers.is_silent(node)
                 || peers.send(node, PeerMessageKind::Question(asked)).is_err()
             {
                 self.answered(node, NumberedDocument { number, json: Bytes::new() });

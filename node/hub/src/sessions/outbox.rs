@@ -11,7 +11,6 @@ use holdfast_node_api::answer::Time;
 use holdfast_node_base::cluster_time;
 use holdfast_node_base::events::EventKind;
 use holdfast_node_base::fault::Fault;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::{Awaits, Dependencies, Order, WillNote, low_epoch};
 use holdfast_node_base::message::{Extension, ExtensionFields, Record, Token};
 use holdfast_node_base::metrics::{Dropped, Limited};
@@ -252,7 +251,7 @@ fn push_will(
     let mut marked_block = Vec::new();
     let retain = will.retain && has_room_to_retain(will, groups);
     let names = will_names(client_id, will, groups, &mut block);
-    let is_marked = retain && admitted.retain && groups.meta().allows(Feature::LateWills);
+    let is_marked = retain && admitted.retain;
     let record = admitted.with_header(Record {
         retain,
         order: will_order(will),

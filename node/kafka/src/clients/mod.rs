@@ -141,8 +141,7 @@ impl Clients {
             let user = user.filter(|user| !is_jwt(user.as_bytes())).map(str::to_owned);
             return self.refuse(client, user, vec![ProviderReason::blocked(block)]);
         }
-        let level = context.config.log.shared.feature_level();
-        let (attempt, step) = Attempt::begin(&policy, login, context.date(), level);
+        let (attempt, step) = Attempt::begin(&policy, login, context.date());
         self.await_verdict(client, attempt, step).await
     }
 

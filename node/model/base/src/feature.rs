@@ -8,10 +8,10 @@
 
 /// Highest feature level that this version knows. It rises with each kind of entry, record or message that earlier
 /// versions do not know.
-pub const LEVEL: u32 = 18;
+pub const LEVEL: u32 = 19;
 
 /// Feature level of the release before this one. Only a cluster at this level upgrades node by node.
-pub const PREVIOUS_LEVEL: u32 = 17;
+pub const PREVIOUS_LEVEL: u32 = 18;
 
 /// Something that nodes know from one feature level on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,20 +22,6 @@ pub enum Feature {
     OffsetGaps,
     /// For replay: a node joins with any unused number, so its replica of the meta group may have another id.
     AnyNodeNumber,
-    /// The stored fields that closed defaults of access need, such as the permission to replay.
-    ClosedDefaults,
-    /// The stored fields and entries that keep an owed message until it has an end.
-    OwedMessages,
-    /// The times and notes by which a partition tells that a will is late.
-    LateWills,
-    /// A flight has its Subscription Identifier, so a session can get a copy of a message for each one.
-    CopyPerIdentifier,
-    /// A batch of a feed has the records of several entries, and names the proposals that it has passed.
-    MergedPieces,
-    /// An audit record names the fields that a change has changed.
-    AuditedFields,
-    /// A node tests an integration for another node.
-    RemoteTests,
 }
 
 impl Feature {
@@ -46,13 +32,6 @@ impl Feature {
             Self::LastServingMember => 5,
             Self::OffsetGaps => 16,
             Self::AnyNodeNumber => 17,
-            Self::ClosedDefaults
-            | Self::OwedMessages
-            | Self::LateWills
-            | Self::CopyPerIdentifier
-            | Self::MergedPieces
-            | Self::AuditedFields
-            | Self::RemoteTests => 18,
         }
     }
 
@@ -82,7 +61,6 @@ mod tests {
             5: LastServingMember;
             16: OffsetGaps;
             17: AnyNodeNumber;
-            18: ClosedDefaults OwedMessages LateWills CopyPerIdentifier MergedPieces AuditedFields RemoteTests;
         };
         for (feature, level) in pinned {
             assert_eq!(feature.level(), level, "{feature:?}");

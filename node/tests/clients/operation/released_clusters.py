@@ -94,7 +94,7 @@ def unpacked(monkeypatch, tmp_path):
 def test_the_stopped_cluster_of_a_release_opens_whole(unpacked, commit):
     cluster = unpacked(commit)
     cluster.start()
-    until(lambda: view(cluster.nodes[0])["feature_level"] > 17)
+    until(lambda: view(cluster.nodes[0])["feature_level"] > 18)
     check(cluster.nodes[0], PART)
     check_resources(cluster.nodes[2])
 
@@ -118,7 +118,7 @@ def test_a_majority_serves_without_a_drained_and_a_dead_member_and_both_can_retu
         node.spawn()
     for node in majority:
         until(node.readiness, lambda answer: answer and answer["ready"])
-    assert view(nodes[0])["feature_level"] > 17
+    assert view(nodes[0])["feature_level"] > 18
     check(nodes[0], PART)
 
     drained.spawn()
@@ -131,11 +131,11 @@ def test_a_majority_serves_without_a_drained_and_a_dead_member_and_both_can_retu
 
 
 def test_one_node_of_an_old_cluster_does_not_serve_and_says_what_to_do(unpacked):
-    first, second, _ = unpacked("c3d6eb9a").nodes
+    first, second, _ = unpacked("7d4bb589").nodes
     first.spawn()
     advice = "stop all nodes"
     answer = until(first.readiness, lambda answer: advice in str(answer))
-    assert not answer["ready"] and "feature level 16" in str(answer), answer
+    assert not answer["ready"] and "feature level 17, and a rolling upgrade needs level 18" in str(answer), answer
     until(lambda: first.lines, lambda lines: any(advice in line for line in lines))
     second.start()
     until(first.readiness, lambda answer: answer["ready"])

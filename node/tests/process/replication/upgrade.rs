@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use crate::common::client::{Client, Received};
 use crate::common::cluster::Cluster;
 use crate::common::wire::{self, Connect, Message};
-use crate::common::{Node, PATIENCE, eventually, get, request};
+use crate::common::{Node, PATIENCE, eventually, get};
 
 /// Feature level of the cluster, and the highest level that each node knows, as one node sees it.
 fn levels(node: &Node) -> (u64, Vec<u64>) {
@@ -100,43 +100,41 @@ fn publish(client: &mut Client, number: u32) -> bool {
 #[test]
 fn a_rolling_upgrade_under_load_loses_nothing_and_there_is_no_way_back() {
     let mut cluster = Cluster::three_with(|cluster| {
-        (0..3).for_each(|number| cluster.home(number).set_fault("feature-level=17"));
+        (0..3).for_each(|number| cluster.home(number).set_fault("feature-level=18"));
     });
     let (mut diver, _) = connect(cluster.node(0).mqtt, "diver").expect("it is let in");
     diver.subscribe("kelp/#", 1);
     drop(diver);
-    eventually("the level is raised", || levels(cluster.node(1)) == (17, vec![17; 3]));
+    eventually("the level is raised", || levels(cluster.node(1)) == (18, vec![18; 3]));
     let addresses = (0..3).map(|number| cluster.node(number).mqtt).collect();
     let load = Load::begin(addresses);
     for number in 0..3 {
         // A node that stops disconnects its clients first.
         cluster.stop(number);
         load.set_addresses(&mut cluster);
-        cluster.home(number).set_fault("feature-level=18");
+        cluster.home(number).set_fault("feature-level=19");
         cluster.start(number);
         cluster.wait_well();
         load.set_addresses(&mut cluster);
         if number < 2 {
             let (level, known) = levels(cluster.node(number));
-            assert_eq!((level, known[number]), (17, 18), "not before the last");
-            let (status, answer) = add_replaying_role(cluster.node(number));
-            assert_eq!((status, answer["code"].as_str()), (409, Some("feature_level")), "{answer}");
+            assert_eq!((level, known[number]), (18, 19), "not before the last");
         }
     }
     eventually("the level is raised", || {
-        (0..3).all(|number| levels(cluster.node(number)) == (18, vec![18; 3]))
+        (0..3).all(|number| levels(cluster.node(number)) == (19, vec![19; 3]))
     });
     let (stored, longest) = load.end();
     // A stop hands leaders over, so nobody waits for a silence to be noticed: far below this, but for the machine.
     assert!(longest < Duration::from_secs(10), "a publish took {longest:?}");
 
     cluster.stop(1);
-    cluster.home(1).set_fault("feature-level=17");
+    cluster.home(1).set_fault("feature-level=18");
     let status = cluster.spawn(1).exit();
     assert_eq!(status.code(), Some(1));
     let text = cluster.node(1).trace.text();
     assert!(
-        text.contains("the cluster is at feature level 18, and this version knows levels up to 17"),
+        text.contains("the cluster is at feature level 19, and this version knows levels up to 18"),
         "{text}"
     );
 
@@ -150,37 +148,26 @@ fn a_rolling_upgrade_under_load_loses_nothing_and_there_is_no_way_back() {
     }
     assert_eq!(seen, (0..stored).collect());
 
-    cluster.home(1).set_fault("feature-level=18");
+    cluster.home(1).set_fault("feature-level=19");
     cluster.start(1);
-    let (status, answer) = add_replaying_role(cluster.node(1));
-    assert_eq!(status, 204, "{answer}");
-    for number in 0..3 {
-        let (_, role) = request(cluster.node(number), "GET", "/api/v1/access/roles/historian", "");
-        assert_eq!(role["replay"], true, "node {number}");
-    }
-}
-
-/// Stores a role that needs feature level 18.
-fn add_replaying_role(node: &Node) -> (u16, serde_json::Value) {
-    request(node, "PUT", "/api/v1/access/roles/historian", r#"{"rules": [], "replay": true}"#)
 }
 
 #[test]
 fn a_node_that_knows_less_than_the_cluster_does_not_join_it() {
     let mut cluster = Cluster::three_with(|cluster| {
-        (0..3).for_each(|number| cluster.home(number).set_fault("feature-level=18"));
+        (0..3).for_each(|number| cluster.home(number).set_fault("feature-level=19"));
     });
-    eventually("the level is raised", || levels(cluster.node(0)) == (18, vec![18; 3]));
+    eventually("the level is raised", || levels(cluster.node(0)) == (19, vec![19; 3]));
     let number = cluster.add();
-    cluster.home(number).set_fault("feature-level=17");
+    cluster.home(number).set_fault("feature-level=18");
     let status = cluster.spawn(number).exit();
     assert_eq!(status.code(), Some(1));
     let text = cluster.node(number).trace.text();
     assert!(
-        text.contains("the cluster is at feature level 18, and this version knows levels up to 17"),
+        text.contains("the cluster is at feature level 19, and this version knows levels up to 18"),
         "{text}"
     );
-    cluster.home(number).set_fault("feature-level=19");
+    cluster.home(number).set_fault("feature-level=20");
     cluster.start(number);
-    eventually("it is one of them", || levels(cluster.node(0)) == (18, vec![18, 18, 18, 19]));
+    eventually("it is one of them", || levels(cluster.node(0)) == (19, vec![19, 19, 19, 20]));
 }

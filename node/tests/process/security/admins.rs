@@ -261,7 +261,7 @@ fn the_http_port_speaks_tls_and_commands_verify_it() {
     let own = ["--http", &http, "--data-dir", data.to_str().expect("a plain path")];
     let trusting = [&own[..], &["--ca", &ca]].concat();
     let status = || run(&[&["status"], &trusting[..]].concat(), None, "");
-    eventually("the feature level is raised", || status().1.contains("feature level 18"));
+    eventually("the feature level is raised", || status().1.contains("feature level 19"));
     let (code, _, error) = run(&[&["admin", "add", "ann"], &trusting[..]].concat(), None, "");
     assert_eq!(code, 0, "{error}");
     assert_eq!(status().0, 0, "with the key of the data directory");

@@ -3,7 +3,7 @@
 /** @typedef {{node_id: number, nodes: {id: number, version: string}[], commits?: Record<string, string>}} Cluster */
 
 /**
- * 0.4.0 (a025af7a1b2c). A node of an earlier release, or a build without git, reports no commit.
+ * 0.4.0 (a025af7a1b2c). A build without git reports no commit.
  * @param {Cluster} cluster
  * @param {number} id
  */

@@ -6,7 +6,6 @@
 //! following commits the offsets that it has reached, because the watermark may be older.
 
 use holdfast_node_base::fault::Fault;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::metrics::count_window_commits;
 use holdfast_node_base::routing::Cover;
 use holdfast_node_channel::{ConnectionKey, DeliveryProgress, Request};
@@ -227,9 +226,6 @@ fn window(conns: &mut Connections, delivery: &Delivery, key: ConnectionKey, own:
     complete_window(delivery, session, key.slot, &mut window);
     if Fault::ForgetAhead.is_in(fault) {
         window.ahead.clear();
-    }
-    if !conns.env.context.shared.allows(Feature::CopyPerIdentifier) {
-        window.flights.iter_mut().for_each(|flight| flight.subscription_id = None);
     }
     window
 }

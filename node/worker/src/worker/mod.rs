@@ -36,7 +36,6 @@ use std::sync::atomic::Ordering;
 use holdfast_codec::{Disconnect, ReasonCode, Version};
 use holdfast_node_access::logins::ProviderReason;
 use holdfast_node_base::fault::Fault;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::PathMasks;
 use holdfast_node_base::metrics::{Connect, Count};
 use holdfast_node_channel::{ConnectionKey, Request};
@@ -467,9 +466,8 @@ impl Worker {
         let unanswered = session.requests.unanswered > 0;
         self.conns.env.update_demand();
         let event = client_events::of_detach(&mut self.conns, key, &client_id, close);
-        let is_wanted = !discard_will && self.conns.env.context.shared.allows(Feature::LateWills);
         let will = self.conns.get(key).and_then(|conn| conn.retained_will.take());
-        let heard_at = will.filter(|_| is_wanted).map(|will| will.heard_at);
+        let heard_at = will.filter(|_| !discard_will).map(|will| will.heard_at);
         let detach =
             Detach { client_id, epoch, discard_will, expiry, window, event, will_order: None, heard_at };
         self.closing.begin(&mut self.conns.env, key, closing::Ending { detach, paths }, unsettled);

@@ -44,7 +44,6 @@ pub(super) fn add(routes: &mut Routes) {
             )
             .answers_with("application/octet-stream", "A stream of records.")
             .fails(400, "There is no such part or group.")
-            .fails(409, "The groups cannot be relayed, because a node runs an earlier release.")
             .fails(503, "The node is not serving, or lacks some of the data."),
     );
     routes.add(

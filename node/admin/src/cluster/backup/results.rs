@@ -44,7 +44,6 @@ pub(super) fn add(routes: &mut Routes) {
                 "Reports that a backup runs. It counts as failed if neither this request nor its result follows within 30 seconds.",
             )
             .answers(204, "It is recorded.")
-            .fails(409, "A node runs an earlier release.")
             .fails(429, "Too many changes in this second."),
     );
     routes.add(
@@ -53,7 +52,6 @@ pub(super) fn add(routes: &mut Routes) {
             .harm(RouteHarm::None)
             .named("recordBackup", "Records how a backup has ended. `holdfast backup` does this last.")
             .answers(204, "It is recorded.")
-            .fails(409, "A node runs an earlier release.")
             .fails(429, "Too many changes in this second."),
     );
 }

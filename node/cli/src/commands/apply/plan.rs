@@ -5,12 +5,10 @@ use std::time::Duration;
 
 use holdfast_node_access::ANONYMOUS_ROLE;
 use holdfast_node_api::harm::{Harm, HarmRequest};
-use holdfast_node_api::resources::secrets::{SecretPlace, secret_places, stands_for_secret};
 use holdfast_node_api::resources::{
     ApplyAction, ApplyAnswer, ApplyRequest, ApplyResult, BATCH_MAX, Document, IMPLIED_PROVIDER, Resource,
     ResourceKind,
 };
-use holdfast_node_base::feature::Feature;
 use holdfast_node_state::access::AccessKind;
 use serde_json::{Value, json};
 
@@ -48,7 +46,6 @@ impl Plan {
         let prunes_users = prune && input.kinds.contains(&ResourceKind::Users);
         let mut stored = stored_resources(api, prunes_users, true)?;
         let mut plan = Self::default();
-        plan.check_kept_references(api, input)?;
         let named = plan.check_each(api, input)?;
         let is_surplus = |one: &&Resource| {
             prune && input.kinds.contains(&one.kind) && !named.contains(&(one.kind, one.name.clone()))
@@ -63,24 +60,6 @@ impl Plan {
         plan.check_roles(input, &stored);
         plan.check_room(&stored);
         Ok(plan)
-    }
-
-    /// A node of an earlier release would store the reference in a path or template in place of the value.
-    fn check_kept_references(&mut self, api: &ApiClient, input: &Input) -> Result<(), CallError> {
-        let keeps_one = |kind, document: &Document| {
-            let places = secret_places(kind, document).into_iter().filter(SecretPlace::is_path_or_template);
-            places.filter_map(|place| place.get(document)).any(|text| stands_for_secret(&text))
-        };
-        let keeping = input.resources.iter().filter(|((kind, _), one)| keeps_one(*kind, &one.document));
-        let keeping: Vec<_> = keeping.map(|(key, _)| key).collect();
-        if keeping.is_empty() || knows(api, Feature::ClosedDefaults)? {
-            return Ok(());
-        }
-        for (kind, name) in keeping {
-            let error = "a reference for a path or template needs its value, because the node runs a release before 0.7.0";
-            self.add_mistake(input, *kind, name, error);
-        }
-        Ok(())
     }
 
     /// Lets the node check the resources. Returns their names as it stores them.
@@ -265,15 +244,6 @@ impl Plan {
             }
         }
     }
-}
-
-/// Whether the node that answers knows a feature, whatever the level of its cluster is.
-fn knows(api: &ApiClient, feature: Feature) -> Result<bool, CallError> {
-    let cluster: Value = api.get("/api/v1/cluster")?;
-    let mut nodes = cluster["nodes"].as_array().into_iter().flatten();
-    let level =
-        nodes.find(|node| node["id"] == cluster["node_id"]).and_then(|node| node["feature_level"].as_u64());
-    Ok(level >= Some(feature.level().into()))
 }
 
 fn named_roles(kind: ResourceKind, document: &Document) -> Vec<&str> {

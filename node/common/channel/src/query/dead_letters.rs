@@ -1,4 +1,4 @@
-//! Queries about the dead letters that are owed. From feature level 18 on.
+//! Queries about the dead letters that are owed.
 
 use std::collections::BTreeMap;
 

@@ -154,7 +154,7 @@ pub enum Query {
     },
     /// Store messages that are admitted.
     Append(append::Append),
-    /// Remove a session, unless another user has taken its client id meanwhile. From `Feature::OwedMessages` on.
+    /// Remove a session, unless another user has taken its client id meanwhile.
     EndSession {
         /// Client Identifier.
         client_id: String,
@@ -409,8 +409,6 @@ impl From<&AuditRecord> for AuditEntry {
 pub enum AccessError {
     /// The asked node does not serve, so it cannot propose the change.
     NotServing,
-    /// Some nodes of the cluster have an earlier version, which does not know such changes.
-    FeatureLevel,
     /// The password file has this user, and only the file can change it.
     InFile,
     /// There were too many changes in this second.

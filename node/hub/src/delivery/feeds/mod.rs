@@ -22,7 +22,6 @@ use std::time::Duration;
 use holdfast_cluster::link::Lane;
 use holdfast_log::{Entry, GroupId, NodeId, Offset};
 use holdfast_node_base::fault::Fault;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::records;
 use holdfast_node_base::message::{Path, Via};
 use holdfast_node_base::metrics::{Direction, Dropped};
@@ -33,7 +32,7 @@ use holdfast_node_feed::message::{
     ChangeKind, FeedBatch, FeedBatches, FeedMessage, FeedMessageKind, InterestUpdate,
 };
 use holdfast_node_feed::{
-    FeedSink, FeedSources, LocalInterest, PartitionLeader, PartitionLogs, PieceForm, RemoteInterest,
+    FeedSink, FeedSources, LocalInterest, PartitionLeader, PartitionLogs, RemoteInterest,
 };
 
 use super::pauses::{PauseRequests, PausedGroups};
@@ -399,8 +398,6 @@ pub(crate) fn exchange_interest(hub: &mut Hub) {
     }
     feeds.local.keeps_former_leaders = Fault::AcceptFormerFeed.is_in(groups.fault);
     feeds.sources.fault = groups.fault;
-    feeds.sources.form =
-        if groups.meta().allows(Feature::MergedPieces) { PieceForm::Merged } else { PieceForm::OfEntry };
     while let Some(partition) = feeds.changed.pop_first() {
         feeds.choose_source(partition, groups, peers, workers);
     }

@@ -30,7 +30,7 @@ pub(crate) struct MemberSession {
 pub(crate) enum DispatcherTask {
     /// Store the dead letters of a member whose session has ended. `epoch` and `number` name the request of its leave.
     StoreDeadLetters { share: String, client_id: String, epoch: u64, number: u64 },
-    /// Make a dead letter of a message that has failed. From feature level 18 on.
+    /// Make a dead letter of a message that has failed.
     GiveUp { share: String, partition: u32, offset: u64 },
     /// Continue at these offsets by partition, once for each `id`.
     Reset {

@@ -24,7 +24,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use holdfast_log::{Body, GroupId, NodeId, Offset, Stamp};
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::housekeeping;
 use holdfast_node_base::metrics::{count_cleaning_copies, set_cleaning_round};
 use holdfast_node_base::offsets::messages_between;
@@ -199,15 +198,10 @@ impl Retention {
                 let readers = readers.filter(|one| !(one.is_forgotten && led.room.is_some()));
                 let lowest = readers.map(|one| (one.kept_from(*partition, groups), &one.keeper)).min();
                 let limited = lowest.map_or(u64::MAX, |(floor, _)| floor);
-                let replays = report.replays.get(&number).copied().unwrap_or(sessions);
                 // A reader that has drained a sealed partition stays at its end, and must not hold the bundles behind it.
                 let held = |floor| if groups.route.is_drained(number, floor) { u64::MAX } else { floor };
-                let floors = Floors {
-                    horizon: u64::MAX,
-                    sessions: held(sessions),
-                    ranges: held(replays.min(limited)),
-                };
-                let keeper = lowest.filter(|_| limited <= replays).map(|(_, keeper)| keeper.clone());
+                let floors = Floors { horizon: u64::MAX, sessions: held(sessions), ranges: held(limited) };
+                let keeper = lowest.map(|(_, keeper)| keeper.clone());
                 let subscribed_from = groups
                     .engine
                     .log_start_for(partition.group(), Stamp::new(committed_before), u64::MAX)
@@ -333,7 +327,7 @@ fn propose_log_starts(hub: &mut Hub, is_chosen: impl Fn(Partition) -> bool) {
     let now = clock.now();
     let view = StorageView::new(groups, peers, &maintenance.space, &maintenance.limits, now.group);
     let Retention { partitions, losses, .. } = &mut maintenance.retention;
-    let notes_removals = workers.kafka.is_some() && groups.meta().allows(Feature::OwedMessages);
+    let notes_removals = workers.kafka.is_some();
     for (&partition, led) in partitions.iter_mut().filter(|(partition, _)| is_chosen(**partition)) {
         let group = partition.group();
         let targets = view.targets(partition, led.room);

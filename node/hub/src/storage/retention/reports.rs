@@ -47,7 +47,7 @@ pub(crate) struct FloorReport {
     /// Floors of the readers of whole ranges: consumer groups, replays and some integrations.
     #[prost(message, repeated, tag = "3")]
     pub(super) integrations: Vec<LimitedFloor>,
-    /// The parts of `floors` that are replays of the log, which only releases up to 0.6.0 put there. Empty: all of it may be.
+    /// `u64::MAX` for each partition. Only 0.7.0 reads it, and would otherwise take `floors` for replays of the log.
     #[prost(btree_map = "uint32, uint64", tag = "5")]
     pub(super) replays: BTreeMap<u32, u64>,
     /// The applied index of the group. While it stays, so do the claims.

@@ -6,7 +6,6 @@ use aws_lc_rs::signature::{
     ECDSA_P256_SHA256_FIXED, ECDSA_P384_SHA384_FIXED, ED25519, ParsedPublicKey, RsaParameters,
     VerificationAlgorithm,
 };
-use holdfast_node_base::feature::Feature;
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{AlgorithmFamily, DecodingKey, decode_header};
 use serde::{Deserialize, Serialize};
@@ -173,7 +172,7 @@ impl TokenSettings {
     }
 
     /// Whether it takes the usual claims without naming them, as a stored provider with an audience did before
-    /// [`Feature::ClosedDefaults`]. Since then such a provider is always stored with `rules_claims`.
+    /// feature level 18. Since then such a provider is always stored with `rules_claims`.
     pub(super) fn implies_claims(&self) -> bool {
         self.rules_claims.is_none() && self.has_fixed_audience()
     }
@@ -201,17 +200,13 @@ impl TokenSettings {
     }
 
     /// Refuses a token that was issued for others, or whose rules would be ignored.
-    fn check_unnamed(&self, claims: &Claims, level: u32) -> Result<(), String> {
+    fn check_unnamed(&self, claims: &Claims) -> Result<(), String> {
         // RFC 7519, 4.1.3. An audience that the settings name is compared like any required claim.
         if claims.get("aud").is_some_and(|audience| !audience.is_null()) && self.audiences().next().is_none()
         {
             return Err(format!(
                 r#"{UNNAMED_AUDIENCE}; if the token is meant for this broker, add "claims": {{"aud": "AUDIENCE"}} to `jwt`"#
             ));
-        }
-        // Below this level `rules_claims` cannot be stored.
-        if !Feature::ClosedDefaults.is_allowed_at(level) {
-            return Ok(());
         }
         // Without its rules the client would get the roles of the provider, which may allow more.
         let is_unnamed =
@@ -250,14 +245,14 @@ impl TokenSettings {
     }
 
     /// The named claims that hold an address, and count only if it is verified. Settings that name the flag decide themselves.
-    pub fn address_claims(&self) -> impl Iterator<Item = &String> {
+    fn address_claims(&self) -> impl Iterator<Item = &String> {
         let has_named_flag =
             |claim: &str| self.named_claims().any(|named| named.strip_suffix(VERIFIED_ENDING) == Some(claim));
         self.named_claims().filter(move |claim| is_address(claim) && !has_named_flag(claim))
     }
 
     /// Refuses a token with an address that anybody could have entered at the issuer.
-    fn check_addresses(&self, claims: &Claims, level: u32) -> Result<(), String> {
+    fn check_addresses(&self, claims: &Claims) -> Result<(), String> {
         for claim in self.address_claims().filter(|claim| find(claims, claim).is_some()) {
             match is_claim_verified(claims, claim) {
                 Some(false) => {
@@ -265,13 +260,12 @@ impl TokenSettings {
                         "the issuer has not verified the claim `{claim}` ({claim}_verified)"
                     ));
                 }
-                // Nodes below this level do not understand the `null`.
-                None if Feature::ClosedDefaults.is_allowed_at(level) => {
+                None => {
                     return Err(format!(
                         r#"{UNKNOWN_VERIFICATION} `{claim}`; if nobody can choose it, add {{"claim": "{claim}_verified", "any_of": [true, null]}} to jwt.require"#
                     ));
                 }
-                _ => {}
+                Some(true) => {}
             }
         }
         Ok(())
@@ -352,9 +346,8 @@ impl Tokens {
         is_jwt(token).then_some(token)
     }
 
-    /// Verifies a token. `names` are those of the CONNECT packet; `now` is the wall time, ms since 1970; `level` is the feature
-    /// level of the cluster.
-    pub fn verify(&self, token: &[u8], names: Names<'_>, now: u64, level: u32) -> ProviderAnswer {
+    /// Verifies a token. `names` are those of the CONNECT packet; `now` is the wall time, ms since 1970.
+    pub fn verify(&self, token: &[u8], names: Names<'_>, now: u64) -> ProviderAnswer {
         let decoded = match &self.keys {
             Keys::One(key) => key.verified_claims(token),
             Keys::Set(set) => {
@@ -379,15 +372,15 @@ impl Tokens {
         };
         // The token stands in its place, so it is no name.
         let user = names.user.filter(|_| self.settings.token_in == TokenPlace::Password);
-        match self.identity(&claims, Names { user, ..names }, now, level) {
+        match self.identity(&claims, Names { user, ..names }, now) {
             Ok(identity) => ProviderAnswer::Success(Box::new(identity)),
             Err(reason) => ProviderAnswer::Skipped(reason.into()),
         }
     }
 
-    fn identity(&self, claims: &Claims, names: Names<'_>, now: u64, level: u32) -> Result<Identity, String> {
+    fn identity(&self, claims: &Claims, names: Names<'_>, now: u64) -> Result<Identity, String> {
         let expires_at = expiry(claims, now)?;
-        self.settings.check_addresses(claims, level)?;
+        self.settings.check_addresses(claims)?;
         for (name, required) in &self.settings.claims {
             let required = fill(required, names);
             let is_met = match claims.get(name) {
@@ -407,7 +400,7 @@ impl Tokens {
                 "the claim `{claim}` of the token is missing or has the wrong value (jwt.require)"
             ));
         }
-        self.settings.check_unnamed(claims, level)?;
+        self.settings.check_unnamed(claims)?;
         // The name that the client has sent counts only if the token names it too.
         let is_verified =
             self.settings.claims.values().any(|required| placeholder(required) == Some("${user}"));
@@ -462,16 +455,14 @@ mod tests {
 
     use super::*;
 
-    const LEVEL: u32 = Feature::ClosedDefaults.level();
-
     /// Whether the client gets roles and rules from its token. `None`: it is refused.
-    fn taken(mut settings: Value, mut claims: Value, level: u32) -> Option<(bool, bool)> {
+    fn taken(mut settings: Value, mut claims: Value) -> Option<(bool, bool)> {
         settings["jwks_url"] = "http://localhost/keys".into();
         claims["sub"] = "ann".into();
         claims["exp"] = 9.into();
         let tokens = Tokens::new(&serde_json::from_value(settings).unwrap(), &Secrets::default()).unwrap();
         let names = Names { user: None, client_id: "wiki", common_name: None };
-        let identity = tokens.identity(claims.as_object().unwrap(), names, 0, level).ok()?;
+        let identity = tokens.identity(claims.as_object().unwrap(), names, 0).ok()?;
         Some((identity.roles.is_some(), identity.rules.is_some()))
     }
 
@@ -479,29 +470,24 @@ mod tests {
     fn a_stored_provider_keeps_its_claims_only_with_an_audience_that_no_client_chooses() {
         let both = json!({ "aud": "wiki", "roles": ["backend"], "pub": ["a"] });
         let required = json!({ "require": [{ "claim": "aud", "any_of": ["wiki", "b"] }] });
-        assert_eq!(taken(required, both.clone(), LEVEL), Some((true, true)));
-        assert_eq!(taken(json!({ "claims": { "aud": "wiki" } }), both.clone(), LEVEL), Some((true, true)));
+        assert_eq!(taken(required, both.clone()), Some((true, true)));
+        assert_eq!(taken(json!({ "claims": { "aud": "wiki" } }), both.clone()), Some((true, true)));
         let chosen = json!({ "claims": { "aud": "${client_id}" } });
-        assert_eq!(taken(chosen.clone(), both, LEVEL), None);
-        assert_eq!(
-            taken(chosen, json!({ "aud": "wiki", "roles": ["backend"] }), LEVEL),
-            Some((false, false))
-        );
+        assert_eq!(taken(chosen.clone(), both), None);
+        assert_eq!(taken(chosen, json!({ "aud": "wiki", "roles": ["backend"] })), Some((false, false)));
     }
 
     #[test]
-    fn an_address_without_its_flag_counts_until_that_can_be_allowed() {
+    fn an_address_without_its_flag_is_refused() {
         let settings = json!({ "user_claim": "app/email" });
         let address = json!({ "app/email": "ann@plant.example" });
-        assert!(taken(settings.clone(), address.clone(), LEVEL - 1).is_some());
-        assert!(taken(settings, address, LEVEL).is_none());
+        assert!(taken(settings, address).is_none());
     }
 
     #[test]
-    fn unnamed_rules_apply_until_their_name_can_be_stored() {
+    fn unnamed_rules_and_an_unnamed_audience_are_refused() {
         let rules = json!({ "acl": { "pub": ["a"] }, "roles": ["backend"] });
-        assert_eq!(taken(json!({}), rules.clone(), LEVEL - 1), Some((false, true)));
-        assert_eq!(taken(json!({}), rules, LEVEL), None);
-        assert_eq!(taken(json!({}), json!({ "aud": "wiki" }), LEVEL - 1), None);
+        assert_eq!(taken(json!({}), rules), None);
+        assert_eq!(taken(json!({}), json!({ "aud": "wiki" })), None);
     }
 }

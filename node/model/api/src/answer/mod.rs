@@ -3,7 +3,6 @@
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use holdfast_node_base::feature::Feature;
 use serde::{Deserialize, Serialize, Serializer};
 use utoipa::ToSchema;
 
@@ -120,11 +119,6 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Whether the feature level of the cluster has a feature.
-    pub fn allows(&self, feature: Feature) -> bool {
-        feature.is_allowed_at(self.feature_level)
-    }
-
     /// The names of its nodes.
     pub fn names(&self) -> NodeNames {
         self.nodes.iter().map(|node| (node.id, node.address.clone())).collect()

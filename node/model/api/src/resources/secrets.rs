@@ -86,11 +86,6 @@ impl SecretPlace {
         self.extent == Extent::Credential
     }
 
-    /// Whether a node below feature level 18 would take a reference at this place for the value.
-    pub fn is_path_or_template(&self) -> bool {
-        matches!(self.extent, Extent::Path | Extent::Template)
-    }
-
     /// Replaces the secret, if there is one. A whole URL gets the field `secret_url`, so that it stays a secret once it is stored.
     pub fn set(&self, document: &mut Document, secret: &str) {
         self.replace(document, secret);

@@ -63,7 +63,6 @@ impl WillNote {
             [REPEAT] => Some(Self::Repeat),
             [first, second] => Some(Self::Birth(WillTag([first, second]))),
             [first, second, ref times @ ..] => {
-                // A node of 0.6.0 sends only one time.
                 let heard_until = u64::from_le_bytes(*times.first_chunk()?);
                 let heard_from = u64::from_le_bytes(*times.last_chunk()?);
                 Some(Self::Due(WillMark { tag: WillTag([first, second]), heard_from, heard_until }))

@@ -105,7 +105,7 @@ pub struct AccessOp {
     /// Actions of the author that change no row. They only go into the audit record.
     #[prost(message, repeated, tag = "10")]
     pub actions: Vec<AuditedAction>,
-    /// Whether the audit record names the changed fields. The hub sets it from feature level 18 on, so that all replicas store the same.
+    /// Whether the audit record names the changed fields. Entries from before feature level 18 lack it, and are replayed without.
     #[prost(bool, tag = "11")]
     pub audits_fields: bool,
 }

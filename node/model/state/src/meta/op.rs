@@ -139,7 +139,7 @@ pub struct FeatureLevel {
     #[prost(uint32, tag = "1")]
     pub level: u32,
     /// A cluster below this level rises without waiting for all members. Only nodes that refuse the links of earlier releases
-    /// commit that. 0.6.0 ignores the field, and runs beside them only at a level where it has no effect. The row has 0.
+    /// commit that. The row has 0.
     #[prost(uint32, tag = "2")]
     pub forced_below: u32,
 }

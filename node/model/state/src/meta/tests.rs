@@ -335,16 +335,12 @@ fn a_new_cluster_presumes_what_no_node_lacks_and_allows_it_after_the_raise() {
     let knows = |node: u64, level: u32| {
         MetaKind::Boot(Boot { node, uuid: format!("u{node}"), level, ..Boot::default() })
     };
-    let newest = Feature::OwedMessages;
-    assert!(meta.presumes(newest) && !meta.allows(Feature::AnyNodeNumber));
+    assert!(meta.presumes(Feature::AnyNodeNumber) && !meta.allows(Feature::AnyNodeNumber));
     meta.apply(AT, &knows(1, LEVEL), &mut changes);
     assert_eq!(meta.presumed_level(), LEVEL, "node 2 has reported nothing");
-    meta.apply(AT, &knows(2, 17), &mut changes);
-    assert!(
-        meta.presumes(Feature::AnyNodeNumber)
-            && !meta.presumes(newest)
-            && !meta.allows(Feature::AnyNodeNumber)
-    );
+    meta.apply(AT, &knows(2, 16), &mut changes);
+    assert!(meta.presumes(Feature::OffsetGaps) && !meta.allows(Feature::OffsetGaps));
+    assert!(!meta.presumes(Feature::AnyNodeNumber));
     assert!(!meta.have_all_founders_started());
     raise(&mut meta, 16);
     assert!(meta.allows(Feature::OffsetGaps) && !meta.presumes(Feature::AnyNodeNumber));

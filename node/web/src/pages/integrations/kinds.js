@@ -162,8 +162,5 @@ export function stateOf({ state, refusal }) {
   return refusal ? { level: 'warn', label: 'cannot deliver' } : { level: LEVELS[state] ?? 'bad', label: state.replace('_', ' ') };
 }
 
-/** The dead letters that wait for somebody, as properties of an `Amount`. Until all nodes are upgraded, only the recent ones are known. */
-export const owedLetters = ({ node, owed_dead_letters: owed, messages }) => ({
-  value: owed ?? messages.dead_letter,
-  isMore: owed == null || !node,
-});
+/** The dead letters that wait for somebody, as properties of an `Amount`. */
+export const owedLetters = ({ node, owed_dead_letters: owed }) => ({ value: owed, isMore: !node });

@@ -114,8 +114,7 @@ impl Authentication {
                 .and_then(|conn| conn.peer.certificate().map(Arc::clone)),
             scram,
         };
-        let level = conns.env.context.shared.feature_level();
-        let (attempt, step) = Attempt::begin(&policy, login, conns.env.date(), level);
+        let (attempt, step) = Attempt::begin(&policy, login, conns.env.date());
         let is_guesser = guess_limit(conns, key).is_some_and(|limit| limit.must_wait(&attempt));
         let refusal_interval = if is_guesser { GUESSER_INTERVAL } else { REFUSAL_INTERVAL };
         let since = now.monotonic;

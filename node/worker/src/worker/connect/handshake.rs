@@ -11,7 +11,6 @@ use holdfast_codec::{
 };
 use holdfast_node_access::{Mechanism, Policy};
 use holdfast_node_base::fault::Fault;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::message::{Dependencies, Via};
 use holdfast_node_base::metrics::Dropped;
@@ -158,7 +157,7 @@ fn will(env: &mut Environment, connect: &Connect<'_>) -> Option<Will> {
         client: None,
         is_owned: false,
         lost_boot: None,
-        connected_at: env.context.shared.allows(Feature::LateWills).then_some(env.now.group),
+        connected_at: Some(env.now.group),
         heard_at: None,
         listener: None,
     })

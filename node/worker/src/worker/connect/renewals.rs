@@ -74,8 +74,7 @@ impl Renewals {
         let session = conns.open_session(key);
         let client_id = Arc::clone(session.client.sent_client_id().unwrap_or(&session.client_id));
         let login = Login { client_id, user: None, password: None, certificate: None, scram };
-        let level = conns.env.context.shared.feature_level();
-        let (attempt, step) = Attempt::begin(&policy, login, conns.env.date(), level);
+        let (attempt, step) = Attempt::begin(&policy, login, conns.env.date());
         self.follow(conns, key, attempt, step)
     }
 

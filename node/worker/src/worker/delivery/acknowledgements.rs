@@ -93,11 +93,11 @@ impl Delivery {
         conns: &mut Connections,
         key: ConnectionKey,
         position: LogPosition,
-        share_hash: Option<u64>,
+        share_hash: u64,
     ) {
         let now = conns.env.now.monotonic;
         let Some(session) = conns.session(key) else { return };
-        let is_its_share = |share: &str| share_hash.is_none_or(|known| known == hash(share.as_bytes()));
+        let is_its_share = |share: &str| share_hash == hash(share.as_bytes());
         let is = |flight: &&Flight| {
             flight.unrecorded_outcome().is_some()
                 && flight.share.as_deref().is_some_and(is_its_share)

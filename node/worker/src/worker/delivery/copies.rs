@@ -3,7 +3,6 @@
 
 use holdfast_codec::Version;
 use holdfast_node_backlog::receiver::{Receiver, copies_of_record};
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::Record;
 use holdfast_node_tail::origin::LogPosition;
 
@@ -22,8 +21,7 @@ pub(super) fn copies_for(
     position: Option<LogPosition>,
 ) -> Vec<Receiver> {
     // A session of 5.0 can be resumed with 3.x, whose packets have no identifiers.
-    let is_divided =
-        open.session.version == Version::V5 && open.env.context.shared.allows(Feature::CopyPerIdentifier);
+    let is_divided = open.session.version == Version::V5;
     let mut copies =
         if is_divided { copies_of_record(open.session, receiver.slot, record, position) } else { Vec::new() };
     if !(1..=COPIES_MAX).contains(&copies.len()) {
@@ -43,7 +41,7 @@ mod tests {
     use crate::worker::connection::connections::Connections;
 
     #[test]
-    fn a_session_gets_one_copy_until_every_node_can_store_the_identifier_of_a_flight() {
+    fn a_session_gets_a_copy_for_each_identifier() {
         let mut conns = Connections::sample();
         let key = conns.add_client("flows", Version::V5, 60);
         for (filter, id) in [("a", 1), ("#", 2)] {
@@ -54,12 +52,7 @@ mod tests {
         let record = Record::sample("a", b"x");
         let open = conns.open_at(key.slot).unwrap();
         let receiver = receiver_of_record(open.session, key.slot, &record, None, false).unwrap();
-        let ids_at = |level| {
-            open.env.context.shared.set_feature_level(level);
-            Vec::from_iter(copies_for(&open, &receiver, &record, None).iter().map(|copy| copy.ids.to_vec()))
-        };
-        let level = Feature::CopyPerIdentifier.level();
-        assert_eq!(ids_at(level - 1), [[1, 2]]);
-        assert_eq!(ids_at(level), [[1], [2]]);
+        let copies = copies_for(&open, &receiver, &record, None);
+        assert_eq!(Vec::from_iter(copies.iter().map(|copy| copy.ids.to_vec())), [[1], [2]]);
     }
 }

@@ -4,12 +4,10 @@
 
 use holdfast_codec::{Property, ReasonCode};
 use holdfast_node_access::SecurityContext;
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::logged_message::LoggedMessage;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::history::{HistoryFilter, HistoryQuery, POSITION};
-use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::{ConnectionKey, ReplayPage, ReplayRequest, RetainedHit};
 use holdfast_node_context::awaited::Awaited;
 use holdfast_node_context::close::Close;
@@ -30,17 +28,16 @@ const PAGE_BYTES: usize = 32 * 1024;
 /// Bytes of the log that are read for one page.
 const PAGE_READ_BYTES: u64 = 4 << 20;
 
-/// Whether a client may replay. A role can store that permission only when all nodes know it, so until then nobody needs it.
-pub(crate) fn may_replay(session: &Session, shared: &SharedState) -> bool {
+/// Whether a client may replay.
+pub(crate) fn may_replay(session: &Session) -> bool {
     session.client.security_context().is_none_or(SecurityContext::may_replay)
-        || !shared.allows(Feature::ClosedDefaults)
 }
 
 /// Ends the first replay if it is one of the log, and its client has lost the permission.
 pub(super) fn end_forbidden_replay(open: &mut OpenConnection<'_>) {
     let first = open.session.outbound.waiting().retained_replays.front();
     let is_running = first.is_some_and(|replay| replay.log.is_some() && !replay.is_done());
-    if !is_running || may_replay(open.session, &open.env.context.shared) {
+    if !is_running || may_replay(open.session) {
         return;
     }
     if let Some(replay) = open.session.outbound.first_replay_mut() {

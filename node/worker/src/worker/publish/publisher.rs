@@ -2,7 +2,6 @@
 //! the log, in one batch for each partition and turn.
 
 use holdfast_codec::{AckKind, PacketId, Publish, Qos, ReasonCode, Version, encode_ack};
-use holdfast_node_base::feature::Feature;
 use holdfast_node_base::message::{
     ENTRY_BYTES_MAX, EntryFlags, Extension, ExtensionFields, PackedRecords, Record, WillNote, low_epoch,
 };
@@ -69,8 +68,7 @@ pub(crate) struct Publisher {
 
 /// The note for a retained message on the topic of its connection's retained will.
 fn birth_note(conns: &mut Connections, key: ConnectionKey, record: &Record<'_>) -> Option<WillNote> {
-    let context = &conns.env.context;
-    let slot = context.shared.allows(Feature::LateWills).then(|| context.route.topic_slot(record.topic))?;
+    let slot = conns.env.context.route.topic_slot(record.topic);
     let will = conns.get(key)?.retained_will.as_ref()?;
     // On another topic of the slot the note does no harm, because the tag includes the topic.
     (will.slot == slot).then_some(WillNote::Birth(will.tag))

@@ -1,6 +1,6 @@
 //! The topics to which each client has lately published retained QoS 0, while a cluster has shared subscriptions.
 //!
-//! Those without a key take stored and routed messages as they arrive, and so do those by topic on a node of 0.6.0. Between nodes the
+//! Those without a key take stored and routed messages as they arrive. Between nodes the
 //! two overtake each other, so a plain message to such a topic must wait for the commit of the retained one before it.
 
 use std::collections::HashSet;

@@ -32,7 +32,7 @@ pub(super) fn allowed_start(
         return Err(ReasonCode::ImplementationSpecificError);
     }
     let mut open = conns.open_at(key.slot).ok_or(ReasonCode::NotAuthorized)?;
-    if !may_replay(open.session, &open.env.context.shared) {
+    if !may_replay(open.session) {
         drop_samples::note_refused_replay(&mut open);
         return Err(ReasonCode::NotAuthorized);
     }

@@ -90,11 +90,9 @@ impl MemberEvent {
             peer.push(match self {
                 Self::Joined(share) => Event::ShareJoined { connection, share },
                 Self::Assign(assign, _) => Event::Assign(assign),
-                Self::DoneRecorded { position, share_hash } => Event::ShareDoneRecorded {
-                    connection,
-                    done: position.into(),
-                    share_hash: Some(share_hash),
-                },
+                Self::DoneRecorded { position, share_hash } => {
+                    Event::ShareDoneRecorded { connection, done: position.into(), share_hash }
+                }
             });
             return;
         }
@@ -105,12 +103,7 @@ impl MemberEvent {
             Self::Assign(assign, excerpt) => ShareMessageKind::Assign(for_other_node(*assign, to, excerpt)),
             Self::DoneRecorded { position: LogPosition { partition, offset }, share_hash } => {
                 let partition = u32::from(partition);
-                ShareMessageKind::DoneRecorded(ShareDoneRecorded {
-                    owner: to,
-                    partition,
-                    offset,
-                    share_hash: Some(share_hash),
-                })
+                ShareMessageKind::DoneRecorded(ShareDoneRecorded { owner: to, partition, offset, share_hash })
             }
         };
         env.out.requests.push(Request::ShareMessage { to: to.node, message: Box::new(kind) });

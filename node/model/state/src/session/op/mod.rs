@@ -478,7 +478,7 @@ pub struct Forget {
     /// Client Identifier.
     #[prost(string, tag = "1")]
     pub client_id: String,
-    /// Only if the session belongs to this subject. From `Feature::OwedMessages` on.
+    /// Only if the session belongs to this subject. From feature level 18 on.
     #[prost(string, optional, tag = "2")]
     pub subject: Option<String>,
 }
