@@ -7,18 +7,20 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use axum::http::StatusCode;
 use holdfast_cluster::Identity;
 use holdfast_cluster::link::{Net, SingleNodeNet};
 use holdfast_cluster::shape::ClusterShape;
 use holdfast_log::{Reader, Store};
 use holdfast_node::bootstrap::{broker, file_access};
+use holdfast_node_access::Method;
 use holdfast_node_base::clock::Clock;
 use holdfast_node_base::error_chain::chain;
 use holdfast_node_base::feature::LEVEL;
 use holdfast_node_base::routing::Routing;
 use holdfast_node_channel::history::HistoryRequest;
 use holdfast_node_channel::shared_state::SharedState;
-use holdfast_node_channel::{Event, Mailbox, ReadRequest, Request};
+use holdfast_node_channel::{Event, Mailbox, ReadRequest, Request, ServiceCall};
 use holdfast_node_context::environment::{Now, Outgoing, WorkerContext};
 use holdfast_node_hub as hub;
 use holdfast_node_hub::{Hub, HubConfig, HubError, OpenError};
@@ -165,6 +167,8 @@ pub(super) struct Node {
     /// `None` unless the node is whole: see [`NodeConfig::files`].
     tasks: Option<Tasks>,
     threads: Vec<WorkerThread>,
+    /// Questions of the workers to the services of providers.
+    service_calls: Vec<ServiceCall>,
     environment: NodeEnvironment,
     /// Difference between group time and the monotonic clock, in milliseconds.
     ahead: Arc<AtomicU64>,
@@ -294,6 +298,7 @@ impl Node {
             history,
             tasks: None,
             threads,
+            service_calls: Vec::new(),
             environment: environment.clone(),
             ahead: opened.clock_offset,
             open,
@@ -333,6 +338,20 @@ impl Node {
     /// Passes a request to the hub.
     pub(super) fn send(&self, request: Request) {
         self.requests.mailbox.send_one(request);
+    }
+
+    /// Answers the open questions to HTTP services. `service` makes the status and body of a response from the body of a request.
+    pub(super) fn answer_service_calls(&mut self, service: &mut impl FnMut(&[u8]) -> (u16, Vec<u8>)) {
+        for ServiceCall { worker, connection, question, .. } in self.service_calls.drain(..) {
+            let Method::Service(method) = question.provider.method() else { continue };
+            let (status, body) = service(&question.body);
+            let status = StatusCode::from_u16(status).expect("a status of HTTP");
+            let answer = method.answer(status, &body, &question.client_id, question.user.as_deref());
+            self.threads[worker as usize]
+                .inbox
+                .mailbox
+                .send_one(Event::ServiceAnswered { connection, answer });
+        }
     }
 
     /// Sends a request to the admin API.
@@ -584,6 +603,7 @@ impl Node {
                 .mailbox
                 .send_one(Event::SecretChecked { connection: check.connection, result: check.run() });
         }
+        self.service_calls.extend(outgoing.service_calls);
         let mut dirty = Vec::new();
         thread.worker.take_dirty(&mut dirty);
         thread.batches.extend(dirty.into_iter().map(Batch::Write));
@@ -637,7 +657,10 @@ impl Node {
         if !thread.batches.is_empty() {
             return;
         }
-        let key = thread.worker.accept(([127, 0, 0, 1], 1).into());
+        let key = thread.worker.accept((socket.address, 1).into());
+        if let Some(conn) = thread.worker.conn(key) {
+            conn.peer.set_listener(socket.listener, None);
+        }
         let slot = key.slot as usize;
         if thread.slots.len() <= slot {
             thread.slots.resize(slot + 1, None);

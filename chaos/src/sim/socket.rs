@@ -1,5 +1,7 @@
 //! A simulated socket between a client and a worker, with the bytes on their way in both directions.
 
+use std::net::{IpAddr, Ipv4Addr};
+
 use holdfast_node_channel::ConnectionKey;
 
 /// Size of the buffer to the client, in bytes.
@@ -14,6 +16,10 @@ pub(super) struct Socket {
     /// Index of the node.
     pub(super) host: usize,
     pub(super) worker: usize,
+    /// Number of its listener.
+    pub(super) listener: u16,
+    /// Address of the client.
+    pub(super) address: IpAddr,
     /// Key of the connection at the worker, while the worker has it.
     pub(super) key: Option<ConnectionKey>,
     /// Bytes to the worker.
@@ -39,6 +45,8 @@ impl Socket {
             client_id,
             host,
             worker,
+            listener: 0,
+            address: Ipv4Addr::LOCALHOST.into(),
             key: None,
             to_worker,
             to_client,

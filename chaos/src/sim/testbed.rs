@@ -2,6 +2,7 @@
 //!
 //! The nodes have the settings of real ones. They take turns, and time advances when none of them has work.
 
+use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -142,6 +143,25 @@ impl Testbed {
         number
     }
 
+    /// Lets a new connection come through the listener with this name, and not through the first one.
+    pub fn set_listener(&mut self, connection: u64, name: &str) {
+        let node = self.socket(connection).host;
+        let number = self.files(node).config.listeners.mqtt.iter().position(|listener| listener.name == name);
+        self.socket(connection).listener = number.expect("the node has the listener") as u16;
+    }
+
+    /// Lets a new connection come from this address, and not from 127.0.0.1.
+    pub fn set_address(&mut self, connection: u64, address: IpAddr) {
+        self.socket(connection).address = address;
+    }
+
+    /// Plays the HTTP services of all providers. `service` makes the status and body of a response from the body of a request.
+    pub fn answer_service_calls(&mut self, mut service: impl FnMut(&[u8]) -> (u16, Vec<u8>)) {
+        for node in self.hosts.iter_mut().filter_map(|host| host.node.as_mut()) {
+            node.answer_service_calls(&mut service);
+        }
+    }
+
     /// Sends bytes on a connection.
     pub fn send(&mut self, connection: u64, bytes: &[u8]) {
         self.socket(connection).to_worker.extend_from_slice(bytes);
@@ -212,6 +232,11 @@ impl Testbed {
     pub fn set_settings(&mut self, node: usize, settings: &str) {
         let files = self.files(node).with_settings(settings);
         self.hosts[node].config.use_files(files);
+    }
+
+    /// Lets a node act as one without replicas, from its next start on.
+    pub fn ignore_local_replicas(&mut self, node: usize) {
+        self.hosts[node].config.ignore_local_replicas = true;
     }
 
     /// Lets a node read its files of users, rules and secrets again.

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use holdfast_chaos::sim::Testbed;
 use super::cluster::{Actor, Node, seconds};
 use super::packets::{
     CONNACK, DISCONNECT, Message, PINGREQ, PINGRESP, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, Packet,
-    Properties, SUBACK, SUBSCRIBE, message, string,
+    Properties, SUBACK, SUBSCRIBE, UNSUBACK, UNSUBSCRIBE, message, string,
 };
 
 /// Time without a message after which none is on its way.
@@ -31,6 +32,8 @@ pub(crate) struct Connect {
     properties: Properties,
     will: Option<Message>,
     login: Option<(String, String)>,
+    listener: Option<String>,
+    address: Option<IpAddr>,
 }
 
 impl Node {
@@ -46,6 +49,8 @@ impl Node {
             properties: Properties::default(),
             will: None,
             login: None,
+            listener: None,
+            address: None,
         }
     }
 
@@ -94,6 +99,16 @@ impl Connect {
         Self { login: Some((user.to_owned(), password.to_owned())), ..self }
     }
 
+    /// It comes through the listener with this name.
+    pub(crate) fn listener(self, name: &str) -> Self {
+        Self { listener: Some(name.to_owned()), ..self }
+    }
+
+    /// It comes from this address.
+    pub(crate) fn address(self, address: impl Into<IpAddr>) -> Self {
+        Self { address: Some(address.into()), ..self }
+    }
+
     /// Connects, which has to succeed.
     #[track_caller]
     pub(crate) fn connect(&self) -> Client {
@@ -103,18 +118,25 @@ impl Connect {
     /// The error has the reason code of the CONNACK, or `None` if the node has closed the connection without one.
     #[track_caller]
     pub(crate) fn try_connect(&self) -> Result<Client, Option<u8>> {
-        let number = self.node.testbed().connect(self.node.at);
-        let connection =
-            Connection { number, version: self.version, is_manual: self.is_manual, ..Connection::default() };
-        let connection = self.node.add(connection);
-        let mut client = Client { node: self.node.clone(), connection, session_present: false, last_id: 0 };
+        let mut client = self.open();
         let connack = client.send(&self.encode()).receive().ok_or(None)?;
         assert_eq!(connack.kind, CONNACK);
         client.session_present = connack.body[0] == 1;
         if connack.reason() == 0 { Ok(client) } else { Err(Some(connack.reason())) }
     }
 
-    fn encode(&self) -> Vec<u8> {
+    /// Opens its socket, and sends nothing yet.
+    pub(crate) fn open(&self) -> Client {
+        let number = self.node.testbed().connect(self.node.at);
+        self.listener.iter().for_each(|name| self.node.testbed().set_listener(number, name));
+        self.address.iter().for_each(|address| self.node.testbed().set_address(number, *address));
+        let connection =
+            Connection { number, version: self.version, is_manual: self.is_manual, ..Connection::default() };
+        let connection = self.node.add(connection);
+        Client { node: self.node.clone(), connection, session_present: false, last_id: 0 }
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let mut flags = u8::from(self.is_clean) << 1;
         let mut payload = string(&self.client_id);
         if let Some(will) = &self.will {
@@ -220,6 +242,14 @@ impl Client {
         let body = [id, properties.encode(self.version()), string(filter), vec![options]].concat();
         let suback = self.send(&Packet::new(SUBSCRIBE, body).encode()).expect(SUBACK);
         *suback.body.last().expect("a reason code")
+    }
+
+    /// Returns the last byte of the UNSUBACK, which is the reason code in MQTT 5.0.
+    #[track_caller]
+    pub(crate) fn unsubscribe(&mut self, filter: &str) -> u8 {
+        let id = self.next_id().to_be_bytes().to_vec();
+        let body = [id, Properties::default().encode(self.version()), string(filter)].concat();
+        *self.send(&Packet::new(UNSUBSCRIBE, body).encode()).expect(UNSUBACK).body.last().expect("a byte")
     }
 
     /// Publishes at QoS 1, which has to succeed.

@@ -1,5 +1,6 @@
 //! Nodes, clients and targets whose methods let the time run until they have their answer.
 
+pub(crate) mod recording;
 pub(crate) mod integration;
 pub(crate) mod target;
 pub(crate) mod client;
