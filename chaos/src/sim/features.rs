@@ -23,6 +23,8 @@ const MOUNT_POINT: &str = "tenants/ann/";
 const TENANT: &str = "tenant-";
 /// The topics that rules concern.
 pub(super) const RULED: &str = "d/ruled/";
+/// The one of them whose messages a rule may refuse.
+pub(super) const REFUSED_TOPIC: &str = RULED_TOPICS[1];
 /// The publisher with MQTT 3.1.1, which cannot be told that its message is refused.
 pub(super) const OLD_DEVICE: &str = "old-device";
 pub(super) const DELAYER: &str = "delayer";
@@ -108,7 +110,6 @@ impl Features {
     }
 
     pub(super) fn configure(&self, config: &mut NodeConfig) {
-        config.keeps_counts = true;
         if self.has(Feature::DefaultSettings) {
             return config.use_defaults();
         }

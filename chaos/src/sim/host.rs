@@ -5,7 +5,6 @@ use std::sync::Arc;
 use holdfast_cluster::shape::ClusterShape;
 use holdfast_log::{Offset, ReadError};
 use holdfast_node_base::fault::Fault;
-use holdfast_node_channel::shared_state::SharedState;
 
 use super::clock::{SimClock, Time};
 use super::disk::SimDisk;
@@ -32,8 +31,6 @@ pub(super) struct Host {
     read_up_to: Vec<u64>,
     /// Whether the process is stopping, and accepts no clients.
     pub(super) is_stopping: bool,
-    /// With [`NodeConfig::keeps_counts`]: the state of each process so far, which has its counts.
-    pub(super) processes: Vec<Arc<SharedState>>,
 }
 
 /// Whether the process of a machine is started.
@@ -79,7 +76,6 @@ impl Host {
             frozen_until: 0,
             read_up_to: Vec::new(),
             is_stopping: false,
-            processes: Vec::new(),
         }
     }
 
@@ -90,21 +86,12 @@ impl Host {
             network.started(*node, self.environment.time.micros());
         }
         let node = self.node.insert(Node::open(&self.config, &self.environment, seed)?);
-        self.processes.extend(self.config.keeps_counts.then(|| Arc::clone(&node.shared)));
         self.read_up_to = vec![0; node.route.partitions().into()];
         Ok(())
     }
 
-    /// Lets the workers publish their counts now. A process that ends would lose those since its last tick.
-    pub(super) fn publish_counts(&mut self) {
-        if let Some(node) = self.node.as_mut().filter(|_| self.config.keeps_counts) {
-            node.tick_workers();
-        }
-    }
-
     /// Ends the process.
     pub(super) fn close(&mut self, graceful: bool) {
-        self.publish_counts();
         self.node = None;
         self.is_stopping = false;
         self.frozen_until = 0;

@@ -1,5 +1,6 @@
-//! The facts of the scenario `crossings` that a history lacks: what the operator has changed, what members have refused, and
-//! what the nodes have counted.
+//! The facts of the scenario `crossings` that a history lacks: what the operator has changed, and what members have refused.
+//!
+//! It has none of the product's own counts.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
@@ -10,8 +11,10 @@ use holdfast_chaos_checkers::history::Message;
 /// Something that the operator makes true for a while.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Condition {
-    /// The role of this client allows nothing.
+    /// The role of this client allows nothing, and the operator has said yes to that harm.
     Withdrawn(String),
+    /// The role of this client has lost a permission, and nothing was asked.
+    Slipped(String),
     /// This share name has no policy.
     NoPolicy(String),
     /// A topic rule gives messages an expiry.
@@ -33,6 +36,16 @@ pub(super) struct Job {
     pub(super) retry: Retry,
 }
 
+impl Job {
+    /// The time of a stored retry that has neither arrived nor become a dead letter again. The first letter is no end then.
+    pub(super) fn awaits_retry_since(&self) -> Option<Duration> {
+        match self.retry {
+            Retry::Stored(since) if self.dead_letters < 2 => Some(since),
+            _ => None,
+        }
+    }
+}
+
 /// The retry of a dead letter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Retry {
@@ -43,13 +56,6 @@ pub(super) enum Retry {
     /// It was stored after this time.
     Stored(Duration),
     Delivered,
-}
-
-/// A shared subscription as the admin API shows it at the end.
-#[derive(Clone, Debug, Default)]
-pub(super) struct ShareStatus {
-    pub(super) unfinished: u64,
-    pub(super) dead_letters: u64,
 }
 
 #[derive(Debug, Default)]
@@ -66,10 +72,6 @@ pub(super) struct Ledger {
     pub(super) is_calm: bool,
     /// The publishers that each try one node after the faults, by their indexes in the history.
     pub(super) probes: Vec<u16>,
-    /// Dropped messages that all processes of all nodes have counted, by reason.
-    pub(super) dropped: BTreeMap<String, u64>,
-    /// By share name.
-    pub(super) shares: BTreeMap<String, ShareStatus>,
 }
 
 impl Ledger {
@@ -105,10 +107,5 @@ impl Ledger {
 
     pub(super) fn job_mut(&mut self, share: &str, message: Message) -> &mut Job {
         self.jobs.entry(share.to_owned()).or_default().entry(message).or_default()
-    }
-
-    /// The dead letters of a share name that have reached their collector.
-    pub(super) fn dead_letters(&self, share: &str) -> u64 {
-        self.jobs.get(share).into_iter().flat_map(HashMap::values).map(|job| job.dead_letters).sum()
     }
 }

@@ -734,11 +734,6 @@ impl Node {
         changed
     }
 
-    /// Runs the timers of all workers.
-    pub(super) fn tick_workers(&mut self) {
-        self.threads.iter_mut().for_each(|thread| thread.worker.tick(|_| true, &UnreadInput::NONE));
-    }
-
     /// Tells the workers to close their connections, because the node stops.
     pub(super) fn stop_workers(&self) {
         self.threads.iter().for_each(|thread| thread.inbox.mailbox.send_one(Event::Stop));

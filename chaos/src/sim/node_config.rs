@@ -64,8 +64,6 @@ pub(super) struct NodeConfig {
     pub(super) is_fleet: bool,
     /// `None`: each start draws the commit interval, and each write its time.
     pub(super) timing: Option<FixedTiming>,
-    /// Whether a checker needs the counts of all processes of the node.
-    pub(super) keeps_counts: bool,
     /// `None`: those of a real node, which no simulation reaches.
     pub(super) read_thresholds: Option<ReadThresholds>,
     /// With them the node is whole: it has its admin API and its runner.
@@ -175,7 +173,6 @@ impl NodeConfig {
             has_kafka: false,
             is_fleet: false,
             timing: None,
-            keeps_counts: false,
             read_thresholds: None,
             files: None,
             step: [None, None, Some(1), Some(2)][key_seed.below(4) as usize],

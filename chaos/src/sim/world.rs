@@ -223,7 +223,6 @@ impl World {
 
     /// Stops the only node of the cluster gracefully. It starts again later.
     pub(super) fn stop(&mut self) {
-        self.hosts[0].publish_counts();
         let Some(node) = self.hosts[0].node.take() else { return };
         self.counts.stops += 1;
         self.recorder.record(EventKind::Weather("the node is asked to stop"));
@@ -357,8 +356,6 @@ impl World {
 
     fn panicked(&mut self, host: usize, panic: &(dyn Any + Send)) -> bool {
         self.failures.push(format!("node {} panicked: {}", host + 1, panic_message(panic)));
-        // Its workers must not run again.
-        self.hosts[host].config.keeps_counts = false;
         self.crash(host);
         true
     }

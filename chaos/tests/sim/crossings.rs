@@ -1,11 +1,40 @@
 //! Simulations in which features meet, and an operator acts under traffic.
 
-use holdfast_chaos::sim::{Outcome, Scenario, Sim};
+use std::collections::BTreeSet;
+
+use holdfast_chaos::sim::{KnownFinding, Outcome, Scenario, Sim};
 
 use crate::promises::further_seeds;
 
 /// Sizes of the cluster, which the seeds take in turn. Their number is odd, so each meets both modes of replicas.
 const NODES: [u8; 3] = [1, 3, 5];
+/// Each known finding with a number of nodes, and the seed to try first. If a change has spoilt that seed, the search only takes
+/// longer; the test prints the new one.
+const KNOWN_FINDINGS: &[(KnownFinding, u8, u64)] = &[
+    (KnownFinding::SlipLosesBacklog, 1, 1),
+    (KnownFinding::SlipLosesDelayed, 1, 1),
+    (KnownFinding::ShareDropsDenied, 1, 1),
+];
+/// Simulations for each known finding, at most.
+const SEEDS_MAX: u64 = 200;
+
+#[test]
+fn simulations_still_find_each_known_finding() {
+    let mut found = BTreeSet::new();
+    for &(kind, nodes, first_seed) in KNOWN_FINDINGS {
+        let mut seeds = [first_seed].into_iter().chain(1..=SEEDS_MAX);
+        while !found.contains(&kind)
+            && let Some(seed) = seeds.next()
+        {
+            let known = Sim { scenario: Scenario::Crossings, ..Sim::new(seed, nodes) }.run().known;
+            for new in known.into_keys().filter(|kind| found.insert(*kind)) {
+                eprintln!("(KnownFinding::{new:?}, {nodes}, {seed}),");
+            }
+        }
+    }
+    let missed: Vec<_> = KnownFinding::ALL.iter().filter(|(kind, _)| !found.contains(kind)).collect();
+    assert!(missed.is_empty(), "delete a kind whose fault is mended, and give a new one a seed: {missed:?}");
+}
 
 #[test]
 fn the_books_balance_and_the_cluster_heals_with_further_seeds() {

@@ -216,7 +216,7 @@ impl Actions {
         // A consumer that may not connect keeps its session, and all that it is owed. A delayed message is checked when it is due.
         // Any other message is owed once it is acknowledged, whatever its publisher may do.
         let ends_entitlement = withdrawal == Withdrawal::Role && client != OLD_DEVICE || client == DELAYER;
-        let mut condition = ends_entitlement.then(|| Condition::Withdrawn(client.to_owned()));
+        let mut condition = ends_entitlement.then(|| Condition::Slipped(client.to_owned()));
         if let Some(condition) = condition.take_if(|_| is_withdrawn) {
             world.recorder.ledger.begin(condition, now);
         }

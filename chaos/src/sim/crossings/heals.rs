@@ -1,20 +1,20 @@
-//! When faults and actions have ended and the consumers read, every node accepts messages, those reach every consumer, and no
-//! shared subscription has a message left.
+//! When faults and actions have ended and the consumers read, every node accepts messages, and those reach every consumer.
 
 use std::collections::HashSet;
 
-use super::books_balance::{owed, recipients};
+use super::books_balance::owed;
+use super::known_findings::Finding;
+use super::recipient::recipients;
 use crate::sim::features::PROBE_TOPICS;
 use crate::sim::ledger::Ledger;
 use holdfast_chaos_checkers::history::{EventKind, History};
 
-pub(super) fn check(history: &History, ledger: &Ledger) -> Vec<String> {
+pub(super) fn check(history: &History, ledger: &Ledger) -> Vec<Finding> {
     let mut broken = refusing_nodes(history, ledger);
     let mut probes = owed(history, ledger);
     probes.retain(|owed| ledger.probes.contains(&owed.message.publisher));
-    for recipient in recipients(history) {
-        let mut wanted =
-            probes.iter().map(|probe| probe.message).filter(|probe| recipient.reads(history, *probe));
+    for recipient in recipients(history, ledger) {
+        let mut wanted = probes.iter().map(|probe| probe.message).filter(|probe| recipient.reads(*probe));
         if let Some(missed) = wanted.find(|probe| !recipient.delivered.contains_key(probe)) {
             broken.push(format!(
                 "after the faults, {} did not reach {}",
@@ -23,10 +23,7 @@ pub(super) fn check(history: &History, ledger: &Ledger) -> Vec<String> {
             ));
         }
     }
-    for (share, status) in ledger.shares.iter().filter(|(_, status)| status.unfinished > 0) {
-        broken.push(format!("{share} still has {} unfinished messages", status.unfinished));
-    }
-    broken
+    broken.into_iter().map(Finding::unknown).collect()
 }
 
 /// Describes each probe for which a topic has taken no message.

@@ -7,6 +7,7 @@
 
 mod heals;
 mod books_balance;
+mod recipient;
 mod actions;
 mod giving_up;
 mod retries;
@@ -14,17 +15,15 @@ mod rule_letters;
 mod questions;
 mod stops;
 mod changes;
+mod known_findings;
 #[cfg(test)]
 mod tests;
-
-use holdfast_node_api::page::PageQuery;
-use holdfast_node_channel::query::Query;
 
 use super::client::{Client, Role};
 use super::faults::FaultRates;
 use super::features::{Feature, Features, PROBE, PROBE_TOPICS};
 use super::host::Presence;
-use super::ledger::{Ledger, ShareStatus};
+use super::ledger::Ledger;
 use super::operator::Operator;
 use super::rot::Rot;
 use super::several_nodes::{self, wait_until_quiet};
@@ -32,9 +31,11 @@ use super::targeted_faults::TargetedFaults;
 use super::world::World;
 use super::{Sim, forgotten, one_node};
 use actions::Actions;
-use holdfast_chaos_checkers::check::Violation;
 use holdfast_chaos_checkers::history::{EventKind, History};
-use questions::{answer, wait};
+use known_findings::Finding;
+use questions::wait;
+
+pub use known_findings::KnownFinding;
 
 /// Promises whose checkers know no withdrawn permissions, dead letters or delays. [`books_balance`] replaces the first three.
 pub(super) const NOT_JUDGED: [&str; 6] = [
@@ -50,11 +51,13 @@ const STEPS_OF_ONE_NODE: u32 = 5;
 /// Times that a node is tried. It may need some seconds to see that its disk has room again.
 const PROBES_MAX: usize = 5;
 
-/// The violations of the two promises of this scenario.
-pub(super) fn check(history: &History, ledger: &Ledger) -> Vec<Violation> {
-    let named = |promise| move |witness| Violation { promise, witness };
-    let unbalanced = books_balance::check(history, ledger).into_iter().map(named("books_balance"));
-    heals::check(history, ledger).into_iter().map(named("heals")).chain(unbalanced).collect()
+/// The findings of the oracles of this scenario, each with the name of its promise.
+pub(super) fn check(history: &History, ledger: &Ledger) -> Vec<(&'static str, Finding)> {
+    let oracles =
+        [("heals", heals::check(history, ledger)), ("books_balance", books_balance::check(history, ledger))];
+    let named =
+        |(promise, findings): (_, Vec<_>)| findings.into_iter().map(move |finding| (promise, finding));
+    oracles.into_iter().flat_map(named).collect()
 }
 
 pub(super) fn run(world: &mut World, sim: &Sim) {
@@ -75,7 +78,6 @@ pub(super) fn run(world: &mut World, sim: &Sim) {
     if world.failures.is_empty() {
         heal(world, sim, &mut actions);
         probe_nodes(world);
-        read_counts(world);
     }
     if features.has(Feature::TopicRules) && !features.has(Feature::CollectedRuleLetters) {
         rule_letters::read_owed(world);
@@ -193,24 +195,6 @@ fn probe_nodes(world: &mut World) {
         wait_until_quiet(world, "after the probes");
         if heals::refusing_nodes(&world.recorder.history, &world.recorder.ledger).is_empty() {
             return;
-        }
-    }
-}
-
-/// Notes what the nodes have counted as dropped, and what they say of the shared subscriptions.
-fn read_counts(world: &mut World) {
-    let page = answer(world, "the list of shared subscriptions", |node, reply| {
-        node.ask(Query::SharedSubscriptions { page: PageQuery { limit: 100, after: None }, reply });
-    });
-    for share in page.into_iter().flat_map(|page| page.items) {
-        let unfinished = share.unacknowledged + share.waiting;
-        let status = ShareStatus { unfinished, dead_letters: share.dead_letters };
-        world.recorder.ledger.shares.insert(share.share, status);
-    }
-    for host in &mut world.hosts {
-        host.publish_counts();
-        for (reason, count) in host.processes.iter().flat_map(|shared| shared.totals().activity().dropped) {
-            *world.recorder.ledger.dropped.entry(reason).or_default() += count;
         }
     }
 }

@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
+use super::known_findings::KnownFinding;
 use super::{books_balance, heals};
-use crate::sim::features::{OLD_DEVICE, PROBE_TOPICS};
-use crate::sim::ledger::{Condition, Ledger, Retry, ShareStatus};
+use crate::sim::features::{DELAYER, OLD_DEVICE, PROBE_TOPICS, REFUSED_TOPIC};
+use crate::sim::ledger::{Condition, Ledger, Retry};
 use holdfast_chaos_checkers::history::{Event, EventKind, History, Message, PublisherFacts, SubscriberFacts};
 
 const MESSAGE: Message = Message { publisher: 0, topic: 0, seq: 1 };
-const RULED: Message = Message { publisher: 1, topic: 1, seq: 1 };
+const RULED: Message = Message { publisher: 1, topic: 3, seq: 1 };
+const DELAYED: Message = Message { publisher: 2, topic: 0, seq: 1 };
 const SHARE: &str = "jobs";
 
 /// One consumer of everything at QoS 2. These messages are sent and acknowledged, from second 10 on.
@@ -21,8 +23,9 @@ fn history(share: Option<&str>, acknowledged: &[Message]) -> History {
         group: share.map(str::to_owned),
         clean: false,
     };
-    let topics = PROBE_TOPICS.map(str::to_owned).into();
-    let mut history = History::new(topics, vec![publisher("device"), publisher(OLD_DEVICE)], vec![consumer]);
+    let topics = PROBE_TOPICS.into_iter().chain([REFUSED_TOPIC]).map(str::to_owned).collect();
+    let publishers = ["device", OLD_DEVICE, DELAYER].map(publisher).into();
+    let mut history = History::new(topics, publishers, vec![consumer]);
     for message in acknowledged {
         add(&mut history, EventKind::Sent(*message));
         add(&mut history, EventKind::Acked(*message));
@@ -44,6 +47,15 @@ fn second(number: u64) -> Duration {
 
 fn withdrawn() -> Condition {
     Condition::Withdrawn("consumer".to_owned())
+}
+
+fn slipped() -> Condition {
+    Condition::Slipped("consumer".to_owned())
+}
+
+/// The kind of each finding of the books.
+fn kinds(history: &History, ledger: &Ledger) -> Vec<Option<KnownFinding>> {
+    books_balance::check(history, ledger).into_iter().map(|finding| finding.kind).collect()
 }
 
 fn balances(history: &History, ledger: &Ledger) -> bool {
@@ -101,31 +113,52 @@ fn a_reset_gives_up_no_message_that_is_sent_after_its_confirmation() {
 }
 
 #[test]
-fn under_a_policy_a_counted_drop_does_not_replace_the_dead_letter() {
+fn a_slip_is_no_end_and_explains_only_the_loss_of_messages_that_waited_during_it() {
+    let history = history(None, &[MESSAGE]);
+    let mut ledger = Ledger::default();
+    ledger.begin(slipped(), second(1));
+    ledger.end(&slipped(), second(2));
+    assert_eq!(kinds(&history, &ledger), [None]);
+    ledger.begin(slipped(), second(20));
+    assert_eq!(kinds(&history, &ledger), [Some(KnownFinding::SlipLosesBacklog)]);
+}
+
+#[test]
+fn a_delayed_message_ends_with_the_permission_of_its_publisher_only_after_a_yes() {
+    let history = history(None, &[DELAYED]);
+    let mut ledger = Ledger::default();
+    ledger.begin(Condition::Slipped(DELAYER.to_owned()), second(20));
+    assert_eq!(kinds(&history, &ledger), [Some(KnownFinding::SlipLosesDelayed)]);
+    ledger.begin(Condition::Withdrawn(DELAYER.to_owned()), second(20));
+    assert!(balances(&history, &ledger));
+}
+
+#[test]
+fn under_a_policy_neither_a_refusal_nor_a_lost_permission_replaces_the_dead_letter() {
     let history = history(Some(SHARE), &[MESSAGE]);
     let mut ledger = Ledger::default();
     ledger.begin(withdrawn(), second(20));
-    ledger.dropped.insert("not_authorized".to_owned(), 1);
-    assert!(!balances(&history, &ledger));
+    ledger.begin(slipped(), second(20));
+    ledger.job_mut(SHARE, MESSAGE).is_refused = true;
+    assert_eq!(kinds(&history, &ledger), [None]);
     ledger.job_mut(SHARE, MESSAGE).dead_letters = 1;
     assert!(balances(&history, &ledger));
 }
 
 #[test]
-fn without_a_policy_a_drop_needs_a_cause_and_a_count() {
+fn without_a_policy_a_refusal_is_a_delivery_and_a_drop_for_a_slip_is_a_known_finding() {
     let history = history(Some(SHARE), &[MESSAGE]);
     let mut ledger = Ledger::default();
     ledger.begin(Condition::NoPolicy(SHARE.to_owned()), second(0));
-    ledger.dropped.insert("not_authorized".to_owned(), 1);
-    assert!(!balances(&history, &ledger), "no member has lost its permission");
-    ledger.begin(withdrawn(), second(20));
+    assert_eq!(kinds(&history, &ledger), [None]);
+    ledger.begin(slipped(), second(20));
+    assert_eq!(kinds(&history, &ledger), [Some(KnownFinding::ShareDropsDenied)]);
+    ledger.job_mut(SHARE, MESSAGE).is_refused = true;
     assert!(balances(&history, &ledger));
-    ledger.dropped.clear();
-    assert!(!balances(&history, &ledger), "it is not counted");
 }
 
 #[test]
-fn a_stored_retry_is_owed_anew_and_each_counted_dead_letter_has_to_arrive() {
+fn a_stored_retry_is_owed_anew() {
     let history = history(Some(SHARE), &[MESSAGE]);
     let mut ledger = Ledger::default();
     ledger.job_mut(SHARE, MESSAGE).dead_letters = 1;
@@ -133,8 +166,6 @@ fn a_stored_retry_is_owed_anew_and_each_counted_dead_letter_has_to_arrive() {
     assert!(!balances(&history, &ledger));
     ledger.job_mut(SHARE, MESSAGE).retry = Retry::Delivered;
     assert!(balances(&history, &ledger));
-    ledger.shares.insert(SHARE.to_owned(), ShareStatus { unfinished: 0, dead_letters: 2 });
-    assert!(!balances(&history, &ledger));
 }
 
 #[test]
@@ -143,7 +174,6 @@ fn a_rule_excuses_only_the_messages_that_were_published_under_it() {
     for condition in [Condition::Expiring, Condition::Dropping] {
         for (begin, is_excused) in [(5, true), (20, false)] {
             let mut ledger = Ledger::default();
-            ledger.dropped.insert("topic_rule".to_owned(), 1);
             ledger.begin(condition.clone(), second(begin));
             assert_eq!(balances(&history, &ledger), is_excused, "{condition:?} from second {begin}");
         }
@@ -151,17 +181,15 @@ fn a_rule_excuses_only_the_messages_that_were_published_under_it() {
 }
 
 #[test]
-fn a_cluster_has_healed_if_all_probes_are_accepted_and_arrive_and_no_share_has_a_message_left() {
+fn a_cluster_has_healed_if_all_probes_are_accepted_and_arrive() {
     let probes = [0, 1, 2].map(|topic| Message { topic, ..MESSAGE });
     let mut ledger = Ledger::default();
     ledger.probes.push(0);
     let mut refusing = history(Some(SHARE), &probes[..2]);
     probes[..2].iter().for_each(|probe| deliver(&mut refusing, *probe));
-    assert!(heals::check(&refusing, &ledger)[0].contains("accepts no message"));
+    assert!(heals::check(&refusing, &ledger)[0].witness.contains("accepts no message"));
     let mut history = history(Some(SHARE), &probes);
-    assert!(heals::check(&history, &ledger)[0].contains("did not reach"));
+    assert!(heals::check(&history, &ledger)[0].witness.contains("did not reach"));
     probes.iter().for_each(|probe| deliver(&mut history, *probe));
     assert!(heals::check(&history, &ledger).is_empty());
-    ledger.shares.insert(SHARE.to_owned(), ShareStatus { unfinished: 1, dead_letters: 0 });
-    assert!(heals::check(&history, &ledger)[0].contains("unfinished"));
 }

@@ -1,0 +1,46 @@
+//! The faults of the product that the oracles find, and that are not mended yet.
+//!
+//! An oracle diagnoses a violation as one of these kinds from what the clients and the operator saw. A known kind is counted, and
+//! any other violation fails. So a kind has to be narrow, or it hides other faults. `chaos/tests/sim/crossings.rs` has a seed for
+//! each, and fails when a mended fault is still listed here.
+
+/// A kind of violation whose cause is a known fault of the product.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum KnownFinding {
+    /// A durable subscriber loses messages while its role has a slip, and nobody was asked.
+    SlipLosesBacklog,
+    /// A delayed message is dropped because its publisher lacks the permission when it is due, and nobody was asked.
+    SlipLosesDelayed,
+    /// A shared subscription without a policy drops a QoS 2 message whose member has lost the permission.
+    ShareDropsDenied,
+}
+
+impl KnownFinding {
+    /// Each kind with its name in the output.
+    pub const ALL: &[(Self, &str)] = &[
+        (Self::SlipLosesBacklog, "slip-loses-backlog"),
+        (Self::SlipLosesDelayed, "slip-loses-delayed"),
+        (Self::ShareDropsDenied, "share-drops-denied"),
+    ];
+
+    /// Its name in the output.
+    pub fn name(self) -> &'static str {
+        let listed = Self::ALL.iter().find(|(kind, _)| *kind == self);
+        listed.expect("each kind is listed").1
+    }
+}
+
+/// A violation that an oracle has found.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::sim) struct Finding {
+    /// What shows it, in words.
+    pub(in crate::sim) witness: String,
+    /// `None`: no known fault explains it, so the simulation fails.
+    pub(in crate::sim) kind: Option<KnownFinding>,
+}
+
+impl Finding {
+    pub(super) fn unknown(witness: String) -> Self {
+        Self { witness, kind: None }
+    }
+}

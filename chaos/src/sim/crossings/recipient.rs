@@ -1,0 +1,217 @@
+//! A subscriber or a shared subscription, and the end that an owed message has had for it.
+//!
+//! Only what the clients and the operator saw decides the end. Where they cannot know, it is the end that may have happened.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use super::known_findings::KnownFinding;
+use crate::sim::features::{DELAYER, OLD_DEVICE, REFUSED_TOPIC, RULED, may_delay};
+use crate::sim::ledger::{Condition, Job, Ledger, Retry};
+use holdfast_chaos_checkers::history::{EventKind, History, Message, PublisherFacts, SubscriberFacts};
+
+/// The ends that an acknowledged message may have for a recipient. There is no other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum End {
+    /// A member's own refusal is a delivery too, unless its share has a policy.
+    Delivered,
+    DeadLetter,
+    /// It has expired, or has ended with its subscription.
+    Expired,
+    /// An operator has said yes to its loss, or has told a rule to drop it.
+    GivenUp,
+}
+
+/// A message that the broker has taken.
+#[derive(Clone, Copy)]
+pub(super) struct Owed {
+    pub(super) message: Message,
+    pub(super) sent: Duration,
+    pub(super) acknowledged: Duration,
+}
+
+/// A subscriber, or all members of a shared subscription.
+pub(super) struct Recipient<'a> {
+    history: &'a History,
+    ledger: &'a Ledger,
+    /// The client id, or the share name.
+    pub(super) name: &'a str,
+    is_share: bool,
+    /// Indexes in the history.
+    subscribers: Vec<u16>,
+    /// With the time of the first delivery.
+    pub(super) delivered: HashMap<Message, Duration>,
+}
+
+/// Makes the condition of a client or a share name.
+type ConditionOf = fn(String) -> Condition;
+
+pub(super) fn recipients<'a>(history: &'a History, ledger: &'a Ledger) -> Vec<Recipient<'a>> {
+    let mut recipients: Vec<Recipient<'_>> = Vec::new();
+    let mut of_subscriber = Vec::new();
+    for (index, facts) in (0u16..).zip(&history.subscribers) {
+        let name = facts.group.as_deref().unwrap_or(&facts.name);
+        let at = recipients.iter().position(|known| known.name == name).unwrap_or_else(|| {
+            recipients.push(Recipient {
+                history,
+                ledger,
+                name,
+                is_share: facts.group.is_some(),
+                subscribers: Vec::new(),
+                delivered: HashMap::new(),
+            });
+            recipients.len() - 1
+        });
+        recipients[at].subscribers.push(index);
+        of_subscriber.push(at);
+    }
+    for event in &history.events {
+        if let EventKind::Delivered { subscriber, message, retained: false } = event.kind {
+            recipients[of_subscriber[usize::from(subscriber)]].delivered.entry(message).or_insert(event.at);
+        }
+    }
+    recipients
+}
+
+impl Recipient<'_> {
+    pub(super) fn reads(&self, message: Message) -> bool {
+        self.subscribers.iter().any(|subscriber| self.history.is_subscribed(*subscriber, message.topic))
+    }
+
+    /// `None`: the message is lost.
+    pub(super) fn end(&self, owed: Owed) -> Option<End> {
+        let message = owed.message;
+        let job = self.job(message);
+        if let Some(retried) = job.awaits_retry_since() {
+            return self.end_in_share(message, retried);
+        }
+        if job.retry == Retry::Delivered || self.delivered.contains_key(&message) {
+            return Some(End::Delivered);
+        }
+        if job.dead_letters > 0 || self.ledger.rule_letters.contains(&message) {
+            return Some(End::DeadLetter);
+        }
+        if job.is_refused && self.may_lack_policy(owed.sent) {
+            return Some(End::Delivered);
+        }
+        self.end_for_all(owed).or_else(|| {
+            if self.is_share { self.end_in_share(message, owed.sent) } else { self.end_in_session(owed) }
+        })
+    }
+
+    /// Describes the other end of a message that was delivered. `is_repeated`: the publisher has sent it twice, so a rule may have
+    /// refused only one of the two.
+    pub(super) fn second_end(&self, owed: Owed, is_repeated: bool) -> Option<&'static str> {
+        let delivered = *self.delivered.get(&owed.message)?;
+        if self.ledger.rule_letters.contains(&owed.message) && !is_repeated {
+            return Some("it is a dead letter of a topic rule");
+        }
+        if self.is_share || may_delay(self.publisher(owed.message)) {
+            return None;
+        }
+        let forgotten = self.ledger.first_begin(&Condition::GivenUp(self.name.to_owned()))?;
+        (owed.acknowledged < forgotten && forgotten < delivered).then_some("it was given up with the session")
+    }
+
+    /// The known fault that explains why a message has no end.
+    pub(super) fn diagnose_loss(&self, owed: Owed) -> Option<KnownFinding> {
+        let retried = self.job(owed.message).awaits_retry_since();
+        if retried.is_none() && self.was_delayed_under(Condition::Slipped, owed) {
+            return Some(KnownFinding::SlipLosesDelayed);
+        }
+        if self.is_share {
+            return self.diagnose_loss_in_share(owed.message, retried.unwrap_or(owed.sent));
+        }
+        self.has_waited_under(Condition::Slipped, owed).then_some(KnownFinding::SlipLosesBacklog)
+    }
+
+    fn diagnose_loss_in_share(&self, message: Message, since: Duration) -> Option<KnownFinding> {
+        if !self.may_lack_policy(since) {
+            return None;
+        }
+        self.may_be_bound_under(Condition::Slipped, message, since).then_some(KnownFinding::ShareDropsDenied)
+    }
+
+    /// The end of a message that no recipient gets.
+    fn end_for_all(&self, owed: Owed) -> Option<End> {
+        let topic = &self.history.topics[usize::from(owed.message.topic)];
+        let was_published_under = |condition| self.ledger.may_hold(&condition, owed.sent..owed.acknowledged);
+        if topic.starts_with(RULED) && was_published_under(Condition::Expiring) {
+            return Some(End::Expired);
+        }
+        let is_refused_silently = topic == REFUSED_TOPIC && self.publisher(owed.message).name == OLD_DEVICE;
+        let is_dropped = is_refused_silently && was_published_under(Condition::Dropping);
+        (is_dropped || self.was_delayed_under(Condition::Withdrawn, owed)).then_some(End::GivenUp)
+    }
+
+    /// The end of a message that a plain subscriber has not got.
+    fn end_in_session(&self, owed: Owed) -> Option<End> {
+        let is_given_up =
+            [Condition::Withdrawn, Condition::GivenUp].into_iter().any(|of| self.has_waited_under(of, owed));
+        is_given_up.then_some(End::GivenUp)
+    }
+
+    /// The end of a message that was owed to a share since a time, and has neither arrived nor become a dead letter.
+    fn end_in_share(&self, message: Message, since: Duration) -> Option<End> {
+        let is_reset = self.may_hold_since(Condition::GivenUp(self.name.to_owned()), since);
+        // Under a policy it would be a dead letter.
+        let is_given_up_with_member = self.may_lack_policy(since)
+            && [Condition::Withdrawn, Condition::GivenUp]
+                .into_iter()
+                .any(|of| self.may_be_bound_under(of, message, since));
+        (is_reset || is_given_up_with_member).then_some(End::GivenUp)
+    }
+
+    /// Whether a message is delayed, and its publisher may have been under a condition when it was due. Its permission is checked
+    /// again then.
+    fn was_delayed_under(&self, of: ConditionOf, owed: Owed) -> bool {
+        self.publisher(owed.message).name == DELAYER && self.may_hold_since(of(DELAYER.to_owned()), owed.sent)
+    }
+
+    /// Whether a subscriber was under a condition while a message may have waited for it.
+    fn has_waited_under(&self, of: ConditionOf, owed: Owed) -> bool {
+        self.ledger.may_hold(&of(self.name.to_owned()), owed.sent..self.passed_at(owed))
+    }
+
+    /// Whether a member under a condition may have got a QoS 2 message, which then goes to no other one [MQTT-4.8.2-5].
+    fn may_be_bound_under(&self, of: ConditionOf, message: Message, since: Duration) -> bool {
+        let may_have_got_it =
+            |member: &SubscriberFacts| member.qos == 2 && self.may_hold_since(of(member.name.clone()), since);
+        self.publisher(message).qos == 2 && self.members().any(may_have_got_it)
+    }
+
+    /// The time at which a subscriber first got a message that is stored behind this one in its topic. A later change is no
+    /// reason for a gap before that.
+    fn passed_at(&self, owed: Owed) -> Duration {
+        if may_delay(self.publisher(owed.message)) {
+            return Duration::MAX;
+        }
+        let is_behind = |other: Message| {
+            other.topic == owed.message.topic
+                && self.publisher(other).qos > 0
+                && self.history.sent(other) > Some(owed.acknowledged)
+        };
+        let times = self.delivered.iter().filter(|(other, _)| is_behind(**other)).map(|(_, at)| *at);
+        times.min().unwrap_or(Duration::MAX)
+    }
+
+    fn may_lack_policy(&self, since: Duration) -> bool {
+        self.may_hold_since(Condition::NoPolicy(self.name.to_owned()), since)
+    }
+
+    fn may_hold_since(&self, condition: Condition, since: Duration) -> bool {
+        self.ledger.may_hold(&condition, since..Duration::MAX)
+    }
+
+    fn job(&self, message: Message) -> Job {
+        self.ledger.job(self.name, message).cloned().unwrap_or_default()
+    }
+
+    fn members(&self) -> impl Iterator<Item = &SubscriberFacts> {
+        self.subscribers.iter().map(|at| &self.history.subscribers[usize::from(*at)])
+    }
+
+    fn publisher(&self, message: Message) -> &PublisherFacts {
+        &self.history.publishers[usize::from(message.publisher)]
+    }
+}
