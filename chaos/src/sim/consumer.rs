@@ -1,10 +1,11 @@
-//! A subscriber of the scenario `crossings`. It may have a mount point, collect dead letters, or fail as a member.
+//! A subscriber of the scenario `crossings`. It may have a mount point, collect dead letters, fail as a member, or publish too.
 
 use holdfast_chaos_checkers::history::Message;
 use holdfast_chaos_net::wire;
 use holdfast_chaos_net::wire::{Ack, Level, Packet};
 
-use super::ledger::Retry;
+use super::ledger::{Condition, Retry};
+use super::publisher::Publisher;
 use super::recorder::Recorder;
 use super::subscriber::Subscriber;
 use crate::workload::payload;
@@ -19,6 +20,21 @@ pub(super) const RULED_TOPICS: [&str; 2] = ["d/ruled/0", "d/ruled/1"];
 const CRASHES_MAX: u32 = 3;
 /// Reason Code Unspecified error.
 const REFUSED: u8 = 0x80;
+/// Pause before a refused SUBSCRIBE is repeated, in microseconds.
+const SUBSCRIBE_PAUSE_MICROS: u64 = 200_000;
+/// Time that a batch job needs for its first messages, in microseconds. Retention has two rounds meanwhile.
+const BUSY_MICROS: u64 = 25_000_000;
+
+/// How long the session of a consumer lasts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Lifetime {
+    Durable,
+    /// It is durable until it has subscribed and left.
+    DurableOnce,
+    /// Its next connection resumes the session with a Session Expiry Interval of 0, as libraries do by default.
+    Resuming,
+    EndsWithConnection,
+}
 
 pub(super) struct Consumer {
     pub(super) subscriber: Subscriber,
@@ -31,6 +47,12 @@ pub(super) struct Consumer {
     pub(super) fails: bool,
     /// Whether this connection has a message that it will never answer.
     pub(super) hangs: bool,
+    pub(super) lifetime: Lifetime,
+    pub(super) publisher: Option<Publisher>,
+    /// Time before which it acknowledges nothing, in microseconds.
+    busy_until: Option<u64>,
+    /// Time at which it repeats a refused SUBSCRIBE, in microseconds.
+    subscribe_at: Option<u64>,
 }
 
 /// What a member does with a message that it does not process.
@@ -43,6 +65,57 @@ enum Failure {
 }
 
 impl Consumer {
+    /// A durable one that only subscribes.
+    pub(super) fn new(subscriber: Subscriber, level: Level) -> Self {
+        Self {
+            subscriber,
+            level,
+            mount_point: "",
+            share: None,
+            fails: false,
+            hangs: false,
+            lifetime: Lifetime::Durable,
+            publisher: None,
+            busy_until: None,
+            subscribe_at: None,
+        }
+    }
+
+    pub(super) fn on_connecting(&mut self, recorder: &mut Recorder) {
+        if self.lifetime == Lifetime::Resuming {
+            self.busy_until = Some(recorder.now() + BUSY_MICROS);
+            recorder.ledger.begin(self.condition(Condition::ResumedWithoutExpiry), recorder.at());
+        }
+    }
+
+    pub(super) fn on_disconnected(&mut self, recorder: &mut Recorder) {
+        self.hangs = false;
+        self.busy_until = None;
+        self.subscribe_at = None;
+        self.subscriber.drop_delayed_acks();
+        match self.lifetime {
+            Lifetime::DurableOnce if self.subscriber.is_subscribed() => self.lifetime = Lifetime::Resuming,
+            Lifetime::Durable | Lifetime::DurableOnce => {}
+            Lifetime::Resuming | Lifetime::EndsWithConnection => {
+                self.lifetime = Lifetime::EndsWithConnection;
+                self.subscriber.forget_session();
+                recorder.ledger.end(&self.condition(Condition::ResumedWithoutExpiry), recorder.at());
+                recorder.ledger.begin(self.condition(Condition::SessionEnded), recorder.at());
+            }
+        }
+    }
+
+    pub(super) fn is_subscribe_due(&self, now: u64) -> bool {
+        self.subscribe_at.is_some_and(|at| at <= now)
+    }
+
+    pub(super) fn send_due_subscribe(&mut self, out: &mut Vec<u8>, recorder: &mut Recorder) {
+        if self.is_subscribe_due(recorder.now()) {
+            self.subscribe_at = None;
+            self.subscriber.subscribe(out, recorder);
+        }
+    }
+
     /// Handles a packet other than CONNACK and DISCONNECT. Returns false if the consumer crashes.
     pub(super) fn on_packet(
         &mut self,
@@ -51,9 +124,14 @@ impl Consumer {
         recorder: &mut Recorder,
     ) -> bool {
         let Packet::Publish { dup, qos, retain, topic, packet_id, payload } = *packet else {
-            self.subscriber.on_packet(packet, out, recorder);
+            self.on_answer(packet, out, recorder);
             return true;
         };
+        // The deletion of a retained message has no identity.
+        if payload.is_empty() {
+            accept(out, qos, packet_id, recorder);
+            return true;
+        }
         let topic = [self.mount_point.as_bytes(), topic].concat();
         let name = String::from_utf8_lossy(&topic);
         if let Some((share, message)) = parse_dead_letter(&name, payload) {
@@ -88,8 +166,30 @@ impl Consumer {
             }
         }
         let mounted = Packet::Publish { dup, qos, retain, topic: &topic, packet_id, payload };
+        self.subscriber.ack_delay_micros = self.busy_until.map(|until| until.saturating_sub(recorder.now()));
         self.subscriber.on_packet(&mounted, out, recorder);
         true
+    }
+
+    fn on_answer(&mut self, packet: &Packet<'_>, out: &mut Vec<u8>, recorder: &mut Recorder) {
+        match packet {
+            Packet::Suback { codes, .. } if codes.iter().any(|code| *code >= REFUSED) => {
+                self.subscribe_at = Some(recorder.now() + SUBSCRIBE_PAUSE_MICROS);
+                return;
+            }
+            Packet::Suback { .. } => {
+                recorder.ledger.end(&self.condition(Condition::SessionEnded), recorder.at())
+            }
+            _ => {}
+        }
+        self.subscriber.on_packet(packet, out, recorder);
+        if let Some(publisher) = &mut self.publisher {
+            publisher.on_packet(packet, out, recorder);
+        }
+    }
+
+    fn condition(&self, of: fn(String) -> Condition) -> Condition {
+        of(self.subscriber.name().to_owned())
     }
 
     /// Only first attempts fail, so a message that was processed is never refused later.

@@ -1,13 +1,14 @@
-//! A simulated disk with faults: power cuts, failed syncs, slow syncs, no free space, damaged bits.
+//! A simulated disk with faults: power cuts, failed syncs, slow syncs, no free space, damaged bits. It may be small.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use holdfast_log::store::{Batch, Range, Space, Visit};
+use holdfast_log::store::{Batch, GarbageCollection, Range, Space, Visit};
 use holdfast_log::{MemoryStore, Store, StoreError, Usage};
 
 use super::clock::Time;
+use super::small_disk::SmallDisk;
 
 /// Size and free space of a disk that is not full.
 const FREE_BYTES: u64 = 1 << 40;
@@ -32,6 +33,8 @@ struct DiskFaults {
     /// Whether the node must have noticed that its write hangs.
     is_stalled: bool,
     full: bool,
+    /// `None`: the disk is so large that nothing is counted.
+    small: Option<SmallDisk>,
     /// Number of writes to the log since the last sync.
     unsynced: usize,
     /// Whether a bit was flipped, so that the node may find damage at any time.
@@ -94,6 +97,16 @@ impl SimDisk {
 
     pub(super) fn set_full(&self, full: bool) {
         self.with(|faults| faults.full = full);
+    }
+
+    /// Makes the disk small. A write to the log that does not fit then fails.
+    pub(super) fn shrink(&self, total_bytes: u64) {
+        self.with(|faults| faults.small = Some(SmallDisk::new(total_bytes, self.live())));
+    }
+
+    /// Makes the disk large again. Returns the least free bytes that it has reported while it was small.
+    pub(super) fn enlarge(&self) -> Option<u64> {
+        self.with(|faults| Some(faults.small.take()?.least_free_bytes))
     }
 
     pub(super) fn set_sync_micros(&self, micros: u64) {
@@ -165,6 +178,31 @@ impl SimDisk {
         change(&mut self.faults.lock().expect("no holder of this lock panics"))
     }
 
+    /// The size of all that is not deleted.
+    fn live(&self) -> Usage {
+        self.store.usage().expect("a store in memory knows its size")
+    }
+
+    /// Takes the space of a write to the log.
+    fn allocate(&self, bytes: u64) -> Result<(), StoreError> {
+        let has_room = self.with(|faults| {
+            let Some(small) = &mut faults.small else { return true };
+            if small.is_compaction_due() {
+                small.compact(self.live());
+            }
+            small.allocate(bytes)
+        });
+        if has_room {
+            Ok(())
+        } else {
+            Err(StoreError::Full { path: "memory".into(), detail: "the small disk".into() })
+        }
+    }
+
+    fn free_deleted(&self) {
+        self.with(|faults| faults.small.iter_mut().for_each(|small| small.compact(self.live())));
+    }
+
     /// Decides whether the next write fails: `None` if not, otherwise whether it is applied all the same.
     fn fails(&self) -> Option<bool> {
         self.with(|faults| {
@@ -197,6 +235,7 @@ impl SimDisk {
 impl Store for SimDisk {
     fn write_log(&self, batch: &Batch, sync: bool) -> Result<(), StoreError> {
         self.set_stalled(false);
+        self.allocate(batch.bytes())?;
         if sync && !self.with(|faults| faults.is_time_spent) {
             self.with(|faults| faults.synced_by_hub = true);
             let micros = self.next_sync_micros();
@@ -242,8 +281,49 @@ impl Store for SimDisk {
         self.write(|store| store.reclaim(range))
     }
 
+    fn compact(&self, _range: Range<'_>) -> Result<bool, StoreError> {
+        self.free_deleted();
+        Ok(true)
+    }
+
+    fn collect_garbage(
+        &self,
+        _deleted: &[Range<'_>],
+        _request: GarbageCollection,
+    ) -> Result<bool, StoreError> {
+        self.free_deleted();
+        Ok(true)
+    }
+
     fn usage(&self) -> Result<Usage, StoreError> {
-        let free_bytes = if self.with(|faults| faults.full) { 0 } else { FREE_BYTES };
-        Ok(Usage { log_bytes: 0, state_bytes: 0, free_bytes, total_bytes: FREE_BYTES })
+        let large = Usage { log_bytes: 0, state_bytes: 0, free_bytes: FREE_BYTES, total_bytes: FREE_BYTES };
+        Ok(self.with(|faults| {
+            let usage = faults.small.as_mut().map_or(large, |small| small.usage(self.live()));
+            if faults.full { Usage { free_bytes: 0, ..usage } } else { usage }
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_disk_frees_deleted_entries_only_in_a_compaction_and_refuses_what_does_not_fit() {
+        let disk = SimDisk::new(None, false);
+        disk.shrink(1_000);
+        let write = |bytes: usize| {
+            let mut batch = Batch::default();
+            batch.put(Space::Entry, b"a", vec![0; bytes - 1]);
+            disk.write_log(&batch, true)
+        };
+        write(400).unwrap();
+        let range = Range { space: Space::Entry, from: b"a", to: b"b" };
+        disk.reclaim(range).unwrap();
+        assert_eq!(disk.usage().unwrap().free_bytes, 600);
+        assert!(matches!(write(700), Err(StoreError::Full { .. })));
+        disk.compact(range).unwrap();
+        write(700).unwrap();
+        assert_eq!(disk.enlarge(), Some(600));
     }
 }

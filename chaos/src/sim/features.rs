@@ -1,20 +1,13 @@
-//! The features that one seed of the scenario `crossings` turns on, and the clients that use them.
-//!
-//! All topics lie below `d/`, and those of the tenant below its mount point. So each kind of publisher meets each kind of consumer.
+//! The features that one seed of the scenario `crossings` turns on, and the names of its clients, which tell their habits.
 
 use std::time::Duration;
 
-use holdfast_chaos_checkers::history::{History, PublisherFacts, SubscriberFacts};
+use holdfast_chaos_checkers::history::PublisherFacts;
 use holdfast_chaos_net::seed::Seed;
-use holdfast_chaos_net::wire::Level;
 
 use super::Sim;
-use super::client::{Client, Role, WillMessage};
-use super::consumer::{Consumer, RULE_LETTERS, RULED_TOPICS};
+use super::consumer::RULED_TOPICS;
 use super::node_config::NodeConfig;
-use super::publisher::Publisher;
-use super::scenario;
-use super::subscriber::Subscriber;
 
 /// Added to the seed, to get another random stream.
 const STREAM: u64 = 0x6665_6174;
@@ -25,9 +18,24 @@ const TENANT: &str = "tenant-";
 pub(super) const RULED: &str = "d/ruled/";
 /// The one of them whose messages a rule may refuse.
 pub(super) const REFUSED_TOPIC: &str = RULED_TOPICS[1];
-/// The publisher with MQTT 3.1.1, which cannot be told that its message is refused.
+/// A publisher with MQTT 3.x, which cannot be told that its message is refused.
 pub(super) const OLD_DEVICE: &str = "old-device";
 pub(super) const DELAYER: &str = "delayer";
+/// Another broker, which passes its messages on with MQTT 3.1.1.
+pub(super) const BRIDGE: &str = "bridge";
+/// The topic that the role of the bridge forbids.
+pub(super) const PRIVATE_TOPIC: &str = "d/private";
+/// The publisher whose messages have an expiry.
+pub(super) const SENSOR: &str = "sensor";
+/// The publisher whose messages exceed each Maximum Packet Size. No other message does.
+pub(super) const CAMERA: &str = "camera";
+pub(super) const CAMERA_PADDING_BYTES: usize = 1_000;
+/// Start of the names of the consumers with a Maximum Packet Size.
+pub(super) const SMALL: &str = "small-";
+/// The publisher whose messages delete the retained ones.
+pub(super) const ERASER: &str = "eraser";
+/// The subscriber that is away during the storm, and resumes its session with an expiry of 0.
+pub(super) const BATCH_JOB: &str = "batch-job";
 /// Start of the names of the subscribers of dead letters.
 pub(super) const COLLECTOR: &str = "collector";
 /// Start of the names of the clients that each try one node after the faults.
@@ -35,8 +43,8 @@ pub(super) const PROBE: &str = "probe-";
 /// Each consumer reads at least one of them.
 pub(super) const PROBE_TOPICS: [&str; 3] = ["d/0", "d/ruled/0", "tenants/ann/d/0"];
 
-const PLAIN_TOPICS: [&str; 4] = ["d/0", "d/1", "d/2", "d/3"];
-const TENANT_TOPICS: [&str; 2] = ["tenants/ann/d/0", "tenants/ann/d/1"];
+/// The space of a small disk beside its reserve, at least. The largest has four times as much.
+const ROOM_BYTES_MIN: u64 = 96 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Feature {
@@ -61,10 +69,25 @@ pub(super) enum Feature {
     DefaultSettings,
     /// A subscriber takes the dead letters of the topic rule. Otherwise they stay until the end.
     CollectedRuleLetters,
+    /// Some consumers speak MQTT 3.1, and some more publishers 3.x.
+    Mqtt3,
+    Bridge,
+    /// A consumer also publishes, and subscribes with No Local.
+    NoLocal,
+    MessageExpiry,
+    /// Some consumers have a small Maximum Packet Size, and some messages are larger.
+    SmallPackets,
+    ResumeWithoutExpiry,
+    CleanMember,
+    /// Retained messages and their deletions. With [`Feature::Wills`], also retained wills on their topics.
+    Retained,
+    SmallDisk,
+    /// After the faults, a node of a cluster hands its leaders over under traffic.
+    PlannedMove,
 }
 
 /// Each feature with its name, and the number of seeds in 8 that have it.
-const FEATURES: [(Feature, &str, u64); 15] = [
+const FEATURES: [(Feature, &str, u64); 25] = [
     (Feature::AbsentSessions, "seeds with absent sessions", 4),
     (Feature::Qos2, "seeds with QoS 2", 6),
     (Feature::Shares, "seeds with shared subscriptions", 7),
@@ -80,6 +103,16 @@ const FEATURES: [(Feature, &str, u64); 15] = [
     (Feature::GivingUp, "seeds in which the operator gives up messages", 3),
     (Feature::DefaultSettings, "seeds with default settings", 2),
     (Feature::CollectedRuleLetters, "seeds that collect the dead letters of rules", 3),
+    (Feature::Mqtt3, "seeds with MQTT 3.1", 4),
+    (Feature::Bridge, "seeds with a bridge", 3),
+    (Feature::NoLocal, "seeds with No Local", 4),
+    (Feature::MessageExpiry, "seeds with messages that expire", 3),
+    (Feature::SmallPackets, "seeds with a small Maximum Packet Size", 3),
+    (Feature::ResumeWithoutExpiry, "seeds with a resume without an expiry", 2),
+    (Feature::CleanMember, "seeds with a clean member", 3),
+    (Feature::Retained, "seeds with retained messages", 4),
+    (Feature::SmallDisk, "seeds with small disks", 1),
+    (Feature::PlannedMove, "seeds with a planned move", 2),
 ];
 
 #[derive(Clone, Debug)]
@@ -91,7 +124,7 @@ impl Features {
         let drawn = FEATURES.iter().filter(|(.., often)| seed.below(8) < *often);
         let mut features: Vec<Feature> = drawn.map(|(feature, ..)| *feature).collect();
         if features.contains(&Feature::DefaultSettings) {
-            features.retain(|feature| *feature != Feature::TightRetention);
+            features.retain(|feature| !matches!(feature, Feature::TightRetention | Feature::SmallDisk));
         }
         Self(features)
     }
@@ -109,158 +142,46 @@ impl Features {
         self.has(Feature::Withdrawals) || self.has(Feature::Tenants)
     }
 
+    /// Whether retention deletes history during the simulation.
+    pub(super) fn has_short_history(&self) -> bool {
+        self.has(Feature::TightRetention) || self.has(Feature::SmallDisk)
+    }
+
     pub(super) fn configure(&self, config: &mut NodeConfig) {
         if self.has(Feature::DefaultSettings) {
             return config.use_defaults();
         }
         config.limits.age = Duration::from_secs(if self.has(Feature::TightRetention) { 1 } else { 3_600 });
-    }
-
-    /// Creates the history and the clients, the publishers first. They stay away until the cluster is set up.
-    pub(super) fn populate(&self, nodes: usize, seed: &mut Seed) -> (History, Vec<Client>) {
-        let mut cast = Cast { history: History::default(), clients: Vec::new(), features: self, seed };
-        cast.add_publishers();
-        cast.add_consumers();
-        if self.has(Feature::Wills) {
-            cast.add_will("will-now", 0);
-            cast.add_will("will-late", 2);
+        if self.has(Feature::SmallDisk) {
+            // The default is half of the space too, but never less than 16 MiB.
+            config.limits.node_bytes = Some(ROOM_BYTES_MIN / 2);
         }
-        for node in 0..nodes {
-            cast.add_publisher(&format!("{PROBE}{}", node + 1), 1, &PROBE_TOPICS, "").only_node = Some(node);
-        }
-        cast.clients.iter_mut().for_each(|client| client.retired = true);
-        (cast.history, cast.clients)
     }
 }
 
-/// The clients so far.
-struct Cast<'a> {
-    history: History,
-    clients: Vec<Client>,
-    features: &'a Features,
-    seed: &'a mut Seed,
+/// The space of a small disk beside its reserve.
+pub(super) fn draw_room_bytes(seed: &mut Seed) -> u64 {
+    ROOM_BYTES_MIN << seed.below(3)
 }
 
-impl Cast<'_> {
-    fn highest_qos(&self) -> u8 {
-        if self.features.has(Feature::Qos2) { 2 } else { 1 }
-    }
+/// The topic to which the role of a client denies publishing.
+pub(super) fn forbidden_topic(client: &str) -> Option<&'static str> {
+    (client == BRIDGE).then_some(PRIVATE_TOPIC)
+}
 
-    fn add_publishers(&mut self) {
-        let qos = self.highest_qos();
-        self.add_publisher("device-a", qos, &PLAIN_TOPICS, "");
-        self.add_publisher("device-b", 1, &[&PLAIN_TOPICS[..], &RULED_TOPICS[..]].concat(), "");
-        self.add_publisher("device-c", qos, &[PLAIN_TOPICS[1], RULED_TOPICS[0], RULED_TOPICS[1]], "");
-        self.add_publisher("device-q0", 0, &PLAIN_TOPICS, "");
-        if self.features.has(Feature::TopicRules) {
-            self.add_publisher(OLD_DEVICE, 1, &RULED_TOPICS, "");
-        }
-        let delays = self.features.has(Feature::Delayed);
-        if delays {
-            self.add_publisher(DELAYER, qos, &[PLAIN_TOPICS[0], PLAIN_TOPICS[2]], "$delayed/1/");
-        }
-        if self.features.has(Feature::Tenants) {
-            let delay = if delays && self.seed.below(2) == 0 { "$delayed/2/" } else { "" };
-            self.add_publisher("tenant-device", qos, &TENANT_TOPICS, delay);
-        }
-    }
+/// Whether a publisher has MQTT 3.x and a topic that a rule may refuse. Its acknowledgement may then stand for a refusal.
+pub(super) fn cannot_be_told(publisher: &str) -> bool {
+    publisher == OLD_DEVICE || publisher == BRIDGE
+}
 
-    fn add_consumers(&mut self) {
-        let qos = self.highest_qos();
-        self.add_consumer("sub-all", "#", qos, None);
-        self.add_consumer("sub-narrow", "d/0", 1, None);
-        if self.features.has(Feature::TopicRules) {
-            self.add_consumer("sub-ruled", "d/ruled/#", qos, None);
-            if self.features.has(Feature::CollectedRuleLetters) {
-                self.add_consumer(&format!("{COLLECTOR}-of-rules"), RULE_LETTERS, 1, None);
-            }
-        }
-        if self.features.has(Feature::Tenants) {
-            self.add_consumer("tenant-sub", "d/#", qos, None);
-        }
-        if !self.features.has(Feature::Shares) {
-            return;
-        }
-        for number in 0..1 + self.seed.below(3) {
-            self.add_consumer(&format!("jobs-{number}"), "d/#", qos, Some("jobs"));
-        }
-        for (number, qos) in [1, qos].into_iter().enumerate() {
-            self.add_consumer(&format!("crew-{number}"), "d/+", qos, Some("crew"));
-        }
-        if self.features.has(Feature::Tenants) {
-            self.add_consumer("tenant-member-0", "d/#", qos, Some("team"));
-            self.add_consumer("tenant-member-1", "d/#", qos, Some("team"));
-        }
-        if self.features.has(Feature::Policies) {
-            self.add_consumer(COLLECTOR, "$dead_letter_shared/#", 1, None);
-        }
-    }
+/// The Message Expiry Interval that a publisher gives its messages, in seconds.
+pub(super) fn message_expiry(publisher: &str) -> Option<u32> {
+    (publisher == SENSOR).then_some(3)
+}
 
-    fn topic(&mut self, name: &str) -> u16 {
-        let known = self.history.topics.iter().position(|topic| topic == name);
-        known.unwrap_or_else(|| {
-            self.history.topics.push(name.to_owned());
-            self.history.topics.len() - 1
-        }) as u16
-    }
-
-    /// `delay` stands before each of its topics.
-    fn add_publisher(&mut self, name: &str, qos: u8, topics: &[&str], delay: &'static str) -> &mut Client {
-        // Only MQTT 5.0 tells a publisher that its message is refused.
-        let level = if name == OLD_DEVICE { Level::V4 } else { Level::V5 };
-        let topics = topics.iter().map(|topic| (self.topic(topic), (*topic).to_owned())).collect();
-        let mut role = Publisher::new(self.history.publishers.len() as u16, (qos, false), level, topics);
-        role.mount_point = mount_point_of(name);
-        role.delay = delay;
-        role.has_silent_refusals = name == OLD_DEVICE;
-        self.history.publishers.push(PublisherFacts {
-            name: name.to_owned(),
-            qos,
-            retain: false,
-            will: false,
-        });
-        self.clients.push(Client::new(name.to_owned(), level, false, Role::Publisher(role)));
-        self.clients.last_mut().expect("it was just added")
-    }
-
-    /// `filter` and `share` are as the client writes them. The history has them as the broker knows them.
-    fn add_consumer(&mut self, name: &str, filter: &str, qos: u8, share: Option<&str>) {
-        let level = scenario::level(self.seed);
-        let mount_point = mount_point_of(name);
-        let written = SubscriberFacts {
-            name: name.to_owned(),
-            filters: vec![filter.to_owned()],
-            qos,
-            group: share.map(str::to_owned),
-            clean: false,
-        };
-        let share = share.map(|share| format!("{}{share}", mount_point.replace('/', ":")));
-        let filters = vec![format!("{mount_point}{filter}")];
-        let index = self.history.subscribers.len() as u16;
-        self.history.subscribers.push(SubscriberFacts { filters, group: share.clone(), ..written.clone() });
-        let subscriber = Subscriber::new(index, written, level);
-        let fails = self.features.has(Feature::FailingMembers);
-        let role = Role::Consumer(Consumer { subscriber, level, mount_point, share, fails, hangs: false });
-        let mut client = Client::new(name.to_owned(), level, false, role);
-        client.receive_maximum = [0, 1, 2, 5, 20][self.seed.below(5) as usize];
-        self.clients.push(client);
-    }
-
-    /// `delay` is in seconds.
-    fn add_will(&mut self, name: &str, delay: u32) {
-        let topic_name = format!("d/{name}");
-        let publisher = self.history.publishers.len() as u16;
-        self.history.publishers.push(PublisherFacts {
-            name: name.to_owned(),
-            qos: 2,
-            retain: false,
-            will: true,
-        });
-        let mut client = Client::new(name.to_owned(), Level::V5, false, Role::WillOnly);
-        let topic = self.topic(&topic_name);
-        client.will_message = Some(WillMessage { publisher, topic, name: topic_name, delay, seq: 0 });
-        self.clients.push(client);
-    }
+/// The Maximum Packet Size of a client.
+pub(super) fn packet_bytes_max(client: &str) -> Option<u32> {
+    client.starts_with(SMALL).then_some(CAMERA_PADDING_BYTES as u32)
 }
 
 /// Whether the messages of a publisher may be published long after their acknowledgement.

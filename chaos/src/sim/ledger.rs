@@ -1,4 +1,5 @@
-//! The facts of the scenario `crossings` that a history lacks: what the operator has changed, and what members have refused.
+//! The facts of the scenario `crossings` that a history lacks: what the operator has changed, and what the clients have done
+//! beside publishing and receiving.
 //!
 //! It has none of the product's own counts.
 
@@ -8,7 +9,7 @@ use std::time::Duration;
 
 use holdfast_chaos_checkers::history::Message;
 
-/// Something that the operator makes true for a while.
+/// Something that the operator or a client makes true for a while.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Condition {
     /// The role of this client allows nothing, and the operator has said yes to that harm.
@@ -23,6 +24,10 @@ pub(super) enum Condition {
     Dropping,
     /// The session of this client is forgotten, or the shared subscription with this name is reset.
     GivenUp(String),
+    /// The session of this client has ended with its connection, and it has not subscribed again.
+    SessionEnded(String),
+    /// This client has resumed its durable session with a Session Expiry Interval of 0, and is connected.
+    ResumedWithoutExpiry(String),
 }
 
 /// One message in one shared subscription.
@@ -58,6 +63,15 @@ pub(super) enum Retry {
     Delivered,
 }
 
+/// A bridge that was disconnected again and again without a fault, and got no further.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct StuckBridge {
+    /// The oldest message of its queue.
+    pub(super) forbidden: Message,
+    /// Allowed messages that waited behind it.
+    pub(super) behind: usize,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     /// The time at which all consumers had subscribed.
@@ -72,6 +86,15 @@ pub(super) struct Ledger {
     pub(super) is_calm: bool,
     /// The publishers that each try one node after the faults, by their indexes in the history.
     pub(super) probes: Vec<u16>,
+    pub(super) stuck_bridge: Option<StuckBridge>,
+    /// The retained wills whose connections ended without a takeover or a fault. They are not late.
+    pub(super) timely_wills: BTreeSet<Message>,
+    /// The time without faults in which a node has handed its leaders over. Empty if there was none.
+    pub(super) planned_move: Range<Duration>,
+    /// Whether retention deletes history during the simulation.
+    pub(super) has_short_history: bool,
+    /// Whether a wall clock was set, so that a message may have expired at any time.
+    pub(super) has_clock_jumped: bool,
 }
 
 impl Ledger {

@@ -33,6 +33,7 @@ mod world;
 mod reshapes;
 mod order_observer;
 mod devices;
+mod cast;
 mod features;
 mod isolation;
 mod minority;
@@ -56,6 +57,7 @@ mod client;
 mod consumer;
 mod subscriber;
 mod publisher;
+mod bridge;
 mod bursts;
 mod recorder;
 mod ledger;
@@ -63,6 +65,7 @@ mod socket;
 mod trace;
 mod durability;
 mod disk;
+mod small_disk;
 mod clock;
 
 pub use costs::{CostsArgs, LoadCounts, OpenLoad};
@@ -226,6 +229,13 @@ impl Sim {
         }
         let mut fault_counts = take_fault_counts(&mut world);
         let incomplete = incomplete || !world.failures.is_empty();
+        // Before the audit, which ends all connections.
+        let is_crossed = self.scenario == Scenario::Crossings && !incomplete;
+        let crossed = if is_crossed {
+            crossings::check(&world.recorder.history, &world.recorder.ledger)
+        } else {
+            Vec::new()
+        };
         let is_audited = !incomplete && audit::is_due(&self);
         let audit = if is_audited { audit::run(&mut world, &self) } else { audit::Audit::default() };
         let history = world.recorder.history;
@@ -250,10 +260,7 @@ impl Sim {
         excused.iter().for_each(|_| excuses.add_full_disk());
         fault_counts.extend(excuses.counts());
         audit.steps.iter().for_each(|step| *fault_counts.entry(step).or_default() += 1);
-        let mut known = BTreeMap::new();
-        if self.scenario == Scenario::Crossings && !incomplete {
-            known = judge_crossings(&history, &world.recorder.ledger, &mut found);
-        }
+        let known = split_off_known(crossed, &mut found);
         let broken = found.iter().chain(&audit.violations).map(|found| found.promise).collect();
         violations
             .extend(found.iter().take(WITNESSES_MAX).map(|violation| with_excerpt(violation, &history)));
@@ -373,13 +380,12 @@ impl SimArgs {
 }
 
 /// Adds the violations of the scenario `crossings` to `found`, and returns those of known kinds instead.
-fn judge_crossings(
-    history: &History,
-    ledger: &ledger::Ledger,
+fn split_off_known(
+    findings: Vec<(&'static str, crossings::Finding)>,
     found: &mut Vec<check::Violation>,
 ) -> BTreeMap<KnownFinding, Vec<check::Violation>> {
     let mut known: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for (promise, finding) in crossings::check(history, ledger) {
+    for (promise, finding) in findings {
         let violation = check::Violation { promise, witness: finding.witness };
         match finding.kind {
             Some(kind) => known.entry(kind).or_default().push(violation),

@@ -15,7 +15,9 @@ use holdfast_chaos_checkers::history::{EventKind, Message};
 use holdfast_chaos_net::wire;
 use holdfast_chaos_net::wire::{Ack, Level, Packet, Publish};
 
+use super::bridge::BridgeQueue;
 use super::bursts::{Bursts, Publication};
+use super::ledger::StuckBridge;
 use super::recorder::Recorder;
 use crate::workload::payload;
 use crate::workload::publisher::SendTimes;
@@ -55,10 +57,18 @@ enum Source {
     Bursts(Bursts),
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Payloads {
+    /// Longer than usual by this many bytes.
+    Padded(usize),
+    /// With RETAIN, each deletes the value of its topic.
+    Empty,
+}
+
 pub(super) struct Publisher {
     source: Source,
     impatient: bool,
-    /// Whether it has many large messages in flight.
+    /// Whether it has many messages in flight.
     floods: bool,
     level: Level,
     topics: Vec<(u16, String)>,
@@ -70,6 +80,11 @@ pub(super) struct Publisher {
     pub(super) delay: &'static str,
     /// Whether a PUBACK may stand for a refusal, which needs no majority. MQTT 3.1.1 has no code for it.
     pub(super) has_silent_refusals: bool,
+    pub(super) payloads: Payloads,
+    /// Message Expiry Interval of all its messages, in seconds.
+    pub(super) expiry: Option<u32>,
+    /// Without one, a message that finds no room or no connection is not published.
+    pub(super) queue: Option<BridgeQueue>,
 }
 
 impl Publisher {
@@ -88,7 +103,11 @@ impl Publisher {
 
     /// A publisher of many large messages with QoS 1.
     pub(super) fn of_flood(index: u16, level: Level, topics: Vec<(u16, String)>) -> Self {
-        Self { floods: true, ..Self::new(index, (1, false), level, topics) }
+        Self {
+            floods: true,
+            payloads: Payloads::Padded(FLOOD_PADDING_BYTES),
+            ..Self::new(index, (1, false), level, topics)
+        }
     }
 
     fn of_source(source: Source, level: Level, topics: Vec<(u16, String)>) -> Self {
@@ -105,6 +124,9 @@ impl Publisher {
             mount_point: "",
             delay: "",
             has_silent_refusals: false,
+            payloads: Payloads::Padded(0),
+            expiry: None,
+            queue: None,
         }
     }
 
@@ -155,6 +177,33 @@ impl Publisher {
                 Step::Release => wire::ack(out, Ack::Pubrel, flight.packet_id),
             }
         }
+        self.send_queued(out, recorder);
+    }
+
+    /// A connection that had its CONNACK has ended. A bridge notices if it gets no further, although nothing fails.
+    pub(super) fn on_disconnected(&mut self, recorder: &mut Recorder) {
+        let (Some(queue), Some(oldest)) = (&mut self.queue, self.flights.front()) else { return };
+        if !recorder.ledger.is_calm || !queue.is_forbidden(oldest.message) {
+            return;
+        }
+        queue.connection_failed();
+        if queue.is_purged() {
+            let forbidden = oldest.message;
+            self.flights.retain(|flight| !queue.is_forbidden(flight.message));
+            recorder.ledger.stuck_bridge =
+                Some(StuckBridge { forbidden, behind: self.flights.len() + queue.waiting() });
+        }
+    }
+
+    /// Keeps a message that cannot be sent now, if it has a queue.
+    pub(super) fn enqueue(&mut self) {
+        self.queue.iter_mut().for_each(BridgeQueue::push);
+    }
+
+    fn send_queued(&mut self, out: &mut Vec<u8>, recorder: &mut Recorder) {
+        while self.flights.len() < self.in_flight_max() && self.queue.as_mut().is_some_and(BridgeQueue::pop) {
+            self.publish(out, recorder);
+        }
     }
 
     pub(super) fn on_packet(&mut self, packet: &Packet<'_>, out: &mut Vec<u8>, recorder: &mut Recorder) {
@@ -189,19 +238,20 @@ impl Publisher {
             }
             _ => {}
         }
+        self.send_queued(out, recorder);
     }
 
     /// Publishes one message or one burst, unless too many are in flight.
     pub(super) fn publish(&mut self, out: &mut Vec<u8>, recorder: &mut Recorder) {
         let room = self.in_flight_max() - self.flights.len();
         let publications = match self.source {
-            _ if room == 0 => return,
+            _ if room == 0 => return self.enqueue(),
             Source::Bursts(ref mut bursts) => bursts.draw(room),
             Source::InTurn { index, qos, retain } => {
-                let topics = self.topics.len() as u64;
-                let (topic, _) = self.topics[(self.sent % topics) as usize];
-                let message = Message { publisher: index, topic, seq: self.sent / topics + 1 };
-                vec![Publication { message, qos, retain }]
+                if self.queue.as_ref().is_some_and(|queue| queue.skips(self.next_in_turn(index))) {
+                    self.sent += 1;
+                }
+                vec![Publication { message: self.next_in_turn(index), qos, retain }]
             }
         };
         for Publication { message, qos, retain } in publications {
@@ -215,6 +265,12 @@ impl Publisher {
                 self.flights.push_back(flight);
             }
         }
+    }
+
+    fn next_in_turn(&self, publisher: u16) -> Message {
+        let topics = self.topics.len() as u64;
+        let (topic, _) = self.topics[(self.sent % topics) as usize];
+        Message { publisher, topic, seq: self.sent / topics + 1 }
     }
 
     fn in_flight_max(&self) -> usize {
@@ -236,11 +292,17 @@ impl Publisher {
         recorder.published(flight.message);
         let own = self.topics.iter().find(|(topic, _)| *topic == flight.message.topic);
         let (_, name) = own.expect("a message in flight has one of the publisher's topics");
-        let extra_bytes = if self.floods { FLOOD_PADDING_BYTES } else { 0 };
-        let payload = payload::encode_padded(flight.message, name, extra_bytes);
+        let payload = match self.payloads {
+            Payloads::Padded(extra_bytes) => payload::encode_padded(flight.message, name, extra_bytes),
+            Payloads::Empty => Vec::new(),
+        };
         let Flight { qos, retain, packet_id, .. } = *flight;
         let written = [self.delay, name.strip_prefix(self.mount_point).unwrap_or(name)].concat();
         let publish = Publish { topic: &written, payload: &payload, qos, dup, retain, packet_id };
-        wire::publish(out, self.level, &publish);
+        if let Some(expiry) = self.expiry {
+            wire::publish_expiring(out, &publish, expiry);
+        } else {
+            wire::publish(out, self.level, &publish);
+        }
     }
 }

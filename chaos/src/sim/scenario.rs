@@ -149,7 +149,7 @@ pub(super) fn make_impatient(clients: &mut [Client]) {
 
 /// A clean client that reads retained messages.
 pub(super) fn reader(name: &str, last: bool) -> Client {
-    let role = Role::Reader { asked: std::time::Duration::ZERO, last };
+    let role = Role::Reader { filter: "kept/#", asked: std::time::Duration::ZERO, last };
     Client::new(name.to_owned(), Level::V5, true, role)
 }
 

@@ -38,6 +38,18 @@ impl Subscriber {
         }
     }
 
+    pub(super) fn set_no_local(&mut self) {
+        self.receiver.no_local = true;
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.receiver.facts.name
+    }
+
+    pub(super) fn is_subscribed(&self) -> bool {
+        self.subscribed
+    }
+
     /// Its index among the subscribers of the history.
     pub(super) fn index(&self) -> u16 {
         self.receiver.index
@@ -70,7 +82,7 @@ impl Subscriber {
         self.delayed_acks.clear();
     }
 
-    /// The operator has told it that its session is gone. A late CONNECT may have made an empty one, so Session Present does not.
+    /// It knows that its session is gone. A late CONNECT may have made an empty one, so Session Present does not.
     pub(super) fn forget_session(&mut self) {
         self.receiver.on_connected(false);
         self.subscribed = false;
@@ -85,7 +97,7 @@ impl Subscriber {
         }
     }
 
-    fn subscribe(&mut self, out: &mut Vec<u8>, recorder: &mut Recorder) {
+    pub(super) fn subscribe(&mut self, out: &mut Vec<u8>, recorder: &mut Recorder) {
         self.asked = recorder.at();
         recorder.order(OrderEvent::Subscribing { subscriber: self.index() });
         self.receiver.subscribe(out);

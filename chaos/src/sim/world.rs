@@ -8,7 +8,7 @@ use std::sync::Arc;
 use holdfast_chaos_checkers::history::{EventKind, OrderEvent};
 use holdfast_chaos_net::seed::Seed;
 
-use super::client::{Client, Role};
+use super::client::Client;
 use super::clock::Time;
 use super::features::Features;
 use super::host::{Host, Presence};
@@ -25,7 +25,7 @@ use super::scenario::Scenario;
 use super::socket::Socket;
 use super::targets::Targets;
 use super::worker_thread::Sockets;
-use super::{Sim, devices, scenario, trace};
+use super::{Sim, cast, devices, scenario, trace};
 
 /// Totals that are not in the history.
 #[derive(Clone, Debug, Default)]
@@ -122,7 +122,7 @@ impl World {
             Scenario::Crossings => {
                 let features = Features::draw(sim);
                 features.configure(&mut config);
-                features.populate(nodes, &mut seed)
+                cast::populate(&features, nodes, &mut seed)
             }
             _ => {
                 devices::configure(&mut config, sim.scenario, &mut seed);
@@ -459,7 +459,7 @@ impl World {
     fn connection_closed(&mut self, client: usize, number: u64) {
         self.disconnect(client, true, true);
         let pause = self.seed.below(50_000);
-        self.clients[client].reconnect_at = self.now() + pause;
+        self.clients[client].reconnect_at = self.now() + pause + self.clients[client].restart_micros;
         if self.sockets.get(&number).is_some_and(|socket| socket.accepted && socket.key.is_none()) {
             self.sockets.remove(&number);
         }
@@ -468,8 +468,12 @@ impl World {
     /// Publishes one message or burst, if the client is a connected publisher. Returns whether it did.
     pub(super) fn publish(&mut self, client: usize) -> bool {
         let client = &mut self.clients[client];
-        let Some(socket) = client.socket().filter(|_| client.is_online()) else { return false };
-        let Role::Publisher(publisher) = &mut client.role else { return false };
+        let socket = client.socket().filter(|_| client.is_online());
+        let Some(publisher) = client.role.publisher_mut() else { return false };
+        let Some(socket) = socket else {
+            publisher.enqueue();
+            return false;
+        };
         let mut out = Vec::new();
         self.recorder.current.connection = socket;
         publisher.publish(&mut out, &mut self.recorder);

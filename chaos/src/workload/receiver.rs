@@ -9,16 +9,20 @@ use holdfast_chaos_net::wire::{Ack, Level, Packet};
 
 use super::payload;
 
+/// The bit of No Local in the Subscription Options.
+const NO_LOCAL: u8 = 0b100;
+
 pub(crate) struct Receiver {
     pub(crate) index: u16,
     pub(crate) facts: SubscriberFacts,
+    pub(crate) no_local: bool,
     level: Level,
     unreleased: BTreeMap<u16, Message>,
 }
 
 impl Receiver {
     pub(crate) fn new(index: u16, facts: SubscriberFacts, level: Level) -> Receiver {
-        Receiver { index, facts, level, unreleased: BTreeMap::new() }
+        Receiver { index, facts, no_local: false, level, unreleased: BTreeMap::new() }
     }
 
     /// Without Session Present all identifiers are free.
@@ -34,8 +38,8 @@ impl Receiver {
             None => filter.clone(),
         };
         let filters: Vec<String> = self.facts.filters.iter().map(full).collect();
-        let filters: Vec<(&str, u8)> =
-            filters.iter().map(|filter| (filter.as_str(), self.facts.qos)).collect();
+        let options = self.facts.qos | if self.no_local { NO_LOCAL } else { 0 };
+        let filters: Vec<(&str, u8)> = filters.iter().map(|filter| (filter.as_str(), options)).collect();
         wire::subscribe(out, self.level, 1, &filters);
     }
 

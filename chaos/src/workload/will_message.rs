@@ -33,7 +33,7 @@ impl WillMessage {
     }
 
     pub(super) fn will(&self) -> Will<'_> {
-        Will { topic: &self.name, payload: &self.payload, delay: self.delay }
+        Will { topic: &self.name, payload: &self.payload, delay: self.delay, retain: false }
     }
 
     /// Records that the will is due, after a connection that ended without DISCONNECT. `last`: the client does not

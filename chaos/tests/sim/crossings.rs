@@ -14,6 +14,13 @@ const KNOWN_FINDINGS: &[(KnownFinding, u8, u64)] = &[
     (KnownFinding::SlipLosesBacklog, 1, 1),
     (KnownFinding::SlipLosesDelayed, 1, 1),
     (KnownFinding::ShareDropsDenied, 1, 1),
+    (KnownFinding::ShareDropsWithCleanMember, 1, 1),
+    (KnownFinding::ShareDropsTooLarge, 1, 1),
+    (KnownFinding::BridgeStuckAtForbidden, 1, 1),
+    (KnownFinding::ResumeLosesBacklog, 1, 1),
+    (KnownFinding::WillTakenForLate, 1, 1),
+    (KnownFinding::RepeatIgnoresNoLocal, 1, 1),
+    (KnownFinding::MoveRepeatsInShare, 3, 1),
 ];
 /// Simulations for each known finding, at most.
 const SEEDS_MAX: u64 = 200;

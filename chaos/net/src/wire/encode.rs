@@ -38,7 +38,7 @@ pub struct Publish<'a> {
     pub packet_id: u16,
 }
 
-/// A will for a CONNECT, with QoS 2 and without RETAIN.
+/// A will for a CONNECT, with QoS 2.
 #[derive(Clone, Copy, Debug)]
 pub struct Will<'a> {
     /// Topic Name.
@@ -47,6 +47,8 @@ pub struct Will<'a> {
     pub payload: &'a [u8],
     /// Will Delay Interval, in seconds; sent only by 5.0.
     pub delay: u32,
+    /// Will Retain flag.
+    pub retain: bool,
 }
 
 /// User name and password.
@@ -106,10 +108,15 @@ fn connect_with_properties(
         properties.extend_from_slice(&connect.receive_maximum.to_be_bytes());
     }
     let mut body = Vec::new();
-    text(&mut body, "MQTT");
-    body.push(if connect.level == Level::V5 { 5 } else { 4 });
-    // Will Flag, and Will QoS 2.
-    let will_flags = if will.is_some() { 0b0001_0100 } else { 0 };
+    let (name, level) = match connect.level {
+        Level::V3 => ("MQIsdp", 3),
+        Level::V4 => ("MQTT", 4),
+        Level::V5 => ("MQTT", 5),
+    };
+    text(&mut body, name);
+    body.push(level);
+    // Will Retain, Will QoS 2, and Will Flag.
+    let will_flags = will.map_or(0, |will| u8::from(will.retain) << 5 | 0b0001_0100);
     // User Name Flag and Password Flag.
     let login_flags = if login.is_some() { 0b1100_0000 } else { 0 };
     body.push(u8::from(connect.clean) << 1 | will_flags | login_flags);
@@ -138,18 +145,25 @@ fn connect_with_properties(
 
 /// Appends a PUBLISH. Returns the positions in `out` of its packet identifier (absent at QoS 0) and its payload.
 pub fn publish(out: &mut Vec<u8>, level: Level, publish: &Publish<'_>) -> (usize, usize) {
+    publish_with_properties(out, publish, if level == Level::V5 { &[0] } else { &[] })
+}
+
+/// Appends a PUBLISH of MQTT 5.0 with a Message Expiry Interval, in seconds.
+pub fn publish_expiring(out: &mut Vec<u8>, publish: &Publish<'_>, expiry: u32) {
+    publish_with_properties(out, publish, &[&[5, 0x02][..], &expiry.to_be_bytes()].concat());
+}
+
+/// `properties` begin with their length.
+fn publish_with_properties(out: &mut Vec<u8>, publish: &Publish<'_>, properties: &[u8]) -> (usize, usize) {
     let id = if publish.qos > 0 { 2 } else { 0 };
-    let properties = usize::from(level == Level::V5);
     let first = 0x30 | u8::from(publish.dup) << 3 | publish.qos << 1 | u8::from(publish.retain);
-    head(out, first, 2 + publish.topic.len() + id + properties + publish.payload.len());
+    head(out, first, 2 + publish.topic.len() + id + properties.len() + publish.payload.len());
     text(out, publish.topic);
     let packet_id_at = out.len();
     if publish.qos > 0 {
         out.extend_from_slice(&publish.packet_id.to_be_bytes());
     }
-    if level == Level::V5 {
-        out.push(0);
-    }
+    out.extend_from_slice(properties);
     let payload_at = out.len();
     out.extend_from_slice(publish.payload);
     (packet_id_at, payload_at)
@@ -167,7 +181,7 @@ pub fn ack(out: &mut Vec<u8>, kind: Ack, packet_id: u16) {
     out.extend_from_slice(&[first, 2, high, low]);
 }
 
-/// Appends a SUBSCRIBE with these filters and their QoS.
+/// Appends a SUBSCRIBE with these filters and their Subscription Options, whose lowest bits are the QoS.
 pub fn subscribe(out: &mut Vec<u8>, level: Level, packet_id: u16, filters: &[(&str, u8)]) {
     let mut body = packet_id.to_be_bytes().to_vec();
     if level == Level::V5 {

@@ -1,4 +1,4 @@
-//! Encoder and decoder for the MQTT packets that this crate needs, for 3.1.1 and 5.0.
+//! Encoder and decoder for the MQTT packets that this crate needs, for 3.1, 3.1.1 and 5.0.
 //!
 //! It validates everything that it reads, but can encode only what the workloads send. It shares no code with the
 //! broker's codec.
@@ -8,7 +8,7 @@ pub use decode::{Packet, ProtocolError, take};
 pub use encode::subscribe_from;
 pub use encode::{
     Connect, Login, Publish, Will, ack, connect, connect_limited, connect_with, disconnect, ping, publish,
-    subscribe,
+    publish_expiring, subscribe,
 };
 
 mod decode;
@@ -17,6 +17,8 @@ mod encode;
 /// Protocol version of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Level {
+    /// MQTT 3.1, protocol level 3.
+    V3,
     /// MQTT 3.1.1, protocol level 4.
     V4,
     /// MQTT 5.0, protocol level 5.

@@ -23,6 +23,25 @@ fn connect_is_encoded_as_specified() {
 }
 
 #[test]
+fn mqtt_3_1_with_a_retained_will_and_a_message_expiry_are_encoded_as_specified() {
+    let mut out = Vec::new();
+    let client = Connect {
+        level: Level::V3,
+        client_id: "a",
+        clean: false,
+        keep_alive: 0,
+        expiry: 0,
+        receive_maximum: 0,
+    };
+    connect_with(&mut out, &client, Some(&Will { topic: "t", payload: b"w", delay: 0, retain: true }), None);
+    assert_eq!(out, b"\x10\x15\x00\x06MQIsdp\x03\x34\x00\x00\x00\x01a\x00\x01t\x00\x01w");
+    out.clear();
+    let message = Publish { topic: "t", payload: b"m", qos: 0, dup: false, retain: false, packet_id: 0 };
+    publish_expiring(&mut out, &message, 7);
+    assert_eq!(out, b"\x30\x0a\x00\x01t\x05\x02\x00\x00\x00\x07m");
+}
+
+#[test]
 fn publish_returns_the_positions_of_packet_identifier_and_payload() {
     let mut out = vec![0xFF];
     let message =

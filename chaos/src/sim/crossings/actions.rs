@@ -14,7 +14,9 @@ use super::retries::Retries;
 use super::stops::Stops;
 use crate::sim::Sim;
 use crate::sim::client::Role;
-use crate::sim::features::{COLLECTOR, DELAYER, Feature, Features, OLD_DEVICE, RULED, mount_point_of};
+use crate::sim::features::{
+    COLLECTOR, DELAYER, Feature, Features, OLD_DEVICE, RULED, forbidden_topic, mount_point_of,
+};
 use crate::sim::ledger::Condition;
 use crate::sim::world::World;
 
@@ -297,7 +299,8 @@ fn row(kind: AccessKind, name: &str, document: Option<Value>) -> AccessChange {
 /// Each client has a role of its own name.
 fn role(client: &str, is_withdrawn: bool) -> AccessChange {
     let filters = ["#", "$dead_letter/#", "$dead_letter_shared/#"].into_iter().filter(|_| !is_withdrawn);
-    let rules: Vec<Value> = filters.map(|filter| json!({ "allow": "both", "topic": filter })).collect();
+    let mut rules: Vec<Value> = filters.map(|filter| json!({ "allow": "both", "topic": filter })).collect();
+    rules.extend(forbidden_topic(client).map(|topic| json!({ "deny": "publish", "topic": topic })));
     let mount_point = Some(mount_point_of(client)).filter(|prefix| !prefix.is_empty());
     row(AccessKind::Role, client, Some(json!({ "rules": rules, "mount_point": mount_point })))
 }

@@ -5,6 +5,7 @@ use std::collections::HashSet;
 
 use super::known_findings::Finding;
 use super::recipient::{Owed, recipients};
+use crate::sim::features::ERASER;
 use crate::sim::ledger::Ledger;
 use holdfast_chaos_checkers::history::{EventKind, History, Message, OrderEvent};
 
@@ -28,14 +29,15 @@ pub(super) fn check(history: &History, ledger: &Ledger) -> Vec<Finding> {
     findings
 }
 
-/// The messages that were acknowledged, and the wills that became due, after all consumers had subscribed.
+/// The messages that were acknowledged, and the wills that became due, after all consumers had subscribed. A consumer
+/// cannot tell the deletions of retained messages apart, so those are left out.
 pub(super) fn owed(history: &History, ledger: &Ledger) -> Vec<Owed> {
     let events = history.events.iter().filter(|event| event.at >= ledger.began);
     let owed = events.filter_map(|event| {
         let (EventKind::Acked(message) | EventKind::WillDue(message)) = event.kind else { return None };
         Some(Owed { message, sent: history.sent(message)?, acknowledged: event.at })
     });
-    owed.collect()
+    owed.filter(|owed| history.publishers[usize::from(owed.message.publisher)].name != ERASER).collect()
 }
 
 /// The messages that their publishers have sent more than once.

@@ -1,12 +1,13 @@
 //! When faults and actions have ended and the consumers read, every node accepts messages, and those reach every consumer.
+//! A bridge gets rid of its queue without help.
 
 use std::collections::HashSet;
 
 use super::books_balance::owed;
-use super::known_findings::Finding;
+use super::known_findings::{Finding, KnownFinding};
 use super::recipient::recipients;
 use crate::sim::features::PROBE_TOPICS;
-use crate::sim::ledger::Ledger;
+use crate::sim::ledger::{Ledger, StuckBridge};
 use holdfast_chaos_checkers::history::{EventKind, History};
 
 pub(super) fn check(history: &History, ledger: &Ledger) -> Vec<Finding> {
@@ -23,7 +24,14 @@ pub(super) fn check(history: &History, ledger: &Ledger) -> Vec<Finding> {
             ));
         }
     }
-    broken.into_iter().map(Finding::unknown).collect()
+    let stuck = ledger.stuck_bridge.map(|StuckBridge { forbidden, behind }| Finding {
+        witness: format!(
+            "{behind} allowed messages stay behind the forbidden {}",
+            history.describe(forbidden)
+        ),
+        kind: Some(KnownFinding::BridgeStuckAtForbidden),
+    });
+    broken.into_iter().map(Finding::unknown).chain(stuck).collect()
 }
 
 /// Describes each probe for which a topic has taken no message.

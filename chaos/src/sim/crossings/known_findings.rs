@@ -13,6 +13,20 @@ pub enum KnownFinding {
     SlipLosesDelayed,
     /// A shared subscription without a policy drops a QoS 2 message whose member has lost the permission.
     ShareDropsDenied,
+    /// A shared subscription without a policy drops a QoS 2 message whose clean member has lost its connection.
+    ShareDropsWithCleanMember,
+    /// A shared subscription without a policy drops a message that is too large for one of its members.
+    ShareDropsTooLarge,
+    /// A bridge with MQTT 3.1.1 is disconnected for a forbidden message again and again, and no message behind that arrives.
+    BridgeStuckAtForbidden,
+    /// Retention deletes the backlog of a connected session that was resumed with a Session Expiry Interval of 0.
+    ResumeLosesBacklog,
+    /// A retained will is not retained, because another client has published to its topic while its connection was open.
+    WillTakenForLate,
+    /// The retained value that is repeated behind a late will reaches its own publisher in spite of No Local.
+    RepeatIgnoresNoLocal,
+    /// The planned move of a dispatcher delivers messages to its shared subscription again.
+    MoveRepeatsInShare,
 }
 
 impl KnownFinding {
@@ -21,6 +35,13 @@ impl KnownFinding {
         (Self::SlipLosesBacklog, "slip-loses-backlog"),
         (Self::SlipLosesDelayed, "slip-loses-delayed"),
         (Self::ShareDropsDenied, "share-drops-denied"),
+        (Self::ShareDropsWithCleanMember, "share-drops-with-clean-member"),
+        (Self::ShareDropsTooLarge, "share-drops-too-large"),
+        (Self::BridgeStuckAtForbidden, "bridge-stuck-at-forbidden"),
+        (Self::ResumeLosesBacklog, "resume-loses-backlog"),
+        (Self::WillTakenForLate, "will-taken-for-late"),
+        (Self::RepeatIgnoresNoLocal, "repeat-ignores-no-local"),
+        (Self::MoveRepeatsInShare, "move-repeats-in-share"),
     ];
 
     /// Its name in the output.

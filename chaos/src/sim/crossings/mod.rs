@@ -1,13 +1,17 @@
 //! Course of a simulation in which features meet each other, and an operator acts under traffic.
 //!
 //! ```text
-//! set up access -> connect -> storm -> (calm, until a log is cleaned) -> storm -> heal -> probe each node
+//! set up access -> connect -> storm -> (calm, until a log is cleaned) -> storm -> heal -> probe each node -> read retained
 //! ```
-//! Two checkers judge it: [`books_balance`] and [`heals`].
+//! Its oracles are [`books_balance`], [`heals`], [`retained_state`], [`unwanted`] and [`planned_move`].
 
 mod heals;
+mod retained_state;
+mod unwanted;
+mod planned_move;
 mod books_balance;
 mod recipient;
+mod habits;
 mod actions;
 mod giving_up;
 mod retries;
@@ -32,16 +36,18 @@ use super::world::World;
 use super::{Sim, forgotten, one_node};
 use actions::Actions;
 use holdfast_chaos_checkers::history::{EventKind, History};
-use known_findings::Finding;
 use questions::wait;
 
+pub(super) use known_findings::Finding;
 pub use known_findings::KnownFinding;
 
-/// Promises whose checkers know no withdrawn permissions, dead letters or delays. [`books_balance`] replaces the first three.
-pub(super) const NOT_JUDGED: [&str; 6] = [
+/// Promises whose checkers know no withdrawn permissions, dead letters or delays. [`books_balance`] replaces the first three,
+/// and [`retained_state`] the fourth.
+pub(super) const NOT_JUDGED: [&str; 7] = [
     "acked_is_delivered",
     "shared_loses_none",
     "will_once",
+    "retained_converges",
     "order_per_publisher",
     "order_per_connection",
     "shared_key_order",
@@ -53,8 +59,13 @@ const PROBES_MAX: usize = 5;
 
 /// The findings of the oracles of this scenario, each with the name of its promise.
 pub(super) fn check(history: &History, ledger: &Ledger) -> Vec<(&'static str, Finding)> {
-    let oracles =
-        [("heals", heals::check(history, ledger)), ("books_balance", books_balance::check(history, ledger))];
+    let oracles = [
+        ("heals", heals::check(history, ledger)),
+        ("books_balance", books_balance::check(history, ledger)),
+        ("retained_state", retained_state::check(history, ledger)),
+        ("unwanted", unwanted::check(history, ledger)),
+        ("planned_move", planned_move::check(history, ledger)),
+    ];
     let named =
         |(promise, findings): (_, Vec<_>)| findings.into_iter().map(move |finding| (promise, finding));
     oracles.into_iter().flat_map(named).collect()
@@ -65,12 +76,13 @@ pub(super) fn run(world: &mut World, sim: &Sim) {
     features.names().for_each(|name| world.counts.add(name));
     let mut actions = Actions::set_up(world, sim, &features);
     wait(world, "the first changes of the operator", |world| actions.finish(world));
-    world.clients.iter_mut().for_each(|client| client.retired = is_probe(client));
+    world.clients.iter_mut().for_each(|client| client.retired = comes_last(client));
     several_nodes::connect_clients(world, sim);
     world.recorder.ledger.began = world.recorder.at();
+    habits::begin_storm(world, &features);
     let mut storm = Storm::draw(world, sim);
     storm.run_half(world, &mut actions);
-    if features.has(Feature::TightRetention) {
+    if features.has_short_history() {
         actions.stops.finish(world);
         forgotten::wait_for_bundle(world, sim);
     }
@@ -78,6 +90,7 @@ pub(super) fn run(world: &mut World, sim: &Sim) {
     if world.failures.is_empty() {
         heal(world, sim, &mut actions);
         probe_nodes(world);
+        habits::read_retained(world);
     }
     if features.has(Feature::TopicRules) && !features.has(Feature::CollectedRuleLetters) {
         rule_letters::read_owed(world);
@@ -117,8 +130,7 @@ impl Storm {
     }
 
     fn run_half(&mut self, world: &mut World, actions: &mut Actions) {
-        let publishers =
-            world.clients.iter().take_while(|client| matches!(client.role, Role::Publisher(_))).count();
+        let publishers = world.clients.iter().take_while(|client| client.role.publisher().is_some()).count();
         for step in 0..self.steps / 2 {
             if !world.failures.is_empty() {
                 return;
@@ -153,6 +165,7 @@ fn heal(world: &mut World, sim: &Sim, actions: &mut Actions) {
     world.recorder.record(EventKind::Weather("calm"));
     actions.stops.finish(world);
     world.heal();
+    habits::end_storm(world);
     world.recorder.ledger.is_calm = true;
     if sim.nodes > 1 {
         world.read_disks();
@@ -171,7 +184,11 @@ fn heal(world: &mut World, sim: &Sim, actions: &mut Actions) {
     }
     wait_until_quiet(world, "after the faults");
     actions.giving_up.end(world);
+    if sim.nodes > 1 && Features::draw(sim).has(Feature::PlannedMove) {
+        planned_move::run(world);
+    }
     world.end_delayed_wills();
+    habits::switch_off_devices(world);
 }
 
 /// Publishes through each node that is left, until all have accepted their messages.
@@ -197,6 +214,11 @@ fn probe_nodes(world: &mut World) {
             return;
         }
     }
+}
+
+/// Whether a client connects only after the faults.
+fn comes_last(client: &Client) -> bool {
+    is_probe(client) || matches!(client.role, Role::Reader { .. })
 }
 
 fn is_probe(client: &Client) -> bool {

@@ -6,14 +6,20 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use super::known_findings::KnownFinding;
-use crate::sim::features::{DELAYER, OLD_DEVICE, REFUSED_TOPIC, RULED, may_delay};
+use crate::sim::features::{
+    CAMERA, DELAYER, REFUSED_TOPIC, RULED, cannot_be_told, may_delay, message_expiry, packet_bytes_max,
+};
 use crate::sim::ledger::{Condition, Job, Ledger, Retry};
 use holdfast_chaos_checkers::history::{EventKind, History, Message, PublisherFacts, SubscriberFacts};
+
+/// Time by which a message may expire early, because its interval has whole seconds and clocks differ.
+const EXPIRY_MARGIN: Duration = Duration::from_secs(1);
 
 /// The ends that an acknowledged message may have for a recipient. There is no other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum End {
-    /// A member's own refusal is a delivery too, unless its share has a policy.
+    /// A member's own refusal is a delivery too, unless its share has a policy. So is a message that the Maximum Packet Size of a
+    /// plain subscriber forbids.
     Delivered,
     DeadLetter,
     /// It has expired, or has ended with its subscription.
@@ -75,7 +81,13 @@ pub(super) fn recipients<'a>(history: &'a History, ledger: &'a Ledger) -> Vec<Re
 
 impl Recipient<'_> {
     pub(super) fn reads(&self, message: Message) -> bool {
-        self.subscribers.iter().any(|subscriber| self.history.is_subscribed(*subscriber, message.topic))
+        // A consumer that publishes has No Local.
+        let is_own = self.publisher(message).name == self.name;
+        !is_own
+            && self
+                .subscribers
+                .iter()
+                .any(|subscriber| self.history.is_subscribed(*subscriber, message.topic))
     }
 
     /// `None`: the message is lost.
@@ -94,7 +106,7 @@ impl Recipient<'_> {
         if job.is_refused && self.may_lack_policy(owed.sent) {
             return Some(End::Delivered);
         }
-        self.end_for_all(owed).or_else(|| {
+        self.end_of_message(owed).or_else(|| {
             if self.is_share { self.end_in_share(message, owed.sent) } else { self.end_in_session(owed) }
         })
     }
@@ -106,7 +118,9 @@ impl Recipient<'_> {
         if self.ledger.rule_letters.contains(&owed.message) && !is_repeated {
             return Some("it is a dead letter of a topic rule");
         }
-        if self.is_share || may_delay(self.publisher(owed.message)) {
+        // A retained message is published again behind a late will.
+        let publisher = self.publisher(owed.message);
+        if self.is_share || may_delay(publisher) || publisher.retain {
             return None;
         }
         let forgotten = self.ledger.first_begin(&Condition::GivenUp(self.name.to_owned()))?;
@@ -122,30 +136,49 @@ impl Recipient<'_> {
         if self.is_share {
             return self.diagnose_loss_in_share(owed.message, retried.unwrap_or(owed.sent));
         }
-        self.has_waited_under(Condition::Slipped, owed).then_some(KnownFinding::SlipLosesBacklog)
+        if self.has_waited_under(Condition::Slipped, owed) {
+            return Some(KnownFinding::SlipLosesBacklog);
+        }
+        let is_cut =
+            self.ledger.has_short_history && self.has_waited_under(Condition::ResumedWithoutExpiry, owed);
+        is_cut.then_some(KnownFinding::ResumeLosesBacklog)
     }
 
     fn diagnose_loss_in_share(&self, message: Message, since: Duration) -> Option<KnownFinding> {
         if !self.may_lack_policy(since) {
             return None;
         }
+        if self.is_too_large(message) {
+            return Some(KnownFinding::ShareDropsTooLarge);
+        }
+        if self.may_be_bound_under(Condition::SessionEnded, message, since) {
+            return Some(KnownFinding::ShareDropsWithCleanMember);
+        }
         self.may_be_bound_under(Condition::Slipped, message, since).then_some(KnownFinding::ShareDropsDenied)
     }
 
-    /// The end of a message that no recipient gets.
-    fn end_for_all(&self, owed: Owed) -> Option<End> {
+    /// The end that a message has by its own properties, or by those of its topic or publisher.
+    fn end_of_message(&self, owed: Owed) -> Option<End> {
         let topic = &self.history.topics[usize::from(owed.message.topic)];
         let was_published_under = |condition| self.ledger.may_hold(&condition, owed.sent..owed.acknowledged);
-        if topic.starts_with(RULED) && was_published_under(Condition::Expiring) {
+        if topic.starts_with(RULED) && was_published_under(Condition::Expiring) || self.may_have_expired(owed)
+        {
             return Some(End::Expired);
         }
-        let is_refused_silently = topic == REFUSED_TOPIC && self.publisher(owed.message).name == OLD_DEVICE;
+        let is_refused_silently =
+            topic == REFUSED_TOPIC && cannot_be_told(&self.publisher(owed.message).name);
         let is_dropped = is_refused_silently && was_published_under(Condition::Dropping);
         (is_dropped || self.was_delayed_under(Condition::Withdrawn, owed)).then_some(End::GivenUp)
     }
 
     /// The end of a message that a plain subscriber has not got.
     fn end_in_session(&self, owed: Owed) -> Option<End> {
+        if self.is_too_large(owed.message) {
+            return Some(End::Delivered);
+        }
+        if self.has_waited_under(Condition::SessionEnded, owed) {
+            return Some(End::Expired);
+        }
         let is_given_up =
             [Condition::Withdrawn, Condition::GivenUp].into_iter().any(|of| self.has_waited_under(of, owed));
         is_given_up.then_some(End::GivenUp)
@@ -160,6 +193,20 @@ impl Recipient<'_> {
                 .into_iter()
                 .any(|of| self.may_be_bound_under(of, message, since));
         (is_reset || is_given_up_with_member).then_some(End::GivenUp)
+    }
+
+    /// Whether a message may have waited for the whole Message Expiry Interval that its publisher gave it.
+    fn may_have_expired(&self, owed: Owed) -> bool {
+        let Some(seconds) = message_expiry(&self.publisher(owed.message).name) else { return false };
+        let earliest = owed.sent + Duration::from_secs(seconds.into()) - EXPIRY_MARGIN;
+        // The members of a share get its messages in any order.
+        self.is_share || self.ledger.has_clock_jumped || self.passed_at(owed) >= earliest
+    }
+
+    /// Whether a message exceeds the Maximum Packet Size of the subscriber, or of any member.
+    fn is_too_large(&self, message: Message) -> bool {
+        self.publisher(message).name == CAMERA
+            && self.members().any(|member| packet_bytes_max(&member.name).is_some())
     }
 
     /// Whether a message is delayed, and its publisher may have been under a condition when it was due. Its permission is checked

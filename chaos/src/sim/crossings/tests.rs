@@ -1,9 +1,10 @@
-//! The two checkers, on histories that are written by hand.
+//! The oracles, on histories that are written by hand.
 
 use std::time::Duration;
 
-use super::known_findings::KnownFinding;
-use super::{books_balance, heals};
+use super::known_findings::{Finding, KnownFinding};
+use super::{books_balance, heals, planned_move, retained_state, unwanted};
+use crate::sim::features::{BRIDGE, CAMERA, ERASER, PRIVATE_TOPIC, SENSOR, SMALL};
 use crate::sim::features::{DELAYER, OLD_DEVICE, PROBE_TOPICS, REFUSED_TOPIC};
 use crate::sim::ledger::{Condition, Ledger, Retry};
 use holdfast_chaos_checkers::history::{Event, EventKind, History, Message, PublisherFacts, SubscriberFacts};
@@ -11,6 +12,8 @@ use holdfast_chaos_checkers::history::{Event, EventKind, History, Message, Publi
 const MESSAGE: Message = Message { publisher: 0, topic: 0, seq: 1 };
 const RULED: Message = Message { publisher: 1, topic: 3, seq: 1 };
 const DELAYED: Message = Message { publisher: 2, topic: 0, seq: 1 };
+const NEXT: Message = Message { seq: 2, ..MESSAGE };
+const WILL: Message = DELAYED;
 const SHARE: &str = "jobs";
 
 /// One consumer of everything at QoS 2. These messages are sent and acknowledged, from second 10 on.
@@ -55,7 +58,29 @@ fn slipped() -> Condition {
 
 /// The kind of each finding of the books.
 fn kinds(history: &History, ledger: &Ledger) -> Vec<Option<KnownFinding>> {
-    books_balance::check(history, ledger).into_iter().map(|finding| finding.kind).collect()
+    kinds_of(books_balance::check(history, ledger))
+}
+
+fn kinds_of(findings: Vec<Finding>) -> Vec<Option<KnownFinding>> {
+    findings.into_iter().map(|finding| finding.kind).collect()
+}
+
+/// Makes the first two publishers retain their messages, and the third one a retained will.
+fn retaining(mut history: History) -> History {
+    history.publishers.iter_mut().for_each(|publisher| publisher.retain = true);
+    history.publishers[2] = PublisherFacts { name: "lamp".to_owned(), qos: 2, retain: true, will: true };
+    history
+}
+
+/// The kinds of the findings if a new subscriber reads this value.
+fn kinds_after_reading(
+    history: &History,
+    ledger: &Ledger,
+    value: Option<Message>,
+) -> Vec<Option<KnownFinding>> {
+    let mut history = history.clone();
+    value.into_iter().for_each(|message| add(&mut history, EventKind::RetainedRead(message)));
+    kinds_of(retained_state::check(&history, ledger))
 }
 
 fn balances(history: &History, ledger: &Ledger) -> bool {
@@ -77,9 +102,8 @@ fn a_subscriber_is_owed_a_message_unless_its_role_is_withdrawn_after_it_was_sent
 
 #[test]
 fn a_change_is_no_reason_for_a_gap_that_the_subscriber_had_passed_before() {
-    let next = Message { seq: 2, ..MESSAGE };
-    let mut history = history(None, &[MESSAGE, next]);
-    deliver(&mut history, next);
+    let mut history = history(None, &[MESSAGE, NEXT]);
+    deliver(&mut history, NEXT);
     for condition in [withdrawn(), Condition::GivenUp("consumer".to_owned())] {
         for (begin, is_excused) in [(Duration::from_millis(10_500), true), (second(20), false)] {
             let mut ledger = Ledger::default();
@@ -192,4 +216,116 @@ fn a_cluster_has_healed_if_all_probes_are_accepted_and_arrive() {
     assert!(heals::check(&history, &ledger)[0].witness.contains("did not reach"));
     probes.iter().for_each(|probe| deliver(&mut history, *probe));
     assert!(heals::check(&history, &ledger).is_empty());
+}
+
+#[test]
+fn a_message_expires_only_if_it_may_have_waited_for_its_interval() {
+    for (passed, has_expired) in [(11_500, false), (14_000, true)] {
+        let mut history = history(None, &[MESSAGE, NEXT]);
+        history.publishers[0].name = SENSOR.to_owned();
+        deliver(&mut history, NEXT);
+        history.events[4].at = Duration::from_millis(passed);
+        assert_eq!(balances(&history, &Ledger::default()), has_expired, "passed at {passed} ms");
+    }
+}
+
+#[test]
+fn a_message_that_is_too_large_is_delivered_to_a_subscriber_but_not_to_a_share() {
+    let mut ledger = Ledger::default();
+    let [plain, shared] = [None, Some(SHARE)].map(|share| {
+        let mut history = history(share, &[MESSAGE]);
+        history.publishers[0].name = CAMERA.to_owned();
+        history.subscribers[0].name = format!("{SMALL}consumer");
+        history
+    });
+    assert!(balances(&plain, &ledger));
+    assert_eq!(kinds(&shared, &ledger), [None], "under a policy it is a dead letter");
+    ledger.begin(Condition::NoPolicy(SHARE.to_owned()), second(0));
+    assert_eq!(kinds(&shared, &ledger), [Some(KnownFinding::ShareDropsTooLarge)]);
+}
+
+#[test]
+fn a_session_without_an_expiry_is_owed_its_backlog_until_its_connection_ends() {
+    let history = history(None, &[MESSAGE]);
+    let mut ledger = Ledger::default();
+    ledger.begin(Condition::ResumedWithoutExpiry("consumer".to_owned()), second(20));
+    assert_eq!(kinds(&history, &ledger), [None]);
+    ledger.has_short_history = true;
+    assert_eq!(kinds(&history, &ledger), [Some(KnownFinding::ResumeLosesBacklog)]);
+    ledger.begin(Condition::SessionEnded("consumer".to_owned()), second(30));
+    assert!(balances(&history, &ledger));
+}
+
+#[test]
+fn a_topic_retains_its_last_acknowledged_write_or_one_that_overlaps_it() {
+    let ledger = Ledger::default();
+    let mut history = retaining(history(None, &[MESSAGE, NEXT]));
+    assert_eq!(kinds_after_reading(&history, &ledger, Some(NEXT)), []);
+    assert_eq!(kinds_after_reading(&history, &ledger, Some(MESSAGE)), [None]);
+    assert_eq!(kinds_after_reading(&history, &ledger, None), [None]);
+    let deletion = Message { publisher: 1, ..MESSAGE };
+    history.publishers[1].name = ERASER.to_owned();
+    add(&mut history, EventKind::Sent(deletion));
+    assert_eq!(kinds_after_reading(&history, &ledger, Some(NEXT)), []);
+    assert_eq!(kinds_after_reading(&history, &ledger, None), []);
+    add(&mut history, EventKind::Acked(deletion));
+    assert_eq!(kinds_after_reading(&history, &ledger, Some(NEXT)), [None]);
+}
+
+#[test]
+fn a_message_is_no_write_while_it_is_a_dead_letter_of_a_rule() {
+    let history = retaining(history(None, &[MESSAGE, NEXT]));
+    let mut ledger = Ledger::default();
+    ledger.rule_letters.insert(NEXT);
+    assert_eq!(kinds_after_reading(&history, &ledger, Some(MESSAGE)), []);
+    assert_eq!(kinds_after_reading(&history, &ledger, Some(NEXT)), [None]);
+}
+
+#[test]
+fn a_timely_will_replaces_what_another_client_has_published_during_its_connection() {
+    let mut history = retaining(history(None, &[MESSAGE]));
+    add(&mut history, EventKind::Sent(WILL));
+    add(&mut history, EventKind::Connected { client: "lamp".to_owned(), session_present: false });
+    add(&mut history, EventKind::Sent(NEXT));
+    add(&mut history, EventKind::Acked(NEXT));
+    let mut ledger = Ledger::default();
+    assert_eq!(kinds_after_reading(&history, &ledger, Some(WILL)), [None], "it is not due");
+    add(&mut history, EventKind::WillDue(WILL));
+    assert_eq!(kinds_after_reading(&history, &ledger, Some(NEXT)), [], "a fault may have made it late");
+    ledger.timely_wills.insert(WILL);
+    assert_eq!(kinds_after_reading(&history, &ledger, Some(WILL)), []);
+    assert_eq!(kinds_after_reading(&history, &ledger, Some(NEXT)), [Some(KnownFinding::WillTakenForLate)]);
+    assert_eq!(kinds_after_reading(&history, &ledger, Some(MESSAGE)), [None]);
+}
+
+#[test]
+fn an_own_message_is_a_known_finding_only_behind_a_will_and_a_forbidden_one_never() {
+    let ledger = Ledger::default();
+    let mut history = retaining(history(None, &[MESSAGE]));
+    history.publishers[0].name = "consumer".to_owned();
+    assert!(balances(&history, &ledger));
+    for message in [MESSAGE, WILL, MESSAGE] {
+        deliver(&mut history, message);
+    }
+    assert_eq!(
+        kinds_of(unwanted::check(&history, &ledger)),
+        [None, Some(KnownFinding::RepeatIgnoresNoLocal)]
+    );
+    history.publishers[0].name = BRIDGE.to_owned();
+    assert_eq!(kinds_of(unwanted::check(&history, &ledger)), []);
+    history.topics[0] = PRIVATE_TOPIC.to_owned();
+    assert_eq!(kinds_of(unwanted::check(&history, &ledger)), [None, None]);
+}
+
+#[test]
+fn a_duplicate_in_a_planned_move_is_known_only_in_a_share() {
+    for (share, kind) in [(None, None), (Some(SHARE), Some(KnownFinding::MoveRepeatsInShare))] {
+        let mut history = history(share, &[MESSAGE]);
+        deliver(&mut history, MESSAGE);
+        deliver(&mut history, MESSAGE);
+        let mut ledger = Ledger::default();
+        assert_eq!(kinds_of(planned_move::check(&history, &ledger)), []);
+        ledger.planned_move = second(0)..second(20);
+        assert_eq!(kinds_of(planned_move::check(&history, &ledger)), [kind]);
+    }
 }

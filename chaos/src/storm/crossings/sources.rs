@@ -107,7 +107,8 @@ fn leave_will(world: &World, context: &StormContext<'_>, part: &Part, seed: &mut
     let message = world.open_message(part);
     let payload = message.to_string();
     let topic = format!("{}/{}", part.source.prefix, seed.below(TOPICS));
-    let will = Will { topic: &topic, payload: payload.as_bytes(), delay: seed.below(4) as u32 };
+    let will =
+        Will { topic: &topic, payload: payload.as_bytes(), delay: seed.below(4) as u32, retain: false };
     let client_id = format!("will-{message}");
     let connect = Connect {
         level: Level::V5,

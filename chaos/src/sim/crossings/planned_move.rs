@@ -1,0 +1,72 @@
+//! After the faults, a node hands its leaders over under traffic. No message comes twice for that.
+
+use std::collections::HashSet;
+
+use holdfast_chaos_checkers::history::{EventKind, History};
+
+use super::books_balance::repeated;
+use super::known_findings::{Finding, KnownFinding};
+use super::stops::Stops;
+use crate::sim::ledger::Ledger;
+use crate::sim::several_nodes::{step, wait_until_quiet};
+use crate::sim::world::World;
+
+/// Time of the traffic before the hand-over, and after it, in microseconds.
+const TRAFFIC_MICROS: u64 = 400_000;
+/// Longest step, in microseconds.
+const STEP_MICROS_MAX: u64 = 300;
+/// One step in this many publishes a message.
+const PUBLISH_EVERY: u64 = 30;
+
+/// All is quiet before and after it.
+pub(super) fn run(world: &mut World) {
+    let began = world.recorder.at();
+    let mut stops = Stops::default();
+    publish_for_a_while(world);
+    stops.begin(world);
+    publish_for_a_while(world);
+    wait_until_quiet(world, "after a hand-over");
+    world.recorder.ledger.planned_move = began..world.recorder.at();
+    stops.finish(world);
+    wait_until_quiet(world, "after the restart that ends a hand-over");
+}
+
+fn publish_for_a_while(world: &mut World) {
+    let publishers = world.clients.iter().take_while(|client| client.role.publisher().is_some()).count();
+    let until = world.now() + TRAFFIC_MICROS;
+    while world.now() < until && world.failures.is_empty() {
+        if world.seed.below(PUBLISH_EVERY) == 0 {
+            let publisher = world.seed.below(publishers as u64) as usize;
+            world.publish(publisher);
+        }
+        step(world, STEP_MICROS_MAX, true);
+    }
+}
+
+pub(super) fn check(history: &History, ledger: &Ledger) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let repeated = repeated(history);
+    let mut delivered = HashSet::new();
+    for event in history.events.iter().filter(|event| ledger.planned_move.contains(&event.at)) {
+        match &event.kind {
+            // A reshape may restart nodes at any time. What a lost connection has not acknowledged comes again.
+            EventKind::Closed { client, .. }
+                if history.subscribers.iter().any(|facts| facts.name == *client) =>
+            {
+                break;
+            }
+            EventKind::Delivered { subscriber, message, .. } if !repeated.contains(message) => {
+                let facts = &history.subscribers[usize::from(*subscriber)];
+                let name = facts.group.as_ref().unwrap_or(&facts.name);
+                if !delivered.insert((name, *message)) {
+                    let witness =
+                        format!("{} reached {name} twice in a planned move", history.describe(*message));
+                    let kind = facts.group.is_some().then_some(KnownFinding::MoveRepeatsInShare);
+                    findings.push(Finding { witness, kind });
+                }
+            }
+            _ => {}
+        }
+    }
+    findings
+}
