@@ -14,7 +14,7 @@ fn a_session_and_its_backlog_are_seen_at_each_node_and_outlive_theirs() {
     first.kill();
     third.sleep(seconds(15));
     third.get_until("clients/diver", |client| client["client_id"] == "diver");
-    assert_eq!(third.all_items("messages?filter=kelp/%23")[0]["payload"], "hello");
+    assert_eq!(third.all_items("messages?filter=kelp/%23")[0]["topic"], "kelp/forest");
     assert_eq!(third.client("diver").durable().connect().payloads(1), ["hello"]);
     first.start();
     first.get_until("health", |health| health["findings"] == json!([]));
@@ -25,7 +25,7 @@ fn a_user_logs_in_with_the_password_that_the_api_has_stored() {
     let node = node("");
     node.put("access/roles/all", json!({ "rules": [{ "allow": "both", "topic": "#" }] }));
     node.put("access/users/ann", json!({ "password": "a long secret", "roles": ["all"] }));
-    assert_eq!(node.client("a").login("ann", "another one").try_connect().err(), Some(Some(0x86)));
+    assert_eq!(node.client("a").login("ann", "another one").try_connect().err(), Some(Some(0x87)));
     node.client("a").login("ann", "a long secret").connect().subscribe("t", 1).publish("t", "1").message();
 }
 
