@@ -8,6 +8,8 @@ use holdfast_node_base::clock::Clock;
 
 /// Wall time at the start of every simulation, in milliseconds since 1970.
 pub(super) const EPOCH_MS: u64 = 1_700_000_000_000;
+/// A clock before this date is unset, as it is before the date of its build for a real node.
+const SET_FROM_MS: u64 = 1_600_000_000_000;
 
 /// Virtual time of a simulation.
 #[derive(Default)]
@@ -71,5 +73,9 @@ impl Clock for SimClock {
 
     fn wall(&self) -> u64 {
         self.wall_base.load(Ordering::Relaxed) + self.time.micros() / 1_000
+    }
+
+    fn set_from(&self) -> u64 {
+        SET_FROM_MS
     }
 }

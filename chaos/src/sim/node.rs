@@ -11,6 +11,7 @@ use axum::http::StatusCode;
 use holdfast_cluster::Identity;
 use holdfast_cluster::link::{Net, SingleNodeNet};
 use holdfast_cluster::shape::ClusterShape;
+use holdfast_cluster::time::ClusterTime;
 use holdfast_log::{Reader, Store};
 use holdfast_node::bootstrap::{broker, file_access};
 use holdfast_node_access::Method;
@@ -97,6 +98,13 @@ impl NodeEnvironment {
 
     pub(super) fn set_shape(&self, shape: ClusterShape) {
         *self.shape.lock().expect("no panic under the lock") = Some(shape);
+    }
+
+    /// Lets a node that knows no time of the cluster yet read its own clock, and not that of this machine.
+    fn with_own_date<T>(&self, start: impl FnOnce() -> T) -> T {
+        let time = Arc::new(ClusterTime::default());
+        time.set_date_base(self.clock.wall().max(self.clock.set_from()));
+        time.during(Duration::ZERO, start)
     }
 
     /// Does what the process does when its hub ends, and describes the error.
@@ -198,7 +206,7 @@ impl Node {
             (0..config.workers).map(|_| Arc::new(Mailbox::blocking())).collect();
         let whole = config.files.as_ref().map(|files| &*files.config);
         let access = whole.map(file_access).transpose().map_err(|error| chain(&error))?;
-        let opened = hub::open(HubConfig {
+        let hub_config = HubConfig {
             identity: environment.identity(config),
             store: Arc::clone(&environment.disk) as Arc<dyn Store>,
             log: config.log.clone(),
@@ -224,8 +232,8 @@ impl Node {
             lease: config.lease,
             access: Arc::new(access.unwrap_or_default()),
             sys_interval: whole.map_or(SYS_INTERVAL, |whole| whole.mqtt.sys_interval),
-        })
-        .map_err(|error| match error {
+        };
+        let opened = environment.with_own_date(|| hub::open(hub_config)).map_err(|error| match error {
             OpenError::Hub(error) => environment.hub_failed(error),
             other => chain(&other),
         })?;

@@ -13,7 +13,7 @@ use holdfast_node_base::clock::Clock;
 use holdfast_node_channel::Request;
 use holdfast_node_channel::query::Query;
 
-use super::clock::Time;
+use super::clock::{EPOCH_MS, Time};
 use super::exchange::{ApiRequest, Exchange};
 use super::host::Host;
 use super::net::{NetworkSettings, SimNetwork};
@@ -45,8 +45,16 @@ pub struct Testbed {
 }
 
 impl Testbed {
+    /// The right date at the start, in ms since 1970.
+    pub const EPOCH_MS: u64 = EPOCH_MS;
+
     /// Starts one node for each of these settings, which are TOML. They do not serve yet.
     pub fn start(settings: &[&str]) -> Self {
+        Self::start_with_clocks(settings, 0)
+    }
+
+    /// The same with wall clocks that have this distance from the right time.
+    pub fn start_with_clocks(settings: &[&str], ahead_ms: i64) -> Self {
         if std::env::var_os("TESTBED_TRACE").is_some() {
             trace::begin();
         }
@@ -68,7 +76,10 @@ impl Testbed {
         }
         let mut testbed =
             Self { time, seed, hosts, network, sockets: Sockets::new(), next_socket: 1, targets };
-        (0..settings.len()).for_each(|node| testbed.restart(node));
+        for node in 0..settings.len() {
+            testbed.set_clock(node, ahead_ms);
+            testbed.restart(node);
+        }
         testbed
     }
 
