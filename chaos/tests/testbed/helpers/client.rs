@@ -86,6 +86,11 @@ impl Connect {
         Self { properties: self.properties.with_number(id, value), ..self }
     }
 
+    /// The same with these properties in place of its own.
+    pub(crate) fn properties(self, properties: Properties) -> Self {
+        Self { properties, ..self }
+    }
+
     /// The client sends no PINGREQ by itself.
     pub(crate) fn keep_alive(self, keep_alive: u16) -> Self {
         Self { keep_alive, ..self }
@@ -123,6 +128,13 @@ impl Connect {
         assert_eq!(connack.kind, CONNACK);
         client.session_present = connack.body[0] == 1;
         if connack.reason() == 0 { Ok(client) } else { Err(Some(connack.reason())) }
+    }
+
+    /// Sends the CONNECT, and does not wait. The test reads the CONNACK.
+    pub(crate) fn begin(&self) -> Client {
+        let mut client = self.open();
+        client.send(&self.encode());
+        client
     }
 
     /// Opens its socket, and sends nothing yet.
@@ -220,6 +232,16 @@ impl Client {
         })
     }
 
+    /// The next packet that is no PUBLISH, if it has arrived. It does not wait.
+    pub(crate) fn try_receive(&mut self) -> Option<Packet> {
+        self.connection.borrow_mut().packets.pop_front()
+    }
+
+    /// Whether the node has closed the connection.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.connection.borrow().is_closed
+    }
+
     /// The next packet that is no PUBLISH, which has to be of this kind.
     #[track_caller]
     pub(crate) fn expect(&mut self, kind: u8) -> Packet {
@@ -238,10 +260,20 @@ impl Client {
     /// Returns the reason code.
     #[track_caller]
     pub(crate) fn try_subscribe(&mut self, filter: &str, options: u8, properties: &Properties) -> u8 {
+        let suback = self.begin_subscribe(filter, options, properties).expect(SUBACK);
+        *suback.body.last().expect("a reason code")
+    }
+
+    /// Sends a SUBSCRIBE, and does not wait.
+    pub(crate) fn begin_subscribe(
+        &mut self,
+        filter: &str,
+        options: u8,
+        properties: &Properties,
+    ) -> &mut Self {
         let id = self.next_id().to_be_bytes().to_vec();
         let body = [id, properties.encode(self.version()), string(filter), vec![options]].concat();
-        let suback = self.send(&Packet::new(SUBSCRIBE, body).encode()).expect(SUBACK);
-        *suback.body.last().expect("a reason code")
+        self.send(&Packet::new(SUBSCRIBE, body).encode())
     }
 
     /// Returns the last byte of the UNSUBACK, which is the reason code in MQTT 5.0.
@@ -309,6 +341,11 @@ impl Client {
     #[track_caller]
     pub(crate) fn message(&mut self) -> Message {
         self.node.wait_for("a message", || self.connection.borrow_mut().messages.pop_front())
+    }
+
+    /// The next message, if it has arrived. It does not wait.
+    pub(crate) fn try_message(&mut self) -> Option<Message> {
+        self.connection.borrow_mut().messages.pop_front()
     }
 
     /// Waits for the next `count` messages, and returns their payloads.

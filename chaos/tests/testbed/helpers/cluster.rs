@@ -54,8 +54,21 @@ pub(crate) fn nodes<const COUNT: usize>(settings: &str) -> [Node; COUNT] {
 
 /// Starts one node for each of these settings.
 pub(crate) fn nodes_with<const COUNT: usize>(settings: [&str; COUNT]) -> [Node; COUNT] {
-    let cluster =
-        Cluster { testbed: Rc::new(RefCell::new(Testbed::start(&settings))), actors: Rc::default() };
+    ready_nodes(Testbed::start(&settings))
+}
+
+/// Starts three nodes with few groups. The last one acts as a node without replicas.
+pub(crate) fn nodes_and_one_without_replicas(settings: &str) -> [Node; 3] {
+    let mut testbed = Testbed::start(&[format!("{FEW_GROUPS}{settings}").as_str(); 3]);
+    testbed.kill(2);
+    testbed.ignore_local_replicas(2);
+    testbed.restart(2);
+    ready_nodes(testbed)
+}
+
+/// The nodes of a testbed, when all serve.
+pub(crate) fn ready_nodes<const COUNT: usize>(testbed: Testbed) -> [Node; COUNT] {
+    let cluster = Cluster { testbed: Rc::new(RefCell::new(testbed)), actors: Rc::default() };
     let nodes = std::array::from_fn(|at| Node { cluster: cluster.clone(), at });
     nodes.iter().for_each(Node::wait_until_ready);
     nodes

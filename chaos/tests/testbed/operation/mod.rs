@@ -1,1 +1,5 @@
-//! Nodes, disks, clocks and the shape of a cluster.
+//! Outages, clocks and reshapes.
+
+mod clock_jumps;
+mod outages;
+mod reshaping;
