@@ -11,15 +11,15 @@ const NODES: [u8; 3] = [1, 3, 5];
 /// Each known finding with a number of nodes, and the seed to try first. If a change has spoilt that seed, the search only takes
 /// longer; the test prints the new one.
 const KNOWN_FINDINGS: &[(KnownFinding, u8, u64)] = &[
-    (KnownFinding::SlipLosesBacklog, 1, 1),
-    (KnownFinding::SlipLosesDelayed, 1, 1),
-    (KnownFinding::ShareDropsDenied, 1, 1),
-    (KnownFinding::ShareDropsWithCleanMember, 1, 1),
-    (KnownFinding::ShareDropsTooLarge, 1, 1),
-    (KnownFinding::BridgeStuckAtForbidden, 1, 1),
-    (KnownFinding::ResumeLosesBacklog, 1, 1),
-    (KnownFinding::WillTakenForLate, 1, 1),
-    (KnownFinding::RepeatIgnoresNoLocal, 1, 1),
+    (KnownFinding::SlipLosesBacklog, 1, 10),
+    (KnownFinding::SlipLosesDelayed, 1, 10),
+    (KnownFinding::ShareDropsDenied, 1, 11),
+    (KnownFinding::ShareDropsWithCleanMember, 1, 2),
+    (KnownFinding::ShareDropsTooLarge, 1, 2),
+    (KnownFinding::BridgeStuckAtForbidden, 1, 10),
+    (KnownFinding::ResumeLosesBacklog, 1, 10),
+    (KnownFinding::WillTakenForLate, 1, 78),
+    (KnownFinding::RepeatIgnoresNoLocal, 1, 78),
     (KnownFinding::MoveRepeatsInShare, 3, 1),
 ];
 /// Simulations for each known finding, at most.

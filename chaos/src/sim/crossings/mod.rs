@@ -42,12 +42,14 @@ pub(super) use known_findings::Finding;
 pub use known_findings::KnownFinding;
 
 /// Promises whose checkers know no withdrawn permissions, dead letters or delays. [`books_balance`] replaces the first three,
-/// and [`retained_state`] the fourth.
-pub(super) const NOT_JUDGED: [&str; 7] = [
+/// and [`retained_state`] the next three, which take one publisher for each topic.
+pub(super) const NOT_JUDGED: [&str; 9] = [
     "acked_is_delivered",
     "shared_loses_none",
     "will_once",
     "retained_converges",
+    "retained_never_goes_back",
+    "retained_before_live",
     "order_per_publisher",
     "order_per_connection",
     "shared_key_order",

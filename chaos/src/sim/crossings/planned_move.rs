@@ -11,18 +11,17 @@ use crate::sim::ledger::Ledger;
 use crate::sim::several_nodes::{step, wait_until_quiet};
 use crate::sim::world::World;
 
-/// Time of the traffic before the hand-over, and after it, in microseconds.
-const TRAFFIC_MICROS: u64 = 400_000;
+/// Time of the traffic, in microseconds. The leaders move after most of a second.
+const TRAFFIC_MICROS: u64 = 1_500_000;
 /// Longest step, in microseconds.
 const STEP_MICROS_MAX: u64 = 300;
 /// One step in this many publishes a message.
-const PUBLISH_EVERY: u64 = 30;
+const PUBLISH_EVERY: u64 = 60;
 
 /// All is quiet before and after it.
 pub(super) fn run(world: &mut World) {
     let began = world.recorder.at();
     let mut stops = Stops::default();
-    publish_for_a_while(world);
     stops.begin(world);
     publish_for_a_while(world);
     wait_until_quiet(world, "after a hand-over");
