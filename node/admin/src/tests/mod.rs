@@ -21,6 +21,7 @@ use holdfast_node_channel::delayed::DelayedList;
 use holdfast_node_channel::history::{HistoryDensity, HistoryPage, HistoryRequest};
 use holdfast_node_channel::kafka::{GroupRefusal, KafkaQuery};
 use holdfast_node_channel::query::access_answer::AccessAnswer;
+use holdfast_node_channel::query::dead_letters::LetterQuery;
 use holdfast_node_channel::query::delayed::DelayedQuery;
 use holdfast_node_channel::query::harm::HarmQuery;
 use holdfast_node_channel::query::nodes::{AskedBy, NodeAnswers, NodesQuery};
@@ -197,7 +198,8 @@ fn answer(query: Query, ready: bool) {
             drop(reply.send(queries.iter().map(|_| DelayedList::default()).collect()));
         }
         Query::Delayed(_) => unreachable!("the simulated broker has no delayed messages"),
-        Query::DeadLetters(_) => unreachable!("the simulated broker has no dead letters"),
+        Query::DeadLetters(LetterQuery::FindOwed(_, reply)) => drop(reply.send(Default::default())),
+        Query::DeadLetters(LetterQuery::Release(..)) => {}
         Query::Watch(watch) => drop(watch.started.map(|reply| reply.send(()))),
         Query::Refusals { reply, .. } => drop(reply.send(Vec::new())),
         Query::Limits { reply } => drop(reply.send(limits().into())),
