@@ -20,7 +20,7 @@ from released_data import ARCHIVES, CONFIG, check, disk_with_clock, fill, pack, 
 from cluster import Cluster, Node
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(300)]
-RELEASES = ["80d465c", "ca304a1e", "62c16269", "c3d6eb9a", "7d4bb589"]
+RELEASES = ["80d465c", "ca304a1e", "62c16269", "c3d6eb9a", "7d4bb589", "559e63f0"]
 PART = "cluster"
 ORDERS = [b"%d" % number for number in range(5)]
 # The numbers of two nodes in a cluster of five.

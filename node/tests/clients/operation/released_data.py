@@ -21,6 +21,7 @@ import released_levels
 import released_levels_15
 import released_levels_16
 import released_levels_17
+import released_levels_18
 from access_api import EVERYTHING, add_user, allow_anonymous, enter, findings, store
 from broker import Broker, binary, call, until
 from slow_disk import PRELOAD_CC, Disk
@@ -39,6 +40,7 @@ LEVELS = {
     "62c16269": released_levels_15,
     "c3d6eb9a": released_levels_16,
     "7d4bb589": released_levels_17,
+    "559e63f0": released_levels_18,
 }
 
 
@@ -153,7 +155,7 @@ def check_single_node(directory):
             node.kill()
 
 
-@pytest.mark.parametrize("commit", ["4ffbf04", "80d465c", "ca304a1e", "62c16269", "c3d6eb9a", "7d4bb589"])
+@pytest.mark.parametrize("commit", ["4ffbf04", "80d465c", "ca304a1e", "62c16269", "c3d6eb9a", "7d4bb589", "559e63f0"])
 def test_the_directory_of_a_release_opens_whole(tmp_path, unpack, commit):
     unpack(commit, tmp_path)
     check_single_node(tmp_path / "single")
@@ -265,6 +267,7 @@ def write_archive(commit, directory):
         cluster.nodes = cluster.nodes[-2:]
         cluster.start()
         if commit != "4ffbf04":
+            allow_anonymous(cluster.nodes[0])
             add_user(cluster.nodes[0], "ann", rules=[*EVERYTHING, {"deny": "both", "topic": "valves/${username}"}])
         held += fill(cluster.nodes, PARTS[1])
         for node in cluster.nodes:
