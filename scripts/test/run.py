@@ -21,8 +21,10 @@ from prerequisites import Missing, to_skip
 from selection import ESSENTIAL_TESTS, RustTest, Selection, build_and_list
 
 CORES = int(os.environ["TEST_CORES"])
-# Five or six tests at a time fill two cores. More would only bring each nearer to its time limits.
-TESTS_AT_A_TIME = 3 * CORES
+# So many fill the cores. More would only bring each nearer to its time limits.
+RUST_TESTS_AT_A_TIME = 3 * CORES
+# They wait for three quarters of their time.
+PYTHON_TESTS_AT_A_TIME = 4 * CORES
 # That of a node's thread `history`. Among tests with a higher priority, its counts and traces would get no CPU time.
 NICENESS = 10
 # The output that `NextestReader` expects.
@@ -45,12 +47,13 @@ def rows_of(is_essential: bool, selection: Selection, missing: list[Missing]) ->
         tests = f"({part}) & ({kind})" + "".join(f" - test({one.module})" for one in missing)
         return ["cargo", "nextest", "run", "--workspace", "-E", tests]
 
-    rust = [nextest("rust", selected("not binary(sim)"), TESTS_AT_A_TIME)]
+    rust = [nextest("rust", selected("not binary(sim)"), RUST_TESTS_AT_A_TIME)]
     if not is_essential:
-        rust.append(nextest("without-replicas", ["scripts/test/without-replicas.sh"], TESTS_AT_A_TIME))
+        rust.append(nextest("without-replicas", ["scripts/test/without-replicas.sh"], RUST_TESTS_AT_A_TIME))
         # No other crate has an example in its comments.
         rust.append(Phase("examples", ["cargo", "test", "-p", "holdfast-codec", "--doc"], DoctestReader))
-    pytest = ["scripts/test/clients.sh", "-n", str(TESTS_AT_A_TIME), "--result-lines", *selection.pytest_arguments(is_essential)]
+    pytest = ["scripts/test/clients.sh", "-n", str(PYTHON_TESTS_AT_A_TIME), "--result-lines"]
+    pytest += selection.pytest_arguments(is_essential)
     simulations = ["nice", "-n", "19", *selected("binary(sim)"), "--profile", "sim"]
     return [[*rust, Phase("python", pytest, PytestReader)], [nextest("simulations", simulations, CORES)]]
 
