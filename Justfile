@@ -17,14 +17,14 @@ default:
 [group("Run")]
 [positional-arguments]
 run *args: rocksdb
-    {{env}} cargo build --profile local -p holdfast-node --bin holdfast
+    @{{env}} scripts/build-local.sh
     @{{env}} scripts/run.sh "$@"
 
 # Build and start three nodes on 127.0.0.1 in this terminal (arguments go to each `holdfast start`; --data-dir is the folder of all three)
 [group("Run")]
 [positional-arguments]
 cluster *args: rocksdb
-    {{env}} cargo build --profile local -p holdfast-node --bin holdfast
+    @{{env}} scripts/build-local.sh
     @{{env}} scripts/cluster.sh "$@"
 
 # Formatting, lints, and licences, sources and duplicates of dependencies; never writes
