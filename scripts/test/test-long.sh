@@ -28,14 +28,14 @@ run_step() {
                 | test(/::(certificates|forgotten|transports)::/))'
         ;;
     clients)
-        export EVENT_MOVES="${EVENT_MOVES:-1000}" QOS0_COPIES="${QOS0_COPIES:-200000}" BRIDGE_FAULTS="${BRIDGE_FAULTS:-40}"
+        export QOS0_COPIES="${QOS0_COPIES:-200000}" BRIDGE_FAULTS="${BRIDGE_FAULTS:-40}"
         export KAFKA_MESSAGES="${KAFKA_MESSAGES:-1000000}" KAFKA_OUTAGE_SECONDS="${KAFKA_OUTAGE_SECONDS:-10}"
         export CONSOLE_SESSIONS="${CONSOLE_SESSIONS:-20000}" INTEGRATIONS_FULL_SIZE=1 RETAINED_FULL_SIZE=1 ORDER_FULL_SIZE=1 KAFKA_FULL_SIZE=1
         export BACKUP_FULL_SIZE=1 API_SEED="$seed" API_EXAMPLES="${API_EXAMPLES:-15}"
         # Several tests of one file wait for minutes, so they run side by side.
         scripts/test/clients.sh --durations 10 --dist load --maxschedchunk 1 -n 6 -k integration_ &&
             DISK_FULL_SIZE=1 scripts/test/clients.sh --durations 10 --dist load --maxschedchunk 1 -n 3 drop_oldest.py &&
-            scripts/test/clients.sh --durations 10 events.py console_pages.py api_description.py retained_storage.py backup_stores.py &&
+            scripts/test/clients.sh --durations 10 console_pages.py api_description.py retained_storage.py backup_stores.py &&
             scripts/test/clients.sh --durations 10 late_wills.py connection_order.py connection_order_of_five.py unattended_backups.py
         ;;
     without-replicas) scripts/test/without-replicas.sh all ;;

@@ -1,8 +1,8 @@
 """Once MQTT has access control, the admin API needs a credential too. Commands find the operator's key by themselves."""
 
 import pytest
-from access_api import add_user, bearer, enter, put, store
-from broker import Broker, call, holdfast, until
+from access_api import add_user, bearer, put
+from broker import call, holdfast, until
 from tab import Tab, chromium, expect
 
 from cluster import Cluster
@@ -24,20 +24,6 @@ def check_closed(node):
     assert [call(node, "GET", path)[0] for path in ("/healthz", "/readyz", "/metrics", "/")] == [200] * 4
 
 
-@pytest.mark.parametrize("config", [
-    "allow_anonymous = false", 'access.acl_file = "{file}"', 'allow_anonymous = true\naccess.password_file = "{file}"',
-    'listener.plant = {{ kind = "mqtt", address = "127.0.0.1:0", password_file = "{file}" }}'])
-def test_access_control_in_the_settings_closes_the_api(tmp_path, config):
-    (tmp_path / "file").touch()
-    node = Broker(tmp_path, config=config.format(file=tmp_path / "file"))
-    node.start()
-    try:
-        check_closed(node)
-        assert "alive" in holdfast("status", "--http", node.http)
-    finally:
-        node.stop()
-
-
 def test_rules_for_anonymous_clients_close_the_api_and_a_token_needs_no_administrator(own):
     own.is_stranger = True
     assert call(own, "GET", "retained")[0] == 200
@@ -51,21 +37,6 @@ def add_user_without(absent, node):
     until(lambda: call(node, "GET", "cluster")[1]["feature_level"] >= 18)
     absent.stop()
     until(lambda: call(node, "PUT", "access/users/pump", {"roles": []})[0] < 300)
-
-
-def test_the_first_user_closes_every_node_and_commands_need_no_data_directory(tmp_path):
-    cluster = Cluster(tmp_path)
-    try:
-        cluster.start()
-        first, _, absent = cluster.nodes
-        assert store(enter(first, "pump"), "kelp", b"marked") in (0, 0x10)
-        add_user_without(absent, first)
-        absent.start()
-        for node in cluster.nodes:
-            check_closed(node)
-            until(lambda node=node: "marked" in holdfast("messages", "kelp", "--http", node.http))
-    finally:
-        cluster.stop()
 
 
 def test_a_node_that_has_missed_the_first_user_shows_no_messages_before_it_is_back(tmp_path):

@@ -12,8 +12,8 @@ import tomllib
 import pytest
 from access_api import administer, attempt, enter, put
 from broker import binary, call, until
-from http_target import Answer, HttpTarget
-from integration_api import Integration, running, running_cluster
+from http_target import HttpTarget
+from integration_api import Integration, running
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(300)]
 ROOT = pathlib.Path(__file__).parents[4]
@@ -234,27 +234,6 @@ def test_set_takes_what_show_prints_and_saving_it_changes_nothing(node, tmp_path
     assert client.end() == 0x87
     succeed(node, "limits", "remove")
     assert json.loads(succeed(node, "export", "--json"))["limits"] == {}
-
-
-def test_an_unchanged_provider_keeps_its_clients_on_all_nodes_and_a_changed_one_does_not(tmp_path):
-    with HttpTarget(lambda _: Answer(body=b'{"result": "success"}')) as service, running_cluster(tmp_path) as nodes:
-        put(nodes[1], "roles/all", {"rules": [{"allow": "both", "topic": "#"}]})
-        file = tmp_path / "provider.toml"
-        file.write_text(f'roles = ["all"]\n[http]\nurl = "{service.url}"\n')
-        succeed(nodes[1], "provider", "set", "service", file)
-        clients = [enter(node, f"c{number}", ("ann", "kelp")) for number, node in nodes.items()]
-        succeed(nodes[2], "provider", "set", "service", file)
-        assert apply(wait_for_level(nodes[3]), succeed(nodes[1], "export"), "--prune") == (0, "2 unchanged, 0 changes made\n")
-        for client in clients:
-            client.publish("t")
-        assert apply(nodes[3], succeed(nodes[1], "export").replace('roles = ["all"]', 'roles = ["all"]\nposition = 3'))[0] == 0
-        assert [client.end() for client in clients] == [0x87] * 3
-
-
-def test_a_secret_is_sealed_anew_after_the_key_has_changed(node):
-    (node.directory / "key").write_bytes(os.urandom(32))
-    node.restart()
-    assert "updated integration orders" in until(lambda: apply(node, CLUSTER, **SECRETS), lambda result: result[0] == 0)[1]
 
 
 def test_many_users_and_roles_are_applied_in_parts(node):

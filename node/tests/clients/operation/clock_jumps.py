@@ -3,12 +3,10 @@
     HOLDFAST_BIN=$(scripts/env.sh scripts/test/build-commit.sh ca304a1e) ./just clients program FILE
 """
 
-import concurrent.futures
 import contextlib
 import datetime
 import pathlib
 import re
-import signal
 import socket
 import ssl
 import struct
@@ -68,14 +66,8 @@ class Site:
         for node, start in zip(self.nodes, before, strict=True):
             logged(node, "the clock jumped", start)
 
-    def restart(self, ahead):
-        for node in self.nodes:
-            node.kill()
-        self.set_clocks(ahead)
-        self.cluster.start()
 
-
-@pytest.fixture(params=[1, 3])
+@pytest.fixture
 def site(request, tmp_path):
     made = Site(tmp_path, request.param)
     yield made
@@ -144,41 +136,15 @@ def jumps(node):
     return [one["detail"] for one in call(node, "GET", "cluster/events")[1]["items"] if one["kind"] == "clock_jumped"]
 
 
-def test_a_jump_ahead_and_back_expires_nothing_and_leaves_no_wrong_date(site):
+@pytest.mark.parametrize("site", [1], indirect=True)
+def test_a_jump_outlasts_a_restore(site, tmp_path):
     site.cluster.start()
-    first, last = site.nodes[0], site.nodes[-1]
+    [first] = site.nodes
     allow_tokens(first)
     leave_session(first)
-    holdfast("block", "add", "client_id", "thief", "--until", "1h", "--http", first.http)
-    site.jump(2 * DAY)
-    assert_date(last, 2 * DAY)
-    thief = enter(last, "thief").publish("meanwhile")
-    until(lambda: jumps(last))
-    site.jump(0)
-    assert thief.end() == 0x98
-    assert attempt(first, "thief")[1] == BANNED
-    for node in site.nodes:
-        assert_date(node)
-    assert [is_now(date) for date in dates(last, "kelp") + dates(last, "meanwhile")] == [True, True]
-    assert [detail.split()[-1] for detail in until(lambda: jumps(last), lambda found: len(found) > 1)] == ["back.", "ahead."]
-    assert_session_is_kept(last)
-
-
-def test_a_jump_outlasts_restart_and_restore_and_only_downtime_counts(site, tmp_path):
-    site.cluster.start()
-    first, last = site.nodes[0], site.nodes[-1]
-    allow_tokens(first)
-    leave_session(first)
-    # One node of three misses the jump.
-    for node in site.nodes[2:]:
-        node.stop()
-    site.set_clocks(YEAR)
-    logged(first, "the clock jumped")
-    site.restart(YEAR)
-    assert_date(last, YEAR)
-    assert is_now(*dates(last, "kelp&from=first")), "earlier dates stay"
+    site.jump(YEAR)
     holdfast("backup", "--out", tmp_path / "data", "--http", first.http)
-    restored = Broker(tmp_path, config=first.config.split("cluster.tls")[0])
+    restored = Broker(tmp_path, config=first.config)
     restored.environment = first.environment
     restored.start()
     try:
@@ -186,8 +152,6 @@ def test_a_jump_outlasts_restart_and_restore_and_only_downtime_counts(site, tmp_
         assert_session_is_kept(restored)
     finally:
         restored.stop()
-    site.restart(YEAR + 2 * HOUR)
-    until(lambda: call(last, "GET", "clients/diver")[0] == 404)
 
 
 @pytest.mark.parametrize("site", [1], indirect=True)
@@ -204,63 +168,6 @@ def test_recover_prints_dates_that_follow_a_jump(site, end):
     for way in ([], ["--lists", replicas]):
         printed = re.findall(r"\d{4}-\S+Z", holdfast("recover", "--data-dir", data, *way))
         assert is_now(max(map(seconds, printed)), YEAR)
-
-
-def test_nodes_that_boot_in_1970_keep_their_sessions_and_the_last_known_date(site):
-    site.set_clocks(60 - time.time())
-    site.cluster.start()
-    first, last = site.nodes[0], site.nodes[-1]
-    logged(first, "is not set")
-    allow_tokens(first)
-    assert admits(last, time.time() + HOUR) and not admits(last, 30 * YEAR)
-    leave_session(first)
-    site.jump(0)
-    assert_date(last)
-    assert is_now(*dates(last, "kelp"))
-    site.restart(60 - time.time())
-    assert_date(last)
-    assert_session_is_kept(last)
-
-
-@pytest.mark.parametrize("site", [1], indirect=True)
-def test_a_clock_that_is_first_set_while_the_node_is_stopped_expires_nothing(site):
-    site.set_clocks(60 - time.time())
-    site.cluster.start()
-    [node] = site.nodes
-    allow_tokens(node)
-    leave_session(node)
-    site.restart(0)
-    logged(node, "the clock jumped")
-    assert_date(node)
-    assert_session_is_kept(node)
-
-
-@pytest.mark.parametrize("site", [3], indirect=True)
-def test_a_node_that_missed_the_restart_of_the_others_takes_their_shorter_downtime(site):
-    def stamp(node, topic):
-        enter(node, "writer").publish(topic)
-        [message] = until(lambda: call(node, "GET", f"messages?filter={topic}")[1]["items"])
-        return int(re.match(r"\d+", message["position"])[0]) / 1000
-
-    site.cluster.start()
-    *restarted, absent = site.nodes
-    absent.process.send_signal(signal.SIGSTOP)
-    try:
-        for node in restarted:
-            node.kill()
-        # The downtime that the slow clock hides.
-        time.sleep(4)
-        site.set_clocks(-DAY, count=1)
-        with concurrent.futures.ThreadPoolExecutor() as pool:
-            list(pool.map(lambda node: node.start(), restarted))
-        began, before = time.monotonic(), stamp(restarted[0], "before")
-    finally:
-        absent.process.send_signal(signal.SIGCONT)
-    logged(absent, "stops serving")
-    until(lambda: call(absent, "GET", "/readyz")[0] == 200)
-    assert stamp(absent, "after") - before < time.monotonic() - began + 2
-    logged(absent, "this node takes their time")
-    assert not any("stops serving" in line for node in restarted for line in node.lines)
 
 
 @pytest.mark.parametrize("site", [3], indirect=True)

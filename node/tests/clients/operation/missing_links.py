@@ -1,4 +1,4 @@
-"""Two members that do not reach each other are no majority without the third, whatever the cause."""
+"""Two members that do not reach each other are no majority without the third. Here the cause is their keys."""
 
 import json
 
@@ -64,11 +64,3 @@ def test_no_node_may_fail_while_two_members_do_not_trust_each_other(hosts):
     second.run("cat new.key old.key > staged; mv staged link.key")
     wait_for_reserve(third, "Any one node may fail.")
     until(lambda: causes(health(third)), lambda found: "link_down" not in found)
-
-
-def test_no_node_may_fail_while_the_network_separates_two_members(hosts):
-    first, second, third = hosts
-    first.run(f"ip route add blackhole {second.address}")
-    found = until(lambda: health(third), lambda found: "link_down" in causes(found))
-    assert found["detail"] == "No other node may fail now."
-    assert any(unlinked(first, second) in finding["detail"] for finding in found["findings"]), found

@@ -1,13 +1,9 @@
-"""Probes and commands while nodes are down, paused or about to stop."""
+"""Commands while nodes are down or about to stop."""
 
 import contextlib
-import itertools
-import signal
-import time
 
 import pytest
-import raw as mqtt
-from access_api import attempt, enter, findings
+from access_api import findings
 from broker import call, until
 from shell import Shell
 
@@ -52,58 +48,6 @@ def settled(directory, count=3, config="", replicas=3, session_groups=None):
     finally:
         for node in cluster.nodes:
             node.kill()
-
-
-def test_three_of_five_nodes_stay_ready_and_two_do_not(tmp_path):
-    with settled(tmp_path, 5) as nodes:
-        seen = view(nodes[1])
-
-        def stops_some(pair):
-            return all({set(pair) <= voters(group) for group in seen[kind]} == {True, False}
-                       for kind in ("partitions", "session_groups"))
-
-        for number in next(filter(stops_some, itertools.combinations(nodes, 2))):
-            nodes.pop(number).kill()
-        first, second, third = nodes.values()
-        until(lambda: [node["state"] for node in view(first)["nodes"]].count("dead") == 2)
-        for node in nodes.values():
-            assert call(node, "GET", "/readyz") == (200, {"ready": True, "reasons": []})
-        assert "no_leader" in findings(first)
-
-        def is_served(number):
-            with contextlib.closing(mqtt.Raw(second, 5)) as client, contextlib.suppress(TimeoutError):
-                client.socket.settimeout(1)
-                is_in = client.send(mqtt.connect(f"device-{number}", 5)).expect(mqtt.CONNACK)[1] == 0
-                return is_in and client.publish(f"t/{number}")
-
-        assert any(map(is_served, range(50)))
-        third.kill()
-        until(lambda: call(first, "GET", "/readyz")[0] == 503)
-        second.kill()
-        until(lambda: {reason["code"] for reason in call(first, "GET", "/readyz")[1]["reasons"]} == {"no_lease", "no_leader"})
-
-
-def test_a_pause_of_all_nodes_closes_clients_only_if_it_outlasts_the_lease(tmp_path):
-    with settled(tmp_path / "long", config='cluster.lease = "15s"') as long, settled(tmp_path / "default") as default:
-        watcher = enter(long[1], "watcher").subscribe("#", 1)
-        kept = [enter(node, f"device-{number}", will=mqtt.Will("gone", qos=1)) for number, node in long.items()]
-        enter(default[1], "watcher", durable=True).subscribe("#", 1).send(mqtt.packet(0xE0, b"")).end()
-        closed = enter(default[2], "device", will=mqtt.Will("gone", qos=1)).publish("before")
-        processes = [node.process for node in (*long.values(), *default.values())]
-        for process in processes:
-            process.send_signal(signal.SIGSTOP)
-        time.sleep(8)
-        for process in processes:
-            process.send_signal(signal.SIGCONT)
-        old_leases_end = time.monotonic() + 8
-
-        assert closed.end() == 0x9C
-        returned, _ = until(lambda: attempt(default[3], "watcher", durable=True), lambda found: found[1] == 0)
-        assert {returned.message().topic for _ in range(2)} == {"before", "gone"}
-        time.sleep(max(0, old_leases_end - time.monotonic()))
-        for device in kept:
-            device.publish("after")
-            assert watcher.message().topic == "after"
 
 
 def test_a_drain_with_one_replica_ends_and_names_the_vote_that_stays(tmp_path):

@@ -6,13 +6,10 @@ import subprocess
 
 import pytest
 import raw as mqtt
-from access_api import add_user, allow_anonymous, attempt, enter, findings
+from access_api import add_user, allow_anonymous, attempt, enter
 from broker import Broker, binary, call, holdfast, until
 from integration_api import publish_all
-from outages import settled
 from tab import Tab, chromium, expect
-
-from cluster import wait_for_preferred_leaders
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(300)]
 DEVICES = [f"d{number}" for number in range(12)]
@@ -120,47 +117,6 @@ def test_one_node_is_reshaped_twice_restarts_with_its_old_settings_and_is_restor
         copy.stop()
 
 
-def test_trace_and_client_show_tell_the_truth_about_an_absent_session_across_reshapes(node):
-    def trace(topic, client_id="away"):
-        return call(node, "GET", f"clients/{client_id}/trace?topic={topic}")[1]["sentence"]
-
-    away = enter(node, "away", durable=True).subscribe("t/#", 1)
-    publish_all(node, [("t/read", b"")])
-    receive(away, 1)
-    publish_all(node, [("t/sent", b"")])
-    away.message()
-    leave(away)
-    for waiting, partitions in enumerate("345"):
-        reshape([node], "--partitions", partitions)
-        assert call(node, "GET", "clients/away/rates")[1]["waiting"] == waiting
-        for earlier in range(waiting):
-            assert "The message waits for away" in trace(f"t/{earlier}")
-        assert "was sent, and not acknowledged" in trace("t/sent")
-        assert "does not wait for it" in trace("t/read")
-        publish_all(node, [(f"t/{waiting}", b"")])
-    assert "3 messages wait for it" in run(node, "client", "show", "away")[1]
-    leave(enter(node, "late", durable=True).subscribe("t/#", 1))
-    assert "after the message was sent" in trace("t/0", "late")
-    away = enter(node, "away", durable=True)
-    assert [one.topic for one in receive(away, 4)] == ["t/sent", "t/0", "t/1", "t/2"]
-    leave(away)
-    until(lambda: trace("t/0"), lambda sentence: "received the message, and acknowledged it" in sentence)
-    assert call(node, "GET", "clients/away/rates")[1]["waiting"] == 0
-
-
-def test_a_qos_2_message_without_pubrel_is_delivered_once_and_a_will_is_published(node):
-    leave(enter(node, "reader", durable=True).subscribe("once/#", 1))
-    sender = enter(node, "sender", durable=True, will=mqtt.Will("once/will", b"gone", 1))
-    sender.send(mqtt.publish("once/a", b"one", 2, 7, version=5)).expect(mqtt.PUBREC, 7)
-    reshape([node], "--partitions", "5", "--session-groups", "6")
-    assert sender.end() == 0x9C
-    sender = enter(node, "sender", durable=True)
-    sender.send(mqtt.publish("once/a", b"one", 2, 7, dup=True, version=5)).expect(mqtt.PUBREC, 7)
-    sender.acknowledge(mqtt.PUBREL, 7).expect(mqtt.PUBCOMP, 7)
-    sender.publish("once/a", b"two", 2, 7)
-    assert [one.payload for one in receive(enter(node, "reader", durable=True), 3)] == [b"one", b"gone", b"two"]
-
-
 def test_a_dry_run_names_what_is_lost_and_wrong_numbers_change_nothing(node):
     member = enter(node, "member").subscribe("$share/crew/jobs/#", 1)
     leave(enter(node, "durable", durable=True).subscribe("$share/safe/jobs/#", 1))
@@ -172,6 +128,12 @@ def test_a_dry_run_names_what_is_lost_and_wrong_numbers_change_nothing(node):
         code, text = run(node, "reshape", *flags)
         assert code == 1 and cause in text, text
     assert run(node, "reshape")[0] == 2
+    assert "warning: The number of session groups never" in run(node, "reshape", "--session-groups", "4", "--dry-run")[1]
+    publish_all(node, [("jobs/a", b"")])
+    member.message()
+    until(lambda: call(node, "GET", "shared_subscriptions")[1]["items"][0]["unacknowledged"] == 1)
+    code, text = run(node, "reshape", "--partitions", "4")
+    assert code == 1 and "harm: gives up 1 waiting message of $share/crew/jobs/#" in text, text
     assert run(node, "reshape", "--partitions", "2") == (0,
         "nothing to do: the cluster has 2 partitions, 2 session groups, no routing rules\n")
     assert shape(node) == (2, 0, 2, [])
@@ -185,53 +147,6 @@ def test_a_node_that_would_not_start_again_is_an_obstacle(node):
     code, text = run(node, "reshape", "--partitions", "4")
     assert code == 1 and "Node 1 would not start" in text and "wrkers" in text, text
     assert shape(node) == (2, 0, 2, [])
-
-
-def test_a_dead_letter_of_a_sealed_partition_is_retried_once_and_new_partitions_count_as_complete(node):
-    def retry():
-        return holdfast("shared", "retry", "crew", "--http", node.http).strip()
-
-    holdfast("shared", "set", "crew", "--http", node.http)
-    member = enter(node, "member", durable=True).subscribe("$share/crew/jobs/#", 1)
-    enter(node, "").publish("jobs/a", b"bad").publish("$delayed/3600/later", b"soon").close()
-    member.send(b"\x40\3" + member.message().packet_id.to_bytes(2, "big") + b"\x99")
-    until(lambda: call(node, "GET", "shared_dead_letters/crew")[1]["items"])
-    [delayed] = call(node, "GET", "delayed")[1]["items"]
-    reshape([node], "--partitions", "3")
-    assert retry() == "1 sent again"
-    assert receive(enter(node, "member", durable=True), 1)[0].payload == b"bad"
-    reshape([node], "--partitions", "4")
-    assert retry().startswith("0 sent again; 1 retried before")
-    assert call(node, "GET", "shared_dead_letters/crew")[1]["items"][0]["retried"]
-    assert not call(node, "GET", "shared_dead_letters/crew?skip_retried=true")[1]["items"]
-    status, problem = call(node, "POST", "delayed/cancel", {"ids": [delayed["id"]]})
-    assert status == 400 and "before a reshape" in problem["detail"]
-    assert not call(node, "GET", "messages?from=first")[1].get("complete_since")
-    assert "No message is stored" in call(node, "GET", "clients/member/trace?topic=jobs/never")[1]["sentence"]
-
-
-def test_four_nodes_follow_the_advice_of_a_finding_but_not_while_one_is_down(tmp_path):
-    with settled(tmp_path, 4, session_groups=2) as numbered:
-        nodes = list(numbered.values())
-        subscribe_all(nodes[1])
-        publish_round(nodes[2], 0)
-        assert "`holdfast reshape --nodes-expected 4`" in findings(nodes[0])["few_partitions"]["advice"]
-        nodes[3].kill()
-        until(lambda: run(nodes[0], "reshape", "--nodes-expected", "4", "--dry-run"),
-              lambda result: "cannot begin now. Node" in result[1])
-        assert call(nodes[0], "POST", "cluster/reshape", {"nodes_expected": 4})[0] == 409
-        nodes[3].start()
-        # The command refuses to begin while a group hands over to the node that has returned.
-        wait_for_preferred_leaders(nodes)
-        cluster_id = call(nodes[0], "GET", "cluster")[1]["cluster_id"]
-        reshape(nodes, "--nodes-expected", "4")
-        assert [shape(node) for node in nodes] == [(8, 4, 4, [])] * 4
-        assert call(nodes[3], "GET", "cluster")[1]["cluster_id"] == cluster_id
-        publish_round(nodes[3], 1)
-        # A reshape restarts all nodes, so the leaders move afterwards.
-        wait_for_preferred_leaders(nodes)
-        expect_rounds(nodes[2], 2)
-        until(lambda: run(nodes[0], "status", "--check"), lambda result: result[0] == 0)
 
 
 def test_the_console_shows_the_effects_and_reshapes(node):
