@@ -11,12 +11,12 @@ use holdfast_chaos_net::wire::Level;
 
 use super::bridge::{self, BridgeQueue, ForbiddenTopic};
 use super::client::{Client, Role, WillMessage};
-use super::consumer::{Consumer, Lifetime, RULE_LETTERS, RULED_TOPICS};
+use super::consumer::{Consumer, INTEGRATION, INTEGRATION_LETTERS, Lifetime, RULE_LETTERS, RULED_TOPICS};
 use super::features::{
     BATCH_JOB, BRIDGE, CAMERA, CAMERA_PADDING_BYTES, COLLECTOR, DELAYER, ERASER, OLD_DEVICE, PROBE, SENSOR,
     SMALL,
 };
-use super::features::{Feature, Features, PRIVATE_TOPIC, PROBE_TOPICS, REFUSED_TOPIC};
+use super::features::{Feature, Features, INTEGRATION_FILTER, PRIVATE_TOPIC, PROBE_TOPICS, REFUSED_TOPIC};
 use super::features::{cannot_be_told, message_expiry, mount_point_of, packet_bytes_max};
 use super::publisher::{Payloads, Publisher};
 use super::scenario;
@@ -34,6 +34,9 @@ pub(super) fn populate(features: &Features, nodes: usize, seed: &mut Seed) -> (H
     cast.add_publishers_with_habits();
     cast.add_consumers();
     cast.add_consumers_with_habits();
+    if features.has(Feature::Integration) {
+        cast.add_integration();
+    }
     if features.has(Feature::Wills) {
         cast.add_will("will-now", "d/will-now", 0);
         cast.add_will("will-late", "d/will-late", 2);
@@ -176,6 +179,12 @@ impl Cast<'_> {
             self.history.subscribers[usize::from(member.subscriber.index())].clean = true;
             self.add_client_of(member).clean = true;
         }
+    }
+
+    /// It is a subscriber in the history, but no client. The ledger has what its target takes.
+    fn add_integration(&mut self) {
+        self.consumer(INTEGRATION, INTEGRATION_FILTER, 1, None, Level::V5);
+        self.add_consumer(&format!("{COLLECTOR}-of-integration"), INTEGRATION_LETTERS, 1, None);
     }
 
     fn add_retained_wills_and_reader(&mut self) {

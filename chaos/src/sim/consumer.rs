@@ -1,6 +1,6 @@
 //! A subscriber of the scenario `crossings`. It may have a mount point, collect dead letters, fail as a member, or publish too.
 
-use holdfast_chaos_checkers::history::Message;
+use holdfast_chaos_checkers::history::{History, Message};
 use holdfast_chaos_net::wire;
 use holdfast_chaos_net::wire::{Ack, Level, Packet};
 
@@ -14,6 +14,9 @@ use crate::workload::payload;
 const DEAD_LETTERS: &str = "$dead_letter_shared/";
 /// The topic of the dead letters of the one topic rule.
 pub(super) const RULE_LETTERS: &str = "$dead_letter/rule:ruled";
+/// The name of the one integration as a receiver, and the topic of its dead letters.
+pub(super) const INTEGRATION: &str = "$integration/out";
+pub(super) const INTEGRATION_LETTERS: &str = "$dead_letter/out";
 /// The topics whose messages that rule may refuse.
 pub(super) const RULED_TOPICS: [&str; 2] = ["d/ruled/0", "d/ruled/1"];
 /// Attempts of one message that end in a crash, at most. Their delays double.
@@ -81,6 +84,11 @@ impl Consumer {
         }
     }
 
+    /// Its share name, or else its client id.
+    pub(super) fn receiver(&self) -> &str {
+        self.share.as_deref().unwrap_or(self.subscriber.name())
+    }
+
     pub(super) fn on_connecting(&mut self, recorder: &mut Recorder) {
         if self.lifetime == Lifetime::Resuming {
             self.busy_until = Some(recorder.now() + BUSY_MICROS);
@@ -127,13 +135,23 @@ impl Consumer {
             self.on_answer(packet, out, recorder);
             return true;
         };
+        let topic = [self.mount_point.as_bytes(), topic].concat();
+        if qos > 0 {
+            recorder.arrived(self.receiver(), payload::decode(payload, &topic).ok());
+        }
         // The deletion of a retained message has no identity.
         if payload.is_empty() {
             accept(out, qos, packet_id, recorder);
             return true;
         }
-        let topic = [self.mount_point.as_bytes(), topic].concat();
         let name = String::from_utf8_lossy(&topic);
+        if name == INTEGRATION_LETTERS
+            && let Some(message) = identify(&recorder.history, payload)
+        {
+            recorder.ledger.job_mut(INTEGRATION, message).dead_letters += 1;
+            accept(out, qos, packet_id, recorder);
+            return true;
+        }
         if let Some((share, message)) = parse_dead_letter(&name, payload) {
             tracing::debug!(share, ?message, "a dead letter arrives");
             recorder.ledger.job_mut(share, message).dead_letters += 1;
@@ -147,9 +165,13 @@ impl Consumer {
         }
         if let (Some(share), Ok(message)) = (&self.share, payload::decode(payload, &topic)) {
             let may_fail = self.fails && qos > 0 && !recorder.ledger.is_calm;
+            let may_be_retry = recorder.ledger.first_begin(&Condition::Retried(share.clone())).is_some();
             let job = recorder.ledger.job_mut(share, message);
             job.attempts += 1;
-            if job.retry != Retry::None {
+            // A retry also takes the letters that are newer than the operator's look at them.
+            let is_repeated = may_be_retry && job.is_processed && !dup && !self.subscriber.holds(packet_id);
+            if job.retry != Retry::None || is_repeated {
+                job.is_repeated |= is_repeated && qos == 2;
                 // The history must not have it, because its first delivery may have arrived too.
                 job.retry = Retry::Delivered;
                 accept(out, qos, packet_id, recorder);
@@ -164,6 +186,7 @@ impl Consumer {
                 self.hangs |= failure == Failure::Hang;
                 return failure != Failure::Crash;
             }
+            job.is_processed = true;
         }
         let mounted = Packet::Publish { dup, qos, retain, topic: &topic, packet_id, payload };
         self.subscriber.ack_delay_micros = self.busy_until.map(|until| until.saturating_sub(recorder.now()));
@@ -207,6 +230,11 @@ impl Consumer {
 pub(super) fn parse_dead_letter<'a>(topic: &'a str, payload: &[u8]) -> Option<(&'a str, Message)> {
     let (share, original) = topic.strip_prefix(DEAD_LETTERS)?.split_once('/')?;
     Some((share, payload::decode(payload, original.as_bytes()).ok()?))
+}
+
+/// The message with this payload, on whichever topic it has come. The checksum tells its first topic.
+pub(super) fn identify(history: &History, payload: &[u8]) -> Option<Message> {
+    history.topics.iter().find_map(|topic| payload::decode(payload, topic.as_bytes()).ok())
 }
 
 /// The message of a dead letter of a topic rule. The checksum of its payload tells its topic.

@@ -36,6 +36,8 @@ pub(super) const SMALL: &str = "small-";
 pub(super) const ERASER: &str = "eraser";
 /// The subscriber that is away during the storm, and resumes its session with an expiry of 0.
 pub(super) const BATCH_JOB: &str = "batch-job";
+/// The filter of the integration.
+pub(super) const INTEGRATION_FILTER: &str = "d/#";
 /// Start of the names of the subscribers of dead letters.
 pub(super) const COLLECTOR: &str = "collector";
 /// Start of the names of the clients that each try one node after the faults.
@@ -84,10 +86,16 @@ pub(super) enum Feature {
     SmallDisk,
     /// After the faults, a node of a cluster hands its leaders over under traffic.
     PlannedMove,
+    /// An integration sends to an HTTP target.
+    Integration,
+    /// It is told to drop its dead letters, and its target refuses nothing.
+    IntegrationDrops,
+    /// After the faults, the operator drains nodes, and one fails if the health says that it may.
+    Drains,
 }
 
 /// Each feature with its name, and the number of seeds in 8 that have it.
-const FEATURES: [(Feature, &str, u64); 25] = [
+const FEATURES: [(Feature, &str, u64); 28] = [
     (Feature::AbsentSessions, "seeds with absent sessions", 4),
     (Feature::Qos2, "seeds with QoS 2", 6),
     (Feature::Shares, "seeds with shared subscriptions", 7),
@@ -113,6 +121,9 @@ const FEATURES: [(Feature, &str, u64); 25] = [
     (Feature::Retained, "seeds with retained messages", 4),
     (Feature::SmallDisk, "seeds with small disks", 1),
     (Feature::PlannedMove, "seeds with a planned move", 2),
+    (Feature::Integration, "seeds with an integration", 4),
+    (Feature::IntegrationDrops, "seeds in which an integration would drop its dead letters", 3),
+    (Feature::Drains, "seeds with drains after the faults", 2),
 ];
 
 #[derive(Clone, Debug)]

@@ -9,12 +9,14 @@ use std::time::Duration;
 
 use holdfast_chaos_checkers::history::Message;
 
+use super::known_findings::Finding;
+
 /// Something that the operator or a client makes true for a while.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Condition {
-    /// The role of this client allows nothing, and the operator has said yes to that harm.
+    /// This client or integration is shut out from its messages, and the operator has said yes to that harm.
     Withdrawn(String),
-    /// The role of this client has lost a permission, and nothing was asked.
+    /// The same by a slip in its role or its settings, and nothing was asked.
     Slipped(String),
     /// This share name has no policy.
     NoPolicy(String),
@@ -24,6 +26,10 @@ pub(super) enum Condition {
     Dropping,
     /// The session of this client is forgotten, or the shared subscription with this name is reset.
     GivenUp(String),
+    /// The dead letters of this share name were retried.
+    Retried(String),
+    /// The dead letters of this share name were discarded.
+    Discarded(String),
     /// The session of this client has ended with its connection, and it has not subscribed again.
     SessionEnded(String),
     /// This client has resumed its durable session with a Session Expiry Interval of 0, and is connected.
@@ -39,6 +45,12 @@ pub(super) struct Job {
     /// Dead letters that have reached their collector.
     pub(super) dead_letters: u64,
     pub(super) retry: Retry,
+    /// The time at which its retry was first requested.
+    pub(super) first_retried: Duration,
+    /// Whether a member has taken it.
+    pub(super) is_processed: bool,
+    /// Whether it came again at QoS 2 after that, which only the retry of a dead letter explains.
+    pub(super) is_repeated: bool,
 }
 
 impl Job {
@@ -72,8 +84,23 @@ pub(super) struct StuckBridge {
     pub(super) behind: usize,
 }
 
+/// A PUBLISH with QoS 1 or 2 to a consumer, or a request that the target of the integration has accepted.
+#[derive(Clone, Debug)]
+pub(super) struct Arrival {
+    pub(super) at: Duration,
+    /// The client id, the share name, or the name of the integration.
+    pub(super) receiver: String,
+    /// `None`: it is the deletion of a retained message, or a dead letter.
+    pub(super) message: Option<Message>,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
+    pub(super) arrivals: Vec<Arrival>,
+    /// The share names whose dead letters were retried at two nodes at once, each with the time.
+    pub(super) retried_at_once: Vec<(String, Duration)>,
+    /// The statements of the API that did not come true.
+    pub(super) untruths: Vec<Finding>,
     /// The time at which all consumers had subscribed.
     pub(super) began: Duration,
     /// Times in which a condition may have held on some node. One that has not ended ends at `Duration::MAX`.

@@ -32,6 +32,7 @@ mod rot;
 mod world;
 mod reshapes;
 mod order_observer;
+mod webhook;
 mod devices;
 mod cast;
 mod features;
@@ -61,6 +62,7 @@ mod bridge;
 mod bursts;
 mod recorder;
 mod ledger;
+mod known_findings;
 mod socket;
 mod trace;
 mod durability;
@@ -69,9 +71,9 @@ mod small_disk;
 mod clock;
 
 pub use costs::{CostsArgs, LoadCounts, OpenLoad};
-pub use crossings::KnownFinding;
 pub use exchange::{ApiRequest, ApiResponse, Exchange};
 pub use http_target::{HttpTarget, TargetAnswer, TargetRequest};
+pub use known_findings::KnownFinding;
 pub use scenario::Scenario;
 pub use targets::{TargetConnection, Targets};
 pub use testbed::{STOP_PHASE, Testbed};
@@ -381,7 +383,7 @@ impl SimArgs {
 
 /// Adds the violations of the scenario `crossings` to `found`, and returns those of known kinds instead.
 fn split_off_known(
-    findings: Vec<(&'static str, crossings::Finding)>,
+    findings: Vec<(&'static str, known_findings::Finding)>,
     found: &mut Vec<check::Violation>,
 ) -> BTreeMap<KnownFinding, Vec<check::Violation>> {
     let mut known: BTreeMap<_, Vec<_>> = BTreeMap::new();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::clock::Time;
-use super::ledger::Ledger;
+use super::ledger::{Arrival, Ledger};
 use holdfast_chaos_checkers::history::{Event, EventKind, History, Message, OrderEvent, Repeat};
 
 pub(super) struct Recorder {
@@ -49,6 +49,12 @@ impl Recorder {
     pub(super) fn served_publish(&mut self, began: Duration, repeat: Option<Repeat>) {
         let ConnectionRef { client, connection, node } = self.current;
         self.record(EventKind::Served { client, connection, node, began, repeat });
+    }
+
+    /// Enters an [`Arrival`] into the ledger.
+    pub(super) fn arrived(&mut self, receiver: &str, message: Option<Message>) {
+        self.delivered += 1;
+        self.ledger.arrivals.push(Arrival { at: self.at(), receiver: receiver.to_owned(), message });
     }
 
     pub(super) fn order(&mut self, event: OrderEvent) {

@@ -46,6 +46,11 @@ impl Subscriber {
         &self.receiver.facts.name
     }
 
+    /// Whether it waits for the PUBREL of this Packet Identifier.
+    pub(super) fn holds(&self, packet_id: u16) -> bool {
+        self.receiver.unreleased.contains_key(&packet_id)
+    }
+
     pub(super) fn is_subscribed(&self) -> bool {
         self.subscribed
     }

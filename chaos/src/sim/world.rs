@@ -24,6 +24,7 @@ use super::reshapes::Reshapes;
 use super::scenario::Scenario;
 use super::socket::Socket;
 use super::targets::Targets;
+use super::webhook::Webhook;
 use super::worker_thread::Sockets;
 use super::{Sim, cast, devices, scenario, trace};
 
@@ -76,6 +77,8 @@ pub(super) struct World {
     pub(super) sockets: Sockets,
     next_socket: u64,
     pub(super) clients: Vec<Client>,
+    /// The target of the integration, if there is one.
+    pub(super) webhook: Option<Webhook>,
     pub(super) recorder: Recorder,
     pub(super) counts: Counts,
     pub(super) owners: Owners,
@@ -152,6 +155,7 @@ impl World {
             sockets: Sockets::new(),
             next_socket: 1,
             clients,
+            webhook: None,
             counts: Counts::default(),
             owners: Owners::default(),
             failures: Vec::new(),
@@ -388,6 +392,7 @@ impl World {
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| node.tasks_turn())) {
             self.panicked(host, &*panic);
         }
+        self.webhook.iter_mut().for_each(|webhook| webhook.turn(&mut self.recorder));
     }
 
     /// Runs one turn of a log reader. Returns false if there was no work.

@@ -17,7 +17,7 @@ pub(crate) struct Receiver {
     pub(crate) facts: SubscriberFacts,
     pub(crate) no_local: bool,
     level: Level,
-    unreleased: BTreeMap<u16, Message>,
+    pub(crate) unreleased: BTreeMap<u16, Message>,
 }
 
 impl Receiver {

@@ -21,6 +21,11 @@ const KNOWN_FINDINGS: &[(KnownFinding, u8, u64)] = &[
     (KnownFinding::WillTakenForLate, 1, 78),
     (KnownFinding::RepeatIgnoresNoLocal, 1, 78),
     (KnownFinding::MoveRepeatsInShare, 3, 1),
+    (KnownFinding::SlipLosesIntegrationBacklog, 1, 2),
+    (KnownFinding::CountIncludesExpired, 1, 2),
+    (KnownFinding::CountOmitsRetries, 1, 2),
+    (KnownFinding::RetryAtTwoNodesRepeats, 3, 2),
+    (KnownFinding::DrainedNodesCountAsSpare, 3, 2),
 ];
 /// Simulations for each known finding, at most.
 const SEEDS_MAX: u64 = 200;
@@ -51,6 +56,16 @@ fn the_books_balance_and_the_cluster_heals_with_further_seeds() {
         let sim = Sim { scenario: Scenario::Crossings, ignore_local_replicas, ..Sim::new(seed, nodes) };
         let Outcome { summary, violations, .. } = sim.run();
         assert!(violations.is_empty(), "{}\n{summary}\n{}", sim.rerun_command(), violations.join("\n"));
+    }
+}
+
+#[test]
+fn the_same_seed_gives_the_same_history_with_an_operator_and_an_integration() {
+    for (seed, nodes) in [(2, 1), (2, 3)] {
+        let run = || Sim { scenario: Scenario::Crossings, ..Sim::new(seed, nodes) }.run();
+        let first = run();
+        assert!(first.fault_counts.contains_key("commands for the integration"), "take a seed that has some");
+        assert_eq!(first.history.events, run().history.events);
     }
 }
 

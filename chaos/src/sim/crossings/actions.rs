@@ -1,37 +1,37 @@
-//! What the operator does under traffic, and the long absences of consumers. Drains and replacements are those of all scenarios.
+//! What the operator does under traffic, and the long absences of consumers. Replacements of nodes are those of all scenarios.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use holdfast_chaos_checkers::history::EventKind;
 use holdfast_chaos_net::seed::Seed;
-use holdfast_node_access::{BlockKind, CredentialId};
-use holdfast_node_state::access::{AccessChange, AccessKind, CREDENTIALS_IN_USE, PASSWORDLESS_IN_USE};
 use serde_json::{Value, json};
 
-use super::changes::{Change, Changes};
+use super::commands::{Command, Commands};
 use super::giving_up::GivingUp;
-use super::retries::Retries;
+use super::integration::Integration;
+use super::permissions::Permissions;
+use super::questions::wait;
+use super::retries;
 use super::stops::Stops;
 use crate::sim::Sim;
 use crate::sim::client::Role;
-use crate::sim::features::{
-    COLLECTOR, DELAYER, Feature, Features, OLD_DEVICE, RULED, forbidden_topic, mount_point_of,
-};
+use crate::sim::features::{Feature, Features, RULED};
 use crate::sim::ledger::Condition;
 use crate::sim::world::World;
 
 /// Added to the seed, to get another random stream.
 const STREAM: u64 = 0x6163_7473;
-/// Name of the one topic rule.
-const RULE: &str = "ruled";
+/// Path of the one topic rule.
+const RULE: &str = "access/topic_rules/ruled";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Action {
-    /// The permission of a client is withdrawn, or returned.
+    /// The permission of a client is edited, withdrawn, or returned.
     Permission,
     Policy,
     TopicRule,
-    Retry,
+    /// The dead letters of a share are retried or discarded.
+    DeadLetters,
+    Integration,
     /// A consumer goes away, or returns.
     Absence,
     Stop,
@@ -44,11 +44,12 @@ enum Action {
 }
 
 /// Each action with the feature that it needs, and the most that a storm expects of it.
-const ACTIONS: [(Action, Option<Feature>, u64); 9] = [
+const ACTIONS: [(Action, Option<Feature>, u64); 10] = [
     (Action::Permission, Some(Feature::Withdrawals), 80),
     (Action::Policy, Some(Feature::Policies), 10),
     (Action::TopicRule, Some(Feature::TopicRules), 10),
-    (Action::Retry, Some(Feature::Policies), 10),
+    (Action::DeadLetters, Some(Feature::Policies), 10),
+    (Action::Integration, Some(Feature::Integration), 12),
     (Action::Absence, Some(Feature::AbsentSessions), 20),
     (Action::Stop, Some(Feature::OrderlyStops), 4),
     (Action::Disk, None, 4),
@@ -56,33 +57,22 @@ const ACTIONS: [(Action, Option<Feature>, u64); 9] = [
     (Action::Reset, Some(Feature::GivingUp), 2),
 ];
 
-/// How a client loses its permission.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Withdrawal {
-    /// Its role allows nothing.
-    Role,
-    Block,
-    /// Its credential is disabled.
-    Credential,
-}
-
 pub(super) struct Actions {
-    seed: Seed,
+    pub(super) seed: Seed,
     /// The expected number of each in the storm.
     rates: Vec<(Action, u64)>,
     /// Whether policies are only edited, so that no message may be dropped.
     keeps_policies: bool,
-    shares: Vec<String>,
-    /// By client.
-    withdrawn: BTreeMap<String, Withdrawal>,
-    changes: Changes,
-    retries: Retries,
+    pub(super) shares: Vec<String>,
+    pub(super) commands: Commands,
+    permissions: Permissions,
+    integration: Option<Integration>,
     pub(super) stops: Stops,
     pub(super) giving_up: GivingUp,
 }
 
 impl Actions {
-    /// Draws the actions of a simulation, and requests the roles, credentials and policies that it begins with.
+    /// Draws the actions of a simulation, and stores the roles, credentials, policies and integration that it begins with.
     pub(super) fn set_up(world: &mut World, sim: &Sim, features: &Features) -> Self {
         let mut seed = Seed::new(sim.seed ^ STREAM);
         let is_on =
@@ -93,33 +83,29 @@ impl Actions {
             world.recorder.history.subscribers.iter().filter_map(|one| one.group.clone()).collect();
         let mut actions = Self {
             keeps_policies: seed.below(2) == 0,
+            commands: Commands::new(seed.branch()),
             seed,
             rates,
             shares: shares.into_iter().collect(),
-            withdrawn: BTreeMap::new(),
-            changes: Changes::default(),
-            retries: Retries::default(),
+            permissions: Permissions::default(),
+            integration: features.has(Feature::Integration).then(|| Integration::new(features)),
             stops: Stops::default(),
             giving_up: GivingUp::default(),
         };
         if features.controls_access() {
-            let settings = [CREDENTIALS_IN_USE, PASSWORDLESS_IN_USE];
-            let settings = settings.map(|name| row(AccessKind::Setting, name, Some(json!(true))));
-            let roles = world.clients.iter().map(|client| role(&client.name, false));
-            actions.changes.push(Change { rows: roles.chain(settings).collect(), ends: Vec::new() });
-            for client in &world.clients {
-                actions
-                    .changes
-                    .push(Change { rows: vec![credential(&client.name, false)], ends: Vec::new() });
-            }
+            Permissions::create_roles(world, &mut actions.commands);
+            actions.finish(world, "the first roles");
+            Permissions::create_credentials(world, &mut actions.commands);
         }
         let now = world.recorder.at();
         for share in actions.shares.clone() {
             world.recorder.ledger.begin(Condition::NoPolicy(share.clone()), now);
             if features.has(Feature::Policies) {
-                actions.set_policy(world, share);
+                actions.set_policy(share);
             }
         }
+        actions.repair_integration();
+        actions.finish(world, "the first changes of the operator");
         actions
     }
 
@@ -132,38 +118,42 @@ impl Actions {
             }
         }
         self.stops.advance(world);
-        self.finish(world);
+        self.commands.advance(world);
     }
 
-    /// Goes on with what was requested. Returns whether all changes are answered.
-    pub(super) fn finish(&mut self, world: &mut World) -> bool {
-        self.retries.advance(world);
-        self.changes.advance(world);
-        self.giving_up.advance(world);
-        self.changes.is_empty() && self.giving_up.are_all_forgotten()
+    /// Runs until all commands have ended. `what` describes them.
+    pub(super) fn finish(&mut self, world: &mut World, what: &str) {
+        wait(world, what, |world| {
+            self.commands.advance(world);
+            self.commands.is_empty()
+        });
     }
 
-    /// Returns all permissions, and removes the topic rule.
-    pub(super) fn undo_all(&mut self, world: &mut World) {
-        for (client, withdrawal) in std::mem::take(&mut self.withdrawn) {
-            self.change_permission(world, &client, withdrawal, false);
-        }
-        let ends = vec![Condition::Expiring, Condition::Dropping];
-        self.changes.push(Change { rows: vec![row(AccessKind::TopicRule, RULE, None)], ends });
+    /// Returns all permissions, removes the topic rule, and repairs the integration.
+    pub(super) fn undo_all(&mut self) {
+        self.permissions.give_all_back(&mut self.commands);
+        self.change_rule(None, None);
+        self.repair_integration();
+    }
+
+    fn repair_integration(&mut self) {
+        self.integration.iter_mut().for_each(|one| one.repair(&mut self.seed, &mut self.commands));
     }
 
     fn act(&mut self, world: &mut World, action: Action) {
+        let Self { seed, commands, .. } = self;
         match action {
-            // A condition must not begin before the change that ends its last period is answered.
-            Action::Permission | Action::Policy | Action::TopicRule if !self.changes.is_empty() => {}
-            Action::Permission => self.toggle_permission(world),
+            Action::Permission => self.permissions.change(world, seed, commands),
             Action::Policy => self.edit_policy(world),
             Action::TopicRule => self.edit_rule(world),
-            Action::Retry => self.retries.begin(world),
+            Action::DeadLetters => self.treat_dead_letters(world),
+            Action::Integration => {
+                self.integration.iter_mut().for_each(|one| one.change(world, seed, commands))
+            }
             Action::Absence => self.toggle_absence(world),
             Action::Stop => self.stops.begin(world),
-            Action::Forget => self.giving_up.forget(world, &mut self.seed),
-            Action::Reset => self.giving_up.reset(world, &mut self.seed),
+            Action::Forget => self.giving_up.forget(world, seed, commands),
+            Action::Reset => self.giving_up.reset(world, seed, commands),
             Action::Disk => {
                 let host = self.seed.below(world.hosts.len() as u64) as usize;
                 let full = world.hosts.iter().position(|host| host.full);
@@ -172,106 +162,77 @@ impl Actions {
         }
     }
 
-    fn toggle_permission(&mut self, world: &mut World) {
-        // What a plain subscriber loses is owed to nobody, so members are the better target.
-        let weight = |name: &str, role: &Role| match role {
-            Role::Consumer(consumer) if consumer.share.is_some() => 6,
-            Role::Consumer(_) => usize::from(!name.starts_with(COLLECTOR)),
-            _ => usize::from(name == DELAYER || name == OLD_DEVICE),
-        };
-        let names =
-            world.clients.iter().flat_map(|one| std::iter::repeat_n(&one.name, weight(&one.name, &one.role)));
-        let names: Vec<_> = names.collect();
-        let client = names[self.seed.below(names.len() as u64) as usize].clone();
-        if let Some(withdrawal) = self.withdrawn.remove(&client) {
-            return self.change_permission(world, &client, withdrawal, false);
-        }
-        let withdrawal = match self.seed.below(6) {
-            0 => Withdrawal::Block,
-            1 => Withdrawal::Credential,
-            _ => Withdrawal::Role,
-        };
-        world.counts.add("withdrawn permissions");
-        self.change_permission(world, &client, withdrawal, true);
-        self.withdrawn.insert(client, withdrawal);
+    pub(super) fn draw_share(&mut self) -> Option<String> {
+        self.shares.get(self.seed.below(self.shares.len() as u64) as usize).cloned()
     }
 
-    fn change_permission(
-        &mut self,
-        world: &mut World,
-        client: &str,
-        withdrawal: Withdrawal,
-        is_withdrawn: bool,
-    ) {
-        let what = if is_withdrawn { "loses" } else { "regains" };
-        let now = world
-            .recorder
-            .record(EventKind::Struck(format!("{client} {what} its permission: {withdrawal:?}")));
-        let changed = match withdrawal {
-            Withdrawal::Role => role(client, is_withdrawn),
-            Withdrawal::Credential => credential(client, is_withdrawn),
-            Withdrawal::Block => {
-                let name = BlockKind::ClientId.row_name(client).expect("a client has a name");
-                row(AccessKind::Block, &name, is_withdrawn.then(|| json!({})))
-            }
-        };
-        // A consumer that may not connect keeps its session, and all that it is owed. A delayed message is checked when it is due.
-        // Any other message is owed once it is acknowledged, whatever its publisher may do.
-        let ends_entitlement = withdrawal == Withdrawal::Role && client != OLD_DEVICE || client == DELAYER;
-        let mut condition = ends_entitlement.then(|| Condition::Slipped(client.to_owned()));
-        if let Some(condition) = condition.take_if(|_| is_withdrawn) {
-            world.recorder.ledger.begin(condition, now);
+    fn treat_dead_letters(&mut self, world: &mut World) {
+        let Some(share) = self.draw_share() else { return };
+        if self.seed.below(5) == 0 {
+            retries::discard(world, &share, &mut self.commands);
+        } else {
+            retries::retry(world, &share, &mut self.seed, &mut self.commands);
         }
-        self.changes.push(Change { rows: vec![changed], ends: condition.into_iter().collect() });
     }
 
     fn edit_policy(&mut self, world: &mut World) {
-        let Some(share) = self.shares.get(self.seed.below(self.shares.len() as u64) as usize).cloned() else {
+        let Some(share) = self.draw_share().filter(|share| !self.commands.has(&policy_path(share))) else {
             return;
         };
         world.counts.add("edited policies");
         if self.keeps_policies || self.seed.below(3) > 0 {
-            return self.set_policy(world, share);
+            return self.set_policy(share);
         }
-        let now = world.recorder.record(EventKind::Struck(format!("the policy of {share} is removed")));
-        self.changes
-            .push(Change { rows: vec![row(AccessKind::SharePolicy, &share, None)], ends: Vec::new() });
-        world.recorder.ledger.begin(Condition::NoPolicy(share), now);
+        let mut removal = Command::change("DELETE", policy_path(&share), Value::Null);
+        removal.begins.push(Condition::NoPolicy(share));
+        self.commands.push(removal);
     }
 
-    fn set_policy(&mut self, world: &mut World, share: String) {
+    fn set_policy(&mut self, share: String) {
         let ack_timeout = [None, Some("2s")][self.seed.below(2) as usize];
         let attempts_max = [None, Some(1), Some(2)][self.seed.below(3) as usize];
         let strategy = [None, None, Some("hash_topic"), Some("hash_clientid"), Some("sticky")]
             [self.seed.below(5) as usize];
         let policy =
             json!({ "ack_timeout": ack_timeout, "attempts_max": attempts_max, "strategy": strategy });
-        world.recorder.record(EventKind::Struck(format!("the policy of {share} is {policy}")));
-        let rows = vec![row(AccessKind::SharePolicy, &share, Some(policy))];
-        self.changes.push(Change { rows, ends: vec![Condition::NoPolicy(share)] });
+        let mut change = Command::change("PUT", policy_path(&share), policy);
+        change.ends.push(Condition::NoPolicy(share));
+        self.commands.push(change);
     }
 
     fn edit_rule(&mut self, world: &mut World) {
         let filter = format!("{RULED}#");
         let mut refusing = json!({ "filter": filter, "require": "levels[2] == '0'" });
-        let (rule, condition) = match self.seed.below(6) {
+        let (rule, condition) = match self.seed.below(7) {
             0 => (Some(json!({ "filter": filter, "expiry": "2s" })), Some(Condition::Expiring)),
             1 => {
                 refusing["dead_letter"] = json!("drop");
                 (Some(refusing), Some(Condition::Dropping))
             }
-            3 | 4 => (Some(refusing), None),
             2 => (Some(json!({ "filter": "#", "add": ["client_id", "time"] })), None),
+            3 | 4 => (Some(refusing), None),
+            // A slip: the condition fails on every message of the refused topic.
+            5 => (
+                Some(json!({ "filter": filter, "require": "levels[2] == '0' || payload.celsius > 20" })),
+                None,
+            ),
             _ => (None, None),
         };
-        world.counts.add("edited topic rules");
-        let now = world.recorder.record(EventKind::Struck(format!("the topic rule is {}", json!(rule))));
-        let mut ends = vec![Condition::Expiring, Condition::Dropping];
-        if let Some(condition) = condition {
-            ends.retain(|other| *other != condition);
-            world.recorder.ledger.begin(condition, now);
+        if self.commands.has(RULE) || rule.is_none() && self.commands.may_be_created_late(RULE) {
+            return;
         }
-        self.changes.push(Change { rows: vec![row(AccessKind::TopicRule, RULE, rule)], ends });
+        world.counts.add("edited topic rules");
+        self.change_rule(rule, condition);
+    }
+
+    /// Saves or removes the topic rule. `condition` holds under the new one.
+    fn change_rule(&mut self, rule: Option<Value>, condition: Option<Condition>) {
+        let method = if rule.is_some() { "PUT" } else { "DELETE" };
+        let mut change = Command::change(method, RULE.to_owned(), rule.unwrap_or_default());
+        change.ends = vec![Condition::Expiring, Condition::Dropping];
+        change.ends.retain(|other| Some(other) != condition.as_ref());
+        change.begins.extend(condition);
+        self.commands.push(change);
     }
 
     fn toggle_absence(&mut self, world: &mut World) {
@@ -292,25 +253,6 @@ impl Actions {
     }
 }
 
-fn row(kind: AccessKind, name: &str, document: Option<Value>) -> AccessChange {
-    AccessChange::new(kind, name, document.map(|document| document.to_string()))
-}
-
-/// Each client has a role of its own name.
-fn role(client: &str, is_withdrawn: bool) -> AccessChange {
-    let filters = ["#", "$dead_letter/#", "$dead_letter_shared/#"].into_iter().filter(|_| !is_withdrawn);
-    let mut rules: Vec<Value> = filters.map(|filter| json!({ "allow": "both", "topic": filter })).collect();
-    rules.extend(forbidden_topic(client).map(|topic| json!({ "deny": "publish", "topic": topic })));
-    let mount_point = Some(mount_point_of(client)).filter(|prefix| !prefix.is_empty());
-    row(AccessKind::Role, client, Some(json!({ "rules": rules, "mount_point": mount_point })))
-}
-
-/// It needs no password, because no thread of a simulated node would verify one.
-fn credential(client: &str, is_disabled: bool) -> AccessChange {
-    let name = CredentialId { user: None, client_id: Some(client.into()) }.row_name();
-    row(
-        AccessKind::Credential,
-        &name,
-        Some(json!({ "no_password": true, "roles": [client], "disabled": is_disabled })),
-    )
+fn policy_path(share: &str) -> String {
+    format!("shared_policies/{share}")
 }

@@ -3,9 +3,9 @@
 
 use std::collections::HashSet;
 
-use super::known_findings::Finding;
 use super::recipient::{Owed, recipients};
 use crate::sim::features::ERASER;
+use crate::sim::known_findings::Finding;
 use crate::sim::ledger::Ledger;
 use holdfast_chaos_checkers::history::{EventKind, History, Message, OrderEvent};
 

@@ -4,9 +4,9 @@
 use std::collections::HashSet;
 
 use super::books_balance::owed;
-use super::known_findings::{Finding, KnownFinding};
 use super::recipient::recipients;
 use crate::sim::features::PROBE_TOPICS;
+use crate::sim::known_findings::{Finding, KnownFinding};
 use crate::sim::ledger::{Ledger, StuckBridge};
 use holdfast_chaos_checkers::history::{EventKind, History};
 

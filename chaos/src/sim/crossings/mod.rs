@@ -1,10 +1,11 @@
 //! Course of a simulation in which features meet each other, and an operator acts under traffic.
 //!
 //! ```text
-//! set up access -> connect -> storm -> (calm, until a log is cleaned) -> storm -> heal -> probe each node -> read retained
+//! set up access -> connect -> storm -> (calm, until a log is cleaned) -> storm -> heal -> rounds of truth -> probe each node -> read retained
 //! ```
-//! Its oracles are [`books_balance`], [`heals`], [`retained_state`], [`unwanted`] and [`planned_move`].
+//! Its oracles are [`books_balance`], [`heals`], [`retained_state`], [`unwanted`], [`planned_move`] and [`truth`].
 
+mod truth;
 mod heals;
 mod retained_state;
 mod unwanted;
@@ -13,13 +14,14 @@ mod books_balance;
 mod recipient;
 mod habits;
 mod actions;
+mod permissions;
+mod integration;
 mod giving_up;
 mod retries;
 mod rule_letters;
+mod commands;
 mod questions;
 mod stops;
-mod changes;
-mod known_findings;
 #[cfg(test)]
 mod tests;
 
@@ -27,19 +29,19 @@ use super::client::{Client, Role};
 use super::faults::FaultRates;
 use super::features::{Feature, Features, PROBE, PROBE_TOPICS};
 use super::host::Presence;
+use super::known_findings::Finding;
 use super::ledger::Ledger;
+use super::node_files::NodeFiles;
 use super::operator::Operator;
 use super::rot::Rot;
 use super::several_nodes::{self, wait_until_quiet};
 use super::targeted_faults::TargetedFaults;
+use super::webhook::Webhook;
 use super::world::World;
 use super::{Sim, forgotten, one_node};
 use actions::Actions;
 use holdfast_chaos_checkers::history::{EventKind, History};
 use questions::wait;
-
-pub(super) use known_findings::Finding;
-pub use known_findings::KnownFinding;
 
 /// Promises whose checkers know no withdrawn permissions, dead letters or delays. [`books_balance`] replaces the first three,
 /// and [`retained_state`] the next three, which take one publisher for each topic.
@@ -67,6 +69,7 @@ pub(super) fn check(history: &History, ledger: &Ledger) -> Vec<(&'static str, Fi
         ("retained_state", retained_state::check(history, ledger)),
         ("unwanted", unwanted::check(history, ledger)),
         ("planned_move", planned_move::check(history, ledger)),
+        ("truth", ledger.untruths.clone()),
     ];
     let named =
         |(promise, findings): (_, Vec<_>)| findings.into_iter().map(move |finding| (promise, finding));
@@ -76,13 +79,14 @@ pub(super) fn check(history: &History, ledger: &Ledger) -> Vec<(&'static str, Fi
 pub(super) fn run(world: &mut World, sim: &Sim) {
     let features = Features::draw(sim);
     features.names().for_each(|name| world.counts.add(name));
+    complete_nodes(world, &features);
     let mut actions = Actions::set_up(world, sim, &features);
-    wait(world, "the first changes of the operator", |world| actions.finish(world));
     world.clients.iter_mut().for_each(|client| client.retired = comes_last(client));
     several_nodes::connect_clients(world, sim);
     world.recorder.ledger.began = world.recorder.at();
     habits::begin_storm(world, &features);
     let mut storm = Storm::draw(world, sim);
+    actions.commands.is_stormy = true;
     storm.run_half(world, &mut actions);
     if features.has_short_history() {
         actions.stops.finish(world);
@@ -92,10 +96,24 @@ pub(super) fn run(world: &mut World, sim: &Sim) {
     if world.failures.is_empty() {
         heal(world, sim, &mut actions);
         probe_nodes(world);
+        truth::wait_for_integration(world, &features);
         habits::read_retained(world);
     }
     if features.has(Feature::TopicRules) && !features.has(Feature::CollectedRuleLetters) {
         rule_letters::read_owed(world);
+    }
+}
+
+/// Gives the nodes their admin API and their runner, and the integration its target.
+fn complete_nodes(world: &mut World, features: &Features) {
+    for host in &mut world.hosts {
+        // Tight retention is below the least value of the setting.
+        let age = host.config.limits.age.as_secs().max(60);
+        host.config.files = Some(NodeFiles::new(&format!("retention.age = \"{age}s\"")));
+    }
+    if features.has(Feature::Integration) {
+        let refuses = !features.has(Feature::IntegrationDrops);
+        world.webhook = Some(Webhook::new(&world.hosts[0].environment.targets, world.seed.branch(), refuses));
     }
 }
 
@@ -166,6 +184,7 @@ impl Storm {
 fn heal(world: &mut World, sim: &Sim, actions: &mut Actions) {
     world.recorder.record(EventKind::Weather("calm"));
     actions.stops.finish(world);
+    actions.commands.is_stormy = false;
     world.heal();
     habits::end_storm(world);
     world.recorder.ledger.is_calm = true;
@@ -173,9 +192,9 @@ fn heal(world: &mut World, sim: &Sim, actions: &mut Actions) {
         world.read_disks();
         several_nodes::wait_for_placement(world, Operator::draw(sim));
     }
-    wait(world, "the last change of the storm", |world| actions.finish(world));
-    actions.undo_all(world);
-    wait(world, "the return of all permissions", |world| actions.finish(world));
+    actions.finish(world, "the last commands of the storm");
+    actions.undo_all();
+    actions.finish(world, "the return of all permissions");
     for client in 0..world.clients.len() {
         let Role::Consumer(consumer) = &world.clients[client].role else { continue };
         // A member that hangs is restarted. The others have to go on as they are.
@@ -186,7 +205,9 @@ fn heal(world: &mut World, sim: &Sim, actions: &mut Actions) {
     }
     wait_until_quiet(world, "after the faults");
     actions.giving_up.end(world);
-    if sim.nodes > 1 && Features::draw(sim).has(Feature::PlannedMove) {
+    let features = Features::draw(sim);
+    truth::run(world, &features, actions);
+    if sim.nodes > 1 && features.has(Feature::PlannedMove) {
         planned_move::run(world);
     }
     world.end_delayed_wills();

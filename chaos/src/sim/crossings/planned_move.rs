@@ -5,41 +5,26 @@ use std::collections::HashSet;
 use holdfast_chaos_checkers::history::{EventKind, History};
 
 use super::books_balance::repeated;
-use super::known_findings::{Finding, KnownFinding};
+use super::questions::publish_for;
 use super::stops::Stops;
+use crate::sim::known_findings::{Finding, KnownFinding};
 use crate::sim::ledger::Ledger;
-use crate::sim::several_nodes::{step, wait_until_quiet};
+use crate::sim::several_nodes::wait_until_quiet;
 use crate::sim::world::World;
 
 /// Time of the traffic, in microseconds. The leaders move after most of a second.
 const TRAFFIC_MICROS: u64 = 1_500_000;
-/// Longest step, in microseconds.
-const STEP_MICROS_MAX: u64 = 300;
-/// One step in this many publishes a message.
-const PUBLISH_EVERY: u64 = 60;
 
 /// All is quiet before and after it.
 pub(super) fn run(world: &mut World) {
     let began = world.recorder.at();
     let mut stops = Stops::default();
     stops.begin(world);
-    publish_for_a_while(world);
+    publish_for(world, TRAFFIC_MICROS);
     wait_until_quiet(world, "after a hand-over");
     world.recorder.ledger.planned_move = began..world.recorder.at();
     stops.finish(world);
     wait_until_quiet(world, "after the restart that ends a hand-over");
-}
-
-fn publish_for_a_while(world: &mut World) {
-    let publishers = world.clients.iter().take_while(|client| client.role.publisher().is_some()).count();
-    let until = world.now() + TRAFFIC_MICROS;
-    while world.now() < until && world.failures.is_empty() {
-        if world.seed.below(PUBLISH_EVERY) == 0 {
-            let publisher = world.seed.below(publishers as u64) as usize;
-            world.publish(publisher);
-        }
-        step(world, STEP_MICROS_MAX, true);
-    }
 }
 
 pub(super) fn check(history: &History, ledger: &Ledger) -> Vec<Finding> {

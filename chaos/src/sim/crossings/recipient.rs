@@ -5,10 +5,11 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use super::known_findings::KnownFinding;
+use crate::sim::consumer::INTEGRATION;
 use crate::sim::features::{
     CAMERA, DELAYER, REFUSED_TOPIC, RULED, cannot_be_told, may_delay, message_expiry, packet_bytes_max,
 };
+use crate::sim::known_findings::KnownFinding;
 use crate::sim::ledger::{Condition, Job, Ledger, Retry};
 use holdfast_chaos_checkers::history::{EventKind, History, Message, PublisherFacts, SubscriberFacts};
 
@@ -76,6 +77,14 @@ pub(super) fn recipients<'a>(history: &'a History, ledger: &'a Ledger) -> Vec<Re
             recipients[of_subscriber[usize::from(subscriber)]].delivered.entry(message).or_insert(event.at);
         }
     }
+    for integration in recipients.iter_mut().filter(|recipient| recipient.name == INTEGRATION) {
+        for arrival in ledger.arrivals.iter().filter(|arrival| arrival.receiver == INTEGRATION) {
+            integration
+                .delivered
+                .entry(arrival.message.expect("the target knows each"))
+                .or_insert(arrival.at);
+        }
+    }
     recipients
 }
 
@@ -118,6 +127,10 @@ impl Recipient<'_> {
         if self.ledger.rule_letters.contains(&owed.message) && !is_repeated {
             return Some("it is a dead letter of a topic rule");
         }
+        let job = self.job(owed.message);
+        if job.is_repeated && job.dead_letters == 0 {
+            return Some("it had come at QoS 2 before, and is no dead letter");
+        }
         // A retained message is published again behind a late will.
         let publisher = self.publisher(owed.message);
         if self.is_share || may_delay(publisher) || publisher.retain {
@@ -137,7 +150,12 @@ impl Recipient<'_> {
             return self.diagnose_loss_in_share(owed.message, retried.unwrap_or(owed.sent));
         }
         if self.has_waited_under(Condition::Slipped, owed) {
-            return Some(KnownFinding::SlipLosesBacklog);
+            let is_integration = self.name == INTEGRATION;
+            return Some(if is_integration {
+                KnownFinding::SlipLosesIntegrationBacklog
+            } else {
+                KnownFinding::SlipLosesBacklog
+            });
         }
         let is_cut =
             self.ledger.has_short_history && self.has_waited_under(Condition::ResumedWithoutExpiry, owed);

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use super::books_balance::repeated;
-use super::known_findings::{Finding, KnownFinding};
 use crate::sim::features::{ERASER, REFUSED_TOPIC, RULED};
+use crate::sim::known_findings::{Finding, KnownFinding};
 use crate::sim::ledger::{Condition, Ledger};
 use holdfast_chaos_checkers::history::{EventKind, History, Message};
 

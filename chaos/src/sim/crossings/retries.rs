@@ -1,81 +1,81 @@
-//! The operator's retries of dead letters, as `holdfast shared retry` makes them. Each message is retried once.
-
-use std::time::Duration;
+//! The operator retries or discards the dead letters of a share. A letter that a retry has confirmed is owed like a new message.
 
 use holdfast_chaos_checkers::history::Message;
+use holdfast_chaos_net::seed::Seed;
 use holdfast_log::Offset;
 use holdfast_node_base::message::records;
-use holdfast_node_channel::query::Query;
-use holdfast_node_channel::query::append::{Append, Writer};
-use holdfast_node_channel::query::publish_outcome::PublishOutcome;
-use holdfast_node_ingress::AdmittedEntry;
-use holdfast_node_integration::dead_letter::encode_shared_retry;
-use tokio::sync::oneshot::{self, error::TryRecvError};
+use serde_json::json;
 
-use super::changes::any_serving_node;
+use super::commands::{Command, Commands};
+use super::questions::serving_hosts;
 use crate::sim::consumer::parse_dead_letter;
-use crate::sim::ledger::Retry;
+use crate::sim::ledger::{Condition, Retry};
 use crate::sim::node::Node;
 use crate::sim::world::World;
 
 /// Size of one read from the log, in bytes.
 const READ_BYTES: u64 = 1 << 20;
 
-/// The retries that are not answered.
-#[derive(Default)]
-pub(super) struct Retries(Vec<OpenRetry>);
-
-struct OpenRetry {
-    share: String,
-    message: Message,
-    asked: Duration,
-    outcome: oneshot::Receiver<PublishOutcome>,
+/// Retries all letters at one node. Sometimes a second operator does the same at another one.
+pub(super) fn retry(world: &mut World, share: &str, seed: &mut Seed, commands: &mut Commands) {
+    let mut hosts = serving_hosts(world);
+    let count = hosts.len().min(1 + seed.below(2) as usize);
+    let now = world.recorder.at();
+    world.recorder.ledger.begin(Condition::Retried(share.to_owned()), now);
+    if count > 1 {
+        world.counts.add("retries at two nodes at once");
+        world.recorder.ledger.retried_at_once.push((share.to_owned(), now));
+    }
+    for _ in 0..count {
+        let host = hosts.swap_remove(seed.below(hosts.len() as u64) as usize);
+        commands.push(retry_at(world, share, host));
+    }
 }
 
-/// A dead letter in the log, with the record of its retry.
-struct Letter {
-    share: String,
-    message: Message,
-    retry: Vec<u8>,
-}
-
-impl Retries {
-    /// Retries the dead letters in the logs of any node.
-    pub(super) fn begin(&mut self, world: &mut World) {
-        let host = world.seed.below(world.hosts.len() as u64) as usize;
-        let letters = world.hosts[host].node.as_ref().map(read_letters).unwrap_or_default();
-        for Letter { share, message, retry } in letters {
-            let job = world.recorder.ledger.job_mut(&share, message);
-            if job.retry != Retry::None {
-                continue;
-            }
+fn retry_at(world: &mut World, share: &str, host: usize) -> Command {
+    let letters = world.hosts[host].node.as_ref().map(|node| read_letters(node, share)).unwrap_or_default();
+    let asked = world.recorder.at();
+    for message in &letters {
+        let job = world.recorder.ledger.job_mut(share, *message);
+        if job.retry == Retry::None {
             job.retry = Retry::Requested;
-            let (reply, outcome) = oneshot::channel();
-            if let Some(node) = any_serving_node(world) {
-                let entry = AdmittedEntry::of_broker(node.route, &retry);
-                node.ask(Query::Append(Append { entry, writer: Writer::Reader, reply }));
-            }
-            self.0.push(OpenRetry { share, message, asked: world.recorder.at(), outcome });
+            job.first_retried = asked;
         }
     }
-
-    /// Notes the retries that were stored. Each of them is owed.
-    pub(super) fn advance(&mut self, world: &mut World) {
-        self.0.retain_mut(|open| {
-            let outcome = open.outcome.try_recv();
-            if outcome == Ok(PublishOutcome::Stored) {
+    let mut command = of_letters(share, "retry").unasked();
+    command.subject = format!("retry of {share} at {host}");
+    command.host = Some(host);
+    let share = share.to_owned();
+    command.on_success = Some(Box::new(move |world, _| {
+        let ledger = &mut world.recorder.ledger;
+        // Either may have taken a letter away before the retry came to it.
+        if ledger.has_short_history || ledger.first_begin(&Condition::Discarded(share.clone())).is_some() {
+            return;
+        }
+        for message in letters {
+            let job = ledger.job_mut(&share, message);
+            if job.retry == Retry::Requested {
                 world.counts.add("retried dead letters");
-                let job = world.recorder.ledger.job_mut(&open.share, open.message);
-                if job.retry == Retry::Requested {
-                    job.retry = Retry::Stored(open.asked);
-                }
+                job.retry = Retry::Stored(job.first_retried);
             }
-            outcome == Err(TryRecvError::Empty)
-        });
-    }
+        }
+    }));
+    command
 }
 
-fn read_letters(node: &Node) -> Vec<Letter> {
+pub(super) fn discard(world: &mut World, share: &str, commands: &mut Commands) {
+    world.counts.add("discards of dead letters");
+    let mut command = of_letters(share, "discard");
+    command.begins.push(Condition::Discarded(share.to_owned()));
+    commands.push(command);
+}
+
+fn of_letters(share: &str, action: &str) -> Command {
+    Command::action("POST", format!("shared_dead_letters/{share}/{action}"), json!({}))
+}
+
+/// The messages whose dead letters a node has in its logs.
+fn read_letters(node: &Node, share: &str) -> Vec<Message> {
     let mut letters = Vec::new();
     for group in node.route.all_partitions().map(|partition| partition.group()) {
         let Some((first, end)) = node.reader.bounds(group) else { continue };
@@ -84,11 +84,9 @@ fn read_letters(node: &Node) -> Vec<Letter> {
             // What is damaged here is found on another node.
             let entries = node.reader.read(group, Offset::new(next), READ_BYTES).unwrap_or_default();
             next = entries.last().map_or(end.get(), |last| last.end().get());
-            letters.extend(entries.iter().flat_map(|entry| records(&entry.payload)).filter_map(|record| {
-                let (share, message) = parse_dead_letter(record.topic, record.payload)?;
-                let (_, retry) = encode_shared_retry(&record)?;
-                Some(Letter { share: share.to_owned(), message, retry })
-            }));
+            let all = entries.iter().flat_map(|entry| records(&entry.payload));
+            let parsed = all.filter_map(|record| parse_dead_letter(record.topic, record.payload));
+            letters.extend(parsed.filter(|(own, _)| *own == share).map(|(_, message)| message));
         }
     }
     letters

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::known_findings::{Finding, KnownFinding};
 use super::{books_balance, heals, planned_move, retained_state, unwanted};
 use crate::sim::features::{BRIDGE, CAMERA, ERASER, PRIVATE_TOPIC, SENSOR, SMALL};
 use crate::sim::features::{DELAYER, OLD_DEVICE, PROBE_TOPICS, REFUSED_TOPIC};
+use crate::sim::known_findings::{Finding, KnownFinding};
 use crate::sim::ledger::{Condition, Ledger, Retry};
 use holdfast_chaos_checkers::history::{Event, EventKind, History, Message, PublisherFacts, SubscriberFacts};
 

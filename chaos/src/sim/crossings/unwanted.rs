@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use super::known_findings::{Finding, KnownFinding};
 use crate::sim::features::forbidden_topic;
+use crate::sim::known_findings::{Finding, KnownFinding};
 use crate::sim::ledger::{Condition, Ledger};
 use holdfast_chaos_checkers::history::{EventKind, History, Message};
 

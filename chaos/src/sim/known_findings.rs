@@ -27,6 +27,16 @@ pub enum KnownFinding {
     RepeatIgnoresNoLocal,
     /// The planned move of a dispatcher delivers messages to its shared subscription again.
     MoveRepeatsInShare,
+    /// An integration that drops its dead letters gets a condition that fails on its backlog, and nobody is asked.
+    SlipLosesIntegrationBacklog,
+    /// The dead letters of a share come twice if they are retried at two nodes at once.
+    RetryAtTwoNodesRepeats,
+    /// `waiting` and the harm leave out the retried dead letters of a share.
+    CountOmitsRetries,
+    /// `waiting`, the harm and the trace take an expired message for one that waits.
+    CountIncludesExpired,
+    /// The health says that any one node may fail, although all the others are drained.
+    DrainedNodesCountAsSpare,
 }
 
 impl KnownFinding {
@@ -42,6 +52,11 @@ impl KnownFinding {
         (Self::WillTakenForLate, "will-taken-for-late"),
         (Self::RepeatIgnoresNoLocal, "repeat-ignores-no-local"),
         (Self::MoveRepeatsInShare, "move-repeats-in-share"),
+        (Self::SlipLosesIntegrationBacklog, "slip-loses-integration-backlog"),
+        (Self::RetryAtTwoNodesRepeats, "retry-at-two-nodes-repeats"),
+        (Self::CountOmitsRetries, "count-omits-retries"),
+        (Self::CountIncludesExpired, "count-includes-expired"),
+        (Self::DrainedNodesCountAsSpare, "drained-nodes-count-as-spare"),
     ];
 
     /// Its name in the output.
@@ -53,11 +68,11 @@ impl KnownFinding {
 
 /// A violation that an oracle has found.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::sim) struct Finding {
+pub(super) struct Finding {
     /// What shows it, in words.
-    pub(in crate::sim) witness: String,
+    pub(super) witness: String,
     /// `None`: no known fault explains it, so the simulation fails.
-    pub(in crate::sim) kind: Option<KnownFinding>,
+    pub(super) kind: Option<KnownFinding>,
 }
 
 impl Finding {
