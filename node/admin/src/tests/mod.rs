@@ -43,6 +43,7 @@ use serde_json::{Value, json};
 use super::*;
 
 mod accounts;
+mod node_questions;
 
 const IDS: [&str; 3] = ["a", "b/c d", "\u{e9}"];
 

@@ -1,0 +1,43 @@
+//! The questions between nodes, as they cross the link.
+
+use crate::context::nodes::NodeQuestion;
+
+/// Each question as a node of 0.7.0 writes it.
+const RELEASED: [&str; 28] = [
+    r#""description""#,
+    r#"{"refusals":{"forget":true,"contains":null}}"#,
+    r#"{"change_subscription":{"client_id":"a","filter":"x/#","options":1,"id":null,"subscriptions_max":9}}"#,
+    r#"{"topics":{"under":"x/","order":"name","after":null,"limit":5,"prefix":"","contains":""}}"#,
+    r#"{"subscribers":["x"]}"#,
+    r#"{"arriving":["x/#"]}"#,
+    r#"{"monitor":{"2":1000}}"#,
+    r#"{"connections":{"clients":[["a",1]],"cursor":{"topic":"x"}}}"#,
+    r#"{"client_events":"a"}"#,
+    r#"{"client_steps":{"client_id":"a","waiting":3}}"#,
+    r#"{"subscriptions":{"search":{"client_id":"a","filter":null,"topic":null},"connections":[],"page":{"limit":5,"after":null}}}"#,
+    r#"{"integration_status":null}"#,
+    r#"{"test_integration":{"id":7,"test":{"name":"out","settings":null,"send":false}}}"#,
+    r#""integration_files""#,
+    r#"{"closed_by":{"path":"users/ann","body":null}}"#,
+    r#"{"harmed":{"rows":[{"kind":2,"name":"r","document":null}],"credentials":{"changed":{},"disabled":[],"after":null,"through":null}}}"#,
+    r#"{"unusable_providers":"{}"}"#,
+    r#"{"drops":"expired"}"#,
+    r#""refused_publishers""#,
+    r#""topic_rule_refusals""#,
+    r#"{"dropped_deliveries":{"client_ids":["a"],"message":{"time":1,"partition":2,"offset":3}}}"#,
+    r#"{"publishers":[7]}"#,
+    r#"{"history":{"from":1,"until":2,"step":3,"series":null}}"#,
+    r#"{"reconnects":"a"}"#,
+    r#""settings_mistakes""#,
+    r#"{"backup_piece":{"stream":7,"piece":0,"part":"meta","ids":null}}"#,
+    r#"{"move_clients":{"count":1,"age_min_ms":2,"refuse_new":true}}"#,
+    r#"{"capture":{"client_id":"a","action":{"stop":{"until":1}}}}"#,
+];
+
+#[test]
+fn each_released_question_is_read_and_written_as_it_was() {
+    for released in RELEASED {
+        let question: NodeQuestion = serde_json::from_str(released).expect(released);
+        assert_eq!(serde_json::to_string(&question).unwrap(), released);
+    }
+}
