@@ -15,7 +15,6 @@ use holdfast_node_integration::assignment::IntegrationRole;
 use holdfast_node_integration::logged::{is_wanted, meets_condition};
 use holdfast_node_integration::row::{CLIENT_ID_PREFIX, CursorCommand, IntegrationRow};
 use holdfast_node_integration::settings::IntegrationSettings;
-use holdfast_node_integration::status::Status;
 use holdfast_node_state::access::{AccessChange, AccessKind};
 use tokio::time::Instant;
 
@@ -265,8 +264,7 @@ async fn exceeded_limit(
     if !has_less_room && !has_less_time {
         return None;
     }
-    let question = NodeQuestion::IntegrationStatus(Some(name.to_owned()));
-    let found = api.ask_nodes::<BTreeMap<String, Status>>(&question).await.ok()?;
+    let found = api.ask_nodes(NodeQuestion::IntegrationStatus, Some(name.to_owned())).await.ok()?;
     let lag = found.answers.iter().find_map(|(_, statuses)| statuses.get(name)?.progress.as_ref())?.lag;
     if has_less_room && lag.bytes > after.backlog_max? {
         return Some("backlog_max");

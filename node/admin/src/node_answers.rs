@@ -1,5 +1,6 @@
 //! Answers of this node to the questions of all nodes. The node that asks has checked the rights of its requester.
 
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,11 +13,13 @@ use holdfast_node_channel::query::status::StatusQuery;
 use serde::Serialize;
 
 use crate::access::{refusals, unusable_providers};
-use crate::clients;
+use crate::clients::{actions, capture, drops, refused_publishers};
 use crate::cluster::backup::relay::Sources;
+use crate::cluster::client_moves;
 use crate::context::files::FileReader;
 use crate::context::nodes::NodeQuestion;
 use crate::context::state::ApiState;
+use crate::harm;
 use crate::http::problem::Problem;
 use crate::integrations::{RemoteTests, local_files, test_here};
 
@@ -36,7 +39,10 @@ pub(crate) async fn serve(api: Arc<ApiState>) {
                 tokio::spawn(async move {
                     let answer = match serde_json::from_slice(&question) {
                         Ok(question) => answer(&api, &sources, &tests, question).await.unwrap_or_default(),
-                        Err(_) => Bytes::new(),
+                        Err(cause) => {
+                            tracing::warn!(node = to.node, "cannot decode a question: {cause}");
+                            Bytes::new()
+                        }
                     };
                     (api.broker.send)(Query::Nodes(NodesQuery::Answer { to, answer }));
                 });
@@ -52,72 +58,68 @@ async fn answer(
     tests: &Arc<RemoteTests>,
     question: NodeQuestion,
 ) -> Result<Bytes, Problem> {
+    use NodeQuestion::*;
     Ok(match question {
-        NodeQuestion::Arriving(filters) => {
-            json(&api.read(|reply| HistoryRequest::Arriving(filters, reply)).await?)
+        Arriving(q) => json(q.answer, &api.read(|reply| HistoryRequest::Arriving(q.input, reply)).await?),
+        Monitor(q) => json(q.answer, &api.monitor.report(&q.input)),
+        Connections(q) => json(q.answer, &api.local_connections(q.input.clients, q.input.cursor).await?),
+        ClientEvents(q) => {
+            let log = api.ask(|reply| Query::Status(StatusQuery::ClientLog { reply })).await?;
+            json(q.answer, &log.of(&q.input))
         }
-        NodeQuestion::Monitor(reported) => json(&api.monitor.report(&reported)),
-        NodeQuestion::Connections { clients, cursor } => json(&api.local_connections(clients, cursor).await?),
-        NodeQuestion::ClientEvents(client_id) => {
-            json(&api.ask(|reply| Query::Status(StatusQuery::ClientLog { reply })).await?.of(&client_id))
-        }
-        NodeQuestion::ClientSteps { client_id, waiting } => {
+        ClientSteps(q) => {
             let state = &mut *api.monitor.state();
-            state.clients.request(&client_id, waiting, state.sample.time);
-            json(&state.clients.steps(&client_id))
+            state.clients.request(&q.input.client_id, q.input.waiting, state.sample.time);
+            json(q.answer, &state.clients.steps(&q.input.client_id))
         }
-        NodeQuestion::Subscriptions(search) => {
-            json(&api.ask(|reply| Query::Status(StatusQuery::Subscriptions { search, reply })).await?)
+        Subscriptions(q) => {
+            let query = |reply| Query::Status(StatusQuery::Subscriptions { search: q.input, reply });
+            json(q.answer, &api.ask(query).await?)
         }
-        NodeQuestion::Reconnects(only) => json(&api.shared().await?.reconnects.report(only.as_deref())),
-        NodeQuestion::Capture { client_id, action } => {
-            json(&clients::capture::act_here(api, &client_id, action).await?)
+        Reconnects(q) => json(q.answer, &api.shared().await?.reconnects.report(q.input.as_deref())),
+        Capture(q) => json(q.answer, &capture::act_here(api, &q.input.client_id, q.input.action).await?),
+        Drops(q) => json(q.answer, &drops::of_this_node(api, &q.input).await?),
+        RefusedPublishers(q) => json(q.answer, &refused_publishers::of_this_node(api).await?),
+        TopicRuleRefusals(q) => json(q.answer, &api.shared().await?.topic_rules.get().refusals()),
+        DroppedDeliveries(q) => {
+            json(q.answer, &api.shared().await?.dropped_deliveries.find(&q.input.client_ids, q.input.message))
         }
-        NodeQuestion::Drops(reason) => json(&clients::drops::of_this_node(api, &reason).await?),
-        NodeQuestion::RefusedPublishers => json(&clients::refused_publishers::of_this_node(api).await?),
-        NodeQuestion::TopicRuleRefusals => json(&api.shared().await?.topic_rules.get().refusals()),
-        NodeQuestion::DroppedDeliveries { client_ids, message } => {
-            json(&api.shared().await?.dropped_deliveries.find(&client_ids, message))
+        Publishers(q) => json(q.answer, &api.shared().await?.client_log.publisher_names(q.input)),
+        History(q) => json(q.answer, &api.monitor.history(q.input).await),
+        Description(q) => json(q.answer, &api.node.get()?.description),
+        Refusals(q) => json(q.answer, &refusals::of_this_node(api, q.input).await?),
+        ChangeSubscription(q) => json(q.answer, &actions::change_here(api, q.input).await?),
+        Topics(q) => json(q.answer, &api.read(|reply| HistoryRequest::Topics(q.input, reply)).await?),
+        IntegrationStatus(q) => {
+            let query = |reply| Query::Integration(IntegrationQuery::Status { name: q.input, reply });
+            json(q.answer, &api.ask(query).await?)
         }
-        NodeQuestion::Publishers(wanted) => json(&api.shared().await?.client_log.publisher_names(wanted)),
-        NodeQuestion::History(question) => json(&api.monitor.history(question).await),
-        NodeQuestion::Description => json(&api.node.get()?.description),
-        NodeQuestion::Refusals { forget, contains } => {
-            json(&refusals::of_this_node(api, forget, contains.as_deref()).await?)
-        }
-        NodeQuestion::ChangeSubscription(change) => json(&clients::actions::change_here(api, change).await?),
-        NodeQuestion::Topics(question) => {
-            json(&api.read(|reply| HistoryRequest::Topics(question, reply)).await?)
-        }
-        NodeQuestion::IntegrationStatus(name) => {
-            json(&api.ask(|reply| Query::Integration(IntegrationQuery::Status { name, reply })).await?)
-        }
-        NodeQuestion::ClosedBy(change) => json(&crate::access::preview::of_this_node(api, &change).await?),
-        NodeQuestion::Harmed(planned) => json(&crate::harm::of_this_node(api, planned).await?),
-        NodeQuestion::UnusableProviders(planned) => {
-            json(&unusable_providers::of_this_node(api, planned.as_deref()).await?)
-        }
-        NodeQuestion::MoveClients(wanted) => {
-            json(&crate::cluster::client_moves::move_here(api, wanted).await?)
-        }
-        NodeQuestion::SettingsMistakes => {
+        ClosedBy(q) => json(q.answer, &crate::access::preview::of_this_node(api, &q.input).await?),
+        Harmed(q) => json(q.answer, &harm::of_this_node(api, q.input).await?),
+        UnusableProviders(q) => json(q.answer, &unusable_providers::of_this_node(api, q.input).await?),
+        MoveClients(q) => json(q.answer, &client_moves::move_here(api, q.input).await?),
+        SettingsMistakes(q) => {
             static READER: FileReader = FileReader::new();
             let node = api.node.get()?;
             let (find, sources) = (node.find_mistakes, node.config.sources.clone());
-            json(&READER.read(api, move || find(&sources)).await?)
+            json(q.answer, &READER.read(api, move || find(&sources)).await?)
         }
-        NodeQuestion::BackupPiece(question) => sources.answer(api, question).await,
-        NodeQuestion::TestIntegration { id, test } => {
+        BackupPiece(question) => sources.answer(api, question).await,
+        TestIntegration(q) => {
             let api = Arc::clone(api);
-            json(&tests.answer(id, async move { test_here(&api, test).await }).await)
+            json(
+                q.answer,
+                &tests.answer(q.input.id, async move { test_here(&api, q.input.test).await }).await,
+            )
         }
-        NodeQuestion::IntegrationFiles => json(&local_files(api)),
-        NodeQuestion::Subscribers(topics) => {
-            json(&api.ask(|reply| Query::Subscribers { topics, reply }).await?)
+        IntegrationFiles(q) => json(q.answer, &local_files(api)),
+        Subscribers(q) => {
+            json(q.answer, &api.ask(|reply| Query::Subscribers { topics: q.input, reply }).await?)
         }
     })
 }
 
-fn json(answer: &impl Serialize) -> Bytes {
+/// Encodes an answer, which must have the type that its question names.
+fn json<Answer: Serialize>(_: PhantomData<Answer>, answer: &Answer) -> Bytes {
     serde_json::to_vec(answer).expect("an answer is plain data").into()
 }

@@ -51,7 +51,7 @@ struct AccessPreview {
 async fn preview(State(api): Shared, change: Body<PlannedChange>) -> Result<Json<AccessPreview>, Problem> {
     let change = checked_body(change)?;
     row_change(&change)?;
-    let found = api.ask_nodes::<u64>(&NodeQuestion::ClosedBy(change)).await?;
+    let found = api.ask_nodes(NodeQuestion::ClosedBy, change).await?;
     let connections = found.answers.iter().map(|(_, count)| count).sum();
     Ok(Json(AccessPreview { connections, many: connections >= MANY, missing_nodes: found.missing }))
 }

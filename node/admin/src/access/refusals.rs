@@ -2,13 +2,11 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 use axum::Json;
 use axum::extract::State;
 use axum::http::{Method, StatusCode};
 use holdfast_node_access::logins::{Refusal, RefusedClient};
-use holdfast_node_access::{RefusalCause, RefusalCode};
 use holdfast_node_api::answer::Time;
 use holdfast_node_api::rights::OPERATOR;
 use holdfast_node_channel::query::Query;
@@ -16,8 +14,9 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use crate::auth::routes::Routes;
+use crate::context::answers::{NodeRefusals, ShownCause, ShownReason, ShownRefusal};
 use crate::context::input::{Shared, Url, checked};
-use crate::context::nodes::NodeQuestion;
+use crate::context::nodes::{NodeQuestion, RefusalsQuestion};
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::openapi::{Operation, RouteHarm};
@@ -71,77 +70,6 @@ struct RefusalAtNode {
     node: u64,
 }
 
-/// A refused client. Nodes send it to each other in this form.
-#[derive(Serialize, Deserialize, ToSchema)]
-#[schema(as = RefusedClient)]
-pub(crate) struct ShownRefusal {
-    client_id: String,
-    #[schema(required)]
-    user: Option<String>,
-    #[schema(value_type = String)]
-    address: IpAddr,
-    #[schema(minimum = 1)]
-    count: u64,
-    first: Time,
-    last: Time,
-    #[serde(flatten)]
-    cause: ShownCause,
-    reasons: Vec<ShownReason>,
-}
-
-/// Why a client is refused.
-#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-#[schema(as = RefusalCause)]
-pub(super) struct ShownCause {
-    /// The kind of the cause.
-    // A string, because a node of a later release may know more codes.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<RefusalCode>)]
-    code: Option<String>,
-    /// What the cause is about, by kind: `user`, `client_id`, `provider`, `block`, `role`, `topic`, `topic_rule`, `share`, `view`,
-    /// `group` or `setting`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    subject: Option<BTreeMap<String, String>>,
-    /// What lets the client in.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    remedy: Option<String>,
-}
-
-impl From<RefusalCause> for ShownCause {
-    fn from(RefusalCause { code, subject }: RefusalCause) -> Self {
-        Self {
-            code: Some(code.name().to_owned()),
-            subject: Some(subject),
-            remedy: Some(code.remedy().to_owned()),
-        }
-    }
-}
-
-/// The decision of one provider.
-#[derive(Serialize, Deserialize, ToSchema)]
-#[schema(as = RefusedClientReason)]
-struct ShownReason {
-    provider: String,
-    result: String,
-    reason: String,
-    /// Whether the code of the refusal is that of this reason.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    decides: bool,
-}
-
-/// The answer of one node.
-#[derive(Serialize, Deserialize)]
-#[serde(untagged)]
-pub(crate) enum NodeRefusals {
-    /// To or from a version that has no filter.
-    Unfiltered(Vec<ShownRefusal>),
-    Filtered {
-        items: Vec<ShownRefusal>,
-        more: usize,
-    },
-}
-
 impl ShownRefusal {
     fn contains(&self, text: &str) -> bool {
         let reasons = self.reasons.iter().map(|said| &said.reason);
@@ -165,17 +93,12 @@ pub(super) async fn clients(api: &ApiState) -> Result<impl Iterator<Item = Refus
 
 async fn of_all_nodes(api: &ApiState, query: RefusalsQuery) -> Result<Refusals, Problem> {
     let RefusalsQuery { limit, contains } = query;
-    let found =
-        api.ask_nodes(&NodeQuestion::Refusals { forget: false, contains: Some(contains.clone()) }).await?;
+    let question = RefusalsQuestion { forget: false, contains: Some(contains) };
+    let found = api.ask_nodes(NodeQuestion::Refusals, question).await?;
     let (mut items, mut more) = (Vec::new(), 0);
     for (node, answer) in found.answers {
-        let (mut refusals, left_out) = match answer {
-            NodeRefusals::Unfiltered(items) => (items, 0),
-            NodeRefusals::Filtered { items, more } => (items, more),
-        };
-        more += left_out;
-        refusals.retain(|refusal| refusal.contains(&contains));
-        items.extend(refusals.into_iter().map(|refusal| RefusalAtNode { refusal, node }));
+        more += answer.more;
+        items.extend(answer.items.into_iter().map(|refusal| RefusalAtNode { refusal, node }));
     }
     items.sort_by_key(|item| Reverse(item.refusal.last.0));
     let limit = limit.unwrap_or(usize::MAX);
@@ -186,7 +109,9 @@ async fn of_all_nodes(api: &ApiState, query: RefusalsQuery) -> Result<Refusals, 
 
 /// Empties the lists of all nodes that answer.
 async fn forget(State(api): Shared) -> Result<StatusCode, Problem> {
-    api.ask_nodes::<NodeRefusals>(&NodeQuestion::Refusals { forget: true, contains: None }).await?;
+    // Without a string, a node of 0.7.0 answers in another form.
+    let question = RefusalsQuestion { forget: true, contains: Some(String::new()) };
+    api.ask_nodes(NodeQuestion::Refusals, question).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -194,11 +119,8 @@ async fn forget(State(api): Shared) -> Result<StatusCode, Problem> {
 ///
 /// # Errors
 /// [`Problem`] with status 503 if the broker does not answer.
-pub(crate) async fn of_this_node(
-    api: &ApiState,
-    forget: bool,
-    contains: Option<&str>,
-) -> Result<NodeRefusals, Problem> {
+pub(crate) async fn of_this_node(api: &ApiState, asked: RefusalsQuestion) -> Result<NodeRefusals, Problem> {
+    let RefusalsQuestion { forget, contains } = asked;
     let found = api.ask(|reply| Query::Refusals { forget, reply }).await?;
     if forget {
         api.monitor.forget_refusals().await;
@@ -208,12 +130,11 @@ pub(crate) async fn of_this_node(
         bytes += serde_json::to_vec(item).expect("it has no maps").len();
         bytes <= ANSWER_BYTES_MAX
     };
-    let all = found.into_iter().map(refusal);
-    let Some(text) = contains else { return Ok(NodeRefusals::Unfiltered(all.take_while(fits).collect())) };
-    let matching: Vec<_> = all.filter(|refusal| refusal.contains(text)).collect();
+    let text = contains.unwrap_or_default();
+    let matching: Vec<_> = found.into_iter().map(refusal).filter(|refusal| refusal.contains(&text)).collect();
     let count = matching.len();
     let items: Vec<_> = matching.into_iter().take_while(fits).collect();
-    Ok(NodeRefusals::Filtered { more: count - items.len(), items })
+    Ok(NodeRefusals { more: count - items.len(), items })
 }
 
 fn refusal(refusal: Refusal) -> ShownRefusal {

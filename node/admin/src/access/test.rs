@@ -22,8 +22,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::connect_test::TestedClient;
-use super::refusals::ShownCause;
 use crate::auth::routes::Routes;
+use crate::context::answers::ShownCause;
 use crate::context::input::{Body, Shared, checked_body};
 use crate::http::local_node::message_limits;
 use crate::http::problem::Problem;

@@ -77,7 +77,7 @@ struct TopicRuleRefusals {
 
 /// The refusals of all nodes, by the name of the rule.
 pub(crate) async fn all_refusals(api: &ApiState) -> Result<BTreeMap<String, Refusals>, Problem> {
-    let nodes = api.ask_nodes::<BTreeMap<String, Refusals>>(&NodeQuestion::TopicRuleRefusals).await?;
+    let nodes = api.ask_nodes(NodeQuestion::TopicRuleRefusals, ()).await?;
     let mut all: BTreeMap<String, Refusals> = BTreeMap::new();
     for (name, of_node) in nodes.answers.into_iter().flat_map(|(_, rules)| rules) {
         let sum = all.entry(name).or_default();

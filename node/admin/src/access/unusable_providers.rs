@@ -16,8 +16,8 @@ use crate::http::problem::Problem;
 type Reasons = BTreeMap<String, String>;
 
 /// The enabled providers that this node cannot use. With a `planned` document it judges only that, under an empty name.
-pub(crate) async fn of_this_node(api: &ApiState, planned: Option<&str>) -> Result<Reasons, Problem> {
-    let providers = match planned {
+pub(crate) async fn of_this_node(api: &ApiState, planned: Option<String>) -> Result<Reasons, Problem> {
+    let providers = match &planned {
         Some(document) => vec![Arc::new(Provider::from_row("", 0, document, &api.shared().await?.secrets()))],
         None => enabled(api).await?,
     };
@@ -38,7 +38,7 @@ pub(super) async fn of_all_nodes(
     api: &ApiState,
     planned: Option<String>,
 ) -> Result<Vec<(String, String)>, Problem> {
-    let found = api.ask_nodes::<Reasons>(&NodeQuestion::UnusableProviders(planned)).await?;
+    let found = api.ask_nodes(NodeQuestion::UnusableProviders, planned).await?;
     let mut faults: BTreeMap<(String, String), Vec<String>> = BTreeMap::new();
     for (node, reasons) in found.answers {
         for fault in reasons {

@@ -307,8 +307,9 @@ async fn change_at_owner(
     loop {
         let mut outcome = change_here(api, change.clone()).await.ok();
         if let Some(SubscriptionOutcome::ConnectedTo(node)) = outcome {
-            let question = NodeQuestion::ChangeSubscription(change.clone());
-            outcome = api.ask_members(Some(node), &question).await?.answers.pop().map(|(_, outcome)| outcome);
+            let mut found =
+                api.ask_members(Some(node), NodeQuestion::ChangeSubscription, change.clone()).await?;
+            outcome = found.answers.pop().map(|(_, outcome)| outcome);
         }
         was_unanswered |= outcome.is_none();
         match outcome.unwrap_or(SubscriptionOutcome::Busy) {

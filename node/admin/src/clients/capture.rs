@@ -18,7 +18,7 @@ use utoipa::{IntoParams, ToSchema};
 use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Id, Shared, Url, checked, checked_body, checked_id};
-use crate::context::nodes::{CaptureAction, NodeQuestion};
+use crate::context::nodes::{CaptureAction, CaptureQuestion, NodeQuestion};
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::openapi::{Operation, RouteHarm};
@@ -180,7 +180,7 @@ async fn ask(api: &ApiState, client_id: String, action: CaptureAction) -> Result
     };
     // Read before the question, so that a capture that is reported as ended has all its packets.
     let now = group_time();
-    let found = api.ask_nodes::<Option<Recording>>(&NodeQuestion::Capture { client_id, action }).await?;
+    let found = api.ask_nodes(NodeQuestion::Capture, CaptureQuestion { client_id, action }).await?;
     let newest = found.answers.iter().filter_map(|(_, recording)| Some(recording.as_ref()?.from)).max();
     let mut capture = Capture { from: newest.map(Time), missing_nodes: found.missing, ..Capture::default() };
     for (node, recording) in found.answers {

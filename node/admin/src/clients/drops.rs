@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use crate::auth::routes::Routes;
+use crate::context::answers::DroppedFor;
 use crate::context::input::{Shared, Url, checked};
 use crate::context::nodes::NodeQuestion;
 use crate::context::state::ApiState;
@@ -44,20 +45,10 @@ struct Drops {
     missing_nodes: Vec<u64>,
 }
 
-/// A client that has sent a dropped message, or should have got it.
-#[derive(Serialize, Deserialize, ToSchema)]
-pub(crate) struct DroppedFor {
-    client_id: String,
-    /// Topic of the last such message; empty if it is not known.
-    topic: String,
-    first: Time,
-    last: Time,
-}
-
 async fn list(State(api): Shared, url: Url<DropsQuery>) -> Result<Json<Drops>, Problem> {
     let DropsQuery { reason } = checked(url)?;
     let detail = in_words(&reason);
-    let found = api.ask_nodes::<Vec<DroppedFor>>(&NodeQuestion::Drops(reason)).await?;
+    let found = api.ask_nodes(NodeQuestion::Drops, reason).await?;
     let mut items: Vec<_> = found.answers.into_iter().flat_map(|(_, items)| items).collect();
     // A client has a row for each node, address and process.
     items.sort_by(|one, other| one.client_id.cmp(&other.client_id).then(other.last.cmp(&one.last)));

@@ -77,9 +77,8 @@ async fn client_events(
     id: Id,
 ) -> Result<Json<ClientEventList>, Problem> {
     let client_id = checked_id(id)?;
-    let question = NodeQuestion::ClientEvents(client_id.clone());
     let (found, mut findings) = tokio::try_join!(
-        api.ask_nodes::<Vec<ClientLogEvent>>(&question),
+        api.ask_nodes(NodeQuestion::ClientEvents, client_id.clone()),
         reconnect_findings(&api, Some(client_id.clone()))
     )?;
     let mut items = Vec::new();

@@ -41,7 +41,7 @@ pub(super) async fn reconnect_findings(
     api: &ApiState,
     only: Option<String>,
 ) -> Result<Vec<Finding>, Problem> {
-    let found = api.ask_nodes::<Vec<(String, ConnectCount)>>(&NodeQuestion::Reconnects(only)).await?;
+    let found = api.ask_nodes(NodeQuestion::Reconnects, only).await?;
     let mut counts: BTreeMap<String, ConnectCount> = BTreeMap::new();
     for (client_id, count) in found.answers.into_iter().flat_map(|(_, counts)| counts) {
         counts.entry(client_id).or_default().merge(&count);

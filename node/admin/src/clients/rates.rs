@@ -11,7 +11,7 @@ use holdfast_node_api::node_names::NodeNames;
 use holdfast_node_api::rights::VIEWER;
 use holdfast_node_base::cluster_time::group_time;
 use holdfast_node_base::metrics::Dropped;
-use holdfast_node_channel::client_log::{ClientLogEvent, ClientLogKind, DroppedMessage};
+use holdfast_node_channel::client_log::{ClientLogKind, DroppedMessage};
 use holdfast_node_channel::history::MatchCount;
 use holdfast_node_channel::query::status::SessionCursor;
 use holdfast_node_channel::topic_rates::per_second;
@@ -22,7 +22,7 @@ use utoipa::ToSchema;
 use crate::auth::routes::Routes;
 use crate::backlog::Backlog;
 use crate::context::input::{Id, Shared, checked_id};
-use crate::context::nodes::NodeQuestion;
+use crate::context::nodes::{NodeQuestion, StepsQuestion};
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::monitor::{ClientStep, STEP};
@@ -108,9 +108,8 @@ async fn client_rates(State(api): Shared, id: Id) -> Result<Json<ClientProgress>
         tokio::try_join!(backlog.find_unread(&api, Instant::now()), api.arriving(cursor))?;
     let is_cut = client.subscriptions > SessionCursor::SUBSCRIPTIONS_MAX as u64;
     let waiting_is_more = count.is_partial;
-    let question =
-        NodeQuestion::ClientSteps { client_id, waiting: (!waiting_is_more).then_some(count.total) };
-    let found = api.ask_nodes::<Vec<ClientStep>>(&question).await?;
+    let question = StepsQuestion { client_id, waiting: (!waiting_is_more).then_some(count.total) };
+    let found = api.ask_nodes(NodeQuestion::ClientSteps, question).await?;
     let mut steps: Vec<ClientStep> = found.answers.into_iter().flat_map(|(_, steps)| steps).collect();
     // Of the steps with one time the last one stays: that of the node with the connection.
     steps.sort_by_key(|step| (step.delivered, step.behind));
@@ -164,12 +163,8 @@ impl ApiState {
     /// The last forbidden topic to which its connection has published in five minutes.
     async fn forbidden_topic(&self, client: &Client, now: u64) -> Result<Option<String>, Problem> {
         let Some(node) = client.node else { return Ok(None) };
-        let found = self
-            .ask_members::<Vec<ClientLogEvent>>(
-                Some(node),
-                &NodeQuestion::ClientEvents(client.client_id.clone()),
-            )
-            .await?;
+        let found =
+            self.ask_members(Some(node), NodeQuestion::ClientEvents, client.client_id.clone()).await?;
         let mut recent = found
             .answers
             .into_iter()
@@ -191,8 +186,7 @@ impl ApiState {
     pub(super) async fn arriving(&self, cursor: &SessionCursor) -> Result<Vec<Option<u64>>, Problem> {
         let filters: Vec<String> = cursor.subscriptions.iter().map(|one| one.plain().to_owned()).collect();
         let mut sums = vec![Some(0); filters.len()];
-        for (_, counts) in self.ask_nodes::<Vec<Option<u64>>>(&NodeQuestion::Arriving(filters)).await?.answers
-        {
+        for (_, counts) in self.ask_nodes(NodeQuestion::Arriving, filters).await?.answers {
             for (sum, count) in sums.iter_mut().zip(counts) {
                 *sum = sum.zip(count).map(|(sum, count)| sum + count);
             }

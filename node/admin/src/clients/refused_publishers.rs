@@ -7,8 +7,8 @@ use holdfast_node_access::logins::REFUSED_PUBLISH;
 use holdfast_node_api::answer::Time;
 use holdfast_node_api::findings::Finding;
 use holdfast_node_api::format::listed;
-use serde::{Deserialize, Serialize};
 
+use crate::context::answers::RefusedPublisher;
 use crate::context::nodes::NodeQuestion;
 use crate::context::state::ApiState;
 use crate::findings::FindingCode;
@@ -20,16 +20,6 @@ const RECENT_MS: u64 = 60_000;
 const DISCONNECTS_MIN: u64 = 2;
 /// Clients that a node reports.
 const CLIENTS_MAX: usize = 1_000;
-
-/// A client that one node has disconnected.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct RefusedPublisher {
-    client_id: String,
-    /// The topic of its last refused message.
-    topic: String,
-    disconnects: u64,
-    last: Time,
-}
 
 /// The clients that this node has recently disconnected.
 pub(crate) async fn of_this_node(api: &ApiState) -> Result<Vec<RefusedPublisher>, Problem> {
@@ -46,7 +36,7 @@ pub(crate) async fn of_this_node(api: &ApiState) -> Result<Vec<RefusedPublisher>
 
 /// The finding, from the answers of all nodes.
 pub(super) async fn finding(api: &ApiState) -> Result<Option<Finding>, Problem> {
-    let found = api.ask_nodes::<Vec<RefusedPublisher>>(&NodeQuestion::RefusedPublishers).await?;
+    let found = api.ask_nodes(NodeQuestion::RefusedPublishers, ()).await?;
     Ok(describe(found.answers.into_iter().flat_map(|(_, publishers)| publishers).collect()))
 }
 

@@ -74,7 +74,7 @@ async fn move_clients(
         let detail = format!("no other node could take the clients of node {}", api.name_of(node));
         return Err(Problem::new(StatusCode::CONFLICT, detail));
     }
-    let found = api.ask_members(Some(node), &NodeQuestion::MoveClients(wanted)).await?;
+    let found = api.ask_members(Some(node), NodeQuestion::MoveClients, wanted).await?;
     let silent = || Problem::unavailable(&format!("node {} does not respond", api.name_of(node)));
     Ok(Json(MovedClients { disconnected: found.answers.first().ok_or_else(silent)?.1 }))
 }

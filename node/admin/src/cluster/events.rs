@@ -137,8 +137,8 @@ pub(crate) fn checked_since(since: Option<&str>) -> Result<u64, Problem> {
 impl ApiState {
     /// Merges the rates and events of the other nodes into the monitor. Returns the nodes that have not answered.
     pub(crate) async fn fetch_reports(&self) -> Result<Vec<u64>, Problem> {
-        let question = NodeQuestion::Monitor(self.monitor.state().reported.clone());
-        let found = self.ask_nodes(&question).await?;
+        let reported = self.monitor.state().reported.clone();
+        let found = self.ask_nodes(NodeQuestion::Monitor, reported).await?;
         found.answers.into_iter().for_each(|(node, report)| self.monitor.merge(node, report));
         Ok(found.missing)
     }

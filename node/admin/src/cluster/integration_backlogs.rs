@@ -1,7 +1,5 @@
 //! The integrations whose backlogs fill a disk, and the ways out.
 
-use std::collections::BTreeMap;
-
 use holdfast_node_api::format::size;
 use holdfast_node_base::cluster_time;
 use holdfast_node_base::metrics::IntegrationState;
@@ -63,7 +61,7 @@ impl IntegrationBacklog {
 
 /// The backlogs of all integrations, the largest first. Those of a node that does not answer are missing.
 pub(super) async fn read(api: &ApiState) -> Vec<IntegrationBacklog> {
-    let found = api.ask_nodes::<BTreeMap<String, Status>>(&NodeQuestion::IntegrationStatus(None)).await;
+    let found = api.ask_nodes(NodeQuestion::IntegrationStatus, None).await;
     let statuses = found.into_iter().flat_map(|found| found.answers).flat_map(|(_, statuses)| statuses);
     let now = cluster_time::group_time();
     let reports = api.monitor.state().sample.retention.clone();

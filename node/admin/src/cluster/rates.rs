@@ -194,7 +194,7 @@ async fn history(State(api): Shared, url: Url<HistoryQuery>) -> Result<Json<Rate
             Vec::new(),
         )
     } else {
-        let found = api.ask_nodes::<Vec<ClusterStep>>(&NodeQuestion::History(question)).await?;
+        let found = api.ask_nodes(NodeQuestion::History, question).await?;
         (most_complete(found.answers.into_iter().flat_map(|(_, steps)| steps).collect()), found.missing)
     };
     Ok(Json(Rates {

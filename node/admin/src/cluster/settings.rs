@@ -92,7 +92,7 @@ struct NodeValue {
 }
 
 async fn settings(State(api): Shared) -> Result<Json<Settings>, Problem> {
-    let found = api.ask_nodes::<NodeDescription>(&NodeQuestion::Description).await?;
+    let found = api.ask_nodes(NodeQuestion::Description, ()).await?;
     let mut stored = Vec::new();
     if let Some(limits) = api.document::<Value>(AccessKind::Setting, LIMITS_SETTING).await? {
         add_limits("limits", &limits, &mut stored);
@@ -175,7 +175,7 @@ struct NodeListeners {
 }
 
 async fn listeners(State(api): Shared) -> Result<Json<Listeners>, Problem> {
-    let found = api.ask_nodes::<NodeDescription>(&NodeQuestion::Description).await?;
+    let found = api.ask_nodes(NodeQuestion::Description, ()).await?;
     let nodes =
         found.answers.into_iter().map(|(node, NodeDescription { listeners, host, http_url, ca, .. })| {
             NodeListeners { node, host, http_url, listeners, ca }

@@ -3,6 +3,7 @@
 pub(crate) mod sessions;
 pub(crate) mod input;
 pub(crate) mod nodes;
+pub(crate) mod answers;
 pub(crate) mod files;
 mod list;
 pub(crate) mod state;

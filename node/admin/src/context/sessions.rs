@@ -16,7 +16,7 @@ use holdfast_node_channel::query::subscription::{
 };
 use tokio::sync::mpsc;
 
-use super::nodes::NodeQuestion;
+use super::nodes::{ConnectionsQuestion, NodeQuestion};
 use super::state::ApiState;
 use crate::http::problem::Problem;
 
@@ -57,8 +57,8 @@ impl ApiState {
         let mut session = found.ok_or_else(|| Problem::no_client(client_id))?;
         let Some(node) = session.client.node else { return Ok(session) };
         let cursor = Some(CursorQuestion { topic: topic.map(str::to_owned) });
-        let question = NodeQuestion::Connections { clients: vec![(client_id.to_owned(), node)], cursor };
-        let answers = self.ask_members::<Vec<ConnectionStatus>>(Some(node), &question).await?.answers;
+        let question = ConnectionsQuestion { clients: vec![(client_id.to_owned(), node)], cursor };
+        let answers = self.ask_members(Some(node), NodeQuestion::Connections, question).await?.answers;
         for status in answers.into_iter().flat_map(|(_, found)| found) {
             update_counts(&mut session.client, &status);
             session.connection = Some(status.connection);
@@ -75,11 +75,11 @@ impl ApiState {
         if clients.is_empty() {
             return Ok(());
         }
-        let question = NodeQuestion::Connections {
+        let question = ConnectionsQuestion {
             clients: clients.values().filter_map(|client| id_and_node(client)).collect(),
             cursor: None,
         };
-        let answers = self.ask_nodes::<Vec<ConnectionStatus>>(&question).await?.answers;
+        let answers = self.ask_nodes(NodeQuestion::Connections, question).await?.answers;
         for status in answers.iter().flat_map(|(_, found)| found) {
             if let Some(client) = clients.get_mut(&status.client_id) {
                 update_counts(client, status);
@@ -148,9 +148,8 @@ impl ApiState {
         if let Some((_, first)) = connections.first() {
             let only = search.client_id.as_ref().map(|_| first.node);
             let connections = connections.iter().map(|(_, owner)| *owner).collect();
-            let question =
-                NodeQuestion::Subscriptions(UnrecordedSearch { search, connections, page: page.clone() });
-            let answers = self.ask_members::<Page<Subscription>>(only, &question).await?.answers;
+            let question = UnrecordedSearch { search, connections, page: page.clone() };
+            let answers = self.ask_members(only, NodeQuestion::Subscriptions, question).await?.answers;
             if let Some(node) = only.filter(|_| answers.is_empty()) {
                 return Err(Problem::unavailable(&format!(
                     "node {} has the client, and does not respond",

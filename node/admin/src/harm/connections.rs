@@ -59,9 +59,8 @@ pub(super) async fn find(
     let mut sum = HarmedConnections::default();
     let mut missing = BTreeSet::new();
     for credentials in ranges {
-        let question =
-            NodeQuestion::Harmed(PlannedAccess { rows: changes.iter().map(row).collect(), credentials });
-        let found = api.ask_nodes::<HarmedConnections>(&question).await?;
+        let question = PlannedAccess { rows: changes.iter().map(row).collect(), credentials };
+        let found = api.ask_nodes(NodeQuestion::Harmed, question).await?;
         for (_, harmed) in found.answers {
             sum.closed += harmed.closed;
             sum.restricted += harmed.restricted;

@@ -20,7 +20,6 @@ use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::nodes::NodeAnswers;
 use holdfast_node_integration::row::{IntegrationRow, PauseCause};
 use holdfast_node_state::access::{AccessChange, Author};
-use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use tokio::time::Instant;
 
@@ -28,8 +27,8 @@ use super::pauses::pause;
 use super::rows::{KIND, NewSettings, StoredIntegration, all, check_name, facts, outbound};
 use crate::auth::changes::document_change;
 use crate::backlog::Backlog;
+use crate::context::answers::NodeFiles;
 use crate::context::files::FileReader;
-use crate::context::integration_state::FileDigests;
 use crate::context::nodes::NodeQuestion;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
@@ -44,16 +43,6 @@ const MISSING_MIN: Duration = Duration::from_secs(60);
 const COUNT_MAX: Duration = Duration::from_secs(1);
 /// Wait for the look-up of a node's name. A slower one serves the next check.
 const RESOLVE_MAX: Duration = Duration::from_secs(1);
-
-/// The answer of a node about its files.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct NodeFiles {
-    has_dir: bool,
-    /// `None`: it has not read a directory.
-    files: Option<FileDigests>,
-    /// Addresses on which it listens, and which no integration may call.
-    addresses: Vec<SocketAddr>,
-}
 
 impl NodeFiles {
     fn may_have(&self, name: &str) -> bool {
@@ -106,7 +95,7 @@ pub(crate) fn differing_files(api: &ApiState) -> Vec<u64> {
 
 /// Whether a node that answers may have the file of an integration.
 pub(super) async fn has_file(api: &ApiState, name: &str) -> Result<bool, Problem> {
-    let nodes = api.ask_nodes::<NodeFiles>(&NodeQuestion::IntegrationFiles).await?;
+    let nodes = api.ask_nodes(NodeQuestion::IntegrationFiles, ()).await?;
     Ok(nodes.answers.iter().any(|(_, node)| node.may_have(name)))
 }
 
@@ -144,7 +133,7 @@ async fn check(
     *api.integrations.files.lock().unwrap_or_else(PoisonError::into_inner) = digests;
     // The rows come first: the node that has written one of them had its file before.
     let rows = all(api).await?;
-    let nodes = api.ask_nodes::<NodeFiles>(&NodeQuestion::IntegrationFiles).await?;
+    let nodes = api.ask_nodes(NodeQuestion::IntegrationFiles, ()).await?;
     set_own_addresses(api, &nodes).await?;
     if let Some(files) = files {
         let author = Author { name: "integrations.dir".to_owned(), address: String::new() };

@@ -5,13 +5,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::context::nodes::{NodeQuestion, TestQuestion};
+use crate::context::answers::{IntegrationTest, TestState};
+use crate::context::nodes::{NodeQuestion, RemoteTest, TestQuestion};
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 
@@ -20,32 +18,20 @@ const ANSWER_AFTER: Duration = Duration::from_secs(1);
 /// Time for a whole test. The server ends a request after 30 seconds.
 const TEST_MAX: Duration = Duration::from_secs(28);
 
-/// How far a test is.
-#[derive(Clone, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum TestState<T = Value> {
-    Running,
-    Done(T),
-    /// The node cannot use the settings.
-    Refused {
-        status: u16,
-        detail: String,
-    },
-}
-
 /// Lets a node make a test, and returns its result.
-pub(super) async fn test_at<T: DeserializeOwned>(
+pub(super) async fn test_at(
     api: &ApiState,
     node: u64,
     test: TestQuestion,
-) -> Result<T, Problem> {
+) -> Result<IntegrationTest, Problem> {
     let id =
         getrandom::u64().map_err(|_| Problem::unavailable("the system's random number generator failed"))?;
-    let question = NodeQuestion::TestIntegration { id, test };
+    let question = RemoteTest { id, test };
     let runner = format!("node {}, which runs the integration", api.name_of(node));
     let deadline = Instant::now() + TEST_MAX;
     while Instant::now() < deadline {
-        match api.ask_members(Some(node), &question).await?.answers.pop() {
+        let mut found = api.ask_members(Some(node), NodeQuestion::TestIntegration, question.clone()).await?;
+        match found.answers.pop() {
             Some((_, TestState::Done(result))) => return Ok(result),
             Some((_, TestState::Refused { status, detail })) => {
                 let status = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_REQUEST);
@@ -68,14 +54,14 @@ impl RemoteTests {
     pub(crate) async fn answer(
         self: &Arc<Self>,
         id: u64,
-        test: impl Future<Output = Result<impl Serialize, Problem>> + Send + 'static,
+        test: impl Future<Output = Result<IntegrationTest, Problem>> + Send + 'static,
     ) -> TestState {
         let begin = || {
             let (result, state) = watch::channel(TestState::Running);
             let tests = Arc::clone(self);
             tokio::spawn(async move {
                 result.send_replace(match test.await {
-                    Ok(done) => TestState::Done(serde_json::to_value(done).expect("a result is plain data")),
+                    Ok(done) => TestState::Done(done),
                     Err(problem) => TestState::Refused {
                         status: problem.status().as_u16(),
                         detail: problem.detail().to_owned(),

@@ -168,7 +168,7 @@ async fn list(
     if rows.is_empty() {
         return Ok(Json(Page::default().into()));
     }
-    let answers = api.ask_nodes(&NodeQuestion::IntegrationStatus(None)).await?;
+    let answers = api.ask_nodes(NodeQuestion::IntegrationStatus, None).await?;
     let shared = api.shared().await?;
     let mut statuses = Vec::new();
     for stored in &rows {
@@ -193,7 +193,7 @@ async fn get(
     id: Id,
 ) -> Result<Json<IntegrationStatus>, Problem> {
     let stored = existing(&api, &checked_id(id)?).await?;
-    let found = api.ask_nodes(&NodeQuestion::IntegrationStatus(Some(stored.name.clone()))).await?;
+    let found = api.ask_nodes(NodeQuestion::IntegrationStatus, Some(stored.name.clone())).await?;
     let shared = api.shared().await?;
     Ok(Json(merge(&api, &shared, &stored, &found, &requester).await))
 }
@@ -201,7 +201,7 @@ async fn get(
 /// The node that runs an integration now.
 pub(super) async fn running_node(api: &ApiState, name: &str) -> Result<Option<u64>, Problem> {
     let Answers { answers, .. } =
-        api.ask_nodes(&NodeQuestion::IntegrationStatus(Some(name.to_owned()))).await?;
+        api.ask_nodes(NodeQuestion::IntegrationStatus, Some(name.to_owned())).await?;
     let runs =
         answers.iter().filter_map(|(node, all)| Some((all.get(name)?.progress.as_ref()?.epoch, *node)));
     Ok(runs.max().map(|(_, node)| node))

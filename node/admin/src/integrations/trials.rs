@@ -21,7 +21,7 @@ use holdfast_node_channel::history::{HistoryCursor, HistoryFilter, HistoryQuery,
 use holdfast_node_channel::query::{PublishedMessage, Query};
 use holdfast_node_integration::assignment::IntegrationRole;
 use holdfast_node_integration::batch::{Message, TargetContext};
-use holdfast_node_integration::failure::{Failure, InvalidSetting, Step};
+use holdfast_node_integration::failure::{Failure, InvalidSetting};
 use holdfast_node_integration::logged::{for_target, is_wanted, meets_condition};
 use holdfast_node_integration::outcome::Preview;
 use holdfast_node_integration::settings::{IntegrationSettings, KindSettings};
@@ -40,6 +40,7 @@ use super::schemas::Integration;
 use super::status::running_node;
 use crate::access::role_warnings;
 use crate::auth::routes::Routes;
+use crate::context::answers::IntegrationTest;
 use crate::context::input::{Body, Id, Shared, checked_body, checked_id};
 use crate::context::nodes::TestQuestion;
 use crate::context::state::ApiState;
@@ -95,16 +96,6 @@ pub(super) struct TestRequest {
 pub(super) struct PreviewRequest {
     #[schema(value_type = Option<Integration>)]
     settings: Option<Map<String, Value>>,
-}
-
-/// The steps of a connection to the target.
-#[derive(Clone, Serialize, Deserialize, ToSchema)]
-pub(crate) struct IntegrationTest {
-    ok: bool,
-    /// The node that has made the test.
-    node: u64,
-    #[schema(value_type = Vec<Step>)]
-    steps: Value,
 }
 
 /// The newest matching messages, as they would be sent.

@@ -13,7 +13,7 @@ use holdfast_node_channel::query::status::SessionStatus;
 use holdfast_node_integration::row::CLIENT_ID_PREFIX;
 use holdfast_node_state::access::AccessKind;
 
-use crate::context::nodes::NodeQuestion;
+use crate::context::nodes::{DeliveriesQuestion, NodeQuestion};
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 
@@ -65,7 +65,8 @@ impl Drops {
         client_ids: Vec<String>,
         message: HistoryPosition,
     ) -> Result<Self, Problem> {
-        api.ask_nodes(&NodeQuestion::DroppedDeliveries { client_ids, message }).await.map(Self)
+        let question = DeliveriesQuestion { client_ids, message };
+        api.ask_nodes(NodeQuestion::DroppedDeliveries, question).await.map(Self)
     }
 
     pub(super) fn has(&self, client_id: &str) -> bool {

@@ -405,7 +405,7 @@ impl ApiState {
         let ended: BTreeSet<u64> =
             hashes.into_iter().filter(|hash| *hash != 0 && !names.contains_key(hash)).collect();
         if !ended.is_empty() {
-            let found = self.ask_nodes::<Vec<(u64, String)>>(&NodeQuestion::Publishers(ended)).await?;
+            let found = self.ask_nodes(NodeQuestion::Publishers, ended).await?;
             names.extend(found.answers.into_iter().flat_map(|(_, names)| names));
         }
         Ok(names)

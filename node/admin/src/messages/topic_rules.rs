@@ -1,23 +1,14 @@
 //! Topic rules for the messages of the API, and in a trace.
 
-use holdfast_node_api::answer::Time;
 use holdfast_node_api::format::listed;
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::dropped_messages::noted_topic;
-use serde::Deserialize;
 
 use crate::auth::requester::Requester;
+use crate::context::answers::DroppedFor;
 use crate::context::nodes::NodeQuestion;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
-
-/// An item of the answer to [`NodeQuestion::Drops`].
-#[derive(Deserialize)]
-struct RefusedMessage {
-    client_id: String,
-    topic: String,
-    last: Time,
-}
 
 /// The user name that topic rules see. An administrator is not the MQTT user of the same name.
 pub(super) fn sender_name(requester: &Requester) -> Option<String> {
@@ -32,14 +23,14 @@ impl ApiState {
         if names.is_empty() {
             return Ok(String::new());
         }
-        let question = NodeQuestion::Drops(Dropped::TopicRule.label().to_owned());
-        let answers = self.ask_nodes::<Vec<RefusedMessage>>(&question).await?.answers;
+        let cause = Dropped::TopicRule.label().to_owned();
+        let answers = self.ask_nodes(NodeQuestion::Drops, cause).await?.answers;
         let refused = answers
             .into_iter()
             .flat_map(|(_, messages)| messages)
             .filter(|message| message.topic == noted_topic(topic) && message.last.0 <= until)
             .max_by_key(|message| message.last);
-        let refusal = refused.map_or_else(String::new, |RefusedMessage { client_id, last, .. }| {
+        let refusal = refused.map_or_else(String::new, |DroppedFor { client_id, last, .. }| {
             let publisher = if client_id.is_empty() { "the API" } else { &client_id };
             format!(" A rule refused a message of {publisher} at {last}; the refusals say why.")
         });

@@ -12,7 +12,7 @@ use holdfast_node_api::page::{PageQuery, cursor};
 use holdfast_node_api::rights::{Least, VIEWER};
 use holdfast_node_channel::query::nodes::NodeAnswers;
 use holdfast_node_channel::topic_rates::{
-    TopicLevel, TopicOrder, TopicsAnswer, TopicsQuestion, UNCOUNTED, per_second, sort,
+    TopicLevel, TopicOrder, TopicsQuestion, UNCOUNTED, per_second, sort,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -133,9 +133,8 @@ async fn topics(
         prefix,
         contains: contains.clone(),
     };
-    let of_nodes = NodeQuestion::Topics(question.clone());
-    let (counted, retained) =
-        tokio::join!(api.ask_nodes::<TopicsAnswer>(&of_nodes), RetainedLevels::read(&api, &question));
+    let of_nodes = api.ask_nodes(NodeQuestion::Topics, question.clone());
+    let (counted, retained) = tokio::join!(of_nodes, RetainedLevels::read(&api, &question));
     let NodeAnswers { answers, missing } = counted?;
     let count = answers.iter().map(|(_, answer)| answer.count).max().unwrap_or(0);
     let mut others = TopicLevel::default();
@@ -197,9 +196,9 @@ impl ApiState {
             return Ok(BTreeMap::new());
         }
         let topic = |name: &&String| format!("{under}{name}");
-        let question = NodeQuestion::Subscribers(names.iter().map(topic).collect());
+        let topics = names.iter().map(topic).collect();
         let mut counts = vec![0; names.len()];
-        for (_, answer) in self.ask_nodes::<Vec<u64>>(&question).await?.answers {
+        for (_, answer) in self.ask_nodes(NodeQuestion::Subscribers, topics).await?.answers {
             counts.iter_mut().zip(answer).for_each(|(sum, count)| *sum += count);
         }
         Ok(names.into_iter().cloned().zip(counts).filter(|(_, count)| *count < UNCOUNTED).collect())

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use holdfast_node_access::logins::REFUSED_SUBSCRIPTION;
-use holdfast_node_api::answer::{Subscription, Time};
+use holdfast_node_api::answer::Subscription;
 use holdfast_node_api::page::PageQuery;
 use holdfast_node_base::logged_message::LoggedMessage;
 use holdfast_node_base::metrics::Dropped;
@@ -15,9 +15,9 @@ use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::matches_filter;
 use holdfast_node_channel::history::WatchedMessage;
 use holdfast_node_channel::query::subscription::SubscriptionSearch;
-use serde::Deserialize;
 use tokio::time::timeout;
 
+use crate::context::answers::DroppedFor;
 use crate::context::nodes::NodeQuestion;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
@@ -64,15 +64,6 @@ impl Cause {
 pub(super) struct Diagnosis {
     pub(super) cause: Cause,
     pub(super) detail: String,
-}
-
-/// A row of the answer to [`NodeQuestion::Drops`].
-#[derive(Deserialize)]
-struct Denial {
-    client_id: String,
-    /// A topic, or the filter of a subscription.
-    topic: String,
-    last: Time,
 }
 
 /// `request` is the message as this node has seen it in the log.
@@ -172,8 +163,8 @@ fn specificity(filter: &str) -> Specificity {
     }
 }
 
-async fn denials(api: &ApiState, cause: &str) -> Result<Vec<Denial>, Problem> {
-    let found = api.ask_nodes::<Vec<Denial>>(&NodeQuestion::Drops(cause.to_owned())).await?;
+async fn denials(api: &ApiState, cause: &str) -> Result<Vec<DroppedFor>, Problem> {
+    let found = api.ask_nodes(NodeQuestion::Drops, cause.to_owned()).await?;
     Ok(found.answers.into_iter().flat_map(|(_, rows)| rows).collect())
 }
 
@@ -187,7 +178,8 @@ async fn refused_responder(
     let mut refused = denials(api, cause.label()).await?;
     refused
         .retain(|denial| denial.topic == response_topic && denial.last.0 + DROP_SAMPLE_MS >= request.stamp);
-    let Some(Denial { client_id, last, .. }) = refused.into_iter().max_by_key(|denial| denial.last) else {
+    let Some(DroppedFor { client_id, last, .. }) = refused.into_iter().max_by_key(|denial| denial.last)
+    else {
         return Ok(None);
     };
     // An older note is about an earlier answer. It stands for this one only while its client is connected.
@@ -210,7 +202,7 @@ async fn refused_subscriber(
     // A client that has tried `#` is not the device of every topic.
     let least = best_granted.unwrap_or_default();
     refused.retain(|denial| matches_filter(&denial.topic, topic) && specificity(&denial.topic) > least);
-    let Some(Denial { client_id, topic: filter, last }) =
+    let Some(DroppedFor { client_id, topic: filter, last, .. }) =
         refused.into_iter().max_by_key(|denial| (specificity(&denial.topic), denial.last))
     else {
         return Ok(None);

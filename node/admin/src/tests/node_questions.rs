@@ -1,5 +1,6 @@
 //! The questions between nodes, as they cross the link.
 
+use super::*;
 use crate::context::nodes::NodeQuestion;
 
 /// Each question as a node of 0.7.0 writes it.
@@ -40,4 +41,23 @@ fn each_released_question_is_read_and_written_as_it_was() {
         let question: NodeQuestion = serde_json::from_str(released).expect(released);
         assert_eq!(serde_json::to_string(&question).unwrap(), released);
     }
+}
+
+/// A server whose question about drops gets this answer from node 2, and none from node 3.
+fn server_that_hears(json: &'static str) -> HttpServer {
+    open_server(Box::new(move |query| match query {
+        Query::Nodes(NodesQuery::Ask { question, reply, .. }) if question.starts_with(br#"{"drops""#) => {
+            drop(reply.send(NodeAnswers { answers: vec![(2, json.into())], missing: vec![3] }));
+        }
+        query => answer(query, true),
+    }))
+}
+
+#[test]
+fn an_answer_of_another_type_is_an_error_and_no_missing_node() {
+    let reply = get(&server_that_hears("[]"), "/api/v1/drops");
+    assert_eq!(reply.json()["missing_nodes"], json!([3]));
+    let reply = get(&server_that_hears("7"), "/api/v1/drops");
+    assert_problem(&reply, 503);
+    assert_eq!(reply.json()["detail"], "the response of node 2 cannot be decoded");
 }

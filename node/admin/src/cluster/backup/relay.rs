@@ -10,7 +10,6 @@ use std::time::Duration;
 use axum::body::Bytes;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::backup::BackupRequest;
-use holdfast_node_channel::query::nodes::NodesQuery;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
@@ -158,8 +157,7 @@ async fn wait_for_room<'a>(
 }
 
 async fn ask(api: &ApiState, node: u64, question: &PieceQuestion) -> Option<Bytes> {
-    let question = serde_json::to_vec(&NodeQuestion::BackupPiece(question.clone())).ok()?.into();
-    let found = api.ask(|reply| Query::Nodes(NodesQuery::Ask { only: Some(node), question, reply })).await;
+    let found = api.ask_for_bytes(Some(node), NodeQuestion::BackupPiece(question.clone())).await;
     Some(found.ok()?.answers.pop()?.1)
 }
 

@@ -89,7 +89,7 @@ async fn reshape(
 
 /// Each node starts anew in a reshape, and reads its files again. One that is broken on all nodes would end the whole cluster.
 async fn unstartable_nodes(api: &ApiState) -> Result<Vec<String>, Problem> {
-    let found = api.ask_nodes::<Vec<String>>(&NodeQuestion::SettingsMistakes).await?;
+    let found = api.ask_nodes(NodeQuestion::SettingsMistakes, ()).await?;
     let broken = found.answers.iter().filter_map(|(node, mistakes)| {
         let first = mistakes.first()?.split_whitespace().collect::<Vec<_>>().join(" ");
         Some(format!(

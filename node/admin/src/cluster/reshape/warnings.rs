@@ -10,7 +10,7 @@ use holdfast_node_api::page::PageQuery;
 use holdfast_node_base::topic::{RoutingRules, matches_filter};
 use holdfast_node_channel::history::{HistoryCursor, HistoryFilter, HistoryQuery, HistoryRequest};
 use holdfast_node_channel::query::Query;
-use holdfast_node_channel::topic_rates::{TopicsAnswer, TopicsQuestion};
+use holdfast_node_channel::topic_rates::TopicsQuestion;
 
 use crate::context::nodes::NodeQuestion;
 use crate::context::state::ApiState;
@@ -126,7 +126,7 @@ async fn recent(api: &ApiState, rule: &str) -> Result<Matches, Problem> {
                 prefix,
                 ..TopicsQuestion::default()
             };
-            let answers = api.ask_nodes::<TopicsAnswer>(&NodeQuestion::Topics(question)).await?.answers;
+            let answers = api.ask_nodes(NodeQuestion::Topics, question).await?.answers;
             for level in answers.into_iter().flat_map(|(_, answer)| answer.levels) {
                 let is_reserved = under.is_empty() && level.name.starts_with('$');
                 if (wanted == "+" || wanted == level.name) && !is_reserved {

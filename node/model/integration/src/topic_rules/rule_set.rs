@@ -51,11 +51,10 @@ impl TopicRules {
     }
 
     /// The refusals on this node, by the names of the rules that have any.
-    pub fn refusals(&self) -> BTreeMap<&str, Refusals> {
-        let all = self
-            .rules
-            .iter()
-            .map(|rule| (&*rule.name, rule.refusals.lock().unwrap_or_else(PoisonError::into_inner).clone()));
+    pub fn refusals(&self) -> BTreeMap<String, Refusals> {
+        let all = self.rules.iter().map(|rule| {
+            (rule.name.clone(), rule.refusals.lock().unwrap_or_else(PoisonError::into_inner).clone())
+        });
         all.filter(|(_, refusals)| refusals.count > 0).collect()
     }
 
