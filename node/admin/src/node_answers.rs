@@ -94,7 +94,7 @@ async fn answer(
             let query = |reply| Query::Integration(IntegrationQuery::Status { name: q.input, reply });
             json(q.answer, &api.ask(query).await?)
         }
-        ClosedBy(q) => json(q.answer, &crate::access::preview::of_this_node(api, &q.input).await?),
+        ClosedBy(q) => json(q.answer, &harm::closed_here(api, q.input).await?),
         Harmed(q) => json(q.answer, &harm::of_this_node(api, q.input).await?),
         UnusableProviders(q) => json(q.answer, &unusable_providers::of_this_node(api, q.input).await?),
         MoveClients(q) => json(q.answer, &client_moves::move_here(api, q.input).await?),

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use holdfast_node_api::answer::PLAIN_LOGIN;
-use holdfast_node_api::harm::{HARM_PATH, Harm, HarmRequest, PlannedRequest};
+use holdfast_node_api::harm::{Ask, HARM_PATH, Harm, HarmRequest, PlannedRequest};
 use holdfast_node_base::pem;
 use rustls::crypto::aws_lc_rs;
 use serde::de::DeserializeOwned;
@@ -247,10 +247,9 @@ impl ApiClient {
         path: &str,
         body: Option<&Value>,
     ) -> Result<Harm, CallError> {
-        let path = path.trim_start_matches("/api/v1/").to_owned();
-        let request = PlannedRequest { method: method.to_string(), path, body: body.cloned() };
+        let planned = HarmRequest { resources: Vec::new(), request: Some(planned(method, path, body)) };
         let is_final = |status: &str| status.starts_with('4') && !["408", "429"].contains(&&status[..3]);
-        match self.harm(&HarmRequest { resources: Vec::new(), request: Some(request) }, TOTAL_MAX) {
+        match self.harm(&planned, TOTAL_MAX) {
             Err(CallError::Refused { status, .. }) if is_final(&status) => Ok(Harm::default()),
             answer => answer,
         }
@@ -262,38 +261,23 @@ impl ApiClient {
             return Ok(());
         }
         let harm = self.harm_of(method, path, body);
-        let blocks = method == Method::PUT && path.starts_with("/api/v1/access/blocks/");
-        let disables = body == Some(&serde_json::json!({ "disabled": true }))
-            || path.starts_with("/api/v1/access/providers/")
-                && body.is_some_and(|body| body["enabled"] == false);
-        // They are the way out of an emergency.
-        if blocks || disables {
+        // It must also work if the node cannot tell the harm.
+        if planned(method, path, body).is_emergency() {
             harm.iter().for_each(print_harm);
             return Ok(());
         }
         let harm = harm?;
         print_harm(&harm);
-        if harm.needs_confirmation {
-            return self.confirm("Make this change?");
-        }
-        let may_close_many = harm.many || !harm.unknown.is_empty();
-        match path.strip_prefix("/api/v1/access/") {
-            Some(path) if may_close_many && self.asks => {
-                self.confirm_by_preview(path, body.filter(|body| body.is_object()))
-            }
-            _ => Ok(()),
-        }
+        self.confirm_harm(&harm, "Make this change?")
     }
 
-    /// Asks before a removal, a new password and the like. The preview leaves out the changes that have never asked, such as an import or
-    /// the new roles of a user.
-    fn confirm_by_preview(&self, path: &str, body: Option<&Value>) -> Result<(), CallError> {
-        let planned = serde_json::json!({ "path": path, "body": body });
-        let preview = self.post_within("/api/v1/access/preview", &planned, TOTAL_MAX).unwrap_or_default();
-        if preview["many"] != true {
-            return Ok(());
+    /// Gets the yes that the node has asked for.
+    pub(crate) fn confirm_harm(&self, harm: &Harm, question: &str) -> Result<(), CallError> {
+        match harm.ask {
+            _ if harm.needs_confirmation => self.confirm(question),
+            Ask::AnyPerson if !harm.is_none() => self.ask_person(question),
+            _ => Ok(()),
         }
-        self.ask_person(&format!("This closes {} connections. Go on?", preview["connections"]))
     }
 
     /// Asks the node what a change would do.
@@ -534,6 +518,11 @@ impl ApiClient {
         let body = answer.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_string()?;
         Ok((answer.status(), body))
     }
+}
+
+fn planned(method: &Method, path: &str, body: Option<&Value>) -> PlannedRequest {
+    let path = path.trim_start_matches("/api/v1/").to_owned();
+    PlannedRequest { method: method.to_string(), path, body: body.cloned() }
 }
 
 /// The TLS of an HTTP client that trusts the authorities in the file `ca`, or else those of the system.

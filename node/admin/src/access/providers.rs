@@ -78,7 +78,7 @@ impl NamedResource for Providers {
 }
 
 /// Whether the text is that of the stored provider, or what is shown of it. Saving it again would disconnect its clients.
-pub(super) fn is_same_provider(stored: &str, text: &str) -> bool {
+fn is_same_provider(stored: &str, text: &str) -> bool {
     let settings = |mut provider: Value| {
         // Unlike other settings, this one is not the same as a missing one.
         if let Some(claim) = provider.pointer_mut("/jwt/roles_claim").filter(|claim| claim.is_null()) {

@@ -3,16 +3,18 @@
 use axum::extract::State;
 use axum::http::Method;
 use axum::{Extension, Json};
-use holdfast_node_access::{ANONYMOUS_ROLE, Block, CertificateRuleDocument, ProviderDocument, RoleDocument};
+use holdfast_node_access::{
+    ANONYMOUS_ROLE, Block, BlockKind, CertificateRuleDocument, CredentialId, ProviderDocument, RoleDocument,
+};
 use holdfast_node_api::format::listed;
 use holdfast_node_api::rights::{ADMIN, OPERATOR};
 use holdfast_node_base::clock::parse_rfc_3339;
-use holdfast_node_state::access::AccessKind;
+use holdfast_node_state::access::{AccessChange, AccessKind};
+use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use serde_json::Value;
 use utoipa::ToSchema;
 
-use super::preview::row_change;
 use super::{role_warnings, topic_rules, unusable_providers};
 use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
@@ -67,6 +69,45 @@ async fn warnings(
     };
     warnings.truncate(WARNINGS_MAX);
     Ok(Json(AccessWarnings { warnings }))
+}
+
+/// The row that a request changes. The document of a credential is left empty.
+pub(crate) fn row_change(PlannedChange { path, body }: &PlannedChange) -> Result<AccessChange, Problem> {
+    let invalid = || Problem::bad_request(format!("this is not a valid change of /api/v1/access/{path}"));
+    let parts: Vec<_> = path.split('/').map(|part| percent_decode_str(part).decode_utf8_lossy()).collect();
+    let text = body.as_ref().map(Value::to_string);
+    let credential = |user: Option<&str>, client_id: Option<&str>| {
+        let id = CredentialId { user: user.map(Into::into), client_id: client_id.map(Into::into) };
+        AccessChange::new(AccessKind::Credential, id.row_name(), body.as_ref().map(|_| String::new()))
+    };
+    let change = match parts.iter().map(AsRef::as_ref).collect::<Vec<&str>>()[..] {
+        ["providers", name] => AccessChange::new(AccessKind::Provider, name, text),
+        ["certificates", name] => AccessChange::new(AccessKind::CertificateRule, name, text),
+        ["topic_rules", name] => AccessChange::new(AccessKind::TopicRule, name, text),
+        ["roles", name] => {
+            let saved = |text: &str| {
+                serde_json::to_string(&serde_json::from_str::<RoleDocument>(text).ok()?.translated().ok()?)
+                    .ok()
+            };
+            AccessChange::new(
+                AccessKind::Role,
+                name,
+                text.map(|text| saved(&text).ok_or_else(invalid)).transpose()?,
+            )
+        }
+        ["blocks", kind, value] => {
+            let name =
+                BlockKind::of_text(kind).and_then(|kind| kind.row_name(value).ok()).ok_or_else(invalid)?;
+            AccessChange::new(AccessKind::Block, name, text.map(|_| "{}".to_owned()))
+        }
+        ["users", user] => credential(Some(user), None),
+        ["client_ids", client_id] => credential(None, Some(client_id)),
+        ["users", user, "client_ids", client_id] => credential(Some(user), Some(client_id)),
+        ["import"] => credential(None, None),
+        _ => return Err(invalid()),
+    };
+    let fits = change.document.as_ref().is_none_or(|text| text.len() <= change.kind().document_bytes_max());
+    fits.then_some(change).ok_or_else(invalid)
 }
 
 async fn of_block(api: &ApiState, name: &str, body: &Value) -> Result<Vec<String>, Problem> {

@@ -22,6 +22,7 @@ use holdfast_node_channel::topic_rates::{TopicsAnswer, TopicsQuestion};
 use holdfast_node_config::NodeDescription;
 use holdfast_node_integration::status::Status;
 use holdfast_node_integration::topic_rules::Refusals;
+use holdfast_node_state::access::AccessChange;
 use holdfast_node_state::session::op::{SubscriptionChange, SubscriptionOutcome};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -63,7 +64,7 @@ pub(crate) enum NodeQuestion {
     TestIntegration(Typed<RemoteTest, TestState>),
     /// Its files in `integrations.dir`, and its addresses.
     IntegrationFiles(#[serde(skip)] Typed<(), NodeFiles>),
-    /// The number of its connections that a change of access would close.
+    /// The number of its connections that a change of access would close. Only a node of 0.7.0 asks it.
     ClosedBy(Typed<PlannedChange, u64>),
     /// Its connections that many changes together would close or restrict.
     Harmed(Typed<PlannedAccess, HarmedConnections>),
@@ -202,16 +203,8 @@ pub(crate) struct PlannedChange {
 /// Changes of access that are checked, and not made yet.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct PlannedAccess {
-    pub(crate) rows: Vec<PlannedRow>,
+    pub(crate) rows: Vec<AccessChange>,
     pub(crate) credentials: PlannedCredentials,
-}
-
-/// The fields of an `AccessChange`.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct PlannedRow {
-    pub(crate) kind: i32,
-    pub(crate) name: String,
-    pub(crate) document: Option<String>,
 }
 
 /// A variant of [`NodeQuestion`], such as `NodeQuestion::Drops`.

@@ -14,7 +14,7 @@ use super::change::{Change, ChangedUser};
 use super::report::Report;
 use crate::access::providers::Providers;
 use crate::access::resource::NamedResource;
-use crate::context::nodes::{NodeQuestion, PlannedAccess, PlannedRow};
+use crate::context::nodes::{NodeQuestion, PlannedAccess};
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 
@@ -47,26 +47,7 @@ pub(super) async fn find(
     changes: &[AccessChange],
     report: &mut Report,
 ) -> Result<(), Problem> {
-    let ranges = credential_ranges(change, QUESTION_BYTES);
-    if changes.is_empty() && ranges.iter().all(|range| range.changed.is_empty()) {
-        return Ok(());
-    }
-    let row = |change: &AccessChange| PlannedRow {
-        kind: change.kind,
-        name: change.name.clone(),
-        document: change.document.clone(),
-    };
-    let mut sum = HarmedConnections::default();
-    let mut missing = BTreeSet::new();
-    for credentials in ranges {
-        let question = PlannedAccess { rows: changes.iter().map(row).collect(), credentials };
-        let found = api.ask_nodes(NodeQuestion::Harmed, question).await?;
-        for (_, harmed) in found.answers {
-            sum.closed += harmed.closed;
-            sum.restricted += harmed.restricted;
-        }
-        missing.extend(found.missing);
-    }
+    let (sum, mut missing) = count(api, change, changes, None).await?;
     report.disconnects(sum.closed);
     report.counted("takes a permission in use from", sum.restricted, "connected client");
     if !missing.is_empty() {
@@ -82,14 +63,37 @@ pub(super) async fn find(
     Ok(())
 }
 
+/// The sum over all nodes or over `only`, and the nodes that have not answered.
+pub(super) async fn count(
+    api: &ApiState,
+    change: &Change,
+    changes: &[AccessChange],
+    only: Option<u64>,
+) -> Result<(HarmedConnections, BTreeSet<u64>), Problem> {
+    let ranges = credential_ranges(change, QUESTION_BYTES);
+    if changes.is_empty() && ranges.iter().all(|range| range.changed.is_empty()) {
+        return Ok(Default::default());
+    }
+    let mut sum = HarmedConnections::default();
+    let mut missing = BTreeSet::new();
+    for credentials in ranges {
+        let question = PlannedAccess { rows: changes.to_vec(), credentials };
+        let found = api.ask_members(only, NodeQuestion::Harmed, question).await?;
+        for (_, harmed) in found.answers {
+            sum.closed += harmed.closed;
+            sum.restricted += harmed.restricted;
+        }
+        missing.extend(found.missing);
+    }
+    Ok((sum, missing))
+}
+
 /// The answer of this node.
 pub(crate) async fn of_this_node(
     api: &ApiState,
     planned: PlannedAccess,
 ) -> Result<HarmedConnections, Problem> {
-    let PlannedAccess { rows, credentials } = planned;
-    let change = |PlannedRow { kind, name, document }| AccessChange { kind, name, document, expected: None };
-    let changes = rows.into_iter().map(change).collect();
+    let PlannedAccess { rows: changes, credentials } = planned;
     api.ask(|reply| Query::Harm(HarmQuery::Connections { changes, credentials, reply })).await
 }
 

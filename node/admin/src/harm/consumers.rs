@@ -23,7 +23,8 @@ pub(super) async fn of_view(api: &ApiState, row: &ChangedRow, report: &mut Repor
     let Some(old) = view(row.before()) else { return Ok(()) };
     let label = row.label();
     let Some(new) = view(row.after()) else {
-        report.effect(format!("removes the {label}, and the offsets of all groups in it"));
+        // A message may arrive for it at any moment.
+        report.side_effect_of_apply(format!("removes the {label}, and the offsets of all groups in it"));
         let groups = api.ask(|reply| Query::Kafka(KafkaQuery::Groups { is_fresh: false, reply })).await?;
         for group in groups.iter().filter(|group| group.views.iter().any(|lag| lag.view == row.name())) {
             let deadline = report.count_deadline();

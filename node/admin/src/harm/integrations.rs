@@ -30,7 +30,8 @@ pub(super) async fn of_row(
     let label = format!("the {}", row.label());
     let old: IntegrationRow = row.before().unwrap_or_default();
     let Some(new) = row.after::<IntegrationRow>() else {
-        report.effect(format!("removes {label}, so no message is kept for it any more"));
+        // A message may arrive for it at any moment.
+        report.side_effect_of_apply(format!("removes {label}, so no message is kept for it any more"));
         let topic = format!("{TOPIC_PREFIX}{}", row.name());
         let letters = api.count_owed_letters(&topic, RetryRange::all(), report.count_deadline()).await?;
         report.gives_up_letters(letters, &label);

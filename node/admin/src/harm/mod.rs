@@ -2,6 +2,7 @@
 //!
 //! Invariant: what cannot be found out is named as unknown, so an empty answer means that the change is harmless.
 
+mod preview;
 mod actions;
 mod rows;
 mod planning;
@@ -21,7 +22,7 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::http::{Method, StatusCode};
 use axum::{Extension, Json};
-use holdfast_node_api::harm::{HARM_PATH, Harm, HarmRequest};
+use holdfast_node_api::harm::{Ask, HARM_PATH, Harm, HarmRequest};
 use holdfast_node_api::rights::{ADMIN, OPERATOR};
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::harm::HarmQuery;
@@ -39,6 +40,7 @@ use planning::Planned;
 use report::Report;
 
 pub(crate) use connections::of_this_node;
+pub(crate) use preview::closed_here;
 
 /// Time for the replicas of this node to get the messages that were acknowledged before the request.
 const CATCH_UP_MAX: Duration = Duration::from_secs(2);
@@ -51,6 +53,7 @@ const COUNT_DIVISOR: u32 = 4;
 
 /// Adds the routes of this folder.
 pub(crate) fn add(routes: &mut Routes) {
+    preview::add(routes);
     routes.add(
         harm,
         Operation::new(Method::POST, HARM_PATH, OPERATOR)
@@ -102,7 +105,12 @@ async fn harm(
         Err(_) => report.unknown(format!("the check was not complete after {} s", time_max.as_secs())),
     }
     let mut harm = report.finish();
-    harm.needs_confirmation &= !planned.is_some_and(|planned| planned.is_deliberate());
+    harm.needs_confirmation &= !planned.as_ref().is_some_and(Planned::is_deliberate);
+    harm.ask = match planned {
+        _ if harm.is_none() => Ask::Nobody,
+        Some(planned) => planned.whom_to_ask(&harm),
+        None => Ask::AnyPerson,
+    };
     Ok(Json(harm))
 }
 

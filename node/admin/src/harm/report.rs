@@ -6,10 +6,11 @@ use holdfast_node_api::format::{counted, number};
 use holdfast_node_api::harm::Harm;
 use tokio::time::Instant;
 
-use crate::access::preview::MANY;
 use crate::backlog::MessageCount;
 use crate::http::problem::Problem;
 
+/// Connections from which on a person is asked.
+pub(super) const MANY: u64 = 10;
 /// Sentences of one answer. Further ones are only counted.
 const EFFECTS_MAX: usize = 50;
 

@@ -36,6 +36,32 @@ pub struct PlannedRequest {
     pub body: Option<Value>,
 }
 
+impl PlannedRequest {
+    /// Whether it changes a block, or disables a user or a provider. That is the way out of an emergency, and never needs a yes.
+    pub fn is_emergency(&self) -> bool {
+        let body = self.body.as_ref().unwrap_or(&Value::Null);
+        match self.path.strip_prefix("access/").and_then(|path| path.split('/').next()) {
+            Some("blocks") => true,
+            Some("providers") => body["enabled"] == false,
+            Some("users" | "client_ids") => *body == serde_json::json!({ "disabled": true }),
+            _ => false,
+        }
+    }
+}
+
+/// Who is asked before a change.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Ask {
+    /// Nobody.
+    Nobody,
+    /// The user of the console. A command only prints the harm.
+    ConsoleUser,
+    /// The user of the console, or a person at a terminal. It is also the default for any harm that a node states without this field.
+    #[default]
+    AnyPerson,
+}
+
 /// What a change would do now. It is harmless only if `effects` and `unknown` are both empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Harm {
@@ -46,6 +72,9 @@ pub struct Harm {
     /// Whether it gives up messages or widens permissions as a side effect, or may do so. Commands then need a yes.
     #[serde(default)]
     pub needs_confirmation: bool,
+    /// Who is asked first. A script is not asked, unless `needs_confirmation` is true.
+    #[serde(default)]
+    pub ask: Ask,
     /// Connections that it closes.
     pub connections: u64,
     /// Whether they are so many that a person should confirm it.

@@ -75,10 +75,11 @@ def test_a_command_on_a_terminal_asks_before_it_closes_many_connections(tmp_path
         clients = [enter(nodes[1 + at % 3], f"c{at}", login) for at in range(12)]
         assert closed("providers/scram", {"scram": {}}) == closed("users/ann", {"note": "x"}) == 0
         assert closed("blocks/pattern/c1.*", {}) == 3
+        assert closed("users/ann") == closed("users/ann", {"password": login[1]}) == 12
         put(nodes[1], "providers/scram", {"scram": {}})
         assert closed("providers/basic-implied") == closed("roles/ann", {"rules": [{"allow": "both", "topic": "%C"}]}) == 12
         code, shown = on_a_terminal(nodes[1], b"\n", "user", "remove", "ann")
-        assert code == 1 and "This closes 12 connections" in shown
+        assert code == 1 and "disconnects 12 clients" in shown
         assert {store(client, "t") for client in clients} == {0}
         assert on_a_terminal(nodes[1], b"y\n", "user", "remove", "ann")[0] == 0
         assert {client.end() for client in clients} == {0x87}

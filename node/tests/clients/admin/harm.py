@@ -105,9 +105,9 @@ def test_with_many_connections_a_removal_asks_and_disabling_does_not(node):
     harm(node, "apply", document={"roles": roles, "users": users("fleet")})
     clients = [enter(node, f"pump-{number}", ("fleet", "any")) for number in range(10)]
     code, shown = on_a_terminal(node, b"\n", "user", "remove", "fleet")
-    assert code == 1 and "This closes 10 connections. Go on? [y/N]" in shown
-    code, shown = on_a_terminal(node, b"\n", "user", "roles", "fleet", "tenant")
-    assert code == 0 and "harm: disconnects 10 clients" in shown and "y/N" not in shown
+    assert code == 1 and "harm: disconnects 10 clients" in shown and "Make this change? [y/N]" in shown
+    code, shown = on_a_terminal(node, b"y\n", "user", "roles", "fleet", "tenant")
+    assert code == 0 and "harm: disconnects 10 clients" in shown and "y/N" in shown
     assert {client.end() for client in clients} == {0x87}
     for command in (["block", "add", "pattern", "pump-.*"], ["user", "disable", "fleet"]):
         call(node, "DELETE", "access/blocks/pattern/pump-.*")

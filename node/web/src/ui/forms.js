@@ -167,14 +167,11 @@ export function Dialog({ label, onClose, children }) {
   return html`<dialog ref=${element} aria-label=${label} onClose=${onClose ?? open}>${children}</dialog>`;
 }
 
-/** As `send`, but asks first if a change has warnings, or does harm. */
+/** As `send`, but asks first if a change has warnings, or any harm that the node does not waive. */
 export async function sendConfirmed(method, target, body, version) {
   const [harm, warnings] = await Promise.all([findHarm({ method, path: target, body }), findWarnings(method, target, body)]);
-  // A removal or a patch has had its own question. A few connections are what a form for a block or a provider is for.
-  const effectsExpected = Number(harm.connections > 0);
-  const isUnexpected = ['PUT', 'POST'].includes(method) && (harm.effects.length > effectsExpected || harm.unknown.length > 0);
-  const hasSideEffect = method !== 'DELETE' && harm.needs_confirmation;
-  const needsQuestion = warnings.length > 0 || harm.many || isUnexpected || hasSideEffect;
+  const isHarmless = harm.effects.length === 0 && harm.unknown.length === 0;
+  const needsQuestion = warnings.length > 0 || (!isHarmless && harm.ask !== 'nobody');
   // The node refuses a change of another version than the edited one, and that is what the user has to see first.
   const isRefused = needsQuestion && harm.effects.length > 0 && (await hasOtherVersion(target, version));
   if (needsQuestion && !isRefused && !(await confirmChange(harm, warnings))) throw new Cancelled();

@@ -6,7 +6,7 @@ import { send } from 'lib/send.js';
 import { Notice } from './states.js';
 
 /**
- * @typedef {{effects: string[], unknown: string[], connections: number, many: boolean, needs_confirmation?: boolean}} Harm
+ * @typedef {{effects: string[], unknown: string[], connections: number, many: boolean, ask?: string}} Harm
  * @typedef {{method: string, path: string, body?: object}} PlannedRequest
  */
 

@@ -126,19 +126,12 @@ impl ApplyArgs {
     }
 }
 
-/// Asks on a terminal before any harm. Without one, a side effect needs `--yes`.
 fn confirm(api: &ApiClient, harm: &Harm, steps: &[Step]) -> Result<(), CallError> {
     let question = format!("Make {}?", counted(steps.len() as u64, "change"));
-    // A message may arrive for an integration or a view at any moment.
+    // A node of 0.7.0 does not ask for the yes that the removal of an integration or a view needs.
     let removes_reader =
         steps.iter().any(|step| step.resource.document.is_none() && step.resource.kind.has_backlog());
-    if harm.needs_confirmation || removes_reader {
-        api.confirm(&question)
-    } else if harm.is_none() {
-        Ok(())
-    } else {
-        api.ask_person(&question)
-    }
+    if removes_reader { api.confirm(&question) } else { api.confirm_harm(harm, &question) }
 }
 
 fn refuse(mistakes: &[String]) -> Result<(), ApplyError> {

@@ -132,8 +132,8 @@ impl AuditedAction {
     }
 }
 
-/// A change of one row.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
+/// A change of one row. Nodes send each other its JSON form to ask for the harm.
+#[derive(Clone, PartialEq, Eq, prost::Message, serde::Serialize, serde::Deserialize)]
 pub struct AccessChange {
     /// Kind of the row.
     #[prost(enumeration = "AccessKind", tag = "1")]
@@ -146,6 +146,7 @@ pub struct AccessChange {
     pub document: Option<String>,
     /// Version that the row must have; 0: it must not exist. `None`: it may have any.
     #[prost(uint64, optional, tag = "4")]
+    #[serde(skip)]
     pub expected: Option<u64>,
 }
 
@@ -177,7 +178,7 @@ pub struct AuditRecord {
     pub actions: Vec<AuditedAction>,
 }
 
-/// A change of one row.
+/// A change of one row. Nodes send each other its JSON form to ask for the harm.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct AuditedChange {
     /// Kind of the row.
