@@ -27,10 +27,6 @@ def harm(node, *arguments, **options):
     return done.harm
 
 
-def planned(node, document, *flags):
-    return harm(node, "apply", "--dry-run", *flags, document=document)
-
-
 def users(*names, **fields):
     return [{"user": name, "no_password": True, "roles": ["all"]} | fields for name in names]
 
@@ -43,11 +39,3 @@ def ready(node):
 
 def device(node, name, **options):
     return enter(node, name, (name, "any"), **options)
-
-
-def sleep_with(node, name, topic):
-    """Leaves a durable session with a subscription."""
-    client = device(node, name, durable=True)
-    client.subscribe(topic, 1)
-    client.close()
-    until(lambda: call(node, "GET", f"clients/{name}")[1]["state"] == "disconnected")
