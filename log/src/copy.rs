@@ -32,7 +32,7 @@ pub type VisitRecord<'a> = &'a mut dyn FnMut(Space, &[u8], &[u8]) -> bool;
 /// # Errors
 /// [`CopyError`] if the replica of a group is not complete, or the store cannot be read.
 pub fn read_groups(
-    view: &StoreView<'_>,
+    view: &impl StoreView,
     groups: &[GroupId],
     visit: VisitRecord<'_>,
 ) -> Result<(), CopyError> {
@@ -62,15 +62,24 @@ pub fn is_intact(space: Space, value: &[u8]) -> bool {
 }
 
 /// Whether a replica has its state and its whole log.
-fn is_complete(view: &StoreView<'_>, group: GroupId) -> Result<bool, StoreError> {
-    let origin = view.get(Space::Meta, &key::origin::key(group))?;
+fn is_complete(view: &impl StoreView, group: GroupId) -> Result<bool, StoreError> {
+    let origin = get(view, Space::Meta, &key::origin::key(group))?;
     let has_joined =
         origin.and_then(|value| Origin::decode(&value).ok()).is_some_and(|origin| !origin.joining);
-    let copies_history = view.get(Space::Meta, &key::history::key(group))?.is_some();
-    let marker = view.get(Space::State, &key::install::key(group))?;
+    let copies_history = get(view, Space::Meta, &key::history::key(group))?.is_some();
+    let marker = get(view, Space::State, &key::install::key(group))?;
     let installs =
         marker.is_some_and(|value| !InstallMarker::decode(&value).is_ok_and(|marker| marker.complete));
     Ok(has_joined && !copies_history && !installs)
+}
+
+fn get(view: &impl StoreView, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+    let mut found = None;
+    view.scan(Range { space, from: key, to: &[key, &[0]].concat() }, &mut |_, value| {
+        found = Some(value.to_vec());
+        false
+    })?;
+    Ok(found)
 }
 
 /// Key ranges with all records of a complete replica.

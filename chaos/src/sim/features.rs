@@ -92,10 +92,12 @@ pub(super) enum Feature {
     IntegrationDrops,
     /// After the faults, the operator drains nodes, and one fails if the health says that it may.
     Drains,
+    /// At the end the operator takes a backup, and has to restore it.
+    LostSite,
 }
 
 /// Each feature with its name, and the number of seeds in 8 that have it.
-const FEATURES: [(Feature, &str, u64); 28] = [
+const FEATURES: [(Feature, &str, u64); 29] = [
     (Feature::AbsentSessions, "seeds with absent sessions", 4),
     (Feature::Qos2, "seeds with QoS 2", 6),
     (Feature::Shares, "seeds with shared subscriptions", 7),
@@ -124,6 +126,7 @@ const FEATURES: [(Feature, &str, u64); 28] = [
     (Feature::Integration, "seeds with an integration", 4),
     (Feature::IntegrationDrops, "seeds in which an integration would drop its dead letters", 3),
     (Feature::Drains, "seeds with drains after the faults", 2),
+    (Feature::LostSite, "seeds with a lost site", 2),
 ];
 
 #[derive(Clone, Debug)]

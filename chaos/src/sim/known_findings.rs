@@ -37,6 +37,8 @@ pub enum KnownFinding {
     CountIncludesExpired,
     /// The health says that any one node may fail, although all the others are drained.
     DrainedNodesCountAsSpare,
+    /// After a restore, a message gets a Packet Identifier of QoS 2 that its subscriber still holds.
+    RestoreReusesIdentifier,
 }
 
 impl KnownFinding {
@@ -57,6 +59,7 @@ impl KnownFinding {
         (Self::CountOmitsRetries, "count-omits-retries"),
         (Self::CountIncludesExpired, "count-includes-expired"),
         (Self::DrainedNodesCountAsSpare, "drained-nodes-count-as-spare"),
+        (Self::RestoreReusesIdentifier, "restore-reuses-identifier"),
     ];
 
     /// Its name in the output.

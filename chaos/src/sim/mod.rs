@@ -41,6 +41,7 @@ mod minority;
 mod host;
 mod owner;
 mod node;
+mod backup;
 mod tasks;
 mod exchange;
 mod http_target;
@@ -233,12 +234,19 @@ impl Sim {
         let incomplete = incomplete || !world.failures.is_empty();
         // Before the audit, which ends all connections.
         let is_crossed = self.scenario == Scenario::Crossings && !incomplete;
-        let crossed = if is_crossed {
+        let mut crossed = if is_crossed {
             crossings::check(&world.recorder.history, &world.recorder.ledger)
         } else {
             Vec::new()
         };
-        let is_audited = !incomplete && audit::is_due(&self);
+        let loses_site = is_crossed && features::Features::draw(&self).has(features::Feature::LostSite);
+        if loses_site {
+            crossed.extend(
+                crossings::lost_site::run(&mut world).into_iter().map(|finding| ("restore", finding)),
+            );
+            *fault_counts.entry("restores of a backup").or_default() += 1;
+        }
+        let is_audited = !incomplete && !loses_site && audit::is_due(&self);
         let audit = if is_audited { audit::run(&mut world, &self) } else { audit::Audit::default() };
         let history = world.recorder.history;
         // A message that is refused, and sent again because the refusal was lost, arrives after later ones, so no order

@@ -30,6 +30,7 @@ use holdfast_node_reader::LogReader;
 use holdfast_node_state::session::op::Kind;
 use holdfast_node_worker::worker::UnreadInput;
 
+use super::backup;
 use super::clock::{SimClock, Time};
 use super::disk::SimDisk;
 use super::exchange::{ApiRequest, Exchange};
@@ -238,15 +239,16 @@ impl Node {
             other => chain(&other),
         })?;
         let mut node = Self::of_hub(opened, config, environment, hub_inbox, inboxes, seed);
-        node.tasks = whole.map(|whole| Tasks::start(whole, node.task_channels())).transpose()?;
+        node.tasks = whole.map(|whole| Tasks::start(whole, node.task_channels(config))).transpose()?;
         whole.iter().for_each(|whole| node.shared.set_memory_max(whole.memory_max));
         Ok(node)
     }
 
-    fn task_channels(&self) -> TaskChannels {
+    fn task_channels(&self, config: &NodeConfig) -> TaskChannels {
         let hub = &self.requests.mailbox;
         TaskChannels {
             broker: broker(Arc::clone(hub), Arc::clone(&self.history.inbox)),
+            backup: backup::reader(self.environment.identity(config), Arc::clone(&self.environment.disk)),
             hub: Arc::clone(hub),
             workers: self.threads.iter().map(|thread| Arc::clone(&thread.inbox.mailbox)).collect(),
             shared: Arc::clone(&self.shared),

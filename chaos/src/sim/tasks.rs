@@ -11,6 +11,7 @@ use holdfast_node_api::secret::SecretDigest;
 use holdfast_node_base::clock::Clock;
 use holdfast_node_base::error_chain::chain;
 use holdfast_node_channel::query::Query;
+use holdfast_node_channel::query::backup::BackupReader;
 use holdfast_node_channel::query::integration::IntegrationQuery;
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::{Event, Mailbox, Request};
@@ -39,6 +40,7 @@ thread_local! {
 /// The parts of a node that its tasks use.
 pub(super) struct TaskChannels {
     pub(super) broker: BrokerHandle,
+    pub(super) backup: BackupReader,
     pub(super) hub: Arc<Mailbox<Request>>,
     pub(super) workers: Vec<Arc<Mailbox<Event>>>,
     pub(super) shared: Arc<SharedState>,
@@ -61,7 +63,7 @@ impl Tasks {
     /// # Errors
     /// Description of the error if a file of the settings cannot be used.
     pub(super) fn start(config: &Config, channels: TaskChannels) -> Result<Self, String> {
-        let TaskChannels { broker, hub, workers, shared, clock, targets } = channels;
+        let TaskChannels { broker, backup, hub, workers, shared, clock, targets } = channels;
         watch_panics();
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
         let runtime = runtime.map_err(|error| error.to_string())?;
@@ -73,7 +75,7 @@ impl Tasks {
             outbound: OnceLock::from(outbound.clone()),
             ..IntegrationSetup::default()
         };
-        let server = holdfast_node_admin::open_simulated(api_state(config, broker, integrations)?);
+        let server = holdfast_node_admin::open_simulated(api_state(config, broker, backup, integrations)?);
         let (sender, starts) = mpsc::unbounded_channel();
         hub.send_one(Request::Query(Query::Integration(IntegrationQuery::ThreadStarted(sender))));
         let reached = whole_turns(clock.monotonic());
@@ -122,6 +124,7 @@ impl Tasks {
 fn api_state(
     config: &Config,
     broker: BrokerHandle,
+    backup: BackupReader,
     integrations: IntegrationSetup,
 ) -> Result<ApiState, String> {
     let operator_key = Arc::new(OnceLock::from(SecretDigest::of(OPERATOR_KEY)));
@@ -135,7 +138,7 @@ fn api_state(
         connections_max: 256,
         tls: None,
         access: http_access(config, &operator_key).map_err(|error| chain(&error))?,
-        backup: Arc::default(),
+        backup: Arc::new(OnceLock::from(backup)),
         monitor: Monitor::new(config),
         live: Default::default(),
         integrations: Arc::new(integrations),

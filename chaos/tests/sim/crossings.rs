@@ -23,6 +23,7 @@ const KNOWN_FINDINGS: &[(KnownFinding, u8, u64)] = &[
     (KnownFinding::MoveRepeatsInShare, 3, 1),
     (KnownFinding::SlipLosesIntegrationBacklog, 1, 2),
     (KnownFinding::CountIncludesExpired, 1, 2),
+    (KnownFinding::RestoreReusesIdentifier, 1, 2),
     (KnownFinding::CountOmitsRetries, 1, 2),
     (KnownFinding::RetryAtTwoNodesRepeats, 3, 2),
     (KnownFinding::DrainedNodesCountAsSpare, 3, 2),

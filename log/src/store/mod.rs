@@ -16,7 +16,7 @@ pub mod suite;
 pub use batch::{Batch, Key, Op, Space};
 pub use error::StoreError;
 pub use memory::MemoryStore;
-pub use rocks::{RocksConfig, RocksStore, StoreView, create_dir_synced};
+pub use rocks::{RocksConfig, RocksStore, create_dir_synced};
 
 use bytes::Bytes;
 
@@ -72,6 +72,12 @@ pub trait Store: Send + Sync {
     fn figures(&self) -> Result<[HalfFigures; 2], StoreError> {
         Ok([HalfFigures::default(); 2])
     }
+}
+
+/// A store as it was at one moment.
+pub trait StoreView {
+    /// As [`Store::scan`].
+    fn scan(&self, range: Range<'_>, visit: Visit<'_>) -> Result<(), StoreError>;
 }
 
 /// Receives one key and its value. Returns whether to continue.

@@ -21,14 +21,15 @@ const LOST_AND_FOUND: &str = "lost+found";
 const IDENTITY: &str = "IDENTITY";
 
 /// A directory that was empty or missing.
-pub(super) struct NewDirectory {
+pub struct NewDirectory {
     path: PathBuf,
     /// Made with the first record, so that a request that is refused leaves nothing behind.
     writer: Option<GroupWriter>,
 }
 
 impl NewDirectory {
-    pub(super) fn new(path: &Path) -> Result<Self, BackupError> {
+    /// Checks that it is.
+    pub fn new(path: &Path) -> Result<Self, BackupError> {
         match entries(path) {
             Ok(found) if !found.is_empty() => Err(BackupError::NotEmpty(path.to_owned())),
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -38,7 +39,8 @@ impl NewDirectory {
         }
     }
 
-    pub(super) fn put(&mut self, (space, key, value): Record) -> Result<(), BackupError> {
+    /// Adds a record of a stream.
+    pub fn put(&mut self, (space, key, value): Record) -> Result<(), BackupError> {
         let writer = match &mut self.writer {
             Some(writer) => writer,
             None => self.writer.insert(GroupWriter::create(&self.path)?),
@@ -47,7 +49,7 @@ impl NewDirectory {
     }
 
     /// Makes the records a backup of `node`.
-    pub(super) fn finish(self, node: Identity) -> Result<(), BackupError> {
+    pub fn finish(self, node: Identity) -> Result<(), BackupError> {
         self.writer.ok_or_else(|| BackupError::Incomplete("it has no records".to_owned()))?.finish()?;
         let report = recover::separate_copy(&self.path, node, recover::Source::Backup)?;
         if report.whole { Ok(()) } else { Err(BackupError::Incomplete(report.text)) }

@@ -11,17 +11,19 @@ use serde_json::json;
 
 use archive::ArchiveWriter;
 use attempt::Attempt;
-use directory::NewDirectory;
 use download::{Copied, copy_all};
 use holdfast_node_base::error_chain::chain;
 use interrupt::COPY_GRACE;
 
+pub use directory::NewDirectory;
 pub use error::BackupError;
 pub use interrupt::{catch_interrupts, is_interrupted};
 pub use list::list;
 pub use location::Location;
 pub use restore::{restore, verify};
 pub(crate) use source::BackupSource;
+pub use source::{requested_groups, send_groups};
+pub use stream::{Record, RecordReader};
 pub use summary::Summary;
 
 mod list;

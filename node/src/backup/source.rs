@@ -42,18 +42,7 @@ impl BackupSource {
         request: &BackupRequest,
         send: &mut dyn FnMut(Vec<u8>) -> bool,
     ) -> Result<(), String> {
-        let route = Routing::new(self.identity.partitions, self.identity.session_groups);
-        let mut groups: Vec<GroupId> = match request.part {
-            BackupPart::Sessions => route.all_session_groups().collect(),
-            BackupPart::Partitions => route.all_partitions().map(Partition::group).collect(),
-            BackupPart::Meta => vec![META],
-        };
-        if let Some(ids) = &request.ids {
-            let group = |id: &u32| {
-                groups.get(*id as usize).copied().ok_or(format!("there is no group {id} in this part"))
-            };
-            groups = ids.iter().map(group).collect::<Result<_, _>>()?;
-        }
+        let groups = requested_groups(&self.identity, request)?;
         let store = self.store.upgrade().ok_or("this node is stopping")?;
         self.catch_up(groups.clone())?;
         // Logs are not cut as long as this exists.
@@ -61,21 +50,7 @@ impl BackupSource {
         let view = (0..ATTEMPTS_MAX).find_map(|_| self.view(&store, &reader));
         let view = view.ok_or("this node is too busy, or stopping; try again")?;
         let view = view.map_err(|error| format!("{error}; try another node"))?;
-        let mut piece = encode_header(&self.identity);
-        let mut is_wanted = true;
-        let read = read_groups(&view, &groups, &mut |space, key, value| {
-            encode(space, key, value, &mut piece);
-            if piece.len() >= PIECE_BYTES {
-                is_wanted = send(std::mem::take(&mut piece));
-            }
-            is_wanted
-        });
-        read.map_err(|error| format!("{error}; try another node"))?;
-        if is_wanted {
-            encode_end(&mut piece);
-            send(piece);
-        }
-        Ok(())
+        send_groups(&self.identity, &view, &groups, send)
     }
 
     /// Waits until this node has everything that any node has acknowledged in these groups.
@@ -90,7 +65,11 @@ impl BackupSource {
     }
 
     /// Takes a view of the store while the hub writes nothing. `None` if the hub did not wait long enough.
-    fn view<'a>(&self, store: &'a RocksStore, reader: &Arc<()>) -> Option<Result<StoreView<'a>, StoreError>> {
+    fn view<'a>(
+        &self,
+        store: &'a RocksStore,
+        reader: &Arc<()>,
+    ) -> Option<Result<impl StoreView + use<'a>, StoreError>> {
         let (begun, begins) = sync_channel(1);
         let (end, ended) = channel();
         self.ask(BackupQuery::StandStill { reader: Arc::downgrade(reader), begun, end: ended });
@@ -103,4 +82,51 @@ impl BackupSource {
     fn ask(&self, query: BackupQuery) {
         self.hub.send_one(Request::Query(Query::Backup(query)));
     }
+}
+
+/// The groups of a request to a node.
+///
+/// # Errors
+/// The reason for the operator if the request names one that does not exist.
+pub fn requested_groups(identity: &Identity, request: &BackupRequest) -> Result<Vec<GroupId>, String> {
+    let route = Routing::new(identity.partitions, identity.session_groups);
+    let mut groups: Vec<GroupId> = match request.part {
+        BackupPart::Sessions => route.all_session_groups().collect(),
+        BackupPart::Partitions => route.all_partitions().map(Partition::group).collect(),
+        BackupPart::Meta => vec![META],
+    };
+    if let Some(ids) = &request.ids {
+        let group = |id: &u32| {
+            groups.get(*id as usize).copied().ok_or(format!("there is no group {id} in this part"))
+        };
+        groups = ids.iter().map(group).collect::<Result<_, _>>()?;
+    }
+    Ok(groups)
+}
+
+/// Sends the stream of these groups in pieces, until `send` returns false.
+///
+/// # Errors
+/// The reason for the operator if the groups cannot be read, or are not complete on this node.
+pub fn send_groups(
+    identity: &Identity,
+    view: &impl StoreView,
+    groups: &[GroupId],
+    send: &mut dyn FnMut(Vec<u8>) -> bool,
+) -> Result<(), String> {
+    let mut piece = encode_header(identity);
+    let mut is_wanted = true;
+    let read = read_groups(view, groups, &mut |space, key, value| {
+        encode(space, key, value, &mut piece);
+        if piece.len() >= PIECE_BYTES {
+            is_wanted = send(std::mem::take(&mut piece));
+        }
+        is_wanted
+    });
+    read.map_err(|error| format!("{error}; try another node"))?;
+    if is_wanted {
+        encode_end(&mut piece);
+        send(piece);
+    }
+    Ok(())
 }

@@ -21,7 +21,7 @@ const SPACES: [(u8, Space); 3] = [(1, Space::Entry), (2, Space::Meta), (3, Space
 const END: u8 = 0;
 
 /// Space, key and value of a record.
-pub(super) type Record = (Space, Vec<u8>, Vec<u8>);
+pub type Record = (Space, Vec<u8>, Vec<u8>);
 
 /// The first line: the node whose groups are copied.
 pub(super) fn encode_header(node: &Identity) -> Vec<u8> {
@@ -47,8 +47,9 @@ pub(super) fn encode_end(out: &mut Vec<u8>) {
 }
 
 /// Reads a stream.
-pub(super) struct RecordReader<R> {
-    pub(super) header: Identity,
+pub struct RecordReader<R> {
+    /// The node whose groups it has.
+    pub header: Identity,
     input: BufReader<R>,
 }
 
@@ -57,7 +58,7 @@ impl<R: Read> RecordReader<R> {
     ///
     /// # Errors
     /// [`io::Error`] if it is missing, or of another version.
-    pub(super) fn open(input: R) -> io::Result<Self> {
+    pub fn open(input: R) -> io::Result<Self> {
         let mut input = BufReader::with_capacity(1 << 18, input);
         Ok(Self { header: read_header(&mut input)?, input })
     }
@@ -66,7 +67,7 @@ impl<R: Read> RecordReader<R> {
     ///
     /// # Errors
     /// [`io::Error`] if the stream ends without its end mark, or is damaged.
-    pub(super) fn read(&mut self) -> io::Result<Option<Record>> {
+    pub fn read(&mut self) -> io::Result<Option<Record>> {
         read_record(&mut self.input)
     }
 }

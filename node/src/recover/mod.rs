@@ -34,7 +34,8 @@ use dates::Dates;
 
 pub use in_place::{recover_in_place, report_in_place, write_list};
 pub use list::ListError;
-pub(crate) use restore::{PAUSE_MARKER, may_be_backup, read_whole, restore_if_backup};
+pub use restore::restore_if_backup;
+pub(crate) use restore::{PAUSE_MARKER, may_be_backup, read_whole};
 
 /// Report for the operator.
 #[derive(Debug)]

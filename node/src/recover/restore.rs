@@ -40,7 +40,7 @@ pub(crate) fn read_whole(dir: &Path, visit: VisitRecord<'_>) -> Result<Identity,
 ///
 /// # Errors
 /// [`RecoverError`] if the backup cannot be read or written. The caller must not start the node.
-pub(crate) fn restore_if_backup(dir: &Path) -> Result<(), RecoverError> {
+pub fn restore_if_backup(dir: &Path) -> Result<(), RecoverError> {
     if !may_be_backup(dir) {
         return Ok(());
     }

@@ -2,9 +2,11 @@
 //!
 //! ```text
 //! set up access -> connect -> storm -> (calm, until a log is cleaned) -> storm -> heal -> rounds of truth -> probe each node -> read retained
+//! -> (back up -> lose the site -> restore)
 //! ```
 //! Its oracles are [`books_balance`], [`heals`], [`retained_state`], [`unwanted`], [`planned_move`] and [`truth`].
 
+pub(super) mod lost_site;
 mod truth;
 mod heals;
 mod retained_state;

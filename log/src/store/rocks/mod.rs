@@ -26,7 +26,9 @@ use rocksdb::{
     ColumnFamily, DB, DBRawIterator, FlushOptions, ReadOptions, Snapshot, WriteBatch, WriteOptions,
 };
 
-use super::{Batch, GarbageCollection, HalfFigures, Op, Range, Space, Store, StoreError, Usage, Visit};
+use super::{
+    Batch, GarbageCollection, HalfFigures, Op, Range, Space, Store, StoreError, StoreView, Usage, Visit,
+};
 use errors::{io_error, store_error};
 use open::FolderLock;
 pub use open::create_dir_synced;
@@ -73,9 +75,9 @@ impl RocksStore {
     /// # Errors
     ///
     /// [`StoreError`] if the newest changes of the state cannot be written.
-    pub fn view(&self) -> Result<StoreView<'_>, StoreError> {
+    pub fn view(&self) -> Result<impl StoreView, StoreError> {
         self.write_buffered(&mut self.buffer())?;
-        Ok(StoreView { log: self.log.snapshot(), state: self.state.snapshot(), store: self })
+        Ok(RocksView { log: self.log.snapshot(), state: self.state.snapshot(), store: self })
     }
 
     /// Database and column family of a space, with all writes so far.
@@ -205,36 +207,18 @@ impl Drop for RocksStore {
     }
 }
 
-/// A store as it was at one moment.
-pub struct StoreView<'a> {
+/// Snapshots of both halves.
+struct RocksView<'a> {
     store: &'a RocksStore,
     log: Snapshot<'a>,
     state: Snapshot<'a>,
 }
 
-impl StoreView<'_> {
-    /// The value of a key.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`] if the store cannot be read.
-    pub fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        let (_, cf) = self.store.db(space);
-        self.half(space).get_cf(cf, key).map_err(|error| self.store.read_error(&error))
-    }
-
-    /// Passes the keys of a range to `visit` in order, until it returns false.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`] if the store cannot be read.
-    pub fn scan(&self, range: Range<'_>, visit: Visit<'_>) -> Result<(), StoreError> {
+impl StoreView for RocksView<'_> {
+    fn scan(&self, range: Range<'_>, visit: Visit<'_>) -> Result<(), StoreError> {
         let (_, cf) = self.store.db(range.space);
-        self.store.read_all(self.half(range.space).raw_iterator_cf_opt(cf, bounded(range)), visit)
-    }
-
-    fn half(&self, space: Space) -> &Snapshot<'_> {
-        if space.in_log() { &self.log } else { &self.state }
+        let half = if range.space.in_log() { &self.log } else { &self.state };
+        self.store.read_all(half.raw_iterator_cf_opt(cf, bounded(range)), visit)
     }
 }
 

@@ -75,7 +75,13 @@ fn a_view_and_a_new_opening_have_the_newest_write_of_the_state() {
     put(&store, "first");
     let view = store.view().unwrap();
     put(&store, "second");
-    assert_eq!(view.get(Space::State, b"k").unwrap().unwrap(), b"first");
+    let mut seen = Vec::new();
+    let mut visit = |_: &[u8], value: &[u8]| {
+        seen.push(value.to_vec());
+        true
+    };
+    view.scan(Range { space: Space::State, from: b"k", to: b"l" }, &mut visit).unwrap();
+    assert_eq!(seen, [b"first"]);
     drop(view);
     drop(store);
     assert_eq!(open().get(Space::State, b"k").unwrap().unwrap(), "second");

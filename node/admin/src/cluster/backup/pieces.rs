@@ -9,6 +9,7 @@ use tokio::sync::mpsc;
 
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
+use crate::simulation;
 
 /// Pieces that wait for the client.
 pub(super) const PIECES_MAX: usize = 4;
@@ -28,9 +29,13 @@ pub(super) fn read(api: &ApiState, request: BackupRequest) -> Result<PieceReceiv
         if let Err(error) = read(&request, &mut |piece| send(&pieces, piece)) {
             tracing::warn!("a backup has failed: {error}");
             // The client may have gone.
-            let _ = pieces.blocking_send(Err(io::Error::other(error)));
+            put(&pieces, Err(io::Error::other(error)));
         }
     };
+    if simulation::is_running() {
+        read();
+        return Ok(receiver);
+    }
     let thread = std::thread::Builder::new().name("backup".to_owned()).spawn(read);
     thread.map_err(|error| Problem::unavailable(&format!("cannot start a thread: {error}")))?;
     Ok(receiver)
@@ -38,9 +43,18 @@ pub(super) fn read(api: &ApiState, request: BackupRequest) -> Result<PieceReceiv
 
 /// Sends a piece when there is room. Returns false if the receiver is dropped, as it is when its client has been silent for too long.
 fn send(pieces: &mpsc::Sender<io::Result<Bytes>>, piece: Vec<u8>) -> bool {
-    let is_sent = pieces.blocking_send(Ok(Bytes::from(piece))).is_ok();
+    let is_sent = put(pieces, Ok(Bytes::from(piece)));
     if !is_sent {
         tracing::warn!("a backup has ended early: its client has gone, or is silent");
     }
     is_sent
+}
+
+/// A simulation reads in place, so it cannot wait for room. Its source sends one piece.
+fn put(pieces: &mpsc::Sender<io::Result<Bytes>>, piece: io::Result<Bytes>) -> bool {
+    if simulation::is_running() {
+        pieces.try_send(piece).is_ok()
+    } else {
+        pieces.blocking_send(piece).is_ok()
+    }
 }
