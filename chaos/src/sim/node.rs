@@ -214,7 +214,7 @@ impl Node {
             seed,
             founding_key: config.key.clone(),
             limits: config.limits,
-            replicas: REPLICAS as u32,
+            replicas: whole.map_or(REPLICAS as u32, |whole| whole.replicas),
             placement: config.placement.clone(),
             clock: Arc::clone(&environment.clock) as Arc<dyn Clock>,
             inbox: Arc::clone(&hub_inbox),

@@ -293,6 +293,11 @@ impl Testbed {
         self.hosts[node].environment.disk.set_full(is_full);
     }
 
+    /// Gives the disk of a node a size. Only then does it count its bytes.
+    pub fn set_disk_size(&self, node: usize, bytes: u64) {
+        self.hosts[node].environment.disk.shrink(bytes);
+    }
+
     /// Lets each sync of a node take this time longer.
     pub fn set_sync_time(&self, node: usize, time: Duration) {
         self.hosts[node].environment.disk.set_sync_micros(time.as_micros() as u64);

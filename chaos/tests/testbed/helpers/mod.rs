@@ -3,6 +3,7 @@
 pub(crate) mod recording;
 pub(crate) mod answers;
 pub(crate) mod sessions;
+pub(crate) mod users;
 pub(crate) mod integration;
 pub(crate) mod target;
 pub(crate) mod client;
