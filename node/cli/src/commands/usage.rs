@@ -27,28 +27,23 @@ pub(super) fn usage(
     }
     let members = cluster.nodes.iter().filter(|node| node.state != NodeState::Removed);
     lines.extend(members.map(|node| ("disk", format!("node {}: {}", names.of(node.id), disk(node)))));
-    if let Some(RetentionUsage { history_bytes, owed_bytes, holders, keepers, .. }) = retention {
-        lines.push((
-            "stored",
-            format!("{} of history, {} owed to sessions", size(*history_bytes), size(*owed_bytes)),
-        ));
-        lines.extend(
-            holders
-                .iter()
-                .map(|holder| ("owed", format!("{} to {}", size(holder.bytes), printable(&holder.name)))),
-        );
-        lines.extend(keepers.iter().map(|keeper| {
-            (
-                "kept",
-                format!(
-                    "{} of history beyond the limits, for {}",
-                    size(keeper.bytes),
-                    printable(&keeper.description)
-                ),
-            )
-        }));
-    }
+    lines.extend(retention.into_iter().flat_map(stored));
     lines.iter().map(|(name, text)| format!("{name:<10}{text}\n")).collect()
+}
+
+/// What the logs hold, and for whom.
+fn stored(retention: &RetentionUsage) -> Vec<(&'static str, String)> {
+    let history = size(retention.history_bytes);
+    let owed = size(retention.owed_bytes);
+    let mut lines = vec![("stored", format!("{history} of history, {owed} owed to sessions"))];
+    for holder in &retention.holders {
+        lines.push(("owed", format!("{} to {}", size(holder.bytes), printable(&holder.name))));
+    }
+    for keeper in &retention.keepers {
+        let reason = printable(&keeper.description);
+        lines.push(("kept", format!("{} of history beyond the limits, for {reason}", size(keeper.bytes))));
+    }
+    lines
 }
 
 /// A silent node reports no clients, so they are not counted.
@@ -72,4 +67,23 @@ fn disk(node: &Node) -> String {
         None => "",
     };
     format!("{} stored{limit}, {} free of {}{full}", size(stored), size(free), size(total))
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_node_api::retention::{HistoryKeeper, RetentionHolder};
+
+    use super::*;
+
+    #[test]
+    fn the_status_names_who_is_owed_messages_and_what_keeps_history() {
+        let retention = RetentionUsage {
+            holders: vec![RetentionHolder { name: "billing".into(), shared: false, bytes: 9 << 19 }],
+            keepers: vec![HistoryKeeper { description: "the replay of viewer".into(), bytes: 3 << 19 }],
+            ..RetentionUsage::default()
+        };
+        let owed = ("owed", "4.5 MiB to billing".to_owned());
+        let kept = ("kept", "1.5 MiB of history beyond the limits, for the replay of viewer".to_owned());
+        assert_eq!(stored(&retention)[1..], [owed, kept]);
+    }
 }
