@@ -169,9 +169,10 @@ impl Consumer {
             let job = recorder.ledger.job_mut(share, message);
             job.attempts += 1;
             // A retry also takes the letters that are newer than the operator's look at them.
-            let is_repeated = may_be_retry && job.is_processed && !dup && !self.subscriber.holds(packet_id);
+            let is_repeated =
+                may_be_retry && job.processed_qos.is_some() && !dup && !self.subscriber.holds(packet_id);
             if job.retry != Retry::None || is_repeated {
-                job.is_repeated |= is_repeated && qos == 2;
+                job.is_repeated |= is_repeated && qos == 2 && job.processed_qos == Some(2);
                 // The history must not have it, because its first delivery may have arrived too.
                 job.retry = Retry::Delivered;
                 accept(out, qos, packet_id, recorder);
@@ -186,7 +187,7 @@ impl Consumer {
                 self.hangs |= failure == Failure::Hang;
                 return failure != Failure::Crash;
             }
-            job.is_processed = true;
+            job.processed_qos.get_or_insert(qos);
         }
         let mounted = Packet::Publish { dup, qos, retain, topic: &topic, packet_id, payload };
         self.subscriber.ack_delay_micros = self.busy_until.map(|until| until.saturating_sub(recorder.now()));

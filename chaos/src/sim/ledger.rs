@@ -47,9 +47,9 @@ pub(super) struct Job {
     pub(super) retry: Retry,
     /// The time at which its retry was first requested.
     pub(super) first_retried: Duration,
-    /// Whether a member has taken it.
-    pub(super) is_processed: bool,
-    /// Whether it came again at QoS 2 after that, which only the retry of a dead letter explains.
+    /// The QoS with which a member has first taken it.
+    pub(super) processed_qos: Option<u8>,
+    /// Whether it came at QoS 2 twice, which only the retry of a dead letter explains.
     pub(super) is_repeated: bool,
 }
 

@@ -162,7 +162,7 @@ impl Actions {
         }
     }
 
-    pub(super) fn draw_share(&mut self) -> Option<String> {
+    fn draw_share(&mut self) -> Option<String> {
         self.shares.get(self.seed.below(self.shares.len() as u64) as usize).cloned()
     }
 

@@ -142,7 +142,7 @@ fn replace_site(world: &mut World, streams: &[Vec<u8>]) {
     (0..world.hosts.len()).for_each(|host| world.crash(host));
     for client in 0..world.clients.len() {
         world.disconnect(client, true, false);
-        world.clients[client].retired |= world.clients[client].only_node.is_some();
+        world.clients[client].retired |= world.clients[client].only_node.take().is_some();
         world.clients[client].avoids = None;
     }
     world.sockets.clear();

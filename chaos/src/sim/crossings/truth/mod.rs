@@ -54,12 +54,12 @@ fn run_round(world: &mut World, features: &Features, actions: &mut Actions) {
     set_absent(world, actions, &absent, true);
     let began = world.recorder.at();
     publish_for(world, TRAFFIC_MICROS);
-    if features.has(Feature::Policies)
-        && let Some(share) = actions.draw_share()
-    {
-        retries::retry(world, &share, &mut actions.seed, &mut actions.commands);
-        actions.finish(world, "a retry without faults");
+    for share in &actions.shares {
+        if features.has(Feature::Policies) && actions.seed.below(4) > 0 {
+            retries::retry(world, share, &mut actions.seed, &mut actions.commands);
+        }
     }
+    actions.finish(world, "retries without faults");
     wait_until_quiet(world, "while receivers are away");
     let mut stated = Vec::new();
     for receiver in &absent {
