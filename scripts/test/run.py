@@ -50,8 +50,9 @@ def rows_of(is_essential: bool, selection: Selection, missing: list[Missing]) ->
     rust = [nextest("rust", selected("not binary(sim)"), RUST_TESTS_AT_A_TIME)]
     if not is_essential:
         rust.append(nextest("without-replicas", ["scripts/test/without-replicas.sh"], RUST_TESTS_AT_A_TIME))
-        # No other crate has an example in its comments.
-        rust.append(Phase("examples", ["cargo", "test", "-p", "holdfast-codec", "--doc"], DoctestReader))
+        # No other crate has an example in its comments. Without the second package, libraries would be compiled again.
+        examples = ["cargo", "test", "--doc", "-p", "holdfast-codec", "-p", "holdfast-workspace-hack"]
+        rust.append(Phase("examples", examples, DoctestReader))
     pytest = ["scripts/test/clients.sh", "-n", str(PYTHON_TESTS_AT_A_TIME), "--result-lines"]
     pytest += selection.pytest_arguments(is_essential)
     simulations = ["nice", "-n", "19", *selected("binary(sim)"), "--profile", "sim"]
