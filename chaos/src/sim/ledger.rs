@@ -45,8 +45,6 @@ pub(super) struct Job {
     /// Dead letters that have reached their collector.
     pub(super) dead_letters: u64,
     pub(super) retry: Retry,
-    /// The time at which its retry was first requested.
-    pub(super) first_retried: Duration,
     /// The QoS with which a member has first taken it.
     pub(super) processed_qos: Option<u8>,
     /// Whether it came at QoS 2 twice, which only the retry of a dead letter explains.

@@ -51,6 +51,11 @@ impl Subscriber {
         self.receiver.unreleased.contains_key(&packet_id)
     }
 
+    /// Whether it waits for any PUBREL.
+    pub(super) fn is_in_exchange(&self) -> bool {
+        !self.receiver.unreleased.is_empty()
+    }
+
     pub(super) fn is_subscribed(&self) -> bool {
         self.subscribed
     }

@@ -16,7 +16,7 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::questions::{publish_for, respond, serving_hosts, step_with_traffic, wait};
 use crate::sim::backup;
-use crate::sim::client::Role;
+use crate::sim::client::{Client, Role};
 use crate::sim::consumer::Lifetime;
 use crate::sim::exchange::ApiRequest;
 use crate::sim::features::{COLLECTOR, ERASER, may_delay, message_expiry, packet_bytes_max};
@@ -50,6 +50,9 @@ pub(in crate::sim) fn run(world: &mut World) -> Vec<Finding> {
     let streams = back_up(world);
     let ended = world.recorder.record(EventKind::Weather("the backup has ended"));
     publish_for_any_time(world);
+    if world.seed.below(2) == 0 {
+        publish_until_an_exchange_is_open(world, &subscribers);
+    }
     let lost = world.recorder.record(EventKind::Weather("the site is lost"));
     streams.iter().for_each(|streams| replace_site(world, streams));
     absent.iter().for_each(|client| world.clients[*client].retired = false);
@@ -65,6 +68,15 @@ pub(in crate::sim) fn run(world: &mut World) -> Vec<Finding> {
 fn publish_for_any_time(world: &mut World) {
     let micros = world.seed.below(TRAFFIC_MICROS_MAX);
     publish_for(world, micros);
+}
+
+/// An exchange of QoS 2 is short, so a loss at any time would seldom meet one.
+fn publish_until_an_exchange_is_open(world: &mut World, subscribers: &[Subscriber]) {
+    let is_in_exchange = |client: &Client| matches!(&client.role, Role::Consumer(consumer) if consumer.subscriber.is_in_exchange());
+    let until = world.now() + TRAFFIC_MICROS_MAX;
+    while world.now() < until && !subscribers.iter().any(|one| is_in_exchange(&world.clients[one.client])) {
+        step_with_traffic(world);
+    }
 }
 
 /// A consumer that gets all messages of its filter, whenever it returns.

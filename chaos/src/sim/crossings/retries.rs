@@ -34,12 +34,10 @@ pub(super) fn retry(world: &mut World, share: &str, seed: &mut Seed, commands: &
 
 fn retry_at(world: &mut World, share: &str, host: usize) -> Command {
     let letters = world.hosts[host].node.as_ref().map(|node| read_letters(node, share)).unwrap_or_default();
-    let asked = world.recorder.at();
     for message in &letters {
         let job = world.recorder.ledger.job_mut(share, *message);
         if job.retry == Retry::None {
             job.retry = Retry::Requested;
-            job.first_retried = asked;
         }
     }
     let mut command = of_letters(share, "retry").unasked();
@@ -52,11 +50,13 @@ fn retry_at(world: &mut World, share: &str, host: usize) -> Command {
         if ledger.has_short_history || ledger.first_begin(&Condition::Discarded(share.clone())).is_some() {
             return;
         }
+        // An earlier retry may have taken a letter that its operator had not seen.
+        let since = ledger.first_begin(&Condition::Retried(share.clone())).expect("this one has begun");
         for message in letters {
             let job = ledger.job_mut(&share, message);
-            if job.retry == Retry::Requested {
+            if job.retry == Retry::Requested && job.processed_qos.is_none() {
                 world.counts.add("retried dead letters");
-                job.retry = Retry::Stored(job.first_retried);
+                job.retry = Retry::Stored(since);
             }
         }
     }));
