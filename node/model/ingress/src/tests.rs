@@ -1,4 +1,4 @@
-//! Every entrance against every check. `node/tests/clients/rules/entrances.py` holds the real entrances to this table.
+//! Every entrance against every check. `chaos/tests/testbed/rules/entrances.rs` holds the real entrances to this table.
 
 use std::sync::Arc;
 

@@ -1,28 +1,17 @@
-"""ACL files, old passwords and WebSocket requests as devices in the field have them, and files as people save them."""
+"""WebSocket requests as devices in the field have them, and files as people save them."""
 
 import json
-import socket
 import subprocess
 
 import paho.mqtt.client as paho
 import pytest
-import raw as mqtt
-from access_api import add_user, attempt, enter, listener, put, refusal, store, subscribed
+from access_api import enter, listener, put, refusal, store, subscribed
 from broker import binary, call, holdfast, until
 from device_defaults import mqtt_js
 from integration_api import running
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(180)]
 ANN, BROWSER = ("ann", "kelp"), "Mozilla/5.0 (X11; Linux x86_64)"
-ACL = """user ann
-topic #
-user bob
-topic own/#
-topic $aws/#
-pattern dev/%c/#
-pattern open/#
-pattern deny open/%c/secret
-"""
 
 
 def write_users(path, *names):
@@ -33,53 +22,15 @@ def write_users(path, *names):
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
     folder = tmp_path_factory.mktemp("devices")
-    write_users(folder / "users", "ann", "bob", "cat", "dan")
-    (folder / "acl").write_text(ACL)
+    write_users(folder / "users", "ann")
     config = f"""allow_anonymous = true
-access = {{password_file = "{folder}/users", acl_file = "{folder}/acl"}}
+access.password_file = "{folder}/users"
 listeners.ws = "127.0.0.1:0"
 listener.strict = {{kind = "ws", address = "127.0.0.1:0", path = "/mqtt", origins = ["capacitor://localhost", "file://"]}}
 listener.wide = {{kind = "ws", address = "127.0.0.1:0", header_bytes_max = "16KiB"}}
 """
     with running(folder, config) as broker:
         yield broker
-
-
-@pytest.mark.parametrize(("client_id", "level"), [("shed/light", "shed/light"), ("+", "any"), ("a#", "any/where")])
-def test_a_client_id_beyond_its_level_gets_nothing_by_patterns_and_loses_no_deny(node, client_id, level):
-    client = enter(node, client_id, ("bob", "kelp"))
-    assert [store(client, topic) for topic in ("own/a", f"dev/{level}/a", f"open/{level}/secret")] == [0, 0x87, 0x87]
-    assert "#" in client_id or store(client, "open/a") == 0
-
-
-def test_a_rule_must_name_the_first_level_of_a_cloud(node):
-    assert [store(enter(node, "", (user, "kelp")), "$aws/a") for user in ("ann", "bob")] == [0x87, 0]
-
-
-def test_a_forbidden_will_is_admitted_and_not_published(node):
-    witness = enter(node, "", ANN).subscribe("+/will")
-    for topic in ("other/will", "own/will"):
-        enter(node, "with-will", ("bob", "kelp"), will=mqtt.Will(topic, qos=1)).send(b"\xe0\1\4").expect_closed()
-    assert witness.message().topic == "own/will"
-    witness.nothing()
-
-
-def test_only_distinct_wrong_passwords_count_and_only_for_their_address(node):
-    def codes(source, logins, version=5):
-        clients = [mqtt.Raw(node, version) for _ in logins]
-        for number, (client, login) in enumerate(zip(clients, logins, strict=True)):
-            client.close()
-            client.socket = socket.create_connection((node.host, node.port), 30, (source, 0))
-            client.send(mqtt.connect(f"{login[0]}-{number}", version, login=login))
-        return {client.expect(mqtt.CONNACK)[1] for client in clients}
-
-    for _ in range(14):
-        assert codes("127.0.0.2", [("ann", "old")]) == {0x87}
-    assert codes("127.0.0.2", [("cat", "kelp")]) == {0}
-    for version, refused, unavailable in [(5, 0x87, 0x88), (4, 5, 3)]:
-        answers = (codes("127.0.0.2", [("nobody", f"guess {version} {number}")], version) for number in range(30))
-        assert next(answer for answer in answers if answer != {refused}) == {unavailable}
-    assert codes("127.0.0.3", [("dan", "kelp")]) == {0}
 
 
 def over_websocket(place, path="/mqtt", login=None, **headers):
@@ -187,10 +138,3 @@ def test_patterns_of_tbmq_grant_a_shared_subscription_where_they_grant_its_topic
     for topic in ["x"] * 70 + ["x/a"]:
         app.publish(topic)
     assert some.message().topic == "x/a"
-
-
-def test_the_refusal_of_a_blocked_user_names_that_user(own):
-    login = add_user(own, "ann")
-    put(own, "blocks/user/ann", {})
-    assert attempt(own, "pump", login)[1] != 0
-    assert refusal(own, "it is blocked")["user"] == "ann"

@@ -1,4 +1,4 @@
-"""Tokens, key sets and services as they were made for EMQX, TBMQ and the usual issuers."""
+"""Key sets and services as they were made for EMQX, TBMQ and the usual issuers. Tokens are tested on the testbed."""
 
 import base64
 import contextlib
@@ -12,105 +12,21 @@ import threading
 import urllib.parse
 
 import pytest
-import raw as mqtt
-from access_api import EVERYTHING, attempt, enter, put, refusal, store, subscribed
+from access_api import EVERYTHING, attempt, enter, put, refusal
 from broker import call, holdfast, until
 from http_target import Answer, HttpTarget
 from integration_api import running
 from provider_examples import shell, token
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(180)]
-KEY, LATER, ANN = b"kelp" * 8, 4_000_000_000, ("ann", "kelp")
+LATER = 4_000_000_000
 
 
 @pytest.fixture
 def node(tmp_path):
-    (tmp_path / "secrets").mkdir()
-    (tmp_path / "secrets/jwt").write_bytes(b"\xef\xbb\xbf" + KEY + b"\r\n")
-    with running(tmp_path, f'partitions = 1\naccess.secrets_dir = "{tmp_path}/secrets"\n') as broker:
+    with running(tmp_path, "partitions = 1\n") as broker:
         put(broker, "roles/all", {"rules": EVERYTHING})
-        tokens(broker, roles_claim=True, rules_claims=["acl"])
         yield broker
-
-
-def tokens(node, **settings):
-    put(node, "providers/one", {"roles": ["all"], "jwt": {"secret_file": "jwt", **settings}})
-
-
-def login(**claims):
-    claims = {"sub": "ann", "exp": LATER} | claims
-    return "any", token(KEY, **{name: value for name, value in claims.items() if value is not None})
-
-
-def rule(permission, action, topic, **conditions):
-    return {"permission": permission, "action": action, "topic": topic, **conditions}
-
-
-def allowed(client, *topics):
-    return [topic for topic in topics if store(client, topic) == 0]
-
-
-def test_the_first_rule_of_emqx_that_matches_decides(node):
-    acl = [rule("allow", "publish", "t/${clientid}"), rule("deny", "all", "t/#"), rule("allow", "publish", "t/late"),
-           rule("deny", "publish", "u/${username}"), rule("deny", "publish", "u/state", retain=True),
-           rule("deny", "subscribe", "eq u/#"), rule("deny", "subscribe", "u/hidden"), rule("allow", "all", "u/#"),
-           rule("allow", "subscribe", "eq e/#", qos=[1]), rule("allow", "publish", "q", qos=0)]
-    client = enter(node, "pump", login(acl=acl), will=mqtt.Will("t/pump", b"gone"))
-    topics = ["t/pump", "t/late", "t/${clientid}", "u/ann", "u/state", "q", "none"]
-    assert allowed(client, *topics) == ["t/pump", "u/state"]
-    assert store(client, "u/state", retain=True) == 0x87
-    asked = [("u/#", 0), ("u/+", 0), ("$queue/u/+", 0), ("e/#", 1), ("e/#", 0), ("e/a", 1), ("#", 0)]
-    assert [one for one in asked if subscribed(client, *one)] == [("u/+", 0), ("e/#", 1)]
-    client.subscribe("u/+").subscribe("e/#", 1)
-    other = enter(node, "other", login()).subscribe("t/#").publish("u/hidden").publish("u/a").publish("e/a")
-    assert [client.message().topic for _ in range(2)] == ["u/a", "e/a"]
-    client.close()
-    assert other.message().payload == b"gone"
-    assert attempt(node, "pump", login(acl=acl), will=mqtt.Will("u/state", retain=True))[1] == 0x87
-
-
-def test_the_lists_of_emqx_have_placeholders_and_exact_topics(node):
-    for more in [{}, {"sub": ["eq s/#"]}]:
-        client = enter(node, "pump", login(acl={"pub": ["t/${clientid}"], "all": ["u/%u"], **more}))
-        assert allowed(client, "t/pump", "t/${clientid}", "u/ann", "u/%u") == ["t/pump", "u/ann"]
-        assert (subscribed(client, "s/#"), subscribed(client, "s/a")) == (bool(more), False)
-
-
-def test_what_is_not_understood_refuses_the_client(node):
-    for acl, named in [([rule("deny", "all", "${zone}/#")], "${zone}"), ({"pub": ["${peerhost}"]}, "${peerhost}"),
-                       ([rule("allow", "all", "#", ipaddr="192.0.2.1")], "ipaddr"),
-                       ({"all": ["#"], "deny": ["a"]}, "is not pub, sub"),
-                       ([rule("deny", "connect", "#")], "is not publish"), ([{"deny": "both", "topic": "eq a"}], "`eq`")]:
-        assert attempt(node, "pump", login(acl=acl))[1] == 0x87
-        refusal(node, named)
-
-
-def test_the_claims_of_an_issuer_can_be_expressed(node):
-    good = {"sub": None, "username": "bob", "aud": "b", "scope": "openid mqtt", "roles": ["App.Read"],
-            "realm_access": {"roles": ["own", "offline_access"]}}
-    assert attempt(node, "", login(**good | {"aud": None}))[1] == 0x87
-    refusal(node, "jwt.user_claim")
-    require = [{"claim": "aud", "any_of": ["a", "b"]}, {"claim": "scope", "all_of": ["mqtt"]},
-               {"claim": "realm_access.roles", "all_of": ["own"]}]
-    put(node, "roles/own", {"rules": [{"allow": "both", "topic": "${user}"}]})
-    for claim, topics in [(True, []), (False, ["bob", "a"]), (None, ["bob", "a"]), ("realm_access.roles", ["bob"])]:
-        tokens(node, require=require, user_claim="username", roles_claim=claim)
-        assert allowed(enter(node, "", login(**good)), "bob", "a") == topics
-    for bad in [{"aud": ["c", "x b"]}, {"scope": "openid mqtts"}, {"realm_access": {}}]:
-        assert attempt(node, "", login(**good | bad))[1] == 0x87
-
-
-def test_a_token_leaves_neither_its_rules_nor_the_mount_point_of_its_provider(node):
-    assert allowed(enter(node, "", login(acl=[rule("allow", "all", "a")], roles=["all"])), "a", "b") == ["a"]
-    put(node, "roles/all", {"mount_point": "t/${user}/"})
-    assert allowed(enter(node, "", login(acl={"all": ["t/ann/a", "b"]})), "a", "b") == ["a"]
-
-
-def test_expired_and_foreign_tokens_with_a_good_signature_lock_nobody_out(node):
-    put(node, "providers/first", {"basic": {}})
-    assert {attempt(node, "", login(exp=1_000_000 + number))[1] for number in range(14)} == {0x87}
-    assert {attempt(node, "", login(aud=f"wiki-{number}"))[1] for number in range(7)} == {0x87}
-    enter(node, "", login())
 
 
 @contextlib.contextmanager
@@ -214,101 +130,19 @@ def test_a_request_has_each_header_once_and_the_placeholders_of_other_brokers(no
             assert (status, f"`{setting}`" in problem["detail"]) == (400, True)
 
 
-ANSWERS = {
-    "emqx": [(200, {"result": "allow", "is_superuser": False, "client_attrs": {}, "expire_at": LATER}, ["a", "b"]),
-             (200, {"result": "allow", "acl": [rule("allow", "publish", "a")]}, ["a"]), (204, None, ["a", "b"]),
-             (200, {"result": "allow", "is_superuser": True, "acl": []}, ["a", "b"]), (200, {"result": "deny"}, 0x87),
-             (200, {"result": "ignore"}, 0x87), (200, {}, 0x87), (403, {"result": "allow"}, 0x87), (500, None, 0x88)],
-    "tbmq": [(200, {"result": "SUCCESS", "clientType": "DEVICE", "authRules": {"pubAuthRulePatterns": ["a.*"]}}, ["a"]),
-             (200, None, ["a", "b"]), (200, {"result": "failure"}, 0x87), (200, {"result": "skipped"}, 0x87), (401, None, 0x87),
-             (200, False, 0x88)],
-    "holdfast": [(200, {"result": "allow"}, 0x88), (204, None, 0x88)],
-}
-
-
-@pytest.mark.parametrize("dialect", ANSWERS)
-def test_a_service_is_understood_in_its_dialect(node, dialect):
-    answers = ((status, {}, body) for status, body, _ in ANSWERS[dialect])
-    with serving(lambda _: next(answers)) as service:
-        put(node, "providers/one", {"roles": ["all"], "http": {"url": service.url, "dialect": dialect}})
-        for _, body, expected in ANSWERS[dialect]:
-            client, code = attempt(node, "", ANN)
-            assert (code or allowed(client, "a", "b")) == expected, body
-        assert json.loads(service.requests[0].body)["user" if dialect == "holdfast" else "username"] == "ann"
-
-
-def test_a_token_in_place_of_the_user_name_is_not_among_the_refusals(node):
-    _, signed = login()
-    assert attempt(node, "mixed-up", (signed, "kelp"))[1] == 0x87
-    assert refusal(node, "mixed-up")["user"] is None
-
-
-def test_an_unverified_email_address_neither_names_nor_admits_a_client(node):
-    def codes():
-        return [attempt(node, "", login(email="a@b.example", email_verified=flag))[1] for flag in (True, None, False, "false")]
-
-    assert codes() == [0] * 4
-    for settings in ({"user_claim": "email"}, {"claims": {"email": "a@b.example"}}, {"roles_claim": "email"},
-                     {"require": [{"claim": "email", "any_of": ["a@b.example"]}]}):
-        tokens(node, **settings)
-        assert codes() == [0, 0x87, 0x87, 0x87], settings
-    refusal(node, "has not verified")
-    tokens(node, user_claim="email", require=[{"claim": "email_verified", "any_of": [True, None]}])
-    assert codes() == [0, 0, 0x87, 0x87]
-    tokens(node, user_claim="email", require=[{"claim": "email_verified", "any_of": [True, False]}])
-    assert attempt(node, "", login(email="a@b.example", email_verified=False))[1] == 0
-
-
-def test_a_token_gives_only_what_the_provider_names(node):
-    put(node, "roles/device", {"rules": [{"allow": "both", "topic": "own"}]})
-
-    def provider(**settings):
-        put(node, "providers/one", {"roles": ["device"], "jwt": {"secret_file": "jwt", **settings}})
-
-    def topics(**claims):
-        client, code = attempt(node, "pump", login(**claims))
-        return code or allowed(client, "own", "listed", "other")
-
-    provider()
-    assert [topics(aud=audience, roles=["all"]) for audience in ("wiki", ["wiki"], None)] == [0x87, 0x87, ["own"]]
-    refusal(node, "the provider names none")
-    provider(claims={"aud": "mqtt"}, user_claim="name")
-    good = {"aud": ["wiki", "mqtt"], "name": "ann"}
-    assert topics(**good, roles=["all"]) == ["own"]
-    assert [topics(**good | rules) for rules in ({"acl": {"pub": ["#"]}}, {"pub": ["#"]}, {"sub": ["#"]})] == [0x87] * 3
-    refusal(node, "does not name their claim")
-    provider(claims={"aud": "mqtt"}, user_claim="name", roles_claim="roles", rules_claims=["pub"])
-    assert topics(**good, roles=["all"]) == ["own", "listed", "other"]
-    assert (topics(**good, pub=["listed"]), topics(**good, pub=["listed"], acl=[])) == (["listed"], 0x87)
-
-
-def test_a_list_in_sub_has_the_filters_of_a_token_with_a_good_signature(node):
-    tokens(node, user_claim="name", rules_claims=["sub"])
-    client = enter(node, "pump", login(name="ann", sub=["a/#"]))
-    assert (subscribed(client, "a/b"), subscribed(client, "b")) == (True, False)
-    assert attempt(node, "pump", ("any", token(b"reef" * 8, name="ann", sub=["#"], exp=LATER)))[1] == 0x87
-
-
-def test_a_provider_with_an_audience_is_shown_as_written_and_saved_again_without_harm(node):
-    written = {"roles": ["all"], "jwt": {"secret_file": "jwt", "claims": {"aud": "mqtt"}}}
-    request = {"method": "PUT", "path": "access/providers/one", "body": written}
-    [effect] = call(node, "POST", "harm", {"request": request})[1]["effects"]
-    assert "no permissions from `roles` and `acl`" in effect
-    put(node, "providers/one", written)
-    client, shown = enter(node, "pump", login(aud="mqtt")), call(node, "GET", "access/providers/one")[1]
-    put(node, "providers/one", written)
-    assert (shown["jwt"], call(node, "GET", "access/providers/one")[1]) == (written["jwt"], shown)
-    assert allowed(client, "a") == ["a"]
-    trial = {"provider": written, "client_id": "pump", "password": login(aud="mqtt", roles=["other"])[1].decode()}
-    assert call(node, "POST", "access/providers/one/test", trial)[1]["roles"] == ["all"]
-
-
-def test_a_string_is_a_role_only_if_its_claim_is_named(node):
-    put(node, "roles/device", {"rules": [{"allow": "both", "topic": "own"}]})
-    assert attempt(node, "pump", login(roles="device"))[1] == 0x87
-    refusal(node, "to take a string as one role")
-    tokens(node, roles_claim="roles")
-    assert allowed(enter(node, "pump", login(roles="device")), "own", "other") == ["own"]
+def test_a_trial_takes_only_the_claims_that_the_provider_names_and_no_refusal_lists_a_token(tmp_path):
+    key = b"kelp" * 8
+    (tmp_path / "secrets").mkdir()
+    (tmp_path / "secrets/jwt").write_bytes(key)
+    signed = token(key, sub="ann", exp=LATER, aud="mqtt", roles=["other"])
+    provider = {"roles": ["all"], "jwt": {"secret_file": "jwt", "claims": {"aud": "mqtt"}}}
+    with running(tmp_path, f'access.secrets_dir = "{tmp_path}/secrets"\n') as node:
+        put(node, "roles/all", {"rules": EVERYTHING})
+        put(node, "providers/one", provider)
+        trial = {"provider": provider, "client_id": "pump", "password": signed.decode()}
+        assert call(node, "POST", "access/providers/one/test", trial)[1]["roles"] == ["all"]
+        assert attempt(node, "mixed-up", (signed, "kelp"))[1] == 0x87
+        assert refusal(node, "mixed-up")["user"] is None
 
 
 def test_a_modulus_may_have_a_leading_zero_and_padding(node, tmp_path):

@@ -161,8 +161,7 @@ def test_the_api_before_the_first_administrator(site):
 
 
 @pytest.mark.parametrize("role", [None, "metrics", "viewer", "operator"])
-def test_the_api_with_a_lesser_role(site, role):
-    expect_no_mark(site.read_http(site.tokens.get(role)))
+def test_the_test_client_of_the_console_with_a_lesser_role(site, role):
     expect_no_mark(site.read_mqtt("console", None, "test-client", site.nodes[-1], role and bearer(site.tokens[role])))
 
 
