@@ -381,6 +381,8 @@ def test_a_role_is_tested_before_it_is_saved_and_its_user_gets_in(tab, farm, nam
     expect(tab.button("Enable")).to_be_visible()
     assert not farm.try_login(name, name, password, "127.21.0.1", node=2)
     tab.click("Remove", "Remove it")
+    expect(tab.page.get_by_role("dialog")).to_contain_text(f"admit the user {name} again")
+    tab.click("Apply anyway")
     expect(tab.row(name)).to_have_count(0)
     expect(tab.open("access/audit").row(f"removed user {name}")).to_contain_text(ADMIN)
 
