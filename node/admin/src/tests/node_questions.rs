@@ -61,3 +61,23 @@ fn an_answer_of_another_type_is_an_error_and_no_missing_node() {
     assert_problem(&reply, 503);
     assert_eq!(reply.json()["detail"], "the response of node 2 cannot be decoded");
 }
+
+#[test]
+fn the_preview_of_a_node_of_0_7_0_gets_the_count_of_this_node_alone() {
+    let (answers, answered) = std::sync::mpsc::channel();
+    let (questions, asked) = tokio::sync::mpsc::channel(1);
+    let closed_by = br#"{"closed_by":{"path":"blocks/user/ann","body":{}}}"#;
+    questions.try_send((AskedBy { node: 2, number: 1 }, closed_by[..].into())).unwrap();
+    let asked = std::sync::Mutex::new(Some(asked));
+    let _server = open_server(Box::new(move |query| match query {
+        Query::Nodes(NodesQuery::Listen { reply }) => drop(reply.send(asked.lock().unwrap().take().unwrap())),
+        Query::Nodes(NodesQuery::Ask { only: Some(1), reply, .. }) => {
+            let harmed = r#"{"closed":4,"restricted":1}"#.into();
+            drop(reply.send(NodeAnswers { answers: vec![(1, harmed)], missing: Vec::new() }));
+        }
+        Query::Nodes(NodesQuery::Ask { .. }) => {}
+        Query::Nodes(NodesQuery::Answer { answer, .. }) => answers.send(answer).unwrap(),
+        query => answer(query, true),
+    }));
+    assert_eq!(answered.recv_timeout(Duration::from_secs(30)).unwrap(), "4");
+}
