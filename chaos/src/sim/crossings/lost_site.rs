@@ -49,6 +49,9 @@ pub(in crate::sim) fn run(world: &mut World) -> Vec<Finding> {
     let began = world.recorder.record(EventKind::Weather("a backup begins"));
     let streams = back_up(world);
     let ended = world.recorder.record(EventKind::Weather("the backup has ended"));
+    for client in &absent {
+        world.clients[*client].retired = world.seed.below(4) == 0;
+    }
     publish_for_any_time(world);
     if world.seed.below(2) == 0 {
         publish_until_an_exchange_is_open(world, &subscribers);

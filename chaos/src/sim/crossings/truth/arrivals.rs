@@ -40,7 +40,7 @@ impl Round<'_> {
 
     /// Whether a message was published in this round, and is no dead letter of an earlier time.
     pub(super) fn is_new(&self, message: Message) -> bool {
-        self.history.sent(message) >= Some(self.began)
+        self.events().any(|kind| *kind == EventKind::Sent(message))
     }
 
     /// The messages of this round for a receiver that have expired before its return.
