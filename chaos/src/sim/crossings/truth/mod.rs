@@ -69,6 +69,8 @@ fn run_round(world: &mut World, features: &Features, actions: &mut Actions) {
     set_absent(world, actions, &absent, false);
     wait_until_quiet(world, "after the return of receivers");
     wait_for_integration(world, features);
+    // An earlier round has cached the times of its messages.
+    world.recorder.history.forget_times();
     let round = Round { history: &world.recorder.history, ledger: &world.recorder.ledger, began, returned };
     if round.is_disturbed() {
         return world.counts.add("rounds of truth that were disturbed");
