@@ -369,6 +369,10 @@ impl Node {
         self.tasks.as_ref().expect("the node is whole").request(request)
     }
 
+    pub(super) fn reload_integrations(&self) {
+        self.tasks.iter().for_each(Tasks::reload_integrations);
+    }
+
     /// Tells the runner that the node stops. Returns whether it has ended.
     pub(super) fn stop_runner(&self) -> bool {
         self.tasks.as_ref().is_none_or(Tasks::stop_runner)

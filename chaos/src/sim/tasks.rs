@@ -51,6 +51,7 @@ pub(super) struct TaskChannels {
 pub(super) struct Tasks {
     runtime: Runtime,
     server: Server,
+    integrations: Arc<IntegrationSetup>,
     runner: JoinHandle<()>,
     stopping: watch::Sender<bool>,
     /// The runtime's time when the node's monotonic clock was 0.
@@ -70,12 +71,20 @@ impl Tasks {
         let entered = runtime.enter();
         let outbound = outbound(config, &shared).map_err(|error| chain(&error))?;
         let outbound = outbound.with_simulated_targets(targets);
-        let integrations = IntegrationSetup {
+        let integrations = Arc::new(IntegrationSetup {
             dir: config.integrations.dir.clone(),
             outbound: OnceLock::from(outbound.clone()),
             ..IntegrationSetup::default()
-        };
-        let server = holdfast_node_admin::open_simulated(api_state(config, broker, backup, integrations)?);
+        });
+        if integrations.dir.is_some() {
+            integrations.reload.notify_one();
+        }
+        let server = holdfast_node_admin::open_simulated(api_state(
+            config,
+            broker,
+            backup,
+            Arc::clone(&integrations),
+        )?);
         let (sender, starts) = mpsc::unbounded_channel();
         hub.send_one(Request::Query(Query::Integration(IntegrationQuery::ThreadStarted(sender))));
         let reached = whole_turns(clock.monotonic());
@@ -84,11 +93,16 @@ impl Tasks {
         let runner = runtime.spawn(run_all(context, starts));
         let origin = Instant::now() - reached;
         drop(entered);
-        Ok(Self { runtime, server, runner, stopping, origin, reached })
+        Ok(Self { runtime, server, integrations, runner, stopping, origin, reached })
     }
 
     pub(super) fn request(&self, request: ApiRequest) -> Exchange {
         Exchange::begin(&self.runtime, &self.server, request)
+    }
+
+    /// Reads `integrations.dir` at once.
+    pub(super) fn reload_integrations(&self) {
+        self.integrations.reload.notify_one();
     }
 
     /// Whether a task was woken since the last turn.
@@ -125,7 +139,7 @@ fn api_state(
     config: &Config,
     broker: BrokerHandle,
     backup: BackupReader,
-    integrations: IntegrationSetup,
+    integrations: Arc<IntegrationSetup>,
 ) -> Result<ApiState, String> {
     let operator_key = Arc::new(OnceLock::from(SecretDigest::of(OPERATOR_KEY)));
     let api = ApiState {
@@ -141,7 +155,7 @@ fn api_state(
         backup: Arc::new(OnceLock::from(backup)),
         monitor: Monitor::new(config),
         live: Default::default(),
-        integrations: Arc::new(integrations),
+        integrations,
         removals: Default::default(),
     };
     api.node.set(LocalNode {

@@ -256,6 +256,11 @@ impl Testbed {
         self.node(node).send(Request::AccessFiles(Arc::new(access)));
     }
 
+    /// Lets a node read `integrations.dir` at once, as SIGHUP does.
+    pub fn reload_integrations(&self, node: usize) {
+        self.node(node).reload_integrations();
+    }
+
     /// The data directory of a node, without its log.
     pub fn data_dir(&self, node: usize) -> &Path {
         &self.files(node).config.data_dir

@@ -27,6 +27,11 @@ impl Actor for Server {
     }
 }
 
+/// A response with a body.
+pub(crate) fn response(status: u16, body: impl Into<Vec<u8>>) -> TargetAnswer {
+    TargetAnswer::Respond { status, headers: Vec::new(), body: body.into() }
+}
+
 /// It accepts everything until it gets a script.
 pub(crate) struct Target {
     cluster: Cluster,
@@ -54,6 +59,11 @@ impl Target {
         self.server.borrow_mut().script = Box::new(script);
     }
 
+    /// Responds with this status from now on.
+    pub(crate) fn respond_with(&self, status: u16) {
+        self.script(move |_| TargetAnswer::status(status));
+    }
+
     /// Refuses new connections, and cuts the open ones.
     pub(crate) fn stop(&self) {
         self.server.borrow_mut().http.stop(&self.cluster.testbed().targets);
@@ -76,6 +86,20 @@ impl Target {
     /// The messages of those.
     pub(crate) fn messages(&self) -> Vec<Value> {
         self.server.borrow().accepted.iter().flat_map(TargetRequest::messages).collect()
+    }
+
+    /// Waits until it has accepted at least `count` requests, and returns all.
+    #[track_caller]
+    pub(crate) fn wait_for_accepted(&self, count: usize) -> Vec<TargetRequest> {
+        self.cluster
+            .wait_for("accepted requests", || (self.server.borrow().accepted.len() >= count).then_some(()));
+        self.accepted()
+    }
+
+    /// Waits until at least `count` requests have arrived.
+    #[track_caller]
+    pub(crate) fn wait_for_requests(&self, count: usize) {
+        self.cluster.wait_for("requests", || (self.server.borrow().requests.len() >= count).then_some(()));
     }
 
     /// Waits until it has accepted at least `count` messages, and returns all.
