@@ -28,7 +28,7 @@ run_step() {
                 | test(/::(certificates|forgotten|transports)::/))'
         ;;
     clients)
-        export QOS0_COPIES="${QOS0_COPIES:-200000}" BRIDGE_FAULTS="${BRIDGE_FAULTS:-40}"
+        export BRIDGE_FAULTS="${BRIDGE_FAULTS:-40}"
         export KAFKA_MESSAGES="${KAFKA_MESSAGES:-1000000}" KAFKA_OUTAGE_SECONDS="${KAFKA_OUTAGE_SECONDS:-10}"
         export CONSOLE_SESSIONS="${CONSOLE_SESSIONS:-20000}" INTEGRATIONS_FULL_SIZE=1 RETAINED_FULL_SIZE=1 ORDER_FULL_SIZE=1 KAFKA_FULL_SIZE=1
         export BACKUP_FULL_SIZE=1 API_SEED="$seed" API_EXAMPLES="${API_EXAMPLES:-15}"

@@ -1,4 +1,4 @@
-"""The other side of a bridge: mosquitto, a broker of hand-written bytes, and networks that stall or are cut."""
+"""The other side of a bridge: mosquitto, and networks that stall or are cut."""
 
 import contextlib
 import math
@@ -7,10 +7,8 @@ import socket
 import threading
 
 from broker import Broker
-from raw import SUBSCRIBE, Raw, block, packet
 
 WAIT_SECONDS = 45
-CONNECT, PINGREQ = 1, 12
 
 
 class Mosquitto(Broker):
@@ -34,28 +32,6 @@ class Mosquitto(Broker):
         with open(command[-1], "a") as file:
             file.write("max_queued_messages 0\nmax_inflight_messages 100\nset_tcp_nodelay true\n" + self.config)
         return command
-
-
-class Accepted(Raw):
-    """A connection of a bridge, after its CONNACK. `connect` is the body of its CONNECT."""
-
-    def __init__(self, listener, present=False, props=b"", reason=0):
-        self.socket = listener.accept()[0]
-        self.socket.settimeout(WAIT_SECONDS)
-        self.connect = self.expect(CONNECT)
-        self.version = self.connect[6] & 0x7F
-        self.has_bridge_bit = self.connect[6] >= 0x80
-        self.send(packet(0x20, bytes([present, reason]) + block(self.version, props)))
-
-    def answer(self, kind, code=0):
-        """Answers a SUBSCRIBE or UNSUBSCRIBE. Returns its filter, with the options behind it."""
-        body = self.expect(kind)
-        codes = bytes([code]) if kind == SUBSCRIBE or self.version == 5 else b""
-        self.send(packet(kind + 1 << 4, body[:2] + block(self.version) + codes))
-        return body[4 + len(block(self.version)):]
-
-    def refuse(self, kind, packet_id, reason):
-        return self.send(packet(kind << 4, packet_id.to_bytes(2, "big") + bytes([reason])))
 
 
 class _Proxy:

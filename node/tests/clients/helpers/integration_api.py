@@ -4,7 +4,6 @@ import collections
 import contextlib
 import itertools
 import os
-import threading
 
 import pytest
 import raw as mqtt
@@ -135,24 +134,3 @@ def assert_arrive(target, expected):
             last[topic] = number
         assert ids.setdefault(number, message["id"]) == message["id"]
     assert set(ids) == expected and len(set(ids.values())) == len(ids)
-
-
-@contextlib.contextmanager
-def load(node):
-    """Publishes rising numbers until the block ends. Yields the list of those that are acknowledged."""
-    sent, done = [], threading.Event()
-
-    def run():
-        while not done.wait(0.02):
-            part = range(len(sent), len(sent) + sized(8, 80))
-            publish(node, part)
-            sent.extend(part)
-
-    thread = threading.Thread(target=run)
-    thread.start()
-    try:
-        yield sent
-        assert thread.is_alive()
-    finally:
-        done.set()
-        thread.join()

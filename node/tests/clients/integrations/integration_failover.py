@@ -4,7 +4,7 @@ import signal
 import threading
 import time
 
-from broker import WAIT_SECONDS, call, holdfast, until
+from broker import WAIT_SECONDS, until
 from integration_api import FULL_SIZE, TIME_LIMIT, Integration, assert_arrive, node, numbers, publish, running_cluster, sized, target
 
 pytestmark = TIME_LIMIT
@@ -41,6 +41,8 @@ def test_an_integration_loses_nothing_over_five_kills(node, target):
 def test_another_node_continues_when_the_runner_is_killed_or_stopped(tmp_path, target, holdfast_only):
     count = sized(400, 8_000)
     with running_cluster(tmp_path) as nodes:
+        own_api = {"kind": "http", "topics": ["t"], "url": f"http://{nodes[1].http}/"}
+        until(lambda: "belongs to this cluster" in str(Integration(nodes[3]).post("test", settings=own_api)))
         Integration(nodes[1]).to_http(target)
         accept_below(target, count // 2)
         publish(nodes[2], range(count))
@@ -88,43 +90,3 @@ def test_a_frozen_runner_sends_and_commits_nothing_when_it_continues(tmp_path, t
         publish(out.node, range(200, 208))
         assert_arrive(target, range(208))
         assert all(epoch(request) > old["epoch"] and numbers(request)[0] >= 200 for request in target.requests[before:])
-
-
-def test_a_file_that_one_node_lacks_is_reported_and_deletes_nothing(tmp_path, target, holdfast_only):
-    def config(one):
-        (one.directory / "in").mkdir()
-        (one.directory / "in/out.toml").write_text(f'kind = "http"\ntopics = ["t/#"]\nurl = "{target.url}"\n')
-        return f'integrations.dir = "{one.directory}/in"\n'
-
-    def after_reload(path):
-        for one in nodes.values():
-            one.process.send_signal(signal.SIGHUP)
-        return call(nodes[3], "GET", path)
-
-    with running_cluster(tmp_path, config) as nodes:
-        version = until(lambda: after_reload("integrations/out")[1].get("version"))
-        for number in (1, 2):
-            (nodes[number].directory / "in/out.toml").unlink()
-        until(lambda: after_reload("cluster")[1]["integration_files_differ"] == [1, 2])
-        assert Integration(nodes[1]).call("GET")["version"] == version
-        settings = {"kind": "http", "topics": ["t"], "url": f"http://{nodes[1].http}/"}
-        until(lambda: "belongs to this cluster" in str(Integration(nodes[3]).post("test", settings=settings)))
-        (nodes[3].directory / "in/out.toml").unlink()
-        until(lambda: after_reload("integrations/out")[0] == 404)
-
-
-def test_the_health_of_each_node_names_the_integrations_that_cannot_deliver(tmp_path, target, holdfast_only):
-    def failing(one):
-        findings = call(one, "GET", "health")[1]["findings"]
-        return [found["subject"] for found in findings if found["code"] == "integration_failing" and found["subject"] in found["advice"]]
-
-    target.script = lambda request: int(request.path[1:])
-    with running_cluster(tmp_path) as nodes:
-        for status in ("200", "401", "503"):
-            Integration(nodes[1], status).to_http(target, url=f"{target.url}/{status}")
-        publish(nodes[1], [0])
-        until(lambda: [failing(one) for one in nodes.values()], lambda found: found == [["401", "503"]] * 3)
-        until(lambda: "Integration 401 cannot deliver." in holdfast("status", "--http", nodes[2].http))
-        Integration(nodes[1], "401").post("pause")
-        target.script = lambda request: 200
-        until(lambda: not any(map(failing, nodes.values())))

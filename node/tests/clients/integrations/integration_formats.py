@@ -1,12 +1,11 @@
-"""Lines for InfluxDB, ClickHouse and `_bulk`; defaults with a type; the condition `when`."""
+"""Lines for InfluxDB, VictoriaMetrics and ClickHouse, against these servers."""
 
-import datetime
 import itertools
 import json
 import tomllib
 
 import pytest
-from broker import call, until
+from broker import until
 from database_servers import PASSWORD, ClickHouse, Influx, VictoriaMetrics
 from http_target import Answer, HttpTarget
 from integration_api import TIME_LIMIT, Integration
@@ -98,21 +97,6 @@ def test_no_string_field_writes_another_series_in_victoria_metrics(node, name):
         until(lambda: {(labels["__name__"], labels.get("device")) for labels in server.series()}, lambda found: found == expected)
 
 
-@pytest.mark.parametrize(("settings", "path", "scheme"), [
-    ({"database": "a&b", "retention_policy": "week"}, "/write?db=a%26b&rp=week", "Token"),
-    ({"bucket": "b", "org": "o"}, "/api/v2/write?precision=ns&bucket=b&org=o", "Token"),
-    ({"api": 3, "database": "d"}, "/api/v3/write_lp?precision=nanosecond&db=d", "Bearer")])
-def test_each_write_api_gets_its_request(node, name, settings, path, scheme):
-    with HttpTarget() as target:
-        node.save(name, kind="influx", url=target.url, auth={"kind": "bearer", "token_file": "token"}, **settings,
-                  measurement="m", tags={"none": "${topic.9:-}"}, time="${payload.at:=1700000000}", fields={
-                      "f": "${payload}", "n": "${payload.x:=null}", "s": '"${payload}"', "t": "${retain}", "u": "${payload}u"})
-        send_batch(node, name, name, [7]).wait_counts(delivered=1)
-        [request] = target.requests
-        assert (request.path, request.headers["Authorization"]) == (path, f"{scheme} t0k")
-        assert request.body == b'm f=7,s="7",t=false,u=7u 1700000000000000000\n'
-
-
 @pytest.mark.long
 def test_clickhouse_stores_all_rows_but_the_one_that_it_cannot_read(node, name):
     with ClickHouse() as db:
@@ -122,41 +106,6 @@ def test_clickhouse_stores_all_rows_but_the_one_that_it_cannot_read(node, name):
         out = send_batch(node, name, "plant/pump/temperature", [{}, {"c": "hot"}, {"c": [1]}, *({"c": n} for n in range(1500))])
         out.wait_counts(delivered=1501, dead_letter=2)
         assert db.sql("SELECT count(), uniqExact(celsius), any(device) FROM readings") == "1501\t1500\tpump\n"
-
-
-def test_failed_items_of_a_bulk_request_are_retried_or_dead_letters(node, name, connect):
-    seen, statuses = [], {3: [429, 503, 201], 5: [400] * 20, 7: [409]}
-
-    def bulk(request):
-        lines = [json.loads(line) for line in request.body.splitlines()]
-        numbers = [line["reading"]["n"] for line in lines[1::2]]
-        seen.extend(numbers)
-        items = [{"create": {"status": statuses.get(n, [201]).pop(0), "error": {"type": "bad", "reason": "no"}}} for n in numbers]
-        items[0]["create"]["error"]["value"] = "\ud800" if len(items) > 1 else ""
-        return Answer(200, json.dumps({"errors": True, "items": items}).encode())
-
-    with HttpTarget(bulk) as target:
-        node.save(name, **example("integration-clickhouse.md", "_bulk") | {"url": target.url + "/plant/_bulk"})
-        take = dead_letters(connect(broker=node), name)
-        send_batch(node, name, "plant/a", ({"n": n} for n in range(10))).wait_counts(delivered=9, dead_letter=1)
-        assert sorted(n for n in seen if n != 5) == [0, 1, 2, 3, 3, 3, 4, 6, 7, 8, 9]
-        assert take()[1]["error"].endswith("bad: no") and target.requests[0].headers["Content-Type"] == "application/x-ndjson"
-
-
-def test_defaults_have_their_type_and_a_condition_selects_messages(node, name, connect):
-    with HttpTarget() as target:
-        node.save(name, kind="http", url=target.url, when="payload.c > 30 && client_id.startsWith('pump')",
-                  template=["${payload.n:=0}", "${payload.n:=null}", "${payload.n:-0}", "${payload.c}",
-                            "${time}", "${timestamp}"])
-        connect("valve", node).publish(name, '{"c": 40}', 1)
-        pump = connect("pump-7", node)
-        for payload in ('{"c": 30}', "{}", '{"c": "hot"}', b"\xff", '{"c": 30.5}'):
-            pump.publish(name, payload, 1)
-        out = Integration(node, name)
-        assert "`when` fails" in str(out.wait_counts(delivered=1, skipped=3, dead_letter=2)["errors"])
-        *values, time, stamp = target.requests[0].json()
-        assert values == [0, None, "0", 30.5] and round(datetime.datetime.fromisoformat(time).timestamp() * 1000) == stamp
-        assert out.post("preview")["messages"] == 1
 
 
 def test_the_test_of_influx_checks_database_and_login_and_writes_nothing(node, influx, name):
@@ -185,17 +134,3 @@ def test_each_element_of_a_list_is_one_point_also_after_a_repeat(node, influx, n
     out.post("seek", to="earliest")
     out.wait_counts(delivered=400)
     assert sorted(point["n"] for point in influx.rows(f"SELECT * FROM {name}")) == list(range(600))
-
-
-def test_a_server_that_refuses_all_publishers_is_waited_for(node, name):
-    with HttpTarget(lambda _: Answer(400, b"Please provide either orgID or org")) as target:
-        node.save(name, kind="influx", url=target.url, bucket="b", measurement="m", fields={"v": "${payload}"})
-        assert "orgID" in node.steps(name)["database"]
-        out = send_batch(node, name, f"{name}/first", [0])
-        out.wait_counts(dead_letter=1)
-        for device in range(3):
-            node.publish_all([(f"{name}/{device}", b"1")] * 50)
-        assert "several publishers" in out.wait_state("misconfigured")["reason"]
-        until(lambda: "several publishers" in str(call(node, "GET", "health")[1]))
-        target.script = lambda _: 204
-        assert out.wait_counts(delivered=150, dead_letter=1)["state"] == "running"

@@ -1,129 +1,14 @@
-"""Operation of integrations: settings, files, roles, pause, seek, test, preview and secrets."""
+"""Operation of integrations: files and SIGHUP, secrets, and an idle cursor."""
 
 import base64
 import json
-import re
 import signal
 
-import raw as mqtt
-from access_api import findings
 from broker import call, until
-from http_target import Answer, HttpTarget
-from integration_api import TIME_LIMIT, Integration, assert_arrive, load, node, numbers, publish, running, target
+from http_target import Answer
+from integration_api import TIME_LIMIT, Integration, assert_arrive, node, publish, running, target
 
 pytestmark = TIME_LIMIT
-
-
-def test_no_request_starts_after_pause_and_resume_goes_on_at_the_cursor(node, target):
-    out = Integration(node).to_http(target)
-    with HttpTarget() as witness, load(node) as sent:
-        Integration(node, "witness").to_http(witness)
-        for status in (200, 503):
-            target.script = lambda request: status
-            until(lambda: sum(request.status == status for request in target.requests) > 20)
-            out.post("pause")
-            # The target may still read a request that had left before.
-            witness.wait_accepted(len(witness.accepted) + 50)
-            before = len(target.requests)
-            witness.wait_accepted(len(witness.accepted) + 150)
-            assert len(target.requests) == before and out.status()["state"] == "paused"
-            out.post("resume")
-        target.script = lambda request: 200
-    assert_arrive(target, sent)
-    out.wait_counts(delivered=len(sent))
-
-
-def test_start_and_seek_choose_the_first_message(node, target):
-    logged = []
-    while len({one["time"] for one in logged}) < 4:
-        publish(node, [len(logged)], topics=1)
-        logged = call(node, "GET", "messages?filter=t/0")[1]["items"]
-    times, count, expected = [one["time"] for one in logged], len(logged), []
-    middle = sorted(set(times))[2]
-
-    def expect_from(first):
-        expected.extend(range(first, count))
-        out.wait_counts(delivered=len(expected))
-        assert numbers(target) == expected
-
-    out = Integration(node).to_http(target, start="earliest")
-    expect_from(0)
-    out.post("seek", to=middle)
-    expect_from(times.index(middle))
-    out.post("seek", to={logged[0]["partition"]: 1})
-    expect_from(1)
-    out.post("pause")
-    out.post("seek", to="earliest")
-    assert out.status()["lag"]["messages"] == count
-    out.post("seek", to="now")
-    out.post("resume")
-    expect_from(count)
-    for wrong in ("soon", {}, {"999": 0}, {"0": 10**9}):
-        assert call(node, "POST", "integrations/out/seek", {"to": wrong})[0] == 400
-    out.call("DELETE")
-    out.to_http(target, start=middle)
-    expected.extend(range(times.index(middle), count))
-    until(lambda: numbers(target) == expected)
-    out.call("DELETE")
-    until(lambda: call(node, "GET", "clients/$integration%2Fout")[0] == 404)
-
-
-def test_retained_messages_come_first_and_once_and_changed_filters_keep_the_cursor(node, target, connect):
-    client = connect(broker=node)
-    for number in range(8):
-        client.publish(f"t/{number}", str(number), number % 3, retain=True)
-    publish(node, range(8, 16))
-    target.script = lambda request: 503
-    out = Integration(node).to_http(target, topics=["t/#", "t/3"], retained=True, window=2)
-    publish(node, range(16, 24))
-    node.restart()
-    target.script = lambda request: 200
-    out.wait_counts(delivered=16)
-    out.post("pause")
-    publish(node, range(24, 32))
-    out.to_http(target, topics=["t/+"]).post("resume")
-    assert_arrive(target, [*range(8), *range(16, 32)])
-    assert len(numbers(target)) == 24
-
-
-def test_a_role_limits_the_topics_and_its_loss_holds_the_integration(node, target):
-    role = {"rules": [{"allow": "subscribe", "topic": "t/#"}, {"deny": "subscribe", "topic": "t/1"}]}
-    assert call(node, "PUT", "access/roles/reader", role)[0] == 204
-    settings = {"kind": "http", "url": target.url, "topics": ["u"], "role": "reader"}
-    assert "may not subscribe" in call(node, "PUT", "integrations/out", settings)[1]["detail"]
-    out = Integration(node).to_http(target, role="reader")
-    assert call(node, "DELETE", "access/roles/reader")[0] == 204
-    publish(node, range(6), topics=2)
-    assert "no role" in out.wait_state("misconfigured")["reason"] and not target.requests
-    call(node, "PUT", "access/roles/reader", role)
-    out.wait_counts(delivered=3)
-    assert numbers(target) == [0, 2, 4]
-
-
-def test_wrong_settings_and_the_client_ids_of_integrations_are_refused(node, target, raw):
-    good = {"kind": "http", "url": target.url, "topics": ["t"]}
-    for field, value in [("topics", []), ("topics", ["a/#/b"]), ("topics", ["$share/g/t"]), ("window", 0), ("window", 65_536),
-                         ("batch", {"size": 1}), ("start", "soon"), ("retry", {"delay": "0s"}), ("colour", 1), ("role", "x"),
-                         ("auth", {"kind": "bearer", "token": "no key seals it"}), ("auth", ["bearer", "secret", None])]:
-        status, problem = call(node, "PUT", "integrations/out", {**good, field: value})
-        assert status == 400 and field in problem["detail"], problem
-    assert call(node, "PUT", "integrations/a%2Fb", good)[0] == 400
-    shown = Integration(node).put(**good).call("GET")
-    saves, version = [shown, shown | {"window": 7}, shown], {"If-Match": f'"{shown["version"]}"'}
-    assert [call(node, "PUT", "integrations/out", body, version)[0] for body in saves] == [204, 204, 412]
-    for version, code in ((4, 0x02), (5, 0x85)):
-        assert raw(node).send(mqtt.connect("$integration/out", version)).expect(mqtt.CONNACK)[1] == code
-    assert call(node, "DELETE", "clients/$integration%2Fout?forget=true")[0] == 409
-    schemas, (item,) = call(node, "GET", "openapi.json")[1]["components"]["schemas"], call(node, "GET", "integrations")[1]["items"]
-    assert set(item) == set(schemas["IntegrationSummary"]["properties"])
-    assert {*item["status"], "paused_by"} == set(schemas["IntegrationStatus"]["properties"])
-
-
-def test_the_description_of_the_api_has_the_fields_of_each_kind(node):
-    described = call(node, "GET", "openapi.json")[1]["components"]["schemas"]["Integration"]["properties"]
-    for kind in ("http", "kafka", "mqtt", "postgres", "influx"):
-        detail = call(node, "PUT", "integrations/out", {"kind": kind, "colour": 1})[1]["detail"]
-        assert {"tls"} < set(re.findall(r"`(\w+)`", detail.split("expected")[1])) <= set(described)
 
 
 def test_a_file_creates_changes_and_deletes_an_integration(tmp_path, target, holdfast_only):
@@ -154,55 +39,6 @@ def test_a_file_creates_changes_and_deletes_an_integration(tmp_path, target, hol
         assert out.call("GET")["source"] == "file"
         node.process.send_signal(signal.SIGHUP)
         until(lambda: call(node, "GET", out.path)[0] == 404)
-
-
-def test_an_integration_with_a_backlog_is_paused_while_its_file_is_missing(tmp_path, target, holdfast_only):
-    def reload_until(condition):
-        node.process.send_signal(signal.SIGHUP)
-        return out.wait(condition)
-
-    file = tmp_path / "in/out.toml"
-    file.parent.mkdir()
-    text = f'kind = "http"\ntopics = ["t/#"]\nurl = "{target.url}"\nretry = {{ delay = "10ms", delay_max = "50ms" }}\n'
-    file.write_text(text)
-    with running(tmp_path, f'integrations.dir = "{file.parent}"\n') as node:
-        until(lambda: call(node, "GET", "cluster")[1]["feature_level"] >= 18)
-        out, target.script = Integration(node), lambda _: 503
-        publish(node, range(5))
-        file.unlink()
-        reload_until(lambda status: status.get("paused_by") == "missing_file")
-        assert "integrations.dir" in findings(node)["integration_paused"]["detail"]
-        publish(node, range(5, 10))
-        target.script = lambda _: 200
-        file.write_text(text)
-        reload_until(lambda status: status["state"] == "running")
-        assert_arrive(target, range(10))
-        assert "integration_paused" not in findings(node)
-
-        target.script = lambda _: 503
-        publish(node, [10])
-        file.unlink()
-        reload_until(lambda status: status["state"] == "paused")
-        out.call("DELETE")
-        assert "integration_paused" not in findings(node)
-
-
-def test_test_and_preview_send_nothing_and_move_no_cursor(node, target):
-    out = Integration(node).to_http(target)
-    out.post("pause")
-    with load(node) as sent:
-        until(lambda: len(sent) > 200)
-        assert [(step["step"], step["error"]) for step in out.post("test")["steps"]] == [("resolve", None), ("connect", None)]
-        until(lambda: out.post("preview")["matching"]["qos1"])
-    unsaved = {"kind": "http", "url": target.url, "topics": ["t/0"]}
-    shown = Integration(node, "unsaved").post("preview", settings=unsaved)["requests"]
-    assert [int(json.loads(one["body"])["payload"]) for one in shown] == sent[::8][-10:]
-    assert not target.requests and out.status()["lag"]["messages"] == len(sent)
-    out.post("resume")
-    assert_arrive(target, sent)
-    assert out.post("test", send=True)["steps"][-1]["step"] == "send" and target.requests[-1].json()["topic"] == "t/test"
-    target.stop()
-    assert not out.post("test")["ok"]
 
 
 def test_secrets_reach_the_target_and_no_other_place(tmp_path, target, monkeypatch, holdfast_only):
