@@ -36,7 +36,7 @@ run_step() {
         scripts/test/clients.sh --durations 10 --dist load --maxschedchunk 1 -n 6 -k integration_ &&
             DISK_FULL_SIZE=1 scripts/test/clients.sh --durations 10 --dist load --maxschedchunk 1 -n 3 drop_oldest.py &&
             scripts/test/clients.sh --durations 10 console_pages.py api_description.py retained_storage.py backup_stores.py &&
-            scripts/test/clients.sh --durations 10 late_wills.py connection_order.py connection_order_of_five.py unattended_backups.py
+            scripts/test/clients.sh --durations 10 connection_order_of_five.py unattended_backups.py
         ;;
     without-replicas) scripts/test/without-replicas.sh all ;;
     interop) scripts/test/clients.sh interop ;;

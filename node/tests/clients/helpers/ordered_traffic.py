@@ -22,10 +22,6 @@ SETTINGS = """
 partitions = 8
 session_groups = 1
 workers = 2
-# At full size one client reconnects more often than the default allows.
-limits.connects.client_id = "1000/10s"
-mqtt.shared_strategy = "hash_topic"
-mqtt.shared_strategies = ["workers=sticky", "clients=hash_clientid", "any=round_robin"]
 """
 
 
@@ -73,21 +69,20 @@ def prompt(client):
 class Device:
     """A connection that numbers its messages, and publishes them to `root`/0, `root`/1, ... in turn."""
 
-    def __init__(self, node, root, label, **options):
-        self.client = prompt(enter(node, f"{root}-{label}", **options))
+    def __init__(self, node, root, label):
+        self.client = prompt(enter(node, f"{root}-{label}"))
         self.root, self.label = root, label
         self.sent = self.unfinished = 0
 
-    def burst(self, count, levels=(1,), size=0):
-        """Sends messages in one write. They take the QoS `levels` in turn, and spaces fill them to `size` bytes."""
+    def burst(self, count, levels):
+        """Sends messages in one write. They take the QoS `levels` in turn."""
         packets = []
         for number in range(self.sent, self.sent + count):
-            qos, payload = levels[number % len(levels)], (b"%d %d" % (self.label, number)).ljust(size)
+            qos, payload = levels[number % len(levels)], b"%d %d" % (self.label, number)
             packets.append(mqtt.publish(f"{self.root}/{number % TOPICS}", payload, qos, number % 60_000 + 1, version=5))
             self.unfinished += qos > 0
         self.sent += count
         self.client.send(b"".join(packets))
-        return self
 
     def finish(self):
         """Waits until all messages are acknowledged."""
@@ -99,18 +94,6 @@ class Device:
                 self.client.acknowledge(mqtt.PUBREL, int.from_bytes(body[:2], "big"))
             else:
                 self.unfinished -= 1
-
-
-def devices_on(nodes, root, count=3):
-    """At least one device on each node."""
-    return [Device(nodes[label % len(nodes)], root, label) for label in range(max(count, len(nodes)))]
-
-
-def burst_together(devices, count, levels=(1,), size=0):
-    for device in devices:
-        device.burst(count, levels, size)
-    for device in devices:
-        device.finish()
 
 
 def total(devices):
@@ -130,10 +113,13 @@ def assert_in_order(payloads, devices):
 def ordered_load(publishers_node, subscribers_node, root):
     """Bursts of QoS 1 and 2 flow before, during and after the block. All must arrive in order."""
     subscriber = prompt(enter(subscribers_node, root)).subscribe(f"{root}/#", 2)
-    devices, payloads, done = devices_on([publishers_node], root), [], threading.Event()
+    devices, payloads, done = [Device(publishers_node, root, label) for label in range(3)], [], threading.Event()
 
     def exchange():
-        burst_together(devices, 16, (1, 1, 2))
+        for device in devices:
+            device.burst(16, (1, 1, 2))
+        for device in devices:
+            device.finish()
         payloads.extend([take(subscriber).payload for _ in range(total(devices) - len(payloads))])
 
     def repeat():

@@ -10,9 +10,9 @@ import pytest
 # The files that take longest, in this order. One that began last would keep the run waiting.
 # `times.txt` in the logs has their times. The files of the console lie apart, because a browser needs most CPU time.
 LONGEST_FILES = [
-    "api_description", "console_pages", "drop_oldest", "against_mosquitto", "work_queues",
-    "console_remedies", "connection_order", "import_database", "released_data", "released_clusters", "retained_order",
-    "outages", "console_properties", "import_bridges", "first_qos0", "integration_exactly_once",
+    "api_description", "console_pages", "against_mosquitto",
+    "console_remedies", "import_database", "released_data", "released_clusters", "retained_order",
+    "outages", "console_properties", "import_bridges", "integration_exactly_once",
     "integration_delivery", "console_guidance", "stalls", "clock_jumps", "database_certificates", "kafka_groups", "bad_night",
     "integration_failover", "console_saving", "owed_messages", "integration_kafka", "retained_storage", "integration_bridge",
     "three_machines", "link_key", "console_forms", "names_and_addresses", "forgotten_consumers", "balancing",

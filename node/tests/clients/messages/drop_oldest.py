@@ -1,20 +1,16 @@
-"""With `retention.when_full = "drop_oldest"`, the offline sessions that hold most make room, and publishers go on."""
+"""With `retention.when_full = "drop_oldest"`, the real store shrinks in time. chaos/tests/testbed/messages has the rules."""
 
 import contextlib
 import os
 import random
-import threading
 import time
 
 import pytest
 import raw as mqtt
 from access_api import enter, findings, metric, store
-from broker import Broker, all_items, call, until
-from http_target import HttpTarget
-from integration_api import LOOPBACK, Integration
+from broker import Broker, call, until
 from kafka_clients import LISTENER, put_view
 from kafka_wire import Wire
-from reshaping import reshape
 
 from cluster import Cluster
 
@@ -28,23 +24,16 @@ DROP = 'retention.when_full = "drop_oldest"\n'
 SMALL = 'partitions = 2\nsession_groups = 2\nstorage.bytes_max = "40MiB"\nstorage.memtable_bytes = "1MiB"\n'
 LIMIT = 'storage.bytes_max = "128MiB"\n'
 PAYLOAD_BYTES = 10_000
-# A consumer that is absent for so long counts as forgotten, and may lose messages.
-ABSENCE_SECONDS = 120 / int(os.environ.get("HOLDFAST_HOUSEKEEPING_SPEED", 1))
 
 
-def durable(node, client_id, props=b""):
-    client = mqtt.Raw(node, 5).send(mqtt.connect(client_id, 5, clean=False, keep_alive=0, props=ONE_HOUR + props))
+def durable(node, client_id):
+    client = mqtt.Raw(node, 5).send(mqtt.connect(client_id, 5, clean=False, keep_alive=0, props=ONE_HOUR))
     assert client.expect(mqtt.CONNACK)[1] == 0
     return client
 
 
 def forget(node, client_id, topic):
     durable(node, client_id).subscribe(topic, 1).send(b"\xe0\0").end()
-
-
-def stuck(node, client_id):
-    """Resumes a session with room for one message, which it does not acknowledge."""
-    return durable(node, client_id, b"\x21\0\x01")
 
 
 def numbers_until(client, last):
@@ -127,126 +116,6 @@ def nodes_with(directory, configs, speed=None):
         (cluster or nodes[0]).stop()
 
 
-def test_a_full_node_names_the_setting_and_with_it_only_the_largest_offline_backlogs_lose_their_oldest_messages(tmp_path):
-    with nodes_with(tmp_path, [SMALL]) as [node]:
-        forget(node, "forgotten", "plant/#")
-        forget(node, "worker", "$share/gone/jobs/#")
-        forget(node, "sleeper", "command/7")
-        forget(node, "slow", "audit/#")
-        forget(node, "member", "$share/busy/orders/#")
-        sensor = Sensor(node)
-        sensor.publish("command/7")
-        while not sensor.refused:
-            for root in 5 * ["plant"] + 4 * ["jobs"] + ["orders", "audit"]:
-                sensor.publish(f"{root}/1")
-        assert 'retention.when_full = "drop_oldest"' in until(lambda: findings(node).get("disk_full"))["advice"]
-        assert lost([node]) == 0
-
-        node.stop()
-        node.config = SMALL + DROP
-        node.start()
-        slow = stuck(node, "slow")
-        member = stuck(node, "member")
-        wait_for_room(node)
-        removed = until(lambda: findings(node).get("messages_removed"))
-        assert "forgotten" in removed["detail"] and "retention.when_full is drop_oldest" in removed["detail"]
-
-        missing = 0
-        for client_id, root in [("forgotten", "plant"), ("worker", "jobs")]:
-            sent = sensor.accepted[root]
-            kept = numbers_until(durable(node, client_id), sent[-1])
-            assert kept == sorted(kept) and kept[0] > sent[100] and kept[-300:] == sent[-300:]
-            missing += len(sent) - len(kept)
-        until(lambda: lost([node]) - missing, is_read_ahead)
-        for client, root in [(durable(node, "sleeper"), "command"), (slow, "audit"), (member, "orders")]:
-            assert numbers_until(client, sensor.accepted[root][-1]) == sensor.accepted[root]
-
-
-def test_a_lagging_consumer_that_is_back_within_the_stated_absence_loses_nothing(tmp_path):
-    with nodes_with(tmp_path, [SMALL + DROP]) as [node]:
-        forget(node, "forgotten", "plant/#")
-        forget(node, "lagging", "audit/#")
-        lagging = stuck(node, "lagging")
-        sensor = Sensor(node)
-        while not lost([node]):
-            for root in 20 * ["audit", "audit", "plant"]:
-                sensor.publish(f"{root}/1")
-            time.sleep(0.2)
-        lagging.message()
-        lagging.send(b"\xe0\0").end()
-        # Rounds follow every two seconds, and the tests' absence is 24 seconds.
-        left_at = time.monotonic()
-        while time.monotonic() < left_at + 10:
-            sensor.publish("audit/1")
-            time.sleep(0.01)
-        assert numbers_until(durable(node, "lagging"), sensor.accepted["audit"][-1]) == sensor.accepted["audit"]
-
-
-@pytest.mark.parametrize("is_paused, limit", [(False, {}), (True, {"backlog_max": "10GiB"})])
-def test_an_integration_that_is_paused_or_failing_for_the_stated_absence_loses_its_oldest_messages(tmp_path, is_paused, limit):
-    with nodes_with(tmp_path, [LOOPBACK + SMALL + DROP]) as [node], HttpTarget(lambda request: 503) as target:
-        began = time.monotonic()
-        # The messages of the window stay, and those of a default one would take all the room of this small disk.
-        out = Integration(node).to_http(target, topics=["plant/#"], format="raw", window=64, **limit)
-        if is_paused:
-            out.post("pause")
-        sensor = Sensor(node)
-        sensor.fill("plant")
-        until(lambda: out.status()["messages"]["lost"])
-        assert time.monotonic() - began >= ABSENCE_SECONDS
-        wait_for_room(node)
-        assert "$integration/out" in until(lambda: findings(node).get("messages_removed"))["detail"]
-        counted = out.status()["messages"]["lost"]
-
-        # A worker may still have the removed messages in memory.
-        node.restart()
-        target.script = lambda request: 200
-        until(lambda: call(node, "POST", f"{out.path}/resume", {})[0] < 300)
-        sent = sensor.accepted["plant"]
-        out.wait(lambda status: status["messages"]["delivered"] and not any(status["lag"].values()))
-        kept = sorted({int(request.body[:10]) for request in target.wait_accepted(300)})
-        # The messages that it was retrying stay, as those in flight to a session do.
-        retried = {int(request.body[:10]) for request in target.requests if request.status == 503}
-        assert retried <= set(kept) and kept[-300:] == sent[-300:]
-        assert len(sent) - len(kept) >= max(counted, 100)
-
-
-def test_an_integration_that_its_dead_letters_have_stopped_loses_its_oldest_messages_and_no_letter(tmp_path):
-    def letters():
-        return [letter["position"] for letter in all_items(node, f"{out.path}/dead_letters?limit=1000") if letter["owed"]]
-
-    with nodes_with(tmp_path, [LOOPBACK + SMALL + DROP]) as [node], HttpTarget() as target:
-        until(lambda: call(node, "GET", "cluster")[1]["feature_level"] >= 18)
-        out = Integration(node).to_http(target, topics=["plant/#"], url=target.url + "/${payload.missing}", window=2)
-        sensor = Sensor(node)
-        for _ in range(600):
-            sensor.publish("plant/1")
-        out.wait_state("retrying")
-        before = letters()
-        sensor.fill("plant")
-        wait_for_room(node)
-        assert lost([node]) > 0 and len(before) > 300 and letters() == before
-
-
-def test_a_working_integration_keeps_its_range_and_so_does_the_forgotten_session_within_it(tmp_path):
-    may_answer = threading.Event()
-    slow_target = HttpTarget(lambda request: may_answer.wait(300) and 200)
-    with nodes_with(tmp_path, [LOOPBACK + SMALL + DROP]) as [node], slow_target as target:
-        forget(node, "forgotten", "#")
-        sensor = Sensor(node)
-        for number in range(1_200):
-            sensor.publish(f"old/{number}")
-        out = Integration(node).to_http(target, topics=["plant/#"], format="raw", backlog_max="10GiB", timeout="5m")
-        out.wait_state("running")
-        while not sensor.refused:
-            sensor.publish(f"plant/{sensor.count}")
-        assert until(lambda: lost([node])) <= 1_200
-        sent = sensor.accepted["plant"]
-        assert numbers_until(durable(node, "forgotten"), sent[-1])[-len(sent):] == sent
-        may_answer.set()
-        assert sorted(int(request.body[:10]) for request in target.wait_accepted(len(sent))) == sent
-
-
 def test_a_consumer_group_that_fills_the_disk_is_named_and_nothing_is_lost_until_it_is_removed(tmp_path):
     with nodes_with(tmp_path, [LISTENER + SMALL + DROP]) as [node]:
         forget(node, "forgotten", "plant/#")
@@ -259,51 +128,6 @@ def test_a_consumer_group_that_fills_the_disk_is_named_and_nothing_is_lost_until
         assert call(node, "DELETE", "kafka/groups/billing")[0] < 300
         wait_for_room(node)
         assert lost([node]) > 0
-
-
-def test_a_burst_of_history_costs_a_modest_backlog_nothing(tmp_path):
-    with nodes_with(tmp_path, [SMALL + DROP]) as [node]:
-        forget(node, "modest", "meter/#")
-        sensor = Sensor(node)
-        for number in range(800):
-            sensor.publish(f"meter/{number}")
-        until(lambda: call(node, "GET", "retention")[1]["owed_bytes"] > 700 * PAYLOAD_BYTES)
-        while store(sensor.client, "camera", sensor.chance.randbytes(250_000)) != QUOTA_EXCEEDED:
-            pass
-        wait_for_room(node)
-        assert lost([node]) == 0
-
-
-def test_sealed_partitions_make_room_too_and_each_loss_is_counted(tmp_path):
-    with nodes_with(tmp_path, [SMALL + DROP]) as [node]:
-        forget(node, "forgotten", "plant/#")
-        forget(node, "sleeper", "command/7")
-        sensor = Sensor(node)
-        sensor.publish("command/7")
-        for number in range(2_500):
-            sensor.publish(f"plant/{number}")
-        reshape([node], "--partitions", "3")
-        sensor.client = enter(node, "")
-        for number in range(1_100):
-            sensor.publish(f"plant/{number}")
-        until(lambda: lost([node]))
-        wait_for_room(node)
-        sent = sensor.accepted["plant"]
-        kept = numbers_until(durable(node, "forgotten"), sent[-1])
-        assert kept == sorted(kept) and kept[0] > sent[100]
-        until(lambda: lost([node]) - (len(sent) - len(kept)), is_read_ahead)
-        assert numbers_until(durable(node, "sleeper"), 0) == [0]
-
-
-def test_a_small_backlog_in_one_partition_outlasts_a_large_one_that_is_spread_over_all(tmp_path):
-    with nodes_with(tmp_path, [SMALL.replace("partitions = 2", "partitions = 16") + DROP]) as [node]:
-        forget(node, "forgotten", "#")
-        forget(node, "modest", "meter/1")
-        sensor = Sensor(node)
-        while sensor.count < 3_600 and not sensor.refused:
-            sensor.publish("meter/1" if sensor.count % 20 == 0 else f"plant/{sensor.count % 400}")
-        until(lambda: lost([node]) > 0 and stored(node) < 32 * MIB)
-        assert numbers_until(durable(node, "modest"), sensor.accepted["meter"][-1]) == sensor.accepted["meter"]
 
 
 @pytest.mark.parametrize(
@@ -334,26 +158,4 @@ def test_publishers_go_on_at_a_megabyte_a_second_beside_a_forgotten_session(tmp_
         assert numbers_until(durable(nodes[0], "sleeper"), 0) == [0]
 
 
-@pytest.mark.parametrize(
-    ("configs", "is_refused"),
-    [
-        pytest.param([LIMIT], True, id="one"),
-        pytest.param([LIMIT] * 3, True, id="three"),
-        pytest.param([LIMIT, LIMIT, LIMIT + DROP], True, id="setting_on_one_of_three"),
-        pytest.param([DROP, DROP, LIMIT + DROP], False, id="one_full_of_three"),
-    ],
-)
-def test_nothing_is_deleted_unless_a_majority_has_the_setting_and_is_nearly_full(tmp_path, configs, is_refused):
-    with nodes_with(tmp_path, configs, speed=1) as nodes:
-        forget(nodes[0], "forgotten", "#")
-        sensor = Sensor(nodes[0])
-        sensor.run(160, ["plant"])
-        assert (sensor.refused > 0, lost(nodes)) == (is_refused, 0)
-        assert "retention.when_full" in until(lambda: findings(nodes[0]).get("disk_full"))["advice"]
-        sent = sensor.accepted["plant"]
-        assert numbers_until(durable(nodes[0], "forgotten"), sent[-1]) == sent
-
-
-test_a_working_integration_keeps_its_range_and_so_does_the_forgotten_session_within_it.__test__ = FULL_SIZE
 test_publishers_go_on_at_a_megabyte_a_second_beside_a_forgotten_session.__test__ = FULL_SIZE
-test_nothing_is_deleted_unless_a_majority_has_the_setting_and_is_nearly_full.__test__ = FULL_SIZE

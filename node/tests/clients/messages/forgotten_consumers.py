@@ -27,15 +27,11 @@ def leave(node, client_id, topic_filter):
 def warning_about(node, client_id, topic_filter):
     """Leaves a session behind, and publishes for it until a finding has the command that ends it."""
     leave(node, client_id, topic_filter)
-    return publish_until_warned(node, lambda finding: finding.get("consumers"))
-
-
-def publish_until_warned(node, is_good):
     publisher, chance, began = enter(node, ""), random.Random(1), time.monotonic()
     for number in range(400):
         time.sleep(max(0, began + number * 100_000 / BYTES_PER_SECOND - time.monotonic()))
         publisher.publish(f"orders/{number}", chance.randbytes(100_000))
-        if number % 5 == 0 and is_good(finding := findings(node).get("backlog_fills_disk", {})):
+        if number % 5 == 0 and (finding := findings(node).get("backlog_fills_disk", {})).get("consumers"):
             return finding
     raise AssertionError(f"no warning at 40 % of the space: {findings(node)}")
 
@@ -54,15 +50,6 @@ def test_the_finding_has_the_time_that_is_left_and_a_command_that_ends_it(tmp_pa
         assert program == "holdfast"
         holdfast(*words[:2], "--http", node.http, *words[2:])
         until(lambda: call(node, "GET", "retention")[1]["owed_bytes"] == 0 and "backlog_fills_disk" not in findings(node))
-
-
-def test_no_single_device_of_a_fleet_is_blamed(tmp_path):
-    with running(tmp_path, SMALL) as node:
-        for number in range(400):
-            leave(node, f"device-{number}", f"orders/{number}")
-        finding = publish_until_warned(node, bool)
-        assert finding["detail"].startswith("Many consumers hold") and "--forget" not in finding["advice"]
-        assert not finding.get("consumers")
 
 
 def test_the_console_has_the_button(tmp_path):

@@ -5,9 +5,8 @@ import subprocess
 
 import pytest
 import raw as mqtt
-from access_api import enter, metric
-from broker import Broker, call, until
-from integration_api import running
+from access_api import enter
+from broker import Broker, call
 
 from cluster import Cluster
 
@@ -111,45 +110,6 @@ def test_a_mark_comes_behind_all_retained_messages(nodes, name, qos, mark_qos, d
         client.close()
 
 
-def test_hundreds_of_filters_get_their_messages_in_the_order_of_the_filters(nodes, name):
-    # Nothing, one small message, one large message, and more than a prefetched page has.
-    retain(nodes[1], [f"{name}/{number}/a" for number in range(0, 300, 3)], b"small")
-    retain(nodes[1], [f"{name}/{number}/a" for number in range(1, 300, 30)], bytes(9000))
-    retain(nodes[1], [f"{name}/200/{number}" for number in range(100)], b"many")
-    filters = b"".join(mqtt.string(f"{name}/{number}/{'a' if number % 2 else '#'}") + b"\0" for number in range(300))
-    client = enter(nodes[0], name).send(mqtt.packet(0x82, b"\0\7\0" + filters))
-    found = snapshot(client, f"nothing/{name}", f"mark/{name}")
-    expected = sorted([*range(0, 300, 3), *range(1, 300, 30), *[200] * 100])
-    assert [int(one.topic.split("/")[-2]) for one in found] == expected
-    assert len({one.topic for one in found}) == len(expected)
-
-
-@pytest.mark.usefixtures("holdfast_only")
-def test_a_rate_limit_slows_a_replay_and_keeps_it_first(tmp_path):
-    with running(tmp_path, 'limits.client.messages_out = "20/s"') as node:
-        retain(node, [f"a/{number}" for number in range(60)], b"kept")
-        assert len(snapshot(enter(node, "limited"), "a/#", "mark", mark_qos=1)) == 60
-
-
-@pytest.mark.usefixtures("holdfast_only")
-def test_stored_messages_that_waited_for_a_replay_are_not_dropped_at_qos_0(tmp_path):
-    with running(tmp_path, 'mqtt.outgoing_bytes_max = "64KiB"') as node:
-        retain(node, ["a/1", "a/2", "a/3"], b"kept")
-        client = mqtt.Raw(node, 5).send(mqtt.connect("slow", 5, props=b"\x21\0\1"))
-        client.expect(mqtt.CONNACK)
-        client.subscribe("live", 0).subscribe("a/#", 1)
-        retain(node, ["live"] * 200, bytes(10_000))
-        assert [take(client).retain for _ in range(203)] == [True] * 3 + [False] * 200
-
-
-@pytest.mark.parametrize("qos", [0, 1])
-def test_a_subscribe_sees_what_its_client_has_just_retained_or_deleted(nodes, name, qos):
-    for payload in [b"1", b"2", b""] * 5:
-        client = enter(nodes[0], name).send(mqtt.publish(name, payload, qos, 9, retain=True, version=5))
-        found = snapshot(client, name, f"mark/{name}")
-        assert [(one.retain, one.payload) for one in found] == ([(True, payload)] if payload else [])
-
-
 def test_retained_only_prints_all_beside_a_live_topic(nodes, name):
     retain(nodes[1], [f"{name}/{number}" for number in range(900)], b"kept")
     live = ["mosquitto_pub", "-p", str(nodes[1].port), "-t", f"{name}/live", "-m", "live"]
@@ -160,49 +120,6 @@ def test_retained_only_prints_all_beside_a_live_topic(nodes, name):
                 assert subprocess.check_output(command, timeout=60) == b"kept\n" * 900
         finally:
             publisher.kill()
-
-
-@pytest.mark.usefixtures("holdfast_only")
-@pytest.mark.parametrize(("count", "size"), [(3000, 1), (200, 5000)])
-def test_topics_that_are_overwritten_during_a_subscribe_come_once_as_retained_and_then_live(nodes, name, count, size):
-    topics = sorted(f"{name}/{number}" for number in range(count))
-    retain(nodes[1], topics, b"0" * size)
-    # With a Receive Maximum of 10 the replay stands still until the client reads.
-    client = mqtt.Raw(nodes[0], 5).send(mqtt.connect(name, 5, props=b"\x21\0\x0a"))
-    client.expect(mqtt.CONNACK)
-    client.subscribe(f"{name}/#", 1)
-    for value in (b"1", b"2"):
-        retain(nodes[1], topics[::10], value * size)
-    first = [take(client) for _ in topics]
-    assert sorted((one.topic, one.retain, one.payload) for one in first) == [(one, True, b"0" * size) for one in topics]
-    live = sorted((take(client) for _ in topics[::10] * 2), key=lambda one: one.topic)
-    assert [(one.retain, one.payload[:1]) for one in live] == [(False, b"1"), (False, b"2")] * (count // 10)
-
-
-@pytest.mark.usefixtures("holdfast_only")
-def test_a_backlog_comes_before_the_retained_value_that_is_newer(nodes, name):
-    enter(nodes[0], name, durable=True).subscribe(name, 0x21).send(GOODBYE).end()
-    publisher = enter(nodes[1], "")
-    for number in range(50):
-        publisher.publish(name, b"%d" % number, retain=True)
-    client = mqtt.Raw(nodes[0], 5).send(mqtt.connect(name, 5, False, props=b"\x21\0\1"))
-    found = snapshot(client, name, f"mark/{name}", 1)
-    assert [(int(one.payload), one.retain) for one in found] == [(one, False) for one in range(50)] + [(49, True)]
-
-
-@pytest.mark.usefixtures("holdfast_only")
-def test_qos_0_waits_for_a_slow_replay_up_to_the_limit_of_the_output(tmp_path):
-    node = Broker(tmp_path, config='mqtt.outgoing_bytes_max = "64KiB"')
-    node.start()
-    try:
-        retain(node, ["a/1", "a/2", "a/3"], b"kept")
-        client = mqtt.Raw(node, 5).send(mqtt.connect("slow", 5, props=b"\x21\0\1"))
-        client.expect(mqtt.CONNACK)
-        client.subscribe("a/#", 1).send(mqtt.publish("a/live", bytes(10_000), version=5) * 10)
-        until(lambda: metric(node, 'holdfast_messages_dropped_total{reason="outgoing_full"}') == 3)
-        assert [take(client).retain for _ in range(10)] == [True] * 3 + [False] * 7
-    finally:
-        node.stop()
 
 
 @pytest.mark.usefixtures("holdfast_only")

@@ -6,7 +6,7 @@ import threading
 import pytest
 import raw as mqtt
 from access_api import enter
-from first_qos0 import eager
+from ordered_traffic import prompt
 from outages import settled
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(300)]
@@ -46,7 +46,7 @@ def test_a_stop_loses_no_qos_0_of_shared_subscriptions_on_other_nodes(tmp_path, 
             member.subscribe(f"$share/crew/{topic}")
         device = enter(nodes[3], "device")
         stop = threading.Event()
-        published = pool.submit(publish_numbers, eager(enter(nodes[1], "publisher")), stop)
+        published = pool.submit(publish_numbers, prompt(enter(nodes[1], "publisher")), stop)
         try:
             first = int(member.message().payload)
             received = pool.submit(receive_numbers, member)
